@@ -441,6 +441,14 @@ pub enum LogEvent {
     /// The same with their ids, for the audit log. They still have their keys.
     #[doc(hidden)]
     RevokingLeases(Vec<quorate_proto::LeaseId>),
+    /// The entry with this index has raised or ended the alarm with this name, for the member with this id.
+    #[doc(hidden)]
+    AlarmChanged {
+        index: u64,
+        name: &'static str,
+        id: u64,
+        is_active: bool,
+    },
     /// The leader's process has ended, so an election begins at once.
     LeaderGone {
         /// Id of that leader.

@@ -163,7 +163,7 @@ impl Method {
     }
 }
 
-/// Method of the service `quorate.Insight`. [`Method`] has only those of etcd, and programs may match all of its variants.
+/// Method of the services `quorate.Insight` and `quorate.v1.Operator`. [`Method`] has only those of etcd, and programs may match all of its variants.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InsightMethod {
@@ -171,15 +171,21 @@ pub enum InsightMethod {
     Activity,
     History,
     Backups,
+    Events,
+    LastDay,
+    DeletedKeys,
 }
 
 impl InsightMethod {
     /// All methods, with their paths.
-    pub const ALL: [(&str, Self); 4] = [
+    pub const ALL: [(&str, Self); 7] = [
         ("/quorate.Insight/Space", Self::Space),
         ("/quorate.Insight/Activity", Self::Activity),
         ("/quorate.Insight/History", Self::History),
         ("/quorate.Insight/Backups", Self::Backups),
+        ("/quorate.v1.Operator/Events", Self::Events),
+        ("/quorate.v1.Operator/LastDay", Self::LastDay),
+        ("/quorate.v1.Operator/DeletedKeys", Self::DeletedKeys),
     ];
 
     /// Finds the method for a path.

@@ -12,6 +12,7 @@ use crate::service::MemberActivity;
 use crate::text::escape;
 
 mod backup;
+mod latency;
 mod links;
 mod status;
 mod verdict;
@@ -25,23 +26,6 @@ const CERTIFICATE_DAYS_MIN: f64 = 30.0;
 const FREE_BYTES_MIN: f64 = 512.0 * 1024.0 * 1024.0;
 const SCRUB_AGE_S_MAX: f64 = 7.0 * DAY_S;
 const FOREIGN_REMEDY: &str = "keep clients away from the wrong one, and stop it; the logs name it. See \"Two histories\" in the manual";
-/// Histograms with the bound in seconds below which 99 % of their observations should lie, their check, and what they measure.
-const LATENCIES: [(&str, f64, &str, &str); 2] = [
-    (
-        "etcd_disk_wal_fsync_duration_seconds",
-        0.128,
-        "disk",
-        "syncs of the log",
-    ),
-    (
-        "etcd_network_peer_round_trip_time_seconds",
-        0.2048,
-        "link",
-        "round trips to other members",
-    ),
-];
-/// Smallest number of observations of which a percentile says something.
-const OBSERVATIONS_MIN: f64 = 200.0;
 
 /// A member with its responses.
 pub struct Examined {
@@ -53,6 +37,12 @@ pub struct Examined {
     pub status: Result<pb::StatusResponse, String>,
     /// Its metrics.
     pub metrics: Option<Metrics>,
+    /// Its release of Quorate, which may be empty; `None` if it has not responded as such a member.
+    pub release: Option<String>,
+    /// Its metrics of one to two minutes ago.
+    pub earlier_metrics: Option<Metrics>,
+    /// Its last index with the revision there, if it has told both at once.
+    pub settled: Option<(u64, i64)>,
     /// True if it could not be asked, but has a connection to a member that could.
     pub is_only_connected: bool,
     /// Time at which it has applied its newest revision, in milliseconds since 1970.
@@ -115,6 +105,9 @@ impl Examined {
             member,
             status: Err(reason),
             metrics: None,
+            release: None,
+            earlier_metrics: None,
+            settled: None,
             is_only_connected: false,
             newest_unix_ms: None,
         }
@@ -129,6 +122,9 @@ impl Examined {
         Self {
             status: pb::StatusResponse::decode(&activity.status.0[..]).map_err(|e| e.to_string()),
             metrics: Some(Metrics::parse(&activity.metrics)),
+            earlier_metrics: activity.earlier_metrics.as_deref().map(Metrics::parse),
+            settled: activity.settled,
+            release: Some(activity.release.clone()),
             newest_unix_ms: activity.newest_unix_ms,
             ..Self::unseen(member, String::new())
         }
@@ -188,6 +184,7 @@ impl Report {
             match &examined.metrics {
                 Some(metrics) => {
                     report.check_resources(examined, metrics);
+                    report.check_latencies(examined, metrics);
                     report.check_healing(examined, metrics, now_s);
                 }
                 None if examined.status.is_ok() => {
@@ -200,6 +197,7 @@ impl Report {
             }
         }
         report.check_cluster_ids(members);
+        report.check_revisions(members);
         report.check_links_of_followers(members);
         report.check_settings(members);
         report.check_backup(members, now_s);
@@ -300,20 +298,6 @@ impl Report {
                 "free some space, or enlarge the disk",
             );
         }
-        for (histogram, bound, check, what) in LATENCIES {
-            let is_telling = metrics.value(&format!("{histogram}_count")) >= Some(OBSERVATIONS_MIN);
-            if is_telling && metrics.p99(&Metrics::default(), histogram) > Some(bound) {
-                let problem = format!(
-                    "more than 1 % of the {what} since its start took over {:.0} ms",
-                    bound * 1e3
-                );
-                let remedy = format!(
-                    "see whether that lasts with `quoratectl top`; to move it, run: {}",
-                    examined.replacement()
-                );
-                self.add(check, who, problem, &remedy);
-            }
-        }
     }
 
     /// Finds client URLs that lead into different clusters.
@@ -330,6 +314,29 @@ impl Report {
             );
             self.add("foreign", None, problem, FOREIGN_REMEDY)
                 .critical();
+        }
+    }
+
+    /// Finds two members with one leader that have different revisions after the same entry.
+    fn check_revisions(&mut self, members: &[Examined]) {
+        let place = |m: &Examined| {
+            let status = m.status.as_ref().ok().filter(|status| status.leader != 0)?;
+            let (index, revision) = m.settled?;
+            Some(((status.leader, status.raft_term, index), revision))
+        };
+        let placed = Vec::from_iter(members.iter().filter_map(|m| Some((m, place(m)?))));
+        let differing = placed.iter().find_map(|(one, (at, revision))| {
+            let (other, (_, its)) = placed.iter().find(|(_, p)| p.0 == *at && p.1 > *revision)?;
+            Some(format!(
+                "Clients get different data: after entry {}, {} has revision {revision}, and {} has {its}.",
+                at.2,
+                one.label(),
+                other.label()
+            ))
+        });
+        if let Some(problem) = differing {
+            let finding = self.add("revision", None, problem, "find the member that differs");
+            finding.critical().run("endpoint hashkv --cluster");
         }
     }
 
@@ -456,20 +463,27 @@ mod tests {
     pub(super) const NOW_S: f64 = 100.0 * DAY_S;
 
     pub(super) fn member(id: u64, metrics: &str) -> Examined {
+        let listed = pb::Member {
+            id,
+            client_ur_ls: vec![String::new()],
+            ..pb::Member::default()
+        };
         Examined {
-            member: pb::Member {
-                id,
-                client_ur_ls: vec![String::new()],
-                ..pb::Member::default()
-            },
-            endpoint: String::new(),
             status: Ok(pb::StatusResponse {
                 leader: 1,
                 ..pb::StatusResponse::default()
             }),
             metrics: Some(Metrics::parse(metrics)),
-            is_only_connected: false,
-            newest_unix_ms: None,
+            ..Examined::unseen(listed, String::new())
+        }
+    }
+
+    #[test]
+    fn revisions_are_compared_only_after_the_same_entry() {
+        for (other, count) in [((9, 5), 0), ((10, 6), 0), ((9, 6), 1)] {
+            let mut members = [1, 2].map(|id| member(id, ""));
+            (members[0].settled, members[1].settled) = (Some((9, 5)), Some(other));
+            assert_eq!(Report::of(&members, NOW_S).findings.len(), count);
         }
     }
 

@@ -6,15 +6,19 @@
 //! | who causes the load | [`traffic`], [`heat`] | a sample of the calls |
 //! | why a call was slow | [`slow`], [`stalls`] | its waits, and the long steps of the log and the raft loop |
 //! | who changed a key | [`audit`], [`authors`] | each revision, on the member that has proposed it |
+//! | what has happened | [`events`], [`day`] | the steps of the member, and its metrics once a minute |
 //!
-//! Nothing here is replicated or stored, or reads a clock. [`service`] has the messages, and [`query`] their client side.
+//! Nothing here is replicated, or touches a file or a clock. [`operator`] and [`service`] have the messages, and [`query`] their client side.
 
 pub mod audit;
 pub mod authors;
+pub mod day;
 pub mod doctor;
+pub mod events;
 pub mod heat;
 mod member;
 mod metrics;
+pub mod operator;
 pub mod query;
 mod ring;
 pub mod service;
@@ -25,4 +29,4 @@ pub mod text;
 pub mod traffic;
 
 pub use member::Insight;
-pub use metrics::Metrics;
+pub use metrics::{Metrics, select_metrics};

@@ -1,5 +1,33 @@
 //! Metrics of a server, from the text format of Prometheus.
 
+/// Beginnings of the series that the doctor, the console and the samples of a day use.
+const USED: [&str; 14] = [
+    "etcd_debugging_mvcc_events_total",
+    "etcd_debugging_mvcc_keys_total",
+    "etcd_debugging_mvcc_watcher_total",
+    "etcd_disk_wal_fsync_duration_seconds",
+    "etcd_mvcc_db_total_size_in_use_in_bytes",
+    "etcd_network_active_peers",
+    "etcd_network_client_grpc_",
+    "etcd_network_peer_round_trip_time_seconds",
+    "etcd_server_proposals_applied_total",
+    "etcd_server_request_duration_seconds",
+    "grpc_server_started_total{grpc_method=\"Range",
+    "process_cpu_seconds_total",
+    "process_resident_memory_bytes",
+    "process_start_time_seconds",
+];
+
+/// Returns the lines of the series that are used, and of Quorate's own ones without their histograms.
+#[must_use]
+pub fn select_metrics(text: &str) -> String {
+    let is_used = |line: &&str| match line.starts_with("quorate_") {
+        true => !line.contains("_bucket{"),
+        false => USED.iter().any(|start| line.starts_with(start)),
+    };
+    text.split_inclusive('\n').filter(is_used).collect()
+}
+
 /// All samples of one server at one time.
 #[derive(Debug, Clone, Default)]
 pub struct Metrics {
@@ -73,6 +101,13 @@ impl Metrics {
         self.named(&name)
             .filter_map(|sample| sample.bound)
             .find(|bound| up_to(*bound) >= 0.99 * total)
+    }
+
+    /// Returns the number of the observations since `before`, and of those above the upper bound of a bucket.
+    pub fn count_above(&self, before: &Metrics, histogram: &str, bound: f64) -> (f64, f64) {
+        let name = format!("{histogram}_bucket");
+        let up_to = |bound: f64| self.bucket(&name, bound) - before.bucket(&name, bound);
+        (up_to(f64::INFINITY), up_to(f64::INFINITY) - up_to(bound))
     }
 
     /// Returns the upper bounds of a histogram in ascending order, each with its count.

@@ -7,8 +7,8 @@ use quorate_proto::etcdserverpb as pb;
 use serde::Serialize;
 
 use crate::service::{
-    ActivityRequest, Binary, History, HistoryRequest, MemberActivity, PATH, Request, SpaceRequest,
-    Version,
+    ActivityRequest, Binary, History, HistoryRequest, MemberActivity, OPERATOR_PATH, PATH, Request,
+    SpaceRequest, Version,
 };
 use crate::slow::SlowCall;
 use crate::space::{Sizes, Space, TreeBuilder};
@@ -95,6 +95,24 @@ pub async fn ask<R: Request>(
         Err(failure) if failure.code == Failure::UNIMPLEMENTED => Ok(None),
         Err(failure) => Err(failure),
     }
+}
+
+/// Calls a method of `quorate.v1.Operator`.
+///
+/// # Errors
+/// Those of the call, or the cluster does not have it.
+pub async fn operate<Q: Message + Clone + 'static, A: Message + Default + 'static>(
+    source: &impl Source,
+    method: &str,
+    request: Q,
+) -> Result<A, Failure> {
+    let called = source
+        .call(&format!("{OPERATOR_PATH}{method}"), request)
+        .await;
+    called.map_err(|failure| match failure.code {
+        Failure::UNIMPLEMENTED => Failure::needs_quorate(),
+        _ => failure,
+    })
 }
 
 /// Reads a range.
@@ -187,6 +205,8 @@ pub async fn scan_space(source: &impl Source, prefix: &[u8]) -> Result<Space, Fa
         revision: request.revision,
         file_bytes: status.db_size,
         free_bytes: status.db_size.saturating_sub(status.db_size_in_use),
+        quota_bytes: status.db_size_quota,
+        is_full: status.errors.iter().any(|error| error.contains("NOSPACE")),
         ..Space::default()
     })
 }
@@ -235,6 +255,7 @@ async fn history_by_ranges(
             lease: kv.lease,
             value,
             is_omitted: false,
+            author: None,
         });
         if !history.has_more {
             break;

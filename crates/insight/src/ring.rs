@@ -37,6 +37,12 @@ impl<T: Default, const LEN_MS: u64, const COUNT: u64> Ring<T, LEN_MS, COUNT> {
         &mut self.windows[last].1
     }
 
+    /// Returns the window before the newest one.
+    pub(crate) fn last_closed(&mut self) -> Option<&mut T> {
+        let at = self.windows.len().checked_sub(2)?;
+        Some(&mut self.windows[at].1)
+    }
+
     /// Returns the windows that count at a time, with their beginnings.
     pub(crate) fn recent(&self, now_ms: u64) -> impl Iterator<Item = &(u64, T)> {
         let kept = Self::oldest_ms(now_ms)..=now_ms;

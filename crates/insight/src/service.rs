@@ -6,14 +6,68 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::heat::{Column, Span};
+use crate::operator::{Event, MemberDay};
 use crate::slow::SlowCall;
 use crate::space::Space;
-use crate::traffic::Traffic;
+use crate::text::escape_start;
+use crate::traffic::{Traffic, address_text};
+
+const USER_BYTES_MAX: usize = 128;
 
 /// Path of the service. The name of the method follows.
 pub const PATH: &str = "/quorate.Insight/";
 /// Topic of the requests between members.
 pub const ACTIVITY_TOPIC: &str = "activity";
+/// Path of the service with the messages of [`operator`](crate::operator).
+pub const OPERATOR_PATH: &str = "/quorate.v1.Operator/";
+/// Topic of a [`RecordsRequest`].
+pub const RECORDS_TOPIC: &str = "records";
+
+/// Asks another member for what it remembers. It responds with [`Records`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RecordsRequest {
+    /// Its events.
+    Events,
+    /// Its last day.
+    Day,
+    /// The authors of those of these revisions that it has proposed.
+    Authors(Vec<i64>),
+}
+
+/// Records of one member, as far as they were asked for.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Records {
+    /// Its events.
+    pub events: Vec<Event>,
+    /// Its last day.
+    pub day: MemberDay,
+    /// Revisions with their authors.
+    pub authors: Vec<(i64, Author)>,
+}
+
+/// Origin of a version.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Author {
+    /// Its user, or else the common name of its certificate; empty if it has neither.
+    pub user: String,
+    /// Address of its client; empty for the server's own work.
+    pub address: String,
+    /// Method that was called.
+    pub method: String,
+}
+
+impl From<&quorate_core::Author> for Author {
+    fn from(author: &quorate_core::Author) -> Self {
+        Self {
+            user: escape_start(author.user.as_bytes(), USER_BYTES_MAX),
+            address: author.remote.map(address_text).unwrap_or_default(),
+            method: author.method.to_owned(),
+        }
+    }
+}
 
 /// Request of a method.
 pub trait Request: Serialize + DeserializeOwned {
@@ -74,10 +128,16 @@ pub struct MemberActivity {
     pub heat: Vec<Column>,
     /// Its slowest calls.
     pub slow_calls: Vec<SlowCall>,
+    /// Its release of Quorate; empty for one that does not tell.
+    pub release: String,
     /// Its encoded `StatusResponse`.
     pub status: Binary,
-    /// Its metrics in the text format.
+    /// Some of its metrics in the text format.
     pub metrics: String,
+    /// Those of its latencies, one to two minutes ago.
+    pub earlier_metrics: Option<String>,
+    /// Its last index with the revision there, unless it was applying entries.
+    pub settled: Option<(u64, i64)>,
     /// Time at which it has applied its newest revision, in milliseconds since 1970.
     pub newest_unix_ms: Option<u64>,
 }
@@ -113,6 +173,8 @@ pub struct History {
     pub compact_revision: i64,
     /// False if it is from ranges, which see neither deletions nor what came before them.
     pub has_deletions: bool,
+    /// True if the member reaches no leader, so that there may be newer versions.
+    pub is_stale: bool,
 }
 
 /// A put or a deletion.
@@ -131,6 +193,8 @@ pub struct Version {
     pub value: Binary,
     /// True if its value is left out.
     pub is_omitted: bool,
+    /// Its origin, if a member remembers that, and the caller has the role `root`.
+    pub author: Option<Author>,
 }
 
 /// Asks what the continuous backup can restore.

@@ -96,6 +96,12 @@ pub struct Space {
     pub file_bytes: i64,
     /// Part of the file that a defragmentation frees.
     pub free_bytes: i64,
+    /// Quota of the database; 0 if it is unknown.
+    pub quota_bytes: i64,
+    /// True if there is a `NOSPACE` alarm.
+    pub is_full: bool,
+    /// True if the member reaches no leader, so that its data may be old.
+    pub is_stale: bool,
 }
 
 /// Sums up keys that come in ascending order, and keeps the largest prefixes.

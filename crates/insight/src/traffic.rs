@@ -9,11 +9,14 @@ use serde::{Deserialize, Serialize};
 
 pub use self::sampler::{Sampler, Share};
 use crate::heat::{Column, HeatLog, Span, group_of};
+use crate::operator::{ClientLoad, Period};
 use crate::ring::Ring;
 use crate::text::{escape_start, range_text};
 
 /// Number of the items that stay for each measure when a table is full, and of those in a report.
 const KEPT_MAX: usize = 64;
+/// Number of the clients that stay for each measure when a period of the day is over.
+const PERIOD_CLIENTS: usize = 4;
 /// Number of items from which a table is full.
 const ITEMS_MAX: usize = 768;
 /// Longest key or name that is told apart, in bytes.
@@ -172,7 +175,7 @@ fn add_rows<T: Ord + Clone>(rows: &mut Vec<Row<T>>, others: Vec<Row<T>>) {
             .or_default()
             .add(&row.counts, 1.0);
     }
-    table.prune();
+    table.prune(KEPT_MAX);
     rows.extend(
         table
             .items
@@ -183,7 +186,7 @@ fn add_rows<T: Ord + Clone>(rows: &mut Vec<Row<T>>, others: Vec<Row<T>>) {
 }
 
 /// Counts of a bounded number of items.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Table<T> {
     items: BTreeMap<T, Counts>,
     /// Sum of the most operations that an item had when it was dropped.
@@ -202,26 +205,26 @@ impl<T> Default for Table<T> {
 impl<T: Ord + Clone> Table<T> {
     fn add(&mut self, item: T, counts: &Counts, factor: f64) {
         if self.items.len() >= ITEMS_MAX {
-            self.prune();
+            self.prune(KEPT_MAX);
         }
         self.items.entry(item).or_default().add(counts, factor);
     }
 
     /// Keeps the heaviest items by each measure.
-    fn prune(&mut self) {
+    fn prune(&mut self, kept_max: usize) {
         let measures = Vec::from_iter(self.items.values().map(Counts::measures));
         let mut is_kept = vec![false; measures.len()];
         for measure in 0..4 {
             let mut order =
                 Vec::from_iter((0..measures.len()).filter(|at| measures[*at][measure] > 0.0));
-            if order.len() > KEPT_MAX {
-                order.select_nth_unstable_by(KEPT_MAX, |a, b| {
+            if order.len() > kept_max {
+                order.select_nth_unstable_by(kept_max, |a, b| {
                     measures[*b][measure].total_cmp(&measures[*a][measure])
                 });
             }
             order
                 .iter()
-                .take(KEPT_MAX)
+                .take(kept_max)
                 .for_each(|at| is_kept[*at] = true);
         }
         let dropped = measures
@@ -264,6 +267,9 @@ pub struct TrafficLog {
     started_ms: u64,
     windows: Windows,
     heat: HeatLog,
+    /// Clients in each quarter of an hour.
+    day: Ring<Table<Client>, 900_000, 96>,
+    total: Counts,
     /// Watchers that lag, by connection thread.
     lagging: BTreeMap<usize, Vec<LaggingWatcher>>,
 }
@@ -274,6 +280,8 @@ impl TrafficLog {
             started_ms,
             windows: Ring::default(),
             heat: HeatLog::default(),
+            day: Ring::default(),
+            total: Counts::default(),
             lagging: BTreeMap::new(),
         }
     }
@@ -290,6 +298,13 @@ impl TrafficLog {
         let (window, weight) = (self.windows.at(now_ms), f64::from(weight));
         window.is_sampled |= weight > 1.0;
         window.total.add(counts, weight);
+        self.total.add(counts, weight);
+        let period = self.day.at(now_ms);
+        let is_new = period.items.is_empty();
+        period.add(client.without_port(), counts, weight);
+        if let Some(closed) = self.day.last_closed().filter(|_| is_new) {
+            closed.prune(PERIOD_CLIENTS);
+        }
         window.clients.add(client.without_port(), counts, weight);
         window.connections.add(client, counts, weight);
         for Share { key, end, counts } in shares {
@@ -327,6 +342,36 @@ impl TrafficLog {
             });
         }
         traffic
+    }
+
+    /// Returns the traffic since the start.
+    #[must_use]
+    pub fn total(&self) -> Counts {
+        self.total
+    }
+
+    /// Returns the heaviest clients in each period of the last day.
+    #[must_use]
+    pub fn periods(&self, now_ms: u64) -> Vec<Period> {
+        let load = |(client, counts): (Client, Counts)| ClientLoad {
+            user: client.user,
+            address: client.address,
+            library: client.library,
+            reads: counts.reads,
+            writes: counts.writes,
+            bytes: counts.bytes,
+            scanned: counts.scanned,
+            events: counts.events,
+        };
+        let period = |(unix_ms, table): &(u64, Table<Client>)| {
+            let mut table = table.clone();
+            table.prune(PERIOD_CLIENTS);
+            Period {
+                unix_ms: *unix_ms,
+                clients: table.items.into_iter().map(load).collect(),
+            }
+        };
+        self.day.recent(now_ms).map(period).collect()
     }
 
     /// Returns the columns of the heat map.

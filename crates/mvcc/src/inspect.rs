@@ -24,6 +24,27 @@ pub struct KeySizes {
 pub type KeyChange = (i64, Option<Bytes>);
 
 impl Reader {
+    /// Returns the deleted keys among the next few of a range, each with the revision of its deletion, and the rest of the range.
+    #[doc(hidden)]
+    pub fn deleted_keys(&self, range: &KeyRange) -> (Vec<(Vec<u8>, i64)>, Option<KeyRange>) {
+        let (shared, now, mut found) = (&self.shared, self.current_revision(), Vec::new());
+        let index = shared.index.read();
+        let progress =
+            index.visit_versions(range, shared.options.index_chunk_keys, |key, versions| {
+                let newest = versions
+                    .revisions()
+                    .rev()
+                    .find(|(revision, _)| revision.main <= now);
+                if let Some((revision, None)) = newest {
+                    found.push(([key.0, key.1].concat(), revision.main));
+                }
+            });
+        match progress {
+            WalkProgress::Done => (found, None),
+            WalkProgress::After(key) => (found, Some(range.clone().after(&key))),
+        }
+    }
+
     /// Visits the keys of a range in order, as they are at the revision `now`, and were at `before`. It reads only the index.
     #[doc(hidden)]
     pub fn visit_sizes(

@@ -148,7 +148,7 @@ fn start_without_backup<R: ReplySink + Send + 'static>(
     let snapshot_receiver =
         SnapshotReceiver::new(place, recovery, restore, events, threads, metrics.clone());
     let peers_runtime = RuntimeThread::start("peers".to_owned()).map_err(StartError::Thread)?;
-    let (insight, activity_calls) = SharedInsight::new(config);
+    let (insight, activity_calls) = SharedInsight::new(config, data_dir.is_forced);
     let peers = peers::start(peers::StartArgs {
         config,
         history: member.story().history,
@@ -187,6 +187,7 @@ fn start_without_backup<R: ReplySink + Send + 'static>(
         _lock: opened.lock,
     };
     let monitor = peers.monitor.clone();
+    monitor.runtime.spawn(insight.recorder.keep());
     node.scrubber = Some(scrub::start(config, &monitor).map_err(StartError::Thread)?);
     let parts = LoopParts {
         member,
@@ -232,6 +233,7 @@ fn start_raft_loop<R: ReplySink + Send + 'static>(
     .map_err(StartError::Thread)?;
     let on_event = Arc::clone(&options.on_event);
     let raft_loop = SharedRaftLoop::new(RaftLoop {
+        revision_log: RevisionLog::new(options.config, parts.peers.monitor.insight.clone()),
         member: parts.member,
         queue: node.queue.clone(),
         disk_threads,
@@ -246,7 +248,6 @@ fn start_raft_loop<R: ReplySink + Send + 'static>(
         snapshot_receiver: parts.snapshot_receiver,
         feeds: parts.feeds,
         operator_log: parts.operator_log,
-        revision_log: RevisionLog::new(options.config, node.insight.clone()),
         removed_ms: None,
         rejected_at_ms: None,
         read_interval: None,

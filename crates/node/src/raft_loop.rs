@@ -373,13 +373,6 @@ impl<O: ReplySink> RaftLoop<O> {
         ticks > 0
     }
 
-    /// Logs the damage that was found since the last call, and that the member gets around.
-    fn log_damage(&self) {
-        for error in self.member.stores().backend.take_damage_reports() {
-            tracing::error!(error, "the database is damaged; the member goes on");
-        }
-    }
-
     /// Executes the member's actions, and repeats that as long as it syncs the log on this thread, which leads to new
     /// actions. Returns a fatal reason if the member or the log has failed. `is_own_thread` is true on the raft thread.
     fn perform_all(&mut self, is_own_thread: bool) -> Option<ExitReason> {
@@ -483,7 +476,7 @@ impl<O: ReplySink> RaftLoop<O> {
         }
         for notice in &actions.notices {
             self.operator_log.log(notice);
-            self.peers.monitor.insight.audit(&self.member, notice);
+            (self.peers.monitor.insight).note(&self.member, notice, self.on_ready.is_none());
         }
         if actions.removed {
             self.removed_ms = self.removed_ms.or(Some(self.clock.now_ms()));

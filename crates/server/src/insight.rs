@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_insight::Insight;
 use quorate_insight::audit::AuditLog;
-use quorate_insight::service::{ACTIVITY_TOPIC, Backups};
+use quorate_insight::service::Backups;
 use quorate_log::RotatingFile;
 use quorate_node::Node;
 use quorate_proto::MemberId;
@@ -64,6 +64,7 @@ impl<F: Fn() -> Result<Option<Backups>, String> + Send + Sync> InsightLink for L
     fn ask_member(
         &self,
         id: MemberId,
+        topic: &'static str,
         body: Bytes,
     ) -> Pin<Box<dyn Future<Output = Result<Bytes, MemberError>>>> {
         let transport = self.transport.clone();
@@ -72,7 +73,7 @@ impl<F: Fn() -> Result<Option<Backups>, String> + Send + Sync> InsightLink for L
                 return Err(MemberError::Other("it is not connected".to_owned()));
             }
             transport
-                .exchange(id, ACTIVITY_TOPIC, body, MEMBER_TIMEOUT)
+                .exchange(id, topic, body, MEMBER_TIMEOUT)
                 .await
                 .map_err(
                     |error| match error.is_unknown_topic() || !transport.is_quorate(id) {

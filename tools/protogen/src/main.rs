@@ -1,4 +1,4 @@
-//! Generates `crates/proto/src/generated` from `crates/proto/proto`.
+//! Generates `crates/proto/src/generated` from `crates/proto/proto`, and the same in `crates/insight`.
 //!
 //! `protogen generate` writes the files, `protogen check` fails when they differ from what would be written.
 use std::error::Error;
@@ -8,15 +8,22 @@ use std::{env, fs};
 use prost::Message as _;
 
 type Outcome = Result<(), Box<dyn Error>>;
+/// Writes the code of a package into a directory.
+type Generator = fn(&Path, &Path) -> Outcome;
 
 fn main() -> Outcome {
     let args: Vec<String> = env::args().skip(1).collect();
-    let proto = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/proto");
-    match args.first().map(String::as_str) {
-        Some("generate") => generate(&proto, &proto.join("src/generated")),
-        Some("check") => check(&proto),
-        _ => Err("usage: protogen generate|check".into()),
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates");
+    let packages: [(_, Generator); 2] = [("proto", generate_etcd), ("insight", generate_own)];
+    for (name, generate) in packages {
+        let package = crates.join(name);
+        match args.first().map(String::as_str) {
+            Some("generate") => generate(&package, &package.join("src/generated"))?,
+            Some("check") => check(&package, generate)?,
+            _ => return Err("usage: protogen generate|check".into()),
+        }
     }
+    Ok(())
 }
 
 /// Every `.proto` file below `dir`, in byte order of its path.
@@ -47,7 +54,21 @@ const SECRETS: [&str; 6] = [
     ".etcdserverpb.InternalAuthenticateRequest",
 ];
 
-fn generate(proto: &Path, out: &Path) -> Outcome {
+/// Generates the messages of Quorate's own service. They are also stored and shown as JSON.
+fn generate_own(package: &Path, out: &Path) -> Outcome {
+    let root = package.join("proto");
+    fs::create_dir_all(out)?;
+    prost_build::Config::new()
+        .message_attribute(
+            ".",
+            "#[derive(serde::Serialize, serde::Deserialize)]\n#[serde(default)]",
+        )
+        .out_dir(out)
+        .compile_fds(protox::compile(proto_files(&root)?, [&root])?)?;
+    Ok(())
+}
+
+fn generate_etcd(proto: &Path, out: &Path) -> Outcome {
     let root = proto.join("proto");
     let descriptors = protox::compile(proto_files(&root)?, [&root])?;
     if out.exists() {
@@ -69,7 +90,7 @@ fn generate(proto: &Path, out: &Path) -> Outcome {
     Ok(())
 }
 
-fn check(proto: &Path) -> Outcome {
+fn check(proto: &Path, generate: Generator) -> Outcome {
     let fresh = env::temp_dir().join(format!("protogen-{}", std::process::id()));
     generate(proto, &fresh)?;
     let kept = proto.join("src/generated");

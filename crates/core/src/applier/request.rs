@@ -6,6 +6,7 @@ use quorate_mvcc::{CompactionJob, LeaseChanges, ReadLimit, WriteResult};
 use quorate_proto::LeaseId;
 use quorate_proto::etcdserverpb::AlarmType;
 
+use crate::actions::LogEvent;
 use crate::quota::{self, Quota};
 use crate::{ApplyResult, Error, Request, StateCapture, Stores};
 
@@ -37,6 +38,7 @@ pub(crate) struct Effects {
     pub(crate) is_reconfigured: bool,
     /// Index of the first entry that concerned alarms.
     pub(crate) alarms_index: Option<u64>,
+    pub(crate) alarm_changes: Vec<LogEvent>,
     pub(crate) state_capture: Option<StateCapture>,
 }
 
@@ -148,7 +150,18 @@ impl Stores {
                 effects.alarms_index.get_or_insert(ctx.index);
                 let capture = StateCapture::if_requested(request, ctx.index, self);
                 effects.state_capture = capture.or(effects.state_capture);
-                ApplyResult::Alarm(self.alarms.apply(txn, r))
+                let (before, selected) = (self.alarm_list().len(), self.alarms.apply(txn, r));
+                let after = self.alarm_list().len();
+                let changed = selected.first().filter(|_| after != before);
+                effects
+                    .alarm_changes
+                    .extend(changed.map(|alarm| LogEvent::AlarmChanged {
+                        index: ctx.index,
+                        name: alarm.alarm().as_str_name(),
+                        id: alarm.member_id,
+                        is_active: after > before,
+                    }));
+                ApplyResult::Alarm(selected)
             }
             _ => ApplyResult::Auth {
                 answer: self.apply_auth(txn, ctx, request)?,

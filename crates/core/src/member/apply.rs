@@ -155,6 +155,7 @@ impl Member {
             }
             self.poll_versions_now();
         }
+        self.actions.notices.append(&mut effects.alarm_changes);
         if effects.alarms_index.is_some() {
             self.shared_status.set_alarms(self.stores.alarm_list());
         }

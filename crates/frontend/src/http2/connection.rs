@@ -447,12 +447,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         let method = accepted.method;
         let thread = self.thread.clone();
         thread.metrics.started(method);
-        let mut response = ResponseWriter::new(
-            stream.clone(),
-            accepted.content_type,
-            method,
-            thread.clone(),
-        );
+        let kind = accepted.content_type;
+        let mut response = ResponseWriter::new(stream.clone(), kind, method, thread.clone());
         let Some(guard) = thread.begin_stream() else {
             return response.finish(Err(self.requests.refuse(TOO_MANY_CALLS)));
         };
@@ -472,6 +468,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         call.certificate = certificate(&self.client.info, head);
         call.trace = TraceHeaders::of(head);
         call.insight = InsightMethod::find(&head.path);
+        response.is_report = call.insight.is_some();
         call.note_library(|| head.get("user-agent").map(|value| &value[..]));
         let permit = self.requests.new_permit();
         let inbound = MessageStream::new(stream, accepted.is_gzip, method, permit, thread.clone());

@@ -36,6 +36,8 @@ pub(crate) struct ResponseWriter {
     state: SendState,
     /// True if the end of the call was counted.
     is_counted: bool,
+    /// True if its bytes do not count as traffic, because it only reports statistics.
+    pub(crate) is_report: bool,
     content_type: Bytes,
     method: Method,
     thread: Rc<ThreadState>,
@@ -52,6 +54,7 @@ impl ResponseWriter {
             stream,
             state: SendState::Idle,
             is_counted: false,
+            is_report: false,
             content_type,
             method,
             thread,
@@ -80,6 +83,7 @@ impl ResponseWriter {
             return Err(Status::CONTEXT_CANCELED);
         }
         self.state = SendState::Streaming;
+        let len = if self.is_report { 0 } else { len };
         self.thread.metrics.sent(self.method, count, len);
         Ok(())
     }

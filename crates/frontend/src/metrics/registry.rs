@@ -118,7 +118,15 @@ impl Registry {
 
     /// Returns all metrics as text, and counts the scrape.
     pub fn scrape(&self) -> String {
-        let scrapes = self.scrapes.fetch_add(1, Ordering::Relaxed);
+        let text = self.render();
+        self.scrapes.fetch_add(1, Ordering::Relaxed);
+        text
+    }
+
+    /// Returns all metrics as text, for the server's own use.
+    #[doc(hidden)]
+    pub fn render(&self) -> String {
+        let scrapes = self.scrapes.load(Ordering::Relaxed);
         let mut text = TextEncoder::default();
         self.write_grpc(&mut text);
         self.write_network(&mut text);

@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::bootstrap::{Error, disk_error};
 
+/// The events that the member has seen.
+pub(crate) const EVENTS: &str = "events.json";
 /// The [`Forced`] starts.
 pub(crate) const FORCED: &str = "forced.json";
 /// The member's [`History`], with its ids and a checksum.
@@ -27,7 +29,7 @@ pub(crate) const REPAIR_FAILED: &str = "repair-failed.json";
 /// End of the last scrub, in milliseconds since 1970.
 pub(crate) const SCRUBBED: &str = "scrubbed.json";
 /// Largest note that is read, in bytes.
-const BYTES_MAX: u64 = 1 << 20;
+const BYTES_MAX: u64 = 2 << 20;
 
 /// Flags that have had their effect on this directory, and have none at a later start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,11 +1,12 @@
 //! The warning about a large deletion, with the command that undoes it.
 use quorate_core::{Member, OwnRevision, Request};
-use quorate_insight::Insight;
+use quorate_insight::events::Kind;
 use quorate_insight::text::{escape_start, is_separator, range_text, rollback_command};
 use quorate_insight::traffic::address_text;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Operation;
 
+use super::SharedInsight;
 use super::revisions::deleted_keys;
 
 /// Number of keys from which a deletion is large. So is one of several keys that leaves no more than it takes.
@@ -26,7 +27,7 @@ pub(super) struct LargeDeletions {
 
 impl LargeDeletions {
     /// Logs a revision if a client has deleted many keys with it.
-    pub(super) fn check(&mut self, insight: &Insight, member: &Member, own: &OwnRevision) {
+    pub(super) fn check(&mut self, insight: &SharedInsight, member: &Member, own: &OwnRevision) {
         let Some(remote) = own.author.remote.filter(|_| own.events.events.len() > 1) else {
             return;
         };
@@ -34,19 +35,25 @@ impl LargeDeletions {
         if count < 2 || count < LARGE_KEYS && count < member.stores().kv.reader().keys_total() {
             return;
         }
-        let Some(skipped) = self.admit((insight.unix_time_ms)() / 1_000) else {
+        let Some(skipped) = self.admit((insight.statistics.unix_time_ms)() / 1_000) else {
             return;
         };
         let mut keys = Vec::from_iter(deleted_keys(own));
         keys.sort_unstable();
         let (revision, range) = (own.events.main, ranges_text(own, &keys));
+        let user = escape_start(own.author.user.as_bytes(), NAMED_BYTES_MAX);
+        let (remote, undo) = (address_text(remote), undo_command(&keys, revision));
+        let who = if user.is_empty() { "a client" } else { &user };
+        let text =
+            format!("{who} at {remote} has deleted {count} keys in revision {revision}: {range}");
+        (insight.recorder).add(Kind::Deletion, String::new(), text, undo.clone());
         tracing::warn!(
-            user = escape_start(own.author.user.as_bytes(), NAMED_BYTES_MAX),
-            remote = address_text(remote),
+            user,
+            remote,
             range,
             count,
             revision,
-            undo = undo_command(&keys, revision),
+            undo,
             "skipped-lines" = (skipped > 0).then_some(skipped),
             "a client has deleted many keys"
         );

@@ -1,5 +1,6 @@
-//! The node's part in the statistics: their creation, the audit lines of its own actions, and the requests of other members.
+//! The node's part in the statistics: their creation, its events, the audit lines of its own actions, and the requests of other members.
 mod deletions;
+mod events;
 mod revisions;
 
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use quorate_insight::audit::{AuditLog, Level, Line};
 use quorate_transport::RejectReason;
 use tokio::sync::{mpsc, oneshot};
 
+use self::events::Recorder;
 pub(crate) use self::revisions::RevisionLog;
 use crate::config::{AuditLevel, Config};
 use crate::crate_options::unix_time_ms;
@@ -25,11 +27,12 @@ pub type ActivityCall = (Bytes, oneshot::Sender<Bytes>);
 #[derive(Clone)]
 pub(crate) struct SharedInsight {
     pub(crate) statistics: Arc<Insight>,
+    pub(crate) recorder: Arc<Recorder>,
     calls: mpsc::Sender<ActivityCall>,
 }
 
 impl SharedInsight {
-    pub(crate) fn new(config: &Config) -> (Self, mpsc::Receiver<ActivityCall>) {
+    pub(crate) fn new(config: &Config, is_forced: bool) -> (Self, mpsc::Receiver<ActivityCall>) {
         let level = config
             .insight()
             .audit
@@ -41,7 +44,29 @@ impl SharedInsight {
             });
         let statistics = Arc::new(Insight::new(unix_time_ms, level.map(AuditLog::new)));
         let (calls, receiver) = mpsc::channel(REQUESTS_MAX);
-        (Self { statistics, calls }, receiver)
+        let recorder = Arc::new(Recorder::open(config, statistics.clone(), is_forced));
+        (
+            Self {
+                statistics,
+                recorder,
+                calls,
+            },
+            receiver,
+        )
+    }
+
+    pub(crate) fn handle_records_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
+        let malformed = |error: serde_json::Error| RejectReason::Other(error.to_string());
+        let records = self
+            .statistics
+            .records(&serde_json::from_slice(body).map_err(malformed)?);
+        Ok(serde_json::to_vec(&records).map_err(malformed)?.into())
+    }
+
+    /// Records a notice of the member.
+    pub(crate) fn note(&self, member: &Member, event: &LogEvent, is_ready: bool) {
+        self.recorder.note(&member.status(), event, is_ready);
+        self.audit(member, event);
     }
 
     pub(crate) async fn handle_activity_request(&self, body: Bytes) -> Result<Bytes, RejectReason> {
@@ -54,7 +79,7 @@ impl SharedInsight {
     }
 
     /// Writes the lines for what the member does by itself: compactions, and expiries of leases that make no revision.
-    pub(crate) fn audit(&self, member: &Member, event: &LogEvent) {
+    fn audit(&self, member: &Member, event: &LogEvent) {
         let Some(log) = &self.statistics.audit else {
             return;
         };

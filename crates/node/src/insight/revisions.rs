@@ -2,15 +2,14 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
-use std::sync::Arc;
 
 use quorate_core::{Member, OwnRevision, Request};
-use quorate_insight::Insight;
 use quorate_insight::audit::{AuditLog, KEY_BYTES_MAX, KEYS_MAX, Level, Line, last_revision};
 use quorate_insight::text::{escape_start, range_text};
 use quorate_insight::traffic::address_text;
 use quorate_mvcc::EventKind;
 
+use super::SharedInsight;
 use super::deletions::LargeDeletions;
 use crate::config::Config;
 
@@ -18,14 +17,14 @@ use crate::config::Config;
 const TAIL_BYTES: [u64; 2] = [64 << 10, 16 << 20];
 
 pub(crate) struct RevisionLog {
-    insight: Arc<Insight>,
+    insight: SharedInsight,
     /// Last revision that had a line before this start. After a crash, the member applies some of them again.
     written_until: i64,
     deletions: LargeDeletions,
 }
 
 impl RevisionLog {
-    pub(crate) fn new(config: &Config, insight: Arc<Insight>) -> Self {
+    pub(crate) fn new(config: &Config, insight: SharedInsight) -> Self {
         let audit = config.insight().audit.as_ref();
         Self {
             insight,
@@ -42,12 +41,13 @@ impl RevisionLog {
     /// Takes the member's new revisions. `begins_flush` is true if a restart may soon not apply them again.
     pub(crate) fn record(&mut self, member: &mut Member, begins_flush: bool) {
         let (revisions, skipped) = member.take_own_revisions();
-        let audit = self.insight.audit.as_ref();
+        let statistics = &self.insight.statistics;
+        let audit = statistics.audit.as_ref();
         if let Some(log) = audit.filter(|log| log.level >= Level::Writes) {
             let is_new =
                 |own: &&OwnRevision| !own.is_recovered || own.events.main > self.written_until;
             for own in revisions.iter().filter(is_new) {
-                write_line(log, (self.insight.unix_time_ms)(), own);
+                write_line(log, (statistics.unix_time_ms)(), own);
             }
             log.count_dropped(skipped);
             if begins_flush {
@@ -56,7 +56,7 @@ impl RevisionLog {
         }
         for own in revisions.into_iter().filter(|own| !own.is_recovered) {
             self.deletions.check(&self.insight, member, &own);
-            self.insight.authors.lock().add(own.events.main, own.author);
+            statistics.authors.lock().add(own.events.main, own.author);
         }
     }
 }

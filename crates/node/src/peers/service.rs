@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_auth::{AuthReader, Operation, Stage};
 use quorate_core::{CurrentStores, Error, MemberChange, MemberStatus, Submission, SubmitResult};
-use quorate_insight::service::ACTIVITY_TOPIC;
+use quorate_insight::service::{ACTIVITY_TOPIC, RECORDS_TOPIC};
 use quorate_net::Clock;
 use quorate_proto::etcdserverpb::Member;
 use quorate_proto::{LeaseId, MemberId};
@@ -308,12 +308,13 @@ impl Service for PeerService {
                 (PROMOTE_TOPIC, Some(monitor)) => monitor.handle_promote_request(&body).await,
                 (REJOIN_TOPIC, Some(monitor)) => monitor.handle_rejoin_request(&body).await,
                 (ABSENT_TOPIC, Some(monitor)) => Ok(monitor.handle_absent_request(&body)),
+                (RECORDS_TOPIC, Some(monitor)) => monitor.insight.handle_records_request(&body),
                 (ACTIVITY_TOPIC, Some(monitor)) => {
                     monitor.insight.handle_activity_request(body).await
                 }
                 (
                     REPAIR_TOPIC | STORY_TOPIC | JOIN_TOPIC | PROMOTE_TOPIC | REJOIN_TOPIC
-                    | ACTIVITY_TOPIC,
+                    | ACTIVITY_TOPIC | RECORDS_TOPIC,
                     None,
                 ) => Err(RejectReason::NotCaughtUp),
                 (quotas::QUOTA_TOPIC, _) => Ok(quotas::handle_quota_request(&this.view, body)),

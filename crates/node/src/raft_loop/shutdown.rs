@@ -9,7 +9,24 @@ use crate::error::{ExitReason, Failure};
 impl<O: ReplySink> RaftLoop<O> {
     /// Stops the member, the transport and the disk threads, and flushes the backend after a requested stop. Returns
     /// `exit_reason`, with the failed read of the database if there was one, or a fatal one if that flush fails.
-    pub(super) fn shut_down(mut self, exit_reason: ExitReason) -> ExitReason {
+    pub(super) fn shut_down(self, exit_reason: ExitReason) -> ExitReason {
+        let (recorder, view) = (
+            self.peers.monitor.insight.recorder.clone(),
+            self.member.status(),
+        );
+        let exit_reason = self.stop_all(exit_reason);
+        recorder.close(&view, &exit_reason);
+        exit_reason
+    }
+
+    /// Logs the damage that was found since the last call, and that the member gets around.
+    pub(super) fn log_damage(&self) {
+        for error in self.member.stores().backend.take_damage_reports() {
+            tracing::error!(error, "the database is damaged; the member goes on");
+        }
+    }
+
+    fn stop_all(mut self, exit_reason: ExitReason) -> ExitReason {
         if let ExitReason::Fatal(Failure::Panic) = exit_reason {
             // The member may be half changed, so nothing more of it is sent or stored.
             self.peers.transport.stop();

@@ -65,6 +65,11 @@ impl Repairs {
         times.filter(|ms| *ms <= unix_time_ms).max()
     }
 
+    /// Returns the time, the fault and the cause of each repair.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (u64, Fault, &str)> {
+        self.0.iter().map(|r| (r.unix_time_ms, r.fault, &*r.cause))
+    }
+
     /// Adds a repair.
     pub fn add(&mut self, fault: Fault, cause: &str, unix_time_ms: u64) {
         self.0.push(Repaired {

@@ -1,8 +1,9 @@
 //! Lines of the audit log for calls. A call that makes a revision has the line of that revision, which the raft loop writes.
 use bytes::Bytes;
 use quorate_core::Author;
-use quorate_frontend::{Call, Method};
+use quorate_frontend::{Call, InsightMethod, Method};
 use quorate_insight::audit::{AuditLog, KEY_BYTES_MAX, KEYS_MAX, Level, Line};
+use quorate_insight::operator::DeletedKeysRequest;
 use quorate_insight::text::{escape_start, range_text};
 use quorate_insight::traffic::address_text;
 use quorate_proto::etcdserverpb as pb;
@@ -90,6 +91,11 @@ pub(super) fn write_line(
         observed.call.insight.map(|own| format!("Insight{own:?}")),
     );
     let target = match (method, head) {
+        _ if observed.call.insight == Some(InsightMethod::DeletedKeys) => {
+            let request = prost::Message::decode(observed.body.clone());
+            let request: DeletedKeysRequest = request.unwrap_or_default();
+            escape_start(&request.prefix, KEY_BYTES_MAX)
+        }
         _ if own.is_some() => prost::Message::decode(observed.body.clone()).map_or_else(
             |_| String::new(),
             |json: Bytes| escape_start(&json, KEY_BYTES_MAX),

@@ -151,6 +151,7 @@ impl Console {
         }
         let session = Session {
             source: self.options.name.clone(),
+            user: String::new(),
             has_login,
             allows_edits: self.options.allows_edits,
             release: env!("CARGO_PKG_VERSION"),

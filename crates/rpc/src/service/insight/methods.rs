@@ -1,4 +1,5 @@
 //! The service `quorate.Insight`. With authentication, `History` needs the permission to read its key, and all else the role `root`.
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,21 +10,21 @@ use prost::Message as _;
 use quorate_auth::Operation;
 use quorate_core::{DatedMark, MemberStatus, TimeMark};
 use quorate_frontend::{Call, Code, InsightMethod, Message, Status, UnaryResponse};
-use quorate_insight::Insight;
 use quorate_insight::query::prefix_request;
 use quorate_insight::service::{
-    ActivityRequest, Backups, Binary, History, HistoryRequest, MemberActivity, SpaceRequest,
-    Version,
+    ACTIVITY_TOPIC, ActivityRequest, Backups, Binary, History, HistoryRequest, MemberActivity,
+    RecordsRequest, SpaceRequest, Version,
 };
 use quorate_insight::space::{Node, ROOT_BYTES_MAX, Sizes, Space, TreeBuilder};
 use quorate_insight::text::unescape;
+use quorate_insight::{Insight, select_metrics};
 use quorate_mvcc::{Error, KeyRange, Reader};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::{MemberId, etcdserverpb as pb};
 use serde::de::DeserializeOwned;
 use serde_json::to_string;
 
-use super::{ActivityCalls, MemberError, Observer, reserve};
+use super::{ActivityCalls, MemberError, Observer, operator, reserve};
 use crate::service::context::Context;
 use crate::service::maintenance::status_of;
 
@@ -39,10 +40,15 @@ const REPORT_VALUES: usize = 3;
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn parse<R: DeserializeOwned>(body: Bytes) -> Result<R, Status> {
-    let request = String::decode(body)
-        .ok()
-        .and_then(|json| serde_json::from_str(&json).ok());
-    request.ok_or_else(|| Status::new(Code::InvalidArgument, "the request is malformed"))
+    serde_json::from_str(&decode::<String>(body)?).map_err(|_| malformed())
+}
+
+fn decode<R: prost::Message + Default>(body: Bytes) -> Result<R, Status> {
+    R::decode(body).map_err(|_| malformed())
+}
+
+fn malformed() -> Status {
+    Status::new(Code::InvalidArgument, "the request is malformed")
 }
 
 /// Handles a call.
@@ -75,14 +81,33 @@ pub(in crate::service) fn serve(
                 admit().await?,
                 to_string(&backups(&context, observer, &call).await?),
             ),
-            InsightMethod::History => return history(&context, &call, parse(body)?).await,
+            InsightMethod::History => {
+                return history(&context, observer, &call, parse(body)?).await;
+            }
+            InsightMethod::Events => {
+                let (permit, request) = (admit().await?, decode(body)?);
+                return Ok(operator::events(&context, observer, request)
+                    .await
+                    .with_permit(permit));
+            }
+            InsightMethod::LastDay => {
+                let permit = admit().await?;
+                return Ok(operator::last_day(&context, observer)
+                    .await
+                    .with_permit(permit));
+            }
+            InsightMethod::DeletedKeys => {
+                return operator::deleted_keys(&context, &call, decode(body)?).await;
+            }
         };
         Ok(Message::encode(&json.unwrap_or_default()).with_permit(permit))
     })
 }
 
-async fn catch_up(context: &Context) {
-    let _ = tokio::time::timeout(READ_INDEX_TIMEOUT, context.read_index()).await;
+/// Waits until the member has all that is committed. Returns true if it has no leader that could confirm this.
+async fn catch_up(context: &Context) -> bool {
+    let read = tokio::time::timeout(READ_INDEX_TIMEOUT, context.read_index()).await;
+    !matches!(read, Ok(Ok(_)))
 }
 
 async fn space(
@@ -98,7 +123,7 @@ async fn space(
             "the prefix is longer than 8 KiB",
         ));
     }
-    catch_up(context).await;
+    let is_stale = catch_up(context).await;
     let (reader, file, now_ms) = (
         context.reader().clone(),
         context.stores().backend.sizes(),
@@ -119,6 +144,7 @@ async fn space(
     let (before, window_ms) = since.map_or((revision, 0), |mark| {
         (mark.revision, now_ms.saturating_sub(mark.time_ms))
     });
+    let status = status_of(context);
     let walk = move || sum_up(&reader, &prefix, before, revision);
     Ok(Space {
         root: context.pool(call).hash_store(walk).await?,
@@ -127,6 +153,9 @@ async fn space(
         revision,
         file_bytes: i64::try_from(file.total_bytes).unwrap_or(0),
         free_bytes: i64::try_from(file.total_bytes.saturating_sub(file.in_use_bytes)).unwrap_or(0),
+        quota_bytes: status.db_size_quota,
+        is_full: status.errors.iter().any(|error| error.contains("NOSPACE")),
+        is_stale,
     })
 }
 
@@ -152,6 +181,7 @@ fn sum_up(reader: &Reader, prefix: &[u8], before: i64, now: i64) -> Node {
 
 async fn history(
     context: &Context,
+    observer: &Observer,
     call: &Call,
     request: HistoryRequest,
 ) -> Result<Message, Status> {
@@ -160,15 +190,34 @@ async fn history(
         ..pb::RangeRequest::default()
     };
     quorate_mvcc::validate::range(&read)?;
-    catch_up(context).await;
-    context.authorize(&context.identity(call).await?, &Operation::Range(&read))?;
+    let is_stale = catch_up(context).await;
+    let identity = context.identity(call).await?;
+    context.authorize(&identity, &Operation::Range(&read))?;
     let permit = reserve(context, call, HISTORY_VALUES).await?;
     let (reader, view) = (context.reader().clone(), context.handles.view.clone());
     let list = move || {
-        let json = to_string(&versions(&reader, &marks_of(&view), &read.key, &request)?);
-        Ok(Message::encode(&json.unwrap_or_default()).with_permit(permit))
+        Ok((
+            versions(&reader, &marks_of(&view), &read.key, &request)?,
+            permit,
+        ))
     };
-    context.pool(call).step(list).await
+    let (mut history, permit) = context.pool(call).step(list).await?;
+    history.is_stale = is_stale;
+    if context
+        .authorize(&identity, &Operation::Maintenance)
+        .is_ok()
+    {
+        let revisions = history.versions.iter().map(|version| version.revision);
+        let request = RecordsRequest::Authors(revisions.collect());
+        let (found, _) = operator::gather(context, observer, &request).await;
+        let mut authors = BTreeMap::from_iter(found.into_iter().flat_map(|(_, told)| told.authors));
+        for version in &mut history.versions {
+            version.author = authors.remove(&version.revision);
+        }
+    }
+    let encode =
+        move || Ok(Message::encode(&to_string(&history).unwrap_or_default()).with_permit(permit));
+    context.pool(call).step(encode).await
 }
 
 fn versions(
@@ -224,6 +273,7 @@ fn version(
             kv.value.into()
         }),
         is_omitted: is_omitted && kv.version > 0,
+        author: None,
     }
 }
 
@@ -263,7 +313,11 @@ async fn activities(
             id if id == context.handles.view.member_id() => {
                 own_activity(context, &observer.insight, request)
             }
-            id => match observer.link.ask_member(id, body.clone()).await {
+            id => match observer
+                .link
+                .ask_member(id, ACTIVITY_TOPIC, body.clone())
+                .await
+            {
                 Ok(json) => serde_json::from_slice(&json)
                     .unwrap_or_else(|_| failed("its response is malformed", false)),
                 Err(MemberError::Foreign) => failed("it is etcd or an earlier release", true),
@@ -290,8 +344,18 @@ pub(super) fn own_activity(
         ActivityRequest::Heat(span) => own.heat = insight.traffic.lock().heat(now_ms, span),
         ActivityRequest::Slow => own.slow_calls = insight.slow_calls.report(now_ms),
         ActivityRequest::Health => {
+            env!("CARGO_PKG_VERSION").clone_into(&mut own.release);
             own.status = Binary(status_of(context).encode_to_vec());
-            own.metrics = context.registry.scrape();
+            own.metrics = select_metrics(&context.registry.render());
+            let day = insight.day.lock();
+            let latencies = day.earlier_metrics().split_inclusive('\n');
+            let latencies =
+                latencies.filter(|line| line.contains("fsync") || line.contains("round_trip"));
+            own.earlier_metrics = day.is_sampled().then(|| latencies.collect());
+            drop(day);
+            let view = &context.handles.view;
+            let (applied, revision) = (view.applied(), context.reader().current_revision());
+            own.settled = (view.appended() == applied).then_some((applied, revision));
             own.newest_unix_ms = marks_of(&context.handles.view)
                 .last()
                 .map(|d| d.mark.time_ms);

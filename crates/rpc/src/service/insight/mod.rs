@@ -8,6 +8,7 @@
 //! | `audit.rs` | writes its line |
 //! | `v2.rs` | does all that for the v2 API |
 //! | `methods.rs` | serves `quorate.Insight` |
+//! | `operator.rs` | serves `quorate.v1.Operator`, and samples the day |
 //! | `console.rs` | serves the console |
 mod audit;
 mod call;
@@ -15,6 +16,7 @@ mod call;
 mod console;
 mod methods;
 mod observer;
+mod operator;
 mod request;
 mod v2;
 
@@ -88,6 +90,7 @@ pub trait InsightLink: Send + Sync {
     fn ask_member(
         &self,
         id: MemberId,
+        topic: &'static str,
         body: Bytes,
     ) -> Pin<Box<dyn Future<Output = Result<Bytes, MemberError>>>>;
 
@@ -120,6 +123,10 @@ pub(super) fn start(
             options.insight.clone(),
             calls,
         ));
+        if options.keeps_statistics {
+            let sampler = operator::sample_day(context.clone(), options.insight.clone());
+            tokio::task::spawn_local(sampler);
+        }
     }
     #[cfg(feature = "console")]
     if let Some(options) = &options.console {

@@ -1,0 +1,70 @@
+//! The checks of slow disks and links.
+
+use super::{Examined, Report};
+use crate::Metrics;
+
+/// Histograms with the bound in seconds below which 99 % of their observations should lie, their check, and what they measure.
+const LATENCIES: [(&str, f64, &str, &str); 2] = [
+    (
+        "etcd_disk_wal_fsync_duration_seconds",
+        0.128,
+        "disk",
+        "syncs of the log",
+    ),
+    (
+        "etcd_network_peer_round_trip_time_seconds",
+        0.2048,
+        "link",
+        "round trips to other members",
+    ),
+];
+/// Smallest number of slow observations that is no accident.
+const SLOW_MIN: f64 = 5.0;
+
+impl Report {
+    pub(super) fn check_latencies(&mut self, examined: &Examined, metrics: &Metrics) {
+        let (before, time) = match &examined.earlier_metrics {
+            Some(earlier) => (earlier, "in the last minutes"),
+            None => (&Metrics::default(), "since its start"),
+        };
+        for (histogram, bound, check, what) in LATENCIES {
+            let (all, slow) = metrics.count_above(before, histogram, bound);
+            if slow >= SLOW_MIN && slow > 0.01 * all {
+                let ms = bound * 1e3;
+                let problem = format!("{slow} of {all} {what} {time} took over {ms:.0} ms");
+                let remedy = format!(
+                    "see whether that lasts; to move it, run: {}",
+                    examined.replacement()
+                );
+                self.add(check, Some(examined), problem, &remedy).run("top");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_disk_is_found_only_while_it_lasts() {
+        let syncs = |fast, all| {
+            let name = "etcd_disk_wal_fsync_duration_seconds_bucket";
+            Metrics::parse(&format!(
+                "{name}{{le=\"0.128\"}} {fast}\n{name}{{le=\"+Inf\"}} {all}"
+            ))
+        };
+        for (earlier, now, count) in [
+            (syncs(9_000, 9_000), syncs(9_000, 9_006), 1),
+            (syncs(0, 100), syncs(50, 150), 0),
+        ] {
+            let examined = Examined {
+                earlier_metrics: Some(earlier),
+                ..Examined::unseen(Default::default(), String::new())
+            };
+            let mut report = Report::default();
+            report.check_latencies(&examined, &now);
+            assert_eq!(report.findings.len(), count);
+        }
+    }
+}

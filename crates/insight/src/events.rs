@@ -1,0 +1,165 @@
+//! The events that a member has seen, and those of a cluster.
+use std::collections::BTreeMap;
+
+use crate::operator::Event;
+
+/// Most events of each kind, so that a flood of one pushes out no other.
+const EVENTS_MAX: usize = 128;
+/// Most bytes of a text.
+const TEXT_BYTES_MAX: usize = 400;
+
+/// Kind of an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// The member has started.
+    Start,
+    /// It has stopped or failed.
+    Stop,
+    /// There is a new leader, or none.
+    Election,
+    /// An alarm was raised or has ended.
+    Alarm,
+    /// The list of the members has changed.
+    Member,
+    /// The member has replaced its data.
+    Repair,
+    /// A client has deleted many keys.
+    Deletion,
+}
+
+impl Kind {
+    const ALL: [Self; 7] = [
+        Self::Start,
+        Self::Stop,
+        Self::Election,
+        Self::Alarm,
+        Self::Member,
+        Self::Repair,
+        Self::Deletion,
+    ];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Start => "start",
+            Self::Stop => "stop",
+            Self::Election => "election",
+            Self::Alarm => "alarm",
+            Self::Member => "member",
+            Self::Repair => "repair",
+            Self::Deletion => "deletion",
+        }
+    }
+
+    /// Creates an event of this kind. `text` must be [escaped](crate::text::escape).
+    #[must_use]
+    pub fn event(self, unix_ms: u64, mut text: String) -> Event {
+        if text.len() > TEXT_BYTES_MAX {
+            text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+            text.push('…');
+        }
+        Event {
+            unix_ms,
+            kind: self.name().to_owned(),
+            text,
+            ..Event::default()
+        }
+    }
+}
+
+/// Events of one member, in the order in which it has seen them.
+#[derive(Debug, Default)]
+pub struct EventLog(Vec<Event>);
+
+impl EventLog {
+    /// Continues stored events.
+    #[must_use]
+    pub fn new(stored: Vec<Event>) -> Self {
+        let mut log = Self::default();
+        let is_known = |event: &Event| Kind::ALL.iter().any(|kind| kind.name() == event.kind);
+        for event in stored.into_iter().filter(is_known) {
+            log.add(event);
+        }
+        log
+    }
+
+    /// Adds an event, and returns true, unless there is one with its id.
+    pub fn add(&mut self, event: Event) -> bool {
+        if !event.id.is_empty() && self.0.iter().any(|known| known.id == event.id) {
+            return false;
+        }
+        let mut same = (0..self.0.len()).filter(|at| self.0[*at].kind == event.kind);
+        if let Some(oldest) = same.next().filter(|_| same.count() + 1 >= EVENTS_MAX) {
+            self.0.remove(oldest);
+        }
+        self.0.push(event);
+        true
+    }
+
+    /// Returns all events.
+    #[must_use]
+    pub fn all(&self) -> &[Event] {
+        &self.0
+    }
+
+    /// Returns true if the last start has no stop.
+    #[must_use]
+    pub fn has_open_run(&self) -> bool {
+        let ends = [Kind::Start, Kind::Stop].map(Kind::name);
+        let last = self.0.iter().rfind(|event| ends.contains(&&*event.kind));
+        last.is_some_and(|event| event.kind == Kind::Start.name())
+    }
+}
+
+/// Joins the events of members, which come with their names. One that several have seen appears once, with its earliest time.
+#[must_use]
+pub fn merge(members: impl IntoIterator<Item = (String, Vec<Event>)>) -> Vec<Event> {
+    let named = members
+        .into_iter()
+        .flat_map(|(name, events)| (events.into_iter()).map(move |event| (name.clone(), event)));
+    let mut named = Vec::from_iter(named);
+    named.sort_by_key(|(_, event)| event.unix_ms);
+    let (mut all, mut places) = (Vec::<Event>::new(), BTreeMap::new());
+    for (name, event) in named {
+        let at = match event.id.is_empty() {
+            true => all.len(),
+            false => *places.entry(event.id.clone()).or_insert(all.len()),
+        };
+        all.extend((at == all.len()).then_some(event));
+        all[at].members.push(name);
+    }
+    all.iter_mut().for_each(|event| event.members.sort());
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flood_of_one_kind_pushes_out_no_other() {
+        let mut log = EventLog::default();
+        log.add(Kind::Start.event(0, "é".repeat(999)));
+        for unix_ms in 1..1_000 {
+            log.add(Kind::Deletion.event(unix_ms, String::new()));
+        }
+        let all = log.all();
+        assert_eq!((all.len(), all[1].unix_ms), (129, 872));
+        assert!(log.has_open_run() && all[0].text.len() == 403);
+    }
+
+    #[test]
+    fn shared_event_appears_once_with_its_first_time() {
+        let elected = |unix_ms| Event {
+            id: "term 2".to_owned(),
+            ..Kind::Election.event(unix_ms, String::new())
+        };
+        let started = Kind::Start.event(5, String::new());
+        let all = merge([
+            ("late".to_owned(), vec![started.clone(), elected(90)]),
+            ("prompt".to_owned(), vec![started, elected(10)]),
+        ]);
+        let found = Vec::from_iter(all.iter().map(|e| (e.unix_ms, e.members.join(" "))));
+        let expected = [(5, "late"), (5, "prompt"), (10, "late prompt")];
+        assert_eq!(found, expected.map(|(ms, names)| (ms, names.to_owned())));
+    }
+}

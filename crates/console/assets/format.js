@@ -28,7 +28,7 @@ export function amount(value) {
 export const rate = (value) => `${amount(value)}/s`;
 
 /** @param {number | null | undefined} value */
-export const bytes = (value) => (value == null ? NONE : scaled(Math.round(value), 1024, [" B", " KiB", " MiB", " GiB", " TiB"]));
+export const bytes = (value) => (value == null ? NONE : scaled(Math.round(value), 1000, [" B", " kB", " MB", " GB", " TB"]));
 
 /** @param {number} value */
 export const byteRate = (value) => `${bytes(value)}/s`;

@@ -1,5 +1,6 @@
 // Start of the console, and who may use it.
 import { asCallError, call, forgetSecret, hasToken, setToken, takeSecret, whenUnauthorized } from "./api.js";
+import { dropDraft } from "./draft.js";
 import { html } from "./html.js";
 import { Failure } from "./parts/states.js";
 import { Shell } from "./shell.js";
@@ -53,7 +54,11 @@ function Console() {
   if (error) return html`<${Gate}><${Failure} error=${error} retry=${open} /><//>`;
   if (!session) return null;
   if (asksLogin) return html`<${Login} source=${session.source} hasExpired=${hasExpired} enter=${enter} />`;
-  return html`<${Shell} session=${session} user=${user} leave=${() => leave(false)} />`;
+  const logOut = () => {
+    if (user) dropDraft();
+    leave(false);
+  };
+  return html`<${Shell} session=${session} user=${user} leave=${logOut} />`;
 }
 
 takeSecret();

@@ -1,17 +1,17 @@
 // Responses of the API. `src/api.rs` lists the calls.
 
-interface Session { source: string; has_login: boolean; allows_edits: boolean; release: string }
+interface Session { source: string; user: string; has_login: boolean; allows_edits: boolean; release: string }
 
 type Counter = "reads" | "proposals" | "events" | "received_bytes" | "sent_bytes" | "cpu_seconds";
 type Histogram = "request" | "log_sync" | "round_trip";
 type Bucket = [bound: number | null, count: number];
 interface MemberStatus {
-  is_leader: boolean; version: string; term: number; revision: number; lag_entries: number;
+  is_leader: boolean; leader: string; version: string; term: number; revision: number; lag_entries: number;
   file_bytes: number; used_bytes: number; quota_bytes: number; errors: string[];
 }
 interface Member {
   id: string; name: string; client_urls: string[]; peer_urls: string[]; is_learner: boolean; is_only_connected: boolean;
-  error: string | null; status: MemberStatus | null; memory_bytes: number | null; watchers: number | null; keys: number | null;
+  release: string | null; error: string | null; status: MemberStatus | null; memory_bytes: number | null; watchers: number | null; keys: number | null;
   counters: Record<Counter, number | null>; histograms: Record<Histogram, Bucket[] | null>;
 }
 type Severity = "ok" | "warning" | "critical";
@@ -29,6 +29,7 @@ interface SpaceNode {
 }
 interface Space {
   root: SpaceNode; rows: SpaceNode[]; has_history: boolean; window_ms: number; revision: number; file_bytes: number; free_bytes: number;
+  quota_bytes: number; is_full: boolean;
 }
 
 interface Counts { reads: number; writes: number; bytes: number; scanned: number; events: number }
@@ -52,11 +53,12 @@ interface SlowCall {
 
 interface KeyEntry { name: string; keys?: number; revision?: number; version?: number }
 interface KeyLevel { entries: KeyEntry[]; keys: number; next: string | null }
-interface Value { format: "kubernetes" | "json" | "text" | "binary"; text: string; bytes: number; has_hidden_data: boolean; is_cut: boolean }
+interface Value { format: "kubernetes" | "json" | "text" | "binary"; text: string; bytes: number; has_hidden_data: boolean; is_cut: boolean; manager: string | null }
+interface Author { user: string; address: string; method: string }
 type DiffLine = [sign: "+" | "-" | " " | "@", text: string];
 interface Version {
   revision: number; unix_ms: number | null; change: "created" | "changed" | "deleted"; version: number; lease: string | null;
-  value: Value | null; diff: DiffLine[] | null; is_diff_cut: boolean; is_omitted: boolean;
+  value: Value | null; author: Author | null; diff: DiffLine[] | null; diff_note: string | null; is_diff_cut: boolean; is_omitted: boolean;
 }
 interface KeyHistory { editable_text: string | null; versions: Version[]; has_more: boolean; has_deletions: boolean; compact_revision: number }
 interface Change { key: string; revision: number; is_deletion: boolean }
@@ -68,7 +70,21 @@ interface Role { name: string; permissions: { type: string; keys: string }[]; pe
 interface Restorable { cluster_id: string; timeline: string; revisions: [number, number]; unix_ms: [number, number]; note: string }
 interface Backups { url: string; bytes: number; ranges: Restorable[]; problems: string[]; rehearsed_ms: [number, number] | null }
 
+interface Access { is_root: boolean; ranges: string[] }
+interface ClusterEvent { unix_ms: number; kind: string; text: string; command: string; members: string[] }
+interface Sample {
+  unix_ms: number; reads: number; writes: number; bytes: number; request_p99: number; log_sync_p99: number; cpu: number;
+  memory_bytes: number; database_bytes: number;
+}
+interface MemberDay { name: string; samples: Sample[]; periods: { unix_ms: number; clients: (Client & Counts)[] }[] }
+
 interface Responses {
+  access: Access;
+  day: { events: ClusterEvent[]; members: MemberDay[]; missing: string[] };
+  value: { base64: string };
+  compare: { diff: DiffLine[]; is_same: boolean; is_cut: boolean };
+  deleted: { keys: { name: string; revision: number }[]; next: string | null };
+  restore: { revision: number };
   session: Session;
   login: { token: string };
   verdict: Verdict | null;

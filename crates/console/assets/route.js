@@ -29,7 +29,8 @@ export function href(view, query = {}) {
 /** Returns the current address with some fields changed. @param {Query} changes */
 export function hrefWith(changes) {
   const { view, query } = current();
-  return href(view, { ...query, ...changes });
+  // The version to compare with belongs to a key.
+  return href(view, { ...query, ...("key" in changes ? { base: "" } : {}), ...changes });
 }
 
 /** @param {Query} changes */

@@ -1,14 +1,17 @@
 // The frame around the views: navigation and its keys.
+import { call } from "./api.js";
 import { html } from "./html.js";
+import { useLoad } from "./load.js";
 import { Icon } from "./parts/icon.js";
 import { Page } from "./parts/page.js";
 import { Empty } from "./parts/states.js";
-import { VerdictBanner } from "./parts/verdict.js";
+import { useVerdict, VerdictBanner } from "./parts/verdict.js";
 import { href, useRoute } from "./route.js";
 import { toggleTheme } from "./theme.js";
 import { useErrorBoundary, useLayoutEffect } from "./vendor/hooks.js";
 import { BackupsView } from "./views/backups.js";
 import { ClusterView } from "./views/cluster.js";
+import { DayView } from "./views/day.js";
 import { KeysView } from "./views/keys.js";
 import { LeasesView } from "./views/leases.js";
 import { SlowView } from "./views/slow.js";
@@ -21,6 +24,7 @@ const VIEWS = [
   { name: "space", title: "Space", View: SpaceView },
   { name: "traffic", title: "Traffic", View: TrafficView },
   { name: "slow", title: "Slow calls", View: SlowView },
+  { name: "day", title: "Last day", View: DayView },
   { name: "keys", title: "Keys", View: KeysView, group: "Browse" },
   { name: "leases", title: "Leases", View: LeasesView },
   { name: "users", title: "Users and roles", View: UsersView },
@@ -52,6 +56,12 @@ const Unknown = () => html`
 /** @param {{session: Session, user: string, leave: () => void}} props */
 export function Shell({ session, user, leave }) {
   const { view, query } = useRoute();
+  const [verdict, name] = [useVerdict(), user || session.user];
+  const access = useLoad(async (signal) => (name ? call("access", { name }, signal) : undefined), [name]).data;
+  // The first view needs the role root.
+  useLayoutEffect(() => {
+    if (access && !access.is_root && view === "cluster") location.replace(href("keys"));
+  }, [access]);
   const shown = VIEWS.find(({ name }) => name === view);
   useLayoutEffect(() => {
     addEventListener("keydown", onShortcut);
@@ -88,8 +98,8 @@ export function Shell({ session, user, leave }) {
         </footer>
       </aside>
       <main tabindex="-1" data-view=${view}>
-        <${VerdictBanner} />
-        <${Boundary} key=${view}><${shown?.View ?? Unknown} query=${query} session=${session} /><//>
+        <${VerdictBanner} verdict=${verdict} />
+        <${Boundary} key=${view}><${shown?.View ?? Unknown} query=${query} session=${session} user=${name} access=${access} verdict=${verdict} /><//>
       </main>
     </div>`;
 }

@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import { FOREIGN_HOST } from "./chromium.js";
 import { PASSWORD, PREFIX, TEXT_KEY, USER } from "./data.js";
-import { MARKUP, MEMBER_NAME, Member, post } from "./member.js";
+import { base64, MARKUP, MEMBER_NAME, Member, post } from "./member.js";
 import { start, until } from "./processes.js";
 import { address } from "./views.js";
 
@@ -59,10 +59,13 @@ export const tests = {
     const tab = await visit(guarded.console);
     await logIn(tab, USER);
     await tab.sees(".sidebar", USER);
-    for (const view of ["space", "traffic", "slow", "users", "backups", "cluster", "keys"]) {
+    await tab.sees("main[data-view=keys] [role=treeitem]", "text");
+    for (const view of ["space", "traffic", "slow", "day", "users", "backups", "cluster"]) {
       await tab.goTo(guarded.console + address(view));
       await tab.sees(`main[data-view=${view}] .empty`, "Permission denied");
     }
+    await tab.goTo(guarded.console + address("keys", { prefix: "/private/" }));
+    await tab.sees(".empty", "Permission denied");
     await tab.fill("#prefix", PREFIX);
     await tab.press("Enter");
     await tab.click("[role=treeitem]", "text");
@@ -104,7 +107,11 @@ export const tests = {
     await guarded.put(key, "theirs");
     await tab.sees(".code", "theirs");
     await submit();
+    await tab.sees("dialog .added", "stale");
+    await submit();
     await tab.sees("dialog [role=alert]", "Nothing was written");
+    await tab.click("dialog button", "Back");
+    await tab.sees("dialog textarea");
     assert.deepEqual([await guarded.read(key), await tab.run(() => document.querySelector("textarea").value)], ["theirs", "stale"]);
     await tab.press("Escape");
     await tab.lacks("dialog");
@@ -112,11 +119,61 @@ export const tests = {
     await tab.click("button", "Edit");
     await tab.fill("dialog textarea", "fresh");
     await submit();
+    await tab.sees("dialog .removed", "theirs");
+    await submit();
+    await tab.lacks("dialog");
     await tab.sees(".code", "fresh");
     await tab.click("button", "Delete");
     await submit();
     await tab.sees(".contents", "Deleted");
     assert.equal(await guarded.read(key), undefined);
+  },
+
+  async "edits: broken JSON is named, and a draft outlasts a reload"({ guarded, visit }) {
+    const key = `${PREFIX}draft`;
+    await guarded.put(key, '{"a":1}');
+    const tab = await visit(guarded.console + address("keys", { key }));
+    await logIn(tab, USER);
+    await tab.click("button", "Edit");
+    await tab.fill("dialog textarea", '{"a":');
+    await tab.sees("dialog [role=status]", "not valid JSON");
+    await tab.reload();
+    await logIn(tab, USER);
+    await tab.sees("dialog textarea");
+    assert.equal(await tab.run(() => document.querySelector("textarea").value), '{"a":');
+    await tab.click("dialog [type=submit]");
+    await tab.sees("dialog [type=submit]", "Save anyway");
+    await tab.click("dialog button", "Cancel");
+    await tab.lacks("dialog");
+    assert.deepEqual([await guarded.read(key), await tab.run(() => sessionStorage.length)], ['{"a":1}', 0]);
+  },
+
+  async "versions: authors, any two compared, the stored bytes, and a deleted key restored"({ guarded, visit }) {
+    const [key, revisions] = [`/restored/${MARKUP}`, []];
+    for (const value of ["first", "second", "third"]) revisions.push(await guarded.put(key, value));
+    await guarded.call("kv/deleterange", { key: base64(key) });
+    const tab = await visit(guarded.console + address("keys", { prefix: "/restored/" }));
+    await logIn(tab, "root");
+    await tab.click(".choice a", "Deleted");
+    await tab.click(".found a", key);
+    await tab.sees(".contents", "by root at 127.0.0.1:");
+    await tab.goTo(guarded.console + address("keys", { key, revision: revisions[2], base: revisions[0], tab: "difference" }));
+    await tab.sees(".removed", "first");
+    await tab.sees(".added", "third");
+    await tab.click(".versions a", "created");
+    await tab.sees(".empty", "The value is the same");
+    await tab.run(() => {
+      HTMLAnchorElement.prototype.click = () => {};
+      URL.createObjectURL = (blob) => void blob.text().then((text) => Object.assign(window, { saved: text }));
+      navigator.clipboard.writeText = async (text) => Object.assign(window, { copied: text });
+    });
+    await tab.click("button", "Download");
+    await tab.click("button", "Copy");
+    await tab.until("the value", () => window.saved === "first" && window.copied === "first");
+    await tab.click("button", "Restore this version");
+    await tab.click("dialog [type=submit]");
+    await tab.lacks("dialog");
+    assert.equal(await guarded.read(key), "first");
   },
 
   async "another origin and a foreign host get nothing"({ programs, visitForeign }) {

@@ -78,6 +78,20 @@ export const tests = {
     await tab.sees("tbody .stack i");
   },
 
+  async "last day: events, charts and clients"({ open, visit }) {
+    const tab = await visit(open.console + address("day"));
+    await tab.sees("table[aria-label=Events]", `${MEMBER_NAME} has started`);
+    await tab.sees("table[aria-label='Top clients']", "127.0.0.1");
+    const day = JSON.parse((await post(`${open.console}api/day`, {})).text);
+    const sample = (minute) => ({ unix_ms: Date.now() - minute * 60_000, reads: 77, writes: minute % 60, bytes: 0, request_p99: 0, log_sync_p99: 0, cpu: 0, memory_bytes: 1, database_bytes: 1 });
+    day.members[0].samples = Array.from({ length: 1440 }, (_, minute) => sample(minute));
+    day.events.push({ unix_ms: 0, kind: MARKUP, text: MARKUP, command: MARKUP });
+    await tab.stub("day", 200, day);
+    await tab.click("button", "Refresh");
+    await tab.sees(".legend", `${MEMBER_NAME}77/s`);
+    await tab.sees("td .command", MARKUP);
+  },
+
   async "keys: large versions are cut, and loaded one by one"({ programs, visit }) {
     const member = await Member.start(programs.quorate, []);
     for (const word of ["first", "second", "third"]) await member.put("/list", `${word}\n${"line\n".repeat(150_000)}`);
@@ -217,7 +231,7 @@ export const tests = {
   async "keyboard and themes"({ open, visit }) {
     const tab = await visit(open.console);
     await tab.sees("h1", "Cluster");
-    for (const [at, title] of ["Cluster", "Space", "Traffic", "Slow calls", "Keys", "Leases", "Users and roles", "Backups"].entries()) {
+    for (const [at, title] of ["Cluster", "Space", "Traffic", "Slow calls", "Last day", "Keys", "Leases", "Users and roles", "Backups"].entries()) {
       await tab.press(String(at + 1));
       await tab.sees("h1", title);
       await tab.sees("nav [aria-current=page]", title);

@@ -5,6 +5,8 @@
 //! | `session` | | [`Session`] |
 //! | `login` | `name`, `password` | `token`, for the field `Authorization` |
 //! | `verdict` | | the doctor's verdict if it is critical, or null. It needs neither a login nor a quorum |
+//! | `access` | `name` | `is_root`, and the `ranges` that this user may read |
+//! | `day` | | `events`, and the load of each member |
 //! | `cluster` | | members, the doctor's report, and counters for charts |
 //! | `space` | `prefix` | `Space`, and its `rows` |
 //! | `traffic`, `slow` | | `Traffic` or `SlowList`, with `missing` |
@@ -12,8 +14,12 @@
 //! | `keys` | `prefix`, `from` | one level of the tree, and `next` |
 //! | `search` | `prefix`, `text`, `from` | keys that contain the text, and `next` |
 //! | `history` | `key`, `before`, `count`, `shows_secrets` | versions, the first ones with values and differences |
+//! | `value` | `key`, `version` | the stored bytes of the version at that revision, in Base64 |
+//! | `compare` | `key`, `before`, `version` or else `value`, `shows_secrets` | difference from the version at `before` |
+//! | `deleted` | `prefix`, `from` | deleted keys, and `next` |
 //! | `changes` | `prefix`, `after` | [`Changes`] |
 //! | `put`, `delete` | `key`, `revision`, `value` | `revision`; 409 if the key has another one |
+//! | `restore` | `key`, `revision`, `version` | the same, after a put of that version's value |
 //! | `leases` | `offset` | a page of leases |
 //! | `users`, `backups` | | users and roles; `Backups` or null |
 //!
@@ -21,13 +27,14 @@
 mod cluster;
 mod keys;
 mod lists;
+mod versions;
 
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use quorate_insight::doctor::{Examined, Report, Severity};
 use quorate_insight::heat::Span;
 use quorate_insight::query::{self, Failure, Source};
-use quorate_insight::service::BackupsRequest;
+use quorate_insight::service::{BackupsRequest, Binary};
 use quorate_insight::space::ROOT_BYTES_MAX;
 use quorate_insight::text::{escape_start, unescape};
 use quorate_proto::etcdserverpb as pb;
@@ -35,6 +42,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use crate::access::{JSON, error_response, response};
+use crate::value::Extras;
 
 /// Codes of gRPC.
 const PERMISSION_DENIED: i32 = 7;
@@ -43,10 +51,12 @@ const UNAUTHENTICATED: i32 = 16;
 
 /// All calls, each with the memory that a member reserves for it, in multiples of its largest value. Those without any keep nothing
 /// but their request.
-pub const CALLS: [(&str, usize); 17] = [
+pub const CALLS: [(&str, usize); 23] = [
     ("session", 0),
     ("login", 0),
     ("verdict", 0),
+    ("access", 2),
+    ("day", 12),
     ("cluster", 3),
     ("space", 4),
     ("traffic", 2),
@@ -55,6 +65,10 @@ pub const CALLS: [(&str, usize); 17] = [
     ("keys", 4),
     ("search", 4),
     ("history", 12),
+    ("value", 12),
+    ("compare", 12),
+    ("deleted", 4),
+    ("restore", 8),
     ("changes", 3),
     ("put", 0),
     ("delete", 0),
@@ -123,6 +137,8 @@ pub trait Cluster: Source {
 pub struct Session {
     /// Name of the member, or the endpoints of `quoratectl`.
     pub source: String,
+    /// User of `quoratectl`, if it has a name for it.
+    pub user: String,
     /// True if users log in here: authentication is on, and a member serves the console.
     pub has_login: bool,
     /// True if keys may be changed.
@@ -185,6 +201,7 @@ struct Fields {
     before: i64,
     after: i64,
     revision: i64,
+    version: i64,
     offset: usize,
     count: Option<usize>,
     shows_secrets: bool,
@@ -236,17 +253,14 @@ async fn call(
     let unknown = || Failure::invalid("there is no such call");
     let known = CALLS.iter().find(|(known, _)| *known == name);
     let (prefix, key) = (parse_key(&fields.prefix)?, parse_key(&fields.key)?);
+    let extras = Extras {
+        secrets: fields.shows_secrets,
+        managed_fields: false,
+    };
     Ok(match known.ok_or_else(unknown)?.0 {
         "session" => json!(session),
         "login" if session.has_login => {
-            let request = pb::AuthenticateRequest {
-                name: fields.name,
-                password: fields.password,
-            };
-            let response: pb::AuthenticateResponse = cluster
-                .call("/etcdserverpb.Auth/Authenticate", request)
-                .await?;
-            json!({"token": response.token})
+            json!({"token": log_in(cluster, fields.name, fields.password).await?})
         }
         // Anybody may ask, so it tells only what `/health` and `/metrics` tell too.
         "verdict" => {
@@ -265,24 +279,30 @@ async fn call(
         "heat" => cluster::heat(cluster, fields.span).await?,
         "keys" => keys::level(cluster, &prefix, parse_key(&fields.from)?).await?,
         "search" => keys::search(cluster, &prefix, parse_key(&fields.from)?, &fields.text).await?,
+        "access" => lists::access(cluster, fields.name).await?,
+        "day" => cluster::day(cluster).await?,
         "history" => {
-            keys::history(
-                cluster,
-                &key,
-                (fields.before, fields.count),
-                fields.shows_secrets,
-            )
-            .await?
+            versions::history(cluster, &key, (fields.before, fields.count), extras).await?
         }
+        "value" => json!({"base64": Binary(versions::value(cluster, &key, fields.version).await?)}),
+        "compare" => {
+            let newer = (fields.version, fields.value);
+            versions::compare(cluster, &key, fields.before, newer, extras).await?
+        }
+        "deleted" => keys::deleted(cluster, prefix, parse_key(&fields.from)?).await?,
         "changes" if fields.after == 0 => json!(keys::begin_changes(cluster, &prefix).await?),
         "changes" => json!(cluster.changes(&prefix, fields.after).await?),
-        "put" | "delete" if !session.allows_edits => {
+        "put" | "delete" | "restore" if !session.allows_edits => {
             return Err(Failure {
                 code: PERMISSION_DENIED,
                 message: "this console is read-only".to_owned(),
             });
         }
-        "put" => keys::edit(cluster, key, fields.revision, Some(fields.value)).await?,
+        "put" => keys::edit(cluster, key, fields.revision, Some(fields.value.into())).await?,
+        "restore" => {
+            let value = versions::value(cluster, &key, fields.version).await?;
+            keys::edit(cluster, key, fields.revision, Some(value)).await?
+        }
         "delete" => keys::edit(cluster, key, fields.revision, None).await?,
         "leases" => lists::leases(cluster, fields.offset).await?,
         "users" => lists::users(cluster).await?,
@@ -293,4 +313,12 @@ async fn call(
         ),
         _ => return Err(unknown()),
     })
+}
+
+async fn log_in(cluster: &impl Cluster, name: String, password: String) -> Result<String, Failure> {
+    let request = pb::AuthenticateRequest { name, password };
+    let response: pb::AuthenticateResponse = cluster
+        .call("/etcdserverpb.Auth/Authenticate", request)
+        .await?;
+    Ok(response.token)
 }

@@ -8,6 +8,7 @@ macro_rules! files {
 
 const FILES: &[(&str, &[u8])] = files![
     "api.js",
+    "draft.js",
     "format.js",
     "html.js",
     "icon.svg",
@@ -38,7 +39,9 @@ const FILES: &[(&str, &[u8])] = files![
     "views/backups.js",
     "views/cluster-charts.js",
     "views/cluster.js",
+    "views/day.js",
     "views/key-changes.js",
+    "views/key-deleted.js",
     "views/key-detail.js",
     "views/key-editor.js",
     "views/key-search.js",

@@ -6,8 +6,10 @@
 mod access;
 mod api;
 mod assets;
+mod diff;
 mod value;
 
 pub use access::{Access, BODY_BYTES_MAX, PATH, Route, error_response};
 pub use api::{CALLS, Change, Changes, Cluster, Session, key_text, respond};
-pub use value::{Change as ValueChange, DiffLine, Format, Limits, Shown, Value, describe};
+pub use diff::DiffLine;
+pub use value::{Change as ValueChange, Extras, Format, Limits, Shown, Value, describe};

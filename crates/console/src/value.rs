@@ -1,19 +1,15 @@
 //! Values as text, and the differences between versions.
 use std::fmt::Write as _;
-use std::time::Duration;
 
-use quorate_insight::service::{History, Version};
+use quorate_insight::service::{Author, History, Version};
 use quorate_insight::text::is_invisible;
-use quorate_kubernetes::{Secrets, decode_within};
+use quorate_kubernetes::{Secrets, View, decode_as};
 use serde::Serialize;
-use similar::{ChangeTag, TextDiff};
+
+use crate::diff::{DiffLine, diff};
 
 /// Most bytes of a binary value that are shown.
 const BINARY_BYTES_MAX: usize = 16 << 10;
-/// Time after which a difference is no longer made the smallest.
-const DIFF_TIME_MAX: Duration = Duration::from_millis(100);
-/// Number of unchanged lines around a change.
-const CONTEXT_LINES: usize = 3;
 /// Deepest level of JSON that is indented.
 const INDENT_MAX: usize = 16;
 
@@ -46,6 +42,15 @@ impl Limits {
     };
 }
 
+/// Parts of a value that are shown only on request.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Extras {
+    /// The data of Secrets.
+    pub secrets: bool,
+    /// The `managedFields` of objects of Kubernetes.
+    pub managed_fields: bool,
+}
+
 /// Approximate memory of a line of a difference without its text, in bytes.
 const LINE_BYTES: usize = 128;
 
@@ -76,17 +81,25 @@ pub struct Value {
     pub has_hidden_data: bool,
     /// True if the end of the text is left out.
     pub is_cut: bool,
+    /// Manager that has changed an object of Kubernetes last.
+    pub manager: Option<String>,
 }
 
 impl Value {
-    /// Decodes a value.
+    /// Decodes a value, which was written at `revision` unless that is 0.
     #[must_use]
-    pub fn new(value: &[u8], shows_secrets: bool, limits: &Limits) -> Self {
-        let secrets = match shows_secrets {
-            true => Secrets::Show,
-            false => Secrets::Hide,
+    pub fn new(value: &[u8], revision: i64, extras: Extras, limits: &Limits) -> Self {
+        let view = View {
+            secrets: if extras.secrets {
+                Secrets::Show
+            } else {
+                Secrets::Hide
+            },
+            nodes_max: limits.nodes,
+            revision: (revision > 0).then_some(revision),
+            shows_managed_fields: extras.managed_fields,
         };
-        let decoded = decode_within(value, secrets, limits.nodes);
+        let decoded = decode_as(value, view);
         let is_text =
             |text: &&str| !text.contains(|c: char| c.is_control() && !c.is_ascii_whitespace());
         let is_json = |text: &str| {
@@ -116,7 +129,8 @@ impl Value {
             has_hidden_data: decoded
                 .as_ref()
                 .is_some_and(|object| object.has_hidden_data),
-            is_cut: end.is_none(),
+            is_cut: end.is_none() || format == Format::Binary && value.len() > BINARY_BYTES_MAX,
+            manager: decoded.and_then(|object| object.manager),
         }
     }
 }
@@ -199,33 +213,6 @@ fn dump(value: &[u8]) -> String {
     text
 }
 
-/// A line of a difference: `+`, `-`, a blank for an unchanged line, or `@` for left out ones; and its text.
-pub type DiffLine = (char, String);
-
-fn diff(old: &str, new: &str) -> Vec<DiffLine> {
-    let (old, new) = (
-        Vec::from_iter(old.split('\n')),
-        Vec::from_iter(new.split('\n')),
-    );
-    let diff = TextDiff::configure()
-        .timeout(DIFF_TIME_MAX)
-        .diff_slices(&old, &new);
-    let mut lines = Vec::new();
-    for group in diff.grouped_ops(CONTEXT_LINES) {
-        let first = group.first().map_or(0, |op| op.new_range().start);
-        lines.extend((first > 0).then(|| ('@', format!("line {}", first + 1))));
-        for change in group.iter().flat_map(|op| diff.iter_changes(op)) {
-            let sign = match change.tag() {
-                ChangeTag::Equal => ' ',
-                ChangeTag::Delete => '-',
-                ChangeTag::Insert => '+',
-            };
-            lines.push((sign, change.value().to_owned()));
-        }
-    }
-    lines
-}
-
 /// Effect of a version on its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -255,6 +242,10 @@ pub struct Shown {
     pub value: Option<Value>,
     /// Difference from the version before it, if that is a put and is known.
     pub diff: Option<Vec<DiffLine>>,
+    /// Reason why that difference has no line.
+    pub diff_note: Option<&'static str>,
+    /// Its origin, if that is known.
+    pub author: Option<Author>,
     /// True if only the beginnings of the two values are compared.
     pub is_diff_cut: bool,
     /// True if value and difference are left out. A page that begins with this version has them.
@@ -273,9 +264,11 @@ impl Shown {
                 _ => Change::Changed,
             },
             version: version.version,
-            lease: (version.lease != 0).then(|| format!("{:x}", version.lease)),
+            lease: (version.lease != 0).then(|| format!("{:016x}", version.lease)),
             value: None,
             diff: None,
+            diff_note: None,
+            author: version.author.clone(),
             is_diff_cut: false,
             is_omitted: version.version > 0,
         }
@@ -296,11 +289,11 @@ impl Shown {
 /// Describes versions, the newest first. If there are older ones, the last one is only compared with, so `history` should have one
 /// more than is wanted.
 #[must_use]
-pub fn describe(history: &History, shows_secrets: bool, limits: &Limits) -> Vec<Shown> {
+pub fn describe(history: &History, extras: Extras, limits: &Limits) -> Vec<Shown> {
     let versions = &history.versions;
     let decode = |at: usize| {
         let put = versions.get(at).filter(|version| version.version > 0)?;
-        Some(Value::new(&put.value.0, shows_secrets, limits))
+        Some(Value::new(&put.value.0, put.revision, extras, limits))
     };
     let count = versions.len() - usize::from(history.has_more && versions.len() > 1);
     let mut all = Vec::from_iter(versions[..count].iter().map(Shown::listed));
@@ -315,7 +308,15 @@ pub fn describe(history: &History, shows_secrets: bool, limits: &Limits) -> Vec<
         }
         let before = decode(at + 1);
         if let Some((old, new)) = before.as_ref().zip(value.as_ref()) {
-            shown.diff = Some(diff(&old.text, &new.text));
+            let lines = diff(&old.text, &new.text);
+            shown.diff_note =
+                lines
+                    .is_empty()
+                    .then(|| match versions[at].value == versions[at + 1].value {
+                        true => "the value is the same",
+                        false => "the values differ only in what is not shown",
+                    });
+            shown.diff = Some(lines);
             shown.is_diff_cut = old.is_cut || new.is_cut;
         }
         (shown.value, shown.is_omitted) = (std::mem::replace(&mut value, before), false);
@@ -332,13 +333,18 @@ mod tests {
 
     #[test]
     fn values_get_the_format_that_fits() {
-        let json = Value::new(br#"{"z":1.10, "a":[{},"\\\",[",2]}"#, false, &Limits::NONE);
+        let json = Value::new(
+            br#"{"z":1.10, "a":[{},"\\\",[",2]}"#,
+            0,
+            Extras::default(),
+            &Limits::NONE,
+        );
         assert_eq!(
             json.text,
             "{\n  \"z\": 1.10,\n  \"a\": [\n    {},\n    \"\\\\\\\",[\",\n    2\n  ]\n}"
         );
         let formats = [&b"{oops\n"[..], b"\x1b[2J", b"\xff"]
-            .map(|value| Value::new(value, false, &Limits::NONE).format);
+            .map(|value| Value::new(value, 0, Extras::default(), &Limits::NONE).format);
         assert_eq!(formats, [Format::Text, Format::Binary, Format::Binary]);
     }
 
@@ -358,7 +364,7 @@ mod tests {
                 has_more: true,
                 ..History::default()
             },
-            false,
+            Extras::default(),
             &Limits::NONE,
         );
         let found = Vec::from_iter(shown.into_iter().map(|shown| (shown.change, shown.diff)));
@@ -381,7 +387,7 @@ mod tests {
             ("[\"\u{202e}x\"]", "[\n  \"\\u202ex\"\n]"),
         ] {
             assert_eq!(
-                Value::new(value.as_bytes(), false, &Limits::NONE).text,
+                Value::new(value.as_bytes(), 0, Extras::default(), &Limits::NONE).text,
                 text
             );
         }

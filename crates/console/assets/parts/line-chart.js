@@ -10,12 +10,10 @@ import { useWidth } from "./width.js";
 const [HEIGHT, LEFT, TOP, BOTTOM] = [132, 62, 8, 20];
 const COLORS = 7;
 
-/** Returns a round number that is at least `value`, and whose half is round too. @param {number} value @param {number} base */
-function ceiling(value, base) {
-  const unit = base ** Math.floor(Math.log(value) / Math.log(base));
-  const decade = 10 ** Math.floor(Math.log10(value / unit));
-  const steps = ([1, 2, 3, 4, 6, 8].find((step) => step * decade * unit >= value) ?? 10) * decade;
-  return unit * (steps >= 1000 ? base : steps);
+/** Returns a round number that is at least `value`, and whose half is round too. @param {number} value */
+function ceiling(value) {
+  const decade = 10 ** Math.floor(Math.log10(value));
+  return ([1, 2, 3, 4, 6, 8].find((step) => step * decade >= value) ?? 10) * decade;
 }
 
 /** Splits points at the gaps. @param {(number[] | null)[]} points */
@@ -26,6 +24,8 @@ function runsOf(points) {
   return runs.filter((run) => run.length > 0);
 }
 
+const TICKS_MS = [1 / 3, 1, 2, 5, 15, 30, 60, 120, 240].map((minutes) => Math.round(minutes * 60_000));
+
 /**
  * @param {object} props
  * @param {string} props.title
@@ -34,19 +34,18 @@ function runsOf(points) {
  * @param {Series[]} props.series
  * @param {(value: number) => string} props.format
  * @param {number} props.least Smallest end of the scale.
- * @param {number} [props.base] 1024 for bytes.
  */
-export function LineChart({ title, times, spanMs, series, format, least, base = 1000 }) {
+export function LineChart({ title, times, spanMs, series, format, least }) {
   const { ref, width } = useWidth();
   const [pointerX, setPointerX] = useState(/** @type {number | null} */ (null));
   const known = series.flatMap(({ values }) => values.filter((value) => value !== null));
-  const [top, end, floor] = [ceiling(Math.max(least, ...known), base), times.at(-1) ?? 0, HEIGHT - BOTTOM];
+  const [top, end, floor] = [ceiling(Math.max(least, ...known)), times.at(-1) ?? 0, HEIGHT - BOTTOM];
   const x = (/** @type {number} */ time) => width - 1 - ((end - time) / spanMs) * (width - 1 - LEFT);
   const y = (/** @type {number} */ value) => floor - (value / top) * (floor - TOP);
   const distances = times.map((time) => Math.abs(x(time) - (pointerX ?? width)));
   const at = distances.indexOf(Math.min(...distances));
   const pointed = pointerX === null ? undefined : times[at];
-  const tickMs = [20_000, 60_000, 120_000].find((step) => spanMs / step <= Math.max(3, width / 110)) ?? 120_000;
+  const tickMs = TICKS_MS.find((step) => spanMs / step <= Math.max(3, width / 110)) ?? 8 * 3_600_000;
   const ticks = Array.from({ length: 16 }, (_, back) => (Math.floor(end / tickMs) - back) * tickMs);
   const color = (/** @type {number} */ number) => `series-${number % COLORS}`;
 

@@ -115,6 +115,7 @@ export function Treemap({ root, hasHistory }) {
   const { stem, parts } = partsOf(root, sizeMin);
   const told = pointed ?? root;
   return html`
+    ${stem !== root.name && html`<div class="readout"><span>Nearly all of it is in <a class="key" href=${href("space", { prefix: stem })}>${stem}</a></span></div>`}
     <div class="treemap" ref=${ref} style=${{ height: `${HEIGHT}px` }} onPointerLeave=${() => setPointed(null)}>
       ${width > 0 && squarify(parts, { x: 0, y: 0, width: width + GAP, height: HEIGHT + GAP }).map(({ node, box }) => group(node, box, stem))}
     </div>

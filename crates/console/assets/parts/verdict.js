@@ -19,8 +19,10 @@ export function Command({ text }) {
   return html`<p class="row command"><code ref=${code}>${text}</code><button type="button" onClick=${copy}>Copy</button></p>`;
 }
 
-export function VerdictBanner() {
-  const { data } = useLoad((signal) => call("verdict", {}, signal), [], 3000);
+export const useVerdict = () => useLoad((signal) => call("verdict", {}, signal), [], 3000).data;
+
+/** @param {{verdict?: Verdict | null}} props */
+export function VerdictBanner({ verdict: data }) {
   return data && html`
     <div class="notice bad verdict" role="alert">
       <${Icon} name="warning" />

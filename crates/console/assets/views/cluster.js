@@ -36,13 +36,19 @@ function lag({ status }) {
   return status.lag_entries === 0 ? "none" : `${count(status.lag_entries)} ${status.lag_entries === 1 ? "entry" : "entries"}`;
 }
 
+/** @param {Member} member */
+function product({ status, release, is_only_connected }) {
+  if (release !== null) return `Quorate ${release}`;
+  return status ? `etcd ${status.version}` : is_only_connected ? "etcd" : NONE;
+}
+
 /** @param {Member[]} members */
 const memberTable = (members) =>
   table("Members", members, [
     { title: "Name", cell: ({ name, id }) => html`<b class="clip short" title="${name} (${id})">${name || id}</b>` },
     { title: "Role", cell: role },
     { title: "Client URL", kind: "wide", cell: ({ client_urls }) => html`<span class="key muted">${client_urls.join(", ") || "not started"}</span>` },
-    { title: "Version", cell: ({ status }) => status?.version ?? NONE },
+    { title: "Version", cell: product },
     { title: "Lag", kind: "number", cell: lag },
     { title: "Watchers", kind: "number", cell: ({ watchers }) => count(watchers) },
     { title: "Memory", kind: "number", cell: ({ memory_bytes }) => bytes(memory_bytes) },
@@ -51,8 +57,8 @@ const memberTable = (members) =>
 
 /** @param {{cluster: Cluster}} props */
 function Summary({ cluster: { members, doctor } }) {
-  const leader = members.find(({ status }) => status?.is_leader);
-  const told = leader ?? members.find(({ status }) => status);
+  const leader = members.find(({ status }) => status?.is_leader) ?? members.find(({ id }) => members.some(({ status }) => status?.leader === id));
+  const told = leader?.status ? leader : members.find(({ status }) => status);
   const { tolerated_failures: spare, has_quorum, verdict } = doctor;
   const outage = has_quorum ? "Failing" : has_quorum === false ? "No quorum" : "No leader here";
   const [tone, health] = { ok: ["good", "Healthy"], warning: ["warn", "Needs attention"], critical: ["bad", outage] }[verdict.severity];
@@ -61,20 +67,20 @@ function Summary({ cluster: { members, doctor } }) {
     <div class="stats">
       <${Stat} label="Status" tone=${tone} value=${health} note="${doctor.healthy_voters} of ${plural(doctor.voters, "voter")} ${has_quorum === null ? "seen " : ""}healthy" />
       <${Stat} label="Survives" value=${spare === null ? NONE : plural(spare, "more failure")} note="Quorum is ${Math.floor(doctor.voters / 2) + 1}" />
-      <${Stat} label="Leader" value=${leader?.name ?? (members.every((member) => !member.is_only_connected) ? "None" : "Unknown")}
+      <${Stat} label="Leader" value=${leader?.name ?? "None"}
         note=${status && `Term ${count(status.term)}`} />
-      <${Stat} label="Keys" value=${count(told?.keys)} note=${status && `Revision ${count(status.revision)}`} />
+      <${Stat} label="Keys" value=${count(told?.keys)} note=${status && `Revision ${status.revision}`} />
       <${Stat} label="Database" value=${bytes(status?.file_bytes)}
         note=${status && status.quota_bytes > 0 && `${percent(status.file_bytes / status.quota_bytes)} of ${bytes(status.quota_bytes)}`} />
     </div>`;
 }
 
-/** @param {{doctor: Doctor}} props */
-const Findings = ({ doctor: { findings, notes } }) => html`
+/** Leaves out the finding that stands above the view. @param {{doctor: Doctor, verdict?: Verdict | null}} props */
+const Findings = ({ doctor: { findings, notes }, verdict }) => html`
   <${Card} title="Doctor">
     <ul class="findings">
       ${findings.length === 0 && html`<li class="good"><${Icon} name="check" /><div>All checks pass.</div></li>`}
-      ${findings.map(({ check, severity, member, problem, remedy, command }) => html`
+      ${findings.filter(({ remedy }) => remedy !== verdict?.remedy).map(({ check, severity, member, problem, remedy, command }) => html`
         <li class=${severity === "critical" ? "bad" : "warn"}>
           <${Icon} name="warning" />
           <div>
@@ -87,7 +93,8 @@ const Findings = ({ doctor: { findings, notes } }) => html`
     </ul>
   <//>`;
 
-export function ClusterView() {
+/** @param {{verdict?: Verdict | null}} props */
+export function ClusterView({ verdict }) {
   const load = useLoad(async (signal) => {
     const cluster = await call("cluster", {}, signal);
     return { cluster, history: record(cluster) };
@@ -97,7 +104,7 @@ export function ClusterView() {
     <${Page} title="Cluster" about=${about} tools=${html`<${Live} loads=${[load]} />`}>
       ${whenLoaded(load, ({ cluster, history }) => html`
         <${Summary} cluster=${cluster} />
-        ${cluster.doctor.findings.length > 0 && html`<${Findings} doctor=${cluster.doctor} />`}
+        ${cluster.doctor.findings.length > 0 && html`<${Findings} doctor=${cluster.doctor} verdict=${verdict} />`}
         <${Card} title="Members">${memberTable(cluster.members)}<//>
         <${ClusterCharts} history=${history} />
         ${cluster.doctor.findings.length === 0 && html`<${Findings} doctor=${cluster.doctor} />`}`)}

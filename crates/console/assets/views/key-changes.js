@@ -1,5 +1,5 @@
 // Changes of the keys with a prefix, as they happen.
-import { clock, count } from "../format.js";
+import { clock } from "../format.js";
 import { html } from "../html.js";
 import { useChanges } from "../load.js";
 import { Badge, Live } from "../parts/page.js";
@@ -27,7 +27,7 @@ export function KeyChanges({ prefix }) {
         <a key=${id} class="entry" href=${hrefWith({ key: change.key, revision: "", upto: "" })} title=${change.key}>
           <span class="muted">${clock(seenMs)}</span>
           <${Badge} tone=${change.is_deletion ? "bad" : "accent"}>${change.is_deletion ? "delete" : "put"}<//>
-          <span class="key clip">${change.key}</span><span class="count">${count(change.revision)}</span>
+          <span class="key clip">${change.key}</span><span class="count">${change.revision}</span>
         </a>`
       : html`<div key=${id} class="gap">Some changes are left out here</div>`;
   const none = html`<${Empty} icon="traffic" title="Waiting for changes">Puts and deletions appear here. Choose a key to see its value and history.<//>`;
@@ -36,6 +36,6 @@ export function KeyChanges({ prefix }) {
       <header><h2>Live changes</h2><div class="row"><${Live} loads=${[load]} /></div></header>
       ${whenLoaded(load, (revision) => html`
         <div class="changes fills">${rows.length > 0 ? rows.map(line) : none}</div>
-        <footer>Up to revision ${count(revision)}. Times are those of arrival.</footer>`, DENIED)}
+        <footer>Up to revision ${revision}. Times are those of arrival.</footer>`, DENIED)}
     </section>`;
 }

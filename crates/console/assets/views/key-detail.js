@@ -8,8 +8,7 @@ import { Badge, Choice, chosenOf, Live } from "../parts/page.js";
 import { Empty, Notice, whenLoaded } from "../parts/states.js";
 import { go, hrefWith } from "../route.js";
 import { useEffect, useRef, useState } from "../vendor/hooks.js";
-import { KeyEditor } from "./key-editor.js";
-import { Difference, ValueText } from "./key-value.js";
+import { Comparison, Difference, TakeValue, ValueText } from "./key-value.js";
 
 const TABS = [{ name: "value", title: "Value" }, { name: "difference", title: "Difference" }];
 const FORMATS = { kubernetes: "Kubernetes", json: "JSON", text: "Text", binary: "Binary" };
@@ -35,20 +34,24 @@ function useVersions(key, upTo, showsSecrets, round, follows) {
   return { load, changes };
 }
 
+/** @param {Author} author */
+const authorText = ({ user, address }) => (address ? `${user || "a client"} at ${address}` : "the server");
+
 /** @param {{history: KeyHistory, shown: Version | undefined, upTo: number}} props */
 function Versions({ history: { versions, has_more, has_deletions, compact_revision }, shown, upTo }) {
   const oldest = versions.at(-1);
   const end = !has_deletions
     ? "etcd tells nothing from before a deletion or a compaction."
-    : compact_revision > 0 && `History before revision ${count(compact_revision)} is compacted.`;
+    : compact_revision > 0 && `History before revision ${compact_revision} is compacted.`;
   return html`
     <nav class="versions" aria-label="Versions">
       ${upTo > 0 && html`<a class="step" href=${hrefWith({ upto: "", revision: "" })}>Newest versions</a>`}
       ${versions.map((version, at) => html`
         <a key=${version.revision} href=${hrefWith({ revision: at === 0 && !upTo ? "" : String(version.revision) })}
           aria-current=${version === shown ? "true" : undefined}>
-          <b>${count(version.revision)}</b><span class="change ${version.change}">${version.change}</span>
+          <b>${version.revision}</b><span class="change ${version.change}">${version.change}</span>
           <span class="second">${version.unix_ms ? `about ${moment(version.unix_ms)}` : "time unknown"}</span>
+          ${version.author && html`<span class="second clip">${authorText(version.author)}</span>`}
         </a>`)}
       ${has_more && oldest
         ? html`<a class="step" href=${hrefWith({ upto: String(oldest.revision - 1), revision: "" })}>Older versions</a>`
@@ -56,39 +59,71 @@ function Versions({ history: { versions, has_more, has_deletions, compact_revisi
     </nav>`;
 }
 
-/** @param {{version: Version, tab: string, reveal: () => void}} props */
-function Contents({ version, tab, reveal }) {
-  const { value, lease } = version;
-  if (!value) return html`<${Empty} icon="close" title="Deleted">The key was deleted at revision ${count(version.revision)}.<//>`;
+/**
+ * @typedef {object} Showing
+ * @property {string} name
+ * @property {Version} version
+ * @property {Version[]} others The versions that it can be compared with.
+ * @property {number} base Revision of the one that it is compared with; 0 for the one before it.
+ * @property {string} tab
+ * @property {boolean} showsSecrets
+ * @property {() => void} reveal
+ */
+
+/** @param {Showing} props */
+function BaseChoice({ version, others, base }) {
+  const puts = others.filter(({ change }) => change !== "deleted").map(({ revision }) => revision);
+  const revisions = [...new Set([...puts, base])].filter((revision) => revision > 0 && (revision !== version.revision || revision === base));
+  /** @param {{currentTarget: HTMLSelectElement}} event */
+  const choose = ({ currentTarget }) => go({ base: currentTarget.value });
+  return html`
+    <select aria-label="Compare with" value=${base ? String(base) : ""} onChange=${choose}>
+      <option value="">from the version before</option>
+      ${revisions.map((revision) => html`<option value=${String(revision)}>from revision ${revision}</option>`)}
+    </select>`;
+}
+
+/** @param {Showing} props */
+function Contents(props) {
+  const { name, version, base, tab, showsSecrets, reveal } = props;
+  const { value, lease, author, revision } = version;
+  const by = author && `by ${authorText(author)}, with ${author.method}`;
+  if (!value) return html`<${Empty} icon="close" title="Deleted">The key was deleted at revision ${revision}${by && ` ${by}`}.<//>`;
+  const facts = [`Version ${count(version.version)}`, bytes(value.bytes), by, value.manager && `last managed by ${value.manager}`];
+  const difference = base
+    ? html`<${Comparison} fields=${{ key: name, before: base, version: revision, shows_secrets: showsSecrets }} />`
+    : html`<${Difference} version=${version} />`;
   return html`
     <div class="facts">
       <${Choice} field="tab" label="Show" chosen=${tab} choices=${TABS} />
-      <span class="muted">Version ${count(version.version)} · ${bytes(value.bytes)}${lease && html` · lease <span class="key">${lease}</span>`}</span>
+      ${tab !== "value" && html`<${BaseChoice} ...${props} />`}
+      <span class="muted">${facts.filter(Boolean).join(" · ")}${lease && html` · lease <span class="key">${lease}</span>`}</span>
       <${Badge}>${FORMATS[value.format]}<//>
+      ${!value.has_hidden_data && html`<${TakeValue} key=${revision} name=${name} revision=${revision} value=${value} />`}
     </div>
     ${value.has_hidden_data && html`
       <${Notice} tone="plain">The data of this Secret is hidden. <button type="button" class="link" onClick=${reveal}>Show it</button><//>`}
-    ${(tab === "value" ? value.is_cut : version.is_diff_cut) && html`
+    ${(tab === "value" ? value.is_cut : !base && version.is_diff_cut) && html`
       <${Notice} tone="plain">This is too long for the console, so only the beginning is ${tab === "value" ? "shown" : "compared"}.
         ${" "}<code>quoratectl history</code> has all of it.<//>`}
-    ${tab === "value" ? html`<${ValueText} value=${value} />` : html`<${Difference} version=${version} />`}`;
+    ${tab === "value" ? html`<${ValueText} value=${value} />` : difference}`;
 }
 
-/** Loads a version that its page only lists. @param {{name: string, revision: number, showsSecrets: boolean, tab: string, reveal: () => void}} props */
-function OmittedContents({ name, revision, showsSecrets, tab, reveal }) {
-  const fields = { key: name, before: revision + 1, count: 1, shows_secrets: showsSecrets };
+/** Loads a version that its page only lists. @param {Showing} props */
+function OmittedContents(props) {
+  const { revision } = props.version;
+  const fields = { key: props.name, before: revision + 1, count: 1, shows_secrets: props.showsSecrets };
   const load = useLoad((signal) => call("history", fields, signal), [fields]);
   return whenLoaded(load, ({ versions: [version] }) =>
-    version?.revision === revision ? html`<${Contents} version=${version} tab=${tab} reveal=${reveal} />` : html`<${NotStored} />`);
+    version?.revision === revision ? html`<${Contents} ...${props} version=${version} />` : html`<${NotStored} />`);
 }
 
 const NotStored = () => html`<${Empty} title="This version is not stored">It is compacted, or the key was not changed at that revision.<//>`;
 
-/** @param {{name: string, query: import("../route.js").Query, round: number, allowsEdits: boolean, onEdit: () => void}} props */
-export function KeyDetail({ name, query, round, allowsEdits, onEdit }) {
+/** @param {{name: string, query: import("../route.js").Query, round: number, allowsEdits: boolean, setEdit: (edit: import("../draft.js").Edit) => void}} props */
+export function KeyDetail({ name, query, round, allowsEdits, setEdit }) {
   const [showsSecrets, setShowsSecrets] = useState(false);
-  const [edit, setEdit] = useState(/** @type {import("./key-editor.js").Edit | null} */ (null));
-  const [upTo = 0, revision = 0] = [query.upto, query.revision].map((text) => Math.max(0, Number.parseInt(text ?? "", 10) || 0));
+  const [upTo = 0, revision = 0, base = 0] = [query.upto, query.revision, query.base].map((text) => Math.max(0, Number.parseInt(text ?? "", 10) || 0));
   // An address with a revision leads to that version, even if it is not on the first page.
   const [start, setStart] = useState(0);
   const top = upTo || (revision ? start : 0);
@@ -105,10 +140,12 @@ export function KeyDetail({ name, query, round, allowsEdits, onEdit }) {
   // A text area would turn a carriage return into a line feed.
   const isEditable = typeof text === "string" && !text.includes("\r");
   /** @param {"change" | "delete"} action */
-  const begin = (action) => shown && setEdit({ action, key: name, revision: shown.revision, text: text ?? "" });
-  const edited = () => {
-    go({ revision: "" });
-    onEdit();
+  const begin = (action) =>
+    shown && setEdit({ action, key: name, revision: shown.revision, text: action === "change" ? (text ?? "") : "", wasJson: action === "change" && shown.value?.format === "json" });
+  const isOld = shown && shown.change !== "deleted" && (top > 0 || shown !== versions[0]);
+  const restore = async () => {
+    const newest = await call("history", { key: name, count: 1 }).then((found) => found.versions[0], () => versions[0]);
+    setEdit({ action: "restore", key: name, revision: newest && newest.change !== "deleted" ? newest.revision : 0, text: "", version: shown?.revision });
   };
   /** @param {KeyHistory} history */
   const show = (history) => {
@@ -119,7 +156,7 @@ export function KeyDetail({ name, query, round, allowsEdits, onEdit }) {
       <div class="detail fills">
         <div class="contents">
           ${!shown && html`<${NotStored} />`}
-          ${shown && html`<${shown.is_omitted ? OmittedContents : Contents} name=${name} version=${shown} revision=${shown.revision}
+          ${shown && html`<${shown.is_omitted ? OmittedContents : Contents} name=${name} version=${shown} others=${history.versions} base=${base}
             showsSecrets=${showsSecrets} tab=${chosenOf(TABS, query.tab).name} reveal=${() => setShowsSecrets(true)} />`}
         </div>
         <${Versions} history=${history} shown=${shown} upTo=${top} />
@@ -136,10 +173,10 @@ export function KeyDetail({ name, query, round, allowsEdits, onEdit }) {
             <button type="button" disabled=${!isEditable} title=${isEditable ? undefined : "Only text and JSON that are shown whole, with plain line ends, can be edited"}
               onClick=${() => begin("change")}>Edit</button>
             <button type="button" onClick=${() => begin("delete")}>Delete</button>`}
+          ${allowsEdits && isOld && html`<button type="button" onClick=${restore}>Restore this version</button>`}
           <a class="button" href=${hrefWith({ key: "", revision: "", upto: "" })} aria-label="Close the key"><${Icon} name="close" /></a>
         </div>
       </header>
       ${whenLoaded(load, show, "Your roles may not read this key.")}
-      ${edit && html`<${KeyEditor} edit=${edit} onDone=${edited} onClose=${() => setEdit(null)} />`}
     </section>`;
 }

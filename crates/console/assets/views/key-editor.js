@@ -1,13 +1,19 @@
-// The dialog that creates, changes or deletes a key, on the condition that it still has the revision that was shown.
+// The dialog that creates, changes, restores or deletes a key, on the condition that it still has the revision that was shown.
 import { asCallError, call } from "../api.js";
-import { count } from "../format.js";
+import { dropDraft, keepDraft } from "../draft.js";
 import { html } from "../html.js";
 import { Notice } from "../parts/states.js";
 import { useLayoutEffect, useRef, useState } from "../vendor/hooks.js";
+import { Comparison } from "./key-value.js";
 
-/** @typedef {{action: "create" | "change" | "delete", key: string, revision: number, text: string}} Edit */
+/** @typedef {import("../draft.js").Edit} Edit */
 
-const WORDS = { create: ["New key", "Create"], change: ["Edit the value", "Save"], delete: ["Delete this key?", "Delete"] };
+const WORDS = {
+  create: ["New key", "Create"],
+  change: ["Edit the value", "Save"],
+  restore: ["Restore this version?", "Restore"],
+  delete: ["Delete this key?", "Delete"],
+};
 
 /** @param {import("../api.js").CallError} error @param {Edit["action"]} action */
 function explain({ status, message }, action) {
@@ -16,21 +22,43 @@ function explain({ status, message }, action) {
   return status === 0 || status === 503 ? `It is unknown whether this was written. ${message}` : message;
 }
 
-/** @param {{edit: Edit, onDone: (key: string) => void, onClose: () => void}} props */
-export function KeyEditor({ edit, onDone, onClose }) {
-  const { action, revision } = edit;
+/** Returns why a text that should be JSON is none, or else nothing. @param {Edit} edit */
+function jsonProblem({ text, wasJson }) {
+  try {
+    if (wasJson || /^\s*(\{\s*"|\[\s*[{"])/.test(text)) JSON.parse(text);
+    return "";
+  } catch (error) {
+    return `This is not valid JSON. ${error instanceof Error ? error.message : ""}`;
+  }
+}
+
+/** @param {{begun: Edit, user: string, onDone: (key: string) => void, onClose: () => void}} props */
+export function KeyEditor({ begun, user, onDone, onClose }) {
   const dialog = useRef(/** @type {HTMLDialogElement | null} */ (null));
+  const [edit, setEdit] = useState(begun);
+  const { action, key, revision, text, version } = edit;
+  const [isReviewing, setReviewing] = useState(action === "restore");
   const [problem, setProblem] = useState("");
   const [isBusy, setBusy] = useState(false);
   useLayoutEffect(() => dialog.current?.showModal(), []);
-  /** @param {SubmitEvent & {currentTarget: HTMLFormElement}} event */
+  /** @param {"key" | "text"} field @returns {(event: {currentTarget: HTMLInputElement}) => void} */
+  const input = (field) => ({ currentTarget }) => {
+    const next = { ...edit, [field]: currentTarget.value };
+    setEdit(next);
+    keepDraft(user, next);
+  };
+  const close = () => {
+    dropDraft();
+    onClose();
+  };
+  const needsReview = action === "change" && !isReviewing;
+  /** @param {SubmitEvent} event */
   const submit = async (event) => {
     event.preventDefault();
-    const key = event.currentTarget.querySelector("input")?.value ?? edit.key;
-    const value = event.currentTarget.querySelector("textarea")?.value;
+    if (needsReview) return setReviewing(true);
     setBusy(true);
     try {
-      await call(action === "delete" ? "delete" : "put", { key, revision, value });
+      await call(action === "create" || action === "change" ? "put" : action, { key, revision, version, value: text });
       dialog.current?.close();
       onDone(key);
     } catch (thrown) {
@@ -39,19 +67,26 @@ export function KeyEditor({ edit, onDone, onClose }) {
     }
   };
   const [title, verb] = WORDS[action];
+  const warning = jsonProblem(edit);
   return html`
-    <dialog ref=${dialog} onClose=${onClose} aria-label=${title}>
+    <dialog ref=${dialog} onClose=${close} aria-label=${title}>
       <form onSubmit=${submit}>
         <h2>${title}</h2>
         ${action === "create"
-          ? html`<label>Key<input class="key" defaultValue=${edit.key} required autocomplete="off" spellcheck=${false} /></label>`
-          : html`<p class="key whole">${edit.key}</p>`}
-        ${action !== "delete" && html`<label>Value<textarea rows="14" defaultValue=${edit.text} spellcheck=${false} /></label>`}
+          ? html`<label>Key<input class="key" value=${key} onInput=${input("key")} required autocomplete="off" spellcheck=${false} /></label>`
+          : html`<p class="key whole">${key}</p>`}
+        ${isReviewing
+          ? revision > 0 && html`<div class="review"><${Comparison} fields=${{ key, before: revision, version, value: text }} /></div>`
+          : action !== "delete" && html`<label>Value<textarea rows="14" value=${text} onInput=${input("text")} spellcheck=${false} /></label>`}
+        ${warning && html`<${Notice}>${warning}<//>`}
         ${problem && html`<${Notice} tone="bad">${problem}<//>`}
         <div class="row">
-          <span class="muted">${revision ? `Only if the key still has revision ${count(revision)}.` : "Only if the key does not exist."}</span>
+          <span class="muted">${revision ? `Only if the key still has revision ${revision}.` : "Only if the key does not exist."}</span>
+          ${action === "change" && isReviewing && html`<button type="button" onClick=${() => setReviewing(false)}>Back</button>`}
           <button type="button" onClick=${() => dialog.current?.close()}>Cancel</button>
-          <button type="submit" class=${action === "delete" ? "danger" : "primary"} disabled=${isBusy}>${verb}</button>
+          <button type="submit" class=${action === "delete" ? "danger" : "primary"} disabled=${isBusy}>
+            ${needsReview ? "Review" : warning ? `${verb} anyway` : verb}
+          </button>
         </div>
       </form>
     </dialog>`;

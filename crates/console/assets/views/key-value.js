@@ -1,7 +1,10 @@
 // Values and their differences, as lines of text.
+import { asCallError, call } from "../api.js";
 import { count } from "../format.js";
 import { html } from "../html.js";
-import { Empty } from "../parts/states.js";
+import { useLoad } from "../load.js";
+import { Empty, Notice, whenLoaded } from "../parts/states.js";
+import { segments } from "../route.js";
 import { useState } from "../vendor/hooks.js";
 
 /** Number of lines that are shown at first. */
@@ -36,16 +39,53 @@ export function ValueText({ value: { text, format } }) {
 
 const LINE_CLASSES = { "+": "added", "-": "removed", " ": "", "@": "skipped" };
 
-/** @param {{version: Version}} props */
-export function Difference({ version: { diff, change, value } }) {
-  if (!diff) {
-    const reason = change === "created" ? "This version has created the key." : "The version before this one is no longer stored.";
-    return html`<${Empty} title="Nothing to compare with">${reason}<//>`;
-  }
+/** @param {{diff: DiffLine[], isSame: boolean}} props */
+function DiffLines({ diff, isSame }) {
   if (diff.length === 0) {
-    return html`<${Empty} title="No difference">${value?.has_hidden_data ? "The hidden data may differ." : "The value reads as it did before."}<//>`;
+    return html`<${Empty} title="No difference">${isSame ? "The value is the same." : "The values differ only in what is not shown."}<//>`;
   }
   /** @param {DiffLine} line */
   const show = ([sign, text]) => html`<div class=${LINE_CLASSES[sign]} data-mark=${sign === "@" ? "⋯" : sign}>${text}</div>`;
   return html`<${Lines} label="Difference" lines=${diff} show=${show} />`;
+}
+
+/** Shows the difference of a version from the one before it. @param {{version: Version}} props */
+export function Difference({ version: { diff, diff_note, change } }) {
+  if (diff) return html`<${DiffLines} diff=${diff} isSame=${diff_note?.endsWith("same")} />`;
+  const reason = change === "created" ? "This version has created the key." : "The version before this one is no longer stored.";
+  return html`<${Empty} title="Nothing to compare with">${reason}<//>`;
+}
+
+/** Loads and shows any other difference. @param {{fields: object}} props */
+export function Comparison({ fields }) {
+  const load = useLoad((signal) => call("compare", fields, signal), [fields]);
+  return whenLoaded(load, ({ diff, is_same, is_cut }) => html`
+    ${is_cut && html`<${Notice} tone="plain">Only the beginnings are compared.<//>`}<${DiffLines} diff=${diff} isSame=${is_same} />`);
+}
+
+/** Buttons that take the stored bytes of a version out of the console. @param {{name: string, revision: number, value: Value}} props */
+export function TakeValue({ name, revision, value }) {
+  const [said, say] = useState("");
+  /** @param {(bytes: Uint8Array<ArrayBuffer>) => Promise<string> | string} use */
+  const take = (use) => () =>
+    call("value", { key: name, version: revision })
+      .then(({ base64 }) => use(Uint8Array.from(atob(base64), (letter) => letter.charCodeAt(0))))
+      .then(say, (error) => say(asCallError(error).message));
+  const download = take((bytes) => {
+    const link = Object.assign(document.createElement("a"), { download: segments(name).at(-1), href: URL.createObjectURL(new Blob([bytes])) });
+    link.click();
+    URL.revokeObjectURL(link.href);
+    return "";
+  });
+  const copy = take(async (bytes) => {
+    if (!navigator.clipboard) return "Without TLS this browser has no clipboard. Download the value.";
+    await navigator.clipboard.writeText(value.format === "kubernetes" ? value.text : new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes));
+    return "Copied";
+  });
+  return html`
+    <span class="row take">
+      <span class="muted" role="status">${said}</span>
+      ${value.format !== "binary" && html`<button type="button" onClick=${copy}>Copy</button>`}
+      <button type="button" onClick=${download}>Download</button>
+    </span>`;
 }

@@ -1,10 +1,14 @@
 // Keys: a tree or a search on the left, a key or the live changes on the right.
+import { findDraft } from "../draft.js";
 import { html } from "../html.js";
 import { Icon } from "../parts/icon.js";
-import { Crumbs, Page } from "../parts/page.js";
+import { Choice, Crumbs, chosenOf, Page } from "../parts/page.js";
+import { Empty } from "../parts/states.js";
+import { KeyRange } from "../parts/table.js";
 import { go, href } from "../route.js";
 import { useLayoutEffect, useState } from "../vendor/hooks.js";
 import { KeyChanges } from "./key-changes.js";
+import { DeletedKeys } from "./key-deleted.js";
 import { KeyDetail } from "./key-detail.js";
 import { KeyEditor } from "./key-editor.js";
 import { KeySearch } from "./key-search.js";
@@ -32,37 +36,59 @@ function Field({ id, label, icon, hint, value }) {
     </form>`;
 }
 
-/** @param {{query: import("../route.js").Query, session: Session}} props */
-export function KeysView({ query, session }) {
-  const { prefix = "", key = "", search = "" } = query;
+const LISTS = [{ name: "live", title: "Live" }, { name: "deleted", title: "Deleted" }];
+
+/** Returns the ranges of a user who may not read all keys. @param {Access | undefined} access */
+const ownRanges = (access) => (access && !access.is_root && !access.ranges.includes("*") ? access.ranges : undefined);
+
+/** @param {{ranges: string[]}} props */
+const OwnRanges = ({ ranges }) => html`
+  <div class="found fills" role="group" aria-label="Your keys">
+    ${ranges.map((range) => html`<div class="entry"><${KeyRange} range=${range} /></div>`)}
+    ${ranges.length === 0 && html`<${Empty} icon="lock" title="Your roles may read no key" />`}
+  </div>
+  <footer>The keys that your roles may read</footer>`;
+
+/** @param {{query: import("../route.js").Query, session: Session, user: string, access?: Access}} props */
+export function KeysView({ query, session, user, access }) {
+  const { key = "", search = "" } = query;
+  const own = ownRanges(access);
+  const only = own?.length === 1 && own[0]?.endsWith("*") ? own[0].slice(0, -1) : "";
+  const prefix = query.prefix || only;
   const [round, setRound] = useState(0);
-  const [isCreating, setCreating] = useState(false);
+  const [edit, setEdit] = useState(() => (session.allows_edits ? findDraft(user) : null));
   const refresh = () => setRound((last) => last + 1);
   /** @param {string} name */
-  const created = (name) => {
+  const edited = (name) => {
     refresh();
     go({ key: name, revision: "", upto: "" });
   };
   const tools = html`
-    ${session.allows_edits && html`<button type="button" onClick=${() => setCreating(true)}>New key</button>`}
+    ${session.allows_edits && html`<button type="button" onClick=${() => setEdit({ action: "create", key: prefix, revision: 0, text: "" })}>New key</button>`}
+    <${Choice} field="list" label="List" chosen=${chosenOf(LISTS, query.list).name} choices=${LISTS} />
     <button type="button" onClick=${refresh}><${Icon} name="refresh" />Refresh</button>`;
   const crumbs = html`<${Crumbs} prefix=${prefix} link=${(/** @type {string} */ above) => href("keys", { prefix: above, key })} />`;
+  const choices = prefix ? undefined : own;
+  const list = () => {
+    if (choices) return html`<${OwnRanges} ranges=${choices} />`;
+    if (query.list === "deleted") return html`<${DeletedKeys} key=${JSON.stringify([prefix, round])} prefix=${prefix} chosen=${key} />`;
+    if (search) return html`<${KeySearch} key=${JSON.stringify([prefix, search, round])} prefix=${prefix} text=${search} chosen=${key} />`;
+    return html`<${KeyTree} key=${prefix} prefix=${prefix} chosen=${key} round=${round} />`;
+  };
   return html`
     <${Page} title="Keys" about=${crumbs} tools=${tools}>
       <div class="browser">
         <section class="card pane" aria-label="Keys">
           <div class="fields">
             <${Field} id="prefix" label="Prefix" icon="folder" hint="Prefix, such as /registry/" value=${prefix} />
-            <${Field} id="search" label="Search" icon="search" hint="Search the names of these keys" value=${search} />
+            ${query.list !== "deleted" && html`<${Field} id="search" label="Search" icon="search" hint="Search the names of these keys" value=${search} />`}
           </div>
-          ${search
-            ? html`<${KeySearch} key=${JSON.stringify([prefix, search, round])} prefix=${prefix} text=${search} chosen=${key} />`
-            : html`<${KeyTree} key=${prefix} prefix=${prefix} chosen=${key} round=${round} />`}
+          ${list()}
         </section>
         ${key
-          ? html`<${KeyDetail} key=${key} name=${key} query=${query} round=${round} allowsEdits=${session.allows_edits} onEdit=${refresh} />`
-          : html`<${KeyChanges} key=${prefix} prefix=${prefix} />`}
+          ? html`<${KeyDetail} key=${key} name=${key} query=${query} round=${round} allowsEdits=${session.allows_edits} setEdit=${setEdit} />`
+          : !choices && html`<${KeyChanges} key=${prefix} prefix=${prefix} />`}
       </div>
-      ${isCreating && html`<${KeyEditor} edit=${{ action: "create", key: prefix, revision: 0, text: "" }} onDone=${created} onClose=${() => setCreating(false)} />`}
+      ${edit && html`<${KeyEditor} begun=${edit} user=${user} onDone=${edited} onClose=${() => setEdit(null)} />`}
     <//>`;
 }

@@ -2,7 +2,7 @@
 import { asCallError, call } from "../api.js";
 import { html } from "../html.js";
 import { Notice } from "../parts/states.js";
-import { VerdictBanner } from "../parts/verdict.js";
+import { useVerdict, VerdictBanner } from "../parts/verdict.js";
 import { useLayoutEffect, useState } from "../vendor/hooks.js";
 
 /** @param {{children: unknown}} props */
@@ -21,6 +21,7 @@ export const SecretNeeded = () => html`
 
 /** @param {{source: string, hasExpired: boolean, enter: (name: string, token: string) => void}} props */
 export function Login({ source, hasExpired, enter }) {
+  const verdict = useVerdict();
   const [problem, setProblem] = useState("");
   const [isBusy, setBusy] = useState(false);
   useLayoutEffect(() => {
@@ -44,7 +45,7 @@ export function Login({ source, hasExpired, enter }) {
   return html`
     <${Gate}>
       <h1>Log in</h1>
-      <${VerdictBanner} />
+      <${VerdictBanner} verdict=${verdict} />
       ${hasExpired && html`<${Notice} tone="plain">Your login has expired. Log in again to go on where you were.<//>`}
       <p>Use a user of the cluster of <b>${source}</b>. A reload of the page logs you out.</p>
       <form onSubmit=${submit}>

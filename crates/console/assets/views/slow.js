@@ -83,7 +83,7 @@ export function SlowView({ query }) {
   /** @param {SlowCall[]} calls */
   const list = (calls) => html`
     <${Stages} calls=${calls} />
-    <${Card} title=${plural(calls.length, "call")} tools=${html`<${Choice} field="order" label="Order" chosen=${order} choices=${ORDERS} />`}
+    <${Card} title="The slowest ${plural(calls.length, "call")}" tools=${html`<${Choice} field="order" label="Order" chosen=${order} choices=${ORDERS} />`}
       foot="Each member keeps its ten slowest calls of each half minute.">
       ${callTable(order === "newest" ? [...calls].sort((a, b) => b.unix_ms - a.unix_ms) : calls)}
     <//>`;

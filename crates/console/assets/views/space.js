@@ -42,12 +42,13 @@ function Report({ space, prefix }) {
   return html`
     ${!has_history && html`<${Notice} tone="plain">This comes from a scan of the keys, which sees neither history nor growth.<//>`}
     <div class="stats">
-      <${Stat} label="Keys" value=${count(root.keys)} note="At revision ${count(space.revision)}" />
+      <${Stat} label="Keys" value=${count(root.keys)} note="At revision ${space.revision}" />
       <${Stat} label="Live" value=${bytes(root.live_bytes)} note="Current versions" />
       ${has_history && html`
         <${Stat} label="History" value=${bytes(root.history_bytes)} note="A compaction frees it" />
         <${Stat} label="Growth" value=${root.growth_bytes ? growth(root.growth_bytes) : "None"} note="In the ${window}" />`}
-      ${space.file_bytes > 0 && html`<${Stat} label="Database file" value=${bytes(space.file_bytes)} note="${bytes(space.free_bytes)} of it free" />`}
+      ${space.file_bytes > 0 && html`<${Stat} label="Database file" value=${bytes(space.file_bytes)} tone=${space.is_full ? "bad" : ""}
+        note="${bytes(space.free_bytes)} of it free${space.quota_bytes > 0 ? `; the quota is ${bytes(space.quota_bytes)}` : ""}" />`}
     </div>
     <${Card} title=${html`<${Crumbs} prefix=${prefix} link=${(/** @type {string} */ above) => href("space", { prefix: above })} />`} tools=${tools}>
       ${sizeOf(root) > 0

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use quorate_insight::Metrics;
 use quorate_insight::doctor::{Examined, Report};
 use quorate_insight::heat::{COLUMNS, OTHERS, Span, keep_heaviest};
+use quorate_insight::operator::{EventsRequest, EventsResponse, LastDayRequest, LastDayResponse};
 use quorate_insight::query::{self, Failure};
 use quorate_insight::service::{ActivityRequest, MemberActivity};
 use quorate_insight::text::escape;
@@ -76,6 +77,7 @@ fn member(examined: &Examined, committed: u64) -> Json {
     let status = examined.status.as_ref().ok().map(|status| {
         json!({
             "is_leader": status.leader == member.id,
+            "leader": format!("{:x}", status.leader),
             "version": status.version,
             "term": status.raft_term,
             "revision": status.header.unwrap_or_default().revision,
@@ -95,6 +97,7 @@ fn member(examined: &Examined, committed: u64) -> Json {
         "name": escape(member.name.as_bytes()),
         "client_urls": member.client_ur_ls,
         "peer_urls": member.peer_ur_ls,
+        "release": examined.release,
         "is_learner": member.is_learner,
         "is_only_connected": examined.is_only_connected,
         "error": examined.status.as_ref().err(),
@@ -113,6 +116,14 @@ fn range_calls(metrics: &Metrics) -> f64 {
     let calls = metrics.series("grpc_server_started_total");
     let ranges = calls.filter(|(labels, _)| labels.iter().any(|label| label.starts_with("Range")));
     ranges.fold(0.0, |sum, (_, count)| sum + count)
+}
+
+/// Returns the events and the load of the last day.
+pub(super) async fn day(cluster: &impl Cluster) -> Result<Json, Failure> {
+    let events: EventsResponse =
+        query::operate(cluster, "Events", EventsRequest::default()).await?;
+    let day: LastDayResponse = query::operate(cluster, "LastDay", LastDayRequest {}).await?;
+    Ok(json!({"events": events.events, "members": day.members, "missing": events.missing}))
 }
 
 /// Returns the heat map: the heaviest prefixes in their order, with null for all others, and the sums of each column that has any.

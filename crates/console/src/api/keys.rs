@@ -1,14 +1,13 @@
 //! Calls about keys. They use etcd's API with the user's own permissions.
 use bytes::Bytes;
+use quorate_insight::operator::{DeletedKeysRequest, DeletedKeysResponse};
 use quorate_insight::query::{self, Failure, prefix_request, range};
-use quorate_insight::service::HistoryRequest;
 use quorate_insight::text::{escape, is_separator, prefix_end};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request;
 use serde_json::{Value as Json, json};
 
 use super::{ABORTED, Changes, Cluster, KEY_BYTES_MAX, LIST_BYTES_MAX, key_text};
-use crate::value::{Format, Limits, describe};
 
 /// Number of entries in a page of the tree or of a search.
 const ENTRIES_MAX: usize = 100;
@@ -17,8 +16,6 @@ const STEP_KEYS: i64 = 20;
 const SEARCH_STEP_KEYS: i64 = 1_000;
 /// Number of steps in a call of a search.
 const SEARCH_STEPS: usize = 20;
-/// Number of versions in a page.
-const VERSIONS_MAX: usize = 20;
 
 /// Reads the names of the keys with a prefix from `from` on.
 async fn names(
@@ -125,38 +122,24 @@ pub(super) async fn search(
     Ok(json!({"keys": found, "searched": searched, "next": next.as_deref().map(escape)}))
 }
 
-/// Returns up to `count` versions below the revision `before`.
-pub(super) async fn history(
+/// Returns a page of the deleted keys with a prefix.
+pub(super) async fn deleted(
     cluster: &impl Cluster,
-    key: &[u8],
-    (before, count): (i64, Option<usize>),
-    shows_secrets: bool,
+    prefix: Vec<u8>,
+    from: Vec<u8>,
 ) -> Result<Json, Failure> {
-    let request = HistoryRequest {
-        key: escape(key),
-        before,
-        limit: count.unwrap_or(VERSIONS_MAX).clamp(1, VERSIONS_MAX) + 1,
-        is_brief: true,
+    let request = DeletedKeysRequest { prefix, from };
+    let found: DeletedKeysResponse = query::operate(cluster, "DeletedKeys", request).await?;
+    let keys = found
+        .keys
+        .iter()
+        .map(|one| json!({"name": key_text(&one.key), "revision": one.revision}));
+    let next = match &found.next[..] {
+        [] => None,
+        next if next.len() <= KEY_BYTES_MAX => Some(escape(next)),
+        next => Some(escape(&after(next))),
     };
-    let history = query::history(cluster, &request).await?;
-    let show = move || {
-        let versions = describe(&history, shows_secrets, &Limits::CONSOLE);
-        let newest = versions.first().and_then(|shown| shown.value.as_ref());
-        let is_editable = newest.is_some_and(|value| {
-            matches!(value.format, Format::Text | Format::Json)
-                && !value.is_cut
-                && !value.has_hidden_data
-        });
-        let stored = history.versions.first().filter(|_| is_editable);
-        json!({
-            "editable_text": stored.map(|newest| String::from_utf8_lossy(&newest.value.0)),
-            "versions": versions,
-            "has_more": history.has_more,
-            "has_deletions": history.has_deletions,
-            "compact_revision": history.compact_revision,
-        })
-    };
-    cluster.offload(show).await
+    Ok(json!({"keys": Vec::from_iter(keys), "next": next}))
 }
 
 /// Returns the revision from which the changes of a prefix are followed.
@@ -180,7 +163,7 @@ pub(super) async fn edit(
     cluster: &impl Cluster,
     key: Vec<u8>,
     revision: i64,
-    value: Option<String>,
+    value: Option<Vec<u8>>,
 ) -> Result<Json, Failure> {
     let key = Bytes::from(key);
     let compare = pb::Compare {

@@ -1,6 +1,9 @@
 //! Calls about leases, users and roles.
+use std::collections::BTreeSet;
+
 use quorate_insight::query::Failure;
 use quorate_insight::text::{escape_start, range_text};
+use quorate_proto::authpb::permission::Type as PermissionType;
 use quorate_proto::etcdserverpb as pb;
 use serde_json::{Value as Json, json};
 
@@ -55,6 +58,26 @@ pub(super) async fn leases(cluster: &impl Cluster, offset: usize) -> Result<Json
         }));
     }
     Ok(json!({"count": all.leases.len(), "page_size": LEASES_MAX, "leases": leases}))
+}
+
+/// Returns the ranges that a user may read. Each user may ask that about itself.
+pub(super) async fn access(cluster: &impl Cluster, name: String) -> Result<Json, Failure> {
+    let request = pb::AuthUserGetRequest { name };
+    let user: pb::AuthUserGetResponse = cluster.call("/etcdserverpb.Auth/UserGet", request).await?;
+    let is_root = user.roles.iter().any(|role| role == "root");
+    let mut ranges = BTreeSet::new();
+    for role in user.roles.into_iter().filter(|_| !is_root).take(NAMES_MAX) {
+        let request = pb::AuthRoleGetRequest { role };
+        let role: pb::AuthRoleGetResponse =
+            cluster.call("/etcdserverpb.Auth/RoleGet", request).await?;
+        let readable = role
+            .perm
+            .iter()
+            .filter(|one| one.perm_type() != PermissionType::Write);
+        let texts = readable.map(|one| range_text(&one.key, &one.range_end, KEY_BYTES_MAX));
+        ranges.extend(texts.take(NAMES_MAX.saturating_sub(ranges.len())));
+    }
+    Ok(json!({"is_root": is_root, "ranges": ranges}))
 }
 
 pub(super) async fn users(cluster: &impl Cluster) -> Result<Json, Failure> {

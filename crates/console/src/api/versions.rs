@@ -1,0 +1,89 @@
+//! Calls about the versions of one key.
+use quorate_insight::query::{self, Failure};
+use quorate_insight::service::HistoryRequest;
+use quorate_insight::text::escape;
+use serde_json::{Value as Json, json};
+
+use super::Cluster;
+use crate::diff::diff;
+use crate::value::{Extras, Format, Limits, Value, describe};
+
+/// Number of versions in a page.
+const VERSIONS_MAX: usize = 20;
+
+/// Returns up to `count` versions below the revision `before`.
+pub(super) async fn history(
+    cluster: &impl Cluster,
+    key: &[u8],
+    (before, count): (i64, Option<usize>),
+    extras: Extras,
+) -> Result<Json, Failure> {
+    let request = HistoryRequest {
+        key: escape(key),
+        before,
+        limit: count.unwrap_or(VERSIONS_MAX).clamp(1, VERSIONS_MAX) + 1,
+        is_brief: true,
+    };
+    let history = query::history(cluster, &request).await?;
+    let show = move || {
+        let versions = describe(&history, extras, &Limits::CONSOLE);
+        let newest = versions.first().and_then(|shown| shown.value.as_ref());
+        let is_editable = newest.is_some_and(|value| {
+            matches!(value.format, Format::Text | Format::Json)
+                && !value.is_cut
+                && !value.has_hidden_data
+        });
+        let stored = history.versions.first().filter(|_| is_editable);
+        json!({
+            "editable_text": stored.map(|newest| String::from_utf8_lossy(&newest.value.0)),
+            "versions": versions,
+            "has_more": history.has_more,
+            "has_deletions": history.has_deletions,
+            "compact_revision": history.compact_revision,
+        })
+    };
+    cluster.offload(show).await
+}
+
+/// Returns the value that the key has got at a revision.
+pub(super) async fn value(
+    cluster: &impl Cluster,
+    key: &[u8],
+    revision: i64,
+) -> Result<Vec<u8>, Failure> {
+    let request = HistoryRequest {
+        key: escape(key),
+        before: revision.saturating_add(1),
+        limit: 1,
+        is_brief: false,
+    };
+    let found = query::history(cluster, &request).await?.versions.pop();
+    let put = found.filter(|found| found.revision == revision && found.version > 0);
+    put.map(|put| put.value.0)
+        .ok_or_else(|| Failure::invalid(format!("no value of revision {revision} is stored")))
+}
+
+/// Compares the version at `before` with that at another revision, or with a draft if that revision is 0.
+pub(super) async fn compare(
+    cluster: &impl Cluster,
+    key: &[u8],
+    before: i64,
+    (revision, draft): (i64, String),
+    extras: Extras,
+) -> Result<Json, Failure> {
+    let old = value(cluster, key, before).await?;
+    let new = match revision {
+        0 => draft.into_bytes(),
+        _ => value(cluster, key, revision).await?,
+    };
+    let show = move || {
+        let is_same = old == new;
+        let [old, new] = [old, new].map(|value| Value::new(&value, 0, extras, &Limits::CONSOLE));
+        json!({
+            "diff": diff(&old.text, &new.text),
+            "is_same": is_same,
+            "is_cut": old.is_cut || new.is_cut,
+        })
+    };
+    cluster.offload(show).await
+}

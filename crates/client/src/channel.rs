@@ -148,6 +148,8 @@ fn builder(endpoint: &Endpoint, settings: &Settings, uses_tls: bool) -> tonic::t
         .build()
         .expect("all parts are valid");
     let builder = tonic::transport::Endpoint::from(uri)
+        .user_agent(USER_AGENT)
+        .expect("the name is plain text")
         .initial_stream_window_size(settings.stream_window_bytes)
         .initial_connection_window_size(settings.stream_window_bytes.map(|_| WINDOW_BYTES_MAX));
     match ping_interval(settings.keepalive_time) {
@@ -158,6 +160,8 @@ fn builder(endpoint: &Endpoint, settings: &Settings, uses_tls: bool) -> tonic::t
             .keep_alive_while_idle(settings.pings_while_idle),
     }
 }
+
+const USER_AGENT: &str = concat!("quoratectl/", env!("CARGO_PKG_VERSION"));
 
 /// Gives tonic the first socket, and a new one after a connection has ended if `reconnect` allows it.
 struct Connector {

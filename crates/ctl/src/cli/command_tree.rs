@@ -74,6 +74,7 @@ pub(crate) enum Action {
     Export,
     Import,
     Slow,
+    Events,
     History,
     Console,
     Txn,

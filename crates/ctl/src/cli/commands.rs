@@ -2,6 +2,7 @@
 
 use super::command_tree::{Action, Command};
 use super::flags::{Flag, Kind};
+use super::insight::{SHOW_MANAGED_FIELDS, SHOW_SECRETS};
 use super::utility::{CHECK, COMPLETION, HELP, MAKE_MIRROR, VERSION};
 
 /// Headings under which help lists the commands.
@@ -294,15 +295,13 @@ pub(crate) const GET: Command = top_level_command(
             "print only values in the \"simple\" format",
         ),
         Flag::int("rev", "the revision to read at"),
+        SHOW_MANAGED_FIELDS,
         SHOW_SECRETS,
         Flag::text("sort-by", "CREATE, KEY, MODIFY, VALUE, or VERSION"),
         Flag::boolean("stream", "read the range as a stream"),
     ],
     Action::Get,
 );
-
-pub(super) const SHOW_SECRETS: Flag =
-    Flag::boolean("show-secrets", "show the data of decoded Secrets");
 
 /// Command `put`, which is also allowed in a transaction.
 pub(crate) const PUT: Command = Command {

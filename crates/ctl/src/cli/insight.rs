@@ -1,10 +1,17 @@
-//! The commands `du`, `slow`, `history` and `console`, which etcdctl does not have.
+//! The commands `du`, `slow`, `events`, `history` and `console`, which etcdctl does not have.
 
 use super::command_tree::{Action, Command};
-use super::commands::{CLUSTER, KV, SHOW_SECRETS, top_level_command};
+use super::commands::{CLUSTER, KV, top_level_command};
 use super::flags::{Flag, Kind};
 
 const LIMIT: Flag = Flag::new("limit", Kind::Int, "20", "the most results to show");
+
+pub(super) const SHOW_MANAGED_FIELDS: Flag = Flag::boolean(
+    "show-managed-fields",
+    "keep the managedFields of objects of Kubernetes",
+);
+pub(super) const SHOW_SECRETS: Flag =
+    Flag::boolean("show-secrets", "show the data of decoded Secrets");
 
 pub(super) const DU: Command = top_level_command(
     KV,
@@ -24,7 +31,7 @@ pub(super) const HISTORY: Command = top_level_command(
     KV,
     "history [options] <key>",
     "Shows the versions of a key, and their differences",
-    &[LIMIT, SHOW_SECRETS],
+    &[LIMIT, SHOW_MANAGED_FIELDS, SHOW_SECRETS],
     Action::History,
 );
 
@@ -37,6 +44,17 @@ pub(super) const SLOW: Command = top_level_command(
         Flag::new("since", Kind::Duration, "15m0s", "leave out older calls"),
     ],
     Action::Slow,
+);
+
+pub(super) const EVENTS: Command = top_level_command(
+    CLUSTER,
+    "events [options]",
+    "Shows elections, restarts, alarms, repairs, changes of members and large deletions",
+    &[
+        Flag::new("limit", Kind::Int, "200", "the most events to show"),
+        Flag::new("since", Kind::Duration, "24h0m0s", "leave out older events"),
+    ],
+    Action::Events,
 );
 
 pub(super) const CONSOLE: Command = top_level_command(

@@ -10,7 +10,7 @@ use super::commands::{
 use super::data::DATA;
 use super::flags::{Flag, Kind};
 use super::healing::{DOCTOR, SCRUB};
-use super::insight::{CONSOLE, DU, HISTORY, SLOW};
+use super::insight::{CONSOLE, DU, EVENTS, HISTORY, SLOW};
 use super::transfer::{EXPORT, IMPORT};
 use super::utility::{COMPLETION, HELP, VERSION};
 use super::v2::V2;
@@ -35,9 +35,9 @@ pub(super) static QUORATECTL: Command = Command {
     ..ROOT
 };
 
-const ADDED: [Command; 15] = [
-    BACKUP, CONSOLE, DATA, DOCTOR, DU, EXPORT, HASH_KV, HISTORY, IMPORT, MIGRATE, ROLLBACK, SCRUB,
-    SLOW, TOP, V2,
+const ADDED: [Command; 16] = [
+    BACKUP, CONSOLE, DATA, DOCTOR, DU, EVENTS, EXPORT, HASH_KV, HISTORY, IMPORT, MIGRATE, ROLLBACK,
+    SCRUB, SLOW, TOP, V2,
 ];
 
 static ALL: [Command; ROOT.children.len() + ADDED.len()] = {

@@ -24,7 +24,12 @@ pub(super) async fn get(invocation: Invocation) -> Outcome {
             .await?
     };
     for kv in answer.kvs.iter_mut().filter(|_| s.flags.bool("decode")) {
-        let value = Value::new(&kv.value, s.flags.bool("show-secrets"), &Limits::NONE);
+        let value = Value::new(
+            &kv.value,
+            kv.mod_revision,
+            super::insight::extras(&s),
+            &Limits::NONE,
+        );
         if value.format == quorate_console::Format::Kubernetes || value.has_hidden_data {
             kv.value = value.text.trim_end_matches('\n').to_owned().into();
         }

@@ -275,6 +275,7 @@ async fn run(action: Action, invocation: Invocation) -> Outcome {
         Action::Export => transfer::export(s).await,
         Action::Import => transfer::import(s).await,
         Action::Slow => insight::slow(s).await,
+        Action::Events => insight::events(s).await,
         Action::History => insight::history(s).await,
         Action::Console => insight::console(s).await,
         Action::Doctor => doctor::doctor(s).await,

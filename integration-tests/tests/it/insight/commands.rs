@@ -79,7 +79,8 @@ fn history_has_times_deletions_and_differences_and_hides_secrets() {
         &text,
         &[
             "revision 5, about 20",
-            ": created\n    again",
+            ": created\nby a client at 127.0.0.1:",
+            "with Put\n    again",
             ": deleted",
             "-   \"b\": 2\n  +   \"b\": 3",
         ],

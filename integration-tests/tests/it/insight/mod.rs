@@ -3,6 +3,7 @@
 mod audit;
 mod commands;
 mod console;
+mod events;
 mod revisions;
 mod routes;
 mod undo;

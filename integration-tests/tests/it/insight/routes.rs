@@ -233,7 +233,13 @@ impl Member {
     fn message(&self, route: &Route) -> Bytes {
         let (service, name) = route.path[1..].split_once('/').unwrap();
         let Some(service) = self.messages.get_service_by_name(service) else {
-            return self.request(route).encode_to_vec().into();
+            // The request is one text in its first field, or has no field.
+            return self
+                .request(route)
+                .trim_matches('-')
+                .to_owned()
+                .encode_to_vec()
+                .into();
         };
         let method = service.methods().find(|method| method.name() == name);
         let json: Value = self.request(route).parse().unwrap();

@@ -175,9 +175,9 @@ impl Survey {
             let told = Examined::through_peer(member, activity);
             return match direct.status.is_ok() {
                 true => Examined {
-                    metrics: direct.metrics.or(told.metrics),
-                    newest_unix_ms: told.newest_unix_ms,
-                    ..direct
+                    endpoint: direct.endpoint,
+                    status: direct.status,
+                    ..told
                 },
                 false => told,
             };

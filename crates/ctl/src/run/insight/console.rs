@@ -57,6 +57,13 @@ pub(in crate::run) async fn console(invocation: Invocation) -> Outcome {
         cluster: Remote::new(&s),
         session: Session {
             source: s.settings.endpoints.join(", "),
+            user: s
+                .flags
+                .string("user")
+                .split(':')
+                .next()
+                .unwrap_or_default()
+                .to_owned(),
             has_login: false,
             allows_edits: s.flags.bool("allow-edits"),
             release: env!("CARGO_PKG_VERSION"),

@@ -115,7 +115,18 @@ fn to_text(space: &Space, rows: &[Node], limit: usize) -> String {
             bytes(space.free_bytes)
         );
     }
-    text + &advice(space)
+    if space.quota_bytes > 0 {
+        let _ = writeln!(text, "Its quota is {}.", bytes(space.quota_bytes));
+    }
+    if space.is_stale {
+        let _ = writeln!(text, "Warning: {}.", super::STALE);
+    }
+    let alarm = if space.is_full {
+        "Writes are refused: the database is full (alarm NOSPACE).\n\n"
+    } else {
+        ""
+    };
+    format!("{alarm}{text}{}", advice(space))
 }
 
 /// Returns the command that frees the most, if there is much to free.

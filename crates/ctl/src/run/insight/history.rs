@@ -8,7 +8,7 @@ use quorate_insight::service::{History, HistoryRequest};
 use quorate_insight::text::escape;
 use serde_json::json;
 
-use super::{Remote, from_printed, limit, print_either};
+use super::{Remote, STALE, from_printed, limit, print_either};
 use crate::failure::{Failure, Outcome};
 use crate::run::Invocation;
 use crate::run::backup::moment;
@@ -44,11 +44,12 @@ pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
         history.versions.extend(older.versions);
     }
     history.has_more = history.versions.len() == wanted;
-    let versions = describe(&history, s.flags.bool("show-secrets"), &Limits::NONE);
+    let versions = describe(&history, super::extras(&s), &Limits::NONE);
     let json = json!({
         "key": escape(key),
         "versions": versions,
         "has_more": history.has_more,
+        "is_stale": history.is_stale,
         "has_deletions": history.has_deletions,
         "compact_revision": history.compact_revision,
     });
@@ -61,7 +62,10 @@ pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
         )
         .join("\n")
     });
-    Ok(())
+    match history.is_stale {
+        true => Err(Failure::error(STALE)),
+        false => Ok(()),
+    }
 }
 
 fn version_text(shown: &Shown) -> String {
@@ -80,6 +84,17 @@ fn version_text(shown: &Shown) -> String {
         .lease
         .as_ref()
         .map_or("\n".to_owned(), |lease| format!(", with lease {lease}\n"));
+    if let Some(author) = &shown.author {
+        let who = match (&*author.user, &*author.address) {
+            (_, "") => "the server".to_owned(),
+            ("", address) => format!("a client at {address}"),
+            (user, address) => format!("{user} at {address}"),
+        };
+        let _ = writeln!(text, "by {who}, with {}", author.method);
+    }
+    if let Some(manager) = shown.value.as_ref().and_then(|v| v.manager.as_ref()) {
+        let _ = writeln!(text, "last managed by {manager}");
+    }
     let whole = shown
         .value
         .iter()
@@ -88,8 +103,8 @@ fn version_text(shown: &Shown) -> String {
     for (sign, line) in shown.diff.clone().unwrap_or_else(|| whole.collect()) {
         let _ = writeln!(text, "  {sign} {line}");
     }
-    if shown.diff.as_ref().is_some_and(Vec::is_empty) {
-        text += "    (no difference in what is shown)\n";
+    if let Some(note) = shown.diff_note {
+        let _ = writeln!(text, "    ({note})");
     }
     text
 }

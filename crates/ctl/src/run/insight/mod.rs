@@ -1,14 +1,16 @@
-//! The commands that look inside a cluster: `du`, `slow`, `history` and `console`.
+//! The commands that look inside a cluster: `du`, `slow`, `events`, `history` and `console`.
 
 pub(super) mod columns;
 mod console;
 mod du;
+mod events;
 mod history;
 mod slow;
 mod source;
 
 pub(super) use self::console::console;
 pub(super) use self::du::du;
+pub(super) use self::events::events;
 pub(super) use self::history::history;
 pub(super) use self::slow::slow;
 pub(super) use self::source::Remote;
@@ -17,12 +19,22 @@ use crate::failure::{Failure, Outcome};
 use crate::print::Format;
 use crate::terminal::print;
 
+const STALE: &str = "this member is cut off, or the cluster has no leader, so the result may be outdated. See `quoratectl doctor`";
+
 /// Returns `--limit`.
 fn limit(s: &Connected) -> Outcome<usize> {
     let limit = usize::try_from(s.flags.int("limit"))
         .ok()
         .filter(|limit| *limit > 0);
     limit.ok_or_else(|| Failure::bad_args("--limit must be at least 1"))
+}
+
+/// Returns the parts of values that the flags ask for.
+pub(super) fn extras(s: &Connected) -> quorate_console::Extras {
+    quorate_console::Extras {
+        secrets: s.flags.bool("show-secrets"),
+        managed_fields: s.flags.bool("show-managed-fields"),
+    }
 }
 
 /// Returns the key that is printed as `text`. It is tried if there is none with just these bytes.

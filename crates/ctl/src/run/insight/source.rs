@@ -11,7 +11,7 @@ use quorate_client::{CallError, Client, RetryPolicy};
 use quorate_console::{Change, Changes, Cluster, key_text};
 use quorate_insight::doctor::{Examined, Report};
 use quorate_insight::query::{Failure, Source, prefix_request};
-use quorate_insight::service::PATH;
+use quorate_insight::service::{OPERATOR_PATH, PATH};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::event::EventType;
 use tokio::time::{Instant, timeout_at};
@@ -104,7 +104,10 @@ impl Source for Remote<'_> {
         path: &str,
         request: Q,
     ) -> Result<A, Failure> {
-        let (s, is_own) = (self.s, path.starts_with(PATH));
+        let (s, is_own) = (
+            self.s,
+            path.starts_with(PATH) || path.starts_with(OPERATOR_PATH),
+        );
         let retry = if path.ends_with("/Txn") {
             RetryPolicy::NonRepeatable
         } else {

@@ -33,7 +33,7 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// Width of the views of traffic if the output is no terminal.
-const COLUMNS: usize = 80;
+const COLUMNS: usize = 4_096;
 const HELP: &str = "\nm members   k keys   c clients   s sort   q quit\n";
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -1,0 +1,47 @@
+//! The command `events`.
+
+use quorate_insight::operator::{Event, EventsRequest, EventsResponse};
+use quorate_insight::query::{Source as _, operate};
+
+use super::columns::missing;
+use super::{Remote, limit, print_either};
+use crate::failure::{Failure, Outcome};
+use crate::run::Invocation;
+use crate::run::backup::moment;
+use crate::terminal::escape_name_text;
+
+pub(in crate::run) async fn events(invocation: Invocation) -> Outcome {
+    if !invocation.args.is_empty() {
+        return Err(Failure::bad_args("events takes no argument"));
+    }
+    let s = invocation.connect().await?;
+    let (limit, cluster) = (limit(&s)?, Remote::new(&s));
+    let since_ms = u64::try_from(s.flags.duration("since").as_millis()).unwrap_or(u64::MAX);
+    let request = EventsRequest {
+        since_unix_ms: cluster.unix_time_ms().saturating_sub(since_ms),
+    };
+    let mut found: EventsResponse = operate(&cluster, "Events", request).await?;
+    let older = found
+        .events
+        .drain(..found.events.len().saturating_sub(limit))
+        .len();
+    print_either(&s, &found, || {
+        let head = match older {
+            _ if found.events.is_empty() => "Nothing has happened in that time.\n".to_owned(),
+            0 => String::new(),
+            _ => format!("{older} older events are left out; raise --limit.\n"),
+        };
+        head + &String::from_iter(found.events.iter().map(describe)) + &missing(&found.missing)
+    });
+    Ok(())
+}
+
+fn describe(event: &Event) -> String {
+    let [kind, text, command] =
+        [&event.kind, &event.text, &event.command].map(|text| escape_name_text(text));
+    let line = format!("{}  {kind:<8}  {text}\n", moment::format(event.unix_ms));
+    match command.is_empty() {
+        true => line,
+        false => format!("{line}    to undo it: {command}\n"),
+    }
+}

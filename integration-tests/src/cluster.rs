@@ -7,6 +7,7 @@
 
 mod chaos;
 mod connection_owners;
+mod diagnosis;
 mod disk;
 mod drawn;
 mod endpoint;

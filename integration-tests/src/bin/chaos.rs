@@ -190,6 +190,7 @@ fn arguments() -> Outcome<Arguments> {
         seed: u64::from(since.subsec_nanos()),
         time: Duration::from_secs(15),
         lie: None,
+        asks_doctor: true,
     };
     let (mut only, mut minutes, mut rest) = (None, 10.0, String::new());
     let (mut overload, mut is_drawn) = (None, true);

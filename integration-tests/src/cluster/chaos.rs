@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 
+use super::diagnosis::{CLEAR_TIMEOUT, NAMED_TIMEOUT, Planted, check_clear, wait_for_report};
 use super::disk::Stall;
 use super::harness::{Cluster, ClusterSetup, RecoveryTime};
 use super::load::{Load, LoadOptions};
@@ -51,6 +52,8 @@ pub struct ChaosOptions {
     pub time: Duration,
     /// Corruption of the recording, to test the checker.
     pub lie: Option<Corruption>,
+    /// True if the steps run once more afterwards, and `doctor` must name each fault.
+    pub asks_doctor: bool,
 }
 
 impl ChaosOptions {
@@ -257,6 +260,10 @@ pub fn record(options: &ChaosOptions, scenario: &'static Scenario) -> Outcome<Re
     let recovered = run.end_faults();
     let recovered = recovered.map_err(|failure| run.cluster.failure(&failure.to_string()))?;
     let (time, steps, healed) = (begun.elapsed(), run.steps, run.healed);
+    if options.asks_doctor {
+        let diagnosed = run.diagnose_steps();
+        diagnosed.map_err(|failure| run.cluster.failure(&failure.to_string()))?;
+    }
     let asks = |step: &Step| matches!(step, Step::Defragment(_));
     if scenario.steps.iter().any(asks) && run.cluster.defragmented() == 0 {
         return Err(run.cluster.failure("no member was defragmented"));
@@ -303,6 +310,32 @@ impl Run {
             }
         }
         Ok(())
+    }
+
+    /// Runs all steps once, and lets each fault last until `doctor` names it. Afterwards it must name none.
+    fn diagnose_steps(&mut self) -> Outcome {
+        let quoratectl = Binary::quorate()?.quoratectl()?;
+        for step in self.scenario.steps {
+            let during = |failure: Failure| failure.during(&format!("{step:?}"));
+            self.step(*step).map_err(during)?;
+            let planted = match *step {
+                Step::Kill(_) | Step::Stop(_) | Step::Pause(_) => Some(Planted::Down),
+                Step::Set(_, _, rules) => Planted::of_link(rules),
+                Step::Stall(_, stall) => Planted::of_disk(stall),
+                Step::FillDisk(_) => Some(Planted::Disk),
+                _ => None,
+            };
+            if let Some(planted) = planted {
+                let check =
+                    |report: &str| planted.check_named(report, &self.cluster, self.last_target);
+                wait_for_report((&quoratectl, &self.cluster), NAMED_TIMEOUT, check)
+                    .map_err(during)?;
+            }
+            self.check_members_running()?;
+        }
+        self.end_faults()?;
+        let check = |report: &str| check_clear(report, self.scenario.disk);
+        wait_for_report((&quoratectl, &self.cluster), CLEAR_TIMEOUT, check)
     }
 
     /// Checks that no member has stopped by itself, unless the scenario allows it.

@@ -52,6 +52,7 @@ fn options(binaries: Vec<Binary>, members: usize, time: Duration) -> ChaosOption
         seed: 2_026,
         time,
         lie: None,
+        asks_doctor: false,
     }
 }
 
@@ -72,6 +73,15 @@ fn run_each(options: &ChaosOptions, scenarios: impl Iterator<Item = &'static Sce
             "hardly anything was written"
         );
     }
+}
+
+#[test]
+fn doctor_names_each_planted_fault_and_none_afterwards() {
+    let options = ChaosOptions {
+        asks_doctor: true,
+        ..options(vec![Binary::quorate().unwrap()], 3, Duration::ZERO)
+    };
+    run_each(&options, scenarios_named(&["kill", "cut-one-link"]));
 }
 
 fn scenarios_named(names: &[&str]) -> impl Iterator<Item = &'static Scenario> {

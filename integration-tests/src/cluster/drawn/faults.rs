@@ -6,6 +6,7 @@ use quorate_proto::etcdserverpb::{MoveLeaderRequest, MoveLeaderResponse};
 use rustix::process::Signal;
 
 use super::supervisor::Supervisor;
+use crate::cluster::diagnosis::{NAMED_TIMEOUT, Planted};
 use crate::cluster::{Cluster, DiskKind, LinkRules, Place, Stall};
 use crate::failure::Outcome;
 use crate::random::Random;
@@ -76,6 +77,23 @@ impl Faults {
     /// Returns true if no fault lasts, and none will begin.
     pub(super) fn is_calm(&self) -> bool {
         self.standing.is_empty() && self.calm_from <= Instant::now()
+    }
+
+    /// Begins a fault that `doctor` must name, and that lasts until [`Self::is_frozen`] is false again.
+    pub(super) fn plant(&mut self, cluster: &mut Cluster, place: Place) -> Outcome<Planted> {
+        let planted_by = |fault| match fault {
+            Fault::Pause => Some((fault, Planted::Down)),
+            Fault::Isolate | Fault::CutLink | Fault::CutOneWay => Some((fault, Planted::Link)),
+            Fault::FillDisk | Fault::HoldSyncs => Some((fault, Planted::Disk)),
+            _ => None,
+        };
+        let kinds = Vec::from_iter(self.kinds.iter().copied().filter_map(planted_by));
+        let ((fault, planted), now) = (self.random.pick(&kinds), Instant::now());
+        begin(cluster, fault, place, (place + 1) % 3)?;
+        self.is_frozen = true;
+        self.standing.push((fault, place, now));
+        self.times.push((now, now + NAMED_TIMEOUT));
+        Ok(planted)
     }
 
     /// Ends and begins the faults whose time has come. Returns a description of a new one.

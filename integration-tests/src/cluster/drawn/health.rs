@@ -9,6 +9,7 @@ use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeRe
 use super::ctl::Ctl;
 use super::site::{STEP_TIMEOUT, Site, VOTERS};
 use crate::checker::{Kv, UNRECORDED_PREFIX};
+use crate::cluster::diagnosis::{CLEAR_TIMEOUT, DOCTOR, NAMED_TIMEOUT, check_clear};
 use crate::cluster::translate::kvs;
 use crate::cluster::{DiskKind, Place};
 use crate::failure::{Failure, Outcome};
@@ -135,6 +136,32 @@ pub(super) fn check_doctor(site: &mut Site) -> Outcome {
     }
     site.faults.is_frozen = false;
     Ok(())
+}
+
+/// Checks that `doctor` names a fault that is planted in a calm cluster.
+pub(super) fn check_diagnosis(site: &mut Site) -> Outcome {
+    settle(site)?;
+    let place = site.random.pick(&site.tested_places()).min(2);
+    let planted = site.faults.plant(&mut site.cluster, place)?;
+    site.note(format_args!("{planted:?} of m{place} is planted"));
+    let named = site.retry(NAMED_TIMEOUT, |site| {
+        planted.check_named(&report(site), &site.cluster, place)
+    });
+    site.faults.is_frozen = false;
+    named.unwrap_or_else(|failure| site.find("doctor", failure.to_string()));
+    Ok(())
+}
+
+/// Checks that `doctor` names no fault after all have ended.
+pub(super) fn check_nothing_named(site: &mut Site) {
+    let clear = site.retry(CLEAR_TIMEOUT, |site| {
+        check_clear(&report(site), site.settings.disk)
+    });
+    clear.unwrap_or_else(|failure| site.find("doctor", failure.to_string()));
+}
+
+fn report(site: &mut Site) -> String {
+    Ctl::run(site, DOCTOR).unwrap_or_else(|failure| failure.to_string())
 }
 
 /// Compares the histories until all members are at one entry.

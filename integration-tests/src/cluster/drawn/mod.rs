@@ -11,7 +11,7 @@
 //! | `histories` | ready members that have other keys at one entry of one leader |
 //! | `loss` | a cluster that is whole again, and lacks acknowledged writes |
 //! | `memory` | a member above its memory limit |
-//! | `doctor` | a member that takes no write while `doctor` is content |
+//! | `doctor` | a member that takes no write while `doctor` is content; a planted fault that it does not name, or one that is over |
 //! | `burst` | concurrent large calls that get no response from a sound member, or all fail |
 //! | `undo` | a rollback that succeeds with other keys |
 //! | `survivor` | a cluster that does not become whole by the flags that the manual or its members name |
@@ -155,6 +155,7 @@ fn operate(site: &mut Site, options: &DrawnOptions) -> Outcome<Duration> {
 fn finish_load(site: &mut Site) -> Outcome<Recording> {
     site.load.rest();
     wait_leases(&site.cluster)?;
+    health::check_nothing_named(site);
     health::check_doctor(site)?;
     health::compare_all_histories(site)?;
     let revision = site.cluster.converge()?;

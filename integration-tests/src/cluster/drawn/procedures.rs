@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_proto::etcdserverpb as pb;
 
 use super::ctl::Ctl;
-use super::health::{check_doctor, is_ready, settle, wait_whole};
+use super::health::{check_diagnosis, check_doctor, is_ready, settle, wait_whole};
 use super::mistakes::{self, Mistake};
 use super::restores::SEVERAL;
 use super::settings::Settings;
@@ -29,7 +29,7 @@ const REPAIR_TIMEOUT: Duration = Duration::from_secs(40);
 /// Something that an operator does, or that happens to one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Procedure {
-    /// Asks `doctor` again and again during faults.
+    /// Asks `doctor` again and again during faults, and then about one that is planted.
     Doctor,
     /// Restarts one member after the other.
     RollingRestart,
@@ -118,7 +118,7 @@ fn ask_doctor(site: &mut Site) -> Outcome {
         site.linger(1_000, 4_000)?;
         check_doctor(site)?;
     }
-    Ok(())
+    check_diagnosis(site)
 }
 
 /// Restarts each member when the one before is ready.

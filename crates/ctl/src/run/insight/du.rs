@@ -88,7 +88,7 @@ fn to_text(space: &Space, rows: &[Node], limit: usize) -> String {
             "total".to_owned()
         },
     );
-    let mut text = table(
+    let text = table(
         &[
             "KEYS",
             "LIVE",
@@ -100,7 +100,16 @@ fn to_text(space: &Space, rows: &[Node], limit: usize) -> String {
         5,
         shown.chain([total]),
     );
-    text += &match space.has_history {
+    let alarm = if space.is_full {
+        "Writes are refused: the database is full (alarm NOSPACE).\n\n"
+    } else {
+        ""
+    };
+    format!("{alarm}{text}{}{}", remarks(space), advice(space))
+}
+
+fn remarks(space: &Space) -> String {
+    let mut text = match space.has_history {
         true => format!(
             "\nGrowth and written bytes are those of the last {}.\n",
             time(space.window_ms * 1_000)
@@ -121,12 +130,7 @@ fn to_text(space: &Space, rows: &[Node], limit: usize) -> String {
     if space.is_stale {
         let _ = writeln!(text, "Warning: {}.", super::STALE);
     }
-    let alarm = if space.is_full {
-        "Writes are refused: the database is full (alarm NOSPACE).\n\n"
-    } else {
-        ""
-    };
-    format!("{alarm}{text}{}", advice(space))
+    text
 }
 
 /// Returns the command that frees the most, if there is much to free.

@@ -150,7 +150,7 @@ pub(in crate::service) fn count_events(
         let ranges = responses
             .iter()
             .filter_map(|response| hub.range_of(stream, response.watch_id));
-        let ranges = Vec::from_iter(ranges.map(|(key, end)| (&key[..], &end[..])));
+        let ranges = Vec::from_iter(ranges);
         let shares = Share::equal(&ranges, &counts);
         observer.record(client_of(context, call), shares, &counts, weight);
     }

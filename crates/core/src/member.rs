@@ -1,4 +1,5 @@
 //! The member: its state, its start and stop, and its ticks. Each file in `member/` adds one job, such as `replication.rs`.
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_backend::Applied as AppliedPoint;
@@ -49,6 +50,7 @@ mod absences;
 mod apply;
 mod apply_conf_change;
 mod apply_wait;
+mod bound_writes;
 mod callers;
 mod cluster_version;
 mod compaction;
@@ -135,6 +137,8 @@ pub struct Member {
     /// `None` if the driver does not take them.
     own_revisions: Option<OwnRevisions>,
     pending_proposals: PendingProposals,
+    /// Other members that take proposals with a term.
+    binding_peers: BTreeSet<MemberId>,
     stalled_writes: StalledWrites,
     /// True if lease revocations are accepted up to a larger gap of unapplied entries.
     has_priority_requests: bool,
@@ -261,6 +265,7 @@ impl Member {
             callers: Callers::default(),
             own_revisions: keeps_authors.then(OwnRevisions::default),
             pending_proposals: PendingProposals::default(),
+            binding_peers: BTreeSet::new(),
             stalled_writes: StalledWrites::default(),
             has_priority_requests: false,
             pending_read_index: Vec::new(),

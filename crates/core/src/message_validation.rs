@@ -85,10 +85,8 @@ pub(crate) fn validate(
     let term = message.term.unwrap_or(0);
     use MessageType as T;
     match kind {
-        T::MsgProp => {
-            check_term(term == 0)?;
-            check_proposed(&message.entries)?;
-        }
+        // A proposal has a term if it is bound to one.
+        T::MsgProp => check_proposed(&message.entries)?,
         T::MsgReadIndex => {
             check_term(term == 0)?;
             // Raft reads the first entry without a check.
@@ -309,6 +307,8 @@ mod tests {
         proposal.entries.push(entry(0, 0));
         assert!(checked(&proposal).is_ok());
         proposal.term = Some(3);
+        assert!(checked(&proposal).is_ok());
+        proposal.r#type = Some(MessageType::MsgReadIndex.into());
         assert_eq!(checked(&proposal), Err(RejectReason::BadTerm));
     }
 

@@ -30,6 +30,8 @@ pub(crate) enum Waiter {
         request: Option<Request>,
         /// Data of the entry, which tells it from a request of another member with the same id.
         data: Bytes,
+        /// The only term in which the entry can enter the log, if that is known.
+        bound_term: Option<u64>,
     },
     /// A caller waits for a member change.
     Change {
@@ -203,10 +205,46 @@ impl Waiters {
         pending.min_by_key(|(id, _)| *id)
     }
 
-    /// Returns the request ids of the writes of clients.
-    pub(crate) fn client_ids(&self) -> impl Iterator<Item = u64> {
-        let is_client = |(_, waiter): &(_, &Waiter)| matches!(waiter, Waiter::Client { .. });
-        self.by_id.iter().filter(is_client).map(|(id, _)| *id)
+    /// Binds the requests to `term` if all are writes of clients. Otherwise returns false, and binds none.
+    pub(crate) fn bind_all(&mut self, ids: impl Iterator<Item = u64> + Clone, term: u64) -> bool {
+        let mut bind = |id: u64, to: Option<u64>| match self.by_id.get_mut(&id) {
+            Some(Waiter::Client { bound_term, .. }) => {
+                *bound_term = to;
+                true
+            }
+            _ => false,
+        };
+        if ids.clone().all(|id| bind(id, Some(term))) {
+            return true;
+        }
+        for id in ids {
+            bind(id, None);
+        }
+        false
+    }
+
+    /// Unbinds the writes of terms before `term`. Returns the data of their entries, the oldest first.
+    pub(crate) fn unbind_before(&mut self, term: u64) -> Vec<Bytes> {
+        let mut unbound = Vec::new();
+        for (id, waiter) in &mut self.by_id {
+            if let Waiter::Client {
+                data, bound_term, ..
+            } = waiter
+                && bound_term.take_if(|bound| *bound < term).is_some()
+            {
+                unbound.push((*id, data.clone()));
+            }
+        }
+        unbound.sort_unstable_by_key(|(id, _)| *id);
+        unbound.into_iter().map(|(_, data)| data).collect()
+    }
+
+    /// Returns the request ids of the writes of clients that are bound to no term.
+    pub(crate) fn unbound_client_ids(&self) -> impl Iterator<Item = u64> {
+        self.by_id.iter().filter_map(|(id, waiter)| match waiter {
+            Waiter::Client { bound_term, .. } if bound_term.is_none() => Some(*id),
+            _ => None,
+        })
     }
 
     /// Returns the leases whose renewal waits for the log.
@@ -262,6 +300,7 @@ mod tests {
             },
             request: Some(Request::AuthEnable(Default::default())),
             data: Bytes::from(token.to_string()),
+            bound_term: None,
         }
     }
 
@@ -343,6 +382,21 @@ mod tests {
         waiters.mark_conf_changes_lost(7);
         let next = waiters.take_retry();
         assert_eq!(next, Some((7, Bytes::from_static(b"second"))));
+    }
+
+    #[test]
+    fn writes_are_bound_together_and_come_back_once() {
+        let mut waiters = Waiters::default();
+        for id in 1..=4 {
+            waiters.register(deadline(id, 10), client(100 + id));
+        }
+        waiters.register(deadline(5, 10), Waiter::Publish);
+        assert!(waiters.bind_all([2, 1].into_iter(), 7) && waiters.bind_all([3].into_iter(), 8));
+        assert!(!waiters.bind_all([4, 5].into_iter(), 7));
+        assert_eq!(waiters.unbound_client_ids().collect::<Vec<_>>(), [4]);
+        assert!(waiters.unbind_before(7).is_empty());
+        assert_eq!(waiters.unbind_before(8), ["101", "102"]);
+        assert_eq!(waiters.unbind_before(9), ["103"]);
     }
 
     #[test]

@@ -357,7 +357,7 @@ impl<O: ReplySink> RaftLoop<O> {
                     self.removed_ms = Some(self.clock.now_ms());
                 }
                 self.member.set_active_peers(active_since_ms);
-                self.peers.monitor.pass_priorities(&mut self.member);
+                self.peers.monitor.pass_capabilities(&mut self.member);
             }
             self.member.handle_tick(self.clock.now_ms());
             *next_tick += self.tick;

@@ -71,6 +71,8 @@ pub struct Plan {
     pub has_refusals: bool,
     /// True if the members have different leader priorities.
     pub has_priorities: bool,
+    /// True if some members are not known to take proposals with a term, like those of an earlier release.
+    pub has_unbound_writes: bool,
     /// True if a member whose database is damaged or diverged repairs itself. Otherwise the operator replaces it.
     pub has_repairs: bool,
     /// True if all members have `--rejoin`.
@@ -115,6 +117,7 @@ impl Plan {
                 && Random::for_purpose(seed, "asks before start").one_in(2),
             has_refusals: Random::for_purpose(seed, "refusals").one_in(2),
             has_priorities: Random::for_purpose(seed, "priorities").one_in(4),
+            has_unbound_writes: Random::for_purpose(seed, "unbound writes").one_in(3),
             has_repairs: !Random::for_purpose(seed, "repairs").one_in(3),
             has_rejoins: false,
             has_stories: !Random::for_purpose(seed, "stories").one_in(3),
@@ -155,6 +158,7 @@ impl Plan {
             asks_before_start: false,
             has_refusals: false,
             has_priorities: false,
+            has_unbound_writes: false,
             has_repairs: false,
             has_rejoins: false,
             has_stories: true,

@@ -202,7 +202,7 @@ impl World {
     fn tick(&mut self, number: u64) {
         let now_ms = self.now_ms;
         let links = self.update_links(number);
-        self.tell_priorities(number);
+        self.tell_capabilities(number);
         self.machines
             .entry(number)
             .and_modify(Machine::store_history);

@@ -1,4 +1,4 @@
-//! Reports that make leadership move early: refused connections, and the priorities of the members.
+//! Reports that matter when leadership moves: refused connections, and the priorities and capabilities of the members.
 use super::{Event, World};
 
 /// Times after which a member dials a peer whose stream has broken, in milliseconds.
@@ -18,8 +18,23 @@ impl World {
         }
     }
 
+    /// Tells a member what the others have said about themselves.
+    pub(super) fn tell_capabilities(&mut self, number: u64) {
+        self.tell_binding_peers(number);
+        self.tell_priorities(number);
+    }
+
+    /// Tells a member which others take proposals with a term. With unbound writes, those with an even number do not.
+    fn tell_binding_peers(&mut self, number: u64) {
+        let binds = |m: &&crate::Machine| !self.plan.has_unbound_writes || m.number % 2 == 1;
+        let peers = self.machines().filter(binds).map(|m| m.member_id).collect();
+        if let Some(running) = self.running(number) {
+            running.member.set_binding_peers(peers);
+        }
+    }
+
     /// Gives a member the priorities. Each fourth one has none, like a member of etcd.
-    pub(super) fn tell_priorities(&mut self, number: u64) {
+    fn tell_priorities(&mut self, number: u64) {
         if !self.plan.has_priorities {
             return;
         }

@@ -136,6 +136,7 @@ impl Member {
             self.poll_versions_now();
         }
         self.fail_lost_calls(term);
+        self.repeat_bound_writes(term);
         self.mark_conf_changes_lost();
         self.ask_read_index(true);
     }

@@ -39,7 +39,7 @@ struct EarlyElection {
     rival: Option<Rank>,
 }
 
-/// Requests that were forwarded to a leader that is gone.
+/// Requests that were forwarded to a leader that is gone, without being bound to its term.
 #[derive(Debug, Default)]
 struct LostCalls {
     /// Term of that leader.
@@ -113,7 +113,7 @@ impl Member {
 
     /// Gives up a leader that has been silent for nearly an election timeout. Call it before raft may forget the leader.
     ///
-    /// Writes keep waiting: a leader that was only paused passes them on to its successor.
+    /// Writes that are bound to no term keep waiting: a leader that was only paused passes them on to its successor.
     pub(super) fn give_up_silent_leader(&mut self) {
         let silent_ms = self.now_ms - self.failover.heard_ms;
         let is_silent = silent_ms + 2 * self.config.tick_ms >= self.config.election_timeout_ms();
@@ -185,11 +185,11 @@ impl Member {
         }
     }
 
-    /// Remembers the requests that only the current leader has.
+    /// Remembers the requests that only the current leader has, and that cannot be proposed again.
     fn note_lost_calls(&mut self) {
         let lost = self.failover.lost_calls.get_or_insert_default();
         lost.term = self.node.raft.term;
-        lost.ids = self.callers.waiters.client_ids().collect();
+        lost.ids = self.callers.waiters.unbound_client_ids().collect();
         for id in self
             .pending_proposals
             .ids()

@@ -49,6 +49,9 @@ impl Member {
             {
                 continue;
             }
+            if kind == MessageType::MsgPropose {
+                message.term = std::mem::take(&mut message.log_term);
+            }
             if kind == MessageType::MsgReadIndexResp {
                 restore_request_id(&mut message);
             }

@@ -3,9 +3,10 @@ use std::collections::BTreeMap;
 
 use quorate_proto::{MemberId, raftpb};
 use raft::StateRole;
-use raft::eraftpb::{Entry, MessageType};
+use raft::eraftpb::MessageType;
 
 use super::Member;
+use super::pending_proposals::Forwarded;
 use crate::actions::LogEvent;
 use crate::message_validation::{self, RejectReason};
 use crate::raft_conversion::message_to_raft;
@@ -85,15 +86,11 @@ impl Member {
         }
         let is_full = || self.is_flush_far_behind() || self.shared_status.is_disk_exhausted();
         match message.get_msg_type() {
-            MessageType::MsgPropose => {
-                let entries: Vec<Entry> = message.entries.into();
-                if self.is_leadership_moving() || self.is_flush_far_behind() {
-                    self.queue_forward(entries);
-                } else {
-                    // The proposer has its own timeout and gets no response, as for a lost message.
-                    let _ = self.step_proposal(entries);
-                }
-            }
+            MessageType::MsgPropose => self.handle_forwarded(Forwarded {
+                bound_term: (message.term != 0).then_some(message.term),
+                entries: message.entries.into(),
+                ends_ms: self.now_ms + self.config.request_timeout_ms(),
+            }),
             // The leader sends the entries again, as after a lost message. Its heartbeats still arrive.
             MessageType::MsgAppend if !message.entries.is_empty() && is_full() => {}
             MessageType::MsgReadIndex if is_leader && !self.node.raft.commit_to_current_term() => {

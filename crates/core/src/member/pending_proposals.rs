@@ -8,16 +8,26 @@ use crate::{internal_raft_request, message_validation};
 /// Approximate size of an entry in addition to its data, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 100;
 
+/// Proposals of another member.
+#[derive(Debug, PartialEq)]
+pub(super) struct Forwarded {
+    pub(super) entries: Vec<Entry>,
+    /// The only term in which they may enter the log, if their proposer has named one.
+    pub(super) bound_term: Option<u64>,
+    /// No caller waits longer than this.
+    pub(super) ends_ms: u64,
+}
+
 /// Proposals that arrived while there was no leader, or during a leader transfer. They wait for the next leader.
 #[derive(Debug, Default)]
 pub(super) struct PendingProposals {
     /// Proposals of this member.
     own: Vec<Entry>,
-    /// Proposals of other members, with their deadlines. No caller waits longer than that.
+    /// Proposals of other members.
     ///
     /// Differs from etcd, which drops them during a requested leader transfer. Their callers then wait several seconds
     /// for a timeout each time a leader stops.
-    forwarded: Vec<(Vec<Entry>, u64)>,
+    forwarded: Vec<Forwarded>,
     /// Approximate size of `forwarded`.
     forwarded_bytes: u64,
 }
@@ -62,21 +72,19 @@ impl PendingProposals {
         std::mem::take(&mut self.own)
     }
 
-    /// Adds proposals of another member, with their deadline. Drops them if all forwarded proposals together would
-    /// exceed `bytes_max`.
-    pub(super) fn add_forwarded(&mut self, entries: Vec<Entry>, ends_ms: u64, bytes_max: u64) {
-        let sizes = entries
-            .iter()
-            .map(|e| (e.data.len() + ENTRY_OVERHEAD_BYTES) as u64);
+    /// Adds proposals of another member. Drops them if all forwarded proposals together would exceed `bytes_max`.
+    fn add_forwarded(&mut self, forwarded: Forwarded, bytes_max: u64) {
+        let entries = forwarded.entries.iter();
+        let sizes = entries.map(|e| (e.data.len() + ENTRY_OVERHEAD_BYTES) as u64);
         let bytes = self.forwarded_bytes + sizes.sum::<u64>();
         if bytes <= bytes_max {
-            self.forwarded.push((entries, ends_ms));
+            self.forwarded.push(forwarded);
             self.forwarded_bytes = bytes;
         }
     }
 
-    /// Removes and returns the proposals of other members, with their deadlines.
-    pub(super) fn take_forwarded(&mut self) -> Vec<(Vec<Entry>, u64)> {
+    /// Removes and returns the proposals of other members.
+    fn take_forwarded(&mut self) -> Vec<Forwarded> {
         self.forwarded_bytes = 0;
         std::mem::take(&mut self.forwarded)
     }
@@ -97,12 +105,19 @@ impl Member {
         self.stores.backend.pending_bytes() > bytes_max.max(bytes_min)
     }
 
-    /// Keeps proposals of another member for the next leader or until a flush has ended, up to the limit of uncommitted entries.
-    pub(super) fn queue_forward(&mut self, entries: Vec<Entry>) {
-        let ends_ms = self.now_ms + self.config.request_timeout_ms();
-        let bytes_max = self.config.bounds.uncommitted_bytes;
-        self.pending_proposals
-            .add_forwarded(entries, ends_ms, bytes_max);
+    /// Passes proposals of another member to raft, or keeps them for the next leader or until a flush has ended. Their proposer
+    /// gets no response if they are dropped, as for a lost message.
+    pub(super) fn handle_forwarded(&mut self, forwarded: Forwarded) {
+        let is_outdated = forwarded.bound_term.is_some_and(|t| !self.leads_in(t));
+        if is_outdated || self.now_ms > forwarded.ends_ms {
+            return;
+        }
+        if self.is_leadership_moving() || self.is_flush_far_behind() {
+            let bytes_max = self.config.bounds.uncommitted_bytes;
+            self.pending_proposals.add_forwarded(forwarded, bytes_max);
+        } else {
+            let _ = self.step_proposal(forwarded.entries);
+        }
     }
 
     /// Proposes the entries that waited for a leader, once there is a settled one. Drops those that nobody waits for
@@ -111,15 +126,9 @@ impl Member {
         if self.is_leadership_moving() {
             return;
         }
-        let forwarded = match self.pending_proposals.forwarded_len() {
-            1.. if !self.is_flush_far_behind() => self.pending_proposals.take_forwarded(),
-            _ => Vec::new(),
-        };
-        for (entries, ends_ms) in forwarded {
-            if self.is_leadership_moving() {
-                self.queue_forward(entries);
-            } else if self.now_ms <= ends_ms {
-                let _ = self.step_proposal(entries);
+        if self.pending_proposals.forwarded_len() > 0 && !self.is_flush_far_behind() {
+            for forwarded in self.pending_proposals.take_forwarded() {
+                self.handle_forwarded(forwarded);
             }
         }
         // Proposals that already have a result must not be applied later.
@@ -183,10 +192,15 @@ mod tests {
     fn proposals_of_others_have_a_size_limit() {
         let mut pending = PendingProposals::default();
         let bytes = (entry(1).data.len() + ENTRY_OVERHEAD_BYTES) as u64;
-        pending.add_forwarded(vec![entry(1)], 10, bytes);
-        pending.add_forwarded(vec![entry(2)], 10, bytes);
-        assert_eq!(pending.take_forwarded(), [(vec![entry(1)], 10)]);
-        pending.add_forwarded(vec![entry(3)], 20, bytes);
+        let forwarded = |id| Forwarded {
+            entries: vec![entry(id)],
+            bound_term: None,
+            ends_ms: 10,
+        };
+        pending.add_forwarded(forwarded(1), bytes);
+        pending.add_forwarded(forwarded(2), bytes);
+        assert_eq!(pending.take_forwarded(), [forwarded(1)]);
+        pending.add_forwarded(forwarded(3), bytes);
         assert_eq!(pending.forwarded_len(), 1);
     }
 }

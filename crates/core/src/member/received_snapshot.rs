@@ -225,6 +225,7 @@ impl Member {
         self.finish_publishing_by_snapshot();
         self.skip_history();
         self.skip_own_revisions();
+        self.forget_bound_writes();
         self.shared_status.set_alarms(self.stores.alarm_list());
         self.shared_status.set_applied(applied.index);
         self.actions.peers.push(PeerChange::Clear);

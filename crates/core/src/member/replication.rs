@@ -161,6 +161,7 @@ impl Member {
                 caller,
                 request,
                 data,
+                bound_term: None,
             },
         );
         if must_wait {
@@ -190,7 +191,11 @@ impl Member {
             .iter()
             .map(|e| (e.get_entry_type(), e.data.clone()))
             .collect();
-        if !self.step_proposal(entries) {
+        let is_accepted = match self.bind_to_term(&entries) {
+            Some(term) => self.forward_in_term(entries, term),
+            None => self.step_proposal(entries),
+        };
+        if !is_accepted {
             // During a transfer, a leader drops all proposals. Otherwise it drops only those that exceed the limit of
             // uncommitted entries.
             let is_full = self.is_leader() && self.node.raft.lead_transferee.is_none();
@@ -229,8 +234,15 @@ impl Member {
     /// The message names this member as its sender, whoever proposed them: the proposer may lead now, and would ignore
     /// a message from itself. Returns false if raft drops them.
     pub(super) fn forward(&mut self, entries: Vec<Entry>) -> bool {
+        self.forward_in_term(entries, 0)
+    }
+
+    /// Does the same with entries that are bound to `term`, unless that is 0. Raft sends no proposal with a term, so `log_term`
+    /// carries it as far as [`Self::send`].
+    fn forward_in_term(&mut self, entries: Vec<Entry>, term: u64) -> bool {
         let mut message = Message {
             from: self.config.member_id.0,
+            log_term: term,
             ..Message::default()
         };
         message.set_msg_type(MessageType::MsgPropose);

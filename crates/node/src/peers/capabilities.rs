@@ -17,8 +17,9 @@ use crate::version;
 pub(super) const CAPABILITIES_TOPIC: &str = "capabilities";
 
 /// Capabilities of this release. A later one may add names, but keeps the meaning of each.
-const OWN: [&str; 7] = [
+const OWN: [&str; 8] = [
     "backup",
+    BOUND_PROPOSALS,
     "join",
     "quota",
     "repair",
@@ -26,6 +27,8 @@ const OWN: [&str; 7] = [
     "state",
     "story",
 ];
+/// A leader appends a proposal with a term in that term, or drops it.
+const BOUND_PROPOSALS: &str = "bound-proposals";
 /// Time between two looks for new connections.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Longest time for a response.
@@ -116,14 +119,18 @@ impl Monitor {
         });
     }
 
-    /// Tells the member its own priority, and those of the members that are connected.
-    pub(crate) fn pass_priorities(&self, member: &mut Member) {
+    /// Tells the member its own priority, and the priorities and capabilities of the members that are connected.
+    pub(crate) fn pass_capabilities(&self, member: &mut Member) {
         let known = self.capabilities.0.lock();
-        let told = known.iter().filter_map(|(id, (since, told))| {
-            let is_current = self.transport.active_since(*id) == Some(*since);
-            Some((*id, told.leader_priority.filter(|_| is_current)?))
-        });
-        member.set_leader_priorities(self.healing.leader_priority, told.collect());
+        let (mut priorities, mut binding) = (BTreeMap::new(), BTreeSet::new());
+        for (id, (since, told)) in known.iter() {
+            if self.transport.active_since(*id) == Some(*since) {
+                priorities.extend(told.leader_priority.map(|priority| (*id, priority)));
+                binding.extend(told.capabilities.contains(BOUND_PROPOSALS).then_some(*id));
+            }
+        }
+        member.set_leader_priorities(self.healing.leader_priority, priorities);
+        member.set_binding_peers(binding);
     }
 
     async fn ask_capabilities(&self, id: MemberId) {

@@ -1,0 +1,59 @@
+//! Writes that are bound to a term, and so can be proposed again after a change of leader.
+//!
+//! A bound write enters the log in its term or never. That holds if this member appends it as the leader, or forwards it in a
+//! `MsgProp` that names the term: a leader that knows such messages appends the write or drops it, and never passes it on. Once
+//! this member has applied every entry up to one of a later term, and none was the write, it cannot commit any more.
+//!
+//! | the write | after a change of leader |
+//! |---|---|
+//! | is bound | is proposed again |
+//! | went to etcd or to an earlier release, which may pass it on | waits for its result or its timeout |
+//! | was bound, and a snapshot has replaced entries since | the same, because the snapshot may contain it |
+//!
+//! An earlier release rejects a proposal with a term, and etcd ignores one of an earlier term. So it does no harm if the
+//! leader comes back as another program, and gets the message only then.
+//!
+//! Differs from etcd, where a write that is lost with its leader waits for its timeout.
+use std::collections::BTreeSet;
+
+use quorate_proto::MemberId;
+use raft::eraftpb::Entry;
+
+use super::Member;
+use super::pending_proposals::entry_id;
+use crate::raft_conversion::normal_entry;
+
+impl Member {
+    /// Sets the other members that are known to take proposals with a term.
+    #[doc(hidden)]
+    pub fn set_binding_peers(&mut self, peers: BTreeSet<MemberId>) {
+        self.binding_peers = peers;
+    }
+
+    /// Binds the entries to the current term if the leader allows it, and all are writes of clients. Returns that term.
+    ///
+    /// Other requests of this member are not proposed again, so a leader that hands over must pass them on.
+    pub(super) fn bind_to_term(&mut self, entries: &[Entry]) -> Option<u64> {
+        let (leader, term) = (MemberId(self.node.raft.leader_id), self.node.raft.term);
+        let may_bind = self.is_leader() || self.binding_peers.contains(&leader);
+        let ids = entries.iter().map(entry_id);
+        (may_bind && self.callers.waiters.bind_all(ids, term)).then_some(term)
+    }
+
+    /// Returns true if a proposal that is bound to `term` may still enter the log here.
+    pub(super) fn leads_in(&self, term: u64) -> bool {
+        self.is_leader() && self.node.raft.term == term
+    }
+
+    /// Queues the writes of earlier terms for the current leader. Call it when the first entry of `term` is applied.
+    pub(super) fn repeat_bound_writes(&mut self, term: u64) {
+        let lost = self.callers.waiters.unbind_before(term);
+        self.pending_proposals
+            .add(lost.into_iter().map(normal_entry));
+    }
+
+    /// Gives up the proof for all bound writes, because this member skips entries.
+    pub(super) fn forget_bound_writes(&mut self) {
+        self.callers.waiters.unbind_before(u64::MAX);
+    }
+}

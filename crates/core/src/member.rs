@@ -384,6 +384,7 @@ impl Member {
         self.give_up_silent_leader();
         self.repeat_early_campaign();
         self.tick_raft();
+        self.replace_silent_leader();
         self.advance_first_election();
         self.resend_timeout_now();
         self.publish_condition();

@@ -70,7 +70,7 @@ impl World {
 
     /// Pauses a member for `ms` milliseconds. After `full_ms` the buffers are full, and messages to it are lost. After
     /// a long pause, the other members need `dialed_ms` to connect to it again.
-    fn pause_for(&mut self, victim: u64, ms: u64, full_ms: Option<u64>, dialed_ms: u64) {
+    pub(super) fn pause_for(&mut self, victim: u64, ms: u64, full_ms: Option<u64>, dialed_ms: u64) {
         let now_ms = self.now_ms;
         let until_ms = now_ms + ms;
         let Some(machine) = self.machines.get_mut(&victim) else {

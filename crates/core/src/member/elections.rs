@@ -78,11 +78,17 @@ impl Member {
     }
 
     /// Draws a new election timeout whenever raft has drawn one, because raft's generator has no seed. Raft draws a
-    /// timeout each time it resets its election timer, even within one term and role.
+    /// timeout each time it resets its election timer, even within one term and role. A follower takes the longest, so that
+    /// the early election comes first.
     fn draw_election_timeout(&mut self) {
         if self.node.raft.election_elapsed == 0 {
             let ticks = self.config.election_ticks;
-            let jitter = usize::try_from(self.rng.below(ticks as u64)).expect("below a usize");
+            let drawn = usize::try_from(self.rng.below(ticks as u64)).expect("below a usize");
+            let jitter = if self.watches_leader() {
+                ticks - 1
+            } else {
+                drawn
+            };
             self.node
                 .raft
                 .set_randomized_election_timeout(ticks + jitter);

@@ -1,9 +1,10 @@
-//! Failover: the election that follows at once when the leader's process has ended, and the calls that were lost with a leader.
+//! Failover: the early election that follows the end of the leader's process or its silence, and the calls that were lost with it.
 //!
-//! A follower that learns of the end forgets the leader, and so grants pre-votes. All such followers campaign, and for one election
-//! timeout each supports only the best [`Rank`] that it has seen. A leader that a majority still hears keeps its place.
+//! A follower that learns of the end, or has not heard the leader for an election timeout, forgets the leader, and so grants
+//! pre-votes. All such followers campaign, and for one election timeout each supports only the best [`Rank`] that it has seen. A
+//! leader that a majority still hears keeps its place.
 //!
-//! Differs from etcd, which waits for the election timeout, and lets the calls wait for their own.
+//! Differs from etcd, which waits for a random time of one to two election timeouts, and lets the calls wait for their own.
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -35,6 +36,8 @@ struct EarlyElection {
     /// Term of the leader that is gone.
     term: u64,
     ends_ms: u64,
+    /// True if that leader has been silent for an election timeout.
+    follows_silence: bool,
     /// Best other candidate so far.
     rival: Option<Rank>,
 }
@@ -57,17 +60,26 @@ impl Member {
         {
             return;
         }
-        let term = raft.term;
         self.actions.notices.push(LogEvent::LeaderGone { id: id.0 });
         self.note_lost_calls();
-        self.node.raft.become_follower(term, INVALID_ID);
-        self.failover.early_election = Some(EarlyElection {
-            term,
-            ends_ms: self.now_ms + self.config.election_timeout_ms(),
-            rival: None,
-        });
-        self.campaign_early();
+        self.begin_early_election(false);
         self.process_ready();
+    }
+
+    /// Returns true if this member follows a leader, whose silence would begin an early election.
+    pub(super) fn watches_leader(&self) -> bool {
+        let is_following = !self.is_leader() && self.node.raft.leader_id != INVALID_ID;
+        self.config.pre_vote && is_following && self.may_campaign_early()
+    }
+
+    /// Begins an early election if the leader has been silent for an election timeout. Both the clock and the ticks must show
+    /// that: ticks may come in a burst, and the clock also runs while this member is paused.
+    pub(super) fn replace_silent_leader(&mut self) {
+        let is_silent = self.now_ms - self.failover.heard_ms >= self.config.election_timeout_ms()
+            && self.node.raft.election_elapsed >= self.config.election_ticks;
+        if is_silent && self.watches_leader() {
+            self.begin_early_election(true);
+        }
     }
 
     /// Returns what this member knows of the entries that its cluster has committed.
@@ -160,8 +172,9 @@ impl Member {
     /// Returns the time by which a new leader extends all leases, in milliseconds. A former one of etcd that is cut off renews them
     /// for up to two election timeouts, of which an ordinary election has used one.
     pub(super) fn lease_extension_ms(&self) -> u64 {
-        let rest_ms = self.failover.early_election.as_ref();
-        let rest_ms = rest_ms.map_or(0, |election| election.ends_ms.saturating_sub(self.now_ms));
+        let early = self.failover.early_election.as_ref();
+        let early = early.filter(|election| !election.follows_silence);
+        let rest_ms = early.map_or(0, |election| election.ends_ms.saturating_sub(self.now_ms));
         self.config.election_timeout_ms() + rest_ms
     }
 
@@ -199,10 +212,25 @@ impl Member {
         }
     }
 
-    fn campaign_early(&mut self) {
+    fn begin_early_election(&mut self, follows_silence: bool) {
+        let term = self.node.raft.term;
+        self.node.raft.become_follower(term, INVALID_ID);
+        self.failover.early_election = Some(EarlyElection {
+            term,
+            ends_ms: self.now_ms + self.config.election_timeout_ms(),
+            follows_silence,
+            rival: None,
+        });
+        self.campaign_early();
+    }
+
+    fn may_campaign_early(&self) -> bool {
         // A voter that is left alone would lead at once, which needs a durable log.
-        let is_able = !self.is_installing() && !self.is_sole_voter();
-        if self.early_election().is_some() && is_able && self.node.raft.promotable() {
+        !self.is_installing() && !self.is_sole_voter() && self.node.raft.promotable()
+    }
+
+    fn campaign_early(&mut self) {
+        if self.early_election().is_some() && self.may_campaign_early() {
             let _ = self.node.campaign();
         }
     }

@@ -8,6 +8,7 @@ use quorate_proto::{LeaseId, MemberId};
 use super::Scenario;
 
 const ELECTION_MS: u64 = 100;
+const TICK_MS: u64 = 10;
 const NEVER_MS: u64 = 1_000_000;
 
 fn cluster(seed: u64, count: u64) -> (Scenario, u64) {
@@ -43,9 +44,31 @@ fn killed_leader_is_replaced_in_one_term_long_before_the_election_timeout() {
 }
 
 #[test]
-fn calls_that_were_lost_with_the_leader_end_with_the_first_entry_of_the_next() {
+fn silent_leader_is_replaced_in_one_term_right_after_the_election_timeout() {
+    for (seed, count) in (0..20).flat_map(|seed| [(seed, 3), (seed, 5)]) {
+        let (mut world, old) = cluster(seed, count);
+        let term = world.member(old).status().term();
+        world.put(old, "uneven", "logs");
+        world.run_ms(seed % 4);
+        world.isolate(old, true, true);
+        // The last heartbeat may be a tick old.
+        world.run_ms(ELECTION_MS - TICK_MS - 1);
+        assert!(
+            world
+                .members()
+                .all(|m| m.status().leader() == MemberId(old))
+        );
+        world.run_ms(ELECTION_MS / 2);
+        let new = world.leader().map(|new| world.member(new).status().term());
+        assert_eq!(new, Some(term + 1), "seed {seed}, {count} members");
+    }
+}
+
+#[test]
+fn unbound_calls_that_were_lost_with_the_leader_end_with_the_first_entry_of_the_next() {
     for loses_power in [false, true] {
         let (mut world, old) = cluster(1, 3);
+        world.call(1 + old % 3, |member| member.set_binding_peers([].into()));
         let follower = 1 + old % 3;
         let (lost, read) = (world.put(follower, "lost", "1"), world.read(follower));
         world.kill(old, loses_power, NEVER_MS);

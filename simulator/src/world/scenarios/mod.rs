@@ -13,6 +13,7 @@ use crate::node::{Machine, RunningMember};
 use crate::plan::{Faults, Limits, Plan};
 
 mod atlas;
+mod bound_writes;
 mod clocks;
 mod crashes;
 mod failover;

@@ -26,6 +26,14 @@ pub struct RealDisk;
 #[derive(Debug)]
 pub(crate) struct RealFile(pub(crate) std::fs::File);
 
+impl Drop for RealFile {
+    /// Releases the lock, if there is one. Closing is not enough while another thread starts a program: until that runs, the new
+    /// process shares all open files with their locks.
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
+}
+
 impl RealFile {
     fn open(path: &Path, mode: OpenMode) -> io::Result<RealFile> {
         let mut options = OpenOptions::new();
@@ -289,6 +297,19 @@ mod tests {
         assert_eq!(&start, b"kept\0");
         let full = file.extend_if_not_reserved(9000, Err(Errno::NOSPC));
         assert_eq!(full.unwrap_err().kind(), io::ErrorKind::StorageFull);
+    }
+
+    #[test]
+    fn lock_ends_with_its_file_although_a_new_process_shares_that() {
+        let path = tempfile::NamedTempFile::new().unwrap();
+        let open = || RealFile::open(path.path(), OpenMode::ReadWrite).unwrap();
+        let first = open();
+        assert!(first.try_lock().unwrap());
+        drop(open());
+        assert!(!open().try_lock().unwrap());
+        let _inherited = first.0.try_clone().unwrap();
+        drop(first);
+        assert!(open().try_lock().unwrap());
     }
 
     #[test]

@@ -95,7 +95,7 @@ pub use data_loss::ADVICE as LOSS_ADVICE;
 pub use introductions::Introduction;
 pub use lease_lists::ListJob;
 pub use metrics::Stopwatch;
-pub use own_revisions::{Author, OwnRevision};
+pub use own_revisions::{Author, OwnRevision, SkippedRevisions};
 pub use raft_start::RecoveredLog;
 pub use received_snapshot::update_snapshot_metadata;
 

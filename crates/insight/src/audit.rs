@@ -135,6 +135,12 @@ impl AuditLog {
         }
     }
 
+    /// Queues the line that names the revisions of a snapshot. Those that this member has proposed lack their own lines.
+    pub fn record_snapshot(&self, unix_ms: u64, revisions: &std::ops::RangeInclusive<i64>) {
+        let line = serde_json::json!({"snapshot_revisions": [revisions.start(), revisions.end()]});
+        self.push(&mut self.queue.lock(), unix_ms, &line);
+    }
+
     fn push(&self, queue: &mut Queue, unix_ms: u64, line: &impl serde::Serialize) {
         let before = queue.bytes.len();
         if before >= QUEUE_BYTES_MAX {

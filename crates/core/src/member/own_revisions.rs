@@ -4,6 +4,7 @@
 //! until that is applied, whether or not a caller still waits.
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -57,6 +58,16 @@ impl OwnRevision {
     }
 }
 
+/// Revisions that a member has got in a snapshot, and so cannot report.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct SkippedRevisions {
+    /// The revisions.
+    pub revisions: RangeInclusive<i64>,
+    /// Number of the requests of this process that may be among them. Those of an earlier one are not known.
+    pub requests: u64,
+}
+
 #[derive(Default)]
 pub(super) struct OwnRevisions {
     /// Authors of the next submissions, in their order.
@@ -64,8 +75,8 @@ pub(super) struct OwnRevisions {
     /// Authors by the ids of their requests, which ascend.
     proposed: BTreeMap<u64, Author>,
     applied: Vec<OwnRevision>,
-    /// Number of the requests that a snapshot may have had, and the id up to which they are counted.
-    skipped: u64,
+    skipped: Option<SkippedRevisions>,
+    /// Id up to which requests are counted as skipped.
     skipped_until_id: u64,
 }
 
@@ -80,10 +91,9 @@ impl Member {
         authors.clear();
     }
 
-    /// Returns the revisions of this member's requests since the last call, and the number of requests whose revisions it may have
-    /// got in a snapshot.
+    /// Returns the revisions of this member's requests since the last call, and the ones that it has skipped.
     #[doc(hidden)]
-    pub fn take_own_revisions(&mut self) -> (Vec<OwnRevision>, u64) {
+    pub fn take_own_revisions(&mut self) -> (Vec<OwnRevision>, Option<SkippedRevisions>) {
         use std::mem::take;
         let own = self.own_revisions.as_mut();
         own.map(|own| (take(&mut own.applied), take(&mut own.skipped)))
@@ -158,10 +168,18 @@ impl Member {
         });
     }
 
-    /// Counts the requests that an installed snapshot may contain.
-    pub(super) fn skip_own_revisions(&mut self) {
-        if let Some(own) = &mut self.own_revisions {
-            own.skipped += own.proposed.range(own.skipped_until_id + 1..).count() as u64;
+    /// Notes the revisions after `revision_before` that an installed snapshot has brought.
+    pub(super) fn skip_own_revisions(&mut self, revision_before: i64) {
+        let revisions = revision_before + 1..=self.stores.kv.current_revision();
+        if let Some(own) = self
+            .own_revisions
+            .as_mut()
+            .filter(|_| !revisions.is_empty())
+        {
+            own.skipped = Some(SkippedRevisions {
+                revisions,
+                requests: own.proposed.range(own.skipped_until_id + 1..).count() as u64,
+            });
             own.skipped_until_id = self.ids.last();
         }
     }

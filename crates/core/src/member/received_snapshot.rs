@@ -224,7 +224,7 @@ impl Member {
         self.update_cluster_status();
         self.finish_publishing_by_snapshot();
         self.skip_history();
-        self.skip_own_revisions();
+        self.skip_own_revisions(old.kv.current_revision());
         self.forget_bound_writes();
         self.shared_status.set_alarms(self.stores.alarm_list());
         self.shared_status.set_applied(applied.index);

@@ -49,7 +49,10 @@ impl RevisionLog {
             for own in revisions.iter().filter(is_new) {
                 write_line(log, (statistics.unix_time_ms)(), own);
             }
-            log.count_dropped(skipped);
+            if let Some(skipped) = skipped {
+                log.record_snapshot((statistics.unix_time_ms)(), &skipped.revisions);
+                log.count_dropped(skipped.requests);
+            }
             if begins_flush {
                 log.hurry();
             }

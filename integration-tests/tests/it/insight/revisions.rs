@@ -126,3 +126,22 @@ fn write_whose_client_has_gone_is_claimed_by_its_own_member_alone() {
         &["127.0.0.1:"],
     );
 }
+
+#[test]
+fn revisions_that_come_in_a_snapshot_are_named() {
+    let _turn = share_machine();
+    let mut site = Site::new();
+    let short_log = ["--snapshot-count=10", "--snapshot-catchup-entries=2"];
+    site.serve(&ALL, &short_log);
+    site.put(2, "before");
+    site.kill(&[2]);
+    // A member compacts its log after 100 entries.
+    for number in 0..220 {
+        site.put(0, &format!("k{number}"));
+    }
+    let path = site.shelf("audit.log");
+    site.serve(&[2], &[&format!("--audit-log={}", path.display())]);
+    wait_for(r#""snapshot_revisions":[3,222]"#, || {
+        fs::read_to_string(&path).unwrap()
+    });
+}

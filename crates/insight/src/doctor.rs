@@ -45,6 +45,8 @@ pub struct Examined {
     pub settled: Option<(u64, i64)>,
     /// True if it could not be asked, but has a connection to a member that could.
     pub is_only_connected: bool,
+    /// True if it names a leader, and has failed a linearizable read.
+    pub fails_reads: bool,
     /// Time at which it has applied its newest revision, in milliseconds since 1970.
     pub newest_unix_ms: Option<u64>,
 }
@@ -77,6 +79,12 @@ pub struct Report {
     pub has_quorum: Option<bool>,
     /// Healthy voters without a damaged value.
     intact_voters: usize,
+    /// Healthy voters that miss a link, and so may not help to elect another leader.
+    unlinked_voters: usize,
+    /// True if some members are known only by their ids, and may be learners.
+    has_unknown_roles: bool,
+    /// Voters that have themselves reported a leader.
+    led_voters: BTreeSet<u64>,
     /// Facts that need no action.
     pub notes: Vec<String>,
     /// All that needs a person.
@@ -109,6 +117,7 @@ impl Examined {
             earlier_metrics: None,
             settled: None,
             is_only_connected: false,
+            fails_reads: false,
             newest_unix_ms: None,
         }
     }
@@ -152,19 +161,20 @@ impl Examined {
         .trim_start()
         .to_owned()
     }
-
-    fn replacement(&self) -> String {
-        format!(
-            "quoratectl member replace {:x} --peer-urls URL",
-            self.member.id
-        )
-    }
 }
 
 impl Report {
     /// Runs all checks. `now_s` is the time in seconds since 1970.
     pub fn of(members: &[Examined], now_s: f64) -> Self {
-        let mut report = Self::default();
+        let voters = Vec::from_iter(members.iter().filter(|m| !m.member.is_learner));
+        let led = voters.iter().filter(|m| m.has_leader() == Some(true));
+        let is_unlisted = |m: &pb::Member| m.peer_ur_ls.is_empty() && m.client_ur_ls.is_empty();
+        let mut report = Self {
+            voters: voters.len(),
+            has_unknown_roles: members.iter().any(|m| is_unlisted(&m.member)),
+            led_voters: led.map(|m| m.member.id).collect(),
+            ..Self::default()
+        };
         let statuses = members
             .iter()
             .filter_map(|examined| examined.status.as_ref().ok());
@@ -174,7 +184,6 @@ impl Report {
             let is_healthy = report.check_status(examined, committed)
                 && report.check_link_to_leader(examined, members);
             if !examined.member.is_learner {
-                report.voters += 1;
                 report.healthy_voters += usize::from(is_healthy);
                 let metrics = examined.metrics.as_ref();
                 let is_damaged =
@@ -205,10 +214,39 @@ impl Report {
         report
     }
 
-    /// Returns the number of voters that may still fail; `None` without a quorum.
+    /// Returns the number of voters that may still fail; `None` without a quorum, or if the voters are not known.
     pub fn tolerated_failures(&self) -> Option<usize> {
-        let spare = self.healthy_voters.saturating_sub(self.voters / 2 + 1);
-        (self.has_quorum == Some(true)).then(|| spare.min(self.intact_voters.saturating_sub(1)))
+        let needed = self.voters / 2 + 1 + self.unlinked_voters;
+        let spare = self.healthy_voters.saturating_sub(needed);
+        (self.has_quorum == Some(true) && !self.has_unknown_roles)
+            .then(|| spare.min(self.intact_voters.saturating_sub(1)))
+    }
+
+    /// Returns the advice to replace a member on a `condition`. It is empty unless a majority of the voters works without it.
+    fn replacement(&self, condition: &str, examined: &Examined) -> String {
+        let id = examined.member.id;
+        let others = self.led_voters.iter().filter(|other| **other != id);
+        match others.count() > self.voters / 2 {
+            true => format!("; {condition}, run: quoratectl member replace {id:x} --peer-urls URL"),
+            false => String::new(),
+        }
+    }
+
+    /// Adds the gravest finding: the members at these URLs have different leaders. No voter then counts as one to spare.
+    pub fn add_split(&mut self, leaders: &[(String, u64)]) {
+        self.intact_voters = 0;
+        let named = leaders.iter().map(|(url, id)| format!("{id:x} at {url}"));
+        let problem = format!(
+            "Clients get different data: the members have different leaders: {}.",
+            Vec::from_iter(named).join(", ")
+        );
+        // The other findings of this kind have the same cause, and say more about it.
+        if self.findings.iter().any(|found| found.check == "foreign") {
+            return;
+        }
+        let finding = self.add("foreign", None, problem, FOREIGN_REMEDY);
+        finding.critical().run("endpoint status -w table");
+        self.findings.rotate_right(1);
     }
 
     /// Returns the report for programs.
@@ -368,10 +406,8 @@ impl Report {
                     ),
                     (fault, age) => format!("it has repaired itself {age} ago, for {fault}"),
                 };
-                let remedy = format!(
-                    "check its disk and memory; if they fail, run: {}",
-                    examined.replacement()
-                );
+                let replacement = self.replacement("if they fail", examined);
+                let remedy = format!("check its disk and memory{replacement}");
                 self.add("repair", who, problem, &remedy);
             }
         }

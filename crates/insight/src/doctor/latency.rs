@@ -32,10 +32,8 @@ impl Report {
             if slow >= SLOW_MIN && slow > 0.01 * all {
                 let ms = bound * 1e3;
                 let problem = format!("{slow} of {all} {what} {time} took over {ms:.0} ms");
-                let remedy = format!(
-                    "see whether that lasts; to move it, run: {}",
-                    examined.replacement()
-                );
+                let replacement = self.replacement("to move it", examined);
+                let remedy = format!("see whether that lasts{replacement}");
                 self.add(check, Some(examined), problem, &remedy).run("top");
             }
         }

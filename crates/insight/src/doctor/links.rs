@@ -5,23 +5,30 @@ use super::{Examined, Report};
 const REMEDY: &str = "check the links between their peer URLs, in both directions";
 
 impl Report {
-    /// Returns false if a member or its leader reports that they are not connected. A member names a leader for as long as it
-    /// hears it, even if its own messages do not arrive.
+    /// Returns false if a member fails reads, or if it or its leader reports that they are not connected. A member names a leader
+    /// for as long as it hears it, even if its own messages do not arrive.
     pub(super) fn check_link_to_leader(
         &mut self,
         examined: &Examined,
         members: &[Examined],
     ) -> bool {
         let leader_id = examined.status.as_ref().map_or(0, |status| status.leader);
-        let Some(leader) = members.iter().find(|other| other.member.id == leader_id) else {
-            return true;
-        };
-        let is_cut = misses(examined, leader) || misses(leader, examined);
-        if is_cut {
+        let leader = members.iter().find(|other| other.member.id == leader_id);
+        let ends = leader.iter().flat_map(|l| [(examined, *l), (*l, examined)]);
+        let reporters = Vec::from_iter(ends.filter(|(one, other)| misses(one, other)));
+        // etcd may report a link as down long after it works again.
+        if examined.fails_reads || reporters.iter().any(|(one, _)| one.release.is_some()) {
+            let problem = format!(
+                "{} is cut off, and its clients get errors or old data. It has a leader, but no contact with a majority.",
+                examined.label()
+            );
+            let remedy = "send its clients to the others, and check its links in both directions";
+            self.add("link", Some(examined), problem, remedy).critical();
+        } else if let Some(leader) = leader.filter(|_| !reporters.is_empty()) {
             let problem = format!("it is not connected to its leader {}", leader.label());
             self.add("link", Some(examined), problem, REMEDY);
         }
-        !is_cut
+        !examined.fails_reads && reporters.is_empty()
     }
 
     /// Finds followers that both hear the leader, and not each other. Neither could replace it.
@@ -37,6 +44,8 @@ impl Report {
             {
                 let problem = format!("it is not connected to {}", other.label());
                 self.add("link", Some(one), problem, REMEDY);
+                let are_voters = !one.member.is_learner && !other.member.is_learner;
+                self.unlinked_voters += usize::from(are_voters);
             }
         }
     }
@@ -72,5 +81,24 @@ mod tests {
             (3, vec!["(2)".to_owned()])
         );
         assert_eq!(found(&link("a", 1), &link("2", 1)), (3, Vec::new()));
+    }
+
+    #[test]
+    fn followers_without_a_link_leave_no_voter_to_spare() {
+        let cut = "etcd_network_active_peers{Local=\"x\",Remote=\"2\"} 0";
+        let report = Report::of(&[member(1, ""), member(2, ""), member(3, cut)], NOW_S);
+        assert_eq!(report.tolerated_failures(), Some(0));
+    }
+
+    #[test]
+    fn member_that_only_hears_its_leader_is_cut_off() {
+        let cut = "etcd_network_active_peers{Local=\"x\",Remote=\"1\"} 0";
+        let (mut of_quorate, mut unready) = (member(3, cut), member(3, ""));
+        (of_quorate.release, unready.fails_reads) = (Some(String::new()), true);
+        for third in [of_quorate, unready] {
+            let report = Report::of(&[member(1, ""), member(2, ""), third], NOW_S);
+            assert!(report.verdict().text.starts_with("(3) is cut off"));
+            assert_eq!((report.healthy_voters, report.findings.len()), (2, 1));
+        }
     }
 }

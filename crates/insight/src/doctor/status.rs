@@ -58,7 +58,10 @@ impl Report {
             return has_quorum;
         }
         if member.client_ur_ls.is_empty() && !member.peer_ur_ls.is_empty() {
-            let remedy = format!("start it, or run: quoratectl member remove {:x}", member.id);
+            let remedy = match has_quorum {
+                true => format!("start it, or run: quoratectl member remove {:x}", member.id),
+                false => "start it; a member can be removed only with a quorum".to_owned(),
+            };
             self.add(
                 "member",
                 who,
@@ -68,11 +71,9 @@ impl Report {
             return false;
         }
         // Only a cluster that works without it shows that the fault is with this member.
-        let remedy = match has_quorum {
-            true => format!(
-                "see whether it runs or repairs itself; if it is lost for good, run: {}",
-                examined.replacement()
-            ),
+        let replacement = self.replacement("if it is lost for good", examined);
+        let remedy = match !replacement.is_empty() {
+            true => format!("see whether it runs or repairs itself{replacement}"),
             false => "see on its machine whether it runs; it may only be out of reach from here"
                 .to_owned(),
         };

@@ -186,10 +186,10 @@ mod tests {
 
     #[test]
     fn view_of_one_member_advises_no_replacement() {
-        let text = report("n??").to_json().to_string();
-        assert!(
-            !text.contains("replace") && !text.contains("lost"),
-            "{text}"
-        );
+        for (states, is_advised) in [("n??", false), ("L??", false), ("LL?", true)] {
+            let text = report(states).to_json().to_string();
+            assert_eq!(text.contains("replace"), is_advised, "{text}");
+            assert_eq!(text.contains("lost"), is_advised, "{text}");
+        }
     }
 }

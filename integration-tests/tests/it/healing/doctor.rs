@@ -26,7 +26,7 @@ fn loss_of_the_quorum_is_named_although_no_login_succeeds() {
     let _turn = share_machine();
     let mut site = Site::new();
     site.serve(&ALL, &["--root-password=secret", "--bcrypt-cost=4"]);
-    wait_for("3 of 3 voters", || site.ctl(0, DOCTOR));
+    wait_for("3 members are healthy", || site.ctl(0, DOCTOR));
     assert_has(
         &site.ctl(0, DOCTOR),
         &["Clients are served.", "needs no login", "exit 1"],
@@ -79,4 +79,18 @@ fn member_that_starts_tells_what_it_waits_for() {
         &ctl(&member.endpoint(), DOCTOR),
         &["--listen-metrics-urls", "exit 1"],
     );
+}
+
+#[test]
+fn endpoints_with_different_leaders_or_without_a_member_are_named() {
+    let _turn = share_machine();
+    let [one, other] = [(); 2].map(|()| ServerSetup::new(&Binary::quorate().unwrap()).unwrap());
+    let (_first, second) = (one.start().unwrap(), other.start().unwrap());
+    let both = format!("{},{}", one.endpoint(), other.endpoint());
+    let report = ctl(&both, DOCTOR);
+    assert!(report.starts_with("Clients get different data"), "{report}");
+    assert_has(&report, &[&one.endpoint(), &other.endpoint(), "exit 1"]);
+    drop(second);
+    let silent = format!("no member responds at the endpoint {}", other.endpoint());
+    assert_has(&ctl(&both, DOCTOR), &["Clients are served.", &silent]);
 }

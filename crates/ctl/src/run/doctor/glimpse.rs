@@ -1,4 +1,4 @@
-//! The state of a member as `/metrics` and `/health` show it. They need neither a login nor a quorum.
+//! The state of a member as `/metrics`, `/health` and `/readyz` show it. They need neither a login nor a quorum.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb as pb;
 
 const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 /// Stands for a leader whose id the metrics do not tell.
-const OTHER_MEMBER: u64 = u64::MAX;
+pub(super) const OTHER_MEMBER: u64 = u64::MAX;
 
 /// Returns the member at an endpoint, or the reason why there is none. That of a member which starts says what it waits for.
 pub(super) async fn glimpse(
@@ -69,7 +69,11 @@ pub(super) async fn glimpse(
         client_ur_ls: vec![endpoint.to_owned()],
         ..Default::default()
     };
+    // Without a leader the read would only wait. An etcd that lacks this check responds with 404.
+    let fails_reads = status.leader != 0
+        && (get("/readyz/linearizable_read").await).map_or(true, |text| text.contains("[-]"));
     Ok(Examined {
+        fails_reads,
         status: Ok(status),
         metrics: Some(metrics),
         ..Examined::unseen(member, String::new())

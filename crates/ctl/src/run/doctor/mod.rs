@@ -1,6 +1,7 @@
 //! The command `doctor`: one report from the status and the metrics of all members. It changes nothing, and works with etcd too.
 
 mod glimpse;
+mod split;
 mod survey;
 
 use std::fmt::Write as _;
@@ -56,7 +57,14 @@ fn to_text(report: &Report) -> String {
                 text,
                 "{count} are healthy. Further failures that the cluster can take: {spare}."
             ),
-            (None, Some(_)) => writeln!(text, "{count} are healthy. The cluster has no quorum."),
+            (None, Some(true)) => writeln!(
+                text,
+                "{} members are healthy. It is not known here which members vote.",
+                report.healthy_voters
+            ),
+            (None, Some(false)) => {
+                writeln!(text, "{count} are healthy. The cluster has no quorum.")
+            }
             (None, None) => writeln!(
                 text,
                 "{count} are known to be healthy. Those that do not respond here may have a quorum."

@@ -11,7 +11,8 @@ use quorate_insight::service::{MemberActivity, PATH};
 use quorate_proto::etcdserverpb as pb;
 use tokio::time::Instant;
 
-use super::glimpse::{glimpse, ids};
+use super::glimpse::{OTHER_MEMBER, glimpse, ids};
+use super::split::Leaders;
 use crate::metrics::fetch_metrics;
 use crate::run::endpoint::client_for_endpoint;
 
@@ -43,19 +44,7 @@ impl Survey {
         };
         let (client, members) = match listed {
             Ok(listed) => listed,
-            Err(error) => {
-                let mut report = self.glance().await;
-                if report.has_quorum == Some(true) {
-                    let problem = format!("only what needs no login was checked: {error}");
-                    report.add(
-                        "login",
-                        None,
-                        problem,
-                        "give --user root, and an endpoint of a voter",
-                    );
-                }
-                return report;
-            }
+            Err(error) => return self.report_without_login(&error).await,
         };
         let path = format!("{PATH}Activity");
         let told = self
@@ -65,19 +54,65 @@ impl Survey {
             .ok()
             .and_then(|json| serde_json::from_str(&json).ok())
             .unwrap_or_default();
-        let examined = members.into_iter().map(|member| {
+        let urls = members.iter().filter_map(|m| m.client_ur_ls.first());
+        let urls = urls.chain(&self.settings.endpoints).collect();
+        let examined = members.iter().cloned().map(|member| {
             let activity = told
                 .iter()
                 .find(|activity| activity.id == member.id && activity.error.is_none());
             self.examine_with(member, activity)
         });
-        let mut members = join_all(examined).await;
+        let brief = self.brief();
+        let (mut members, leaders) = tokio::join!(join_all(examined), Leaders::ask(&brief, urls));
         // A member of Quorate that is connected would have responded through the others.
         mark_connected(&mut members, |id| {
             told.iter()
                 .all(|activity| activity.id != id || activity.is_foreign)
         });
-        Report::of(&members, now_s())
+        let mut report = Report::of(&members, now_s());
+        leaders.check(&brief, &mut report).await;
+        // Otherwise a silent endpoint is most likely that of a member which has its finding.
+        if report.findings.iter().all(|found| found.check != "member") {
+            let is_given = |url: &&String| self.settings.endpoints.contains(url);
+            for url in leaders.silent.iter().filter(is_given) {
+                let problem = format!("no member responds at the endpoint {url}");
+                let remedy = "see whether it belongs to this cluster, and whether its clients know";
+                report.add("endpoint", None, problem, remedy);
+            }
+        }
+        report
+    }
+
+    /// Returns the report for the case that the members cannot be listed, because of `error`.
+    async fn report_without_login(&self, error: &CallError) -> Report {
+        let mut anonymous = self.brief();
+        anonymous.settings.credentials = None;
+        let leaders = Leaders::ask(&anonymous, self.settings.endpoints.iter().collect());
+        let (mut report, leaders) = tokio::join!(self.glance(), leaders);
+        leaders.check(&anonymous, &mut report).await;
+        if report.has_quorum == Some(true) {
+            let problem = format!("only what needs no login was checked: {error}");
+            let remedy = match self.settings.credentials {
+                Some(_) => "log in as root, at a voter that reaches its leader",
+                None => "give --user root, and an endpoint of a voter",
+            };
+            report.add("login", None, problem, remedy);
+        }
+        report
+    }
+
+    /// Returns the same survey for URLs that are not worth a long wait.
+    fn brief(&self) -> Self {
+        Self::new(&self.settings, self.timeout.min(KNOWN_TIMEOUT))
+    }
+
+    /// Returns the leader of the member at a URL, if it has one and tells its id. Fails if no member responds there.
+    pub(super) async fn leader_at(&self, url: &str) -> Result<Option<u64>, String> {
+        let status = match self.status(url).await {
+            Ok(status) => status,
+            Err(_) => glimpse(&self.settings, url, self.timeout).await?.status?,
+        };
+        Ok(Some(status.leader).filter(|id| ![0, OTHER_MEMBER].contains(id)))
     }
 
     /// Examines the members at the endpoints without a login. Their peers are known only by their ids.
@@ -170,8 +205,7 @@ impl Survey {
         activity: Option<&MemberActivity>,
     ) -> Examined {
         if let Some(activity) = activity {
-            let direct = Self::new(&self.settings, self.timeout.min(KNOWN_TIMEOUT));
-            let direct = direct.examine(member.clone()).await;
+            let direct = self.brief().examine(member.clone()).await;
             let told = Examined::through_peer(member, activity);
             return match direct.status.is_ok() {
                 true => Examined {

@@ -23,13 +23,8 @@ fn move_a_prefix(binary: &Binary) {
         output.stdout
     };
     let lease = ctl(&endpoint, "lease grant 600");
-    run(&[
-        b"put",
-        b"/a/lock",
-        b"held",
-        b"--lease",
-        lease.split(' ').nth(1).unwrap().as_bytes(),
-    ]);
+    let lease = lease.split(' ').nth(1).unwrap();
+    run(&[b"put", b"/a/lock", b"held", b"--lease", lease.as_bytes()]);
     run(&[b"put", b"/a/\xff\n", b"\xfe\r"]);
     run(&[b"put", b"/a0", b"outside"]);
     for number in 0..40 {
@@ -65,7 +60,7 @@ fn move_a_prefix(binary: &Binary) {
         run(&[b"get", b"/b/\xff\n", b"--print-value-only"]),
         b"\xfe\r\n"
     );
-    run(&[b"put", b"/b/7", b"newer"]);
+    run(&[b"put", b"/b/7", b"newer", b"--lease", lease.as_bytes()]);
     assert_has(
         &import(&export, ""),
         &["Wrote 0 keys. 40 had", "such as /b/7", "exit 1"],
@@ -73,8 +68,10 @@ fn move_a_prefix(binary: &Binary) {
     assert_has(&ctl(&endpoint, "get /b/7"), &["newer"]);
     assert_has(
         &import(&export, " --overwrite"),
-        &["Wrote 41 keys", "exit 0"],
+        &["Wrote 1 keys. 40 had", "exit 0"],
     );
+    let attached = ctl(&endpoint, &format!("lease timetolive {lease} --keys"));
+    assert_has(&attached, &["/b/7"]);
     assert_eq!(ctl(&endpoint, "get /b/7"), "/b/7\nv\nexit 0");
 }
 

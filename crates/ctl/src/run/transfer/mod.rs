@@ -140,12 +140,35 @@ struct Counts {
 
 impl Counts {
     async fn write(&mut self, s: &Connected, batch: &[(Bytes, Bytes)]) -> Outcome {
-        if batch.is_empty() {
-            return Ok(());
+        let creations = batch.iter().map(|(key, value)| create(key, value));
+        let responses = self.run(s, creations.collect()).await?;
+        let mut replacements = Vec::new();
+        for ((key, value), response) in batch.iter().zip(responses) {
+            match existing_value(response) {
+                None => self.written += 1,
+                Some(existing) if existing == *value => self.equal += 1,
+                Some(_) if s.flags.bool("overwrite") => replacements.push(put(key, value, true)),
+                Some(_) => {
+                    self.different += 1;
+                    self.first_different.get_or_insert_with(|| key.clone());
+                }
+            }
         }
-        let overwrites = s.flags.bool("overwrite");
+        self.written += self.run(s, replacements).await?.len();
+        Ok(())
+    }
+
+    /// Runs operations in one transaction, and returns their responses.
+    async fn run(
+        &self,
+        s: &Connected,
+        success: Vec<pb::RequestOp>,
+    ) -> Result<Vec<pb::ResponseOp>, Failure> {
+        if success.is_empty() {
+            return Ok(Vec::new());
+        }
         let request = pb::TxnRequest {
-            success: Vec::from_iter(batch.iter().map(|(key, value)| put(key, value, overwrites))),
+            success,
             ..Default::default()
         };
         let response = s
@@ -157,34 +180,28 @@ impl Counts {
                 self.written
             ));
         })?;
-        for ((key, value), response) in batch.iter().zip(response.responses) {
-            match existing_value(response) {
-                None => self.written += 1,
-                Some(existing) if existing == *value => self.equal += 1,
-                Some(_) => {
-                    self.different += 1;
-                    self.first_different.get_or_insert_with(|| key.clone());
-                }
-            }
-        }
-        Ok(())
+        Ok(response.responses)
     }
 }
 
-/// Returns the operation that puts a key. Unless it `overwrites`, it reads a key that exists instead.
-fn put(key: &Bytes, value: &Bytes, overwrites: bool) -> pb::RequestOp {
-    let op = |request| pb::RequestOp {
+fn op(request: Request) -> pb::RequestOp {
+    pb::RequestOp {
         request: Some(request),
-    };
-    let (key, value) = (key.clone(), value.clone());
-    let put = op(Request::RequestPut(pb::PutRequest {
-        key: key.clone(),
-        value,
-        ..Default::default()
-    }));
-    if overwrites {
-        return put;
     }
+}
+
+/// Returns the operation that puts a key. One that `exists` keeps its lease.
+fn put(key: &Bytes, value: &Bytes, exists: bool) -> pb::RequestOp {
+    op(Request::RequestPut(pb::PutRequest {
+        key: key.clone(),
+        value: value.clone(),
+        ignore_lease: exists,
+        ..Default::default()
+    }))
+}
+
+/// Returns the operation that creates a key, or reads it if it exists.
+fn create(key: &Bytes, value: &Bytes) -> pb::RequestOp {
     let is_missing = pb::Compare {
         key: key.clone(),
         target: pb::compare::CompareTarget::Create.into(),
@@ -193,9 +210,9 @@ fn put(key: &Bytes, value: &Bytes, overwrites: bool) -> pb::RequestOp {
     };
     op(Request::RequestTxn(pb::TxnRequest {
         compare: vec![is_missing],
-        success: vec![put],
+        success: vec![put(key, value, false)],
         failure: vec![op(Request::RequestRange(pb::RangeRequest {
-            key,
+            key: key.clone(),
             ..Default::default()
         }))],
     }))

@@ -150,7 +150,8 @@ export const tests = {
 
   async "versions: authors, any two compared, the stored bytes, and a deleted key restored"({ guarded, visit }) {
     const [key, revisions] = [`/restored/${MARKUP}`, []];
-    for (const value of ["first", "second", "third"]) revisions.push(await guarded.put(key, value));
+    const { ID: lease } = await guarded.call("lease/grant", { TTL: 600 });
+    for (const value of ["first", "second", "third"]) revisions.push(await guarded.put(key, value, lease));
     await guarded.call("kv/deleterange", { key: base64(key) });
     const tab = await visit(guarded.console + address("keys", { prefix: "/restored/" }));
     await logIn(tab, "root");
@@ -171,6 +172,7 @@ export const tests = {
     await tab.click("button", "Copy");
     await tab.until("the value", () => window.saved === "first" && window.copied === "first");
     await tab.click("button", "Restore this version");
+    await tab.sees("dialog", "The key will never expire");
     await tab.click("dialog [type=submit]");
     await tab.lacks("dialog");
     assert.equal(await guarded.read(key), "first");

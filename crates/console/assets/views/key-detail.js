@@ -145,7 +145,8 @@ export function KeyDetail({ name, query, round, allowsEdits, setEdit }) {
   const isOld = shown && shown.change !== "deleted" && (top > 0 || shown !== versions[0]);
   const restore = async () => {
     const newest = await call("history", { key: name, count: 1 }).then((found) => found.versions[0], () => versions[0]);
-    setEdit({ action: "restore", key: name, revision: newest && newest.change !== "deleted" ? newest.revision : 0, text: "", version: shown?.revision });
+    const live = newest?.change === "deleted" ? undefined : newest;
+    setEdit({ action: "restore", key: name, revision: live?.revision ?? 0, text: "", version: shown?.revision, losesLease: Boolean(shown?.lease) && !live?.lease });
   };
   /** @param {KeyHistory} history */
   const show = (history) => {

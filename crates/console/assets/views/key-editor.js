@@ -18,6 +18,7 @@ const WORDS = {
 /** @param {import("../api.js").CallError} error @param {Edit["action"]} action */
 function explain({ status, message }, action) {
   if (status === 409 && action === "create") return "This key exists already. Nothing was written.";
+  if (status === 409 && action === "change") return "The key has changed since it was shown. Nothing was written. Copy your text before you close this.";
   if (status === 409) return "The key has changed since it was shown. Nothing was written. Close this to see its new version.";
   return status === 0 || status === 503 ? `It is unknown whether this was written. ${message}` : message;
 }
@@ -67,7 +68,7 @@ export function KeyEditor({ begun, user, onDone, onClose }) {
     }
   };
   const [title, verb] = WORDS[action];
-  const warning = jsonProblem(edit);
+  const warning = edit.losesLease ? "This version had a lease, which is not restored. The key will never expire." : jsonProblem(edit);
   return html`
     <dialog ref=${dialog} onClose=${close} aria-label=${title}>
       <form onSubmit=${submit}>

@@ -249,6 +249,7 @@ pub fn record(options: &ChaosOptions, scenario: &'static Scenario) -> Outcome<Re
         programs: options.binaries.clone(),
         random: Random::new(options.seed ^ 0x0005_7e95),
         last_target: 0,
+        last_link_end: None,
         steps: 0,
         stalled: Vec::new(),
         full: Vec::new(),
@@ -288,6 +289,8 @@ struct Run {
     random: Random,
     /// Member of the last step.
     last_target: Place,
+    /// Other end of the link that the last step has changed, if that was a single one.
+    last_link_end: Option<Place>,
     steps: usize,
     stalled: Vec<Place>,
     full: Vec<Place>,
@@ -317,6 +320,7 @@ impl Run {
         let quoratectl = Binary::quorate()?.quoratectl()?;
         for step in self.scenario.steps {
             let during = |failure: Failure| failure.during(&format!("{step:?}"));
+            self.last_link_end = None;
             self.step(*step).map_err(during)?;
             let planted = match *step {
                 Step::Kill(_) | Step::Stop(_) | Step::Pause(_) => Some(Planted::Down),
@@ -326,8 +330,12 @@ impl Run {
                 _ => None,
             };
             if let Some(planted) = planted {
-                let check =
-                    |report: &str| planted.check_named(report, &self.cluster, self.last_target);
+                let named = |report: &str, at| planted.check_named(report, &self.cluster, at);
+                // A single link is named at the end that suffers from it.
+                let other_end = self.last_link_end.unwrap_or(self.last_target);
+                let check = |report: &str| {
+                    named(report, other_end).or_else(|_| named(report, self.last_target))
+                };
                 wait_for_report((&quoratectl, &self.cluster), NAMED_TIMEOUT, check)
                     .map_err(during)?;
             }
@@ -560,6 +568,7 @@ impl Run {
             LinkSelector::One | LinkSelector::OneOut => &others[one..=one],
             LinkSelector::All | LinkSelector::Out | LinkSelector::In => &others[..],
         };
+        self.last_link_end = (picked.len() == 1).then(|| picked[0]);
         for other in picked {
             if links != LinkSelector::In {
                 set(self, place, *other);

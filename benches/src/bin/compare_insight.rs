@@ -1,7 +1,7 @@
-//! Measures the statistics and the audit log. etcd has neither. `--before` is a release without statistics.
+//! Measures the statistics and the audit log. etcd has neither.
 //!
 //! ```text
-//! compare_insight --server quorate --quorate PATH --quoratectl PATH [--before PATH] [--only cost|du|top|slow|audit] [--scale 1.0]
+//! compare_insight --server quorate --quorate PATH --quoratectl PATH [--only cost|du|top|slow|audit] [--scale 1.0]
 //! ```
 #![expect(clippy::print_stdout, reason = "a tool for a terminal")]
 use std::process::Command;
@@ -22,7 +22,7 @@ const QUOTA: &str = "--quota-backend-bytes=16000000000";
 type Case = fn(&Settings) -> Outcome<()>;
 
 fn main() -> Outcome<()> {
-    let settings = Settings::parse(&["--quoratectl", "--before", "--server"])?;
+    let settings = Settings::parse(&["--quoratectl", "--server"])?;
     let cases: [(&str, Case); 5] = [
         ("cost", cost),
         ("du", du),
@@ -76,14 +76,11 @@ fn reads() -> Requests {
     })
 }
 
-/// Compares the CPU time of a put and of a read with that of the release before.
+/// Compares the CPU time of a put and of a read with that of a member without statistics.
 fn cost(settings: &Settings) -> Outcome<()> {
-    let Some(before) = settings.given("--before") else {
-        return Ok(());
-    };
     let servers = [
         start_one(&settings.servers[0].1, &[QUOTA])?,
-        start_one(&Binary::at(before)?, &[QUOTA])?,
+        start_one(&settings.servers[0].1, &[QUOTA, "--statistics=false"])?,
     ];
     for (name, requests) in [("put", puts as fn() -> Requests), ("read", reads)] {
         let mut ratios = Vec::new();

@@ -22,7 +22,11 @@ pub struct Usage {
 }
 
 impl Usage {
-    pub(crate) fn of(pid: u32) -> Outcome<Self> {
+    /// Reads the figures of a process.
+    ///
+    /// # Errors
+    /// Returns an error if the process has ended.
+    pub fn of(pid: u32) -> Outcome<Self> {
         let ([user, system, ..], status) = (cpu_times_us(pid)?, format!("/proc/{pid}/status"));
         let mut usage = Self {
             cpu_us: user + system,

@@ -7,7 +7,7 @@
 //!
 //! Everything runs on one machine, in turn, with equal flags. A gap is the longest time between two acknowledged writes
 //! of a steady stream to all members, one every 2 ms. It must begin within 1.5 s of the fault. CPU is the user and
-//! system time of all members. Without `--tool` only the gaps are measured; those of stalled disks need a C compiler.
+//! system time of all members. Loads and snapshots need `--tool`; stalled and slow disks need a C compiler.
 //! With `--apart`, a directory on another disk, the follower that catches up by snapshot has its data there and a
 //! processor of its own, as if it ran on another machine.
 #![expect(
@@ -20,10 +20,12 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use quorate_benches::{Outcome, Settings};
+use quorate_benches::{Outcome, Settings, Usage};
 use quorate_integration_tests::Binary;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, Place, Probe, Stall};
 
+mod silent_leader;
+mod slow_disks;
 mod snapshots;
 
 /// Time for which the stream is observed after a fault. It outlasts the timeout of a request.
@@ -68,11 +70,25 @@ struct Load {
     operations: u64,
 }
 
-const LOADS: [Load; 4] = [
+const LOADS: [Load; 6] = [
     Load {
-        name: "put, 1000 clients on 100 connections, 256 B, all members",
+        name: "put, 64 clients, 10 KiB, all members",
         targets: Targets::All,
-        load: "--clients 1000 --conns 100 put --key-size 32 --val-size 256 --key-space-size 100000 --total {n}",
+        load: "--clients 64 --conns 16 put --key-size 32 --val-size 10240 --key-space-size 100000 --total {n}",
+        before: "",
+        operations: 50_000,
+    },
+    Load {
+        name: "put, 16 clients, 100 KiB, all members",
+        targets: Targets::All,
+        load: "--clients 16 --conns 16 put --key-size 32 --val-size 102400 --key-space-size 100000 --total {n}",
+        before: "",
+        operations: 5_000,
+    },
+    Load {
+        name: "put, 500 clients on 100 connections, 256 B, all members",
+        targets: Targets::All,
+        load: "--clients 500 --conns 100 put --key-size 32 --val-size 256 --key-space-size 100000 --total {n}",
         before: "",
         operations: 100_000,
     },
@@ -84,9 +100,9 @@ const LOADS: [Load; 4] = [
         operations: 4_000,
     },
     Load {
-        name: "range one key, linearizable, 1000/100, all members",
+        name: "range one key, linearizable, 500/100, all members",
         targets: Targets::All,
-        load: "--clients 1000 --conns 100 range {key} --consistency l --total {n}",
+        load: "--clients 500 --conns 100 range {key} --consistency l --total {n}",
         before: ONE_KEY,
         operations: 150_000,
     },
@@ -116,23 +132,39 @@ fn main() -> Outcome<()> {
             vec![median(rounds, 0), worst, median(rounds, 1)]
         },
     );
+    print_table(
+        "one client on a follower",
+        ["longest time without a write, ms", "failed writes"],
+        &silent_leader::measure(&settings)?,
+        medians,
+    );
+    print_table(
+        "600 puts/s of 2 KiB and 600 reads/s, ms",
+        ["put p50", "put p99", "read p50", "read p99"],
+        &slow_disks::measure(&settings)?,
+        medians,
+    );
     if settings.tool.is_some() {
         let loads = measure_loads(&settings)?;
         print_table(
             "load",
-            ["rate /s", "p50 ms", "p99 ms", "CPU of all members µs/op"],
+            [
+                "rate /s",
+                "p50 ms",
+                "p99 ms",
+                "CPU of all members µs/op",
+                "written by a member, KiB/op",
+            ],
             &loads,
-            |rounds| (0..4).map(|figure| median(rounds, figure)).collect(),
+            medians,
         );
         let (times, puts) = snapshots::measure(&settings)?;
-        print_table("catching up", ["s"], &times, |rounds| {
-            vec![median(rounds, 0)]
-        });
+        print_table("catching up", ["s"], &times, medians);
         print_table(
             "1,000 puts/s on the leader, ms",
             ["p50", "p99"],
             &puts,
-            |rounds| vec![median(rounds, 0), median(rounds, 1)],
+            medians,
         );
     }
     Ok(())
@@ -237,7 +269,7 @@ fn stall(cluster: &Cluster, place: Place) -> Outcome<()> {
     Ok(cluster.stall_disk(place, Stall::default())?)
 }
 
-fn measure_loads(settings: &Settings) -> Outcome<Table<4>> {
+fn measure_loads(settings: &Settings) -> Outcome<Table<5>> {
     let mut table = Table::new();
     for load in LOADS.iter().filter(|load| settings.wants(load.name)) {
         for round in 0..settings.rounds {
@@ -254,7 +286,7 @@ fn measure_loads(settings: &Settings) -> Outcome<Table<4>> {
     Ok(table)
 }
 
-fn measure_load(settings: &Settings, load: &Load, cluster: &Cluster) -> Outcome<[f64; 4]> {
+fn measure_load(settings: &Settings, load: &Load, cluster: &Cluster) -> Outcome<[f64; 5]> {
     let leader = cluster.wait_leader()?;
     let places = match load.targets {
         Targets::Leader => vec![leader],
@@ -265,17 +297,25 @@ fn measure_load(settings: &Settings, load: &Load, cluster: &Cluster) -> Outcome<
         run_tool(settings, &endpoints, load.before, 0)?;
     }
     let operations = settings.scaled(load.operations);
-    let before = cluster.cpu()?;
+    let (cpu_before, written_before) = (cluster.cpu()?, mean_written_bytes(cluster)?);
     let output = run_tool(settings, &endpoints, load.load, operations)?;
-    let cpu = cluster.cpu()? - before;
-    #[expect(clippy::cast_precision_loss, reason = "small counts")]
-    let per_operation = cpu.as_secs_f64() * 1e6 / operations as f64;
+    let cpu = cluster.cpu()? - cpu_before;
+    let written = mean_written_bytes(cluster)? - written_before;
     Ok([
         number_after(&output, "Requests/sec:"),
         number_after(&output, "50% in") * 1e3,
         number_after(&output, "99% in") * 1e3,
-        per_operation,
+        cpu.as_secs_f64() * 1e6 / operations as f64,
+        written / 1024.0 / operations as f64,
     ])
+}
+
+fn mean_written_bytes(cluster: &Cluster) -> Outcome<f64> {
+    let (places, mut sum) = (cluster.places(), 0.0);
+    for place in &places {
+        sum += Usage::of(cluster.member(*place).pid())?.written_bytes;
+    }
+    Ok(sum / places.len() as f64)
 }
 
 fn endpoints(cluster: &Cluster, places: &[Place]) -> String {
@@ -324,12 +364,19 @@ fn median<const N: usize>(rounds: &[[f64; N]], figure: usize) -> f64 {
     quorate_benches::median(rounds.iter().map(|round| round[figure]))
 }
 
+fn medians<const N: usize>(rounds: &[[f64; N]]) -> Vec<f64> {
+    (0..N).map(|figure| median(rounds, figure)).collect()
+}
+
 fn print_table<const N: usize, const M: usize>(
     title: &str,
     columns: [&str; M],
     table: &Table<N>,
     figures: impl Fn(&[[f64; N]]) -> Vec<f64>,
 ) {
+    if table.is_empty() {
+        return;
+    }
     println!("\n| {title} | server | {} |", columns.join(" | "));
     println!("|---|---|{}", "---|".repeat(M));
     for ((case, server), rounds) in table {

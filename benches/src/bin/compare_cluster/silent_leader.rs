@@ -1,0 +1,69 @@
+//! Measures the writes through a follower while the leader goes silent.
+use std::thread::sleep;
+use std::time::Duration;
+
+use quorate_benches::requests::Requests;
+use quorate_benches::{Load, Pace};
+use quorate_integration_tests::Binary;
+use quorate_integration_tests::cluster::{Cluster, ClusterSetup, LinkMode, LinkRules, Place};
+
+use super::{OBSERVED_AFTER_FAULT, Outcome, QUIET_BEFORE_FAULT, Settings, Table};
+
+type Fault = fn(&mut Cluster, Place) -> Outcome<()>;
+
+const FAULTS: [(&str, Fault); 2] = [
+    ("silent leader: SIGSTOP", pause),
+    ("silent leader: its links are cut", cut_off),
+];
+/// Time for which a client waits. The servers give up sooner.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Returns the longest time for which one client had no success, in milliseconds, and the number of its failed writes.
+pub(super) fn measure(settings: &Settings) -> Outcome<Table<2>> {
+    let mut table = Table::new();
+    for (case, fault) in FAULTS.into_iter().filter(|(case, _)| settings.wants(case)) {
+        for round in 0..settings.rounds {
+            for (name, binary) in &settings.servers {
+                let figures = measure_once(binary, fault)?;
+                eprintln!("{case}, round {round}, {name}: {figures:?}");
+                let rounds = table.entry((case.to_owned(), *name)).or_default();
+                rounds.push(figures);
+            }
+        }
+    }
+    Ok(table)
+}
+
+fn measure_once(binary: &Binary, fault: Fault) -> Outcome<[f64; 2]> {
+    let mut cluster = Cluster::start(&ClusterSetup::three_members(vec![binary.clone()], &[]))?;
+    let leader = cluster.wait_leader()?;
+    let load = Load {
+        timeout: TIMEOUT,
+        retries: false,
+        ..Load::new(Requests::puts("key", 100, 256), Pace::Clients(1), 1)
+    };
+    let load = load.start(&cluster.member((leader + 1) % 3).endpoint());
+    sleep(QUIET_BEFORE_FAULT);
+    load.take_report();
+    fault(&mut cluster, leader)?;
+    sleep(OBSERVED_AFTER_FAULT);
+    let report = load.take_report();
+    Ok([
+        report.longest_gap.as_secs_f64() * 1e3,
+        report.failed() as f64,
+    ])
+}
+
+fn pause(cluster: &mut Cluster, leader: Place) -> Outcome<()> {
+    Ok(cluster.pause(leader, true)?)
+}
+
+fn cut_off(cluster: &mut Cluster, leader: Place) -> Outcome<()> {
+    let mut cut = LinkRules::OPEN;
+    cut.way = LinkMode::Cut;
+    for other in cluster.places().into_iter().filter(|p| *p != leader) {
+        cluster.network().set(leader, other, cut);
+        cluster.network().set(other, leader, cut);
+    }
+    Ok(())
+}

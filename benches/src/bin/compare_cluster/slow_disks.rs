@@ -1,0 +1,80 @@
+//! Measures puts, and linearizable reads beside them, while each sync of every member is delayed.
+use std::thread::sleep;
+use std::time::Duration;
+
+use quorate_benches::requests::{Requests, key};
+use quorate_benches::{Load, Pace, RunningLoad};
+use quorate_integration_tests::Binary;
+use quorate_integration_tests::cluster::{DiskKind, Stall};
+use quorate_proto::etcdserverpb::RangeRequest;
+
+use super::{Outcome, Settings, Table, start};
+
+const CASE: &str = "slow disks: each sync takes 10 ms longer";
+const SYNC_DELAY_MS: u32 = 10;
+/// Puts per second on each member, and as many reads.
+const RATE: u64 = 200;
+const KEYS: u64 = 10_000;
+const VALUE_BYTES: usize = 2 << 10;
+const WARM_UP: Duration = Duration::from_secs(2);
+const PERIOD_S: f64 = 20.0;
+
+/// Returns p50 and p99 of the puts and of the reads in milliseconds, each of the member where it is highest.
+pub(super) fn measure(settings: &Settings) -> Outcome<Table<4>> {
+    let mut table = Table::new();
+    if !settings.wants(CASE) {
+        return Ok(table);
+    }
+    if let Some(missing) = DiskKind::Slow.missing_requirement() {
+        eprintln!("{CASE} is left out: {missing}");
+        return Ok(table);
+    }
+    for round in 0..settings.rounds {
+        for (name, binary) in &settings.servers {
+            let figures = measure_once(settings, binary)?;
+            eprintln!("{CASE}, round {round}, {name}: {figures:?}");
+            let rounds = table.entry((CASE.to_owned(), *name)).or_default();
+            rounds.push(figures);
+        }
+    }
+    Ok(table)
+}
+
+fn measure_once(settings: &Settings, binary: &Binary) -> Outcome<[f64; 4]> {
+    let cluster = start(binary, DiskKind::Slow)?;
+    cluster.wait_leader()?;
+    let (mut puts, mut reads) = (Vec::new(), Vec::new());
+    for place in cluster.places() {
+        let delay = Stall {
+            delay_ms: SYNC_DELAY_MS,
+            ..Stall::default()
+        };
+        cluster.stall_disk(place, delay)?;
+        let endpoint = cluster.member(place).endpoint();
+        let run = |requests| Load::new(requests, Pace::Rate(RATE), 4).start(&endpoint);
+        puts.push(run(Requests::puts("key", KEYS, VALUE_BYTES)));
+        reads.push(run(Requests::new("KV/Range", |number| RangeRequest {
+            key: key("key", number % KEYS).into(),
+            ..RangeRequest::default()
+        })));
+    }
+    sleep(WARM_UP);
+    for load in puts.iter().chain(&reads) {
+        load.take_report();
+    }
+    sleep(settings.period(PERIOD_S));
+    let ([put_p50, put_p99], [read_p50, read_p99]) = (latencies(&puts)?, latencies(&reads)?);
+    Ok([put_p50, put_p99, read_p50, read_p99])
+}
+
+/// Returns the highest p50 and p99 of these loads. Fails if a call has failed, because it would not count.
+fn latencies(loads: &[RunningLoad]) -> Outcome<[f64; 2]> {
+    let reports = Vec::from_iter(loads.iter().map(RunningLoad::take_report));
+    if reports.iter().any(|report| report.failed() > 0) {
+        return Err("a call has failed on the slow disks".into());
+    }
+    Ok([50, 99].map(|percent| {
+        let each = reports.iter().map(|report| report.percentile_ms(percent));
+        each.fold(0.0, f64::max)
+    }))
+}

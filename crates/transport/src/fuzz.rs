@@ -40,7 +40,7 @@ pub fn accepts_damaged_message(message: &Message, bit: u64) -> bool {
     let position = usize::try_from(bit % bits / 8).unwrap_or(0);
     bytes[position] ^= 1 << (bit % 8);
     let mut decoder = ChecksummedDecoder::default();
-    decoder.push(&bytes);
+    decoder.push(bytes.to_vec().into());
     matches!(decoder.next(), Ok(Some(_)))
 }
 
@@ -123,7 +123,7 @@ pub(crate) fn decoder(kind: StreamKind) -> Decoder {
 fn decode(decoder: &mut Decoder, bytes: &[u8], piece: usize) -> (Vec<Message>, bool) {
     let mut messages = Vec::new();
     for part in bytes.chunks(piece.max(1)) {
-        decoder.push(part);
+        decoder.push(part.to_vec().into());
         loop {
             match decoder.next() {
                 Ok(Some(message)) => messages.push(message),
@@ -178,7 +178,7 @@ fn corrupted_stream(seed: u64) {
         "messages before the fault changed"
     );
     if is_broken {
-        after.push(&encode_heartbeat(kind));
+        after.push(encode_heartbeat(kind));
         assert!(after.next().is_err(), "a broken stream goes on");
     }
 }
@@ -201,7 +201,7 @@ fn checksummed_batches(seed: u64) {
     let (mut decoder, mut decoded, mut is_rejected) =
         (ChecksummedDecoder::default(), Vec::new(), false);
     'feeding: for part in bytes.chunks(piece) {
-        decoder.push(part);
+        decoder.push(part.to_vec().into());
         loop {
             match decoder.next() {
                 Ok(Some(batch)) => decoded.push(batch.to_vec()),

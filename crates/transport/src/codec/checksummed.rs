@@ -1,7 +1,7 @@
 //! Batches with checksums, for streams between Quorate members.
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 
-use super::{Chunks, MESSAGE_BYTES_MAX};
+use super::{Chunks, MESSAGE_BYTES_MAX, received};
 use crate::Error;
 
 /// Number of bytes before a batch.
@@ -38,14 +38,14 @@ pub(crate) fn add_checksum(batch: Chunks) -> Chunks {
 /// Decodes a checksummed stream into batches. It returns a batch only if its checksum is correct.
 #[derive(Debug, Default)]
 pub(crate) struct ChecksummedDecoder {
-    buffer: BytesMut,
+    buffer: Bytes,
     /// Length and checksum of the next batch, once they are known.
     header: Option<(usize, u32)>,
 }
 
 impl ChecksummedDecoder {
-    pub(crate) fn push(&mut self, bytes: &[u8]) {
-        self.buffer.extend_from_slice(bytes);
+    pub(crate) fn push(&mut self, bytes: Bytes) {
+        received::append(&mut self.buffer, bytes);
     }
 
     /// Returns true if the stream may end here.
@@ -69,7 +69,8 @@ impl ChecksummedDecoder {
             return Ok(None);
         }
         self.header = None;
-        let batch = self.buffer.split_to(bytes).freeze();
+        let batch = self.buffer.split_to(bytes);
+        received::release_if_empty(&mut self.buffer);
         if crc32fast::hash(&batch) != checksum {
             return Err(Error::Malformed("checksum of a batch"));
         }

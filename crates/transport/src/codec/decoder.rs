@@ -1,11 +1,11 @@
 //! Decodes messages from the bytes of a stream, however the bytes are split.
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes};
 use prost::Message as _;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::{Entry, Message, MessageType};
 
-use super::{MESSAGE_BYTES_MAX, StreamKind};
+use super::{MESSAGE_BYTES_MAX, StreamKind, received};
 use crate::Error;
 
 const TYPE_HEARTBEAT: u8 = 0;
@@ -54,7 +54,7 @@ pub(crate) struct Decoder {
     local: MemberId,
     remote: MemberId,
     bytes_max: usize,
-    buffer: BytesMut,
+    buffer: Bytes,
     state: State,
     /// Term and index of the last entry. A continuing message starts after it.
     term: u64,
@@ -68,7 +68,7 @@ impl Decoder {
             local,
             remote,
             bytes_max: MESSAGE_BYTES_MAX,
-            buffer: BytesMut::new(),
+            buffer: Bytes::new(),
             state: State::Start,
             term: 0,
             index: 0,
@@ -81,8 +81,8 @@ impl Decoder {
         self
     }
 
-    pub(crate) fn push(&mut self, bytes: &[u8]) {
-        self.buffer.extend_from_slice(bytes);
+    pub(crate) fn push(&mut self, bytes: Bytes) {
+        received::append(&mut self.buffer, bytes);
     }
 
     /// Returns true if the stream may end here.
@@ -96,7 +96,7 @@ impl Decoder {
     }
 
     /// Returns the bytes after the last message.
-    pub(crate) fn into_rest(self) -> BytesMut {
+    pub(crate) fn into_rest(self) -> Bytes {
         self.buffer
     }
 
@@ -109,10 +109,13 @@ impl Decoder {
         match self.step() {
             Err(error) => {
                 self.state = State::Broken;
-                self.buffer = BytesMut::new();
+                self.buffer = Bytes::new();
                 Err(error)
             }
-            step => step,
+            step => {
+                received::release_if_empty(&mut self.buffer);
+                step
+            }
         }
     }
 

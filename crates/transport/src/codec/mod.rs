@@ -3,6 +3,7 @@ mod checksummed;
 mod chunks;
 mod decoder;
 mod encoder;
+mod received;
 #[cfg(test)]
 mod tests;
 

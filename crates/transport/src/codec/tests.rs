@@ -12,7 +12,7 @@ use crate::fuzz::{TARGETS, decoder, draw_message, flatten};
 fn decode(decoder: &mut Decoder, bytes: &[u8], piece: usize) -> Result<Vec<Message>, Error> {
     let mut messages = Vec::new();
     for piece in bytes.chunks(piece.max(1)) {
-        decoder.push(piece);
+        decoder.push(piece.to_vec().into());
         while let Some(message) = decoder.next()? {
             messages.push(message);
         }
@@ -170,9 +170,9 @@ fn entries_without_previous_append_are_rejected() {
 #[test]
 fn decoder_rejects_all_data_after_first_error() {
     let mut decoder = decoder(StreamKind::MsgApp);
-    decoder.push(&[9]);
+    decoder.push(vec![9].into());
     assert!(decoder.next().is_err());
-    decoder.push(&encode_heartbeat(StreamKind::MsgApp));
+    decoder.push(encode_heartbeat(StreamKind::MsgApp));
     assert!(decoder.next().is_err());
     assert!(!decoder.is_between_messages());
 }

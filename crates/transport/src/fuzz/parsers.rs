@@ -22,7 +22,7 @@ pub fn read_stream(is_msg_app: bool, bytes: &[u8], piece_bytes: usize) -> Vec<Me
 pub fn read_batches(bytes: &[u8], piece_bytes: usize) -> Vec<Bytes> {
     let (mut decoder, mut batches) = (ChecksummedDecoder::default(), Vec::new());
     for piece in bytes.chunks(piece_bytes) {
-        decoder.push(piece);
+        decoder.push(piece.to_vec().into());
         loop {
             match decoder.next() {
                 Ok(Some(batch)) => batches.push(batch),

@@ -162,10 +162,10 @@ async fn read_message(
         .with_limit(MESSAGE_BYTES_MAX);
     loop {
         if let Some(message) = decoder.next()? {
-            return Ok((message, decoder.into_rest().freeze()));
+            return Ok((message, decoder.into_rest()));
         }
         match next_data(body, shared.config.snapshot_timeout).await? {
-            Some(data) => decoder.push(&checksum.take_payload(&data)),
+            Some(data) => decoder.push(checksum.take_payload(&data)),
             None => return Err(Error::Closed),
         }
     }

@@ -243,13 +243,14 @@ async fn read_stream(
             }
             Err(error) => return error,
         };
-        peer.counters.received_bytes.add(frame.len() as u64);
+        let frame_bytes = frame.len();
+        peer.counters.received_bytes.add(frame_bytes as u64);
         mark_active(shared, peer);
         let decoded = if checksummed {
-            batch_decoder.push(&frame);
+            batch_decoder.push(frame);
             decode_batches(&mut batch_decoder, &mut decoder)
         } else {
-            decoder.push(&frame);
+            decoder.push(frame);
             Ok(())
         };
         // Messages that were complete before the error are still delivered.
@@ -257,7 +258,7 @@ async fn read_stream(
             return error;
         }
         let is_under_way = !(decoder.is_between_messages() && batch_decoder.is_between_batches());
-        if progress.detect_stall(frame.len(), is_under_way) {
+        if progress.detect_stall(frame_bytes, is_under_way) {
             return Error::TimedOut("a message does not come to its end");
         }
     }
@@ -326,7 +327,7 @@ fn decode_batches(
     decoder: &mut Decoder,
 ) -> Result<(), Error> {
     while let Some(batch) = batch_decoder.next()? {
-        decoder.push(&batch);
+        decoder.push(batch);
     }
     Ok(())
 }

@@ -28,7 +28,7 @@ const FREE_SPACE_DIVISOR: u64 = 8;
 const TIGHT_SEGMENT_BYTES: u64 = 1 << 20;
 /// Mean size of appends in bytes from which on segments are only reserved. Filling them with zeros would double the traffic to
 /// the disk, and save little of the time of such an append.
-const LARGE_APPEND_BYTES: u64 = 128 << 10;
+const LARGE_APPEND_BYTES: u64 = 32 << 10;
 /// Maximum size of one append in bytes.
 const APPEND_BYTES_MAX: u64 = 2 << 30;
 /// Maximum capacity of the scratch buffer that is kept between appends, in bytes.

@@ -235,10 +235,16 @@ impl Report {
     /// Adds the gravest finding: the members at these URLs have different leaders. No voter then counts as one to spare.
     pub fn add_split(&mut self, leaders: &[(String, u64)]) {
         self.intact_voters = 0;
-        let named = leaders.iter().map(|(url, id)| format!("{id:x} at {url}"));
+        let mut urls = BTreeMap::<u64, BTreeSet<&str>>::new();
+        for (url, leader) in leaders {
+            let address = url.split_once("://").map_or(&url[..], |(_, rest)| rest);
+            urls.entry(*leader).or_default().insert(address);
+        }
+        let named = (urls.into_iter())
+            .map(|(id, urls)| format!("{id:x} leads at {}", Vec::from_iter(urls).join(", ")));
         let problem = format!(
-            "Clients get different data: the members have different leaders: {}.",
-            Vec::from_iter(named).join(", ")
+            "Clients get different data: the members are split. {}.",
+            Vec::from_iter(named).join("; ")
         );
         // The other findings of this kind have the same cause, and say more about it.
         if self.findings.iter().any(|found| found.check == "foreign") {

@@ -17,13 +17,19 @@ impl Report {
         let ends = leader.iter().flat_map(|l| [(examined, *l), (*l, examined)]);
         let reporters = Vec::from_iter(ends.filter(|(one, other)| misses(one, other)));
         // etcd may report a link as down long after it works again.
-        if examined.fails_reads || reporters.iter().any(|(one, _)| one.release.is_some()) {
+        let is_cut = |(one, _): &(&Examined, _)| examined.fails_reads || one.release.is_some();
+        let label = examined.label();
+        if reporters.iter().any(is_cut) {
             let problem = format!(
-                "{} is cut off, and its clients get errors or old data. It has a leader, but no contact with a majority.",
-                examined.label()
+                "{label} is cut off, and its clients get errors or old data. It has lost the connection to its leader."
             );
             let remedy = "send its clients to the others, and check its links in both directions";
             self.add("link", Some(examined), problem, remedy).critical();
+        } else if examined.fails_reads {
+            let problem = format!("Reads time out at {label}, although it names a leader.");
+            let remedy = "check its links in both directions, and then its load and its disk";
+            self.add("quorum", Some(examined), problem, remedy)
+                .critical();
         } else if let Some(leader) = leader.filter(|_| !reporters.is_empty()) {
             let problem = format!("it is not connected to its leader {}", leader.label());
             self.add("link", Some(examined), problem, REMEDY);
@@ -95,9 +101,12 @@ mod tests {
         let cut = "etcd_network_active_peers{Local=\"x\",Remote=\"1\"} 0";
         let (mut of_quorate, mut unready) = (member(3, cut), member(3, ""));
         (of_quorate.release, unready.fails_reads) = (Some(String::new()), true);
-        for third in [of_quorate, unready] {
+        for (third, start) in [
+            (of_quorate, "(3) is cut off"),
+            (unready, "Reads time out at (3)"),
+        ] {
             let report = Report::of(&[member(1, ""), member(2, ""), third], NOW_S);
-            assert!(report.verdict().text.starts_with("(3) is cut off"));
+            assert!(report.verdict().text.starts_with(start));
             assert_eq!((report.healthy_voters, report.findings.len()), (2, 1));
         }
     }

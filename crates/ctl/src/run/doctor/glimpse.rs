@@ -7,6 +7,7 @@ use quorate_insight::Metrics;
 use quorate_insight::doctor::Examined;
 use quorate_proto::etcdserverpb as pb;
 
+const READ_CHECK: &str = "/readyz/linearizable_read";
 const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 /// Stands for a leader whose id the metrics do not tell.
 pub(super) const OTHER_MEMBER: u64 = u64::MAX;
@@ -69,15 +70,22 @@ pub(super) async fn glimpse(
         client_ur_ls: vec![endpoint.to_owned()],
         ..Default::default()
     };
-    // Without a leader the read would only wait. An etcd that lacks this check responds with 404.
-    let fails_reads = status.leader != 0
-        && (get("/readyz/linearizable_read").await).map_or(true, |text| text.contains("[-]"));
     Ok(Examined {
-        fails_reads,
+        fails_reads: status.leader != 0 && fails_reads(settings, endpoint, timeout).await,
         status: Ok(status),
         metrics: Some(metrics),
         ..Examined::unseen(member, String::new())
     })
+}
+
+/// Returns true if a member that responds to other requests cannot make a linearizable read in time.
+pub(super) async fn fails_reads(settings: &Settings, endpoint: &str, timeout: Duration) -> bool {
+    let request = http_get_response(settings, endpoint, READ_CHECK, None, RESPONSE_BYTES_MAX);
+    match tokio::time::timeout(timeout, request).await {
+        // The URL may serve only gRPC, and an old etcd lacks this check.
+        Ok(response) => response.is_ok_and(|response| response.body.starts_with(b"[-]")),
+        Err(_) => true,
+    }
 }
 
 /// Returns the ids of the members that the samples of a metric are about.

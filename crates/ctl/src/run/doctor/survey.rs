@@ -11,7 +11,7 @@ use quorate_insight::service::{MemberActivity, PATH};
 use quorate_proto::etcdserverpb as pb;
 use tokio::time::Instant;
 
-use super::glimpse::{OTHER_MEMBER, glimpse, ids};
+use super::glimpse::{OTHER_MEMBER, fails_reads, glimpse, ids};
 use super::split::Leaders;
 use crate::metrics::fetch_metrics;
 use crate::run::endpoint::client_for_endpoint;
@@ -188,6 +188,9 @@ impl Survey {
                     examined.metrics = fetch_metrics(&self.settings, &endpoint, self.timeout)
                         .await
                         .ok();
+                    examined.fails_reads = status.leader != 0
+                        && examined.metrics.is_some()
+                        && fails_reads(&self.settings, &endpoint, self.timeout).await;
                     (examined.endpoint, examined.status) = (endpoint, Ok(status));
                     break;
                 }
@@ -211,6 +214,7 @@ impl Survey {
                 true => Examined {
                     endpoint: direct.endpoint,
                     status: direct.status,
+                    fails_reads: direct.fails_reads,
                     ..told
                 },
                 false => told,

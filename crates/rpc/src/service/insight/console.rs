@@ -34,6 +34,8 @@ use crate::raft_client::unexpected_result_status;
 use crate::service::context::Context;
 use crate::service::route_body::{PART_BYTES, large_body, to_message};
 
+/// Time after which the verdict counts a linearizable read as failed.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Most revisions that one call for changes looks through, and the number and size in bytes of the steps in which it reads them.
 const REVISIONS_MAX: i64 = 2_000;
 const CHANGES_STEPS: usize = 8;
@@ -290,12 +292,15 @@ impl Cluster for Caller<'_> {
 
     async fn glance(&self) -> Report {
         let (context, view) = (self.context, &self.context.handles.view);
+        let read = tokio::time::timeout(READ_TIMEOUT, context.read_index());
+        let fails_reads = view.leader().0 != 0 && read.await.is_err();
         let insight = context.observer.get().map(|observer| &observer.insight);
         let own = insight.map(|insight| own_activity(context, insight, ActivityRequest::Health));
         let examine = |member: &pb::Member| match &own {
-            Some(own) if member.id == view.member_id().0 => {
-                Examined::through_peer(member.clone(), own)
-            }
+            Some(own) if member.id == view.member_id().0 => Examined {
+                fails_reads,
+                ..Examined::through_peer(member.clone(), own)
+            },
             _ => Examined::unseen(member.clone(), String::new()),
         };
         let now = Duration::from_millis(self.unix_time_ms());

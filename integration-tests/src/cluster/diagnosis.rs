@@ -52,15 +52,20 @@ impl Planted {
             // A member ends if its disk fails.
             Self::Disk => &["disk", "space", "status", "lag", "member"],
         };
-        let name = format!("{} (", cluster.member(place).name());
-        let id = format!("{:x}", cluster.id(place));
+        let member = cluster.member(place);
+        // If no member responds, only their URLs are known.
+        let labels = [
+            format!("{} (", member.name()),
+            format!("{:x}", cluster.id(place)),
+            member.client_url(),
+        ];
         let names = |finding: &Value| {
             let (check, text) = (
                 finding["check"].as_str().unwrap_or_default(),
                 finding.to_string(),
             );
             check == "quorum"
-                || checks.contains(&check) && (text.contains(&name) || text.contains(&id))
+                || checks.contains(&check) && labels.iter().any(|label| text.contains(label))
         };
         match findings(report)?.iter().any(names) {
             true => Ok(()),

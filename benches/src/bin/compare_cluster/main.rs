@@ -399,7 +399,10 @@ fn print_table<const N: usize, const M: usize>(
         let ratios = ours
             .iter()
             .zip(&theirs)
-            .map(|(ours, theirs)| format!("{:.2}x", ours / theirs));
+            .map(|(ours, theirs)| match *theirs > 0.0 {
+                true => format!("{:.2}x", ours / theirs),
+                false => "–".to_owned(),
+            });
         println!("| {case} | {} |", ratios.collect::<Vec<_>>().join(" | "));
     }
 }

@@ -1,4 +1,4 @@
-//! Measures the writes through a follower while the leader goes silent.
+//! Measures the writes through a follower that has not noticed yet that its leader is silent.
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -42,10 +42,10 @@ fn measure_once(binary: &Binary, fault: Fault) -> Outcome<[f64; 2]> {
         retries: false,
         ..Load::new(Requests::puts("key", 100, 256), Pace::Clients(1), 1)
     };
-    let load = load.start(&cluster.member((leader + 1) % 3).endpoint());
     sleep(QUIET_BEFORE_FAULT);
-    load.take_report();
     fault(&mut cluster, leader)?;
+    // A write from before the fault may have reached the other members, and would then succeed with any server.
+    let load = load.start(&cluster.member((leader + 1) % 3).endpoint());
     sleep(OBSERVED_AFTER_FAULT);
     let report = load.take_report();
     Ok([

@@ -140,11 +140,12 @@ fn cluster_without_a_known_beginning_refuses_a_history_that_has_begun_anew() {
         fs::remove_file(site.data_dir(n).join("member/history")).unwrap();
     }
     site.serve(&ALL, &flags);
+    // If snapshots have replaced the first request, only one in a new term begins a branch.
+    site.put(0, "real");
     let history = site.data_dir(2).join("member/history");
-    wait_for("true", || {
+    wait_for(r#""is_whole":false,"witnesses":["#, || {
         let text = fs::read_to_string(&history).unwrap_or_default();
-        (text.contains(r#""is_whole":false,"witnesses":["#) && !text.contains(r#""witnesses":[]"#))
-            .to_string()
+        text.replace(r#""witnesses":[]"#, "no witnesses")
     });
     site.kill(&ALL);
     site.take_volumes(&ALL, "old");

@@ -141,7 +141,10 @@ fn revisions_that_come_in_a_snapshot_are_named() {
     }
     let path = site.shelf("audit.log");
     site.serve(&[2], &[&format!("--audit-log={}", path.display())]);
-    wait_for(r#""snapshot_revisions":[3,222]"#, || {
-        fs::read_to_string(&path).unwrap()
-    });
+    let text = || fs::read_to_string(&path).unwrap();
+    wait_for("]}\n", text);
+    let line: Value = text().lines().next().unwrap().parse().unwrap();
+    let [first, last] = [0, 1].map(|at| line["snapshot_revisions"][at].as_i64().unwrap());
+    // The member may not have known before its crash that revision 2 was committed.
+    assert!((2..=3).contains(&first) && last >= 222, "{line}");
 }

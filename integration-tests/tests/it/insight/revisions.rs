@@ -143,8 +143,14 @@ fn revisions_that_come_in_a_snapshot_are_named() {
     site.serve(&[2], &[&format!("--audit-log={}", path.display())]);
     let text = || fs::read_to_string(&path).unwrap();
     wait_for("]}\n", text);
-    let line: Value = text().lines().next().unwrap().parse().unwrap();
-    let [first, last] = [0, 1].map(|at| line["snapshot_revisions"][at].as_i64().unwrap());
-    // The member may not have known before its crash that revision 2 was committed.
-    assert!((2..=3).contains(&first) && last >= 222, "{line}");
+    let lines = Vec::from_iter(text().lines().map(|line| line.parse::<Value>().unwrap()));
+    let snapshot = &lines.last().unwrap()["snapshot_revisions"];
+    // Revision 2 comes from the member's own log if it knew before its crash that the entry was committed.
+    let expected: &[&str] = match snapshot[0].as_i64() {
+        Some(2) => &[],
+        Some(3) => &["2  Put before"],
+        _ => panic!("{lines:?}"),
+    };
+    assert_eq!(summary(&claims(&path)), expected);
+    assert!(snapshot[1].as_i64() >= Some(222), "{lines:?}");
 }

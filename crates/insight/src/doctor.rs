@@ -28,6 +28,7 @@ const SCRUB_AGE_S_MAX: f64 = 7.0 * DAY_S;
 const FOREIGN_REMEDY: &str = "keep clients away from the wrong one, and stop it; the logs name it. See \"Two histories\" in the manual";
 
 /// A member with its responses.
+#[derive(Clone)]
 pub struct Examined {
     /// The member.
     pub member: pb::Member,

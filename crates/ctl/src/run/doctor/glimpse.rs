@@ -79,7 +79,7 @@ pub(super) async fn glimpse(
 }
 
 /// Returns true if a member that responds to other requests cannot make a linearizable read in time.
-pub(super) async fn fails_reads(settings: &Settings, endpoint: &str, timeout: Duration) -> bool {
+async fn fails_reads(settings: &Settings, endpoint: &str, timeout: Duration) -> bool {
     let request = http_get_response(settings, endpoint, READ_CHECK, None, RESPONSE_BYTES_MAX);
     match tokio::time::timeout(timeout, request).await {
         // The URL may serve only gRPC, and an old etcd lacks this check.

@@ -1,7 +1,7 @@
 //! The command `doctor`: one report from the status and the metrics of all members. It changes nothing, and works with etcd too.
 
 mod glimpse;
-mod split;
+mod responses;
 mod survey;
 
 use std::fmt::Write as _;

@@ -11,13 +11,14 @@ use quorate_insight::service::{MemberActivity, PATH};
 use quorate_proto::etcdserverpb as pb;
 use tokio::time::Instant;
 
-use super::glimpse::{OTHER_MEMBER, fails_reads, glimpse, ids};
-use super::split::Leaders;
-use crate::metrics::fetch_metrics;
+use super::glimpse::{glimpse, ids};
+use super::responses::{ByUrl, Responses};
 use crate::run::endpoint::client_for_endpoint;
 
-/// Longest wait at the URL of a member that has responded through another one.
+/// Longest wait for a response that only confirms what is known in another way.
 const KNOWN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time after which a leader that was replaced has found that out: two election timeouts of the default length, and a margin.
+const SETTLE_TIME: Duration = Duration::from_millis(2_500);
 
 /// The settings with which members are asked.
 pub(in crate::run) struct Survey {
@@ -54,27 +55,26 @@ impl Survey {
             .ok()
             .and_then(|json| serde_json::from_str(&json).ok())
             .unwrap_or_default();
-        let urls = members.iter().filter_map(|m| m.client_ur_ls.first());
-        let urls = urls.chain(&self.settings.endpoints).collect();
-        let examined = members.iter().cloned().map(|member| {
-            let activity = told
-                .iter()
-                .find(|activity| activity.id == member.id && activity.error.is_none());
-            self.examine_with(member, activity)
-        });
+        let activity = |id| told.iter().find(|one| one.id == id && one.error.is_none());
         let brief = self.brief();
-        let (mut members, leaders) = tokio::join!(join_all(examined), Leaders::ask(&brief, urls));
+        let have_all_told = members.iter().all(|member| activity(member.id).is_some());
+        let survey = if have_all_told { &brief } else { self };
+        let responses = survey.ask(&self.urls(&members)).await;
+        let mut members = Vec::from_iter(members.into_iter().map(|member| {
+            let activity = activity(member.id);
+            self.combine(member, &responses, activity)
+        }));
         // A member of Quorate that is connected would have responded through the others.
         mark_connected(&mut members, |id| {
             told.iter()
                 .all(|activity| activity.id != id || activity.is_foreign)
         });
         let mut report = Report::of(&members, now_s());
-        leaders.check(&brief, &mut report).await;
+        brief.check_leaders(&responses, &mut report).await;
         // Otherwise a silent endpoint is most likely that of a member which has its finding.
         if report.findings.iter().all(|found| found.check != "member") {
-            let is_given = |url: &&String| self.settings.endpoints.contains(url);
-            for url in leaders.silent.iter().filter(is_given) {
+            let endpoints = BTreeSet::from_iter(&self.settings.endpoints);
+            for url in endpoints.into_iter().filter(|url| responses.is_silent(url)) {
                 let problem = format!("no member responds at the endpoint {url}");
                 let remedy = "see whether it belongs to this cluster, and whether its clients know";
                 report.add("endpoint", None, problem, remedy);
@@ -87,9 +87,11 @@ impl Survey {
     async fn report_without_login(&self, error: &CallError) -> Report {
         let mut anonymous = self.brief();
         anonymous.settings.credentials = None;
-        let leaders = Leaders::ask(&anonymous, self.settings.endpoints.iter().collect());
-        let (mut report, leaders) = tokio::join!(self.glance(), leaders);
-        leaders.check(&anonymous, &mut report).await;
+        let urls = self.urls(&[]);
+        let (statuses, glimpses) = tokio::join!(anonymous.statuses(&urls), self.glimpses(&urls));
+        let mut report = report_of_glimpses(&glimpses);
+        let responses = Responses { statuses, glimpses };
+        anonymous.check_leaders(&responses, &mut report).await;
         if report.has_quorum == Some(true) {
             let problem = format!("only what needs no login was checked: {error}");
             let remedy = match self.settings.credentials {
@@ -106,133 +108,80 @@ impl Survey {
         Self::new(&self.settings, self.timeout.min(KNOWN_TIMEOUT))
     }
 
-    /// Returns the leader of the member at a URL, if it has one and tells its id. Fails if no member responds there.
-    pub(super) async fn leader_at(&self, url: &str) -> Result<Option<u64>, String> {
-        let status = match self.status(url).await {
-            Ok(status) => status,
-            Err(_) => glimpse(&self.settings, url, self.timeout).await?.status?,
+    /// Adds a finding if the leaders behind the URLs differ, and still do after the time of an election.
+    async fn check_leaders(&self, responses: &Responses, report: &mut Report) {
+        let Some(named) = responses.different_leaders() else {
+            return;
         };
-        Ok(Some(status.leader).filter(|id| ![0, OTHER_MEMBER].contains(id)))
+        tokio::time::sleep(SETTLE_TIME).await;
+        let urls = named.into_iter().map(|(url, _)| url).collect();
+        if let Some(named) = self.ask(&urls).await.different_leaders() {
+            report.add_split(&named);
+        }
     }
 
-    /// Examines the members at the endpoints without a login. Their peers are known only by their ids.
+    /// Examines the members at the endpoints without a login.
     pub(in crate::run) async fn glance(&self) -> Report {
-        let endpoints = &self.settings.endpoints;
-        let found = join_all(
-            endpoints
-                .iter()
-                .map(|url| glimpse(&self.settings, url, self.timeout)),
-        )
-        .await;
-        let (mut members, mut reasons) = (Vec::<Examined>::new(), Vec::new());
-        for (url, found) in endpoints.iter().zip(found) {
-            match found {
-                Ok(found)
-                    if members
-                        .iter()
-                        .any(|known| known.member.id == found.member.id) => {}
-                Ok(found) => members.push(found),
-                Err(reason) => reasons.push(format!("{url}: {reason}")),
-            }
-        }
-        if members.is_empty() {
-            let (mut report, problem) = (
-                Report::default(),
-                format!("No member serves here. {}", reasons.join("; ")),
-            );
-            let remedy = "see whether the members run, and read their logs; check --endpoints and the certificates";
-            report.add("member", None, problem, remedy).critical();
-            return report;
-        }
-        let metrics = members
-            .iter()
-            .filter_map(|examined| examined.metrics.as_ref());
-        let mut peers =
-            BTreeSet::from_iter(metrics.flat_map(|m| ids(m, "etcd_network_known_peers")));
-        peers.retain(|id| members.iter().all(|known| known.member.id != *id));
-        members.extend(peers.into_iter().map(|id| {
-            let member = pb::Member {
-                id,
-                ..Default::default()
-            };
-            Examined::unseen(
-                member,
-                "no member at --endpoints is connected to it".to_owned(),
-            )
-        }));
-        mark_connected(&mut members, |_| true);
-        let mut report = Report::of(&members, now_s());
-        report.notes.extend(reasons);
-        report
+        report_of_glimpses(&self.glimpses(&self.urls(&[])).await)
     }
 
-    /// Asks a member at the first of its client URLs, or else of the given endpoints, at which it responds itself.
-    pub(in crate::run) async fn examine(&self, member: pb::Member) -> Examined {
-        let endpoints = Vec::from_iter(
-            member
-                .client_ur_ls
-                .iter()
-                .chain(&self.settings.endpoints)
-                .cloned(),
-        );
-        let responses = join_all(endpoints.iter().map(|url| self.status(url))).await;
-        let mut examined =
-            Examined::unseen(member, "another member responds at its URL".to_owned());
-        for (at, (endpoint, response)) in endpoints.into_iter().zip(responses).enumerate() {
-            match response {
-                Ok(status)
-                    if status
-                        .header
-                        .is_some_and(|header| header.member_id == examined.member.id) =>
-                {
-                    examined.metrics = fetch_metrics(&self.settings, &endpoint, self.timeout)
-                        .await
-                        .ok();
-                    examined.fails_reads = status.leader != 0
-                        && examined.metrics.is_some()
-                        && fails_reads(&self.settings, &endpoint, self.timeout).await;
-                    (examined.endpoint, examined.status) = (endpoint, Ok(status));
-                    break;
-                }
-                Err(error) if at == 0 => examined.status = Err(error.to_string()),
-                _ => {}
-            }
-        }
-        examined
+    /// Asks each member at its client URLs, and at the given endpoints.
+    pub(in crate::run) async fn examine(&self, members: Vec<pb::Member>) -> Vec<Examined> {
+        let responses = self.ask(&self.urls(&members)).await;
+        let examine = |member| responses.examine(member, &self.settings.endpoints);
+        members.into_iter().map(examine).collect()
     }
 
     /// Prefers the member's own URL, which may lead into another cluster, to the `activity` that it has told through a peer.
-    async fn examine_with(
+    fn combine(
         &self,
         member: pb::Member,
+        responses: &Responses,
         activity: Option<&MemberActivity>,
     ) -> Examined {
-        if let Some(activity) = activity {
-            let direct = self.brief().examine(member.clone()).await;
-            let told = Examined::through_peer(member, activity);
-            return match direct.status.is_ok() {
-                true => Examined {
-                    endpoint: direct.endpoint,
-                    status: direct.status,
-                    fails_reads: direct.fails_reads,
-                    ..told
-                },
-                false => told,
-            };
-        }
-        // A member without a leader takes no login.
-        let url = member.client_ur_ls.first().cloned().unwrap_or_default();
-        let (direct, seen) = tokio::join!(
-            self.examine(member),
-            glimpse(&self.settings, &url, self.timeout)
-        );
-        match seen {
-            Ok(seen) if direct.status.is_err() && seen.member.id == direct.member.id => Examined {
-                member: direct.member,
-                ..seen
+        let direct = responses.examine(member.clone(), &self.settings.endpoints);
+        match (activity, direct.status.is_ok()) {
+            (Some(activity), true) => Examined {
+                endpoint: direct.endpoint,
+                status: direct.status,
+                fails_reads: direct.fails_reads,
+                ..Examined::through_peer(member, activity)
             },
-            _ => direct,
+            (Some(activity), false) => Examined::through_peer(member, activity),
+            (None, true) => direct,
+            // A member without a leader takes no login.
+            (None, false) => match responses.glimpse_of(member.id, &direct.endpoint) {
+                Some(seen) => Examined {
+                    member,
+                    ..seen.clone()
+                },
+                None => direct,
+            },
         }
+    }
+
+    /// Returns the given endpoints, and the client URLs of `members`.
+    fn urls(&self, members: &[pb::Member]) -> BTreeSet<String> {
+        let urls = members.iter().flat_map(|member| &member.client_ur_ls);
+        urls.chain(&self.settings.endpoints).cloned().collect()
+    }
+
+    async fn ask(&self, urls: &BTreeSet<String>) -> Responses {
+        let (statuses, glimpses) = tokio::join!(self.statuses(urls), self.glimpses(urls));
+        Responses { statuses, glimpses }
+    }
+
+    async fn statuses(&self, urls: &BTreeSet<String>) -> ByUrl<pb::StatusResponse> {
+        let statuses = join_all(urls.iter().map(|url| self.status(url))).await;
+        let statuses = statuses.into_iter().map(|s| s.map_err(|e| e.to_string()));
+        urls.iter().cloned().zip(statuses).collect()
+    }
+
+    async fn glimpses(&self, urls: &BTreeSet<String>) -> ByUrl<Examined> {
+        let glimpses = urls
+            .iter()
+            .map(|url| glimpse(&self.settings, url, self.timeout));
+        urls.iter().cloned().zip(join_all(glimpses).await).collect()
     }
 
     /// Returns the members as the one at an endpoint knows them. That needs no quorum, but a login does.
@@ -262,6 +211,49 @@ impl Survey {
             .call(method, &request, deadline, RetryPolicy::Repeatable)
             .await
     }
+}
+
+/// Returns the report on the members that were seen without a login. Their peers are known only by their ids.
+fn report_of_glimpses(glimpses: &ByUrl<Examined>) -> Report {
+    let (mut members, mut reasons) = (Vec::<Examined>::new(), Vec::new());
+    for (url, found) in glimpses {
+        match found {
+            Ok(found)
+                if members
+                    .iter()
+                    .any(|known| known.member.id == found.member.id) => {}
+            Ok(found) => members.push(found.clone()),
+            Err(reason) => reasons.push(format!("{url}: {reason}")),
+        }
+    }
+    if members.is_empty() {
+        let (mut report, problem) = (
+            Report::default(),
+            format!("No member serves here. {}", reasons.join("; ")),
+        );
+        let remedy = "see whether the members run, and read their logs; check --endpoints and the certificates";
+        report.add("member", None, problem, remedy).critical();
+        return report;
+    }
+    let metrics = members
+        .iter()
+        .filter_map(|examined| examined.metrics.as_ref());
+    let mut peers = BTreeSet::from_iter(metrics.flat_map(|m| ids(m, "etcd_network_known_peers")));
+    peers.retain(|id| members.iter().all(|known| known.member.id != *id));
+    members.extend(peers.into_iter().map(|id| {
+        let member = pb::Member {
+            id,
+            ..Default::default()
+        };
+        Examined::unseen(
+            member,
+            "no member at --endpoints is connected to it".to_owned(),
+        )
+    }));
+    mark_connected(&mut members, |_| true);
+    let mut report = Report::of(&members, now_s());
+    report.notes.extend(reasons);
+    report
 }
 
 /// Marks those members that have told nothing, that `may_be_silent`, and that another one is connected to.

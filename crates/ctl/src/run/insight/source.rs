@@ -216,7 +216,7 @@ impl Cluster for Remote<'_> {
 
     async fn examine(&self, members: Vec<pb::Member>) -> Vec<Examined> {
         let survey = Survey::new(&self.s.settings, self.s.flags.duration("command-timeout"));
-        join_all(members.into_iter().map(|member| survey.examine(member))).await
+        survey.examine(members).await
     }
 
     async fn glance(&self) -> Report {

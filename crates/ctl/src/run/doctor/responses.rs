@@ -1,0 +1,70 @@
+//! The responses at some URLs, each of which was asked once.
+
+use std::collections::BTreeMap;
+
+use quorate_insight::doctor::Examined;
+use quorate_proto::etcdserverpb as pb;
+
+use super::glimpse::OTHER_MEMBER;
+
+/// The response at each URL, or the reason why there was none.
+pub(super) type ByUrl<T> = BTreeMap<String, Result<T, String>>;
+
+/// The status at some URLs, and what the same URLs show without a login.
+pub(super) struct Responses {
+    pub(super) statuses: ByUrl<pb::StatusResponse>,
+    pub(super) glimpses: ByUrl<Examined>,
+}
+
+impl Responses {
+    /// Returns a member as it has responded at the first of its client URLs, or else of `endpoints`, that leads to it.
+    pub(super) fn examine(&self, member: pb::Member, endpoints: &[String]) -> Examined {
+        let urls = Vec::from_iter(member.client_ur_ls.iter().chain(endpoints));
+        let found = urls.iter().find_map(|url| {
+            let status = self.statuses.get(*url)?.as_ref().ok()?;
+            (status.header?.member_id == member.id).then(|| ((*url).clone(), status.clone()))
+        });
+        let Some((endpoint, status)) = found else {
+            let reason = match urls.first().and_then(|url| self.statuses.get(*url)) {
+                Some(Err(error)) => error.clone(),
+                _ => "another member responds at its URL".to_owned(),
+            };
+            return Examined::unseen(member, reason);
+        };
+        let seen = self.glimpse_of(member.id, &endpoint);
+        Examined {
+            fails_reads: seen.is_some_and(|seen| seen.fails_reads),
+            metrics: seen.and_then(|seen| seen.metrics.clone()),
+            status: Ok(status),
+            endpoint,
+            ..Examined::unseen(member, String::new())
+        }
+    }
+
+    /// Returns what a URL shows without a login, if that is the member with this id.
+    pub(super) fn glimpse_of(&self, id: u64, url: &str) -> Option<&Examined> {
+        let seen = self.glimpses.get(url)?.as_ref().ok();
+        seen.filter(|seen| seen.member.id == id)
+    }
+
+    /// Returns true if no member has responded at a URL.
+    pub(super) fn is_silent(&self, url: &str) -> bool {
+        self.status(url).is_none()
+    }
+
+    /// Returns the URLs with the ids of their leaders, if there is more than one leader. One list of members cannot show
+    /// that a URL leads into another cluster.
+    pub(super) fn different_leaders(&self) -> Option<Vec<(String, u64)>> {
+        let named = Vec::from_iter(self.statuses.keys().filter_map(|url| {
+            let leader = self.status(url)?.leader;
+            (![0, OTHER_MEMBER].contains(&leader)).then(|| (url.clone(), leader))
+        }));
+        let differ = named.windows(2).any(|pair| pair[0].1 != pair[1].1);
+        differ.then_some(named)
+    }
+
+    fn status(&self, url: &str) -> Option<&pb::StatusResponse> {
+        let told = self.statuses.get(url)?.as_ref().ok();
+        told.or_else(|| self.glimpses.get(url)?.as_ref().ok()?.status.as_ref().ok())
+    }
+}

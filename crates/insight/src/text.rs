@@ -54,6 +54,16 @@ pub fn escape_start(key: &[u8], bytes_max: usize) -> String {
     }
 }
 
+/// Returns the beginning of a member's name, or its id if it has no name yet.
+#[must_use]
+pub fn member_name(id: u64, name: &str) -> String {
+    const NAME_BYTES_MAX: usize = 64;
+    match name {
+        "" => format!("{id:x}"),
+        name => escape_start(name.as_bytes(), NAME_BYTES_MAX),
+    }
+}
+
 /// Reverses [`escape`]. Any other backslash stands for itself.
 #[must_use]
 pub fn unescape(text: &str) -> Vec<u8> {

@@ -9,7 +9,7 @@ use quorate_disk::Disk;
 use quorate_insight::Insight;
 use quorate_insight::events::{EventLog, Kind};
 use quorate_insight::operator::Event;
-use quorate_insight::text::{escape, escape_start};
+use quorate_insight::text::{escape, member_name};
 use tokio::sync::Notify;
 
 use crate::config::Config;
@@ -18,7 +18,6 @@ use crate::error::ExitReason;
 use crate::repair::{Fault, Repairs};
 use crate::start::plain_disk;
 
-const NAME_BYTES_MAX: usize = 64;
 /// Pause after a write for each event in the file, so that a flood of events writes little.
 const PAUSE_PER_EVENT: Duration = Duration::from_millis(50);
 
@@ -48,7 +47,7 @@ impl Recorder {
         }
         let mut log = EventLog::new(stored.unwrap_or_default());
         let repairs: Repairs = notes::read(&*disk, dir, notes::REPAIRS);
-        let name = escape_start(config.name.as_bytes(), NAME_BYTES_MAX);
+        let name = member_name(0, &config.name);
         for (unix_ms, fault, cause) in repairs.all() {
             let text = match fault {
                 Fault::Loss => {
@@ -202,9 +201,6 @@ impl Recorder {
 
 fn name_of(view: &MemberStatus, id: u64) -> String {
     let members = view.members();
-    let found = members.iter().find(|m| m.id == id && !m.name.is_empty());
-    found.map_or_else(
-        || format!("{id:x}"),
-        |member| escape_start(member.name.as_bytes(), NAME_BYTES_MAX),
-    )
+    let found = members.iter().find(|member| member.id == id);
+    member_name(id, found.map_or("", |member| &member.name))
 }

@@ -14,7 +14,7 @@ use quorate_insight::operator::{
 };
 use quorate_insight::query::prefix_request;
 use quorate_insight::service::{RECORDS_TOPIC, Records, RecordsRequest};
-use quorate_insight::text::escape;
+use quorate_insight::text::member_name;
 use quorate_insight::{Insight, events, select_metrics};
 use quorate_mvcc::{KeyRange, Reader};
 use quorate_proto::{MemberId, etcdserverpb as pb};
@@ -35,10 +35,7 @@ pub(super) async fn gather(
 ) -> (Vec<(String, Records)>, Vec<String>) {
     let body = Bytes::from(serde_json::to_vec(request).unwrap_or_default());
     let ask = async |member: &pb::Member| {
-        let name = match &*member.name {
-            "" => format!("{:x}", member.id),
-            name => escape(name.as_bytes()),
-        };
+        let name = member_name(member.id, &member.name);
         let id = MemberId(member.id);
         if id == context.handles.view.member_id() {
             return Ok((name, observer.insight.records(request)));

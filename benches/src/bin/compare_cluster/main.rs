@@ -182,41 +182,49 @@ fn start(binary: &Binary, disk: DiskKind) -> Outcome<Cluster> {
     })?)
 }
 
-fn measure_gaps(settings: &Settings) -> Outcome<Table<2>> {
-    let mut table = Table::new();
+/// Measures a case in each round on each server in turn, and adds the figures to `table`. Does nothing if the case is not
+/// wanted, or its `disk` cannot be had.
+fn measure_rounds<const N: usize>(
+    settings: &Settings,
+    table: &mut Table<N>,
+    (case, disk): (&str, DiskKind),
+    measure: impl Fn(&Binary) -> Outcome<[f64; N]>,
+) -> Outcome<()> {
+    if !settings.wants(case) {
+        return Ok(());
+    }
+    if let Some(missing) = disk.missing_requirement() {
+        eprintln!("{case} is left out: {missing}");
+        return Ok(());
+    }
     for round in 0..settings.rounds {
         for (name, binary) in &settings.servers {
-            for (fault, fault_name) in FAULTS {
-                let is_stall = matches!(fault, Fault::StallLeader | Fault::StallFollower);
-                let disk = if is_stall {
-                    DiskKind::Slow
-                } else {
-                    DiskKind::Plain
-                };
-                if !settings.wants(fault_name) {
-                    continue;
-                }
-                if let Some(missing) = disk.missing_requirement() {
-                    eprintln!("{fault_name} is left out: {missing}");
-                    continue;
-                }
-                let [gap, from, slowest] = measure_gap(&mut start(binary, disk)?, fault)?;
-                eprintln!(
-                    "{fault_name}, round {round}, {name}: {gap:.0} ms, {from:.0} ms after it"
-                );
-                table
-                    .entry((fault_name.to_owned(), *name))
-                    .or_default()
-                    .push([gap, slowest]);
-            }
+            let figures = measure(binary)?;
+            eprintln!("{case}, round {round}, {name}: {figures:?}");
+            let rounds = table.entry((case.to_owned(), *name)).or_default();
+            rounds.push(figures);
         }
+    }
+    Ok(())
+}
+
+fn measure_gaps(settings: &Settings) -> Outcome<Table<2>> {
+    let mut table = Table::new();
+    for (fault, case) in FAULTS {
+        let disk = match fault {
+            Fault::StallLeader | Fault::StallFollower => DiskKind::Slow,
+            _ => DiskKind::Plain,
+        };
+        measure_rounds(settings, &mut table, (case, disk), |binary| {
+            measure_gap(&mut start(binary, disk)?, fault)
+        })?;
     }
     Ok(table)
 }
 
-/// Returns the longest time without a write that the fault may have caused, the time from the fault to its start,
-/// and the longest time of a call. All are in milliseconds.
-fn measure_gap(cluster: &mut Cluster, fault: Fault) -> Outcome<[f64; 3]> {
+/// Returns the longest time without a write that the fault may have caused, and the longest time of a call, in
+/// milliseconds.
+fn measure_gap(cluster: &mut Cluster, fault: Fault) -> Outcome<[f64; 2]> {
     let leader = cluster.wait_leader()?;
     let follower = cluster
         .places()
@@ -243,7 +251,7 @@ fn measure_gap(cluster: &mut Cluster, fault: Fault) -> Outcome<[f64; 3]> {
         .rfind(|time| **time < begun)
         .copied()
         .unwrap_or(begun);
-    let mut longest = (Duration::ZERO, begun);
+    let mut longest = Duration::ZERO;
     let within = times
         .into_iter()
         .filter(|time| *time >= begun && *time < end);
@@ -251,12 +259,10 @@ fn measure_gap(cluster: &mut Cluster, fault: Fault) -> Outcome<[f64; 3]> {
         if last > begun + GAP_START_MAX {
             break;
         }
-        longest = longest.max((time - last, last));
+        longest = longest.max(time - last);
         last = time;
     }
-    let (gap, from) = longest;
-    let after = from.saturating_duration_since(begun);
-    Ok([gap, after, slowest].map(|time| time.as_secs_f64() * 1e3))
+    Ok([longest, slowest].map(|time| time.as_secs_f64() * 1e3))
 }
 
 fn stall(cluster: &Cluster, place: Place) -> Outcome<()> {
@@ -271,17 +277,11 @@ fn stall(cluster: &Cluster, place: Place) -> Outcome<()> {
 
 fn measure_loads(settings: &Settings) -> Outcome<Table<5>> {
     let mut table = Table::new();
-    for load in LOADS.iter().filter(|load| settings.wants(load.name)) {
-        for round in 0..settings.rounds {
-            for (name, binary) in &settings.servers {
-                let figures = measure_load(settings, load, &start(binary, DiskKind::Plain)?)?;
-                eprintln!("{}, round {round}, {name}: {figures:?}", load.name);
-                table
-                    .entry((load.name.to_owned(), *name))
-                    .or_default()
-                    .push(figures);
-            }
-        }
+    let disk = DiskKind::Plain;
+    for load in &LOADS {
+        measure_rounds(settings, &mut table, (load.name, disk), |binary| {
+            measure_load(settings, load, &start(binary, disk)?)
+        })?;
     }
     Ok(table)
 }

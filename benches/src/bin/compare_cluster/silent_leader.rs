@@ -5,9 +5,11 @@ use std::time::Duration;
 use quorate_benches::requests::Requests;
 use quorate_benches::{Load, Pace};
 use quorate_integration_tests::Binary;
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup, LinkMode, LinkRules, Place};
+use quorate_integration_tests::cluster::{
+    Cluster, ClusterSetup, DiskKind, LinkMode, LinkRules, Place,
+};
 
-use super::{OBSERVED_AFTER_FAULT, Outcome, QUIET_BEFORE_FAULT, Settings, Table};
+use super::{OBSERVED_AFTER_FAULT, Outcome, QUIET_BEFORE_FAULT, Settings, Table, measure_rounds};
 
 type Fault = fn(&mut Cluster, Place) -> Outcome<()>;
 
@@ -21,15 +23,10 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// Returns the longest time for which one client had no success, in milliseconds, and the number of its failed writes.
 pub(super) fn measure(settings: &Settings) -> Outcome<Table<2>> {
     let mut table = Table::new();
-    for (case, fault) in FAULTS.into_iter().filter(|(case, _)| settings.wants(case)) {
-        for round in 0..settings.rounds {
-            for (name, binary) in &settings.servers {
-                let figures = measure_once(binary, fault)?;
-                eprintln!("{case}, round {round}, {name}: {figures:?}");
-                let rounds = table.entry((case.to_owned(), *name)).or_default();
-                rounds.push(figures);
-            }
-        }
+    for (case, fault) in FAULTS {
+        measure_rounds(settings, &mut table, (case, DiskKind::Plain), |binary| {
+            measure_once(binary, fault)
+        })?;
     }
     Ok(table)
 }

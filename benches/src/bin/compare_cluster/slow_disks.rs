@@ -8,7 +8,7 @@ use quorate_integration_tests::Binary;
 use quorate_integration_tests::cluster::{DiskKind, Stall};
 use quorate_proto::etcdserverpb::RangeRequest;
 
-use super::{Outcome, Settings, Table, start};
+use super::{Outcome, Settings, Table, measure_rounds, start};
 
 const CASE: &str = "slow disks: each sync takes 10 ms longer";
 const SYNC_DELAY_MS: u32 = 10;
@@ -22,21 +22,9 @@ const PERIOD_S: f64 = 20.0;
 /// Returns p50 and p99 of the puts and of the reads in milliseconds, each of the member where it is highest.
 pub(super) fn measure(settings: &Settings) -> Outcome<Table<4>> {
     let mut table = Table::new();
-    if !settings.wants(CASE) {
-        return Ok(table);
-    }
-    if let Some(missing) = DiskKind::Slow.missing_requirement() {
-        eprintln!("{CASE} is left out: {missing}");
-        return Ok(table);
-    }
-    for round in 0..settings.rounds {
-        for (name, binary) in &settings.servers {
-            let figures = measure_once(settings, binary)?;
-            eprintln!("{CASE}, round {round}, {name}: {figures:?}");
-            let rounds = table.entry((CASE.to_owned(), *name)).or_default();
-            rounds.push(figures);
-        }
-    }
+    measure_rounds(settings, &mut table, (CASE, DiskKind::Slow), |binary| {
+        measure_once(settings, binary)
+    })?;
     Ok(table)
 }
 

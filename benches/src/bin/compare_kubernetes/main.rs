@@ -88,13 +88,15 @@ const FIGURES: [(&str, &str); 9] = [
     ("wake-ups", "/s"),
     ("resident memory", "MB"),
     ("anonymous memory", "MB"),
-    ("written to disk", "kB/s"),
+    ("written to disk", "GB/day"),
     ("p99 of writes", "ms"),
     ("p99 of events", "ms"),
     ("restart", "s"),
     ("failed calls", "count"),
 ];
 type Figures = [f64; FIGURES.len()];
+
+const DAY_S: f64 = 86_400.0;
 
 fn main() -> Outcome<()> {
     let settings = Settings::parse(&["--server", "--data", "--seconds", "--rate", "--picture"])?;
@@ -160,7 +162,7 @@ async fn measure(members: &[Server], size: Option<Size>, period: Duration) -> Ou
         mean(|usage| usage.wake_ups) / seconds,
         mean(|usage| usage.resident_bytes) / 1e6,
         mean(|usage| usage.anonymous_bytes) / 1e6,
-        mean(|usage| usage.written_bytes) / 1e3 / seconds,
+        mean(|usage| usage.written_bytes) / 1e9 / seconds * DAY_S,
         p99(&mut samples.writes_ms),
         p99(&mut samples.events_ms),
         members[0].start_again()?.as_secs_f64(),

@@ -51,6 +51,9 @@ const SHEDDING_READS_MAX: usize = 4;
 const SHORT_TURN_STARTS_MAX: usize = 16;
 const SHORT_TURN_READS_MAX: usize = 3;
 
+/// Most unary calls in progress with which a connection still reads at once during an overload.
+const LIGHT_CALLS_MAX: usize = 32;
+
 /// Size of a read, in bytes.
 const READ_BYTES: usize = 64 * 1024;
 
@@ -267,6 +270,9 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     /// Waits for the connection's turn, and uses it. Queues the connection for another turn if it has input left. Ready when the
     /// connection must end.
     fn poll_requests(&mut self, cx: &mut Context<'_>) -> Poll<End> {
+        if !self.turns.is_queued() && self.adds_to_overload() {
+            self.turns.queue_without_backlog();
+        }
         let turn = ready!(self.turns.poll_turn(cx));
         self.client.backlog.set(turn.backlog());
         let used = self.poll_use_turn(cx, self.limits_of(&turn));
@@ -276,6 +282,15 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         }
         self.turns.wait_for_next(cx, turn);
         Poll::Pending
+    }
+
+    /// Returns true if the thread is overloaded, and this connection has many unary calls in progress.
+    fn adds_to_overload(&self) -> bool {
+        let is_unary = |call: &&RunningCall<S>| matches!(call, RunningCall::Unary(_));
+        let mut unary = self.calls.iter().filter(is_unary);
+        self.calls.len() > LIGHT_CALLS_MAX
+            && self.service.load_shedder().is_some()
+            && unary.nth(LIGHT_CALLS_MAX).is_some()
     }
 
     fn limits_of(&self, turn: &Turn) -> TurnLimits {

@@ -1,4 +1,4 @@
-//! Turns of the connections that send more than their thread can read at once.
+//! Turns of the busy connections: those that send more than their thread can read at once, or many calls during an overload.
 //!
 //! The runtime polls tasks in the order in which they wake. If all busy connections were always ready, each step of a light
 //! client's call would wait for all of them. So only one of them is ready at a time, and the sockets are polled before its turn.
@@ -25,14 +25,16 @@ const THREAD_BACKLOG_TIME: Range<Duration> = Duration::from_millis(20)..Duration
 #[derive(Clone, Debug)]
 pub(crate) struct TurnQueue {
     semaphore: Arc<Semaphore>,
-    /// Time since which the queue has not been found empty.
+    /// Time since which the queue has not been found empty, and only connections with input left have joined it.
     busy_since: Rc<Cell<Option<Instant>>>,
 }
+
+type NextTurn = Pin<Box<dyn Future<Output = Option<OwnedSemaphorePermit>>>>;
 
 /// Place of one connection in a [`TurnQueue`].
 pub(super) struct Turns {
     queue: TurnQueue,
-    waiting: Option<Pin<Box<dyn Future<Output = Option<OwnedSemaphorePermit>>>>>,
+    waiting: Option<NextTurn>,
     /// End of the first of the turns in a row that have left input.
     busy_since: Option<Instant>,
 }
@@ -110,15 +112,30 @@ impl Turns {
         drop(ended);
         let since = *self.busy_since.get_or_insert_with(Instant::now);
         self.queue.busy_since.update(|first| first.or(Some(since)));
+        let is_pending = self.join_queue().as_mut().poll(cx).is_pending();
+        assert!(is_pending, "the future yields before it ends");
+    }
+
+    /// Returns true if the connection waits for its turn.
+    pub(super) fn is_queued(&self) -> bool {
+        self.waiting.is_some()
+    }
+
+    /// Queues a connection whose last turn has reached the end of its input. [`Turns::poll_turn`] must follow.
+    pub(super) fn queue_without_backlog(&mut self) {
+        self.busy_since = None;
+        self.queue.busy_since.set(None);
+        self.join_queue();
+    }
+
+    fn join_queue(&mut self) -> &mut NextTurn {
         let semaphore = self.queue.semaphore.clone();
-        let waiting = self.waiting.insert(Box::pin(async move {
+        self.waiting.insert(Box::pin(async move {
             // The semaphore is never closed.
             let permit = semaphore.acquire_owned().await.ok();
             tokio::task::yield_now().await;
             permit
-        }));
-        let is_pending = waiting.as_mut().poll(cx).is_pending();
-        assert!(is_pending, "the future yields before it ends");
+        }))
     }
 
     /// Leaves the queue of busy connections. A connection that reads no more must call this, or it blocks the queue.
@@ -177,6 +194,23 @@ mod tests {
         drop(last);
         let _next = turn(&mut turns);
         assert_eq!(queue.busy_since.get(), None);
+    }
+
+    #[test]
+    fn connection_without_a_backlog_takes_its_turn_and_reports_none() {
+        let cx = &mut Context::from_waker(Waker::noop());
+        let queue = TurnQueue::default();
+        let [mut busy, mut heavy] = [(); 2].map(|()| Turns::new(&queue));
+        let used_up = turn(&mut busy).unwrap();
+        busy.wait_for_next(cx, used_up);
+        let long_ago = Some(Instant::now() - BACKLOG_TIME);
+        heavy.busy_since = long_ago;
+        queue.busy_since.set(long_ago);
+        heavy.queue_without_backlog();
+        assert!(turn(&mut heavy).is_none() && heavy.is_queued());
+        drop(turn(&mut busy).unwrap());
+        assert_eq!(turn(&mut heavy).unwrap().backlog(), InputBacklog::None);
+        assert!(!heavy.is_queued());
     }
 
     #[test]

@@ -28,7 +28,8 @@ impl AdmissionLimits {
         let share = |all: u64, least: u64| (all / queues.max(1) as u64).max(least);
         Self {
             burst: 5 << 20,
-            window_min: share(4 << 20, 256 << 10),
+            // Each queue stands for a processor. With few of them, more calls in progress would only wait for one.
+            window_min: share(4 << 20, 256 << 10).min(1 << 20),
             window_max: 64 << 20,
             latency_us: 5_000,
             wait_us: 100_000,

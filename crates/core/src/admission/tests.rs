@@ -16,7 +16,7 @@ fn limits() -> AdmissionLimits {
     AdmissionLimits {
         burst: real.burst / 10,
         // About 6 ms of work, as on a fast processor.
-        window_min: real.window_min / 20,
+        window_min: real.window_min / 5,
         backlog_calls: real.backlog_calls / 10,
         ..real
     }

@@ -12,7 +12,38 @@ jobs:
   ci:
     uses: ./.github/workflows/ci.yml
 
+  # A profile fits only the processor on which it was taken, so each builds its own programs.
+  programs:
+    strategy:
+      matrix:
+        include:
+          - { arch: x86_64, runner: ubuntu-24.04 }
+          - { arch: aarch64, runner: ubuntu-24.04-arm }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 120
+    container:
+      image: docker.io/library/rust:1.95.0-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+      - name: Install the tools
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          rustup component add llvm-tools
+          cargo fetch --locked
+      - name: Build with a profile of the benchmarks
+        run: |
+          profdata=$(rustc --print target-libdir)/../bin/llvm-profdata
+          QUORATE_GIT_SHA=$(git rev-parse --short HEAD) cargo xtask pgo "$profdata"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: programs-${{ matrix.arch }}
+          path: |
+            target/pgo/${{ matrix.arch }}-unknown-linux-gnu/lto/quorate
+            target/pgo/${{ matrix.arch }}-unknown-linux-gnu/lto/quoratectl
+
   build:
+    needs: programs
     runs-on: ubuntu-latest
     timeout-minutes: 360
     container:
@@ -30,7 +61,6 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update
           apt-get install --yes gcc-aarch64-linux-gnu libc6-dev-arm64-cross
-          rustup target add aarch64-unknown-linux-gnu
           cargo install --locked cargo-deny@^0.19 cargo-semver-checks@^0.51
           cargo fetch --locked
           cargo deny fetch db
@@ -41,7 +71,14 @@ jobs:
           cargo xtask record mutants cargo xtask sim mutants --jobs 4
           cargo xtask record chaos cargo xtask chaos --minutes 60
           cargo xtask record upgrades cargo xtask upgrade
-      - run: QUORATE_GIT_SHA=$(git rev-parse --short HEAD) cargo xtask dist
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: programs-*
+          path: target
+      - name: Make the files
+        run: |
+          chmod +x target/programs-*/*
+          cargo xtask dist --binaries target/programs-x86_64 --cross-binaries target/programs-aarch64
       - uses: actions/upload-artifact@v4
         with:
           name: dist

@@ -15,7 +15,7 @@ const TRAINING: [(&str, &str); 3] = [
     ("compare_kubernetes", "--only small --seconds 30"),
     (
         "compare_kubernetes",
-        "--only large --seconds 10 --scale 0.01",
+        "--only large --seconds 20 --scale 0.01 --rate 4",
     ),
     ("compare_scale", "--scale 0.01"),
 ];

@@ -1,40 +1,33 @@
 //! Task of one HTTP/2 connection: reads requests, polls their calls and writes the responses.
-use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use futures_util::stream::{FuturesUnordered, Stream as _};
-use quorate_http2::{Error, ErrorCode, PREFACE, RequestHead, StreamId};
+use quorate_http2::{Error, ErrorCode, PREFACE};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 
-use super::call::{CallContext, RunningCall, Stream, Unary};
+use super::call::RunningCall;
 use super::config::config;
 use super::connection_handle::ConnectionState;
 use super::fairness::{Turn, Turns};
 use super::ping_policy::PingPolicy;
-use super::request::{certificate, validate_headers};
-use super::response::send_trailers_only;
-use super::shared::{SharedConnection, StreamHandle};
+use super::shared::SharedConnection;
 use super::stalled_requests::StallDetector;
-use super::{MessageStream, ResponseWriter, http_request, shedding};
-use crate::InsightMethod;
-use crate::call::{Call, CallConnection};
+use super::{http_request, shedding};
+use crate::call::CallConnection;
 use crate::client_http::ClientHttp;
 use crate::connection_info::{ConnectionInfo, InputBacklog};
-use crate::gateway::ClientConnection;
-use crate::method::MethodKind;
-use crate::request_budget::{RequestQuota, TOO_MANY_CALLS};
-use crate::send_buffer::{BudgetPermit, ByteBudget};
-use crate::service_api::{RequestStream, ResponseSink, Service};
-use crate::status::Status;
+use crate::request_budget::RequestQuota;
+use crate::send_buffer::BudgetPermit;
+use crate::service_api::Service;
 use crate::thread_state::{ConnectionGuard, ThreadState};
-use crate::trace_headers::TraceHeaders;
+
+mod start;
 
 /// Most calls that one poll of the task starts, so that other connections are served too.
 const STARTS_MAX: usize = 256;
@@ -431,87 +424,12 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         cx.waker().wake_by_ref();
         Poll::Pending
     }
-
-    /// Starts the gRPC call or the HTTP request of a new stream.
-    fn start(&mut self, cx: &mut Context<'_>, (id, head): (StreamId, Arc<RequestHead>)) {
-        let stream = StreamHandle::new(self.http2.clone(), id);
-        if !http_request::is_for_http(&self.client.info, &head) {
-            return self.start_grpc(cx, stream, &head);
-        }
-        let (http, thread) = (self.http.clone(), self.thread.clone());
-        let client = ClientConnection::for_stream(self.client.clone(), self.requests.clone());
-        let request = http_request::serve(http, thread, client, stream, head);
-        self.calls.push(RunningCall::Http(Box::pin(request)));
-    }
-
-    /// Starts a gRPC call, or rejects it: for an invalid header, too many calls, or a bidirectional stream during a shutdown.
-    fn start_grpc(&mut self, cx: &mut Context<'_>, stream: StreamHandle, head: &RequestHead) {
-        let accepted = match validate_headers(head) {
-            Ok(accepted) => accepted,
-            Err(rejected) => {
-                // The client may be gone.
-                let _ = send_trailers_only(
-                    &stream,
-                    rejected.http_status,
-                    &rejected.content_type,
-                    Some(&rejected.status),
-                );
-                return;
-            }
-        };
-        let method = accepted.method;
-        let thread = self.thread.clone();
-        thread.metrics.started(method);
-        let kind = accepted.content_type;
-        let mut response = ResponseWriter::new(stream.clone(), kind, method, thread.clone());
-        let Some(guard) = thread.begin_stream() else {
-            return response.finish(Err(self.requests.refuse(TOO_MANY_CALLS)));
-        };
-        // A drain stops all bidirectional streams, so no new ones are started.
-        if thread.is_draining() && method.kind() == MethodKind::BidiStream {
-            return response.finish(Err(Status::STOPPED));
-        }
-        let deadline_ms = (accepted.timeout_ms).map(|ms| thread.clock.now_ms().saturating_add(ms));
-        let context = CallContext {
-            deadline: deadline_ms.map(|ms| thread.deadlines.add(ms)),
-            connection: self.client.clone(),
-            thread: guard,
-        };
-        let is_unary = method.kind() == MethodKind::Unary;
-        let mut call = Call::new(&self.client, accepted.metadata);
-        call.set_grpc(deadline_ms.map(|ms| thread.clock.instant_of(ms)), is_unary);
-        call.certificate = certificate(&self.client.info, head);
-        call.trace = TraceHeaders::of(head);
-        call.insight = InsightMethod::find(&head.path);
-        response.is_report = call.insight.is_some();
-        call.note_library(|| head.get("user-agent").map(|value| &value[..]));
-        let permit = self.requests.new_permit();
-        let inbound = MessageStream::new(stream, accepted.is_gzip, method, permit, thread.clone());
-        if is_unary {
-            let service = self.service.clone();
-            let mut unary = Unary::new(context, service, (method, call), inbound, response);
-            // Most requests arrive in one piece, and many responses are available at once.
-            if unary.poll_now(cx).is_pending() {
-                self.calls.push(RunningCall::Unary(Box::new(unary)));
-            }
-            return;
-        }
-        let budget = ByteBudget::for_stream(&self.client.unsent);
-        let response = Rc::new(RefCell::new(response));
-        let outbound = ResponseSink::new(
-            response.clone(),
-            budget,
-            thread.options.stream_unsent_max_bytes,
-        );
-        let inbound = RequestStream::new(inbound);
-        let handler = self.service.stream_call(method, call, inbound, outbound);
-        let stream = Stream::new(context, method, response, handler);
-        self.calls.push(RunningCall::Stream(Box::new(stream)));
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use bytes::Bytes;
     use tokio::io::AsyncWriteExt as _;
 
@@ -521,7 +439,10 @@ mod tests {
     use crate::metadata::Metadata;
     use crate::method::Method;
     use crate::options::Options;
-    use crate::service_api::{HttpRequest, HttpResponse, LocalBoxFuture, UnaryResponse};
+    use crate::service_api::{
+        HttpRequest, HttpResponse, LocalBoxFuture, RequestStream, ResponseSink, UnaryResponse,
+    };
+    use crate::status::Status;
 
     /// Service that gets no requests.
     struct Unused;

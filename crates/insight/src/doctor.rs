@@ -2,21 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use prost::Message as _;
 use quorate_core::humanized;
 use quorate_proto::etcdserverpb as pb;
 use serde::Serialize;
 
 use crate::Metrics;
-use crate::service::MemberActivity;
-use crate::text::escape;
 
 mod backup;
+mod examined;
 mod latency;
 mod links;
 mod status;
 mod verdict;
 
+pub use self::examined::Examined;
 pub use self::verdict::{Severity, Verdict};
 
 const DAY_S: f64 = 86_400.0;
@@ -26,31 +25,6 @@ const CERTIFICATE_DAYS_MIN: f64 = 30.0;
 const FREE_BYTES_MIN: f64 = 512.0 * 1024.0 * 1024.0;
 const SCRUB_AGE_S_MAX: f64 = 7.0 * DAY_S;
 const FOREIGN_REMEDY: &str = "keep clients away from the wrong one, and stop it; the logs name it. See \"Two histories\" in the manual";
-
-/// A member with its responses.
-#[derive(Clone)]
-pub struct Examined {
-    /// The member.
-    pub member: pb::Member,
-    /// URL at which it was asked.
-    pub endpoint: String,
-    /// Its status, or the reason why it has told none.
-    pub status: Result<pb::StatusResponse, String>,
-    /// Its metrics.
-    pub metrics: Option<Metrics>,
-    /// Its release of Quorate, which may be empty; `None` if it has not responded as such a member.
-    pub release: Option<String>,
-    /// Its metrics of one to two minutes ago.
-    pub earlier_metrics: Option<Metrics>,
-    /// Its last index with the revision there, if it has told both at once.
-    pub settled: Option<(u64, i64)>,
-    /// True if it could not be asked, but has a connection to a member that could.
-    pub is_only_connected: bool,
-    /// True if it names a leader, and has failed a linearizable read.
-    pub fails_reads: bool,
-    /// Time at which it has applied its newest revision, in milliseconds since 1970.
-    pub newest_unix_ms: Option<u64>,
-}
 
 /// Something that needs a person.
 #[derive(Debug, Serialize)]
@@ -102,65 +76,6 @@ impl Finding {
     /// Names the arguments of the next `quoratectl`.
     pub fn run(&mut self, arguments: &str) {
         self.command = Some(format!("quoratectl {arguments}"));
-    }
-}
-
-impl Examined {
-    /// Returns a member that has told nothing, for this reason.
-    #[must_use]
-    pub fn unseen(member: pb::Member, reason: String) -> Self {
-        Self {
-            endpoint: member.client_ur_ls.first().cloned().unwrap_or_default(),
-            member,
-            status: Err(reason),
-            metrics: None,
-            release: None,
-            earlier_metrics: None,
-            settled: None,
-            is_only_connected: false,
-            fails_reads: false,
-            newest_unix_ms: None,
-        }
-    }
-
-    /// Returns a member with what it has told through another one.
-    #[must_use]
-    pub fn through_peer(member: pb::Member, activity: &MemberActivity) -> Self {
-        if let Some(error) = &activity.error {
-            return Self::unseen(member, error.clone());
-        }
-        Self {
-            status: pb::StatusResponse::decode(&activity.status.0[..]).map_err(|e| e.to_string()),
-            metrics: Some(Metrics::parse(&activity.metrics)),
-            earlier_metrics: activity.earlier_metrics.as_deref().map(Metrics::parse),
-            settled: activity.settled,
-            release: Some(activity.release.clone()),
-            newest_unix_ms: activity.newest_unix_ms,
-            ..Self::unseen(member, String::new())
-        }
-    }
-
-    /// Returns whether its connection to a member is up, if its metrics tell that.
-    #[must_use]
-    pub fn reaches(&self, id: u64) -> Option<bool> {
-        let id = format!("{id:x}");
-        let mut links = self.metrics.as_ref()?.series("etcd_network_active_peers");
-        let link = links.find(|(labels, _)| labels.last() == Some(&id.as_str()));
-        link.map(|(_, active)| active > 0.0)
-    }
-
-    fn has_leader(&self) -> Option<bool> {
-        self.status.as_ref().ok().map(|status| status.leader != 0)
-    }
-
-    fn label(&self) -> String {
-        format!(
-            "{} ({:x})",
-            escape(self.member.name.as_bytes()),
-            self.member.id
-        )
-        .trim_start()
-        .to_owned()
     }
 }
 

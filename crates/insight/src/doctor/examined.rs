@@ -1,0 +1,92 @@
+//! One member, with all that it has told.
+
+use prost::Message as _;
+use quorate_proto::etcdserverpb as pb;
+
+use crate::Metrics;
+use crate::service::MemberActivity;
+use crate::text::escape;
+
+/// A member with its responses.
+#[derive(Clone)]
+pub struct Examined {
+    /// The member.
+    pub member: pb::Member,
+    /// URL at which it was asked.
+    pub endpoint: String,
+    /// Its status, or the reason why it has told none.
+    pub status: Result<pb::StatusResponse, String>,
+    /// Its metrics.
+    pub metrics: Option<Metrics>,
+    /// Its release of Quorate, which may be empty; `None` if it has not responded as such a member.
+    pub release: Option<String>,
+    /// Its metrics of one to two minutes ago.
+    pub earlier_metrics: Option<Metrics>,
+    /// Its last index with the revision there, if it has told both at once.
+    pub settled: Option<(u64, i64)>,
+    /// True if it could not be asked, but has a connection to a member that could.
+    pub is_only_connected: bool,
+    /// True if it names a leader, and has failed a linearizable read.
+    pub fails_reads: bool,
+    /// Time at which it has applied its newest revision, in milliseconds since 1970.
+    pub newest_unix_ms: Option<u64>,
+}
+
+impl Examined {
+    /// Returns a member that has told nothing, for this reason.
+    #[must_use]
+    pub fn unseen(member: pb::Member, reason: String) -> Self {
+        Self {
+            endpoint: member.client_ur_ls.first().cloned().unwrap_or_default(),
+            member,
+            status: Err(reason),
+            metrics: None,
+            release: None,
+            earlier_metrics: None,
+            settled: None,
+            is_only_connected: false,
+            fails_reads: false,
+            newest_unix_ms: None,
+        }
+    }
+
+    /// Returns a member with what it has told through another one.
+    #[must_use]
+    pub fn through_peer(member: pb::Member, activity: &MemberActivity) -> Self {
+        if let Some(error) = &activity.error {
+            return Self::unseen(member, error.clone());
+        }
+        Self {
+            status: pb::StatusResponse::decode(&activity.status.0[..]).map_err(|e| e.to_string()),
+            metrics: Some(Metrics::parse(&activity.metrics)),
+            earlier_metrics: activity.earlier_metrics.as_deref().map(Metrics::parse),
+            settled: activity.settled,
+            release: Some(activity.release.clone()),
+            newest_unix_ms: activity.newest_unix_ms,
+            ..Self::unseen(member, String::new())
+        }
+    }
+
+    /// Returns whether its connection to a member is up, if its metrics tell that.
+    #[must_use]
+    pub fn reaches(&self, id: u64) -> Option<bool> {
+        let id = format!("{id:x}");
+        let mut links = self.metrics.as_ref()?.series("etcd_network_active_peers");
+        let link = links.find(|(labels, _)| labels.last() == Some(&id.as_str()));
+        link.map(|(_, active)| active > 0.0)
+    }
+
+    pub(super) fn has_leader(&self) -> Option<bool> {
+        self.status.as_ref().ok().map(|status| status.leader != 0)
+    }
+
+    pub(super) fn label(&self) -> String {
+        format!(
+            "{} ({:x})",
+            escape(self.member.name.as_bytes()),
+            self.member.id
+        )
+        .trim_start()
+        .to_owned()
+    }
+}

@@ -7,6 +7,8 @@ use super::Counts;
 
 /// Number of the ranges of a call that are counted exactly. Of further ones there is a sample of the same size.
 const RANGES_MAX: usize = 32;
+/// Number of ranges in a second after which only one range of each call is counted exactly. Each takes a lock that all threads share.
+const RANGES_PER_SECOND: usize = 2_000;
 
 /// Traffic of one range of a call.
 #[derive(Clone, Debug)]
@@ -41,6 +43,8 @@ pub struct Sampler {
     /// Calls since `since`.
     calls: u32,
     since: Instant,
+    /// A second since 1970, and the number of ranges that were kept in it.
+    ranges: (u64, usize),
 }
 
 impl Sampler {
@@ -56,6 +60,7 @@ impl Sampler {
             weight: 1,
             calls: 0,
             since: now,
+            ranges: (0, 0),
         }
     }
 
@@ -75,21 +80,27 @@ impl Sampler {
     }
 
     /// Keeps the largest shares of a call, and a random sample of the others that stands for all of them.
-    pub fn thin_out<'a>(&mut self, mut shares: Vec<Share<'a>>) -> Vec<Share<'a>> {
-        if shares.len() <= 2 * RANGES_MAX {
+    pub fn thin_out<'a>(&mut self, unix_ms: u64, mut shares: Vec<Share<'a>>) -> Vec<Share<'a>> {
+        if self.ranges.0 != unix_ms / 1_000 {
+            self.ranges = (unix_ms / 1_000, 0);
+        }
+        let has_room = self.ranges.1 < RANGES_PER_SECOND;
+        let exact = if has_room { RANGES_MAX } else { 1 };
+        self.ranges.1 += shares.len().min(2 * exact);
+        if shares.len() <= 2 * exact {
             return shares;
         }
         // A key that is read weighs as much as 100 bytes.
         let size = |share: &Share<'_>| share.counts.bytes + 100.0 * share.counts.scanned;
-        shares.select_nth_unstable_by(RANGES_MAX, |a, b| size(b).total_cmp(&size(a)));
-        let others = &mut shares[RANGES_MAX..];
-        let factor = count(others.len()) / count(RANGES_MAX);
-        for at in 0..RANGES_MAX {
+        shares.select_nth_unstable_by(exact, |a, b| size(b).total_cmp(&size(a)));
+        let others = &mut shares[exact..];
+        let factor = count(others.len()) / count(exact);
+        for at in 0..exact {
             others.swap(at, at + self.random.index(others.len() - at));
             let own = std::mem::take(&mut others[at].counts);
             others[at].counts.add(&own, factor);
         }
-        shares.truncate(2 * RANGES_MAX);
+        shares.truncate(2 * exact);
         shares
     }
 }
@@ -102,8 +113,8 @@ impl Sampler {
 mod tests {
     use super::*;
 
-    #[test]
-    fn large_range_stays_exact_and_the_sum_of_the_small_ones_too() {
+    /// Thins out 128 writes of which one is large. Checks that it stays exact, and the sum too. Returns the number that is kept.
+    fn thin_out(sampler: &mut Sampler, unix_ms: u64) -> usize {
         let all = Counts {
             writes: 128.0,
             bytes: 128.0,
@@ -111,9 +122,19 @@ mod tests {
         };
         let mut shares = Share::equal(&[(&b"small"[..], &b""[..]); 128], &all);
         (shares[127].key, shares[127].counts.bytes) = (b"large", 1e5);
-        let kept = Sampler::new(1, Instant::now()).thin_out(shares);
+        let kept = sampler.thin_out(unix_ms, shares);
         let large = kept.iter().find(|share| share.key == b"large").unwrap();
         let writes: f64 = kept.iter().map(|share| share.counts.writes).sum();
-        assert_eq!((kept.len(), large.counts.bytes, writes), (64, 1e5, 128.0));
+        assert_eq!((large.counts.bytes, writes), (1e5, 128.0));
+        kept.len()
+    }
+
+    #[test]
+    fn flood_of_large_transactions_keeps_few_ranges_and_the_sums() {
+        let mut sampler = Sampler::new(1, Instant::now());
+        let kept = Vec::from_iter((0..500).map(|call| thin_out(&mut sampler, 2 * call)));
+        assert_eq!((kept[0], kept[499]), (64, 2));
+        assert!(kept.iter().sum::<usize>() < 2 * RANGES_PER_SECOND);
+        assert_eq!(thin_out(&mut sampler, 1_000), 64);
     }
 }

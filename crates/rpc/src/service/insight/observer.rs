@@ -77,7 +77,7 @@ impl Observer {
         weight: u32,
     ) {
         let now_ms = (self.insight.unix_time_ms)();
-        let shares = self.sampler.borrow_mut().thin_out(shares);
+        let shares = self.sampler.borrow_mut().thin_out(now_ms, shares);
         (self.insight.traffic.lock()).record(now_ms, client, &shares, counts, weight);
     }
 

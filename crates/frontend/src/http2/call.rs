@@ -17,6 +17,7 @@ use crate::remainder::Pieces;
 use crate::request_budget::Reservation;
 use crate::send_buffer::ByteBudget;
 use crate::service_api::{LocalBoxFuture, Service, UnaryResponse};
+use crate::shedder::LoadShedder;
 use crate::status::Status;
 use crate::thread_state::{StreamGuard, ThreadState};
 
@@ -41,6 +42,11 @@ impl<S: Service> Future for RunningCall<S> {
 }
 
 impl<S> RunningCall<S> {
+    /// Returns true for a put, a deletion or a transaction.
+    pub(crate) fn is_write(&self) -> bool {
+        matches!(self, Self::Unary(unary) if LoadShedder::METHODS.contains(&unary.method))
+    }
+
     /// Ends a bidirectional stream, which would not end by itself, if the thread shuts down. Other calls continue.
     pub(crate) fn stop(&mut self) {
         if let Self::Stream(stream) = self

@@ -44,8 +44,8 @@ const SHEDDING_READS_MAX: usize = 4;
 const SHORT_TURN_STARTS_MAX: usize = 16;
 const SHORT_TURN_READS_MAX: usize = 3;
 
-/// Most unary calls in progress with which a connection still reads at once during an overload.
-const LIGHT_CALLS_MAX: usize = 32;
+/// Most writes in progress with which a connection still reads at once during an overload.
+const LIGHT_WRITES_MAX: usize = 32;
 
 /// Size of a read, in bytes.
 const READ_BYTES: usize = 64 * 1024;
@@ -277,13 +277,12 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         Poll::Pending
     }
 
-    /// Returns true if the thread is overloaded, and this connection has many unary calls in progress.
+    /// Returns true if the thread is overloaded, and this connection has many writes in progress.
     fn adds_to_overload(&self) -> bool {
-        let is_unary = |call: &&RunningCall<S>| matches!(call, RunningCall::Unary(_));
-        let mut unary = self.calls.iter().filter(is_unary);
-        self.calls.len() > LIGHT_CALLS_MAX
+        let mut writes = self.calls.iter().filter(|call| call.is_write());
+        self.calls.len() > LIGHT_WRITES_MAX
             && self.service.load_shedder().is_some()
-            && unary.nth(LIGHT_CALLS_MAX).is_some()
+            && writes.nth(LIGHT_WRITES_MAX).is_some()
     }
 
     fn limits_of(&self, turn: &Turn) -> TurnLimits {

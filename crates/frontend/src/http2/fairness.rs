@@ -1,4 +1,4 @@
-//! Turns of the busy connections: those that send more than their thread can read at once, or many calls during an overload.
+//! Turns of the busy connections: those that send more than their thread can read at once, or many writes during an overload.
 //!
 //! The runtime polls tasks in the order in which they wake. If all busy connections were always ready, each step of a light
 //! client's call would wait for all of them. So only one of them is ready at a time, and the sockets are polled before its turn.

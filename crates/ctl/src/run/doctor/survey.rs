@@ -247,7 +247,7 @@ fn report_of_glimpses(glimpses: &ByUrl<Examined>) -> Report {
         };
         Examined::unseen(
             member,
-            "no member at --endpoints is connected to it".to_owned(),
+            "no member at --endpoints shows that it works".to_owned(),
         )
     }));
     mark_connected(&mut members, |_| true);
@@ -256,11 +256,17 @@ fn report_of_glimpses(glimpses: &ByUrl<Examined>) -> Report {
     report
 }
 
-/// Marks those members that have told nothing, that `may_be_silent`, and that another one is connected to.
+/// Marks those members that have told nothing, that `may_be_silent`, and that a member of Quorate is connected to. etcd
+/// also counts a frozen peer as connected.
 fn mark_connected(members: &mut [Examined], may_be_silent: impl Fn(u64) -> bool) {
+    let is_quorate = |other: &&Examined| {
+        let metrics = other.metrics.as_ref();
+        metrics.is_some_and(|metrics| metrics.value("quorate_backend_damaged_values").is_some())
+    };
     for at in 0..members.len() {
         let id = members[at].member.id;
-        let is_reached = members.iter().any(|other| other.reaches(id) == Some(true));
+        let mut witnesses = members.iter().filter(is_quorate);
+        let is_reached = witnesses.any(|other| other.reaches(id) == Some(true));
         members[at].is_only_connected =
             members[at].status.is_err() && is_reached && may_be_silent(id);
     }
@@ -271,4 +277,28 @@ fn now_s() -> f64 {
         .elapsed()
         .unwrap_or_default()
         .as_secs_f64()
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_insight::Metrics;
+
+    use super::*;
+
+    #[test]
+    fn only_quorate_can_vouch_for_a_silent_member() {
+        let link = "etcd_network_active_peers{Local=\"1\",Remote=\"2\"} 1\n";
+        for (own, is_connected) in [("", false), ("quorate_backend_damaged_values 0\n", true)] {
+            let mut members = [1, 2].map(|id| {
+                let member = pb::Member {
+                    id,
+                    ..Default::default()
+                };
+                Examined::unseen(member, String::new())
+            });
+            members[0].metrics = Some(Metrics::parse(&format!("{link}{own}")));
+            mark_connected(&mut members, |_| true);
+            assert_eq!(members[1].is_only_connected, is_connected);
+        }
+    }
 }

@@ -29,12 +29,17 @@ jobs:
       - name: Install the tools
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          # The job `build` names the same C library in the bills of materials.
+          apt-get update
+          apt-get install --yes libc6-dev
           rustup component add llvm-tools
           cargo fetch --locked
       - name: Build with a profile of the benchmarks
         run: |
           profdata=$(rustc --print target-libdir)/../bin/llvm-profdata
           QUORATE_GIT_SHA=$(git rev-parse --short HEAD) cargo xtask pgo "$profdata"
+      - name: Run these programs under faults
+        run: cargo xtask chaos --minutes 15 --binaries "$PWD/target/pgo/${{ matrix.arch }}-unknown-linux-gnu/lto/quorate"
       - uses: actions/upload-artifact@v4
         with:
           name: programs-${{ matrix.arch }}
@@ -59,8 +64,9 @@ jobs:
       - name: Install the tools
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          dpkg --add-architecture arm64
           apt-get update
-          apt-get install --yes gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+          apt-get install --yes --no-install-recommends gcc-aarch64-linux-gnu libc6-dev libc6-dev:arm64
           cargo install --locked cargo-deny@^0.19 cargo-semver-checks@^0.51
           cargo fetch --locked
           cargo deny fetch db

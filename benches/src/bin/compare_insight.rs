@@ -175,7 +175,7 @@ fn top(settings: &Settings) -> Outcome<()> {
 }
 
 /// Size of that key's request and response, which those of the other keys exceed.
-const HOT_BYTES_MAX: f64 = 42.0;
+const HOT_BYTES_MAX: f64 = 52.0;
 
 /// Injects delays, and prints the longest stage of the slowest call after each.
 fn slow(settings: &Settings) -> Outcome<()> {

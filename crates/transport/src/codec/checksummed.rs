@@ -10,6 +10,9 @@ const HEADER_BYTES: usize = 16;
 /// Maximum size of a batch in bytes: a normal batch that ends with a message of the maximum size.
 const BATCH_BYTES_MAX: usize = MESSAGE_BYTES_MAX + (4 << 20);
 
+/// Most bytes that are reserved for a batch before they have arrived.
+const RESERVED_BYTES_MAX: usize = 4 << 20;
+
 /// Adds the length and the checksums in front of a batch.
 ///
 /// **Shape**: big-endian.
@@ -36,11 +39,21 @@ pub(crate) fn add_checksum(batch: Chunks) -> Chunks {
 }
 
 /// Decodes a checksummed stream into batches. It returns a batch only if its checksum is correct.
+///
+/// Each batch is copied once, into a buffer of its own size. So its entries can share that buffer for as long as the log has them,
+/// and the connection reads into the same memory again.
 #[derive(Debug, Default)]
 pub(crate) struct ChecksummedDecoder {
     buffer: Bytes,
-    /// Length and checksum of the next batch, once they are known.
-    header: Option<(usize, u32)>,
+    /// The incomplete batch, once its header is known.
+    batch: Option<PartialBatch>,
+}
+
+#[derive(Debug)]
+struct PartialBatch {
+    received: Vec<u8>,
+    len: usize,
+    checksum: u32,
 }
 
 impl ChecksummedDecoder {
@@ -50,7 +63,7 @@ impl ChecksummedDecoder {
 
     /// Returns true if the stream may end here.
     pub(crate) fn is_between_batches(&self) -> bool {
-        self.header.is_none() && self.buffer.is_empty()
+        self.batch.is_none() && self.buffer.is_empty()
     }
 
     /// Returns the next batch, or `None` if more bytes are needed.
@@ -59,26 +72,27 @@ impl ChecksummedDecoder {
     ///
     /// [`Error::Malformed`] and [`Error::TooLarge`]. The stream must then be closed.
     pub(crate) fn next(&mut self) -> Result<Option<Bytes>, Error> {
-        let (bytes, checksum) = match self.header {
-            Some(head) => head,
+        let mut batch = match self.batch.take() {
+            Some(batch) => batch,
             None if self.buffer.len() < HEADER_BYTES => return Ok(None),
             None => self.read_header()?,
         };
-        if self.buffer.len() < bytes {
-            self.header = Some((bytes, checksum));
+        let taken = self.buffer.len().min(batch.len - batch.received.len());
+        batch.received.extend_from_slice(&self.buffer[..taken]);
+        self.buffer.advance(taken);
+        received::release_if_empty(&mut self.buffer);
+        if batch.received.len() < batch.len {
+            self.batch = Some(batch);
             return Ok(None);
         }
-        self.header = None;
-        let batch = self.buffer.split_to(bytes);
-        received::release_if_empty(&mut self.buffer);
-        if crc32fast::hash(&batch) != checksum {
+        if crc32fast::hash(&batch.received) != batch.checksum {
             return Err(Error::Malformed("checksum of a batch"));
         }
-        Ok(Some(batch))
+        Ok(Some(batch.received.into_boxed_slice().into()))
     }
 
-    /// Consumes a header, which must be in the buffer, and returns the length and the checksum of its batch.
-    fn read_header(&mut self) -> Result<(usize, u32), Error> {
+    /// Consumes a header, which must be in the buffer, and begins its batch.
+    fn read_header(&mut self) -> Result<PartialBatch, Error> {
         let length_checksum = crc32fast::hash(&self.buffer[..8]);
         let bytes = self.buffer.get_u64();
         if self.buffer.get_u32() != length_checksum {
@@ -86,7 +100,11 @@ impl ChecksummedDecoder {
         }
         let checksum = self.buffer.get_u32();
         match usize::try_from(bytes) {
-            Ok(fits) if fits <= BATCH_BYTES_MAX => Ok((fits, checksum)),
+            Ok(len) if len <= BATCH_BYTES_MAX => Ok(PartialBatch {
+                received: Vec::with_capacity(len.min(RESERVED_BYTES_MAX)),
+                len,
+                checksum,
+            }),
             _ => Err(Error::TooLarge {
                 bytes,
                 limit: BATCH_BYTES_MAX as u64,

@@ -55,6 +55,8 @@ pub(crate) struct Decoder {
     remote: MemberId,
     bytes_max: usize,
     buffer: Bytes,
+    /// True if the buffer is a batch that has its memory to itself.
+    is_batch: bool,
     state: State,
     /// Term and index of the last entry. A continuing message starts after it.
     term: u64,
@@ -69,6 +71,7 @@ impl Decoder {
             remote,
             bytes_max: MESSAGE_BYTES_MAX,
             buffer: Bytes::new(),
+            is_batch: false,
             state: State::Start,
             term: 0,
             index: 0,
@@ -82,7 +85,14 @@ impl Decoder {
     }
 
     pub(crate) fn push(&mut self, bytes: Bytes) {
+        self.is_batch = false;
         received::append(&mut self.buffer, bytes);
+    }
+
+    /// Takes a batch that has its memory to itself. Its entries share that memory, if all earlier bytes are decoded.
+    pub(crate) fn push_batch(&mut self, batch: Bytes) {
+        self.is_batch = self.buffer.is_empty();
+        received::append(&mut self.buffer, batch);
     }
 
     /// Returns true if the stream may end here.
@@ -215,8 +225,11 @@ impl Decoder {
     /// Decodes a message of `bytes` bytes, which must be in the buffer. On a `MsgApp` stream it also records the term and the
     /// last index, from which the next message may continue.
     fn read_message(&mut self, bytes: usize) -> Result<Message, Error> {
-        let message = decode_message(&self.buffer[..bytes], self.bytes_max)?;
-        self.buffer.advance(bytes);
+        let encoded = self.buffer.split_to(bytes);
+        let message = match self.is_batch {
+            true => decode_message(encoded, self.bytes_max)?,
+            false => decode_message(&encoded[..], self.bytes_max)?,
+        };
         self.state = State::Start;
         if self.kind == StreamKind::MsgApp {
             self.term = message.term();
@@ -290,17 +303,20 @@ impl Decoder {
     }
 }
 
-/// Decodes one message. The data of each entry is copied, so that a small value which is kept for a long time does not keep a
-/// whole batch in memory.
+/// Decodes one message. Its entries share the memory of [`Bytes`], and are copied out of a slice, so that they keep no read buffer
+/// in memory.
 ///
 /// # Errors
 ///
 /// [`Error::Malformed`] for invalid messages, and for messages with fields that raft only uses between local threads;
 /// [`Error::TooLarge`] if the entries would need far more memory than their bytes.
-pub(crate) fn decode_message(bytes: &[u8], memory_max: usize) -> Result<Message, Error> {
+pub(crate) fn decode_message(
+    bytes: impl Buf + AsRef<[u8]>,
+    memory_max: usize,
+) -> Result<Message, Error> {
     let malformed = |_| Error::Malformed("not a raft message");
-    let mut rest = bytes;
-    let mut memory = bytes.len();
+    let mut rest = bytes.as_ref();
+    let mut memory = rest.len();
     while !rest.is_empty() {
         let (field, wire_type) = decode_key(&mut rest).map_err(malformed)?;
         match field {

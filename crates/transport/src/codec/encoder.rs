@@ -55,8 +55,10 @@ pub(crate) fn approximate_size(message: &Message) -> usize {
 /// Encodes messages for a stream in order.
 pub(crate) fn encode_batch(kind: StreamKind, messages: Vec<Message>) -> Chunks {
     let mut writer = Writer::default();
-    let small: usize = messages.iter().map(approximate_size).sum();
-    writer.buffer.reserve(small.min(BATCH_BYTES_MAX));
+    let all: usize = messages.iter().map(approximate_size).sum();
+    let entries = messages.iter().flat_map(|message| &message.entries);
+    let shared: usize = entries.filter_map(shared_len).sum();
+    writer.buffer.reserve((all - shared).min(BATCH_BYTES_MAX));
     for message in messages {
         if kind == StreamKind::MsgApp {
             writer.buffer.put_u8(TYPE_MSG_APP);
@@ -84,15 +86,15 @@ pub(crate) fn encode_message(message: Message) -> Chunks {
     writer.finish()
 }
 
+/// Returns the length of an entry's data, if that is too large to be copied.
+fn shared_len(entry: &Entry) -> Option<usize> {
+    let len = entry.data.as_ref()?.len();
+    (len >= SHARED_BYTES_MIN).then_some(len)
+}
+
 /// Writes the length of a message and then the message. The data of large entries is not copied.
 fn write_framed(writer: &mut Writer, mut message: Message) {
-    let is_large = |entry: &Entry| {
-        entry
-            .data
-            .as_ref()
-            .is_some_and(|data| data.len() >= SHARED_BYTES_MIN)
-    };
-    if !message.entries.iter().any(is_large) {
+    if message.entries.iter().find_map(shared_len).is_none() {
         writer.buffer.put_u64(message.encoded_len() as u64);
         message
             .encode(&mut writer.buffer)

@@ -4,7 +4,10 @@ use prost::Message as _;
 use quorate_proto::raftpb::{Entry, Message, MessageType};
 use quorate_random::SplitMix64;
 
-use super::{Decoder, StreamKind, encode_batch, encode_heartbeat, encode_message};
+use super::{
+    ChecksummedDecoder, Decoder, StreamKind, add_checksum, encode_batch, encode_heartbeat,
+    encode_message,
+};
 use crate::Error;
 use crate::fuzz::{TARGETS, decoder, draw_message, flatten};
 
@@ -28,6 +31,33 @@ fn fuzz_targets_pass_for_many_seeds() {
             assert!(run.is_ok(), "{name}, seed {seed}");
         }
     }
+}
+
+#[test]
+fn entries_share_their_batch_and_keep_no_read_buffer() {
+    let entries = [10_000, 20, 30_000].map(|len| Entry {
+        data: Some(vec![7; len].into()),
+        ..Entry::default()
+    });
+    let message = Message {
+        entries: entries.to_vec(),
+        ..Message::default()
+    };
+    let batch = encode_batch(StreamKind::Message, vec![message.clone()]);
+    let read = Bytes::from(flatten(add_checksum(batch)));
+    let mut batches = ChecksummedDecoder::default();
+    batches.push(read.slice(..15_000));
+    assert_eq!(batches.next().unwrap(), None);
+    batches.push(read.slice(15_000..));
+    let batch = batches.next().unwrap().unwrap();
+    let (memory, mut decoder) = (batch.as_ptr_range(), decoder(StreamKind::Message));
+    decoder.push_batch(batch);
+    let decoded = decoder.next().unwrap().unwrap();
+    assert_eq!(decoded, message);
+    for entry in &decoded.entries {
+        assert!(memory.contains(&entry.data().as_ptr()));
+    }
+    assert!(read.is_unique());
 }
 
 #[test]

@@ -55,7 +55,7 @@ async fn receive_message(shared: &Arc<Shared>, request: Request<Incoming>) -> Ht
             return error(StatusCode::BAD_REQUEST, "error reading raft message");
         }
     };
-    let decoded = decode_message(&body, MESSAGE_BYTES_MAX).map_err(|cause| cause.to_string());
+    let decoded = decode_message(&body[..], MESSAGE_BYTES_MAX).map_err(|cause| cause.to_string());
     let checked = decoded.and_then(|message| match &checksum {
         Ok(Some(checksum)) if *checksum != checksum_of(&body) => Err("wrong checksum".to_owned()),
         Ok(None) if requires_checksum(shared, MemberId(message.from()), sender_in_header) => {

@@ -246,15 +246,17 @@ async fn read_stream(
         let frame_bytes = frame.len();
         peer.counters.received_bytes.add(frame_bytes as u64);
         mark_active(shared, peer);
+        let mut messages = Vec::new();
         let decoded = if checksummed {
             batch_decoder.push(frame);
-            decode_batches(&mut batch_decoder, &mut decoder)
+            decode_batches(&mut batch_decoder, &mut decoder, &mut messages)
         } else {
             decoder.push(frame);
-            Ok(())
+            decode_messages(&mut decoder, &mut messages)
         };
         // Messages that were complete before the error are still delivered.
-        if let Err(error) = deliver(peer, &mut decoder, &mut heartbeats).and(decoded) {
+        deliver(peer, messages, &mut heartbeats);
+        if let Err(error) = decoded {
             return error;
         }
         let is_under_way = !(decoder.is_between_messages() && batch_decoder.is_between_batches());
@@ -321,13 +323,22 @@ fn mark_active(shared: &Shared, peer_state: &PeerState) {
     }
 }
 
-/// Moves all complete batches with a correct checksum from `batch_decoder` to the message decoder.
+/// Decodes all complete batches with a correct checksum.
 fn decode_batches(
     batch_decoder: &mut ChecksummedDecoder,
     decoder: &mut Decoder,
+    messages: &mut Vec<Message>,
 ) -> Result<(), Error> {
     while let Some(batch) = batch_decoder.next()? {
-        decoder.push(batch);
+        decoder.push_batch(batch);
+        decode_messages(decoder, messages)?;
+    }
+    Ok(())
+}
+
+fn decode_messages(decoder: &mut Decoder, messages: &mut Vec<Message>) -> Result<(), Error> {
+    while let Some(message) = decoder.next()? {
+        messages.push(message);
     }
     Ok(())
 }
@@ -380,22 +391,11 @@ async fn wait_for_probe_response(shared: &Shared, peer: &PeerState) {
     }
 }
 
-/// Passes all complete messages to the receiver, or drops them while the peer is paused. Link heartbeats go to `heartbeats`
-/// instead. The messages before a decoding error are still delivered.
-fn deliver(
-    peer: &PeerState,
-    decoder: &mut Decoder,
-    heartbeats: &mut HeartbeatMonitor,
-) -> Result<(), Error> {
-    let mut messages = Vec::new();
-    let result = loop {
-        match decoder.next() {
-            Ok(Some(message)) if is_link_heartbeat(&message) => heartbeats.record(Instant::now()),
-            Ok(Some(message)) => messages.push(message),
-            Ok(None) => break Ok(()),
-            Err(error) => break Err(error),
-        }
-    };
+/// Passes messages to the receiver, or drops them while the peer is paused. Link heartbeats go to `heartbeats` instead.
+fn deliver(peer: &PeerState, mut messages: Vec<Message>, heartbeats: &mut HeartbeatMonitor) {
+    for _ in messages.extract_if(.., |message| is_link_heartbeat(message)) {
+        heartbeats.record(Instant::now());
+    }
     if !messages.is_empty() && !peer.is_paused() {
         let dropped = peer.receiver.messages(messages);
         if dropped > 0 {
@@ -407,7 +407,6 @@ fn deliver(
             );
         }
     }
-    result
 }
 
 fn is_link_heartbeat(message: &Message) -> bool {

@@ -35,8 +35,9 @@ pub struct Options {
     pub value_cache_bytes: u64,
 }
 
-/// Default of [`Options::page_cache_bytes`].
-pub const PAGE_CACHE_BYTES_DEFAULT: usize = 24 << 20;
+/// Default of [`Options::page_cache_bytes`]. It is small, because this cache cannot shrink, and fills with written pages however
+/// little data there is. The system caches the same pages.
+pub const PAGE_CACHE_BYTES_DEFAULT: usize = 4 << 20;
 /// Default of [`Options::value_cache_bytes`].
 pub const VALUE_CACHE_BYTES_DEFAULT: u64 = 32 << 20;
 

@@ -5,9 +5,6 @@ use crate::bootstrap::{self, Opened, Start};
 use crate::config::{AuthToken, AutoCompaction, Config, Gate, MemoryBudgets};
 use crate::recovery;
 
-/// Size of redb's cache in bytes. It cannot shrink, and fills with written pages however little data there is. The system caches
-/// the same pages, and the cache of values grows with the reads.
-const PAGE_CACHE_BYTES: usize = 4 << 20;
 /// Unflushed bytes that start a flush at once.
 const FLUSH_BYTES: u64 = 8 << 20;
 /// Number of `--backend-batch-interval`s between flushes of little data, and the longest time between them in milliseconds. Such a
@@ -46,7 +43,7 @@ pub(crate) fn bootstrap_options(
             ..quorate_wal::Options::default()
         },
         backend: quorate_backend::Options {
-            page_cache_bytes: budgets.cache.min(PAGE_CACHE_BYTES),
+            page_cache_bytes: budgets.cache.min(quorate_backend::PAGE_CACHE_BYTES_DEFAULT),
             value_cache_bytes: budgets.cache as u64,
             ..quorate_backend::Options::default()
         },
@@ -204,11 +201,7 @@ mod tests {
         let budgets = MemoryBudgets::new(16 << 30, config.max_request_bytes);
         assert_eq!(bounds(&config, &budgets), quorate_core::Bounds::default());
         let options = bootstrap_options(&config, &budgets, Start::Restart);
-        let backend = quorate_backend::Options {
-            page_cache_bytes: PAGE_CACHE_BYTES,
-            ..quorate_backend::Options::default()
-        };
-        assert_eq!(options.backend, backend);
+        assert_eq!(options.backend, quorate_backend::Options::default());
         assert_eq!(
             options.wal.segment_bytes,
             quorate_wal::Options::default().segment_bytes

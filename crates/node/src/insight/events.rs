@@ -47,7 +47,7 @@ impl Recorder {
         }
         let mut log = EventLog::new(stored.unwrap_or_default());
         let repairs: Repairs = notes::read(&*disk, dir, notes::REPAIRS);
-        let name = member_name(0, &config.name);
+        let name = escape(config.name.as_bytes());
         for (unix_ms, fault, cause) in repairs.all() {
             let text = match fault {
                 Fault::Loss => {

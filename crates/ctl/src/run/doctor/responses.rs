@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_insight::doctor::Examined;
+use quorate_insight::service::MemberActivity;
 use quorate_proto::etcdserverpb as pb;
 
 use super::glimpse::OTHER_MEMBER;
@@ -41,8 +42,36 @@ impl Responses {
         }
     }
 
+    /// Prefers the member's own URL, which may lead into another cluster, to the `activity` that it has told through a peer.
+    pub(super) fn combine(
+        &self,
+        member: pb::Member,
+        endpoints: &[String],
+        activity: Option<&MemberActivity>,
+    ) -> Examined {
+        let direct = self.examine(member.clone(), endpoints);
+        match (activity, direct.status.is_ok()) {
+            (Some(activity), true) => Examined {
+                endpoint: direct.endpoint,
+                status: direct.status,
+                fails_reads: direct.fails_reads,
+                ..Examined::through_peer(member, activity)
+            },
+            (Some(activity), false) => Examined::through_peer(member, activity),
+            (None, true) => direct,
+            // A member without a leader takes no login.
+            (None, false) => match self.glimpse_of(member.id, &direct.endpoint) {
+                Some(seen) => Examined {
+                    member,
+                    ..seen.clone()
+                },
+                None => direct,
+            },
+        }
+    }
+
     /// Returns what a URL shows without a login, if that is the member with this id.
-    pub(super) fn glimpse_of(&self, id: u64, url: &str) -> Option<&Examined> {
+    fn glimpse_of(&self, id: u64, url: &str) -> Option<&Examined> {
         let seen = self.glimpses.get(url)?.as_ref().ok();
         seen.filter(|seen| seen.member.id == id)
     }

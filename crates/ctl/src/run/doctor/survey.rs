@@ -62,7 +62,7 @@ impl Survey {
         let responses = survey.ask(&self.urls(&members)).await;
         let mut members = Vec::from_iter(members.into_iter().map(|member| {
             let activity = activity(member.id);
-            self.combine(member, &responses, activity)
+            responses.combine(member, &self.settings.endpoints, activity)
         }));
         // A member of Quorate that is connected would have responded through the others.
         mark_connected(&mut members, |id| {
@@ -130,34 +130,6 @@ impl Survey {
         let responses = self.ask(&self.urls(&members)).await;
         let examine = |member| responses.examine(member, &self.settings.endpoints);
         members.into_iter().map(examine).collect()
-    }
-
-    /// Prefers the member's own URL, which may lead into another cluster, to the `activity` that it has told through a peer.
-    fn combine(
-        &self,
-        member: pb::Member,
-        responses: &Responses,
-        activity: Option<&MemberActivity>,
-    ) -> Examined {
-        let direct = responses.examine(member.clone(), &self.settings.endpoints);
-        match (activity, direct.status.is_ok()) {
-            (Some(activity), true) => Examined {
-                endpoint: direct.endpoint,
-                status: direct.status,
-                fails_reads: direct.fails_reads,
-                ..Examined::through_peer(member, activity)
-            },
-            (Some(activity), false) => Examined::through_peer(member, activity),
-            (None, true) => direct,
-            // A member without a leader takes no login.
-            (None, false) => match responses.glimpse_of(member.id, &direct.endpoint) {
-                Some(seen) => Examined {
-                    member,
-                    ..seen.clone()
-                },
-                None => direct,
-            },
-        }
     }
 
     /// Returns the given endpoints, and the client URLs of `members`.

@@ -7,7 +7,8 @@ use super::Counts;
 
 /// Number of the ranges of a call that are counted exactly. Of further ones there is a sample of the same size.
 const RANGES_MAX: usize = 32;
-/// Number of ranges in a second after which only one range of each call is counted exactly. Each takes a lock that all threads share.
+/// Number of ranges in a second after which only one range of each call is counted exactly. They are counted under a lock that all
+/// threads share.
 const RANGES_PER_SECOND: usize = 2_000;
 
 /// Traffic of one range of a call.

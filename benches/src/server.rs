@@ -168,7 +168,8 @@ impl Server {
         let begun = Instant::now();
         while self.check().is_ok() {
             if begun.elapsed() > START_TIMEOUT {
-                return Err(format!("the server still runs after {START_TIMEOUT:?}").into());
+                let program = self.options.binary.display();
+                return Err(format!("{program} still runs after {START_TIMEOUT:?}").into());
             }
             thread::sleep(POLL_INTERVAL);
         }

@@ -123,8 +123,7 @@ fn main() -> Outcome<()> {
                     ..ServerOptions::new(binary.path(), &settings.data_parent())?
                 };
                 let members = Server::start_cluster(&options, 3)?;
-                columns
-                    .push(LocalSet::new().block_on(&runtime()?, measure(&members, size, period))?);
+                columns.push(measure(&members, size, period)?);
             }
         }
         print_table(case, &columns);
@@ -145,14 +144,18 @@ fn main() -> Outcome<()> {
 }
 
 /// Returns the mean figures of a member in a period, and the time of a restart after it.
-async fn measure(members: &[Server], size: Option<Size>, period: Duration) -> Outcome<Figures> {
-    let (usages, mut samples) = match size {
-        Some(size) => under_load(members, size, period).await?,
-        None => (
-            usages_during(members, period, async {}).await?,
-            Samples::default(),
-        ),
+fn measure(members: &[Server], size: Option<Size>, period: Duration) -> Outcome<Figures> {
+    let run = async {
+        match size {
+            Some(size) => under_load(members, size, period).await,
+            None => Ok((
+                usages_during(members, period, async {}).await?,
+                Samples::default(),
+            )),
+        }
     };
+    // The connections end with the runtime. etcd does not stop while a client leaves its responses unread.
+    let (usages, mut samples) = LocalSet::new().block_on(&runtime()?, run)?;
     let mean =
         |figure: fn(&Usage) -> f64| usages.iter().map(figure).sum::<f64>() / usages.len() as f64;
     let seconds = period.as_secs_f64();

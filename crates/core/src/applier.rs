@@ -11,7 +11,9 @@ use quorate_mvcc::{CompactionJob, CompactionProgress, Store};
 use raft::eraftpb::Entry;
 
 use crate::raft_conversion::{conf_state_to_raft, wal_entry_to_raft};
-use crate::{Alarms, Cluster, Quota, Stores, digest};
+use crate::{
+    Alarms, ApplyResult, Cluster, Error, Quota, Request, Stores, digest, internal_raft_request,
+};
 
 mod auth;
 mod batch;
@@ -26,6 +28,9 @@ pub(crate) use request::Effects;
 const FLUSH_BYTES: u64 = 8 << 20;
 /// Setting that disables a [`Quota`].
 const NO_QUOTA: i64 = -1;
+
+/// Result of the last entry of a batch, if that is a request.
+type LastResult = Option<Result<ApplyResult, Error>>;
 
 /// A committed entry, with the running digest after it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,14 +113,44 @@ impl Applier {
     /// # Durability
     /// None before [`Self::flush`].
     pub fn apply(&mut self, now_ms: u64, entries: &[CommittedEntry]) -> Result<(), ApplyError> {
+        self.apply_with_result(now_ms, entries).map(drop)
+    }
+
+    /// Applies a request of root as the next entry, and returns its result.
+    ///
+    /// # Errors
+    /// Those of [`Self::apply`].
+    #[doc(hidden)]
+    pub fn apply_request(&mut self, request: &Request) -> Result<LastResult, ApplyError> {
+        let (applied, root) = (self.applied(), self.stores.auth.reader().root_identity());
+        let entry = quorate_wal::Entry {
+            term: applied.term.max(1),
+            index: applied.index + 1,
+            kind: 0,
+            data: internal_raft_request::encode(applied.index + 1, &root, request, None),
+        };
+        self.apply_with_result(
+            0,
+            &[CommittedEntry {
+                entry,
+                digest: None,
+            }],
+        )
+    }
+
+    fn apply_with_result(
+        &mut self,
+        now_ms: u64,
+        entries: &[CommittedEntry],
+    ) -> Result<LastResult, ApplyError> {
         check_order(self.applied(), entries)?;
         self.poison_on_error(|applier| {
-            applier.apply_batch(now_ms, entries)?;
+            let result = applier.apply_batch(now_ms, entries)?;
             let is_large = applier.stores.backend.pending_bytes() >= FLUSH_BYTES;
             if is_large || !applier.compactions.is_empty() {
                 applier.flush_and_compact()?;
             }
-            Ok(())
+            Ok(result)
         })
     }
 
@@ -138,10 +173,10 @@ impl Applier {
     }
 
     /// Runs `work`, unless earlier work has failed.
-    fn poison_on_error(
+    fn poison_on_error<T>(
         &mut self,
-        work: impl FnOnce(&mut Self) -> Result<(), ApplyError>,
-    ) -> Result<(), ApplyError> {
+        work: impl FnOnce(&mut Self) -> Result<T, ApplyError>,
+    ) -> Result<T, ApplyError> {
         if self.is_poisoned {
             return Err(ApplyError::Poisoned);
         }
@@ -151,10 +186,15 @@ impl Applier {
     }
 
     /// Applies entries that are in order, checks their digests, and queues their compactions.
-    fn apply_batch(&mut self, now_ms: u64, entries: &[CommittedEntry]) -> Result<(), ApplyError> {
+    fn apply_batch(
+        &mut self,
+        now_ms: u64,
+        entries: &[CommittedEntry],
+    ) -> Result<LastResult, ApplyError> {
         let Some(last) = entries.last() else {
-            return Ok(());
+            return Ok(None);
         };
+        let mut result = None;
         let mut batch = ApplyBatch::begin(&self.stores, self.applied(), &last.to_raft());
         let local = LocalContext {
             now_ms,
@@ -167,13 +207,14 @@ impl Applier {
             let outcome = batch.execute(&mut self.stores, local, &entry, None)?;
             let applied = batch.finish_entry(&self.stores, &entry, &outcome)?;
             committed.check_digest(applied.digest)?;
+            result = outcome.into_result();
         }
         let conf_state = conf_state_to_raft(&self.stores.cluster.conf_state());
         // There is no log whose entries could need a higher storage version.
         let (effects, _) = batch.commit(&mut self.stores, &conf_state, None);
         let jobs = effects.compactions.into_iter().map(|(_, job)| job);
         self.compactions.extend(jobs);
-        Ok(())
+        Ok(result)
     }
 
     /// Flushes, and then compacts, because a compaction deletes only rows on disk.

@@ -96,6 +96,9 @@ pub enum Error {
     /// The leader could not confirm its leadership before a lease renewal.
     #[error("not a primary lessor")]
     NotPrimaryLessor,
+    /// The member is a shadow, and has no other members.
+    #[error("a shadow takes no members before `quoratectl shadow promote`")]
+    Shadow,
     /// The member is stopping.
     #[error("server stopped")]
     Stopped,

@@ -233,8 +233,6 @@ pub use has_started::HasStarted;
 #[doc(hidden)]
 pub use history::{Branch, History, Moment, Origin, Relation, Story};
 pub use ids::{cluster_id, member_id};
-#[doc(hidden)]
-pub use image::bump_revision;
 pub use image::{
     BACKEND_FILE, BatchPipeline, BboltEncoder, BboltSizer, BulkLoad, ImageError, Import,
     IncomingImage, InitialMember, ROWS_SUFFIX, RestoreConfig, Restored, RowDecoder, RowEncoder,
@@ -243,6 +241,8 @@ pub use image::{
     install_rows, is_received_file, mark_new_history, rename_received, rename_received_for_removal,
     restore_backup, rows_file, unmark_new_history,
 };
+#[doc(hidden)]
+pub use image::{bump_revision, import_copy};
 #[doc(hidden)]
 pub use lag_watchdog::{LAG_CHECK_MS, LagWatchdog};
 #[doc(hidden)]

@@ -52,6 +52,7 @@ pub struct MemberStatus {
     scrub: Mutex<ScrubStatus>,
     wants_comparison: AtomicBool,
     read_replica: AtomicBool,
+    shadow: AtomicBool,
     counters: MemberMetrics,
     promotions: PromotionMetrics,
 }
@@ -106,6 +107,7 @@ impl MemberStatus {
             scrub: Mutex::default(),
             wants_comparison: AtomicBool::new(false),
             read_replica: AtomicBool::new(false),
+            shadow: AtomicBool::new(false),
             counters: MemberMetrics::default(),
             promotions: PromotionMetrics::default(),
         }
@@ -315,6 +317,19 @@ impl MemberStatus {
     #[doc(hidden)]
     pub fn set_read_replica(&self, is_replica: bool) {
         self.read_replica.store(is_replica, Ordering::Relaxed);
+    }
+
+    /// Makes this member a shadow, before its first tick. It then changes neither keys nor members by itself, and takes entries of
+    /// any size.
+    #[doc(hidden)]
+    pub fn set_shadow(&self) {
+        self.shadow.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns true if this member is the copy of another cluster.
+    #[doc(hidden)]
+    pub fn is_shadow(&self) -> bool {
+        self.shadow.load(Ordering::Relaxed)
     }
 
     /// Returns true if this member is a learner that serves only the calls that one of etcd serves.

@@ -54,6 +54,8 @@ pub struct Timekeeper {
     /// The earlier side of a jump, with the revision, until a later revision has its mark.
     jump: Option<(u64, i64)>,
     needs_read: bool,
+    /// Time since 1970 from which the member has lacked entries at its start, until a read succeeds.
+    late_start_ms: Option<u64>,
     /// Start of the read that is under way.
     read_ms: Option<u64>,
 }
@@ -71,11 +73,17 @@ impl Timekeeper {
             awaited: None,
             jump: None,
             needs_read: false,
+            late_start_ms: None,
             read_ms: None,
         }
     }
 
-    /// Records the member's state. The first call must find it up to date. Returns true if the caller must begin a linearizable
+    /// Takes the news that the member has lacked entries since before its start: from a time in milliseconds since 1970.
+    pub fn handle_late_start(&mut self, since_ms: u64) {
+        (self.needs_read, self.late_start_ms) = (true, Some(since_ms));
+    }
+
+    /// Records the member's state. Without a late start, the first call must find it up to date. Returns true if the caller must begin a linearizable
     /// read, and pass its result to [`Self::handle_read`].
     pub fn observe(&mut self, times: &mut AppliedTimes, seen: Observation) -> bool {
         let (now_ms, unix_ms) = (seen.now_ms, seen.applied.time_ms);
@@ -103,6 +111,7 @@ impl Timekeeper {
         }
         let complete_ms = unix_ms.saturating_sub(now_ms.saturating_sub(self.complete_ms));
         let since_ms = complete_ms.saturating_sub(self.margin_ms);
+        let since_ms = since_ms.min(self.late_start_ms.unwrap_or(u64::MAX));
         let late_since_ms = self.jump.map(|(since_ms, _)| since_ms);
         self.jump
             .take_if(|(_, revision)| *revision < seen.applied.revision);
@@ -130,7 +139,7 @@ impl Timekeeper {
     pub fn handle_read(&mut self, has_succeeded: bool) {
         if let Some(read_ms) = self.read_ms.take().filter(|_| has_succeeded) {
             (self.complete_ms, self.margin_ms) = (read_ms, 0);
-            (self.needs_read, self.awaited) = (false, None);
+            (self.needs_read, self.awaited, self.late_start_ms) = (false, None, None);
         }
     }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_backend::{Applied, Backend, Revision, Table};
 use quorate_disk::{CopyOnWriteDisk, Disk, create_dir_durable, is_volume_metadata};
-use quorate_proto::{ClusterId, MemberId, raftpb};
+use quorate_proto::{ClusterId, MemberId, leasepb, raftpb};
 use quorate_snap::{HashStatus, ImageReader, Snapshot, SnapshotId, Snapshotter};
 use quorate_wal::{Batch, HardState, SnapshotMark, Wal};
 
@@ -149,7 +149,6 @@ struct InitialCluster {
     cluster_id: ClusterId,
     /// Ordered by id.
     members: Vec<ClusterMember>,
-    conf_state: raftpb::ConfState,
     /// Index of the last entry that adds an initial member.
     last_index: u64,
 }
@@ -176,32 +175,34 @@ impl InitialCluster {
         Ok(Self {
             member_id: MemberId(own.id),
             cluster_id: cluster_id(&ids),
-            conf_state: raftpb::ConfState {
-                voters: ids.iter().map(|id| id.0).collect(),
-                auto_leave: Some(false),
-                ..raftpb::ConfState::default()
-            },
             last_index: u64::try_from(members.len()).unwrap_or(u64::MAX),
             members,
         })
     }
+}
 
-    /// Returns the rows that replace the old members and configuration in the database.
-    fn rows(&self) -> Vec<(Table, Bytes, Bytes)> {
-        let mut rows: Vec<_> = self
-            .members
-            .iter()
-            .map(|member| {
-                let key = format!("{:x}", member.id);
-                let json = go_json(member);
-                (Table::Members, Bytes::from(key), Bytes::from(json))
-            })
-            .collect();
-        let conf_state = conf_state_json(&conf_state_to_raft(&self.conf_state));
-        let key = Bytes::from_static(CONF_STATE_KEY);
-        rows.push((Table::Meta, key, conf_state.into()));
-        rows
+fn conf_state_of(members: &[ClusterMember]) -> raftpb::ConfState {
+    raftpb::ConfState {
+        voters: members.iter().map(|member| member.id).collect(),
+        auto_leave: Some(false),
+        ..raftpb::ConfState::default()
     }
+}
+
+/// Returns the rows that replace the old members and configuration in the database.
+fn member_rows(members: &[ClusterMember]) -> Vec<(Table, Bytes, Bytes)> {
+    let mut rows = Vec::from_iter(members.iter().map(|member| {
+        let key = format!("{:x}", member.id);
+        (
+            Table::Members,
+            Bytes::from(key),
+            Bytes::from(go_json(member)),
+        )
+    }));
+    let conf_state = conf_state_json(&conf_state_to_raft(&conf_state_of(members)));
+    let key = Bytes::from_static(CONF_STATE_KEY);
+    rows.push((Table::Meta, key, conf_state.into()));
+    rows
 }
 
 /// Rejects directories that are not empty. Differs from etcd: the log directory may exist if it is empty, so that both
@@ -282,7 +283,7 @@ fn write_backend(
             digest: 0,
         }),
         without: vec![Table::Members, Table::MembersRemoved],
-        with: initial_cluster.rows(),
+        with: member_rows(&initial_cluster.members),
         newest: None,
     };
     if let Some(newest) = newest {
@@ -297,6 +298,40 @@ fn write_backend(
     disk.rename(&unfinished, &path)
         .map_err(io_error_at(&path))?;
     disk.sync_dir(&snap_dir).map_err(io_error_at(&snap_dir))
+}
+
+/// Fills a new backend with the keys, leases and users of another cluster's image, for the sole member `own`. Each lease gets its
+/// whole time. Members, alarms and the cluster version are left out.
+///
+/// # Errors
+/// Those of [`import_image`](super::import_image).
+pub fn import_copy(
+    image: &ImageReader,
+    backend: &Backend,
+    applied: Applied,
+    own: ClusterMember,
+) -> Result<(), ImageError> {
+    let mut rows = member_rows(&[own]);
+    for row in image.table_rows(Table::Lease) {
+        let (key, value) = row?;
+        let lease = leasepb::Lease::decode(value).ok();
+        if let Some(mut lease) = lease.filter(|lease| lease.remaining_ttl != 0) {
+            lease.remaining_ttl = 0;
+            rows.push((Table::Lease, key, lease.encode_to_vec().into()));
+        }
+    }
+    let import = Import {
+        applied: Some(applied),
+        without: vec![
+            Table::Members,
+            Table::MembersRemoved,
+            Table::Alarm,
+            Table::Cluster,
+        ],
+        with: rows,
+        newest: None,
+    };
+    import_image_with(image, backend, import, &mut Sequential).map(drop)
 }
 
 /// Writes a snapshot file that contains only the members, and a log that starts after it.
@@ -317,7 +352,7 @@ fn write_snapshot_and_wal(
                 .into(),
         ),
         metadata: Some(raftpb::SnapshotMetadata {
-            conf_state: Some(initial_cluster.conf_state.clone()),
+            conf_state: Some(conf_state_of(&initial_cluster.members)),
             index: Some(position.index),
             term: Some(position.term),
         }),

@@ -170,7 +170,11 @@ impl Member {
     pub(super) fn time_to_live_now(&mut self, token: Token, id: LeaseId, keys: bool) {
         let lessor = &self.stores.lessor;
         let time = lessor.time_to_live(id, self.now_ms);
-        let (remaining_s, granted_s) = time.map_or((-1, 0), |t| (t.remaining_s, t.granted_s));
+        let (remaining_s, granted_s) = match time {
+            None => (-1, 0),
+            Some(time) if self.shared_status.is_shadow() => (time.granted_s, time.granted_s),
+            Some(time) => (time.remaining_s, time.granted_s),
+        };
         let snapshot = keys.then(|| lessor.key_snapshot(id)).flatten();
         self.reply_with_keys(token, snapshot, move |keys| SubmitResult::LeaseTimeToLive {
             remaining_s,

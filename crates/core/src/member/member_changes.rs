@@ -23,6 +23,9 @@ impl Member {
         change: MemberChange,
         entries: &mut Vec<Entry>,
     ) {
+        if self.shared_status.is_shadow() {
+            return self.reply(token, SubmitResult::Failed(Error::Shadow));
+        }
         if let MemberChange::Promote { id } = change {
             if !self.is_leader() {
                 let error = self.not_leader();

@@ -141,7 +141,7 @@ impl Member {
             raw = None;
         }
         let data = internal_raft_request::encode(id, &identity, &request, raw.as_ref());
-        if data.len() > self.config.max_request_bytes {
+        if data.len() > self.config.max_request_bytes && !self.shared_status.is_shadow() {
             return self.reply(token, SubmitResult::Failed(Error::RequestTooLarge));
         }
         // This raises no alarm, because space that somebody frees would not end it.

@@ -20,6 +20,8 @@ pub enum Note {
     Suspect(u64, u64),
     /// A rehearsal has succeeded.
     Rehearsed(Rehearsed),
+    /// Its writer is a shadow of the cluster with this id, so it has that cluster's revisions.
+    Shadows(u64),
 }
 
 /// The source of a timeline's first state.
@@ -61,6 +63,7 @@ impl Note {
             }
             ("seen", &[id]) => Self::Seen(TimelineId(id)),
             ("covers", &[id, index]) => Self::Covers(TimelineId(id), index),
+            ("shadows", &[id]) => Self::Shadows(id),
             ("written", &[time_ms]) => Self::Written(time_ms),
             ("stopped", &[index]) => Self::Stopped(index),
             ("suspect", &[index, time_ms]) => Self::Suspect(index, time_ms),
@@ -88,6 +91,7 @@ impl fmt::Display for Note {
             }
             Self::Seen(id) => write!(f, "{id}.seen"),
             Self::Covers(id, index) => write!(f, "{id}-{index:x}.covers"),
+            Self::Shadows(id) => write!(f, "{id:016x}.shadows"),
             Self::Written(time_ms) => write!(f, "{time_ms:016x}.written"),
             Self::Stopped(index) => write!(f, "{index:016x}.stopped"),
             Self::Suspect(index, time_ms) => write!(f, "{index:016x}-{time_ms:x}.suspect"),

@@ -109,6 +109,19 @@ impl TimelineCatalog {
         (self.notes).contains(&Note::Suspect(base.end.position.index, base.end.time_ms))
     }
 
+    /// Returns the id of the cluster of which its writer is a shadow.
+    pub fn source_id(&self) -> Option<u64> {
+        self.notes.iter().find_map(|note| match note {
+            Note::Shadows(id) => Some(*id),
+            _ => None,
+        })
+    }
+
+    /// Returns true if it has the revisions of a cluster, because that or its shadow has written it.
+    pub fn is_of(&self, cluster_id: u64) -> bool {
+        self.timeline.cluster_id == cluster_id || self.source_id() == Some(cluster_id)
+    }
+
     /// Returns the last rehearsal that has succeeded.
     pub fn rehearsed(&self) -> Option<Rehearsed> {
         self.notes.iter().rev().find_map(|note| match note {

@@ -34,7 +34,7 @@ pub struct Selector {
 pub struct Scope {
     /// The only timeline to consider.
     pub selector: Option<Selector>,
-    /// The only cluster to consider. Of several with this id it is the one with the latest entry.
+    /// The only cluster to consider, with its shadows. Of several with this id it is the one with the latest entry.
     pub cluster_id: Option<u64>,
     /// The present time, in milliseconds since 1970. Marks after it are from a wrong clock.
     pub now_ms: Option<u64>,
@@ -192,11 +192,7 @@ impl Catalog {
             histories.retain(|history| selector.selects(history));
         }
         let has_any = !histories.is_empty();
-        histories.retain(|h| {
-            scope
-                .cluster_id
-                .is_none_or(|id| id == h.timeline.cluster_id)
-        });
+        histories.retain(|h| scope.cluster_id.is_none_or(|id| self.of(h).is_of(id)));
         // A cluster that was founded again with the same flags has the same id.
         let latest = histories
             .iter()

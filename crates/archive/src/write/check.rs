@@ -175,12 +175,15 @@ impl Check<'_> {
         self.session.note_put(self.archive, source)
     }
 
-    /// Puts a lost descent back, and removes the signs of a stop and the earlier ones of a put.
+    /// Puts a lost descent or source back, and removes the signs of a stop and the earlier ones of a put.
     fn update_notes(&mut self, catalog: &TimelineCatalog) -> Result<(), Error> {
         let (archive, timeline) = (self.archive, catalog.timeline);
         match (catalog.descent(), self.session.descent) {
             (None, Some(known)) => archive.put_note(timeline, Note::Descent(known))?,
             (found, _) => self.session.descent = found,
+        }
+        if let (None, Some(id)) = (catalog.source_id(), self.options.source_id) {
+            archive.put_note(timeline, Note::Shadows(id))?;
         }
         let is_outdated = |note: &Note| match note {
             Note::Written(time_ms) => Some(*time_ms) < catalog.written_ms(),

@@ -11,6 +11,8 @@ const CHECK_MS_MAX: u64 = 60_000;
 pub struct WriterOptions {
     /// Id of the cluster.
     pub cluster_id: u64,
+    /// Id of the cluster of which this one is a shadow.
+    pub source_id: Option<u64>,
     /// Id of the member.
     pub member_id: u64,
     /// Shortest time between two segments that are not full, in milliseconds.

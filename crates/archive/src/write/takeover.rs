@@ -8,7 +8,7 @@
 use crate::format::{is_distinctive, mix};
 use crate::{
     Archive, BaseName, Checkpoint, Error, Fault, History, Name, Notice, Position, Source,
-    SourceError, Timeline, TimelineCatalog, TimelineId,
+    SourceError, Timeline, TimelineCatalog, TimelineId, WriterOptions,
 };
 
 /// Largest number of other timelines that a writer looks at.
@@ -39,11 +39,12 @@ pub(super) struct Tail {
 pub(super) fn find_start(
     archive: &Archive,
     source: &mut dyn Source,
-    cluster_id: u64,
+    options: &WriterOptions,
     known: Option<TimelineId>,
     may_search: bool,
     notices: &mut Vec<Notice>,
 ) -> Result<Start, Error> {
+    let cluster_id = options.cluster_id;
     let known = known.map(|id| Timeline { cluster_id, id });
     let mut timelines = archive.timelines()?;
     let newest = timelines.iter().map(|t| t.id.0).max().unwrap_or(0);
@@ -52,7 +53,12 @@ pub(super) fn find_start(
     let mut unproved = None;
     for timeline in timelines.into_iter().rev().take(TIMELINES_MAX) {
         let is_known = Some(timeline) == known;
-        let tail = match read_tail(archive, timeline)? {
+        let catalog = TimelineCatalog::load_bases(archive, timeline)?;
+        // The writes of a promoted shadow are not those of its source.
+        if !is_known && catalog.source_id() != options.source_id {
+            continue;
+        }
+        let tail = match read_tail(archive, &catalog)? {
             None if is_known => return Ok(Start::Base(timeline, None)),
             Some(tail) if tail.base.is_encrypted == archive.is_encrypted() => tail,
             _ => continue,
@@ -87,12 +93,11 @@ pub(super) fn find_start(
 }
 
 /// Lists the end of a timeline. Returns `None` if it has no base.
-fn read_tail(archive: &Archive, timeline: Timeline) -> Result<Option<Tail>, Error> {
-    let bases = TimelineCatalog::load_bases(archive, timeline)?.bases;
-    let Some(&base) = bases.last() else {
+fn read_tail(archive: &Archive, catalog: &TimelineCatalog) -> Result<Option<Tail>, Error> {
+    let Some(&base) = catalog.bases.last() else {
         return Ok(None);
     };
-    let history = chains_from(archive, timeline, base)?.pop();
+    let history = chains_from(archive, catalog.timeline, base)?.pop();
     Ok(history.map(|history| Tail {
         base,
         end: history.end(),

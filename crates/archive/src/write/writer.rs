@@ -7,8 +7,8 @@ use super::retention::{Expiry, Window};
 use super::session::Session;
 use super::takeover::{FUTURE_MS_MAX, Start, Tail, checkpoint_at, find_start};
 use crate::{
-    Archive, BaseJob, BaseName, BaseOutcome, Checkpoint, Duty, Error, Notice, Report, Snapshot,
-    Source, SourceError, Timeline, TimelineId, WriterOptions,
+    Archive, BaseJob, BaseName, BaseOutcome, Checkpoint, Duty, Error, Note, Notice, Report,
+    Snapshot, Source, SourceError, Timeline, TimelineId, WriterOptions,
 };
 
 /// Pause after a failed request, and longest pause after a failed base, in milliseconds.
@@ -264,11 +264,11 @@ impl Writer {
         now_ms: u64,
         source: &mut dyn Source,
     ) -> Result<Option<BaseJob>, Error> {
-        let (archive, cluster_id) = (&self.archive, self.options.cluster_id);
+        let archive = &self.archive;
         let start = find_start(
             archive,
             source,
-            cluster_id,
+            &self.options,
             self.known,
             self.may_search,
             &mut self.notices,
@@ -294,6 +294,9 @@ impl Writer {
         let name = self.name_of(&snapshot, end, tail, source.time_ms());
         let mut session = Session::new(timeline, name.end, None);
         if tail.is_none() {
+            if let Some(id) = self.options.source_id {
+                archive.put_note(timeline, Note::Shadows(id))?;
+            }
             let descent = note_descent(archive, source, timeline, &snapshot)?;
             (session.descent, session.awaits_put) =
                 (Some(descent), Some((descent.origin_revision, 0)));

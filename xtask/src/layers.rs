@@ -53,6 +53,7 @@ const LAYERS: &[Layer] = &[
     Layer { name: "quorate-archive",
         uses: &["quorate-random", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-mvcc", "quorate-core"],
         tokio: Tokio::Never },
+    Layer { name: "quorate-shadow", uses: &["quorate-random", "quorate-proto", "quorate-disk", "quorate-snap", "quorate-backend", "quorate-mvcc", "quorate-auth", "quorate-core"], tokio: Tokio::Never },
     Layer { name: "quorate-insight", uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-core"], tokio: Tokio::Never },
     Layer { name: "quorate-console", uses: &["quorate-proto", "quorate-kubernetes", "quorate-insight"], tokio: Tokio::Never },
     Layer { name: "quorate-background", uses: &["quorate-core"], tokio: Tokio::Never },
@@ -82,7 +83,7 @@ const LAYERS: &[Layer] = &[
         uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-log", "quorate-dns", "quorate-tls", "quorate-net", "quorate-client", "quorate-profile", "quorate-frontend"],
         tokio: Tokio::Must },
     Layer { name: "quorate-node",
-        uses: &["quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-archive", "quorate-bucket", "quorate-background", "quorate-tls", "quorate-net", "quorate-client", "quorate-transport", "quorate-insight"],
+        uses: &["quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-archive", "quorate-bucket", "quorate-background", "quorate-tls", "quorate-net", "quorate-client", "quorate-transport", "quorate-insight", "quorate-shadow"],
         tokio: Tokio::Must },
     Layer { name: "quorate-server",
         uses: &["quorate-proxy", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-dns", "quorate-tls", "quorate-net", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-node", "quorate-rpc", "quorate-insight"],
@@ -109,7 +110,7 @@ const RESTRICTED_LIBRARIES: &[(&str, &[&str])] = &[
     ("object_store", &["quorate-bucket"]),
     ("memmap2", &["quorate-disk"]),
     ("tonic", &["quorate-client", "quorate-discovery", "quorate-ctl"]),
-    ("prost", &["quorate-proto", "quorate-proxy", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-transport", "quorate-frontend", "quorate-rpc", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-ctl", "quorate-node", "quorate-insight", "quorate-console"]),
+    ("prost", &["quorate-proto", "quorate-proxy", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-transport", "quorate-frontend", "quorate-rpc", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-ctl", "quorate-node", "quorate-insight", "quorate-console", "quorate-shadow"]),
 ];
 
 /// A package and the dependencies in its manifest.

@@ -1,0 +1,247 @@
+//! The follower: its state, and the order of its work. Each file in `follower/` adds one job.
+mod chores;
+mod link;
+mod promotion;
+mod writes;
+
+use quorate_mvcc::Reader;
+use quorate_proto::etcdserverpb as pb;
+
+use self::chores::Chores;
+use self::link::{Link, Phase};
+use self::promotion::Promoting;
+use self::writes::Local;
+use crate::leases::Leases;
+use crate::polls::Polls;
+use crate::queue::Queue;
+use crate::{Action, Event, Now, Record, Reply};
+
+/// Longest time for which the stored record is not current, in milliseconds.
+const STORE_INTERVAL_MS: u64 = 60_000;
+
+/// Options of a [`Follower`].
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    /// Largest size of the revisions that wait to be written, in bytes. A larger revision comes by a new snapshot.
+    pub queue_bytes: usize,
+    /// Time between two comparisons of hashes, in milliseconds; `None` to compare only for a promotion.
+    pub compare_interval_ms: Option<u64>,
+    /// True if the shadow has a user for the source.
+    pub logs_in: bool,
+}
+
+/// State of a shadow, as an operator sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    /// It has a connection to its source, and takes its revisions.
+    Following,
+    /// It has none.
+    Disconnected,
+    /// It needs a new snapshot.
+    Copying,
+    /// The source has other data. It keeps its own.
+    Stopped,
+    /// It becomes an ordinary member.
+    Promoting,
+}
+
+/// Knowledge of how current the copy is. A read is linearizable once `reached` is above the `sent` that it has found at its arrival.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// Number of polls of the source's revision.
+    pub sent: u64,
+    /// Number of the newest one whose revision the copy has reached.
+    pub reached: u64,
+    /// Time at which that one was sent, on the clock of [`Now::ms`].
+    pub complete_ms: u64,
+    /// True if no poll is expected to succeed soon.
+    pub is_cut_off: bool,
+}
+
+/// All that the source has told of itself.
+#[derive(Clone, Debug, Default)]
+pub struct SourceStatus {
+    /// Its newest revision.
+    pub revision: i64,
+    /// Its last status.
+    pub status: pb::StatusResponse,
+    /// Highest rate of its revisions between two statuses.
+    pub peak_revisions_per_second: u64,
+}
+
+/// The only writer of a shadow.
+#[derive(Debug)]
+pub struct Follower {
+    options: Options,
+    record: Record,
+    /// The record as it is stored, and the time of that.
+    stored: (Record, u64),
+    now: Now,
+    link: Link,
+    local: Local,
+    queue: Queue,
+    leases: Leases,
+    polls: Polls,
+    chores: Chores,
+    source: SourceStatus,
+    promotion: Option<Promoting>,
+    actions: Vec<Action>,
+}
+
+impl Options {
+    /// Returns the size of the largest response that the driver accepts, in bytes.
+    #[must_use]
+    pub fn message_bytes(&self) -> usize {
+        self.queue_bytes / 2
+    }
+}
+
+impl State {
+    /// All states.
+    pub const ALL: [Self; 5] = [
+        Self::Following,
+        Self::Disconnected,
+        Self::Copying,
+        Self::Stopped,
+        Self::Promoting,
+    ];
+
+    /// Returns its name in metrics and in the status.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Following => "following",
+            Self::Disconnected => "disconnected",
+            Self::Copying => "copying",
+            Self::Stopped => "stopped",
+            Self::Promoting => "promoting",
+        }
+    }
+}
+
+impl Follower {
+    /// Creates the follower of a member that has just started with this record.
+    #[must_use]
+    pub fn new(options: Options, record: Record, now: Now) -> Self {
+        Self {
+            chores: Chores::new(&options, &record, now),
+            queue: Queue::new(options.queue_bytes),
+            link: Link::new(&record),
+            stored: (record.clone(), now.ms),
+            options,
+            record,
+            now,
+            local: Local::Unsettled { due_ms: 0 },
+            leases: Leases::default(),
+            polls: Polls::default(),
+            source: SourceStatus::default(),
+            promotion: None,
+            actions: Vec::new(),
+        }
+    }
+
+    /// Takes an event, and returns the work that follows from it. `copy` reads the member's keys. The driver must publish the
+    /// [`Progress`] before it does the work, and pass an [`Event::Tick`] several times a second.
+    pub fn handle(&mut self, now: Now, event: Event, copy: &Reader) -> Vec<Action> {
+        if self.link.phase == Phase::Ended {
+            return Vec::new();
+        }
+        self.now = now;
+        match event {
+            Event::Tick => {}
+            Event::Read => self.polls.hurry(),
+            Event::Promote { is_forced } => self.begin_promotion(is_forced),
+            Event::CancelPromotion => self.promotion = None,
+            Event::Replied(reply) => self.handle_reply(reply),
+            Event::Watched(message) => self.handle_watched(message),
+            Event::Oversized => self.handle_oversized(),
+            Event::Failed(error) => self.fail(error),
+            Event::Downloaded(purpose, result) => self.handle_download(purpose, result),
+            Event::Settled(result) => self.handle_settled(result, copy),
+            Event::Written(results) => self.handle_written(results),
+            Event::Unused(ids) => self.handle_unused(ids),
+            Event::Hashed(hash) => self.handle_own_hash(hash),
+        }
+        self.advance_writes(copy);
+        self.advance_link(copy);
+        self.advance_promotion(copy);
+        if self.link.is_verified() {
+            self.advance_chores(copy);
+        }
+        self.store_when_due();
+        std::mem::take(&mut self.actions)
+    }
+
+    /// Returns its state.
+    #[must_use]
+    pub fn state(&self) -> State {
+        match self.link.phase {
+            Phase::Ended if self.promotion.is_some() => State::Promoting,
+            Phase::Halted => State::Stopped,
+            Phase::Behind | Phase::Ended => State::Copying,
+            _ if self.link.is_verified() => State::Following,
+            _ => State::Disconnected,
+        }
+    }
+
+    /// Returns the reason why it has stopped, or else its last failure. It is empty if there was none.
+    #[must_use]
+    pub fn reason(&self) -> &str {
+        self.record.halt.as_deref().unwrap_or(&self.link.failure)
+    }
+
+    /// Returns how current the copy is.
+    #[must_use]
+    pub fn progress(&self) -> Progress {
+        Progress {
+            sent: self.polls.sent,
+            reached: self.polls.reached.number,
+            complete_ms: self.polls.reached.sent.ms,
+            is_cut_off: !self.link.is_verified() && !self.reason().is_empty(),
+        }
+    }
+
+    /// Returns the record, which may be newer than the stored one.
+    #[must_use]
+    pub fn record(&self) -> &Record {
+        &self.record
+    }
+
+    /// Returns what the source has told since the start.
+    #[must_use]
+    pub fn source(&self) -> &SourceStatus {
+        &self.source
+    }
+
+    fn handle_reply(&mut self, reply: Reply) {
+        let now_ms = self.now.ms;
+        match reply {
+            Reply::Probe(probe) => self.handle_probe(*probe),
+            Reply::Revision(header) => self.handle_revision(header),
+            Reply::Status(status) => self.handle_status(*status),
+            Reply::IsCompacted(is_compacted) => self.handle_compacted(is_compacted),
+            Reply::Lease(id, ttl_s) => self.leases.handle_ttl(id, ttl_s),
+            Reply::Leases(ids) => self.handle_lease_list(ids),
+            Reply::Auth(state) => self.handle_auth(state),
+            Reply::Hash(hash) => self.chores.comparison.handle_reply(now_ms, hash),
+        }
+    }
+
+    /// Stores the record at once, unless only its time has changed.
+    fn store_when_due(&mut self) {
+        let (stored, stored_ms) = &mut self.stored;
+        let complete_unix_ms = self.record.complete_unix_ms;
+        let is_due = self.now.ms >= *stored_ms + STORE_INTERVAL_MS
+            && stored.complete_unix_ms != complete_unix_ms;
+        if is_due
+            || self.record
+                != (Record {
+                    complete_unix_ms,
+                    ..stored.clone()
+                })
+        {
+            self.stored = (self.record.clone(), self.now.ms);
+            self.actions.insert(0, Action::Store(self.record.clone()));
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The end of a shadow, at the request of an operator.
+//!
+//! A planned promotion proves that nothing is lost: the source has one revision from its first poll to its last, and between
+//! the two the copy is found to have the same hash, leases and accounts.
+use quorate_mvcc::Reader;
+
+use super::{Follower, Local, Phase};
+use crate::{Action, End, Promotion};
+
+/// Least time for which the source must be at rest, in milliseconds.
+const REST_MS: u64 = 1_000;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Promoting {
+    Forced,
+    Planned(Planned),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Planned {
+    first_poll: u64,
+    /// Revision of the source at that poll.
+    revision: Option<i64>,
+    /// Time at which the copy had reached it.
+    reached_ms: Option<u64>,
+    last_poll: Option<u64>,
+}
+
+impl Follower {
+    pub(super) fn begin_promotion(&mut self, is_forced: bool) {
+        if is_forced {
+            self.promotion = Some(Promoting::Forced);
+            return;
+        }
+        let first_poll = self.polls.sent + 1;
+        self.polls.hurry();
+        self.promotion = Some(Promoting::Planned(Planned {
+            first_poll,
+            revision: None,
+            reached_ms: None,
+            last_poll: None,
+        }));
+        if self.progress().is_cut_off {
+            let reason = self.reason().to_owned();
+            self.refuse_planned(|| format!("the shadow does not follow its source: {reason}"));
+        }
+    }
+
+    /// Takes the response to a poll.
+    pub(super) fn check_at_rest(&mut self, poll: u64, revision: i64) {
+        if let Some(Promoting::Planned(planned)) = &mut self.promotion
+            && poll >= planned.first_poll
+            && let first = *planned.revision.get_or_insert(revision)
+            && first != revision
+        {
+            self.refuse_planned(|| {
+                format!("the source has gone from revision {first} to {revision}; stop its clients, and let their short leases end")
+            });
+        }
+    }
+
+    pub(super) fn refuse_planned(&mut self, reason: impl FnOnce() -> String) {
+        if self
+            .promotion
+            .take_if(|promotion| matches!(promotion, Promoting::Planned(_)))
+            .is_some()
+        {
+            self.actions.push(Action::Refuse(reason()));
+        }
+    }
+
+    pub(super) fn advance_promotion(&mut self, copy: &Reader) {
+        let needs_bump = match self.promotion {
+            _ if self.link.phase == Phase::Ended => return,
+            // A write that may still take effect fails after the bump, which compacts the revision that it reads.
+            Some(Promoting::Forced) if !matches!(self.local, Local::Writing { .. }) => true,
+            Some(Promoting::Planned(mut planned)) => {
+                let is_proven = self.prove(&mut planned);
+                self.promotion = Some(Promoting::Planned(planned));
+                if !is_proven {
+                    return;
+                }
+                false
+            }
+            _ => return,
+        };
+        self.end(End::Promote(Promotion {
+            revision: copy.current_revision(),
+            needs_bump,
+        }));
+    }
+
+    fn prove(&mut self, planned: &mut Planned) -> bool {
+        if self.polls.reached.number < planned.first_poll {
+            return false;
+        }
+        let since_ms = *planned.reached_ms.get_or_insert(self.now.ms);
+        let is_equal = self.chores.demand_since(since_ms)
+            && self.leases.is_reconciled()
+            && self.local == Local::Idle;
+        if is_equal && self.now.ms >= since_ms + REST_MS && planned.last_poll.is_none() {
+            planned.last_poll = Some(self.polls.sent + 1);
+            self.polls.hurry();
+        }
+        is_equal
+            && planned
+                .last_poll
+                .is_some_and(|last| self.polls.reached.number >= last)
+    }
+}

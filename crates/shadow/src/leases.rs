@@ -1,0 +1,119 @@
+//! The leases of the copy. A watch shows no grants, so a lease is granted at its first use, and the lists are compared from time to time.
+//!
+//! A lease is revoked only when it has no keys. Otherwise its end would take a revision that the source does not have.
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use quorate_core::Request;
+use quorate_proto::etcdserverpb as pb;
+
+/// TTL in seconds of a lease that has ended in the source before the shadow could ask for it.
+const ENDED_TTL_S: i64 = 5;
+/// Most leases for which the source is asked at once.
+const ASKED_MAX: usize = 256;
+/// Most leases that are revoked at once.
+const REVOKED_MAX: usize = 1_024;
+
+#[derive(Debug, Default)]
+pub(crate) struct Leases {
+    /// Those that the copy has, or gets with the write that is under way.
+    held: BTreeSet<i64>,
+    /// Those that puts need. They wait in `for_keys`, or were asked for.
+    wanted: BTreeSet<i64>,
+    for_keys: VecDeque<i64>,
+    /// Those that the last list of the source has had, and the copy has lacked.
+    listed: Vec<i64>,
+    asked: BTreeSet<i64>,
+    /// Those that can be granted, with their TTL.
+    known: BTreeMap<i64, i64>,
+    /// Those of the copy that the last list of the source has lacked.
+    ended: Vec<i64>,
+}
+
+impl Leases {
+    pub(crate) fn of(held: Vec<i64>) -> Self {
+        Self {
+            held: held.into_iter().collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns true if a put can use a lease after the next grants. Otherwise asks for it soon.
+    pub(crate) fn want(&mut self, id: i64) -> bool {
+        let is_usable = self.is_usable(id);
+        if !is_usable && self.wanted.insert(id) {
+            self.for_keys.push_back(id);
+        }
+        is_usable
+    }
+
+    fn is_usable(&self, id: i64) -> bool {
+        self.held.contains(&id) || self.known.contains_key(&id)
+    }
+
+    /// Returns the next lease to ask for.
+    pub(crate) fn next_question(&mut self) -> Option<i64> {
+        while self.asked.len() < ASKED_MAX {
+            let id = self.for_keys.pop_front().or_else(|| self.listed.pop())?;
+            if !self.is_usable(id) && self.asked.insert(id) {
+                return Some(id);
+            }
+        }
+        None
+    }
+
+    pub(crate) fn handle_ttl(&mut self, id: i64, ttl_s: i64) {
+        self.wanted.remove(&id);
+        if self.asked.remove(&id) && !self.held.contains(&id) {
+            self.known
+                .insert(id, if ttl_s > 0 { ttl_s } else { ENDED_TTL_S });
+        }
+    }
+
+    pub(crate) fn handle_list(&mut self, ids: Vec<i64>) {
+        let listed = BTreeSet::from_iter(ids.into_iter().filter(|id| *id != 0));
+        self.ended = self.held.difference(&listed).copied().collect();
+        self.listed = listed.difference(&self.held).copied().collect();
+    }
+
+    /// Forgets the questions, whose connection has ended.
+    pub(crate) fn abort(&mut self) {
+        let (held, known) = (
+            std::mem::take(&mut self.held),
+            std::mem::take(&mut self.known),
+        );
+        *self = Self {
+            held,
+            known,
+            ..Self::default()
+        };
+    }
+
+    pub(crate) fn take_grants(&mut self) -> Vec<Request> {
+        self.held.extend(self.known.keys());
+        let grant = |(id, ttl)| Request::LeaseGrant(pb::LeaseGrantRequest { id, ttl });
+        std::mem::take(&mut self.known)
+            .into_iter()
+            .map(grant)
+            .collect()
+    }
+
+    /// Returns some leases that are revoked unless they still have keys.
+    pub(crate) fn take_ended(&mut self) -> Vec<i64> {
+        self.ended
+            .split_off(self.ended.len().saturating_sub(REVOKED_MAX))
+    }
+
+    pub(crate) fn revoke(&mut self, mut unused: Vec<i64>) -> Vec<Request> {
+        unused.retain(|id| self.held.remove(id));
+        let revoke = |id| Request::LeaseRevoke(pb::LeaseRevokeRequest { id });
+        unused.into_iter().map(revoke).collect()
+    }
+
+    /// Returns true if nothing is left to do for the last list.
+    pub(crate) fn is_reconciled(&self) -> bool {
+        self.listed.is_empty()
+            && self.asked.is_empty()
+            && self.known.is_empty()
+            && self.ended.is_empty()
+    }
+}

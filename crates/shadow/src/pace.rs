@@ -1,0 +1,88 @@
+//! The times of recurring work, which must not keep the source busy.
+
+/// Least pause after some work, in multiples of its duration.
+const PAUSE_FACTOR: u64 = 20;
+
+/// Schedule of one kind of work, of which one round runs at a time. Times are in milliseconds.
+#[derive(Debug, Default)]
+pub(crate) struct Pace {
+    due_ms: u64,
+    /// Start of the round that runs.
+    begun_ms: Option<u64>,
+    /// Start of the last round that has succeeded.
+    done_ms: Option<u64>,
+}
+
+impl Pace {
+    pub(crate) fn from(due_ms: u64) -> Self {
+        Self {
+            due_ms,
+            ..Self::default()
+        }
+    }
+
+    /// Returns true if a round begins now.
+    pub(crate) fn begin(&mut self, now_ms: u64) -> bool {
+        let begins = self.begun_ms.is_none() && now_ms >= self.due_ms;
+        self.begun_ms = self.begun_ms.or(begins.then_some(now_ms));
+        begins
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.begun_ms.is_some()
+    }
+
+    /// Ends a round that has succeeded.
+    pub(crate) fn finish(&mut self, now_ms: u64, pause_ms: u64) {
+        self.done_ms = self.begun_ms.or(self.done_ms);
+        self.repeat(now_ms, pause_ms);
+    }
+
+    /// Ends a round that was work for the source, and has not succeeded.
+    pub(crate) fn repeat(&mut self, now_ms: u64, pause_ms: u64) {
+        let took_ms = now_ms - self.begun_ms.unwrap_or(now_ms);
+        self.abort(now_ms, pause_ms.max(PAUSE_FACTOR * took_ms));
+    }
+
+    /// Ends the round, if one runs, whatever its duration was.
+    pub(crate) fn abort(&mut self, now_ms: u64, pause_ms: u64) {
+        if self.begun_ms.take().is_some() {
+            self.due_ms = now_ms.saturating_add(pause_ms);
+        }
+    }
+
+    /// Makes the next round due.
+    pub(crate) fn hurry(&mut self) {
+        self.due_ms = 0;
+    }
+
+    /// Returns true if a round that began at or after a time has succeeded. Otherwise makes the next one due.
+    pub(crate) fn demand_since(&mut self, since_ms: u64) -> bool {
+        let is_done = self.done_ms >= Some(since_ms);
+        if !is_done {
+            self.hurry();
+        }
+        is_done
+    }
+}
+
+/// Returns a pause that doubles with each failure, up to a limit.
+pub(crate) fn backoff(first_ms: u64, failures: u32, most_ms: u64) -> u64 {
+    (first_ms << failures.min(20)).min(most_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_work_lengthens_its_pause() {
+        let mut pace = Pace::from(10);
+        assert!(!pace.begin(9) && pace.begin(10) && !pace.begin(11));
+        pace.finish(110, 500);
+        assert!(!pace.begin(2_109) && pace.begin(2_110));
+        pace.finish(2_111, 500);
+        assert!(pace.demand_since(2_110) && !pace.begin(2_610));
+        assert!(!pace.demand_since(2_111) && pace.begin(2_200));
+    }
+}

@@ -1,0 +1,154 @@
+//! Proves that the source has the history of the copy. A restored cluster can have the old id, and other data at the same revisions.
+//!
+//! | sign of another history | catches |
+//! |---|---|
+//! | the revision is below that of the copy | any restore that has lost writes, until the source has made up for them |
+//! | the log is too short for the revision | a restore from a snapshot, which begins a new log |
+//! | the source has a revision that the copy has compacted | a restore that has lost a compaction, after which no hashes can be compared |
+//! | the newest key of the copy differs | a source that has gone on from an older state |
+//! | a key that a snapshot has from before the copy's revision differs | the same, once the source has compacted that revision |
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_backend::{Revision, Table};
+use quorate_core::check_image;
+use quorate_mvcc::Reader;
+use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use quorate_proto::mvccpb::KeyValue;
+use quorate_snap::ImageReader;
+use serde::{Deserialize, Serialize};
+
+use crate::Error;
+
+/// Number of entries by which the index in a status may be older than its revision.
+const STATUS_SKEW_MAX: u64 = 100_000;
+const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
+const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
+
+/// A place in the history of the source.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// The revision.
+    pub revision: i64,
+    /// Index of the last entry of the log.
+    pub index: u64,
+}
+
+/// Relation of a snapshot to the copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It is a later state of the same history.
+    Continues,
+    /// It has another history, for this reason.
+    Differs(String),
+}
+
+impl Origin {
+    /// Checks a whole snapshot, and returns its place.
+    ///
+    /// # Errors
+    /// It is damaged, or has an unknown format.
+    pub fn of(image: &ImageReader) -> Result<Self, Error> {
+        let info = check_image(image)?;
+        let compacted = compact_revision(image, SCHEDULED_COMPACTION)?;
+        Ok(Self {
+            revision: info.revision.main.max(compacted).max(1),
+            index: info.consistent_index,
+        })
+    }
+
+    /// Fails with the reason if a history cannot lead from here to `later`, because each revision needs an entry.
+    pub(crate) fn check_leads_to(self, later: Self) -> Result<(), String> {
+        let entries = later
+            .revision
+            .abs_diff(self.revision)
+            .saturating_sub(STATUS_SKEW_MAX);
+        if later.revision > self.revision && later.index < self.index.saturating_add(entries) {
+            return Err(format!(
+                "the source was restored: it has revision {} after {} entries of its log, and had revision {} after {}",
+                later.revision, later.index, self.revision, self.index
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the key of the copy that was written last.
+pub(crate) fn newest_key(copy: &Reader) -> Result<Option<KeyValue>, Error> {
+    let request = RangeRequest {
+        key: Bytes::from_static(&[0]),
+        range_end: Bytes::from_static(&[0]),
+        limit: 1,
+        sort_order: SortOrder::Descend.into(),
+        sort_target: SortTarget::Mod.into(),
+        ..RangeRequest::default()
+    };
+    first_key(copy, &request)
+}
+
+fn first_key(copy: &Reader, request: &RangeRequest) -> Result<Option<KeyValue>, Error> {
+    let record = copy.range(request)?.kvs.into_iter().next();
+    Ok(record.map(KeyValue::decode).transpose()?)
+}
+
+/// Finds out whether a snapshot may replace the copy, which must not change meanwhile. `origin` is that of the copy.
+///
+/// # Errors
+/// [`Error::Early`]; one of the two cannot be read.
+pub fn judge(image: &ImageReader, origin: Origin, copy: &Reader) -> Result<Verdict, Error> {
+    let (place, own) = (Origin::of(image)?, copy.current_revision());
+    let scheduled = compact_revision(image, SCHEDULED_COMPACTION)?;
+    let finished = compact_revision(image, FINISHED_COMPACTION)?;
+    if let Err(reason) = origin.check_leads_to(place) {
+        return Ok(Verdict::Differs(reason));
+    } else if place.revision <= own
+        || finished < copy.compact_revision()
+        || finished < own && own < scheduled
+    {
+        return Err(Error::Early);
+    }
+    let mut unseen = newest_key(copy)?.filter(|_| finished < own);
+    for row in image.rows(Table::Key.name().as_bytes()) {
+        let (key, record) = row?;
+        let Some((revision, false)) = Revision::from_table_key(&key) else {
+            continue;
+        };
+        if revision.main > own {
+            break;
+        }
+        let kv = KeyValue::decode(record)?;
+        unseen.take_if(|newest| *newest == kv);
+        // A row that has outlasted a compaction was current at each revision up to that.
+        let request = RangeRequest {
+            key: kv.key.clone(),
+            revision: finished.min(own),
+            ..RangeRequest::default()
+        };
+        if revision.main <= finished
+            && !kv.key.is_empty()
+            && first_key(copy, &request)?.as_ref() != Some(&kv)
+        {
+            return Ok(Verdict::Differs(other_data(revision.main)));
+        }
+    }
+    Ok(unseen.map_or(Verdict::Continues, |kv| {
+        Verdict::Differs(other_data(kv.mod_revision))
+    }))
+}
+
+pub(crate) fn other_data(revision: i64) -> String {
+    format!(
+        "the source has other data than the shadow at revision {revision}; it was probably restored"
+    )
+}
+
+/// Returns a compact revision of a snapshot, or -1 if it has none.
+fn compact_revision(image: &ImageReader, name: &[u8]) -> Result<i64, Error> {
+    for row in image.rows(Table::Meta.name().as_bytes()) {
+        let (key, value) = row?;
+        if key == name {
+            return Ok(Revision::from_table_key(&value).map_or(-1, |(revision, _)| revision.main));
+        }
+    }
+    Ok(-1)
+}

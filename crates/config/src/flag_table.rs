@@ -81,6 +81,10 @@ pub(crate) const SECTIONS: &[Section] = &[
         flags: crate::backup::FLAGS,
     },
     Section {
+        title: "Shadow",
+        flags: crate::shadow::FLAGS,
+    },
+    Section {
         title: "Migration from etcd",
         flags: crate::migration::FLAGS,
     },

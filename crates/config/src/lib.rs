@@ -46,6 +46,7 @@ mod redact;
 mod renamed;
 mod resource_limits;
 mod resources;
+mod shadow;
 mod tls_options;
 mod url;
 mod validate;
@@ -86,6 +87,8 @@ pub use renamed::*;
 pub use resource_limits::parse_byte_count;
 #[doc(hidden)]
 pub use resources::Resources;
+#[doc(hidden)]
+pub use shadow::ShadowOptions;
 pub use tls_options::TlsConfig;
 pub use url::{Scheme, Url};
 #[doc(hidden)]

@@ -11,6 +11,7 @@ use crate::insight::InsightOptions;
 use crate::log_options;
 use crate::platform::PlatformOptions;
 use crate::resource_limits::ResourceLimits;
+use crate::shadow::ShadowOptions;
 
 /// Options for traces, profiles and the outputs of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +34,7 @@ pub struct Observability {
     pub(crate) extras: Extras,
     pub(crate) insight: InsightOptions,
     pub(crate) platform: PlatformOptions,
+    pub(crate) shadow: Option<ShadowOptions>,
 }
 
 /// Options of the traces.
@@ -73,6 +75,7 @@ impl Observability {
             extras: Extras::from_flags(flags),
             platform: PlatformOptions::from_flags(flags),
             insight: InsightOptions::from_flags(flags)?,
+            shadow: ShadowOptions::from_flags(flags)?,
         })
     }
 }

@@ -10,9 +10,9 @@ const SECRET_FLAGS: &[&str] = &[
     "root-password",
 ];
 /// Flags with a URL, whose credentials are hidden even if it lacks its scheme.
-const URL_FLAGS: &[&str] = &["backup-endpoint", "backup-proxy", "backup-url"];
-/// Flag with a user name, or with a user name and a password.
-const USER_FLAG: &str = "discovery-user";
+const URL_FLAGS: &[&str] = &["backup-endpoint", "backup-proxy", "backup-url", "shadow-of"];
+/// Flags with a user name, or with a user name and a password.
+const USER_FLAGS: &[&str] = &["discovery-user", "shadow-user"];
 
 /// Returns the value of a flag with `***` in place of passwords, the discovery token and credentials in URLs.
 pub(crate) fn redact(flag: &str, text: &str) -> String {
@@ -22,7 +22,7 @@ pub(crate) fn redact(flag: &str, text: &str) -> String {
     match text.split_once(':') {
         _ if text.is_empty() => String::new(),
         _ if SECRET_FLAGS.contains(&flag) => HIDDEN.to_owned(),
-        Some((name, _)) if flag == USER_FLAG => format!("{name}:{HIDDEN}"),
+        Some((name, _)) if USER_FLAGS.contains(&flag) => format!("{name}:{HIDDEN}"),
         _ => without_credentials(text).into_owned(),
     }
 }
@@ -43,7 +43,7 @@ pub fn redact_args(args: &[String]) -> Vec<String> {
                 }
                 None => {
                     flag = Some(name).filter(|name| {
-                        *name == USER_FLAG
+                        USER_FLAGS.contains(name)
                             || SECRET_FLAGS.contains(name)
                             || URL_FLAGS.contains(name)
                     });

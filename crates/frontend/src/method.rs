@@ -174,11 +174,13 @@ pub enum InsightMethod {
     Events,
     LastDay,
     DeletedKeys,
+    ShadowStatus,
+    ShadowPromote,
 }
 
 impl InsightMethod {
     /// All methods, with their paths.
-    pub const ALL: [(&str, Self); 7] = [
+    pub const ALL: [(&str, Self); 9] = [
         ("/quorate.Insight/Space", Self::Space),
         ("/quorate.Insight/Activity", Self::Activity),
         ("/quorate.Insight/History", Self::History),
@@ -186,6 +188,8 @@ impl InsightMethod {
         ("/quorate.v1.Operator/Events", Self::Events),
         ("/quorate.v1.Operator/LastDay", Self::LastDay),
         ("/quorate.v1.Operator/DeletedKeys", Self::DeletedKeys),
+        ("/quorate.v1.Operator/ShadowStatus", Self::ShadowStatus),
+        ("/quorate.v1.Operator/ShadowPromote", Self::ShadowPromote),
     ];
 
     /// Finds the method for a path.

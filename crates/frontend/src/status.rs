@@ -337,6 +337,12 @@ impl Status {
     /// Source: etcd v3.7.1 client/v3/retry.go `isSafeRetryMutableRPC`.
     #[doc(hidden)]
     pub const BEHIND: Status = Status::fixed(Code::Unavailable, "there is no connection available");
+    /// Refusal of a write by a shadow. No client repeats a call with this code.
+    #[doc(hidden)]
+    pub const SHADOW: Status = Status::fixed(
+        Code::FailedPrecondition,
+        "this member is a shadow, and takes no writes before `quoratectl shadow promote`",
+    );
     /// `etcdserver: request timed out`
     pub const TIMEOUT: Status = Status::fixed(Code::Unavailable, "etcdserver: request timed out");
     /// `etcdserver: request timed out, possibly due to previous leader failure`

@@ -12,10 +12,12 @@ mod backup;
 mod examined;
 mod latency;
 mod links;
+mod shadow;
 mod status;
 mod verdict;
 
 pub use self::examined::Examined;
+pub use self::shadow::SHADOW_PROVES;
 pub use self::verdict::{Severity, Verdict};
 
 const DAY_S: f64 = 86_400.0;
@@ -58,6 +60,8 @@ pub struct Report {
     unlinked_voters: usize,
     /// True if some members are known only by their ids, and may be learners.
     has_unknown_roles: bool,
+    /// True if the only member is a shadow.
+    is_shadow: bool,
     /// Voters that have themselves reported a leader.
     led_voters: BTreeSet<u64>,
     /// Facts that need no action.
@@ -108,6 +112,7 @@ impl Report {
             }
             match &examined.metrics {
                 Some(metrics) => {
+                    report.check_shadow(examined, metrics, now_s);
                     report.check_resources(examined, metrics);
                     report.check_latencies(examined, metrics);
                     report.check_healing(examined, metrics, now_s);

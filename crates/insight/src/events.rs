@@ -25,10 +25,12 @@ pub enum Kind {
     Repair,
     /// A client has deleted many keys.
     Deletion,
+    /// A shadow has copied its source again, has stopped following it, or was promoted.
+    Shadow,
 }
 
 impl Kind {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Start,
         Self::Stop,
         Self::Election,
@@ -36,6 +38,7 @@ impl Kind {
         Self::Member,
         Self::Repair,
         Self::Deletion,
+        Self::Shadow,
     ];
 
     fn name(self) -> &'static str {
@@ -47,6 +50,7 @@ impl Kind {
             Self::Member => "member",
             Self::Repair => "repair",
             Self::Deletion => "deletion",
+            Self::Shadow => "shadow",
         }
     }
 

@@ -16,6 +16,7 @@ const V2_STORE: &str =
 // Meanings that differ from etcd's.
 const BACKUP: &str = "Only with `--backup-url`.";
 const REHEARSAL: &str = "Only with `--backup-rehearsal-interval`.";
+const SHADOW: &str = "Only on a shadow.";
 const IDLE: &str = "Mapped memory that is private and writable, and not resident.";
 const NO_GO: &str = "The version is `none (rust)`.";
 const RESIDENT: &str = "Resident anonymous memory.";
@@ -211,6 +212,13 @@ pub(crate) const FAMILIES: &[Family] = &[
     own("quorate_scrub_last_time_seconds", Gauge, &[], "End of the last complete scrub since unix epoch in seconds; 0 if there was none."),
     own("quorate_server_quota_nearly_full", Gauge, &[], "Whether the database uses 90% of its quota or more. 1 if it does, 0 otherwise."),
     own("quorate_setting_info", Gauge, &["name", "value"], "Settings that all members should share. The value is 1."),
+    own("quorate_shadow_comparison_last_time_seconds", Gauge, &[], "Time of the last comparison that has found equal hashes, in seconds since 1970; 0 if there was none.").note(SHADOW),
+    own("quorate_shadow_comparison_overdue", Gauge, &[], "Whether the hashes of shadow and source were not found equal for three times --shadow-compare-interval, and for ten minutes. 1 if so, 0 otherwise.").note(SHADOW),
+    own("quorate_shadow_comparisons_total", Counter, &[], "The total number of comparisons that have found equal hashes.").note(SHADOW),
+    own("quorate_shadow_copies_total", Counter, &[], "The total number of times that the shadow was filled from a snapshot of its source.").note(SHADOW),
+    own("quorate_shadow_lag_revisions", Gauge, &[], "Number of revisions that the source was last seen to have, and that the shadow lacks.").note(SHADOW),
+    own("quorate_shadow_lag_seconds", Gauge, &[], "Time since the shadow was last proven to have all writes of its source. The source is asked every 0.4 seconds.").note(SHADOW),
+    own("quorate_shadow_state", Gauge, &["state"], "1 for the state of the shadow, and 0 for the others: following, disconnected, copying, stopped and promoting.").note(SHADOW),
     own("quorate_unserved_calls_total", Counter, &["work"], "The total number of calls that ended while they waited for a processor, by work."),
 ];
 

@@ -91,6 +91,7 @@ pub(crate) fn member_config(
     config: &Config,
     budgets: &MemoryBudgets,
     opened: &Opened,
+    is_shadow: bool,
 ) -> quorate_core::Config {
     let unix = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -114,7 +115,12 @@ pub(crate) fn member_config(
         catchup_entries: config.snapshot_catchup_entries,
         flush_interval_ms: ms(config.backend_batch_interval),
         flush_bytes: flush_bytes(budgets),
-        quota_bytes: config.quota_backend_bytes,
+        // A shadow takes all that its source has taken.
+        quota_bytes: if is_shadow {
+            -1
+        } else {
+            config.quota_backend_bytes
+        },
         lease_checkpoint: config.feature_gates.is_enabled(Gate::LeaseCheckpoint),
         auto_compaction: match config.auto_compaction {
             AutoCompaction::Off => quorate_core::AutoCompaction::Off,

@@ -16,6 +16,7 @@
 //! | `peers` | connections to other members, and their requests |
 //! | `image`, `fill`, `install`, `close`, `forget` | send, receive, install and remove snapshots; they exist only while needed |
 //! | `backup`, `backup-base` | write segments and bases to the archive, if there is one |
+//! | `shadow` | follows the source, if the member is a shadow |
 //! | `starting` | responds to other members while this one decides how to start |
 //! | `scrub` | reads all files once a day |
 //! | `repair` | encodes the state for a member that repairs itself; it exists only while needed |
@@ -55,6 +56,7 @@ mod restore;
 mod root_user;
 mod runtime_thread;
 mod scrub;
+mod shadow;
 mod snapshot;
 pub mod start;
 mod startup_log;
@@ -84,4 +86,5 @@ pub use node::{Node, NodeEvent, Options};
 pub use peers::{Capabilities, CatchUp};
 pub use root_user::RootUser;
 pub use runtime_thread::RuntimeThread;
+pub use shadow::{Shadow, check_settings as check_shadow_settings};
 pub use startup_log::url_texts;

@@ -46,29 +46,58 @@ impl LocalClient {
         &self,
         submission: impl FnOnce(Token) -> Submission,
     ) -> SubmitResult {
-        let (sender, receiver) = oneshot::channel();
-        let token = {
-            let mut pending = self.pending.lock();
-            if pending.reply_senders.len() >= MAX_PENDING_REQUESTS {
-                return SubmitResult::Failed(Error::TooManyRequests);
+        let mut results = self.request_all([submission]).await;
+        results.pop().expect("each request has a result")
+    }
+
+    /// Does the same with several requests, which the raft loop gets together and in their order.
+    pub(crate) async fn request_all(
+        &self,
+        requests: impl IntoIterator<Item = impl FnOnce(Token) -> Submission>,
+    ) -> Vec<SubmitResult> {
+        let (mut submissions, mut waiting, mut count) = (Vec::new(), Vec::new(), 0);
+        for submission in requests {
+            count += 1;
+            // After a refusal none may be taken, or they would be out of order.
+            if let Some((token, receiver)) = (waiting.len() + 1 == count)
+                .then(|| self.register())
+                .flatten()
+            {
+                submissions.push(submission(token));
+                waiting.push((
+                    CancelOnDrop {
+                        client: self,
+                        token,
+                    },
+                    receiver,
+                ));
             }
-            pending.last_token = (pending.last_token + 1) & !LOCAL_TOKEN_MARK;
-            let token = LOCAL_TOKEN_MARK | pending.last_token;
-            pending.reply_senders.insert(token, sender);
-            Token(token)
-        };
-        let _cancel_on_drop = CancelOnDrop {
-            client: self,
-            token,
-        };
-        let mut submissions = vec![submission(token)];
-        self.queue.submit(&mut submissions);
-        if !submissions.is_empty() {
-            return SubmitResult::Failed(Error::TooManyRequests);
         }
-        receiver
-            .await
-            .unwrap_or(SubmitResult::Failed(Error::Stopped))
+        self.queue.submit(&mut submissions);
+        waiting.truncate(waiting.len() - submissions.len());
+        let mut results = Vec::with_capacity(count);
+        for (_cancel_on_drop, receiver) in waiting {
+            results.push(
+                receiver
+                    .await
+                    .unwrap_or(SubmitResult::Failed(Error::Stopped)),
+            );
+        }
+        results.resize_with(count, || SubmitResult::Failed(Error::TooManyRequests));
+        results
+    }
+
+    /// Returns the token of a new request with the receiver of its result, unless too many are pending.
+    fn register(&self) -> Option<(Token, oneshot::Receiver<SubmitResult>)> {
+        let mut pending = self.pending.lock();
+        if pending.reply_senders.len() >= MAX_PENDING_REQUESTS {
+            return None;
+        }
+        pending.last_token = (pending.last_token + 1) & !LOCAL_TOKEN_MARK;
+        let (token, (sender, receiver)) =
+            (LOCAL_TOKEN_MARK | pending.last_token, oneshot::channel());
+        pending.reply_senders.insert(token, sender);
+        Some((Token(token), receiver))
     }
 
     /// Passes a result to the task that waits for this token, if it still does.

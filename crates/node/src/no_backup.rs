@@ -20,6 +20,7 @@ pub(crate) struct StartArgs<'a> {
     pub(crate) feeds: &'a Feeds,
     pub(crate) monitor: Monitor,
     pub(crate) is_forced: bool,
+    pub(crate) source_id: Option<u64>,
 }
 
 impl OpenArchive {

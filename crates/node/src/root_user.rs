@@ -46,7 +46,7 @@ impl RootUser {
             None if is_required => return Err("--require-auth needs a root password".to_owned()),
             None => return Ok(None),
             Some(Password::Text(text)) => text.clone(),
-            Some(Password::File(path)) => read_password(path)?,
+            Some(Password::File(path)) => read_password("--root-password-file", path)?,
         };
         if text.is_empty() {
             return Err("--root-password-file is empty".to_owned());
@@ -115,16 +115,16 @@ impl RootUser {
 }
 
 /// Returns the text of a file, without a byte order mark and the line ends after it.
-fn read_password(path: &Path) -> Result<String, String> {
+pub(crate) fn read_password(flag: &str, path: &Path) -> Result<String, String> {
     let text = std::fs::read_to_string(path)
-        .map_err(|error| format!("--root-password-file {}: {error}", path.display()))?;
+        .map_err(|error| format!("{flag} {}: {error}", path.display()))?;
     let password = text
         .trim_start_matches('\u{feff}')
         .trim_end_matches(['\r', '\n']);
     if password.trim() != password || password.contains(['\r', '\n']) {
         tracing::warn!(
             path = %path.display(),
-            "--root-password-file has several lines, or blanks at its start or end; they are part of the password"
+            "{flag} has several lines, or blanks at its start or end; they are part of the password"
         );
     }
     Ok(password.to_owned())

@@ -8,7 +8,7 @@ use quorate_net::Listener;
 use quorate_proto::TXN_STACK_BYTES;
 use quorate_rpc::{
     ApiServer, Clock, InsightOptions, LeaderClient, LeaderLink, Mailboxes, Registry,
-    ServiceOptions, Services, Stop, Traffic, V2Options,
+    ServiceOptions, Services, ShadowLink, Stop, Traffic, V2Options,
 };
 
 use crate::api_options::{api_server_options, http_options, service_options};
@@ -36,6 +36,7 @@ pub(crate) struct ServiceParts {
     pub(crate) clock: Clock,
     pub(crate) leader: Arc<dyn LeaderClient>,
     pub(crate) insight: InsightOptions,
+    pub(crate) shadow: Option<Arc<dyn ShadowLink>>,
     /// `None` if the v2 API is not served.
     pub(crate) v2: Option<V2Options>,
 }
@@ -51,6 +52,7 @@ impl ServiceParts {
             self.clock,
             options,
         )
+        .with_shadow(self.shadow)
     }
 }
 

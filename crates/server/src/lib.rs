@@ -83,6 +83,7 @@ pub mod recovery;
 mod renamed;
 mod run;
 mod sd_notify;
+mod shadow;
 mod signals;
 mod startup_log;
 mod system;

@@ -24,7 +24,7 @@ use crate::log::Logger;
 use crate::metrics::{self, MetricsServer};
 use crate::ports::Ports;
 use crate::traces::Exporter;
-use crate::{recovery, startup_log, v2_options};
+use crate::{recovery, shadow, startup_log, v2_options};
 
 /// Time between two attempts to turn authentication on.
 const ROOT_PAUSE: Duration = Duration::from_secs(1);
@@ -53,6 +53,8 @@ pub(crate) struct RunningMember {
     host: Host,
     /// True once it was asked to stop.
     is_stopping: bool,
+    /// True once its node has asked for a restart.
+    is_restarting: bool,
     root: Option<RootUser>,
     /// The API server until the member is ready, and from then on.
     bound_server: Option<BoundServer>,
@@ -129,6 +131,9 @@ impl RunningMember {
                 transport: node.transport().clone(),
                 view: node.handles().view.clone(),
             }),
+            shadow: node
+                .shadow()
+                .map(|shadow| Arc::new(shadow::Link(shadow)) as _),
             v2: v2_options::options(&config, node.transport()),
         };
         let metrics_server =
@@ -142,6 +147,7 @@ impl RunningMember {
             logger: logger.clone(),
             host,
             is_stopping: false,
+            is_restarting: false,
             root,
             server: None,
             metrics_server,
@@ -198,8 +204,9 @@ impl RunningMember {
                     self.server = self.bound_server.take().map(serve);
                     on_ready();
                 }
-                Ok(MainEvent::Stop) => {
-                    self.is_stopping = true;
+                Ok(event @ (MainEvent::Stop | MainEvent::Node(NodeEvent::NeedsRestart))) => {
+                    self.is_stopping = matches!(event, MainEvent::Stop);
+                    self.is_restarting = !self.is_stopping;
                     startup_log::log_closing(&self.config, &self.logger, "closing etcd server");
                     if let Some(server) = self.server.take() {
                         server.close(|| self.node.transfer_leadership());
@@ -224,6 +231,8 @@ impl RunningMember {
     ) -> Option<Stop> {
         if self.is_stopping {
             return Some(Stop::Exit(exit_reason));
+        } else if self.is_restarting && matches!(exit_reason, ExitReason::Stopped) {
+            return None;
         }
         starter.handle_exit(
             exit_reason,

@@ -106,9 +106,13 @@ impl start::Host for Starting<'_> {
                 self.0.listeners.clients.clear();
                 self.0.show(reason);
             }
-            Plan::Wait | Plan::WaitForRoom | Plan::Restore | Plan::TakeOver => self.0.show(reason),
+            Plan::Wait | Plan::WaitForRoom | Plan::Restore | Plan::TakeOver | Plan::InstallCopy => {
+                self.0.show(reason)
+            }
             // Their outcome is told with the wait that follows.
-            Plan::Rejoin(_) | Plan::AddItself | Plan::ReadArchive => self.0.show(""),
+            Plan::Rejoin(_) | Plan::AddItself | Plan::ReadArchive | Plan::CopySource => {
+                self.0.show("")
+            }
             _ => {}
         }
         !(self.1)()

@@ -121,7 +121,14 @@ impl Run {
                     self.host(number).planner.begin_again();
                 }
             }
-            Plan::WaitForRoom | Plan::TakeOver | Plan::ReadArchive | Plan::Restore | Plan::Join => {
+            Plan::WaitForRoom
+            | Plan::TakeOver
+            | Plan::ReadArchive
+            | Plan::Restore
+            | Plan::Join
+            | Plan::CopySource
+            | Plan::InstallCopy
+            | Plan::RaiseRevision => {
                 return Err(Violation::new(
                     "plans follow from flags",
                     format!("m{number} plans {plan:?}"),

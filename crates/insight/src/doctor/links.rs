@@ -12,6 +12,10 @@ impl Report {
         examined: &Examined,
         members: &[Examined],
     ) -> bool {
+        // Its reads depend on its source.
+        if examined.shadow_state().is_some() {
+            return true;
+        }
         let leader_id = examined.status.as_ref().map_or(0, |status| status.leader);
         let leader = members.iter().find(|other| other.member.id == leader_id);
         let ends = leader.iter().flat_map(|l| [(examined, *l), (*l, examined)]);

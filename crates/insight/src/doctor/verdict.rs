@@ -50,7 +50,10 @@ impl Report {
                 } else {
                     Severity::Warning
                 },
-                text: "Clients are served.".to_owned(),
+                text: match self.is_shadow {
+                    true => "This is a shadow, which takes no writes.".to_owned(),
+                    false => "Clients are served.".to_owned(),
+                },
                 remedy: String::new(),
                 command: None,
             },

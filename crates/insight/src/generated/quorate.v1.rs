@@ -25,7 +25,7 @@ pub struct Event {
     /// Time in milliseconds since 1970, by the clock of the first member that has seen it.
     #[prost(uint64, tag = "1")]
     pub unix_ms: u64,
-    /// One of start, stop, election, alarm, member, repair and deletion. Later releases may add others.
+    /// One of start, stop, election, alarm, member, repair, deletion and shadow. Later releases may add others.
     #[prost(string, tag = "2")]
     pub kind: ::prost::alloc::string::String,
     /// A sentence for people. Its words may change.
@@ -163,4 +163,84 @@ pub struct DeletedKey {
     /// Revision of the deletion.
     #[prost(int64, tag = "2")]
     pub revision: i64,
+}
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShadowStatusRequest {}
+/// Times are in milliseconds since 1970. Values of the source are 0 or empty until it has responded since the shadow's start.
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShadowStatusResponse {
+    /// One of following, disconnected, copying, stopped and promoting.
+    #[prost(string, tag = "1")]
+    pub state: ::prost::alloc::string::String,
+    /// Reason why it has stopped, or else its last failure since its start. Its words may change.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    /// Time of its first copy.
+    #[prost(uint64, tag = "3")]
+    pub since_unix_ms: u64,
+    /// Number of times that it was filled from a snapshot.
+    #[prost(uint64, tag = "4")]
+    pub copies: u64,
+    #[prost(int64, tag = "5")]
+    pub revision: i64,
+    /// Time up to which it is proven to have all writes of the source.
+    #[prost(uint64, tag = "6")]
+    pub complete_unix_ms: u64,
+    /// Number of comparisons that have found equal hashes, with revision and time of the last one.
+    #[prost(uint64, tag = "7")]
+    pub comparisons: u64,
+    #[prost(int64, tag = "8")]
+    pub compared_revision: i64,
+    #[prost(uint64, tag = "9")]
+    pub compared_unix_ms: u64,
+    /// Size of its database without the free pages, and the quota that it has after a promotion, or 0 for none.
+    #[prost(uint64, tag = "10")]
+    pub database_bytes: u64,
+    #[prost(uint64, tag = "11")]
+    pub quota_bytes: u64,
+    /// The present, by the clock of the shadow.
+    #[prost(uint64, tag = "12")]
+    pub now_unix_ms: u64,
+    #[prost(string, repeated, tag = "13")]
+    pub source_endpoints: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "14")]
+    pub source_cluster_id: u64,
+    #[prost(int64, tag = "15")]
+    pub source_revision: i64,
+    #[prost(string, tag = "16")]
+    pub source_version: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "17")]
+    pub source_database_bytes: u64,
+    /// Errors in the status of the source, such as its alarms.
+    #[prost(string, repeated, tag = "18")]
+    pub source_errors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Highest rate of the source's revisions over some seconds, since the shadow's start.
+    #[prost(uint64, tag = "19")]
+    pub peak_revisions_per_second: u64,
+}
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShadowPromoteRequest {
+    /// True if the source is not asked. The revision is then raised, and all history is compacted.
+    #[prost(bool, tag = "1")]
+    pub force: bool,
+}
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShadowPromoteResponse {
+    /// Last revision that came from the source.
+    #[prost(int64, tag = "1")]
+    pub copied_revision: i64,
+    /// Revision from which the member goes on.
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    /// Time in milliseconds since the shadow was last proven to have all writes of the source.
+    #[prost(uint64, tag = "3")]
+    pub age_ms: u64,
 }

@@ -61,6 +61,8 @@ pub(crate) struct StartArgs<'a> {
     pub(crate) monitor: Monitor,
     /// True if the member has just begun to go on alone.
     pub(crate) is_forced: bool,
+    /// Id of the source, if the member is a shadow.
+    pub(crate) source_id: Option<u64>,
 }
 
 struct Shared {
@@ -159,6 +161,7 @@ impl OpenArchive {
         let (config, view) = (args.config, &args.handles.view);
         let writer_options = WriterOptions {
             cluster_id: view.cluster_id().0,
+            source_id: args.source_id,
             member_id: view.member_id().0,
             interval_ms: ms(self.options.interval),
             retention_ms: self.options.retention.map(ms),

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use quorate_core::{History, backend_path};
 use quorate_disk::{Disk, File, create_dir_durable};
+use quorate_shadow::Record;
 use quorate_wal::Wal;
 
 pub(crate) use self::copy::is_one_history;
@@ -70,10 +71,23 @@ pub struct Facts {
     pub sources: Vec<Vec<String>>,
     /// Flags that have had their effect.
     pub forced: Forced,
+    /// The files of a shadow.
+    pub shadow: ShadowFiles,
     /// True if the disk has room for a second database.
     pub has_room: bool,
     /// True if the log was left unread, because the stored history covers the database. Only a restart may go by such facts.
     pub is_hasty: bool,
+}
+
+/// Files of a member that is or was a shadow.
+#[derive(Clone, Debug, Default)]
+pub struct ShadowFiles {
+    /// True if there is a record, readable or not.
+    pub has_record: bool,
+    /// The record.
+    pub record: Option<Record>,
+    /// True if a snapshot waits for its installation.
+    pub has_snapshot: bool,
 }
 
 impl DataDir {
@@ -125,6 +139,11 @@ impl DataDir {
             repairs: notes::read(disk, path, notes::REPAIRS),
             sources: notes::read(disk, path, notes::PEERS),
             forced: notes::read(disk, path, notes::FORCED),
+            shadow: ShadowFiles {
+                has_record: exists(&self.disk, &self.member_dir().join(notes::SHADOW))?,
+                record: notes::read(disk, path, notes::SHADOW),
+                has_snapshot: exists(&self.disk, &self.member_dir().join(notes::SHADOW_SNAPSHOT))?,
+            },
             has_room: true,
             ..Facts::default()
         };

@@ -28,6 +28,9 @@ pub(crate) const REPAIRS: &str = "repairs.json";
 pub(crate) const REPAIR_FAILED: &str = "repair-failed.json";
 /// End of the last scrub, in milliseconds since 1970.
 pub(crate) const SCRUBBED: &str = "scrubbed.json";
+/// The record of a shadow, and the snapshot that it has fetched.
+pub(crate) const SHADOW: &str = "shadow.json";
+pub(crate) const SHADOW_SNAPSHOT: &str = "shadow.snapshot";
 /// Largest note that is read, in bytes.
 const BYTES_MAX: u64 = 2 << 20;
 

@@ -22,6 +22,8 @@ use crate::rejoin::Voter;
 
 /// Name in `member` of the last replaced database.
 pub const REPLACED_FILE: &str = "quorate.db.replaced";
+/// Name in `member` of the database that a shadow had before its last copy.
+const PREVIOUS_COPY_FILE: &str = "quorate.db.previous";
 /// Subdirectory of the log's directory with the last replaced log.
 const REPLACED_DIR: &str = "replaced";
 /// Extension of the mark, which lies beside the file or directory.
@@ -159,6 +161,17 @@ impl DataDir {
             return Err(disk_error("keep a copy of the log in", &wal_dir)(error));
         }
         Ok(())
+    }
+
+    /// Moves the database of a shadow away for a newer copy of the same history. It takes the place of the one before it.
+    pub(crate) fn keep_previous_copy(&self) -> io::Result<()> {
+        let old = backend_path(self.path());
+        if self.disk.exists(&old)? {
+            self.disk
+                .rename(&old, &self.member_dir().join(PREVIOUS_COPY_FILE))?;
+        }
+        self.disk.sync_dir(&self.member_dir())?;
+        self.disk.sync_dir(&self.snap_dir())
     }
 
     /// Returns the path of the last replaced database.

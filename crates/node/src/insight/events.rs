@@ -84,7 +84,7 @@ impl Recorder {
     }
 
     /// Adds an event that has happened now. `id` is its name among all members, or empty.
-    pub(super) fn add(&self, kind: Kind, id: String, text: String, command: String) {
+    pub(crate) fn add(&self, kind: Kind, id: String, text: String, command: String) {
         let event = kind.event((self.insight.unix_time_ms)(), text);
         if self.insight.events.lock().add(Event {
             id,

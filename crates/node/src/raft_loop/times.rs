@@ -1,24 +1,32 @@
 //! Records when the cluster has committed entries, so that a time can be turned into a revision. [`Timekeeper`] has the rules.
-use quorate_core::{Member, Observation, Submission, SubmitResult, TimeMark, Timekeeper};
+use quorate_core::{Contact, Member, Observation, Submission, SubmitResult, TimeMark, Timekeeper};
 use quorate_net::Clock;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::config::Config;
 use crate::crate_options::ms;
 use crate::peers::Monitor;
+use crate::shadow::{Running, Shadow};
 
 pub(crate) struct Times {
     keeper: Timekeeper,
     /// Result of the read that the keeper has requested.
     read: Option<oneshot::Receiver<bool>>,
+    /// The follower of a shadow, whose entries are in time only while it keeps up with its source.
+    shadow: Option<Shadow>,
 }
 
 impl Times {
-    pub(crate) fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config, shadow: Option<&Running>) -> Self {
         let tick_ms = ms(config.heartbeat_interval);
+        let mut keeper = Timekeeper::new(tick_ms, tick_ms * u64::from(config.election_ticks));
+        if let Some(shadow) = shadow {
+            keeper.handle_late_start(shadow.record.complete_unix_ms);
+        }
         Self {
-            keeper: Timekeeper::new(tick_ms, tick_ms * u64::from(config.election_ticks)),
+            keeper,
             read: None,
+            shadow: shadow.map(|running| running.handle.clone()),
         }
     }
 
@@ -35,14 +43,21 @@ impl Times {
                 revision: member.stores().kv.current_revision(),
                 time_ms: monitor.clock.now_ms(),
             },
-            contact: member.contact(),
+            contact: match &self.shadow {
+                Some(shadow) => Contact::Follows(0, shadow.progress().complete_ms),
+                None => member.contact(),
+            },
         };
         if self.keeper.observe(&mut status.applied_times(), seen) {
             let (client, (sender, receiver)) = (monitor.local_client.clone(), oneshot::channel());
             self.read = Some(receiver);
+            let shadow = self.shadow.clone();
             monitor.runtime.spawn(async move {
-                let result = client.request(|token| Submission::ReadIndex { token });
-                sender.send(matches!(result.await, SubmitResult::ReadReady))
+                let own = client.request(|token| Submission::ReadIndex { token });
+                sender.send(match shadow {
+                    Some(shadow) => shadow.catch_up().await.is_ok(),
+                    None => matches!(own.await, SubmitResult::ReadReady),
+                })
             });
         }
         match self.read.as_mut().map(oneshot::Receiver::try_recv) {

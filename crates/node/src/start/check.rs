@@ -106,6 +106,9 @@ impl Check {
             Plan::Restore | Plan::ReadArchive => self
                 .unchecked
                 .push("the backup; see `quoratectl backup verify` or `snapshot status`"),
+            Plan::CopySource => self
+                .unchecked
+                .push("whether the source responds to this shadow"),
             Plan::Repair(_) | Plan::Rejoin(_) | Plan::AddItself => {
                 self.unchecked.push("whether the other members consent");
             }

@@ -38,6 +38,8 @@ pub struct Flags {
     pub rejoins: bool,
     /// `--follow-initial-cluster`.
     pub follows: bool,
+    /// True if `--shadow-of` is set.
+    pub shadows: bool,
     /// `--repair`.
     pub repairs: bool,
     /// Source of the data of a cluster that it founds.
@@ -123,6 +125,7 @@ impl Flags {
             set_aside: healing.set_aside,
             rejoins: healing.rejoins,
             follows: healing.follows_initial_cluster && initial.is_some(),
+            shadows: config.shadow().is_some(),
             repairs: healing.repairs,
             first_state: FirstState::of(config, initial.is_some_and(|i| i.members.len() == 1)),
             is_first: initial.and_then(|i| i.members.keys().next()) == Some(&config.name),

@@ -29,7 +29,9 @@ pub(crate) use ask::Asker;
 pub use check::{Check, check};
 pub use flags::{FirstState, Flags};
 pub use planner::{Decision, Now, Planner, VoterReply};
-pub use situation::{Force, Initial, Last, Others, Place, Rejoin, Repair, Situation, Standing};
+pub use situation::{
+    Force, Initial, Last, Others, Place, Rejoin, Repair, Shadowing, Situation, Standing,
+};
 pub(crate) use starter::plain_disk;
 pub use starter::{Host, Means, OpenedDir, Starter, Stop};
 pub use survey::Answer;

@@ -6,8 +6,8 @@ use quorate_proto::{ClusterId, MemberId};
 
 use super::survey::Survey;
 use super::{
-    Answer, Flags, Force, Initial, Last, Others, Place, Plan, Rejoin, Repair, Situation, decide,
-    founding, refusal,
+    Answer, Flags, Force, Initial, Last, Others, Place, Plan, Rejoin, Repair, Shadowing, Situation,
+    decide, founding, refusal,
 };
 use crate::bootstrap::Start;
 use crate::data_dir::{Content, Facts, Forced, Note};
@@ -305,6 +305,7 @@ impl Planner {
             others: answers.map_or(Others::Unasked, |_| survey.others()),
             standing: survey.standing_with(source, is_first),
             place,
+            shadow: Shadowing::of(flags, facts),
         };
         let row = decide(&situation);
         let is_about_place = situation.seeks_place()

@@ -3,7 +3,7 @@ use quorate_core::Story;
 
 use super::Refusal;
 use super::survey::Survey;
-use crate::data_dir::{REPLACED_FILE, notes};
+use crate::data_dir::{Content, REPLACED_FILE, notes};
 
 /// Returns the text of a refusal. That of invalid flags is the caller's.
 pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> String {
@@ -41,6 +41,19 @@ pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> 
         },
         Refusal::NotListed => "this member cannot rejoin: its cluster has no member with its peer URLs; compare with `member \
                                list`, or empty its directories and use --join"
+            .to_owned(),
+        Refusal::NoShadow if facts.content == Content::Empty => "a shadow is a new cluster of one; let --initial-cluster name only \
+            this member with its peer URLs, or remove that flag and --initial-cluster-state"
+            .to_owned(),
+        Refusal::NoShadow => "refusing --shadow-of: the directory has the data of an ordinary member; give the shadow a --data-dir \
+            and a --wal-dir of its own, which must be empty"
+            .to_owned(),
+        Refusal::Shadow if facts.shadow.record.is_none() => format!(
+            "member/{} is damaged. If this member was promoted, remove that file and --shadow-of; otherwise begin with an empty directory",
+            notes::SHADOW
+        ),
+        Refusal::Shadow => "this member is a shadow, and needs --shadow-of, also if its source is gone; `quoratectl shadow promote` \
+            then makes it an ordinary member"
             .to_owned(),
         Refusal::InvalidFlags => String::new(),
     }

@@ -1,7 +1,8 @@
 //! The inputs of the table. Each has few values, so that a test can go through all combinations.
 use quorate_core::FailureKind;
 
-use crate::data_dir::Content;
+use super::Flags;
+use crate::data_dir::{Content, Facts};
 use crate::found_or_join::JoinError;
 use crate::repair::Repairs;
 use crate::{Failure, StartError, bootstrap};
@@ -33,6 +34,8 @@ pub struct Situation {
     pub standing: Standing,
     /// The place that the cluster has for a member without usable data.
     pub place: Place,
+    /// The state of `--shadow-of`.
+    pub shadow: Shadowing,
 }
 
 /// Failure that has ended the last start or run.
@@ -167,6 +170,40 @@ pub enum Place {
     NotListed,
     /// It knows no other member, or none that can give it an id.
     Nobody,
+}
+
+/// State of `--shadow-of`, beside the files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shadowing {
+    /// Nothing is to be done for it: the member is no shadow, or has its copy.
+    Settled,
+    /// The flag is set, and the member has other data, or other members.
+    Misplaced,
+    /// The files are those of a shadow, and the flag is not set or their record is damaged.
+    Unwanted,
+    /// The member has no copy yet.
+    Empty,
+    /// A snapshot of the source has arrived.
+    Arrived,
+    /// It was promoted by force, and still has the source's revision.
+    Forced,
+}
+
+impl Shadowing {
+    pub(super) fn of(flags: &Flags, facts: &Facts) -> Self {
+        let (files, is_empty) = (&facts.shadow, facts.content == Content::Empty);
+        match files.record.as_ref().map(|record| record.promotion) {
+            _ if flags.shadows && is_empty && flags.initial != Initial::Alone => Self::Misplaced,
+            _ if flags.shadows && facts.content == Content::Etcd => Self::Misplaced,
+            Some(None) if !flags.shadows => Self::Unwanted,
+            Some(None) if files.has_snapshot => Self::Arrived,
+            _ if flags.shadows && is_empty => Self::Empty,
+            Some(Some(promotion)) if promotion.needs_bump && !is_empty => Self::Forced,
+            None if files.has_record => Self::Unwanted,
+            None if flags.shadows => Self::Misplaced,
+            _ => Self::Settled,
+        }
+    }
 }
 
 impl Last {

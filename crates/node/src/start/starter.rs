@@ -1,5 +1,6 @@
 //! The loop that carries out plans until the data directory is open, or the member must end.
 mod plans;
+mod shadow_plans;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use quorate_core::{Handles, History};
 use quorate_disk::{Disk, NoSyncDisk, RealDisk};
 use quorate_net::Listener;
 use quorate_proto::etcdserverpb as pb;
+use quorate_shadow::Record;
 use quorate_tls::ClientTls;
 
 use super::{Asker, Decision, Flags, Last, Now, Plan, Planner};
@@ -20,6 +22,7 @@ use crate::data_dir::in_use::when_unused;
 use crate::data_dir::{Content, DataDir, Facts, checks};
 use crate::metrics::Metrics;
 use crate::recovery::{self, Restore};
+use crate::shadow::FirstCopy;
 use crate::{ExitReason, StartError};
 
 /// Time between two rounds of a start that waits.
@@ -62,6 +65,8 @@ pub struct OpenedDir {
     /// Members of the cluster that this one joins; empty for other starts.
     pub(crate) remotes: Vec<pb::Member>,
     pub(crate) is_forced: bool,
+    /// The record of a member that runs as a shadow.
+    pub(crate) shadow: Option<Record>,
     pub(crate) leader_within_ms: Option<u64>,
     pub(crate) metrics: Metrics,
 }
@@ -83,6 +88,7 @@ pub struct Starter {
     zero: Instant,
     opened_at: Instant,
     logged: BTreeSet<String>,
+    first_copy: FirstCopy,
 }
 
 /// One call of [`Starter::open`].
@@ -123,6 +129,7 @@ impl Default for Starter {
             zero: Instant::now(),
             opened_at: Instant::now(),
             logged: BTreeSet::new(),
+            first_copy: FirstCopy::default(),
         }
     }
 }

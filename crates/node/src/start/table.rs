@@ -1,5 +1,5 @@
 //! The decision of a start. The first row that applies has the plan.
-use super::{Force, Initial, Last, Others, Place, Rejoin, Repair, Situation, Standing};
+use super::{Force, Initial, Last, Others, Place, Rejoin, Repair, Shadowing, Situation, Standing};
 use crate::data_dir::{Content, Fate};
 
 #[cfg(test)]
@@ -26,6 +26,12 @@ pub enum Plan {
     ReadArchive,
     /// Fill the directory from the archive, or from a snapshot file.
     Restore,
+    /// Fetch the first snapshot of a shadow's source.
+    CopySource,
+    /// Make the snapshot of the source the member's database.
+    InstallCopy,
+    /// Raise the revision of a shadow that was promoted by force.
+    RaiseRevision,
     /// Store that the member has lost data.
     NoteLoss,
     /// Move the files away, and go on without any.
@@ -67,6 +73,10 @@ pub enum Refusal {
     NotListed,
     /// See [`Initial::Invalid`].
     InvalidFlags,
+    /// See [`Shadowing::Misplaced`].
+    NoShadow,
+    /// See [`Shadowing::Unwanted`].
+    Shadow,
 }
 
 /// Row of the table.
@@ -105,6 +115,16 @@ static ROWS: &[Row] = &[
         "the last failure has no remedy"),
     row(|s| s.last == Last::FullDisk, Plan::WaitForRoom,
         "a write has failed on a full disk"),
+    row(|s| s.shadow == Shadowing::Misplaced, Plan::Refuse(Refusal::NoShadow),
+        "--shadow-of is set, and the member has data or peers of its own"),
+    row(|s| s.shadow == Shadowing::Unwanted, Plan::Refuse(Refusal::Shadow),
+        "the member is a shadow, and cannot start as one"),
+    row(|s| s.shadow == Shadowing::Arrived, Plan::InstallCopy,
+        "a snapshot of the shadow's source has arrived"),
+    row(|s| s.shadow == Shadowing::Empty, Plan::CopySource,
+        "the member is empty, and --shadow-of is set"),
+    row(|s| s.shadow == Shadowing::Forced, Plan::RaiseRevision,
+        "the shadow was promoted by force"),
     row(|s| s.content == Content::Moving, Plan::SetAside(Fate::Kept),
         "a crash has interrupted the move of old files"),
     row(|s| s.content == Content::Etcd, Plan::TakeOver,
@@ -223,6 +243,9 @@ impl Plan {
             Self::TakeOver => "take the files over",
             Self::ReadArchive => "read the archive, and wait for a restore if it has any",
             Self::Restore => "restore the backup",
+            Self::CopySource => "fetch a snapshot of the source",
+            Self::InstallCopy => "install it, and keep the copy before it",
+            Self::RaiseRevision => "raise the revision, and compact the history",
             Self::NoteLoss => "note the loss",
             Self::SetAside(Fate::Kept) => "move the files aside, and keep them",
             Self::SetAside(Fate::Evidence) => "move the files aside",

@@ -51,7 +51,7 @@ pub(super) fn authenticate(
     let context = context.clone();
     Ok(UnaryResponse::later(async move {
         let mut time_budget = TimeBudget(Duration::from_millis(context.request_timeout_ms()));
-        time_budget.wait_for(context.read_index()).await?;
+        time_budget.wait_for(context.own_read_index()).await?;
         let pool = context.pool(&call);
         loop {
             let check = context.auth().password_check(&request.name)?;

@@ -27,7 +27,7 @@ pub(super) fn member_list(
     let context = context.clone();
     Ok(UnaryResponse::later(async move {
         if request.linearizable {
-            context.read_index().await?;
+            context.own_read_index().await?;
         }
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::MemberList)?;

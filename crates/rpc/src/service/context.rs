@@ -12,7 +12,7 @@ use quorate_core::{
 };
 use quorate_frontend::call::ClientCertificate;
 use quorate_frontend::metrics::ThreadGauges;
-use quorate_frontend::{Call, Clock, Message, Registry, Status, ThreadMetrics};
+use quorate_frontend::{Call, Clock, Code, Message, Registry, Status, ThreadMetrics};
 use quorate_mvcc::validate::Limits;
 use quorate_mvcc::{Reader, WatchOptions};
 use quorate_proto::etcdserverpb::ResponseHeader;
@@ -22,6 +22,7 @@ use tokio::time::sleep;
 use super::credentials::identify;
 use super::defragment::DefragmentLog;
 use super::insight::{Observer, TimedWait};
+use super::shadow::ShadowLink;
 use super::watch_driver::WatchDriver;
 use super::watchdog::{CommitWatchdog, LeaderWatchdog};
 use crate::blocking::{BlockingPool, drop_on_pool};
@@ -101,6 +102,8 @@ pub(crate) struct Context {
     pub(crate) kept_values: tokio::sync::Semaphore,
     /// Statistics and audit log, if the member has them.
     pub(super) observer: OnceCell<Observer>,
+    /// The follower, if the member is a shadow.
+    pub(super) shadow: OnceCell<Arc<dyn ShadowLink>>,
     /// Stores, with the generation at which they were read.
     cached_stores: RefCell<(u64, StoreHandles)>,
     clock: Clock,
@@ -152,6 +155,7 @@ impl Context {
             watch_driver: watch,
             kept_values: tokio::sync::Semaphore::new(1000),
             observer: OnceCell::new(),
+            shadow: OnceCell::new(),
             cached_stores: RefCell::new((generation, current)),
             clock,
             leader_watchdog: LeaderWatchdog::default(),
@@ -306,8 +310,29 @@ impl Context {
             .authorize(identity, Stage::Door, &operation, |_| keys.clone())?)
     }
 
-    /// Waits until reads of the local store are linearizable with respect to this call.
+    /// Returns true if the member knows a leader. That of a shadow's data is the leader of its source.
+    pub(crate) fn has_leader(&self) -> bool {
+        self.handles.view.leader().0 != 0
+            && !self.shadow.get().is_some_and(|link| link.is_cut_off())
+    }
+
+    /// Returns true if a linearizable read of keys need not call [`Self::read_index`].
+    pub(crate) fn reads_at_once(&self) -> bool {
+        let view = &self.handles.view;
+        view.reads_are_linearizable() && !view.is_shadow()
+    }
+
+    /// Waits until reads of the keys are linearizable with respect to this call.
     pub(crate) async fn read_index(&self) -> Result<(), Status> {
+        let Some(link) = self.shadow.get() else {
+            return self.own_read_index().await;
+        };
+        let _wait = TimedWait::begin(self, |notes| &mut notes.read_index);
+        (link.catch_up().await).map_err(|reason| Status::new(Code::Unavailable, reason))
+    }
+
+    /// Waits until this member has applied all that its own cluster had committed at this call.
+    pub(crate) async fn own_read_index(&self) -> Result<(), Status> {
         if self.handles.view.reads_are_linearizable() {
             return Ok(());
         }
@@ -385,11 +410,8 @@ impl Context {
         if self.handles.view.is_behind() {
             self.behind.notify_waiters();
         }
-        self.leader_watchdog.tick(
-            now_ms,
-            self.options.election_timeout_ms,
-            self.handles.view.leader().0 != 0,
-        );
+        self.leader_watchdog
+            .tick(now_ms, self.options.election_timeout_ms, self.has_leader());
     }
 
     /// Returns the time at which [`Context::tick`] has work that cannot wait for the tick of an idle thread.
@@ -398,7 +420,7 @@ impl Context {
             return now_ms;
         }
         let watchers_ms = self.watch_driver.hub.borrow().next_tick_ms();
-        let leader_check_ms = (self.handles.view.leader().0 == 0)
+        let leader_check_ms = (!self.has_leader())
             .then(|| self.leader_watchdog.checked_ms.get() + self.options.election_timeout_ms);
         let due_ms = watchers_ms.into_iter().chain(leader_check_ms);
         due_ms.min().unwrap_or(u64::MAX)

@@ -174,6 +174,9 @@ async fn check_read(context: &Context, is_serializable: bool) -> Result<(), Stri
                 return Err(Status::TIMEOUT);
             }
             context.read_index_through_raft().await?;
+            if context.handles.view.is_shadow() {
+                context.read_index().await?;
+            }
         }
         let range = context.reader().range(&request)?;
         Ok((Message::default(), range.kvs.len()))

@@ -38,7 +38,7 @@ pub(super) fn range(
 ) -> Result<UnaryResponse, Status> {
     let request: pb::RangeRequest = decode(body)?;
     validate::range(&request)?;
-    if (request.serializable || context.handles.view.reads_are_linearizable())
+    if (request.serializable || context.reads_at_once())
         && let Some(identity) = context.try_identity(call)
     {
         let begun = Instant::now();
@@ -278,7 +278,7 @@ fn replicate_txn(
 /// Answers a transaction without writes from the local store, after a read index if it needs one.
 fn read_only_txn(context: &Rc<Context>, call: &Call, request: pb::TxnRequest) -> UnaryResponse {
     let is_local = is_txn_serializable(&request);
-    if (is_local || context.handles.view.reads_are_linearizable())
+    if (is_local || context.reads_at_once())
         && let Some(identity) = context.try_identity(call)
     {
         let begun = Instant::now();

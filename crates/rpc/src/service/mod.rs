@@ -22,6 +22,7 @@ mod range_stream;
 mod read_metrics;
 mod reflection;
 mod route_body;
+mod shadow;
 mod snapshot;
 mod v2;
 mod watch;
@@ -31,6 +32,7 @@ mod watchdog;
 pub use context::ServiceOptions;
 pub use defragment::{DefragmentEvent, DefragmentLog};
 pub use insight::{ConsoleOptions, InsightLink, InsightOptions, MemberError};
+pub use shadow::ShadowLink;
 pub use v2::{FollowerStats, V2Options};
 
 use std::rc::Rc;
@@ -115,6 +117,16 @@ impl Services {
         self
     }
 
+    /// Makes reads wait for the source of a shadow, and serves the calls about it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_shadow(self, link: Option<std::sync::Arc<dyn ShadowLink>>) -> Self {
+        if let Some(link) = link {
+            self.context.shadow.get_or_init(|| link);
+        }
+        self
+    }
+
     /// Returns the paths of all methods and routes, from the tables by which requests are dispatched. Each comes with the path of
     /// the gRPC method that it calls, or else with itself.
     #[doc(hidden)]
@@ -138,7 +150,7 @@ impl Services {
     }
 }
 
-/// Rejects a call if this member is a learner that may not answer it, if its API version is invalid, or if it
+/// Rejects a call if this member is a learner or a shadow that may not answer it, if its API version is invalid, or if it
 /// requires a leader and there is none, or if it needs the cluster and this member is behind. Except in the first two cases, counts the call by its API version. Removes what the
 /// handlers do not need, so that they copy less.
 ///
@@ -156,11 +168,14 @@ fn admit(
     if view.is_restricted_learner() && !is_for_learners(method, body) {
         return Err(Status::NOT_SUPPORTED_FOR_LEARNER);
     }
+    if view.is_shadow() && !shadow::is_served(method, body) {
+        return Err(Status::SHADOW);
+    }
     if version == ClientApiVersion::Invalid {
         return Err(Status::INVALID_CLIENT_API_VERSION);
     }
     context.metrics.client_request(is_stream, &version);
-    if call.metadata.has_leader && view.leader().0 == 0 {
+    if call.metadata.has_leader && !context.has_leader() {
         return Err(Status::NO_LEADER);
     }
     if view.is_behind() && call.insight.is_none() && behind::needs_cluster(method, body) {

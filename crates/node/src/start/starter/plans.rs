@@ -58,6 +58,9 @@ impl Round<'_> {
                 Err(error) => Next::Wait(format!("{UNREAD_ARCHIVE}: {error}")),
             }),
             Plan::Restore => self.restore(reading),
+            Plan::CopySource => self.copy_source(),
+            Plan::InstallCopy => self.install_copy(reading),
+            Plan::RaiseRevision => self.raise_revision(reading),
             Plan::NoteLoss => self.note_loss(&reading.facts),
             Plan::SetAside(fate) => self.set_aside(fate, &reading.facts),
             Plan::Repair(_) => Ok(self.repair(&decision, &reading.facts)),
@@ -350,6 +353,8 @@ impl Round<'_> {
                 Start::Restart | Start::Found { .. } => Vec::new(),
             },
             is_forced,
+            shadow: (reading.facts.shadow.record.clone())
+                .filter(|record| record.promotion.is_none()),
             leader_within_ms: decision.leader_within_ms,
             metrics,
         })))

@@ -3,7 +3,10 @@ use std::path::Path;
 
 use super::*;
 
-/// Calls `visit` with every combination of the inputs.
+/// Number of the rows for a shadow. They depend on no other input, and have a test of their own.
+const SHADOW_ROWS: usize = 5;
+
+/// Calls `visit` with every combination of the other inputs.
 #[rustfmt::skip]
 fn for_all(mut visit: impl FnMut(&Situation)) {
     use {Content as C, Force as F, Initial as I, Last as L, Place as P};
@@ -27,6 +30,7 @@ fn for_all(mut visit: impl FnMut(&Situation)) {
             last: take(n, &lasts), content: take(n, &contents), is_lost: take(n, &flag), has_room: take(n, &flag),
             initial: take(n, &initials), restores: take(n, &flag), force: take(n, &forces), repair: take(n, &repairs),
             rejoin: take(n, &rejoins), others: take(n, &others), standing: take(n, &standings), place: take(n, &places),
+            shadow: Shadowing::Settled,
         };
         if number > 0 {
             return;
@@ -165,7 +169,74 @@ fn every_combination_has_a_safe_plan_that_changes_only_on_purpose() {
             changes.insert(purpose);
         }
     });
-    assert_eq!((reached.len(), changes.len()), (ROWS.len() + 1, 5));
+    assert_eq!(
+        (reached.len(), changes.len()),
+        (ROWS.len() + 1 - SHADOW_ROWS, 5)
+    );
+}
+
+#[test]
+fn only_an_empty_member_becomes_a_shadow_and_only_a_promotion_ends_that() {
+    use quorate_shadow::{Promotion, Record};
+    use {Content as C, Plan as P};
+
+    use crate::data_dir::{Facts, ShadowFiles};
+    use crate::start::{Flags, Now, Planner};
+    let files = |promotion: Option<bool>, has_snapshot| {
+        let promotion = promotion.map(|needs_bump| Promotion {
+            revision: 5,
+            needs_bump,
+        });
+        ShadowFiles {
+            has_record: true,
+            record: Some(Record {
+                promotion,
+                ..Record::default()
+            }),
+            has_snapshot,
+        }
+    };
+    let (none, damaged) = (
+        ShadowFiles::default,
+        ShadowFiles {
+            has_record: true,
+            ..ShadowFiles::default()
+        },
+    );
+    let (no_shadow, shadow) = (P::Refuse(Refusal::NoShadow), P::Refuse(Refusal::Shadow));
+    // The plans with the flag, and without it.
+    for (content, shadow, plans) in [
+        (C::Empty, none(), [P::CopySource, P::Ask]),
+        (C::Etcd, none(), [no_shadow, P::TakeOver]),
+        (C::Data, none(), [no_shadow, P::Ask]),
+        (C::Unused, none(), [no_shadow, P::Ask]),
+        (C::Empty, files(None, true), [P::InstallCopy, shadow]),
+        (C::Empty, files(None, false), [P::CopySource, shadow]),
+        (C::Data, files(None, true), [P::InstallCopy, shadow]),
+        (C::Data, files(None, false), [P::Ask, shadow]),
+        (C::Data, damaged, [shadow, shadow]),
+        (C::Data, files(Some(true), false), [P::RaiseRevision; 2]),
+        (C::Data, files(Some(false), true), [P::Ask; 2]),
+    ] {
+        let facts = Facts {
+            content,
+            shadow,
+            ..Facts::default()
+        };
+        let plan = |shadows| {
+            Planner::default()
+                .decide(
+                    &Flags {
+                        shadows,
+                        ..Flags::default()
+                    },
+                    &facts,
+                    Now { ms: 0, unix_ms: 0 },
+                )
+                .plan
+        };
+        assert_eq!([true, false].map(plan), plans, "{facts:?}");
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@ use bytes::Bytes;
 use quorate_core::Author;
 use quorate_frontend::{Call, InsightMethod, Method};
 use quorate_insight::audit::{AuditLog, KEY_BYTES_MAX, KEYS_MAX, Level, Line};
-use quorate_insight::operator::DeletedKeysRequest;
+use quorate_insight::operator::{DeletedKeysRequest, ShadowPromoteRequest};
 use quorate_insight::text::{escape_start, range_text};
 use quorate_insight::traffic::address_text;
 use quorate_proto::etcdserverpb as pb;
@@ -95,6 +95,11 @@ pub(super) fn write_line(
             let request = prost::Message::decode(observed.body.clone());
             let request: DeletedKeysRequest = request.unwrap_or_default();
             escape_start(&request.prefix, KEY_BYTES_MAX)
+        }
+        _ if observed.call.insight == Some(InsightMethod::ShadowPromote) => {
+            let request = prost::Message::decode(observed.body.clone());
+            let request: ShadowPromoteRequest = request.unwrap_or_default();
+            format!("force={}", request.force)
         }
         _ if own.is_some() => prost::Message::decode(observed.body.clone()).map_or_else(
             |_| String::new(),

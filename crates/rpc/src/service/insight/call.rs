@@ -114,7 +114,7 @@ impl ObservedCall {
             .observer
             .get()
             .and_then(|observer| observer.insight.audit.as_ref());
-        let is_audited = audit.is_some_and(|log| level_of(method) <= log.level);
+        let is_audited = audit.is_some_and(|log| level_of(method, call.insight) <= log.level);
         Self {
             user: if is_audited {
                 name_of_caller(context.auth(), context.now_ms(), &call)
@@ -198,11 +198,12 @@ impl ObservedCall {
         let is_slow = is_counted
             && self.may_be_slow(&observer.insight, took, permit.is_some())
             && !self.lacks_rights(result.err());
+        let level = level_of(self.method, self.call.insight);
         let log = observer
             .insight
             .audit
             .as_ref()
-            .filter(|log| level_of(self.method) <= log.level)
+            .filter(|log| level <= log.level)
             .filter(|_| !(self.notes.has_changed && result.is_ok()));
         if weight.is_none() && !is_slow && log.is_none() {
             return;
@@ -211,7 +212,10 @@ impl ObservedCall {
         let succeeded = head
             .filter(|_| self.method == Method::KvTxn)
             .map(|head| head.number != 0);
-        let request = Described::new(self.method, &self.body, succeeded, &self.notes.outcomes);
+        let mut request = Described::new(self.method, &self.body, succeeded, &self.notes.outcomes);
+        if self.call.insight.is_some() {
+            request.level = level;
+        }
         let result = result.map_or_else(Status::message, |_| "ok");
         if let Some(weight) = weight {
             let shares = request.shares(&mut counts);

@@ -292,7 +292,7 @@ impl Cluster for Caller<'_> {
 
     async fn glance(&self) -> Report {
         let (context, view) = (self.context, &self.context.handles.view);
-        let read = tokio::time::timeout(READ_TIMEOUT, context.read_index());
+        let read = tokio::time::timeout(READ_TIMEOUT, context.own_read_index());
         let fails_reads = view.leader().0 != 0 && read.await.is_err();
         let insight = context.observer.get().map(|observer| &observer.insight);
         let own = insight.map(|insight| own_activity(context, insight, ActivityRequest::Health));

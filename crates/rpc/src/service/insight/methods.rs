@@ -27,6 +27,7 @@ use serde_json::to_string;
 use super::{ActivityCalls, MemberError, Observer, operator, reserve};
 use crate::service::context::Context;
 use crate::service::maintenance::status_of;
+use crate::service::shadow;
 
 /// Longest time that growth refers to, in milliseconds.
 const GROWTH_WINDOW_MS: u64 = 3_600_000;
@@ -64,8 +65,10 @@ pub(in crate::service) fn serve(
             .observer
             .get()
             .ok_or_else(|| Status::new(Code::Unimplemented, "unknown service quorate.Insight"))?;
+        let authorize =
+            async || context.authorize(&context.identity(&call).await?, &Operation::Maintenance);
         let admit = async || {
-            context.authorize(&context.identity(&call).await?, &Operation::Maintenance)?;
+            authorize().await?;
             reserve(&context, &call, REPORT_VALUES).await
         };
         let (permit, json) = match method {
@@ -98,6 +101,13 @@ pub(in crate::service) fn serve(
             }
             InsightMethod::DeletedKeys => {
                 return operator::deleted_keys(&context, &call, decode(body)?).await;
+            }
+            InsightMethod::ShadowStatus => {
+                return authorize().await.and_then(|()| shadow::status(&context));
+            }
+            InsightMethod::ShadowPromote => {
+                authorize().await?;
+                return shadow::promote(&context, decode(body)?).await;
             }
         };
         Ok(Message::encode(&json.unwrap_or_default()).with_permit(permit))

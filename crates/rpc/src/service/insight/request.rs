@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use bytes::{Buf as _, Bytes};
 use prost::Message as _;
 use prost::encoding::{WireType, decode_key, decode_varint};
-use quorate_frontend::{Message, Method};
+use quorate_frontend::{InsightMethod, Message, Method};
 use quorate_insight::audit::{KEY_BYTES_MAX, Level};
 use quorate_insight::text::escape_start;
 use quorate_insight::traffic::{Counts, Share};
@@ -79,9 +79,10 @@ pub(super) struct Operation {
 }
 
 /// Returns the lowest level of the audit log that may have calls of a method.
-pub(super) fn level_of(method: Method) -> Level {
+pub(super) fn level_of(method: Method, own: Option<InsightMethod>) -> Level {
     use Method as M;
     match method {
+        _ if own == Some(InsightMethod::ShadowPromote) => Level::Admin,
         M::KvPut | M::KvDeleteRange | M::KvTxn | M::LeaseGrant | M::LeaseRevoke => Level::Writes,
         M::LockLock
         | M::LockUnlock
@@ -114,7 +115,7 @@ impl Described {
         outcomes: &[Outcome],
     ) -> Self {
         let mut this = Self {
-            level: level_of(method),
+            level: level_of(method, None),
             ranges: Vec::new(),
             has_deletion: false,
         };

@@ -105,7 +105,9 @@ pub(super) fn start(context: &Rc<Context>, options: &V2Options) -> HttpRoute {
     });
     tokio::task::spawn_local(watch::deliver(api.clone()));
     if options.claim_periodic_work() {
-        tokio::task::spawn_local(expiry::run(api.clone()));
+        if !context.handles.view.is_shadow() {
+            tokio::task::spawn_local(expiry::run(api.clone()));
+        }
         tokio::task::spawn_local(stats::sample(api.clone()));
         tokio::task::spawn_local(old_members::monitor(api.clone()));
         tokio::task::spawn_local(access::warn_of_weak_settings(api.clone()));
@@ -142,6 +144,10 @@ impl Route {
         let clean = clean_path(&path);
         if clean != *path {
             return moved(head, &clean);
+        }
+        if self.0.context.handles.view.is_shadow() && !head.method.is_safe() {
+            let json = serde_json::json!({ "message": Status::SHADOW.message() }).to_string();
+            return response::with_type(403, "application/json", HttpBody::full(json));
         }
         let (api, exchange) = (
             &self.0,

@@ -1,0 +1,189 @@
+//! Options of a shadow. etcd has no such flags.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::error::Error;
+use crate::flag::{Flag, FlagSupport, Kind, flag};
+use crate::flag_set::FlagSet;
+use crate::member_config::{Config, duration};
+use crate::platform::Password;
+
+#[rustfmt::skip]
+pub(crate) const FLAGS: &[Flag] = &[
+    flag("shadow-of", Kind::Text, "", FlagSupport::Supported,
+        "Client URLs of a running cluster, with commas. This member copies it, follows it, and takes no writes."),
+    flag("shadow-cacert", Kind::Text, "", FlagSupport::Supported,
+        "Authorities of that cluster's certificates (default: those of the system)."),
+    flag("shadow-cert", Kind::Text, "", FlagSupport::Supported,
+        "Client certificate for that cluster."),
+    flag("shadow-key", Kind::Text, "", FlagSupport::Supported,
+        "Key of that certificate."),
+    flag("shadow-user", Kind::Text, "", FlagSupport::Supported,
+        "User of that cluster with the role root, as NAME or NAME:PASSWORD."),
+    flag("shadow-password-file", Kind::Text, "", FlagSupport::Supported,
+        "File with the password of that user."),
+    flag("shadow-compare-interval", Kind::Period, "1h", FlagSupport::Supported,
+        "Time between two comparisons of hashes, each of which makes a member of that cluster read all its data; may be none."),
+];
+
+/// Flags that would give a shadow other data, members or users than those of its source.
+const EXCLUDED: [&str; 12] = [
+    "backup-guard",
+    "backup-restore",
+    "discovery-endpoints",
+    "discovery-srv",
+    "force-new-cluster",
+    "initial-snapshot",
+    "join",
+    "rejoin",
+    "root-password",
+    "root-password-file",
+    "set-aside",
+    "survivor",
+];
+const SCHEMES: [&str; 5] = ["", "http", "https", "unix", "unixs"];
+
+/// Options of a shadow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct ShadowOptions {
+    /// **Invariant:** not empty, and all have the same scheme.
+    pub endpoints: Vec<String>,
+    pub cacert: Option<PathBuf>,
+    pub cert: Option<PathBuf>,
+    pub key: Option<PathBuf>,
+    pub user: Option<(String, Password)>,
+    pub compare_interval: Option<Duration>,
+}
+
+impl ShadowOptions {
+    /// Returns `None` without `shadow-of`.
+    pub(crate) fn from_flags(flags: &FlagSet) -> Result<Option<Self>, Error> {
+        if flags.text("shadow-of").is_empty() {
+            return Ok(None);
+        }
+        if let Some(name) = EXCLUDED.into_iter().find(|name| !flags.is_default(name)) {
+            return Err(Error::Invalid(format!(
+                "--{name} cannot be used with --shadow-of; after a promotion, remove --shadow-of"
+            )));
+        }
+        let path = |name| {
+            Some(flags.text(name))
+                .filter(|path| !path.is_empty())
+                .map(PathBuf::from)
+        };
+        let user = match (
+            flags.text("shadow-user").split_once(':'),
+            path("shadow-password-file"),
+        ) {
+            (None, None) if flags.text("shadow-user").is_empty() => None,
+            (Some((name, password)), None) if !name.is_empty() && !password.is_empty() => {
+                Some((name.to_owned(), Password::Text(password.to_owned())))
+            }
+            (None, Some(file)) if !flags.text("shadow-user").is_empty() => {
+                Some((flags.text("shadow-user").to_owned(), Password::File(file)))
+            }
+            _ => {
+                let text = "give --shadow-user NAME with --shadow-password-file, or --shadow-user NAME:PASSWORD";
+                return Err(Error::Invalid(text.to_owned()));
+            }
+        };
+        Ok(Some(Self {
+            endpoints: endpoints(flags.text("shadow-of"))
+                .map_err(|why| Error::Invalid(format!("--shadow-of {why}")))?,
+            cacert: path("shadow-cacert"),
+            cert: path("shadow-cert"),
+            key: path("shadow-key"),
+            user,
+            compare_interval: Some(duration(flags, "shadow-compare-interval"))
+                .filter(|time| !time.is_zero()),
+        }))
+    }
+}
+
+/// Splits a list of endpoints, which has the forms that etcdctl takes.
+fn endpoints(text: &str) -> Result<Vec<String>, &'static str> {
+    let all = text.split(',').map(|url| url.trim().trim_end_matches('/'));
+    let all = Vec::from_iter(all.filter(|url| !url.is_empty()).map(str::to_owned));
+    let schemes = Vec::from_iter(
+        all.iter()
+            .map(|url| url.split_once("://").unwrap_or_default().0),
+    );
+    match schemes.first() {
+        _ if text.contains('@') => Err("takes no password; use --shadow-user"),
+        Some(first) if schemes.iter().any(|scheme| scheme != first) => {
+            Err("has URLs with different schemes")
+        }
+        Some(first) if SCHEMES.contains(first) => Ok(all),
+        _ => Err("takes client URLs, such as https://10.0.0.1:2379"),
+    }
+}
+
+impl Config {
+    /// Returns the options of `--shadow-of`, if that is set.
+    #[doc(hidden)]
+    pub fn shadow(&self) -> Option<&ShadowOptions> {
+        self.observability.shadow.as_ref()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Loaded, load};
+
+    fn options(args: &str) -> Option<ShadowOptions> {
+        match load(
+            ["quorate"]
+                .into_iter()
+                .chain(args.split(' '))
+                .map(Into::into),
+            [],
+        ) {
+            Loaded::Start { config, .. } => config.shadow().cloned(),
+            _ => None,
+        }
+    }
+
+    #[test]
+    fn endpoints_are_read_as_people_type_them() {
+        let read = endpoints(" https://a:2379/, https://b:2379,").unwrap();
+        assert_eq!(read, ["https://a:2379", "https://b:2379"]);
+        assert_eq!(endpoints("a:2379").unwrap(), ["a:2379"]);
+        for wrong in [
+            ",",
+            "etcd://a:1",
+            "https://a:1,http://b:1",
+            "http://root:secret@a:1",
+        ] {
+            assert!(endpoints(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn user_needs_one_password_and_other_sources_of_data_are_refused() {
+        let user = options("--shadow-of=a:1 --shadow-user=root:x:y")
+            .unwrap()
+            .user;
+        assert_eq!(
+            user,
+            Some(("root".to_owned(), Password::Text("x:y".to_owned())))
+        );
+        assert!(options("--shadow-of=a:1 --shadow-user=root --shadow-password-file=f").is_some());
+        for wrong in [
+            "--shadow-user=root",
+            "--shadow-password-file=f",
+            "--shadow-user=root:x --shadow-password-file=f",
+            "--rejoin",
+            "--force-new-cluster",
+            "--root-password=x",
+        ] {
+            assert_eq!(
+                options(&format!("--shadow-of=a:1 {wrong}")),
+                None,
+                "{wrong}"
+            );
+        }
+    }
+}

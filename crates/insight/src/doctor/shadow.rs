@@ -1,0 +1,100 @@
+//! The doctor's check of a shadow.
+use super::{Examined, Report, age};
+use crate::Metrics;
+
+const LAG_S_MAX: f64 = 10.0;
+const STATUS: &str = "shadow status";
+
+/// The limits of a trial with a shadow.
+pub const SHADOW_PROVES: &str = "A shadow shows that Quorate holds the same data, at which size, and that it keeps up with the writes. \
+    It gets none of the source's reads and has no consensus, so it shows nothing about latency or CPU time.";
+
+impl Examined {
+    /// Returns its state if it is a shadow.
+    pub(super) fn shadow_state(&self) -> Option<String> {
+        let mut states = self.metrics.as_ref()?.series("quorate_shadow_state");
+        states
+            .find(|(_, value)| *value > 0.0)
+            .map(|(labels, _)| labels.concat())
+    }
+}
+
+impl Report {
+    pub(super) fn check_shadow(&mut self, examined: &Examined, metrics: &Metrics, now_s: f64) {
+        let Some(state) = examined.shadow_state() else {
+            return;
+        };
+        self.is_shadow = true;
+        let value = |name| metrics.value(name).unwrap_or(0.0);
+        let (lag_s, revisions) = (
+            value("quorate_shadow_lag_seconds"),
+            value("quorate_shadow_lag_revisions"),
+        );
+        let (who, old) = (Some(examined), age(lag_s));
+        match &state[..] {
+            "stopped" => {
+                let problem = format!("The shadow has stopped following its source, and keeps its data, which is {old} old.");
+                let remedy = "find out which of the two has the right data";
+                self.add("shadow", who, problem, remedy).critical().run(STATUS);
+            }
+            "following" | "promoting" if lag_s <= LAG_S_MAX => self.notes.push(format!(
+                "The shadow had all writes of its source {lag_s:.1} s ago, and lacks {revisions} revisions."
+            )),
+            state => {
+                let problem = format!("the shadow is {state}, and its data is {old} old");
+                self.add("shadow", who, problem, "see the cause").run(STATUS);
+            }
+        }
+        let compared = match value("quorate_shadow_comparison_last_time_seconds") {
+            0.0 => "hashes of the shadow and its source were not found equal yet".to_owned(),
+            time_s => format!(
+                "hashes of the shadow and its source were equal {} ago (comparisons: {})",
+                age(now_s - time_s),
+                value("quorate_shadow_comparisons_total")
+            ),
+        };
+        match value("quorate_shadow_comparison_overdue") > 0.0 && state == "following" {
+            true => self
+                .add(
+                    "shadow",
+                    who,
+                    format!("a comparison is overdue: the {compared}"),
+                    "see the cause",
+                )
+                .run(STATUS),
+            false => self.notes.push(format!("The {compared}.")),
+        }
+        self.notes.push(SHADOW_PROVES.to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Severity;
+    use super::super::tests::{NOW_S, member};
+    use super::*;
+
+    #[test]
+    fn shadow_is_healthy_only_while_it_follows_closely_and_compares() {
+        for (state, lag_s, overdue, severity) in [
+            ("following", 0.3, 0, Severity::Ok),
+            ("following", 30.0, 0, Severity::Warning),
+            ("following", 0.3, 1, Severity::Warning),
+            ("disconnected", 0.3, 0, Severity::Warning),
+            ("copying", 30.0, 0, Severity::Warning),
+            ("stopped", 0.3, 0, Severity::Critical),
+        ] {
+            let metrics = format!(
+                "quorate_shadow_state{{state=\"other\"}} 0\nquorate_shadow_state{{state=\"{state}\"}} 1\n\
+                 quorate_shadow_lag_seconds {lag_s}\nquorate_shadow_comparison_overdue {overdue}"
+            );
+            let mut shadow = member(1, &metrics);
+            shadow.fails_reads = state != "following";
+            let report = Report::of(&[shadow], NOW_S);
+            let verdict = report.verdict();
+            assert_eq!(verdict.severity, severity, "{state} {lag_s} {overdue}");
+            assert!(verdict.text.contains("shadow"), "{}", verdict.text);
+            assert!(report.findings.iter().all(|found| found.check == "shadow"));
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The member of a shadow, as its follower writes and reads it.
+use quorate_core::{ApplyResult, Handles, Proposal, Request, Submission, SubmitResult, Token};
+use quorate_proto::LeaseId;
+use quorate_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
+
+use crate::local_client::LocalClient;
+
+/// Most requests that are submitted together.
+const SUBMITTED_MAX: usize = 4_096;
+
+#[derive(Clone)]
+pub(super) struct Copy {
+    pub(super) handles: Handles,
+    pub(super) client: LocalClient,
+}
+
+impl Copy {
+    /// Proposes requests as root. Returns their results up to the first failure, at least.
+    pub(super) async fn write(&self, mut requests: Vec<Request>) -> Vec<Result<i64, String>> {
+        let mut results = Vec::new();
+        while !requests.is_empty() && results.iter().all(Result::is_ok) {
+            let identity = self.handles.auth.root_identity();
+            let part = requests
+                .drain(..requests.len().min(SUBMITTED_MAX))
+                .map(|request| {
+                    let identity = identity.clone();
+                    move |token| {
+                        Submission::Propose(Proposal {
+                            token,
+                            request,
+                            raw: None,
+                            identity,
+                        })
+                    }
+                });
+            results.extend(self.client.request_all(part).await.into_iter().map(
+                |result| match result {
+                    SubmitResult::Applied(ApplyResult::Txn(txn)) => Ok(txn.revision),
+                    SubmitResult::Failed(error) => Err(error.to_string()),
+                    _ => Ok(0),
+                },
+            ));
+        }
+        results
+    }
+
+    /// Passes an empty transaction through the log, behind all earlier writes, and ends the alarms. Returns the ids of the leases.
+    pub(super) async fn settle(&self) -> Result<Vec<i64>, String> {
+        let alarms = self.handles.view.alarms();
+        let disarm = alarms.iter().map(|alarm| {
+            let action = AlarmAction::Deactivate.into();
+            Request::Alarm(pb::AlarmRequest {
+                action,
+                member_id: alarm.member_id,
+                alarm: alarm.alarm,
+            })
+        });
+        let requests = disarm.chain([Request::Txn(pb::TxnRequest::default())]);
+        self.write(requests.collect())
+            .await
+            .into_iter()
+            .try_for_each(|result| result.map(drop))?;
+        match self
+            .client
+            .request(|token| Submission::LeaseLeases { token })
+            .await
+        {
+            SubmitResult::LeaseLeases(ids) => Ok(ids.into_iter().map(|id| id.0).collect()),
+            other => Err(format!("the leases cannot be listed: {other:?}")),
+        }
+    }
+
+    /// Returns those of the leases that are known to have no keys.
+    pub(super) async fn unused(&self, ids: Vec<i64>) -> Vec<i64> {
+        let ask = |id: i64| {
+            move |token: Token| Submission::LeaseKeys {
+                token,
+                id: Some(LeaseId(id)),
+            }
+        };
+        let results = self.client.request_all(ids.iter().copied().map(ask)).await;
+        let is_unused = |result: &SubmitResult| matches!(result, SubmitResult::LeaseKeys(keys) if keys.is_empty());
+        ids.into_iter()
+            .zip(results)
+            .filter(|(_, result)| is_unused(result))
+            .map(|(id, _)| id)
+            .collect()
+    }
+}

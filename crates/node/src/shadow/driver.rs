@@ -1,0 +1,451 @@
+//! The thread `shadow`: passes events to the follower, and performs its actions.
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_core::{Handles, Quota, humanized};
+use quorate_disk::{Disk, RealDisk};
+use quorate_insight::events::Kind;
+use quorate_insight::operator::ShadowPromoteResponse;
+use quorate_insight::text::escape;
+use quorate_net::Clock;
+use quorate_shadow::{
+    Accounts, Action, Download, End, Event, Follower, Now, Options, Purpose, Record, State,
+    Verdict, judge,
+};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::task::{JoinSet, LocalSet, spawn_blocking};
+use tokio::time::MissedTickBehavior;
+
+use super::copy::Copy;
+use super::source::Source;
+use super::{PromoteRequest, Shadow, Shared, download, files, report};
+use crate::config::{Config, MemoryBudgets, ShadowOptions};
+use crate::crate_options::{ms, unix_time_ms};
+use crate::insight::SharedInsight;
+use crate::peers::Monitor;
+use crate::restore::REVISION_BUMP;
+use crate::start::plain_disk;
+
+const TICK: Duration = Duration::from_millis(100);
+/// Largest size of the revisions that wait, in bytes. The log takes an entry of that size.
+const QUEUE_BYTES_MAX: usize = 256 << 20;
+
+/// Parts of the node that the follower needs.
+pub(crate) struct StartArgs<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) budgets: &'a MemoryBudgets,
+    pub(crate) handles: &'a Handles,
+    pub(crate) monitor: &'a Monitor,
+    pub(crate) clock: Clock,
+    /// Called when the member must stop in order, and start again.
+    pub(crate) on_end: Box<dyn Fn() + Send>,
+}
+
+/// The running follower. Dropping it ends its thread.
+pub(crate) struct Running {
+    pub(crate) handle: Shadow,
+    /// The record at the start.
+    pub(crate) record: Record,
+    stop: oneshot::Sender<()>,
+    /// The record at the end of the thread.
+    last: std::sync::mpsc::Receiver<Record>,
+    place: (Arc<dyn Disk>, PathBuf),
+}
+
+/// The part of the driver that can be sent to its thread.
+struct Parts {
+    shared: Arc<Shared>,
+    follower: Follower,
+    options: ShadowOptions,
+    message_bytes: usize,
+    copy: Copy,
+    quota: Quota,
+    insight: SharedInsight,
+    clock: Clock,
+    place: (Arc<dyn Disk>, PathBuf),
+    on_end: Box<dyn Fn() + Send>,
+}
+
+struct Driver {
+    parts: Parts,
+    source: Rc<Source>,
+    /// Number of the connections so far.
+    turn: usize,
+    /// Calls of the source, which end with their connection.
+    calls: JoinSet<Event>,
+    /// The task of the watch, and its responses.
+    watch: Option<(JoinSet<()>, mpsc::Receiver<Event>)>,
+    /// Work on the copy, and downloads.
+    work: JoinSet<Event>,
+    /// Held by the download that uses the temporary file. One that may replace the copy keeps it.
+    download: Rc<tokio::sync::Mutex<Option<download::Download>>>,
+    promotion: Option<oneshot::Sender<Result<ShadowPromoteResponse, String>>>,
+    /// The state and the reason that were logged last.
+    logged: (State, String),
+    end: Option<End>,
+}
+
+impl Running {
+    /// Starts the thread. Its requests wait until the raft loop runs.
+    pub(super) fn start(
+        options: &ShadowOptions,
+        record: Record,
+        args: StartArgs<'_>,
+    ) -> std::io::Result<Self> {
+        let follower_options = Options {
+            queue_bytes: args.budgets.log.min(QUEUE_BYTES_MAX),
+            compare_interval_ms: options.compare_interval.map(ms),
+            logs_in: options.user.is_some(),
+        };
+        let follower = Follower::new(follower_options, record.clone(), now(args.clock));
+        let (promotions, requests) = mpsc::channel(1);
+        let shared = Arc::new(Shared {
+            progress: watch::Sender::new(follower.progress()),
+            read: Notify::new(),
+            promotions,
+            status: Mutex::default(),
+            compare_interval: options.compare_interval,
+        });
+        let place = (plain_disk(args.config), args.config.data_dir.clone());
+        let parts = Parts {
+            shared: shared.clone(),
+            follower,
+            options: options.clone(),
+            message_bytes: follower_options.message_bytes(),
+            copy: Copy {
+                handles: args.handles.clone(),
+                client: args.monitor.local_client.clone(),
+            },
+            quota: Quota::new(args.handles.live.backend(), args.config.quota_backend_bytes),
+            insight: args.monitor.insight.clone(),
+            clock: args.clock,
+            place: place.clone(),
+            on_end: args.on_end,
+        };
+        parts.publish_status();
+        // A crash may have left it.
+        let _ = RealDisk.remove_file(&files::temporary_snapshot(&place.1));
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let ((stop, stopped), (record_sender, last)) =
+            (oneshot::channel(), std::sync::mpsc::channel());
+        args.monitor.workers.spawn("shadow", move || {
+            let record = LocalSet::new().block_on(&runtime, async {
+                Driver::new(parts).run(requests, stopped).await
+            });
+            let _ = record_sender.send(record);
+        })?;
+        Ok(Self {
+            handle: Shadow(shared),
+            record,
+            stop,
+            last,
+            place,
+        })
+    }
+
+    /// Ends the follower. The returned function stores its last record, and must be called only once the database is flushed: a
+    /// promotion that is stored makes the next start compact what the log would repeat.
+    pub(crate) fn stop(self) -> impl FnOnce() {
+        drop(self.stop);
+        let (record, (disk, dir)) = (self.last.recv().ok(), self.place);
+        move || {
+            if let Some(Err(error)) = record.map(|record| files::store(&*disk, &dir, &record)) {
+                tracing::error!(%error, "cannot store the state of the shadow");
+            }
+        }
+    }
+}
+
+fn now(clock: Clock) -> Now {
+    Now {
+        ms: clock.now_ms(),
+        unix_ms: unix_time_ms(),
+    }
+}
+
+impl Parts {
+    fn publish_status(&self) {
+        let stores = self.copy.handles.live.current();
+        *self.shared.status.lock() =
+            report::status(&self.follower, &self.options, &stores, &self.quota);
+    }
+}
+
+impl Driver {
+    fn new(parts: Parts) -> Self {
+        Self {
+            source: Rc::new(Source::new(&parts.options, 0, parts.message_bytes)),
+            parts,
+            turn: 0,
+            calls: JoinSet::new(),
+            watch: None,
+            work: JoinSet::new(),
+            download: Rc::default(),
+            promotion: None,
+            logged: (State::Disconnected, String::new()),
+            end: None,
+        }
+    }
+
+    /// Runs until it is `stopped`, and returns the record that the next start goes by.
+    async fn run(
+        mut self,
+        mut requests: mpsc::Receiver<PromoteRequest>,
+        mut stopped: oneshot::Receiver<()>,
+    ) -> Record {
+        let mut ticks = tokio::time::interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let watched = async { self.watch.as_mut()?.1.recv().await };
+            let event = tokio::select! {
+                _ = &mut stopped => break,
+                Some(event) = watched => event,
+                Some(joined) = self.calls.join_next() => unwrap_task(joined),
+                Some(joined) = self.work.join_next() => unwrap_task(joined),
+                () = self.parts.shared.read.notified() => Event::Read,
+                Some(request) = requests.recv() => self.take_promotion(request),
+                _ = ticks.tick() => match self.promotion.take_if(|reply| reply.is_closed()) {
+                    Some(_) => Event::CancelPromotion,
+                    None => Event::Tick,
+                },
+            };
+            self.handle(event);
+        }
+        let promotion = match self.end {
+            Some(End::Promote(promotion)) => Some(promotion),
+            _ => None,
+        };
+        Record {
+            promotion,
+            ..self.parts.follower.record().clone()
+        }
+    }
+
+    fn handle(&mut self, event: Event) {
+        let is_frequent = matches!(event, Event::Watched(_) | Event::Written(_) | Event::Read);
+        let parts = &mut self.parts;
+        let actions =
+            parts
+                .follower
+                .handle(now(parts.clock), event, &parts.copy.handles.live.reader());
+        let progress = parts.follower.progress();
+        (parts.shared.progress)
+            .send_if_modified(|old| std::mem::replace(old, progress) != progress);
+        actions.into_iter().for_each(|action| self.perform(action));
+        if !is_frequent {
+            self.parts.publish_status();
+            self.log_state();
+        }
+    }
+
+    fn perform(&mut self, action: Action) {
+        let (source, copy) = (self.source.clone(), self.parts.copy.clone());
+        match action {
+            Action::Call(call) => spawn(&mut self.calls, async move {
+                source
+                    .call(call)
+                    .await
+                    .map_or_else(Event::Failed, Event::Replied)
+            }),
+            Action::Watch {
+                revision,
+                has_fragments,
+            } => {
+                let ((sender, events), mut task) = (mpsc::channel(1), JoinSet::new());
+                task.spawn_local(async move {
+                    let end = source.watch(revision, has_fragments, &sender).await;
+                    let _ = sender.send(end).await;
+                });
+                self.watch = Some((task, events));
+            }
+            Action::CloseWatch => self.watch = None,
+            Action::Disconnect => {
+                (self.calls, self.watch, self.turn) = (JoinSet::new(), None, self.turn + 1);
+                self.source = Rc::new(Source::new(
+                    &self.parts.options,
+                    self.turn,
+                    self.parts.message_bytes,
+                ));
+            }
+            Action::Download(purpose) => self.download(purpose),
+            Action::Settle => spawn(&mut self.work, async move {
+                Event::Settled(copy.settle().await)
+            }),
+            Action::Write(requests) => spawn(&mut self.work, async move {
+                Event::Written(copy.write(requests).await)
+            }),
+            Action::FindUnused(ids) => spawn(&mut self.work, async move {
+                Event::Unused(copy.unused(ids).await)
+            }),
+            Action::Hash(revision) => {
+                let hash = move || Event::Hashed(copy.handles.live.reader().hash_kv(revision).ok());
+                self.work.spawn_blocking(hash);
+            }
+            Action::Store(record) => {
+                if let Err(error) = files::store(&*self.parts.place.0, &self.parts.place.1, &record)
+                {
+                    tracing::warn!(%error, "cannot store the state of the shadow");
+                }
+            }
+            Action::Refuse(reason) => {
+                drop(self.promotion.take().map(|reply| reply.send(Err(reason))))
+            }
+            Action::End(end) => self.finish(end),
+        }
+    }
+
+    fn download(&mut self, purpose: Purpose) {
+        tracing::info!(purpose = ?purpose, "fetching a snapshot of the source");
+        let (parts, slot, turn) = (&self.parts, self.download.clone(), self.turn);
+        let (options, stores) = (parts.options.clone(), parts.copy.handles.live.current());
+        let (
+            dir,
+            Record {
+                cluster_id, origin, ..
+            },
+        ) = (parts.place.1.clone(), parts.follower.record().clone());
+        let fetch = async move {
+            let mut slot = slot.lock().await;
+            let mut file = download::Download::new(&dir);
+            let copies = if purpose == Purpose::Data { 2 } else { 1 };
+            file.receive(&options, turn, Some(cluster_id), copies)
+                .await?;
+            let read = move || {
+                let image = file.open()?;
+                let read = match purpose {
+                    Purpose::Data => judge(&image, origin, &stores.reader).map(Download::Data),
+                    Purpose::Accounts => Accounts::of_backend(&stores.backend).and_then(|own| {
+                        Ok(Download::Accounts {
+                            own,
+                            source: Accounts::of_image(&image)?,
+                        })
+                    }),
+                };
+                Ok::<_, String>((read.map_err(|error| error.to_string())?, file))
+            };
+            let (read, file) = unwrap_task(spawn_blocking(read).await)?;
+            *slot = matches!(read, Download::Data(Verdict::Continues)).then_some(file);
+            Ok(read)
+        };
+        spawn(&mut self.work, async move {
+            Event::Downloaded(purpose, fetch.await)
+        });
+    }
+
+    /// Returns the event for a request, or a tick if it is refused at once.
+    fn take_promotion(&mut self, (is_forced, reply): PromoteRequest) -> Event {
+        let quota = &self.parts.quota;
+        let refusal = if self.end.is_some() {
+            "the shadow is being restarted; see `quoratectl shadow status`, and try again"
+                .to_owned()
+        } else if self.promotion.is_some() && !is_forced {
+            "another promotion is under way".to_owned()
+        } else if !quota.check_room(1) {
+            let limit = humanized(quota.limit_bytes().unwrap_or(0).unsigned_abs());
+            format!(
+                "the data exceeds the quota of {limit}, so each write would fail; start the shadow with a higher --quota-backend-bytes"
+            )
+        } else {
+            if let Some(earlier) = self.promotion.replace(reply) {
+                let _ = earlier.send(Err("a forced promotion has taken its place".to_owned()));
+            }
+            return Event::Promote { is_forced };
+        };
+        let _ = reply.send(Err(refusal));
+        Event::Tick
+    }
+
+    fn finish(&mut self, end: End) {
+        // The caller of a promotion asks for the status next.
+        self.parts.publish_status();
+        let text = match end {
+            End::Replace => {
+                if let Err(error) = files::accept_snapshot(&self.parts.place.1) {
+                    tracing::error!(%error, "cannot keep the snapshot of the source");
+                }
+                format!(
+                    "the shadow takes a new copy of its source: {}",
+                    self.parts.follower.reason()
+                )
+            }
+            End::Promote(promotion) => {
+                let bump = if promotion.needs_bump {
+                    REVISION_BUMP.cast_signed()
+                } else {
+                    0
+                };
+                let response = ShadowPromoteResponse {
+                    copied_revision: promotion.revision,
+                    revision: promotion.revision.saturating_add(bump),
+                    age_ms: unix_time_ms()
+                        .saturating_sub(self.parts.follower.record().complete_unix_ms),
+                };
+                drop(self.promotion.take().map(|reply| reply.send(Ok(response))));
+                let how = if promotion.needs_bump {
+                    "by force"
+                } else {
+                    "as planned"
+                };
+                format!(
+                    "the shadow is promoted {how}, after revision {}",
+                    promotion.revision
+                )
+            }
+        };
+        tracing::warn!("{text}");
+        self.record_event(&text);
+        self.end = Some(end);
+        (self.parts.on_end)();
+    }
+
+    fn log_state(&mut self) {
+        let (state, reason) = (self.parts.follower.state(), self.parts.follower.reason());
+        if (self.logged.0, &self.logged.1[..]) == (state, reason) || self.end.is_some() {
+            return;
+        }
+        match state {
+            State::Following | State::Promoting => tracing::info!("the shadow follows its source"),
+            State::Disconnected => tracing::warn!(
+                reason,
+                "the shadow does not follow its source, and tries again"
+            ),
+            State::Copying => tracing::warn!(reason, "the shadow needs a new copy of its source"),
+            State::Stopped => {
+                tracing::error!(
+                    reason,
+                    "the shadow has stopped following its source, and keeps its data"
+                );
+                self.record_event(&format!(
+                    "the shadow has stopped following its source: {reason}"
+                ));
+            }
+        }
+        self.logged = (state, reason.to_owned());
+    }
+
+    fn record_event(&self, text: &str) {
+        (self.parts.insight.recorder).add(
+            Kind::Shadow,
+            String::new(),
+            escape(text.as_bytes()),
+            String::new(),
+        );
+    }
+}
+
+/// Runs a task. It is boxed, so that tokio's code is compiled once for all of them.
+fn spawn(tasks: &mut JoinSet<Event>, task: impl Future<Output = Event> + 'static) {
+    let task: Pin<Box<dyn Future<Output = Event>>> = Box::pin(task);
+    tasks.spawn_local(task);
+}
+
+/// Returns the result of a task that nobody has aborted, or goes on with its panic.
+fn unwrap_task<T>(joined: Result<T, tokio::task::JoinError>) -> T {
+    joined.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+}

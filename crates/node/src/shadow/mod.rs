@@ -1,0 +1,132 @@
+//! `--shadow-of`: the member follows another cluster. `quorate_shadow` decides, and this module gives it a thread, a client and the log.
+//!
+//! A member is a shadow, or none, from its start to its stop. So a new copy and a promotion each stop it in order, and start it again.
+//!
+//! | file | job |
+//! |---|---|
+//! | `driver.rs` | passes events to the follower, and performs its actions |
+//! | `source.rs` | calls and watches the source |
+//! | `download.rs` | fetches a snapshot |
+//! | `copy.rs` | writes and reads this member |
+//! | `files.rs` | changes the directory between two runs |
+//! | `report.rs` | makes the status and the metrics |
+mod copy;
+mod download;
+mod driver;
+pub(crate) mod files;
+mod report;
+mod source;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_insight::operator::{ShadowPromoteResponse, ShadowStatusResponse};
+use quorate_shadow::{Progress, Record};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+
+pub(crate) use self::download::FirstCopy;
+pub(crate) use self::driver::{Running, StartArgs};
+use crate::config::Config;
+
+/// Longest time for which a linearizable read waits for the source and the copy.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+const STOPPED: &str = "the member stops";
+
+/// A request for the promotion: whether it is forced, and the place for its result.
+type PromoteRequest = (bool, oneshot::Sender<Result<ShadowPromoteResponse, String>>);
+
+/// Handle of a running shadow. Cheap to clone.
+#[derive(Clone)]
+pub struct Shadow(Arc<Shared>);
+
+struct Shared {
+    progress: watch::Sender<Progress>,
+    /// Tells the thread `shadow` that a read waits.
+    read: Notify,
+    promotions: mpsc::Sender<PromoteRequest>,
+    /// The status, without its present time.
+    status: Mutex<ShadowStatusResponse>,
+    compare_interval: Option<Duration>,
+}
+
+impl Shadow {
+    /// Waits until the copy has all writes that the source had when this was called.
+    ///
+    /// # Errors
+    /// The reason why that is not proven.
+    ///
+    /// # Cancel safety
+    /// It can be dropped at any time.
+    pub async fn catch_up(&self) -> Result<(), &'static str> {
+        let mut progress = self.0.progress.subscribe();
+        let sent = progress.borrow().sent;
+        self.0.read.notify_one();
+        let is_decided = progress.wait_for(|now| now.reached > sent || now.is_cut_off);
+        match tokio::time::timeout(READ_TIMEOUT, is_decided).await {
+            Ok(Ok(now)) if now.reached > sent => Ok(()),
+            Ok(_) => Err(
+                "this member is a shadow that does not follow its source now; a serializable read gets its old data",
+            ),
+            Err(_) => Err(
+                "this member is a shadow that is behind its source; a serializable read gets its old data",
+            ),
+        }
+    }
+
+    /// Returns how current the copy is.
+    #[must_use]
+    pub fn progress(&self) -> Progress {
+        *self.0.progress.borrow()
+    }
+
+    /// Decides the promotion. After a success the member stops, and starts again as an ordinary one.
+    ///
+    /// # Errors
+    /// The reason for which it is refused.
+    ///
+    /// # Cancel safety
+    /// Dropping it cancels a promotion that is not decided yet.
+    pub async fn promote(&self, is_forced: bool) -> Result<ShadowPromoteResponse, String> {
+        let (sender, result) = oneshot::channel();
+        // A request that is not taken is dropped with its sender.
+        let _ = self.0.promotions.send((is_forced, sender)).await;
+        result.await.map_err(|_| STOPPED)?
+    }
+}
+
+/// Starts the follower of a member whose directory has the `record` of a shadow.
+pub(crate) fn start(
+    record: Option<Record>,
+    args: StartArgs<'_>,
+) -> std::io::Result<Option<Running>> {
+    let config = args.config;
+    let Some(options) = config.shadow() else {
+        return Ok(None);
+    };
+    let Some(record) = record else {
+        tracing::warn!(
+            "this member was promoted; remove --shadow-of, or it becomes a shadow again if it loses its disk"
+        );
+        return Ok(None);
+    };
+    if options.cert.is_some()
+        && !config.client_tls.options.demands_client_certificate()
+        && !args.handles.auth.is_enabled()
+    {
+        tracing::warn!(
+            "the shadow shows its source a certificate, and demands none from its own clients; all who reach it can read all keys"
+        );
+    }
+    Running::start(options, record, args).map(Some)
+}
+
+/// Checks the files that the flags of a shadow name.
+///
+/// # Errors
+/// The reason why one cannot be used.
+pub fn check_settings(config: &Config) -> Result<(), String> {
+    config
+        .shadow()
+        .map_or(Ok(()), |options| source::settings(options).map(drop))
+}

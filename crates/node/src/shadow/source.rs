@@ -1,0 +1,273 @@
+//! The calls of the source. None of them writes, except for the login.
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_client::{CallError, Client, Credentials, RetryPolicy, Security, Settings};
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_shadow::{AuthState, Call, Event, Found, Probe, Reply, WatchMessage};
+use tokio::sync::{OnceCell, mpsc};
+use tokio::time::Instant;
+
+use crate::config::{Password, ShadowOptions};
+use crate::root_user::read_password;
+
+/// Time limit of a call, and of one that makes the source read all its leases or keys.
+const TIMEOUT: Duration = Duration::from_secs(5);
+const LONG_TIMEOUT: Duration = Duration::from_secs(900);
+/// Flow-control window of a stream in bytes. It allows 160 MB/s at a round trip of 100 ms.
+const WINDOW_BYTES: u32 = 16 << 20;
+
+const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
+/// Beginning of the client's error for a response above its limit.
+const OVERSIZED: &str = "Error, decoded message length too large";
+const FIRST_KEY: Bytes = Bytes::from_static(&[0]);
+
+/// One connection to the source, which the first call opens.
+pub(super) struct Source {
+    options: ShadowOptions,
+    /// Number of the connections before this one.
+    turn: usize,
+    message_bytes: usize,
+    client: OnceCell<Client>,
+}
+
+/// Reads the certificates and the password, and returns the settings of a client.
+///
+/// # Errors
+/// A file cannot be used.
+pub(super) fn settings(options: &ShadowOptions) -> Result<Settings, String> {
+    let (mut security, mut settings) = (Security::default(), Settings::default());
+    security.cacert.clone_from(&options.cacert);
+    security.cert.clone_from(&options.cert);
+    security.key.clone_from(&options.key);
+    settings.tls = (security.load())
+        .map_err(|error| format!("cannot use the certificates for --shadow-of: {error}"))?;
+    if let Some((name, password)) = options.user.clone() {
+        let password = match password {
+            Password::Text(text) => text,
+            Password::File(path) => read_password("--shadow-password-file", &path)?,
+        };
+        settings.credentials = Some(Credentials::Password { name, password });
+    }
+    settings.endpoints.clone_from(&options.endpoints);
+    (settings.dial_timeout, settings.stream_window_bytes) = (TIMEOUT, Some(WINDOW_BYTES));
+    Ok(settings)
+}
+
+impl Source {
+    /// Prepares a connection that begins with the endpoint whose `turn` it is.
+    pub(super) fn new(options: &ShadowOptions, turn: usize, message_bytes: usize) -> Self {
+        Self {
+            options: options.clone(),
+            turn,
+            message_bytes,
+            client: OnceCell::new(),
+        }
+    }
+
+    /// Returns the client. Files are read for each connection, so that they can be replaced.
+    pub(super) async fn client(&self) -> Result<&Client, String> {
+        let connect = || async {
+            let mut settings = settings(&self.options)?;
+            settings
+                .endpoints
+                .rotate_left(self.turn % self.options.endpoints.len());
+            settings.max_response_bytes = self.message_bytes;
+            Client::new(settings)
+                .await
+                .map_err(|error| describe("the login", &error))
+        };
+        self.client.get_or_try_init(connect).await
+    }
+
+    pub(super) async fn call(&self, call: Call) -> Result<Reply, String> {
+        Ok(match call {
+            Call::Probe {
+                key,
+                revision,
+                compacted,
+            } => Reply::Probe(Box::new(Probe {
+                header: self.header().await?,
+                status: self.status().await?,
+                found: self.read(key, revision).await?,
+                has_compacted_revision: match compacted {
+                    Some(revision) => self.read(FIRST_KEY, revision).await? != Found::Compacted,
+                    None => false,
+                },
+            })),
+            Call::Revision => Reply::Revision(self.header().await?),
+            Call::Status => Reply::Status(Box::new(self.status().await?)),
+            Call::IsCompacted(revision) => {
+                Reply::IsCompacted(self.read(FIRST_KEY, revision).await? == Found::Compacted)
+            }
+            Call::Lease(id) => {
+                let request = pb::LeaseTimeToLiveRequest { id, keys: false };
+                let lease: pb::LeaseTimeToLiveResponse = self
+                    .unary("Lease/LeaseTimeToLive", request, TIMEOUT)
+                    .await?;
+                Reply::Lease(id, lease.granted_ttl)
+            }
+            Call::Leases => {
+                let all: pb::LeaseLeasesResponse = self
+                    .unary("Lease/LeaseLeases", pb::LeaseLeasesRequest {}, LONG_TIMEOUT)
+                    .await?;
+                Reply::Leases(all.leases.iter().map(|lease| lease.id).collect())
+            }
+            Call::Auth => {
+                let auth: pb::AuthStatusResponse = self
+                    .unary("Auth/AuthStatus", pb::AuthStatusRequest {}, TIMEOUT)
+                    .await?;
+                Reply::Auth(AuthState {
+                    revision: auth.auth_revision,
+                    is_enabled: auth.enabled,
+                })
+            }
+            Call::Hash(revision) => {
+                let hash = self.at_revision(
+                    "Maintenance/HashKV",
+                    pb::HashKvRequest { revision },
+                    LONG_TIMEOUT,
+                );
+                Reply::Hash(hash.await?.ok())
+            }
+        })
+    }
+
+    /// Returns the header of a linearizable read.
+    pub(super) async fn header(&self) -> Result<pb::ResponseHeader, String> {
+        let request = pb::RangeRequest {
+            key: FIRST_KEY,
+            count_only: true,
+            ..Default::default()
+        };
+        let read: pb::RangeResponse = self.unary("KV/Range", request, TIMEOUT).await?;
+        read.header
+            .ok_or_else(|| "the source has responded without a header".to_owned())
+    }
+
+    async fn status(&self) -> Result<pb::StatusResponse, String> {
+        self.unary("Maintenance/Status", pb::StatusRequest {}, TIMEOUT)
+            .await
+    }
+
+    async fn read(&self, key: Bytes, revision: i64) -> Result<Found, String> {
+        let request = pb::RangeRequest {
+            key,
+            revision,
+            ..Default::default()
+        };
+        Ok(
+            match self
+                .at_revision::<_, pb::RangeResponse>("KV/Range", request, TIMEOUT)
+                .await?
+            {
+                Ok(read) => Found::Key(read.kvs.into_iter().next()),
+                Err(missing) => missing,
+            },
+        )
+    }
+
+    /// Makes a call for a revision that the member may not have.
+    async fn at_revision<Q, A>(
+        &self,
+        method: &str,
+        request: Q,
+        timeout: Duration,
+    ) -> Result<Result<A, Found>, String>
+    where
+        Q: Message + Clone + 'static,
+        A: Message + Default + 'static,
+    {
+        match once(self.client().await?, method, request, timeout).await {
+            Err(error) if error.is(COMPACTED) => Ok(Err(Found::Compacted)),
+            Err(error) if error.is(FUTURE) => Ok(Err(Found::Future)),
+            result => result.map(Ok).map_err(|error| describe(method, &error)),
+        }
+    }
+
+    async fn unary<Q, A>(&self, method: &str, request: Q, timeout: Duration) -> Result<A, String>
+    where
+        Q: Message + Clone + 'static,
+        A: Message + Default + 'static,
+    {
+        let result = once(self.client().await?, method, request, timeout).await;
+        result.map_err(|error| describe(method, &error))
+    }
+
+    /// Watches all keys, and sends the responses to `events`. Returns the event that ends the watch.
+    pub(super) async fn watch(
+        &self,
+        revision: i64,
+        fragment: bool,
+        events: &mpsc::Sender<Event>,
+    ) -> Event {
+        let create = pb::WatchCreateRequest {
+            key: FIRST_KEY,
+            range_end: FIRST_KEY,
+            start_revision: revision,
+            fragment,
+            ..Default::default()
+        };
+        let (sender, requests) = mpsc::channel(1);
+        let _ = sender.try_send(pb::WatchRequest {
+            request_union: Some(RequestUnion::CreateRequest(create)),
+        });
+        let client = match self.client().await {
+            Ok(client) => client,
+            Err(error) => return Event::Failed(error),
+        };
+        let follow = async {
+            let mut responses = client
+                .stream::<_, WatchMessage>("Watch/Watch", requests, true)
+                .await?;
+            while let Some(message) = responses.message().await.map_err(CallError::Status)? {
+                // The receiver ends only together with this task.
+                let _ = events.send(Event::Watched(message)).await;
+            }
+            Ok(())
+        };
+        match follow.await {
+            Ok(()) => Event::Failed("the source has closed the watch".to_owned()),
+            Err(CallError::Status(status)) if status.message().starts_with(OVERSIZED) => {
+                Event::Oversized
+            }
+            Err(error) => Event::Failed(describe("the watch", &error)),
+        }
+    }
+}
+
+/// Makes a call, which is not repeated: the follower probes the source before it trusts another connection.
+async fn once<Q, A>(
+    client: &Client,
+    method: &str,
+    request: Q,
+    timeout: Duration,
+) -> Result<A, CallError>
+where
+    Q: Message + Clone + 'static,
+    A: Message + Default + 'static,
+{
+    let deadline = Some(Instant::now() + timeout);
+    client
+        .call(method, &request, deadline, RetryPolicy::NonRepeatable)
+        .await
+}
+
+pub(super) fn describe(step: &str, error: &CallError) -> String {
+    const NEEDS_ROOT: [&str; 2] = [
+        "etcdserver: permission denied",
+        "etcdserver: user name is empty",
+    ];
+    match error {
+        CallError::NotConnected(cause) => format!("the source cannot be reached: {cause}"),
+        error if NEEDS_ROOT.iter().any(|text| error.is(text)) => {
+            format!(
+                "{step} has failed at the source: {error}; --shadow-user must name a user with the role root"
+            )
+        }
+        error => format!("{step} has failed at the source: {error}"),
+    }
+}

@@ -66,6 +66,8 @@ pub(crate) enum Action {
     Scrub,
     MemberPrune,
     MemberReplace,
+    ShadowPromote,
+    ShadowStatus,
     SnapshotRestore,
     SnapshotSave,
     SnapshotStatus,

@@ -11,6 +11,7 @@ mod healing;
 pub(crate) mod help;
 mod insight;
 pub(crate) mod programs;
+mod shadow;
 mod transfer;
 mod utility;
 mod v2;

@@ -11,6 +11,7 @@ use super::data::DATA;
 use super::flags::{Flag, Kind};
 use super::healing::{DOCTOR, SCRUB};
 use super::insight::{CONSOLE, DU, EVENTS, HISTORY, SLOW};
+use super::shadow::SHADOW;
 use super::transfer::{EXPORT, IMPORT};
 use super::utility::{COMPLETION, HELP, VERSION};
 use super::v2::V2;
@@ -35,9 +36,9 @@ pub(super) static QUORATECTL: Command = Command {
     ..ROOT
 };
 
-const ADDED: [Command; 16] = [
+const ADDED: [Command; 17] = [
     BACKUP, CONSOLE, DATA, DOCTOR, DU, EVENTS, EXPORT, HASH_KV, HISTORY, IMPORT, MIGRATE, ROLLBACK,
-    SCRUB, SLOW, TOP, V2,
+    SCRUB, SHADOW, SLOW, TOP, V2,
 ];
 
 static ALL: [Command; ROOT.children.len() + ADDED.len()] = {

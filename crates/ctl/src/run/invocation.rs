@@ -146,9 +146,15 @@ impl Invocation {
             limit("max-recv-bytes").unwrap_or(settings.max_response_bytes);
         settings.warn = match self.chosen.command().action {
             // They expect failures, such as those of methods that etcd lacks, and report the others themselves.
-            Some(Action::Du | Action::Slow | Action::History | Action::Console | Action::Top) => {
-                |_| {}
-            }
+            Some(
+                Action::Du
+                | Action::Slow
+                | Action::History
+                | Action::Console
+                | Action::Top
+                | Action::ShadowPromote
+                | Action::ShadowStatus,
+            ) => |_| {},
             _ => |warning| log::write("warn", warning.message, warning.fields),
         };
         Ok(settings)

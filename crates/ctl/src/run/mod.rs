@@ -27,6 +27,7 @@ mod retry;
 mod role;
 mod rollback;
 mod scrub;
+mod shadow;
 mod snapshot;
 mod system;
 mod top;
@@ -280,6 +281,8 @@ async fn run(action: Action, invocation: Invocation) -> Outcome {
         Action::Console => insight::console(s).await,
         Action::Doctor => doctor::doctor(s).await,
         Action::Scrub => scrub::scrub(s).await,
+        Action::ShadowPromote => shadow::promote(s).await,
+        Action::ShadowStatus => shadow::status(s).await,
         Action::MemberPrune => member::prune(s).await,
         Action::MemberReplace => replace::replace(s).await,
         Action::Rollback => rollback::rollback(s).await,

@@ -116,7 +116,12 @@ impl Described<'_> {
         let row = |(history, selector): (&&History, String)| {
             let (start, end) = (history.start(), history.end());
             let standing = self.standing.to_string();
+            let source = self
+                .catalog
+                .source_id()
+                .map(|id| format!("shadow of {id:x}"));
             let notes = [
+                (source.is_some(), source.as_deref().unwrap_or_default()),
                 (!standing.is_empty(), &standing[..]),
                 (history.bases[0].closes_gap(), "after a gap"),
                 (is_forked, "one of several branches"),
@@ -159,6 +164,7 @@ impl Described<'_> {
         json!({
             "cluster_id": format!("{:x}", catalog.timeline.cluster_id),
             "timeline": catalog.timeline.id.to_string(),
+            "shadow_of": catalog.source_id().map(|id| format!("{id:x}")),
             "is_newest": self.standing == Standing::Newest,
             "ranges": Value::from_iter(self.ranges.iter().map(range)),
             "bases": catalog.bases.len(),
@@ -214,6 +220,9 @@ impl Described<'_> {
         let mut line = |name: &str, value: String| {
             let _ = writeln!(text, "  {name:<14}{value}");
         };
+        if let Some(id) = catalog.source_id() {
+            line("shadow of:", format!("cluster {id:x}"));
+        }
         if self.standing != Standing::Newest && !self.ranges.is_empty() {
             line("not newest:", self.standing.to_string());
         }

@@ -26,7 +26,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// An archive with its catalog.
 pub(in crate::run) struct Opened {
     pub(super) archive: Archive,
-    pub(super) catalog: Catalog,
+    pub(in crate::run) catalog: Catalog,
     pub(super) selector: Option<Selector>,
     checks_digests: bool,
     disk: Arc<dyn Disk>,

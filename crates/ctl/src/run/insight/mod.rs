@@ -43,7 +43,11 @@ fn from_printed(text: &[u8]) -> Vec<u8> {
 }
 
 /// Prints a result as JSON if that is the format, and otherwise its text.
-fn print_either(s: &Connected, json: impl serde::Serialize, text: impl FnOnce() -> String) {
+pub(super) fn print_either(
+    s: &Connected,
+    json: impl serde::Serialize,
+    text: impl FnOnce() -> String,
+) {
     print(
         match s.printer.format {
             Format::Json => format!("{}\n", serde_json::json!(json)),

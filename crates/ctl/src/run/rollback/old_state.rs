@@ -59,7 +59,7 @@ pub(super) async fn replay(
     let build = move |opened: &Opened| {
         let plan = opened.plan(target, Some(now.cluster_id))?;
         if let Target::Time(time_ms) = target {
-            check_reached(&plan, now)?;
+            check_reached(opened, &plan, now)?;
             let applied_ms = plan.time_ms.unwrap_or(time_ms);
             text.line(understood(time_ms, plan.revision, applied_ms).trim_end());
         }
@@ -71,8 +71,8 @@ pub(super) async fn replay(
 }
 
 /// Fails if a time lies after the end of the archive, unless the cluster has not changed since.
-fn check_reached(plan: &Plan<'_>, now: ResponseHeader) -> Outcome {
-    let is_live = plan.is_newest && plan.history.timeline.cluster_id == now.cluster_id;
+fn check_reached(opened: &Opened, plan: &Plan<'_>, now: ResponseHeader) -> Outcome {
+    let is_live = plan.is_newest && opened.catalog.of(plan.history).is_of(now.cluster_id);
     let (end, current) = (plan.history.end(), now.revision);
     if plan.is_past_end && !(is_live && current == end.revision) {
         let (last, ended) = (end.revision, moment::format(end.time_ms));

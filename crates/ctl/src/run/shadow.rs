@@ -1,0 +1,217 @@
+//! The commands `shadow status` and `shadow promote`.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use prost::Message;
+use quorate_client::{CallError, Deadline, RetryPolicy};
+use quorate_core::humanized;
+use quorate_insight::doctor::SHADOW_PROVES;
+use quorate_insight::operator::{
+    ShadowPromoteRequest, ShadowPromoteResponse, ShadowStatusRequest, ShadowStatusResponse,
+};
+use quorate_insight::query::Failure as QueryFailure;
+use quorate_insight::service::{NO_SHADOW, OPERATOR_PATH};
+use tokio::time::Instant;
+
+use super::Invocation;
+use super::backup::moment;
+use super::insight::print_either;
+use super::invocation::{Connected, to_failure};
+use crate::failure::{Failure, Outcome};
+use crate::go::duration;
+use crate::terminal::escape_name_text;
+
+/// Time limit of a promotion unless `--command-timeout` is given. Both sides hash all their data.
+const PROMOTE_TIMEOUT: Duration = Duration::from_secs(600);
+/// Pause between two looks at a member that restarts.
+const RESTART_POLL: Duration = Duration::from_millis(50);
+
+pub(super) async fn status(invocation: Invocation) -> Outcome {
+    let s = connect(invocation).await?;
+    let status = ask_status(&s, s.deadline()).await.map_err(failure)?;
+    print_either(&s, &status, || describe(&status));
+    match status.state == "following" {
+        true => Ok(()),
+        false => Err(Failure::error("the shadow does not follow its source")),
+    }
+}
+
+pub(super) async fn promote(invocation: Invocation) -> Outcome {
+    let s = connect(invocation).await?;
+    // A member that is out of reach is reported as early as by any command.
+    ask_status(&s, s.deadline()).await.map_err(failure)?;
+    let deadline = match s.flags.is_given("command-timeout") {
+        true => s.deadline(),
+        false => Instant::now().checked_add(PROMOTE_TIMEOUT),
+    };
+    let request = ShadowPromoteRequest {
+        force: s.flags.bool("force"),
+    };
+    let promoted: ShadowPromoteResponse = call(&s, "ShadowPromote", request, deadline)
+        .await
+        .map_err(failure)?;
+    wait_for_restart(&s, deadline).await?;
+    print_either(&s, promoted, || describe_promotion(promoted));
+    Ok(())
+}
+
+async fn connect(invocation: Invocation) -> Outcome<Connected> {
+    if !invocation.args.is_empty() {
+        return Err(Failure::bad_args(
+            "this command takes no argument; name the shadow with --endpoints",
+        ));
+    }
+    invocation.connect().await
+}
+
+async fn call<Q, A>(
+    s: &Connected,
+    method: &str,
+    request: Q,
+    deadline: Deadline,
+) -> Result<A, CallError>
+where
+    Q: Message + Clone + 'static,
+    A: Message + Default + 'static,
+{
+    let path = format!("{OPERATOR_PATH}{method}");
+    s.client
+        .call(&path, &request, deadline, RetryPolicy::NonRepeatable)
+        .await
+}
+
+async fn ask_status(s: &Connected, deadline: Deadline) -> Result<ShadowStatusResponse, CallError> {
+    call(s, "ShadowStatus", ShadowStatusRequest {}, deadline).await
+}
+
+fn failure(error: CallError) -> Failure {
+    match error {
+        CallError::Status(status) if i32::from(status.code()) == QueryFailure::UNIMPLEMENTED => {
+            Failure::error(NO_SHADOW)
+        }
+        CallError::Status(status) => Failure::error(escape_name_text(status.message())),
+        error => to_failure(error),
+    }
+}
+
+/// Waits until the promoted member serves as an ordinary one.
+async fn wait_for_restart(s: &Connected, deadline: Deadline) -> Outcome {
+    while deadline.is_none_or(|deadline| Instant::now() < deadline) {
+        match ask_status(s, deadline).await {
+            Err(error) if error.is(NO_SHADOW) => return Ok(()),
+            Ok(status) if status.state != "promoting" => {
+                return Err(Failure::error(
+                    "the member has ended before it was promoted, and is a shadow again; see its log",
+                ));
+            }
+            _ => tokio::time::sleep(RESTART_POLL).await,
+        }
+    }
+    Err(Failure::error(
+        "the promotion is decided, but the member does not serve yet; see its log",
+    ))
+}
+
+/// Returns a time in whole seconds, or in milliseconds if it is short.
+fn span(ms: u64) -> String {
+    duration::format(Duration::from_millis(if ms < 10_000 {
+        ms
+    } else {
+        ms / 1_000 * 1_000
+    }))
+}
+
+fn describe(status: &ShadowStatusResponse) -> String {
+    let (source, quota) = (status.source_endpoints.join(","), status.quota_bytes);
+    let version = Some(&status.source_version).filter(|version| !version.is_empty());
+    let version = version.map_or_else(String::new, |version| format!(", version {version}"));
+    let cluster = format!("{source} (cluster {:x}{version})", status.source_cluster_id);
+    let cause = match &status.state[..] {
+        "following" => "last failure:",
+        _ => "reason:",
+    };
+    let mut lines = vec![
+        ("state:", status.state.clone()),
+        (cause, status.reason.clone()),
+        ("source:", cluster),
+    ];
+    lines.extend(figures(status));
+    if (1..status.database_bytes).contains(&quota) {
+        let problem = format!(
+            "the data exceeds --quota-backend-bytes, which is {}",
+            humanized(quota)
+        );
+        lines.push(("problem:", problem));
+    }
+    let errors = status.source_errors.iter();
+    lines.extend(errors.map(|error| ("source error:", error.clone())));
+    let mut text = String::new();
+    for (name, value) in lines.iter().filter(|(_, value)| !value.is_empty()) {
+        let _ = writeln!(text, "{name:<15}{}", escape_name_text(value));
+    }
+    let source = escape_name_text(&source);
+    format!(
+        "{text}\n{SHADOW_PROVES}\nTo examine the source, run `quoratectl --endpoints {source} doctor`.\n"
+    )
+}
+
+/// Returns the figures of a shadow, each with its name. One that is not known is empty.
+fn figures(status: &ShadowStatusResponse) -> [(&'static str, String); 6] {
+    let ago = |unix_ms| span(status.now_unix_ms.saturating_sub(unix_ms));
+    let if_heard = |text| Some(text).filter(|_| status.source_revision > 0);
+    let both = |own: String, source: String| {
+        own + &if_heard(format!("; the source has {source}")).unwrap_or_default()
+    };
+    let (since, copies) = (status.since_unix_ms, status.copies);
+    let since = format!(
+        "{}, {} ago (snapshots: {copies})",
+        moment::format(since),
+        ago(since)
+    );
+    let revision = both(
+        status.revision.to_string(),
+        status.source_revision.to_string(),
+    );
+    let lag = format!(
+        "it has all that the source had {} ago",
+        ago(status.complete_unix_ms)
+    );
+    let (compared, time) = (status.compared_revision, ago(status.compared_unix_ms));
+    let hashes = match status.comparisons {
+        0 => "not compared yet".to_owned(),
+        count => format!("equal at revision {compared}, {time} ago (comparisons: {count})"),
+    };
+    let size = both(
+        humanized(status.database_bytes),
+        humanized(status.source_database_bytes),
+    );
+    let peak = status.peak_revisions_per_second;
+    let rate = if_heard(format!("up to {peak} revisions per second"));
+    [
+        ("since:", since),
+        ("revision:", revision),
+        ("lag:", lag),
+        ("hashes:", hashes),
+        ("size in use:", size),
+        ("write rate:", rate.unwrap_or_default()),
+    ]
+}
+
+fn describe_promotion(promoted: ShadowPromoteResponse) -> String {
+    let (copied, revision) = (promoted.copied_revision, promoted.revision);
+    let how = match copied == revision {
+        true => format!(
+            "Promoted at revision {revision}, with the same hash as the source. History and watches continue."
+        ),
+        false => format!(
+            "Promoted by force after revision {copied}. The copy is {} old, and lacks what the source has written since.\n\
+             The revision is now {revision}, and all history is compacted, so clients read all keys again.",
+            span(promoted.age_ms)
+        ),
+    };
+    format!(
+        "{how}\nNothing fences the source: it takes writes until you stop it, and none of them arrives here.\n\
+         Remove --shadow-of from this member's flags, and start further members with --join.\n"
+    )
+}

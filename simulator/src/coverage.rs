@@ -99,7 +99,7 @@ pub const NAMES: &[&str] = &[
     "backup taken while a snapshot was installed", "backup given up", "damaged member could not give a backup",
 ];
 
-/// Names that `--covered` does not demand, because few seeds hit them, or only those of the archive. A regression test demands each.
+/// Names that `--covered` does not demand, because few seeds hit them, or only those of the archive or the shadow. A test demands each.
 #[rustfmt::skip]
 pub const RARE_NAMES: &[&str] = &[
     "repair of a new log was refused", "repair after a failed read found no room",
@@ -107,6 +107,9 @@ pub const RARE_NAMES: &[&str] = &[
     "member without writes saw a source of another history",
     "twin of a replayed segment was damaged", "base without a position lay beside a longer history",
     "timeline was covered beyond its newest base's segments", "time before a jump on another path was refused",
+    "shadow served a read", "shadow closed its watch", "shadow copied users", "shadow took a new copy", "shadow refused a snapshot",
+    "shadow found a restore", "shadow found a dropped event",
+    "shadow refused its promotion", "shadow was promoted as planned", "shadow was promoted by force",
 ];
 
 /// Returns the name of the counter with this text. A name that is in neither list cannot be counted.

@@ -89,6 +89,8 @@ pub const V2_SEEDS_FROM: u64 = 1_000_000_000_000;
 pub fn run_seed(seed: u64, options: &ShrinkOptions, trace: Trace) -> Report {
     if (crate::ARCHIVE_SEEDS_FROM..HEALING_SEEDS_FROM).contains(&seed) {
         return crate::archive::run_seed(seed);
+    } else if seed >= crate::SHADOW_SEEDS_FROM {
+        return crate::shadow::run_seed(seed, trace);
     }
     let focus = Focus::of_seed(seed);
     if seed >= crate::MISTAKE_SEEDS_FROM && !focus.is_some_and(Focus::has_plan) {

@@ -99,6 +99,20 @@ fn mistakes_of_the_operator_destroy_no_write() {
 }
 
 #[test]
+fn shadow_is_equal_to_its_source_or_says_so() {
+    let mut coverage = quorate_simulator::coverage::Coverage::default();
+    for seed in (quorate_simulator::SHADOW_SEEDS_FROM..).take(200) {
+        let report = run(seed);
+        assert_eq!(report.ended, RunResult::Clean, "seed {seed}");
+        coverage.add(&report.coverage);
+    }
+    let names = quorate_simulator::coverage::RARE_NAMES.iter();
+    for name in names.filter(|name| name.starts_with("shadow ")) {
+        assert!(coverage.count(name) > 0, "{name:?} never happened");
+    }
+}
+
+#[test]
 fn drawn_losses_of_disks_stop_their_members_and_pass_all_checks() {
     let options = ShrinkOptions {
         length_ms: Some(8_000),

@@ -42,6 +42,7 @@ mod replay;
 mod resources;
 mod rotation;
 mod server_log;
+mod shadow;
 mod snapshots;
 mod tls;
 mod tour;

@@ -19,15 +19,19 @@ pub(super) struct Ctl {
 impl Ctl {
     /// Starts a command with the endpoints of the running voters, the credentials and the archive. Blanks separate its words.
     pub(super) fn begin(site: &mut Site, line: &str) -> Outcome<Ctl> {
-        site.note(format_args!("quoratectl {line}"));
         let places = site.cluster.running().into_iter().take(3);
         let urls = Vec::from_iter(places.map(|place| site.cluster.member(place).client_url()));
+        Ctl::begin_at(site, &urls.join(","), line)
+    }
+
+    fn begin_at(site: &mut Site, endpoints: &str, line: &str) -> Outcome<Ctl> {
+        site.note(format_args!("quoratectl {line}"));
         let output = site.dir().join("output");
         let file = File::create(&output)?;
         let mut command = Command::new(site.settings.tested.quoratectl()?.path());
         command.args(line.split(' ')).env_clear();
         command.envs(site.settings.archive_variables(site.dir()));
-        command.env("ETCDCTL_ENDPOINTS", urls.join(","));
+        command.env("ETCDCTL_ENDPOINTS", endpoints);
         if let Some(password) = site.clients.password {
             command.env("ETCDCTL_USER", format!("root:{password}"));
         }
@@ -68,9 +72,18 @@ impl Ctl {
 
     /// Runs a command to its end, and returns its output.
     pub(super) fn run(site: &mut Site, line: &str) -> Outcome<String> {
-        let mut ctl = Ctl::begin(site, line)?;
-        let endless = || Failure::new("it does not end").during(line);
-        site.retry(STEP_TIMEOUT, |site| ctl.poll(site)?.ok_or_else(endless))?
+        Ctl::begin(site, line)?.wait(site)
+    }
+
+    /// Does the same with other endpoints.
+    pub(super) fn run_at(site: &mut Site, endpoints: &str, line: &str) -> Outcome<String> {
+        Ctl::begin_at(site, endpoints, line)?.wait(site)
+    }
+
+    fn wait(mut self, site: &mut Site) -> Outcome<String> {
+        let line = self.line.clone();
+        let endless = || Failure::new("it does not end").during(&line);
+        site.retry(STEP_TIMEOUT, |site| self.poll(site)?.ok_or_else(endless))?
     }
 
     /// Starts a command, and interrupts it at a drawn moment.

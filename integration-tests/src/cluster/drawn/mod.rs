@@ -14,6 +14,7 @@
 //! | `doctor` | a member that takes no write while `doctor` is content; a planted fault that it does not name, or one that is over |
 //! | `burst` | concurrent large calls that get no response from a sound member, or all fail |
 //! | `undo` | a rollback that succeeds with other keys |
+//! | `shadow` | a shadow that does not find equal hashes in the end, or has stopped without a mistake of the operator |
 //! | `survivor` | a cluster that does not become whole by the flags that the manual or its members name |
 //! | `panic` | a panic or a crash of a member, or of a command |
 //! | `progress` | a step that fails or does not end |
@@ -28,6 +29,7 @@ mod mistakes;
 mod procedures;
 mod restores;
 mod settings;
+mod shadow;
 mod site;
 mod supervisor;
 #[cfg(test)]
@@ -116,7 +118,7 @@ pub fn run_drawn(options: &DrawnOptions, interrupt: &Arc<AtomicBool>) -> Outcome
     let mut site = Site::start(&options.settings, options.seed, Arc::clone(interrupt))?;
     let (mut report, mut recording) = (DrawnReport::default(), Recording::default());
     let outcome = operate(&mut site, options).and_then(|archived_from| {
-        recording = finish_load(&mut site)?;
+        recording = finish_load(&mut site, options)?;
         report.acknowledged = check_recording(&mut site, &recording);
         report.restores = restores::check(&mut site, &recording, archived_from)?;
         Ok(())
@@ -142,6 +144,9 @@ fn operate(site: &mut Site, options: &DrawnOptions) -> Outcome<Duration> {
     if site.settings.has_replica {
         membership::enrol(site, site::REPLICA)?;
     }
+    if site.settings.has_shadow {
+        site.shadow = Some(shadow::Shadow::new(site)?);
+    }
     // The choices of a procedure do not depend on how many the ones before it have made.
     let mut seeds = Random::new(options.seed);
     for procedure in &options.procedures {
@@ -152,7 +157,7 @@ fn operate(site: &mut Site, options: &DrawnOptions) -> Outcome<Duration> {
     Ok(archived_from)
 }
 
-fn finish_load(site: &mut Site) -> Outcome<Recording> {
+fn finish_load(site: &mut Site, options: &DrawnOptions) -> Outcome<Recording> {
     site.load.rest();
     wait_leases(&site.cluster)?;
     health::check_nothing_named(site);
@@ -162,6 +167,8 @@ fn finish_load(site: &mut Site) -> Outcome<Recording> {
     let mut recording = site.load.finish(revision)?;
     recording.hashes = site.cluster.hashes()?;
     recording.has_unrecorded_writes = true;
+    let is_mistake = |procedure| matches!(procedure, &Procedure::Mistake(_));
+    shadow::check(site, revision, options.procedures.iter().any(is_mistake))?;
     for watch in &mut recording.watches {
         watch.may_lack_previous = site.damaged.contains(&watch.member);
     }

@@ -78,6 +78,7 @@ pub struct Settings {
     pub(super) is_encrypted: bool,
     pub(super) rejoins: bool,
     pub(super) has_replica: bool,
+    pub(super) has_shadow: bool,
     follows_initial_cluster: bool,
     scrubs: bool,
     has_priorities: bool,
@@ -101,6 +102,7 @@ impl Settings {
             is_encrypted: true,
             rejoins: true,
             has_replica: true,
+            has_shadow: true,
             follows_initial_cluster: true,
             scrubs: true,
             has_priorities: true,
@@ -138,6 +140,7 @@ impl Settings {
             has_priorities: random.one_in(2),
             audits: random.one_in(2),
             has_short_log: random.one_in(2),
+            has_shadow: random.one_in(2),
         }
     }
 
@@ -209,6 +212,7 @@ impl fmt::Display for Settings {
             (self.rejoins, "rejoin"),
             (self.follows_initial_cluster, "follow"),
             (self.has_replica, "replica"),
+            (self.has_shadow, "shadow"),
             (self.scrubs, "scrub"),
             (self.has_priorities, "priorities"),
             (self.audits, "audit"),

@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use super::archive::new_key;
 use super::faults::Faults;
 use super::settings::{ARCHIVE, FOREIGN, KEY_FILE, Settings};
+use super::shadow::Shadow;
 use super::supervisor::Supervisor;
 use crate::certificates::Authority;
 use crate::cluster::endpoint::ClientSetup;
@@ -51,6 +52,7 @@ pub(super) struct Site {
     pub(super) clients: ClientSetup,
     pub(super) supervisor: Supervisor,
     pub(super) faults: Faults,
+    pub(super) shadow: Option<Shadow>,
     /// Source of the operator's choices.
     pub(super) random: Random,
     /// Ports for health checks and metrics, by place.
@@ -121,6 +123,7 @@ impl Site {
             clients,
             supervisor,
             faults: Faults::new(settings.disk, random.number()),
+            shadow: None,
             random,
             metrics_ports,
             lost_until: Duration::ZERO,
@@ -174,7 +177,12 @@ impl Site {
     /// Returns the journal, and the log of each member.
     pub(super) fn journal_and_logs(&self) -> String {
         let log = |place| format!("\n== m{place}\n{}", self.cluster.member(place).log());
-        self.journal.clone() + &String::from_iter(self.cluster.places().into_iter().map(log))
+        let shadow = self
+            .shadow
+            .iter()
+            .map(|shadow| format!("\n== shadow\n{}", shadow.setup.log()));
+        self.journal.clone()
+            + &String::from_iter(self.cluster.places().into_iter().map(log).chain(shadow))
     }
 
     /// Fails if the run is interrupted.
@@ -191,6 +199,7 @@ impl Site {
         loop {
             self.check_interrupt()?;
             self.supervisor.tick(&mut self.cluster)?;
+            self.shadow.as_mut().map_or(Ok(()), Shadow::tick)?;
             if let Some(fault) = self.faults.tick(&mut self.cluster, &mut self.supervisor)? {
                 self.note(format_args!("  fault: {fault}"));
             }

@@ -1,0 +1,381 @@
+//! A shadow that follows its source.
+
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use quorate_integration_tests::v2::Request;
+use quorate_integration_tests::{Authority, Binary, Client, ServerSetup, TlsFiles};
+use quorate_proto::etcdserverpb as pb;
+
+use super::{Pair, json, run, runtime, shadow_of};
+use crate::backups::quoratectl;
+use crate::healing::{assert_has, ctl, wait_for};
+
+pub(super) fn grant(setup: &ServerSetup, ttl_s: u32) -> String {
+    let text = run(setup, &format!("lease grant {ttl_s}"));
+    text.split(' ').nth(1).unwrap().to_owned()
+}
+
+fn get(setup: &ServerSetup, path: &str) -> (u16, String) {
+    let response = Request::new(format!("GET {path}"))
+        .send(&setup.endpoint())
+        .unwrap();
+    (response.status, response.body)
+}
+
+/// Puts the keys `/many/0` and so on, 100 in each revision.
+fn put_many(setup: &ServerSetup, count: usize) {
+    let put = |number| pb::RequestOp {
+        request: Some(pb::request_op::Request::RequestPut(pb::PutRequest {
+            key: format!("/many/{number}").into(),
+            ..Default::default()
+        })),
+    };
+    runtime().block_on(async {
+        let client = Client::connect(&setup.endpoint()).await.unwrap();
+        for first in (0..count).step_by(100) {
+            let txn = pb::TxnRequest {
+                success: (first..first + 100).map(put).collect(),
+                ..Default::default()
+            };
+            let _: pb::TxnResponse = client.call("KV/Txn", txn).await.unwrap();
+        }
+    });
+}
+
+pub(super) fn shadow_has_revisions_and_leases_of_its_source_through_restarts(binary: &Binary) {
+    let mut pair = Pair::start(
+        binary,
+        &[
+            "--auto-compaction-mode=revision",
+            "--auto-compaction-retention=1",
+        ],
+    );
+    let (long, short) = (grant(&pair.source, 600), grant(&pair.source, 2));
+    run(&pair.source, &format!("put /long 1 --lease {long}"));
+    run(&pair.source, &format!("put /short 1 --lease {short}"));
+    put_many(&pair.source, 2_000);
+    run(&pair.source, "del /many/1 --prefix");
+    pair.shadow_server.kill().unwrap();
+    wait_for("already expired", || {
+        run(&pair.source, &format!("lease timetolive {short}"))
+    });
+    pair.shadow_server = pair.shadow.start().unwrap();
+    pair.wait_equal();
+    assert_has(
+        &run(&pair.shadow, &format!("lease timetolive {long} --keys")),
+        &["TTL(600s)", "/long"],
+    );
+
+    pair.source_server.kill().unwrap();
+    pair.source_server = pair.source.start().unwrap();
+    run(&pair.source, "put /after 1");
+    pair.wait_equal();
+    run(&pair.source, &format!("compact {}", pair.revision() - 1));
+    wait_for("compacted", || {
+        ctl(&pair.shadow.endpoint(), "get /old/a --rev 3")
+    });
+    let index = || {
+        json(&pair.source, "endpoint status")[0]["Status"]["raftIndex"]
+            .as_u64()
+            .unwrap()
+    };
+    let (before, compared) = (index(), pair.wait_equal()["comparisons"].as_u64());
+    sleep(Duration::from_millis(1_500));
+    let status = pair.wait_equal();
+    assert!(
+        status["comparisons"].as_u64() > compared && status["copies"] == 1,
+        "{status}"
+    );
+    assert_eq!(index(), before, "the shadow has written to its source");
+
+    let limits = "nothing about latency or CPU time";
+    assert_has(
+        &run(&pair.shadow, "shadow status"),
+        &["following", "equal at revision", "size in use", limits],
+    );
+    assert_has(
+        &ctl(&pair.shadow.endpoint(), "doctor"),
+        &["had all writes of its source", limits],
+    );
+    assert_has(
+        &get(&pair.shadow, "/metrics").1,
+        &[
+            "quorate_shadow_state{state=\"following\"} 1",
+            "quorate_shadow_lag_revisions 0",
+        ],
+    );
+    assert_has(
+        &ctl(&pair.source.endpoint(), "shadow status"),
+        &["no shadow", "exit 1"],
+    );
+}
+
+pub(super) fn shadow_refuses_writes_and_stale_reads(binary: &Binary) {
+    let mut pair = Pair::start(binary, &["--enable-v2"]);
+    for line in [
+        "put k v",
+        "del /old/a",
+        "compact 4",
+        "lease grant 9",
+        "role add r",
+        "member add m --peer-urls http://127.0.0.1:1",
+    ] {
+        pair.assert_refused(line, "is a shadow");
+    }
+    let v2 = Request::new("PUT /v2/keys/k?value=v").send(&pair.shadow.endpoint());
+    assert_eq!(v2.unwrap().status, 403);
+    for value in 0..10 {
+        run(&pair.source, &format!("put /fresh {value}"));
+        assert_eq!(
+            run(&pair.shadow, "get /fresh"),
+            format!("/fresh\n{value}\n")
+        );
+    }
+    assert_eq!(get(&pair.shadow, "/readyz").0, 200);
+
+    pair.source_server.kill().unwrap();
+    pair.assert_refused("get /fresh --command-timeout 1s", "is a shadow");
+    assert_eq!(
+        run(&pair.shadow, "get /fresh --consistency s"),
+        "/fresh\n9\n"
+    );
+    assert_eq!(
+        (
+            get(&pair.shadow, "/readyz").0,
+            get(&pair.shadow, "/livez").0
+        ),
+        (503, 200)
+    );
+    pair.assert_refused("shadow status", "disconnected");
+
+    pair.shadow_server.terminate().unwrap();
+    let (_, log) = pair
+        .shadow
+        .with_same_data()
+        .unwrap()
+        .start_refused()
+        .unwrap();
+    assert_has(&log, &["is a shadow", "--shadow-of"]);
+    let (_, log) = shadow_of(&pair.source.endpoint())
+        .with_data_dir(&pair.source.data_dir())
+        .start_refused()
+        .unwrap();
+    assert_has(&log, &["refusing --shadow-of"]);
+    // The refusal has left the directory to its owner.
+    pair.source_server = pair.source.start().unwrap();
+    assert_eq!(run(&pair.source, "get /fresh"), "/fresh\n9\n");
+}
+
+pub(super) fn shadow_behind_a_compaction_copies_again(binary: &Binary) {
+    let mut pair = Pair::start(binary, &[]);
+    let lease = grant(&pair.source, 600);
+    run(&pair.source, &format!("put /leased 1 --lease {lease}"));
+    pair.wait_equal();
+    pair.shadow_server.kill().unwrap();
+    for line in [
+        &format!("lease revoke {lease}")[..],
+        "del /old/a",
+        "put /new 1",
+    ] {
+        run(&pair.source, line);
+    }
+    run(
+        &pair.source,
+        &format!("compact --physical {}", pair.revision()),
+    );
+    pair.shadow_server = pair.shadow.start().unwrap();
+    assert_eq!(pair.wait_equal()["copies"], 2);
+    assert!(
+        pair.shadow
+            .data_dir()
+            .join("member/quorate.db.previous")
+            .exists()
+    );
+    run(&pair.source, "put /new 2");
+    pair.wait_equal();
+}
+
+pub(super) fn shadow_of_a_restored_source_stops_and_keeps_its_data(binary: &Binary) {
+    let mut pair = Pair::start(binary, &[]);
+    let (data, old) = (
+        pair.source.data_dir(),
+        pair.source.data_dir().with_extension("old"),
+    );
+    pair.source_server.kill().unwrap();
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .args([&data, &old])
+            .status()
+            .unwrap()
+            .success()
+    );
+    pair.source_server = pair.source.start().unwrap();
+    run(&pair.source, "put /precious 1");
+    pair.wait_equal();
+    pair.shadow_server.kill().unwrap();
+    pair.source_server.kill().unwrap();
+    std::fs::remove_dir_all(&data).unwrap();
+
+    // Another cluster at its address may be a mistake that passes.
+    let stranger = pair
+        .source
+        .spawn_with(&["--initial-cluster-token=other"])
+        .unwrap();
+    pair.shadow_server = pair.shadow.start().unwrap();
+    wait_for("responds in its place", || {
+        ctl(&pair.shadow.endpoint(), "shadow status")
+    });
+    pair.shadow_server.kill().unwrap();
+    drop(stranger);
+
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(&old, &data).unwrap();
+    pair.source_server = pair.source.start().unwrap();
+    for value in 0..3 {
+        run(&pair.source, &format!("put /other {value}"));
+    }
+    for _ in 0..2 {
+        pair.shadow_server = pair.shadow.start().unwrap();
+        wait_for("probably restored", || {
+            ctl(&pair.shadow.endpoint(), "shadow status")
+        });
+        assert_has(
+            &ctl(&pair.shadow.endpoint(), "doctor"),
+            &["has stopped following"],
+        );
+        assert_eq!(
+            run(&pair.shadow, "get /ot /q --consistency s"),
+            "/precious\n1\n"
+        );
+        pair.assert_refused("shadow promote", "does not follow its source");
+        pair.shadow_server.kill().unwrap();
+    }
+}
+
+pub(super) fn shadow_logs_in_with_tls_and_gets_new_users(binary: &Binary) {
+    let dir = tempfile::tempdir().unwrap();
+    let authority = Authority::create(dir.path()).unwrap();
+    let files = TlsFiles {
+        own: authority.issue("member", "member").unwrap(),
+        authority: authority.file(),
+    };
+    let source = ServerSetup::new(&binary.clone().with_tls(&files))
+        .unwrap()
+        .with_args(&["--bcrypt-cost=4"]);
+    let (_source, url) = (
+        source.start().unwrap(),
+        format!("https://{}", source.endpoint()),
+    );
+    let tls = |prefix| {
+        let files = [
+            ("cacert", &files.authority),
+            ("cert", &files.own.cert),
+            ("key", &files.own.key),
+        ];
+        files
+            .map(|(name, path)| format!("--{prefix}{name}={}", path.display()))
+            .join(" ")
+    };
+    let change = |line: &str| assert_has(&ctl(&url, &format!("{} {line}", tls(""))), &["exit 0"]);
+    for line in [
+        "put /k 1",
+        "user add root:sesame",
+        "user add gone:pw",
+        "user grant-role root root",
+        "auth enable",
+    ] {
+        change(line);
+    }
+    let password = dir.path().join("password");
+    std::fs::write(&password, "wrong\n").unwrap();
+    let args = format!(
+        "{} --shadow-user=root --shadow-password-file={}",
+        tls("shadow-"),
+        password.display()
+    );
+    let shadow = shadow_of(&url).with_args(&Vec::from_iter(args.split(' ')));
+    let mut server = shadow.spawn().unwrap();
+    wait_for("authentication failed", || shadow.log());
+    std::fs::write(&password, "sesame\n").unwrap();
+    server.wait_ready().unwrap();
+    assert_has(&ctl(&shadow.endpoint(), "get /k"), &["user name is empty"]);
+
+    for line in [
+        "user delete gone",
+        "user add bob:pw",
+        "role add r",
+        "role grant-permission r read /k",
+        "user grant-role bob r",
+        "put /k 2",
+    ] {
+        change(&format!("--user root:sesame {line}"));
+    }
+    wait_for("/k\n2\n", || {
+        ctl(&shadow.endpoint(), "--user bob:pw get /k")
+    });
+    assert_eq!(run(&shadow, "--user root:sesame user list"), "bob\nroot\n");
+    assert_has(
+        &ctl(&shadow.endpoint(), "--user bob:pw shadow promote --force"),
+        &["permission denied"],
+    );
+    assert!(!shadow.log().contains("sesame"));
+}
+
+pub(super) fn archive_of_a_shadow_undoes_a_compacted_deletion_in_its_source(binary: &Binary) {
+    let dir = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", dir.path().display());
+    let mut pair = Pair::start(
+        binary,
+        &[&format!("--backup-url={url}"), "--backup-interval=200ms"],
+    );
+    run(&pair.source, "put /old/c 4");
+    let (keys, before) = (run(&pair.source, "get /old --prefix"), pair.revision());
+    run(&pair.source, "del /old --prefix");
+    pair.wait_equal();
+    run(
+        &pair.source,
+        &format!("compact --physical {}", pair.revision()),
+    );
+    let status = || {
+        ctl(
+            &pair.source.endpoint(),
+            &format!("backup status --url {url}"),
+        )
+    };
+    wait_for(&format!("to {}, from", before + 1), status);
+    assert_has(&status(), &["shadow of:"]);
+
+    run(
+        &pair.source,
+        &format!("rollback /old --to-revision {before} --url {url} --yes"),
+    );
+    assert_eq!(run(&pair.source, "get /old --prefix"), keys);
+    pair.wait_equal();
+
+    // The shadow gets both puts at once, so it cannot know the value at a time between them.
+    pair.shadow_server.kill().unwrap();
+    run(&pair.source, "put /late 1");
+    sleep(Duration::from_secs(1));
+    let between = Instant::now();
+    sleep(Duration::from_secs(2));
+    run(&pair.source, "put /late 2");
+    pair.shadow_server = pair.shadow.start().unwrap();
+    wait_for(&format!("to {}, from", pair.revision()), || {
+        ctl(
+            &pair.shadow.endpoint(),
+            &format!("backup status --url {url}"),
+        )
+    });
+    let mut restore = Command::new(quoratectl());
+    let time = format!("{}ms ago", between.elapsed().as_millis());
+    restore.args(["backup", "restore", "--url", &url, "--to-time", &time]);
+    let refused = restore.arg(dir.path().join("late.db")).output().unwrap();
+    assert!(!refused.status.success(), "{refused:?}");
+    assert_has(
+        &String::from_utf8_lossy(&refused.stderr),
+        &["--to-revision"],
+    );
+}

@@ -1,0 +1,128 @@
+//! Tests of a shadow. Each runs with Quorate as its source, and one runs them all with each etcd.
+
+mod following;
+mod promotion;
+
+use quorate_integration_tests::{Binary, Failure, Server, ServerSetup};
+use serde_json::Value;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::healing::{assert_has, ctl};
+use crate::membership::eventually;
+
+/// A source and its shadow.
+struct Pair {
+    source_server: Server,
+    shadow_server: Server,
+    source: ServerSetup,
+    shadow: ServerSetup,
+}
+
+fn shadow_of(endpoint: &str) -> ServerSetup {
+    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    setup.with_args(&[
+        &format!("--shadow-of={endpoint}"),
+        "--shadow-compare-interval=500ms",
+    ])
+}
+
+fn runtime() -> Runtime {
+    Builder::new_current_thread().enable_all().build().unwrap()
+}
+
+/// Runs a command that must succeed, and returns its output.
+#[track_caller]
+fn run(setup: &ServerSetup, line: &str) -> String {
+    let text = ctl(&setup.endpoint(), line);
+    text.strip_suffix("exit 0")
+        .unwrap_or_else(|| panic!("{line}: {text}"))
+        .to_owned()
+}
+
+/// Returns the JSON output of a command, or its text if it has none.
+fn json(setup: &ServerSetup, line: &str) -> Value {
+    let text = ctl(&setup.endpoint(), &format!("{line} -w json"));
+    let first = text.lines().find_map(|line| line.parse().ok());
+    first.unwrap_or(Value::String(text))
+}
+
+impl Pair {
+    /// Starts a source that has a compacted history, and its shadow with further arguments.
+    fn start(binary: &Binary, args: &[&str]) -> Self {
+        let source = ServerSetup::new(binary)
+            .unwrap()
+            .with_args(&["--bcrypt-cost=4"]);
+        let source_server = source.start().unwrap();
+        for line in ["put /old/a 1", "put /old/a 2", "put /old/b 3", "compact 3"] {
+            run(&source, line);
+        }
+        let shadow = shadow_of(&source.endpoint()).with_args(args);
+        Self {
+            shadow_server: shadow.start().unwrap(),
+            source_server,
+            source,
+            shadow,
+        }
+    }
+
+    fn revision(&self) -> i64 {
+        json(&self.source, "get x")["header"]["revision"]
+            .as_i64()
+            .unwrap()
+    }
+
+    /// Waits until the shadow has found equal hashes at the source's revision, and compares the keys. Returns its status.
+    #[track_caller]
+    fn wait_equal(&self) -> Value {
+        let status = eventually("equal hashes", || {
+            match json(&self.shadow, "shadow status") {
+                status
+                    if status["state"] == "following"
+                        && status["compared_revision"] == self.revision() =>
+                {
+                    Ok(status)
+                }
+                status => Err(Failure::new(format!("{status}\n{}", self.shadow.log()))),
+            }
+        });
+        let keys = |setup| json(setup, "get / --prefix")["kvs"].take();
+        assert_eq!(keys(&self.shadow), keys(&self.source));
+        status
+    }
+
+    #[track_caller]
+    fn assert_refused(&self, line: &str, part: &str) {
+        assert_has(&ctl(&self.shadow.endpoint(), line), &[part, "exit 1"]);
+    }
+}
+
+/// Defines a test with Quorate for each function, and one that runs them all with each etcd.
+macro_rules! with_each_source {
+    ($($module:ident::$name:ident),*) => {
+        $(#[test]
+        fn $name() {
+            $module::$name(&Binary::quorate().unwrap());
+        })*
+
+        #[test]
+        #[ignore = "needs a real etcd of each release"]
+        fn all_that_holds_with_each_etcd() {
+            for etcd in [Binary::etcd_3_5, Binary::etcd_3_6, Binary::etcd, Binary::etcd_3_8] {
+                let etcd = etcd().unwrap();
+                println!("{}", etcd.path().display());
+                $($module::$name(&etcd);)*
+            }
+        }
+    };
+}
+
+with_each_source!(
+    following::shadow_has_revisions_and_leases_of_its_source_through_restarts,
+    following::shadow_refuses_writes_and_stale_reads,
+    following::shadow_behind_a_compaction_copies_again,
+    following::shadow_of_a_restored_source_stops_and_keeps_its_data,
+    following::shadow_logs_in_with_tls_and_gets_new_users,
+    following::archive_of_a_shadow_undoes_a_compacted_deletion_in_its_source,
+    promotion::planned_promotion_continues_history_watches_and_leases,
+    promotion::forced_promotion_raises_the_revision
+);

@@ -1,0 +1,119 @@
+//! A shadow that becomes an ordinary member.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use quorate_integration_tests::{Binary, Client, ServerSetup};
+use quorate_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
+
+use super::following::grant;
+use super::{Pair, json, run, runtime};
+use crate::healing::{assert_has, ctl, wait_for};
+
+/// Returns the first response of a watch of all keys that is no confirmation.
+fn watch(setup: &ServerSetup, start_revision: i64) -> pb::WatchResponse {
+    let (key, range_end) = ("/".into(), "0".into());
+    let create = pb::WatchCreateRequest {
+        key,
+        range_end,
+        start_revision,
+        ..Default::default()
+    };
+    let request_union = Some(RequestUnion::CreateRequest(create));
+    let request = pb::WatchRequest { request_union };
+    runtime().block_on(async {
+        let client = Client::connect(&setup.endpoint()).await.unwrap();
+        let (_sender, mut responses) = client
+            .stream::<_, pb::WatchResponse>("Watch/Watch", request)
+            .await
+            .unwrap();
+        responses.message().await.unwrap();
+        responses.message().await.unwrap().unwrap()
+    })
+}
+
+pub(super) fn planned_promotion_continues_history_watches_and_leases(binary: &Binary) {
+    let mut pair = Pair::start(binary, &[]);
+    let (lease, is_done) = (grant(&pair.source, 600), AtomicBool::new(false));
+    let refusal = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                run(&pair.source, "put /busy 1");
+            }
+        });
+        wait_for("/busy", || ctl(&pair.shadow.endpoint(), "get /busy"));
+        let refusal = ctl(&pair.shadow.endpoint(), "shadow promote");
+        is_done.store(true, Ordering::Relaxed);
+        refusal
+    });
+    assert_has(&refusal, &["stop its clients", "exit 1"]);
+
+    let (unused, last) = (grant(&pair.source, 500), pair.revision() + 1);
+    run(&pair.source, &format!("put /last 1 --lease {lease}"));
+    let text = run(&pair.shadow, "shadow promote");
+    assert_has(&text, &[&format!("at revision {last},"), "Nothing fences"]);
+    assert_eq!(
+        json(&pair.shadow, "put /first 1")["header"]["revision"],
+        last + 1
+    );
+    assert_eq!(
+        watch(&pair.shadow, last).events[0],
+        watch(&pair.source, last).events[0]
+    );
+    assert_eq!(run(&pair.shadow, "get /old/a --rev 3"), "/old/a\n2\n");
+    assert_has(
+        &run(&pair.shadow, &format!("lease keep-alive --once {unused}")),
+        &["TTL(500)"],
+    );
+    run(&pair.source, "put /ignored 1");
+
+    // Its old flags do not make it a shadow again.
+    pair.shadow_server.kill().unwrap();
+    pair.shadow_server = pair.shadow.start().unwrap();
+    pair.assert_refused("shadow status", "no shadow");
+    let second = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let second = second.with_args(&[
+        "--name=second",
+        "--initial-cluster=",
+        &format!("--join=http://{}", pair.shadow.peer_endpoint()),
+    ]);
+    let _second = second.start().unwrap();
+    wait_for("OK", || ctl(&second.endpoint(), "put /second 1"));
+    assert_eq!(run(&second, "get /f /m --keys-only"), "/first\n\n/last\n\n");
+}
+
+pub(super) fn forced_promotion_raises_the_revision(binary: &Binary) {
+    let mut pair = Pair::start(binary, &[]);
+    let lease = grant(&pair.source, 3);
+    run(&pair.source, &format!("put /leased 1 --lease {lease}"));
+    run(&pair.shadow, "get /leased");
+    pair.source_server.kill().unwrap();
+    std::thread::sleep(std::time::Duration::from_secs(4));
+    assert_eq!(
+        run(&pair.shadow, "get /leased --consistency s"),
+        "/leased\n1\n"
+    );
+    pair.assert_refused("shadow promote", "does not follow its source");
+
+    let text = run(&pair.shadow, "shadow promote --force");
+    assert_has(
+        &text,
+        &[
+            "after revision 5.",
+            "s old",
+            "now 1000000005",
+            "Nothing fences",
+        ],
+    );
+    assert_eq!(run(&pair.shadow, "get /leased"), "/leased\n1\n");
+    assert_eq!(watch(&pair.shadow, 6).compact_revision, 1_000_000_005);
+    wait_for("already expired", || {
+        run(&pair.shadow, &format!("lease timetolive {lease}"))
+    });
+    run(&pair.shadow, "put /new 1");
+    pair.shadow_server.kill().unwrap();
+    pair.shadow_server = pair.shadow.start().unwrap();
+    assert_eq!(
+        json(&pair.shadow, "get /new")["kvs"][0]["mod_revision"],
+        1_000_000_007
+    );
+}

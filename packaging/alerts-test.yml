@@ -10,6 +10,12 @@ tests:
       - {series: quorate_backup_gaps_total, values: 0 1x5}
       - {series: quorate_backup_breaks_total, values: 0 1x5}
       - {series: quorate_backup_rehearsal_failing, values: 1x6}
+      - {series: 'quorate_shadow_state{instance="a", state="stopped"}', values: 1x6}
+      - {series: 'quorate_shadow_lag_seconds{instance="a"}', values: 300x6}
+      - {series: 'quorate_shadow_comparison_overdue{instance="a"}', values: 1x6}
+      - {series: 'quorate_shadow_state{instance="b", state="following"}', values: 1x6}
+      - {series: 'quorate_shadow_lag_seconds{instance="b"}', values: 300x6}
+      - {series: 'quorate_shadow_comparison_overdue{instance="b"}', values: 1x6}
       - {series: 'quorate_repair_last_time_seconds{fault="damage"}', values: 60x6}
       - {series: 'quorate_repair_last_time_seconds{fault="loss"}', values: 60x6}
       - {series: quorate_scrub_findings, values: 1x6}
@@ -29,6 +35,9 @@ tests:
           - {labels: '{alertname="QuorateBackupGap"}', value: 1}
           - {labels: '{alertname="QuorateBackupBroken"}', value: 1}
           - {labels: '{alertname="QuorateBackupRehearsalFailing"}', value: 1}
+          - {labels: '{alertname="QuorateShadowStopped"}', value: 1}
+          - {labels: '{alertname="QuorateShadowBehind"}', value: 1}
+          - {labels: '{alertname="QuorateShadowNotCompared"}', value: 1}
           - {labels: '{alertname="QuorateMemberRepaired"}', value: 1}
           - {labels: '{alertname="QuorateScrubFoundDamage"}', value: 1}
           - {labels: '{alertname="QuorateMemberRejoined"}', value: 1}

@@ -34,6 +34,28 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} cannot rehearse a restore. Its log has the cause."
+  - name: quorate-shadow
+    rules:
+      - alert: QuorateShadowStopped
+        expr: quorate_shadow_state{state="stopped"} == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has other data than its source, and has stopped following. `quoratectl shadow status` has the reason."
+      - alert: QuorateShadowBehind
+        expr: quorate_shadow_lag_seconds > 60 unless on (job, instance) quorate_shadow_state{state="stopped"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The data of the shadow {{ $labels.instance }} is {{ $value | humanizeDuration }} old. `quoratectl shadow status` has the reason."
+      - alert: QuorateShadowNotCompared
+        expr: quorate_shadow_comparison_overdue == 1 and on (job, instance) quorate_shadow_state{state="following"} == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot compare its hash with that of its source. `quoratectl shadow status` has its last failure."
   - name: quorate-healing
     rules:
       - alert: QuorateMemberRepaired

@@ -11,7 +11,7 @@ use quorate_proto::{ClusterId, MemberId, leasepb, raftpb};
 use quorate_snap::{HashStatus, ImageReader, Snapshot, SnapshotId, Snapshotter};
 use quorate_wal::{Batch, HardState, SnapshotMark, Wal};
 
-use super::check::check_rows;
+use super::check::{STORAGE_VERSION_KEY, check_rows};
 use super::error::io_error_at;
 use super::import::import_image_with;
 use super::new_history_marker::mark_new_history;
@@ -318,6 +318,16 @@ pub fn import_copy(
         if let Some(mut lease) = lease.filter(|lease| lease.remaining_ttl != 0) {
             lease.remaining_ttl = 0;
             rows.push((Table::Lease, key, lease.encode_to_vec().into()));
+        }
+    }
+    for row in image.table_rows(Table::Meta) {
+        // That of the source may be above the cluster version, which raises this one.
+        if row?.0 == STORAGE_VERSION_KEY {
+            rows.push((
+                Table::Meta,
+                Bytes::from_static(STORAGE_VERSION_KEY),
+                "3.6.0".into(),
+            ));
         }
     }
     let import = Import {

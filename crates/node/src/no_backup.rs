@@ -20,7 +20,7 @@ pub(crate) struct StartArgs<'a> {
     pub(crate) feeds: &'a Feeds,
     pub(crate) monitor: Monitor,
     pub(crate) is_forced: bool,
-    pub(crate) source_id: Option<u64>,
+    pub(crate) shadow: Option<&'a quorate_shadow::Record>,
 }
 
 impl OpenArchive {

@@ -65,7 +65,7 @@ pub enum NodeEvent {
     Ready,
     /// The raft loop has ended. [`Node::stop`] returns the reason.
     Exited,
-    /// A shadow has a new copy, or is promoted. It must be stopped, and started again.
+    /// A shadow has a new copy, is promoted, or must tell its archive that it has stopped following. It must be stopped, and started again.
     NeedsRestart,
 }
 
@@ -116,7 +116,7 @@ impl Node {
                 feeds: &node.feeds,
                 monitor,
                 is_forced,
-                source_id: node.shadow.as_ref().map(|shadow| shadow.record.cluster_id),
+                shadow: node.shadow.as_ref().map(|shadow| &shadow.record),
             })?);
         }
         Ok(node)

@@ -39,7 +39,7 @@ impl Compactions {
             return Some(self.asked);
         }
         self.found = Some(self.low);
-        self.pace.abort(now_ms, INTERVAL_MS);
+        self.pace.end(now_ms, INTERVAL_MS);
         None
     }
 
@@ -50,7 +50,7 @@ impl Compactions {
     /// Forgets the result, because the next connection may lead to a restored source.
     pub(crate) fn abort(&mut self, now_ms: u64) {
         self.found = None;
-        self.pace.abort(now_ms, 0);
+        self.pace.end(now_ms, 0);
     }
 }
 

@@ -38,7 +38,7 @@ pub(crate) enum Outcome {
 impl Comparison {
     pub(crate) fn new(due_ms: u64, interval_ms: u64) -> Self {
         Self {
-            pace: Pace::from(due_ms),
+            pace: Pace::due_at(due_ms),
             interval_ms,
             step: Step::Idle,
             has_differed: false,
@@ -108,7 +108,7 @@ impl Comparison {
 
     pub(crate) fn abort(&mut self, now_ms: u64) {
         self.step = Step::Idle;
-        self.pace.repeat(now_ms, RETRY_MS);
+        self.pace.end_after_work(now_ms, RETRY_MS);
     }
 }
 

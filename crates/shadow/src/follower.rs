@@ -1,14 +1,14 @@
 //! The follower: its state, and the order of its work. Each file in `follower/` adds one job.
-mod chores;
 mod link;
+mod maintenance;
 mod promotion;
 mod writes;
 
 use quorate_mvcc::Reader;
 use quorate_proto::etcdserverpb as pb;
 
-use self::chores::Chores;
 use self::link::{Link, Phase};
+use self::maintenance::Maintenance;
 use self::promotion::Promoting;
 use self::writes::Local;
 use crate::leases::Leases;
@@ -82,7 +82,7 @@ pub struct Follower {
     queue: Queue,
     leases: Leases,
     polls: Polls,
-    chores: Chores,
+    maintenance: Maintenance,
     source: SourceStatus,
     promotion: Option<Promoting>,
     actions: Vec<Action>,
@@ -124,7 +124,7 @@ impl Follower {
     #[must_use]
     pub fn new(options: Options, record: Record, now: Now) -> Self {
         Self {
-            chores: Chores::new(&options, &record, now),
+            maintenance: Maintenance::new(&options, &record, now),
             queue: Queue::new(options.queue_bytes),
             link: Link::new(&record),
             stored: (record.clone(), now.ms),
@@ -166,7 +166,7 @@ impl Follower {
         self.advance_link(copy);
         self.advance_promotion(copy);
         if self.link.is_verified() {
-            self.advance_chores(copy);
+            self.advance_maintenance(copy);
         }
         self.store_when_due();
         std::mem::take(&mut self.actions)
@@ -220,10 +220,15 @@ impl Follower {
             Reply::Revision(header) => self.handle_revision(header),
             Reply::Status(status) => self.handle_status(*status),
             Reply::IsCompacted(is_compacted) => self.handle_compacted(is_compacted),
-            Reply::Lease(id, ttl_s) => self.leases.handle_ttl(id, ttl_s),
+            Reply::Lease(id, ttl_s) => {
+                // No request changes the TTL of a lease with keys.
+                if !self.leases.handle_ttl(id, ttl_s) {
+                    self.fall_behind(format!("the source has another TTL for the lease {id:x}"));
+                }
+            }
             Reply::Leases(ids) => self.handle_lease_list(ids),
             Reply::Auth(state) => self.handle_auth(state),
-            Reply::Hash(hash) => self.chores.comparison.handle_reply(now_ms, hash),
+            Reply::Hash(hash) => self.maintenance.comparison.handle_reply(now_ms, hash),
         }
     }
 

@@ -2,9 +2,14 @@
 //!
 //! A lease is revoked only when it has no keys. Otherwise its end would take a revision that the source does not have.
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
 
+use prost::Message as _;
+use quorate_backend::{Backend, Table};
 use quorate_core::Request;
-use quorate_proto::etcdserverpb as pb;
+use quorate_proto::{etcdserverpb as pb, leasepb};
+
+use crate::Error;
 
 /// TTL in seconds of a lease that has ended in the source before the shadow could ask for it.
 const ENDED_TTL_S: i64 = 5;
@@ -15,13 +20,15 @@ const REVOKED_MAX: usize = 1_024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
-    /// Those that the copy has, or gets with the write that is under way.
-    held: BTreeSet<i64>,
+    /// Those that the copy has, or gets with the write that is under way, with their TTL.
+    held: BTreeMap<i64, i64>,
     /// Those that puts need. They wait in `for_keys`, or were asked for.
     wanted: BTreeSet<i64>,
     for_keys: VecDeque<i64>,
     /// Those that the last list of the source has had, and the copy has lacked.
     listed: Vec<i64>,
+    /// Those of the copy whose TTL is compared, because the source may have used their id again.
+    doubted: Vec<i64>,
     asked: BTreeSet<i64>,
     /// Those that can be granted, with their TTL.
     known: BTreeMap<i64, i64>,
@@ -29,12 +36,30 @@ pub(crate) struct Leases {
     ended: Vec<i64>,
 }
 
+/// Returns the TTL of each lease in a database, by its id.
+///
+/// # Errors
+/// It cannot be read.
+pub fn stored_leases(backend: &Backend) -> Result<BTreeMap<i64, i64>, Error> {
+    let rows = backend
+        .read()?
+        .scan(Table::Lease, Bound::Unbounded, usize::MAX)?;
+    rows.into_iter()
+        .map(|(_, row)| Ok(leasepb::Lease::decode(row).map(|lease| (lease.id, lease.ttl))?))
+        .collect()
+}
+
 impl Leases {
-    pub(crate) fn of(held: Vec<i64>) -> Self {
+    pub(crate) fn of(held: BTreeMap<i64, i64>) -> Self {
         Self {
-            held: held.into_iter().collect(),
+            held,
             ..Self::default()
         }
+    }
+
+    /// Asks for the TTL of all leases again.
+    pub(crate) fn doubt_all(&mut self) {
+        self.doubted = self.held.keys().copied().collect();
     }
 
     /// Returns true if a put can use a lease after the next grants. Otherwise asks for it soon.
@@ -47,32 +72,43 @@ impl Leases {
     }
 
     fn is_usable(&self, id: i64) -> bool {
-        self.held.contains(&id) || self.known.contains_key(&id)
+        self.held.contains_key(&id) || self.known.contains_key(&id)
     }
 
     /// Returns the next lease to ask for.
     pub(crate) fn next_question(&mut self) -> Option<i64> {
         while self.asked.len() < ASKED_MAX {
-            let id = self.for_keys.pop_front().or_else(|| self.listed.pop())?;
-            if !self.is_usable(id) && self.asked.insert(id) {
+            let doubted = self.doubted.pop();
+            let id = doubted
+                .or_else(|| self.for_keys.pop_front())
+                .or_else(|| self.listed.pop())?;
+            if (doubted.is_some() || !self.is_usable(id)) && self.asked.insert(id) {
                 return Some(id);
             }
         }
         None
     }
 
-    pub(crate) fn handle_ttl(&mut self, id: i64, ttl_s: i64) {
+    /// Takes the TTL that the source has for a lease. Returns false if the copy has another one.
+    pub(crate) fn handle_ttl(&mut self, id: i64, ttl_s: i64) -> bool {
         self.wanted.remove(&id);
-        if self.asked.remove(&id) && !self.held.contains(&id) {
+        let held = self.held.get(&id);
+        if self.asked.remove(&id) && held.is_none() {
             self.known
                 .insert(id, if ttl_s > 0 { ttl_s } else { ENDED_TTL_S });
         }
+        ttl_s <= 0 || held.is_none_or(|held| *held == ttl_s)
     }
 
     pub(crate) fn handle_list(&mut self, ids: Vec<i64>) {
-        let listed = BTreeSet::from_iter(ids.into_iter().filter(|id| *id != 0));
-        self.ended = self.held.difference(&listed).copied().collect();
-        self.listed = listed.difference(&self.held).copied().collect();
+        let mut listed = BTreeSet::from_iter(ids.into_iter().filter(|id| *id != 0));
+        self.ended = self
+            .held
+            .keys()
+            .copied()
+            .filter(|id| !listed.remove(id))
+            .collect();
+        self.listed = listed.into_iter().collect();
     }
 
     /// Forgets the questions, whose connection has ended.
@@ -89,7 +125,7 @@ impl Leases {
     }
 
     pub(crate) fn take_grants(&mut self) -> Vec<Request> {
-        self.held.extend(self.known.keys());
+        self.held.extend(&self.known);
         let grant = |(id, ttl)| Request::LeaseGrant(pb::LeaseGrantRequest { id, ttl });
         std::mem::take(&mut self.known)
             .into_iter()
@@ -104,7 +140,7 @@ impl Leases {
     }
 
     pub(crate) fn revoke(&mut self, mut unused: Vec<i64>) -> Vec<Request> {
-        unused.retain(|id| self.held.remove(id));
+        unused.retain(|id| self.held.remove(id).is_some());
         let revoke = |id| Request::LeaseRevoke(pb::LeaseRevokeRequest { id });
         unused.into_iter().map(revoke).collect()
     }
@@ -112,6 +148,7 @@ impl Leases {
     /// Returns true if nothing is left to do for the last list.
     pub(crate) fn is_reconciled(&self) -> bool {
         self.listed.is_empty()
+            && self.doubted.is_empty()
             && self.asked.is_empty()
             && self.known.is_empty()
             && self.ended.is_empty()

@@ -34,6 +34,7 @@ mod transaction;
 pub use accounts::{Accounts, AuthState};
 pub use error::Error;
 pub use follower::{Follower, Options, Progress, SourceStatus, State};
+pub use leases::stored_leases;
 pub use messages::{
     Action, Call, Download, End, Event, Found, Now, Probe, Purpose, Reply, WatchMessage,
 };

@@ -1,4 +1,6 @@
 //! Input and output of a follower.
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_core::Request;
 use quorate_mvcc::HashKv;
@@ -179,8 +181,8 @@ pub enum Event {
     Failed(String),
     /// A download has ended.
     Downloaded(Purpose, Result<Download, String>),
-    /// The copy is settled, and has the leases with these ids.
-    Settled(Result<Vec<i64>, String>),
+    /// The copy is settled, and has these [leases](crate::stored_leases).
+    Settled(Result<BTreeMap<i64, i64>, String>),
     /// The result of each request: for a transaction the revision after it, and 0 for others.
     Written(Vec<Result<i64, String>>),
     /// These leases have no keys.

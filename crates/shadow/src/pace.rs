@@ -14,7 +14,7 @@ pub(crate) struct Pace {
 }
 
 impl Pace {
-    pub(crate) fn from(due_ms: u64) -> Self {
+    pub(crate) fn due_at(due_ms: u64) -> Self {
         Self {
             due_ms,
             ..Self::default()
@@ -35,17 +35,17 @@ impl Pace {
     /// Ends a round that has succeeded.
     pub(crate) fn finish(&mut self, now_ms: u64, pause_ms: u64) {
         self.done_ms = self.begun_ms.or(self.done_ms);
-        self.repeat(now_ms, pause_ms);
+        self.end_after_work(now_ms, pause_ms);
     }
 
     /// Ends a round that was work for the source, and has not succeeded.
-    pub(crate) fn repeat(&mut self, now_ms: u64, pause_ms: u64) {
+    pub(crate) fn end_after_work(&mut self, now_ms: u64, pause_ms: u64) {
         let took_ms = now_ms - self.begun_ms.unwrap_or(now_ms);
-        self.abort(now_ms, pause_ms.max(PAUSE_FACTOR * took_ms));
+        self.end(now_ms, pause_ms.max(PAUSE_FACTOR * took_ms));
     }
 
     /// Ends the round, if one runs, whatever its duration was.
-    pub(crate) fn abort(&mut self, now_ms: u64, pause_ms: u64) {
+    pub(crate) fn end(&mut self, now_ms: u64, pause_ms: u64) {
         if self.begun_ms.take().is_some() {
             self.due_ms = now_ms.saturating_add(pause_ms);
         }
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn long_work_lengthens_its_pause() {
-        let mut pace = Pace::from(10);
+        let mut pace = Pace::due_at(10);
         assert!(!pace.begin(9) && pace.begin(10) && !pace.begin(11));
         pace.finish(110, 500);
         assert!(!pace.begin(2_109) && pace.begin(2_110));

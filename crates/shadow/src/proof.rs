@@ -6,7 +6,7 @@
 //! | the log is too short for the revision | a restore from a snapshot, which begins a new log |
 //! | the source has a revision that the copy has compacted | a restore that has lost a compaction, after which no hashes can be compared |
 //! | the newest key of the copy differs | a source that has gone on from an older state |
-//! | a key that a snapshot has from before the copy's revision differs | the same, once the source has compacted that revision |
+//! | a key of a snapshot that was created before the copy's revision differs | the same, once the source has compacted that revision |
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_backend::{Revision, Table};
@@ -101,7 +101,7 @@ pub fn judge(image: &ImageReader, origin: Origin, copy: &Reader) -> Result<Verdi
     let finished = compact_revision(image, FINISHED_COMPACTION)?;
     if let Err(reason) = origin.check_leads_to(place) {
         return Ok(Verdict::Differs(reason));
-    } else if place.revision <= own
+    } else if place.revision < own
         || finished < copy.compact_revision()
         || finished < own && own < scheduled
     {
@@ -113,10 +113,23 @@ pub fn judge(image: &ImageReader, origin: Origin, copy: &Reader) -> Result<Verdi
         let Some((revision, false)) = Revision::from_table_key(&key) else {
             continue;
         };
-        if revision.main > own {
-            break;
-        }
         let kv = KeyValue::decode(record)?;
+        if revision.main > own {
+            let request = RangeRequest {
+                key: kv.key.clone(),
+                keys_only: true,
+                ..RangeRequest::default()
+            };
+            let is_same = |old: KeyValue| {
+                old.create_revision == kv.create_revision && old.version < kv.version
+            };
+            if (1..=own).contains(&kv.create_revision)
+                && !first_key(copy, &request)?.is_some_and(is_same)
+            {
+                return Ok(Verdict::Differs(other_data(kv.create_revision)));
+            }
+            continue;
+        }
         unseen.take_if(|newest| *newest == kv);
         // A row that has outlasted a compaction was current at each revision up to that.
         let request = RangeRequest {

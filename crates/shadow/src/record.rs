@@ -9,7 +9,7 @@ use crate::{AuthState, Origin};
 pub struct Record {
     /// Id of the source.
     pub cluster_id: u64,
-    /// Place of the last snapshot in the source's history.
+    /// Newest place in the source's history that a snapshot or a status has shown.
     pub origin: Origin,
     /// State of the source from which the copy has its users.
     pub auth: AuthState,
@@ -36,7 +36,7 @@ pub struct Compared {
     pub count: u64,
     /// Revision of the last one.
     pub revision: i64,
-    /// Its time, in milliseconds since 1970.
+    /// Its time, in milliseconds since 1970; 0 if there was none since the last snapshot.
     pub unix_ms: u64,
 }
 
@@ -54,5 +54,9 @@ impl Record {
     pub fn note_copy(&mut self, origin: Origin, auth: AuthState) {
         (self.origin, self.auth) = (origin, auth);
         self.copies += 1;
+        self.compared = Compared {
+            count: self.compared.count,
+            ..Compared::default()
+        };
     }
 }

@@ -106,6 +106,7 @@ impl Run {
         let options = WriterOptions {
             cluster_id: 7,
             source_id: None,
+            has_parted: false,
             member_id: 0,
             interval_ms: random.choose(&[500, 500, 2_000, 5_000]),
             retention_ms: Some(random.choose(&[0, 10_000, 30_000])).filter(|ms| *ms > 0),

@@ -106,7 +106,8 @@ impl Run {
             revision == promotion.revision && self.log.is_empty() && self.is_of_source(revision);
         // The copy may lack the last compaction.
         let is_equal = self.written_ms >= self.promotion_ms
-            || self.difference().is_none_or(|part| part == HISTORY);
+            || self.difference().is_none_or(|part| part == HISTORY)
+                && self.copy.leases() == self.source.store.leases();
         check(
             is_whole && is_equal,
             "a planned promotion loses nothing",
@@ -120,7 +121,7 @@ impl Run {
         let hash = |store: &super::Store| store.reader().hash_kv(0).ok().map(|hash| hash.hash);
         if (copy.revision(), copy.contents()) != (source.revision(), source.contents()) {
             Some("keys")
-        } else if copy.leases() != source.leases() {
+        } else if !copy.leases().keys().eq(source.leases().keys()) {
             Some("leases")
         // A restored source may have come to the same auth revision by other changes.
         } else if copy.accounts() != source.accounts() && self.source.restores == 0 {

@@ -16,7 +16,10 @@ const MANY_KEYS: u64 = 400;
 pub(super) fn draw(random: &mut Random, revision: i64) -> Request {
     let id = random.between(1, LEASES).cast_signed();
     match random.below(40) {
-        0..4 => Request::LeaseGrant(pb::LeaseGrantRequest { id, ttl: 60 }),
+        0..4 => Request::LeaseGrant(pb::LeaseGrantRequest {
+            id,
+            ttl: 60 + i64::from(random.one_in(3)),
+        }),
         4..6 => Request::LeaseRevoke(pb::LeaseRevokeRequest { id }),
         6 => {
             let revision = (revision - random.choose(&[0, 0, 1, 5, 30]).cast_signed()).max(1);

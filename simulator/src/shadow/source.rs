@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_mvcc::{Error, EventKind};
+use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::{Event, KeyValue, event::EventType};
-use quorate_proto::{LeaseId, etcdserverpb as pb};
 use quorate_shadow::{AuthState, Call, Found, Probe, Reply, WatchMessage};
 use quorate_snap::ImageReader;
 
@@ -69,6 +69,7 @@ impl Source {
         pb::StatusResponse {
             header: Some(self.header()),
             raft_index: self.store.index(),
+            raft_applied_index: self.store.index(),
             ..Default::default()
         }
     }
@@ -109,8 +110,8 @@ impl Source {
             Call::IsCompacted(revision) => {
                 Reply::IsCompacted(self.read("k".into(), revision) == Found::Compacted)
             }
-            Call::Lease(id) => Reply::Lease(id, 60 * i64::from(stores.lessor.exists(LeaseId(id)))),
-            Call::Leases => Reply::Leases(self.store.leases()),
+            Call::Lease(id) => Reply::Lease(id, self.store.leases().remove(&id).unwrap_or(0)),
+            Call::Leases => Reply::Leases(self.store.leases().into_keys().collect()),
             Call::Auth => Reply::Auth(AuthState {
                 revision: stores.auth.revision(),
                 is_enabled: stores.auth.is_enabled(),

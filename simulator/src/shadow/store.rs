@@ -1,4 +1,5 @@
 //! A store of the production code that applies requests directly. Source and copy are one each.
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::Read as _;
 use std::path::Path;
@@ -11,7 +12,7 @@ use quorate_core::{
 use quorate_disk::{SimDisk, replace_atomic};
 use quorate_mvcc::Reader;
 use quorate_proto::etcdserverpb::RangeRequest;
-use quorate_shadow::Accounts;
+use quorate_shadow::{Accounts, stored_leases};
 use quorate_snap::ImageReader;
 
 const SETTINGS: ApplySettings = ApplySettings {
@@ -89,10 +90,9 @@ impl Store {
         hasher.finish()
     }
 
-    pub(super) fn leases(&self) -> Vec<i64> {
-        let mut ids = Vec::from_iter(self.stores().lessor.leases().iter().map(|id| id.0));
-        ids.sort_unstable();
-        ids
+    /// Returns the TTL of each lease.
+    pub(super) fn leases(&self) -> BTreeMap<i64, i64> {
+        stored_leases(&self.stores().backend).expect("the disk is sound")
     }
 
     /// Returns users and roles without the auth revision, which a copy does not share with its source.

@@ -22,6 +22,8 @@ pub enum Note {
     Rehearsed(Rehearsed),
     /// Its writer is a shadow of the cluster with this id, so it has that cluster's revisions.
     Shadows(u64),
+    /// That cluster was found to have another history than this timeline, and than the earlier ones of its writer.
+    Parted(u64),
 }
 
 /// The source of a timeline's first state.
@@ -64,6 +66,7 @@ impl Note {
             ("seen", &[id]) => Self::Seen(TimelineId(id)),
             ("covers", &[id, index]) => Self::Covers(TimelineId(id), index),
             ("shadows", &[id]) => Self::Shadows(id),
+            ("parted", &[id]) => Self::Parted(id),
             ("written", &[time_ms]) => Self::Written(time_ms),
             ("stopped", &[index]) => Self::Stopped(index),
             ("suspect", &[index, time_ms]) => Self::Suspect(index, time_ms),
@@ -92,6 +95,7 @@ impl fmt::Display for Note {
             Self::Seen(id) => write!(f, "{id}.seen"),
             Self::Covers(id, index) => write!(f, "{id}-{index:x}.covers"),
             Self::Shadows(id) => write!(f, "{id:016x}.shadows"),
+            Self::Parted(id) => write!(f, "{id:016x}.parted"),
             Self::Written(time_ms) => write!(f, "{time_ms:016x}.written"),
             Self::Stopped(index) => write!(f, "{index:016x}.stopped"),
             Self::Suspect(index, time_ms) => write!(f, "{index:016x}-{time_ms:x}.suspect"),

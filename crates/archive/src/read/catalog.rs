@@ -117,11 +117,6 @@ impl TimelineCatalog {
         })
     }
 
-    /// Returns true if it has the revisions of a cluster, because that or its shadow has written it.
-    pub fn is_of(&self, cluster_id: u64) -> bool {
-        self.timeline.cluster_id == cluster_id || self.source_id() == Some(cluster_id)
-    }
-
     /// Returns the last rehearsal that has succeeded.
     pub fn rehearsed(&self) -> Option<Rehearsed> {
         self.notes.iter().rev().find_map(|note| match note {

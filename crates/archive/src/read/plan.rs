@@ -173,6 +173,19 @@ impl Catalog {
         found.expect("the history is from this catalog")
     }
 
+    /// Returns true if a history has the revisions of a cluster: that has written it, or a shadow that has not found it to differ.
+    pub fn is_of(&self, history: &History, cluster_id: u64) -> bool {
+        let own = history.timeline;
+        let has_parted = |other: &TimelineCatalog| {
+            let is_later =
+                other.timeline.cluster_id == own.cluster_id && other.timeline.id >= own.id;
+            is_later && other.notes.contains(&crate::Note::Parted(cluster_id))
+        };
+        own.cluster_id == cluster_id
+            || self.of(history).source_id() == Some(cluster_id)
+                && !self.timelines.iter().any(has_parted)
+    }
+
     /// Returns true if a time in a history lies after the present, or after the start of a timeline that has all its writes.
     fn is_from_wrong_clock(&self, history: &History, time_ms: u64, scope: Scope) -> bool {
         let (id, revision) = (history.timeline.id, history.end().revision);
@@ -192,7 +205,7 @@ impl Catalog {
             histories.retain(|history| selector.selects(history));
         }
         let has_any = !histories.is_empty();
-        histories.retain(|h| scope.cluster_id.is_none_or(|id| self.of(h).is_of(id)));
+        histories.retain(|h| scope.cluster_id.is_none_or(|id| self.is_of(h, id)));
         // A cluster that was founded again with the same flags has the same id.
         let latest = histories
             .iter()

@@ -182,8 +182,13 @@ impl Check<'_> {
             (None, Some(known)) => archive.put_note(timeline, Note::Descent(known))?,
             (found, _) => self.session.descent = found,
         }
-        if let (None, Some(id)) = (catalog.source_id(), self.options.source_id) {
-            archive.put_note(timeline, Note::Shadows(id))?;
+        if let Some(id) = self.options.source_id {
+            let notes = [Note::Shadows(id)]
+                .into_iter()
+                .chain(self.options.has_parted.then_some(Note::Parted(id)));
+            notes
+                .filter(|note| !catalog.notes.contains(note))
+                .try_for_each(|note| archive.put_note(timeline, note))?;
         }
         let is_outdated = |note: &Note| match note {
             Note::Written(time_ms) => Some(*time_ms) < catalog.written_ms(),

@@ -13,6 +13,8 @@ pub struct WriterOptions {
     pub cluster_id: u64,
     /// Id of the cluster of which this one is a shadow.
     pub source_id: Option<u64>,
+    /// True if that one was found to have another history.
+    pub has_parted: bool,
     /// Id of the member.
     pub member_id: u64,
     /// Shortest time between two segments that are not full, in milliseconds.

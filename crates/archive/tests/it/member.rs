@@ -21,6 +21,7 @@ pub(crate) const HOUR_MS: u64 = 3_600_000;
 pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
 pub(crate) const OPTIONS: WriterOptions = WriterOptions {
     source_id: None,
+    has_parted: false,
     cluster_id: 7,
     member_id: 1,
     interval_ms: 5_000,

@@ -26,6 +26,8 @@ use crate::terminal::escape_name_text;
 const PROMOTE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Pause between two looks at a member that restarts.
 const RESTART_POLL: Duration = Duration::from_millis(50);
+/// gRPC codes of a member that serves: `InvalidArgument`, `PermissionDenied`, `FailedPrecondition` and `Unauthenticated`.
+const REFUSALS: [i32; 4] = [3, 7, 9, 16];
 
 pub(super) async fn status(invocation: Invocation) -> Outcome {
     let s = connect(invocation).await?;
@@ -99,7 +101,10 @@ fn failure(error: CallError) -> Failure {
 async fn wait_for_restart(s: &Connected, deadline: Deadline) -> Outcome {
     while deadline.is_none_or(|deadline| Instant::now() < deadline) {
         match ask_status(s, deadline).await {
-            Err(error) if error.is(NO_SHADOW) => return Ok(()),
+            // It may also refuse the caller now, if the promotion has brought the source's users.
+            Err(CallError::Status(status)) if REFUSALS.contains(&i32::from(status.code())) => {
+                return Ok(());
+            }
             Ok(status) if status.state != "promoting" => {
                 return Err(Failure::error(
                     "the member has ended before it was promoted, and is a shadow again; see its log",
@@ -178,9 +183,9 @@ fn figures(status: &ShadowStatusResponse) -> [(&'static str, String); 6] {
         ago(status.complete_unix_ms)
     );
     let (compared, time) = (status.compared_revision, ago(status.compared_unix_ms));
-    let hashes = match status.comparisons {
-        0 => "not compared yet".to_owned(),
-        count => format!("equal at revision {compared}, {time} ago (comparisons: {count})"),
+    let hashes = match (status.compared_unix_ms, status.comparisons) {
+        (0, _) => "not compared yet".to_owned(),
+        (_, count) => format!("equal at revision {compared}, {time} ago (comparisons: {count})"),
     };
     let size = both(
         humanized(status.database_bytes),

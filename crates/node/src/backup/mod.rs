@@ -61,8 +61,8 @@ pub(crate) struct StartArgs<'a> {
     pub(crate) monitor: Monitor,
     /// True if the member has just begun to go on alone.
     pub(crate) is_forced: bool,
-    /// Id of the source, if the member is a shadow.
-    pub(crate) source_id: Option<u64>,
+    /// The record of a shadow.
+    pub(crate) shadow: Option<&'a quorate_shadow::Record>,
 }
 
 struct Shared {
@@ -161,7 +161,8 @@ impl OpenArchive {
         let (config, view) = (args.config, &args.handles.view);
         let writer_options = WriterOptions {
             cluster_id: view.cluster_id().0,
-            source_id: args.source_id,
+            source_id: args.shadow.map(|record| record.cluster_id),
+            has_parted: args.shadow.is_some_and(|record| record.halt.is_some()),
             member_id: view.member_id().0,
             interval_ms: ms(self.options.interval),
             retention_ms: self.options.retention.map(ms),

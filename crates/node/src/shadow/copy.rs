@@ -1,7 +1,10 @@
 //! The member of a shadow, as its follower writes and reads it.
+use std::collections::BTreeMap;
+
 use quorate_core::{ApplyResult, Handles, Proposal, Request, Submission, SubmitResult, Token};
 use quorate_proto::LeaseId;
 use quorate_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
+use quorate_shadow::stored_leases;
 
 use crate::local_client::LocalClient;
 
@@ -9,12 +12,12 @@ use crate::local_client::LocalClient;
 const SUBMITTED_MAX: usize = 4_096;
 
 #[derive(Clone)]
-pub(super) struct Copy {
+pub(super) struct OwnMember {
     pub(super) handles: Handles,
     pub(super) client: LocalClient,
 }
 
-impl Copy {
+impl OwnMember {
     /// Proposes requests as root. Returns their results up to the first failure, at least.
     pub(super) async fn write(&self, mut requests: Vec<Request>) -> Vec<Result<i64, String>> {
         let mut results = Vec::new();
@@ -44,30 +47,27 @@ impl Copy {
         results
     }
 
-    /// Passes an empty transaction through the log, behind all earlier writes, and ends the alarms. Returns the ids of the leases.
-    pub(super) async fn settle(&self) -> Result<Vec<i64>, String> {
+    /// Passes an empty transaction through the log, behind all earlier writes, and ends `NOSPACE`, which would refuse all puts. Returns
+    /// the TTL of each lease.
+    pub(super) async fn settle(&self) -> Result<BTreeMap<i64, i64>, String> {
         let alarms = self.handles.view.alarms();
-        let disarm = alarms.iter().map(|alarm| {
-            let action = AlarmAction::Deactivate.into();
-            Request::Alarm(pb::AlarmRequest {
-                action,
-                member_id: alarm.member_id,
-                alarm: alarm.alarm,
-            })
-        });
+        let disarm = alarms
+            .iter()
+            .filter(|alarm| alarm.alarm() == pb::AlarmType::Nospace)
+            .map(|alarm| {
+                let action = AlarmAction::Deactivate.into();
+                Request::Alarm(pb::AlarmRequest {
+                    action,
+                    member_id: alarm.member_id,
+                    alarm: alarm.alarm,
+                })
+            });
         let requests = disarm.chain([Request::Txn(pb::TxnRequest::default())]);
         self.write(requests.collect())
             .await
             .into_iter()
             .try_for_each(|result| result.map(drop))?;
-        match self
-            .client
-            .request(|token| Submission::LeaseLeases { token })
-            .await
-        {
-            SubmitResult::LeaseLeases(ids) => Ok(ids.into_iter().map(|id| id.0).collect()),
-            other => Err(format!("the leases cannot be listed: {other:?}")),
-        }
+        stored_leases(&self.handles.live.backend()).map_err(|error| error.to_string())
     }
 
     /// Returns those of the leases that are known to have no keys.

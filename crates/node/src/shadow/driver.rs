@@ -20,7 +20,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::{JoinSet, LocalSet, spawn_blocking};
 use tokio::time::MissedTickBehavior;
 
-use super::copy::Copy;
+use super::copy::OwnMember;
 use super::source::Source;
 use super::{PromoteRequest, Shadow, Shared, download, files, report};
 use crate::config::{Config, MemoryBudgets, ShadowOptions};
@@ -62,12 +62,14 @@ struct Parts {
     follower: Follower,
     options: ShadowOptions,
     message_bytes: usize,
-    copy: Copy,
+    copy: OwnMember,
     quota: Quota,
     insight: SharedInsight,
     clock: Clock,
     place: (Arc<dyn Disk>, PathBuf),
     on_end: Box<dyn Fn() + Send>,
+    /// True if the archive takes the copy for the source's history. Its writer learns the opposite at a start.
+    is_archived: bool,
 }
 
 struct Driver {
@@ -116,7 +118,7 @@ impl Running {
             follower,
             options: options.clone(),
             message_bytes: follower_options.message_bytes(),
-            copy: Copy {
+            copy: OwnMember {
                 handles: args.handles.clone(),
                 client: args.monitor.local_client.clone(),
             },
@@ -125,6 +127,7 @@ impl Running {
             clock: args.clock,
             place: place.clone(),
             on_end: args.on_end,
+            is_archived: record.halt.is_none() && args.config.backup().is_some(),
         };
         parts.publish_status();
         // A crash may have left it.
@@ -240,7 +243,7 @@ impl Driver {
         actions.into_iter().for_each(|action| self.perform(action));
         if !is_frequent {
             self.parts.publish_status();
-            self.log_state();
+            self.report_state();
         }
     }
 
@@ -404,7 +407,7 @@ impl Driver {
         (self.parts.on_end)();
     }
 
-    fn log_state(&mut self) {
+    fn report_state(&mut self) {
         let (state, reason) = (self.parts.follower.state(), self.parts.follower.reason());
         if (self.logged.0, &self.logged.1[..]) == (state, reason) || self.end.is_some() {
             return;
@@ -424,6 +427,9 @@ impl Driver {
                 self.record_event(&format!(
                     "the shadow has stopped following its source: {reason}"
                 ));
+                if self.parts.is_archived {
+                    (self.parts.on_end)();
+                }
             }
         }
         self.logged = (state, reason.to_owned());

@@ -73,10 +73,19 @@ pub(crate) fn install(
     let log = Wal::exists(&*disk, &wal_dir)?
         .then(|| Wal::open(disk.clone(), &wal_dir, log_options.clone()));
     let (wal, log) = log.transpose()?.unzip();
+    // Equal flags on two machines give equal ids, and a cluster must not take the archive of its promoted shadow for its own.
+    let apart = |ids: Identity| Identity {
+        cluster_id: if ids.cluster_id == record.cluster_id {
+            !ids.cluster_id
+        } else {
+            ids.cluster_id
+        },
+        ..ids
+    };
     let identity = log
         .as_ref()
         .map(|log| log.identity)
-        .or(founder)
+        .or(founder.map(apart))
         .ok_or(Error::NothingToStart)?;
     let state = log.as_ref().map(|log| log.hard_state).unwrap_or_default();
     let last = log.and_then(|log| {
@@ -85,18 +94,20 @@ pub(crate) fn install(
             .map(|entry| entry.index)
             .max(log.snapshot.map(|mark| mark.index))
     });
-    let mark = SnapshotMark {
-        index: last.unwrap_or(0) + 1,
+    let after = SnapshotMark {
+        index: last.unwrap_or(0),
         term: state.term.max(INITIAL_TERM),
     };
-    if let Err(error) = load(dir, config, identity, mark, &mut record) {
-        let _ = disk.remove_file(&dir.snap_dir().join(rows_file(mark.index)));
-        // Without its database, a member is in the middle of an earlier attempt.
-        if wal.is_none() || disk.exists(&backend_path(dir.path()))? {
-            notes::remove(&*disk, dir.path(), notes::SHADOW_SNAPSHOT)?;
+    let mark = match load(dir, config, identity, after, &mut record) {
+        Ok(mark) => mark,
+        Err(error) => {
+            // Without its database, a member is in the middle of an earlier attempt.
+            if wal.is_none() || disk.exists(&backend_path(dir.path()))? {
+                notes::remove(&*disk, dir.path(), notes::SHADOW_SNAPSHOT)?;
+            }
+            return Err(error);
         }
-        return Err(error);
-    }
+    };
     let mut wal = wal.map_or_else(
         || Wal::create(disk.clone(), &wal_dir, identity, log_options),
         Ok,
@@ -123,17 +134,23 @@ pub(crate) fn install(
     Ok(notes::remove(&*disk, dir.path(), notes::SHADOW_SNAPSHOT)?)
 }
 
-/// Loads the snapshot into the database that a start installs once the log has its `mark`.
+/// Loads the snapshot into the database that a start installs once the log, which ends at `after`, has the returned mark.
 fn load(
     dir: &DataDir,
     config: &Config,
     owner: Identity,
-    mark: SnapshotMark,
+    after: SnapshotMark,
     record: &mut Record,
-) -> Result<(), Failure> {
-    let (disk, path) = (dir.disk(), dir.snap_dir().join(rows_file(mark.index)));
+) -> Result<SnapshotMark, Failure> {
+    let disk = dir.disk();
     let image = ImageReader::open(&**disk, &snapshot(dir.path()))?;
     record.note_copy(Origin::of(&image)?, Accounts::of_image(&image)?.state);
+    // A shadow of this one takes a log with fewer entries than revisions for that of a restored cluster.
+    let index = after.index + record.origin.revision.unsigned_abs();
+    let (mark, path) = (
+        SnapshotMark { index, ..after },
+        dir.snap_dir().join(rows_file(index)),
+    );
     if disk.exists(&path)? {
         disk.remove_file(&path)?;
     }
@@ -156,13 +173,15 @@ fn load(
         term: mark.term,
         digest: 0,
     };
-    import_copy(
+    let imported = import_copy(
         &image,
         &Backend::open(disk.clone(), &path, options)?,
         applied,
         own,
-    )?;
-    Ok(disk.sync_dir(&dir.snap_dir())?)
+    );
+    imported.inspect_err(|_| drop(disk.remove_file(&path)))?;
+    disk.sync_dir(&dir.snap_dir())?;
+    Ok(mark)
 }
 
 /// Finishes a forced promotion. It can be repeated after a crash.

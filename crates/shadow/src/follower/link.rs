@@ -16,6 +16,8 @@ const RETRY_MS: (u64, u64) = (100, 5_000);
 const COPY_PAUSE_MS: (u64, u64) = (5_000, 3_600_000);
 /// First and longest time for which a watch may send nothing while the source has later revisions, in milliseconds.
 const SILENCE_MS: (u64, u64) = (30_000, 1_800_000);
+/// Most watches in a row that follow a full queue. For each, etcd reads all later revisions again, so a snapshot costs it less.
+const OVERFLOWS_MAX: u32 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
@@ -49,6 +51,8 @@ pub(super) struct Link {
     silent_since_ms: Option<u64>,
     /// Number of watches in a row that were given up for that.
     silences: u32,
+    /// Number of watches that were closed for a full queue since the copy was last complete.
+    overflows: u32,
     /// Time of the next snapshot while the copy is behind; `None` while one is downloaded.
     copy_due_ms: Option<u64>,
 }
@@ -68,6 +72,7 @@ impl Link {
             has_fragments: false,
             silent_since_ms: None,
             silences: 0,
+            overflows: 0,
             copy_due_ms: None,
         }
     }
@@ -85,7 +90,11 @@ impl Follower {
     pub(super) fn advance_link(&mut self, copy: &Reader) {
         if self.polls.reach(copy.current_revision()) {
             self.record.complete_unix_ms = self.polls.reached.sent.unix_ms;
-            (self.record.attempts, self.link.failures) = (0, 0);
+            (
+                self.record.attempts,
+                self.link.failures,
+                self.link.overflows,
+            ) = (0, 0, 0);
             if std::mem::take(&mut self.link.has_fragments) && self.link.phase == Phase::Watching {
                 self.close_watch();
             }
@@ -214,7 +223,13 @@ impl Follower {
         (self.link.silent_since_ms, self.link.silences) = (None, 0);
         match self.queue.push(message, |id| _ = self.leases.want(id)) {
             Ok(()) => {}
-            Err(Break::Full) => self.close_watch(),
+            Err(Break::Full) if self.link.overflows < OVERFLOWS_MAX => {
+                self.link.overflows += 1;
+                self.close_watch();
+            }
+            Err(Break::Full) => {
+                self.fall_behind("the shadow is too far behind for its memory".to_owned())
+            }
             Err(Break::TooLarge) => self.give_up_revision(),
             Err(Break::Malformed) => {
                 self.fail("the watch of the source has sent a malformed event".to_owned())
@@ -247,7 +262,7 @@ impl Follower {
         self.actions.push(Action::CloseWatch);
     }
 
-    fn fall_behind(&mut self, reason: String) {
+    pub(super) fn fall_behind(&mut self, reason: String) {
         self.disconnect(Phase::Behind, reason);
         let pause_ms = self.record.attempts.checked_sub(1).map_or(0, |failures| {
             backoff(COPY_PAUSE_MS.0, failures, COPY_PAUSE_MS.1)
@@ -294,7 +309,7 @@ impl Follower {
         (self.link.phase, self.link.is_verified, self.link.failure) = (phase, false, reason);
         self.polls.abort();
         self.leases.abort();
-        self.chores.abort(self.now.ms);
+        self.maintenance.abort(self.now.ms);
         self.actions.push(Action::Disconnect);
     }
 

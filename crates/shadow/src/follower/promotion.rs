@@ -94,8 +94,11 @@ impl Follower {
         if self.polls.reached.number < planned.first_poll {
             return false;
         }
+        if planned.reached_ms.is_none() {
+            self.leases.doubt_all();
+        }
         let since_ms = *planned.reached_ms.get_or_insert(self.now.ms);
-        let is_equal = self.chores.demand_since(since_ms)
+        let is_equal = self.maintenance.demand_since(since_ms)
             && self.leases.is_reconciled()
             && self.local == Local::Idle;
         if is_equal && self.now.ms >= since_ms + REST_MS && planned.last_poll.is_none() {

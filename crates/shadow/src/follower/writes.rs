@@ -1,4 +1,6 @@
 //! The writes to the copy: one batch at a time, with the result of each request checked.
+use std::collections::BTreeMap;
+
 use quorate_core::Request;
 use quorate_mvcc::Reader;
 use quorate_proto::etcdserverpb::CompactionRequest;
@@ -45,7 +47,7 @@ impl Follower {
     }
 
     fn write_next(&mut self, copy: &Reader) {
-        if let Some((requests, state)) = self.chores.take_account_changes() {
+        if let Some((requests, state)) = self.maintenance.take_account_changes() {
             return self.write(
                 Vec::from_iter(requests.into_iter().map(|request| (request, 0))),
                 Some(state),
@@ -56,7 +58,7 @@ impl Follower {
             self.local = Local::Inspecting;
             return self.actions.push(Action::FindUnused(ended));
         }
-        let compaction = self.chores.compaction().filter(|revision| {
+        let compaction = self.maintenance.compaction().filter(|revision| {
             self.link.is_verified()
                 && (copy.compact_revision() + 1..=copy.current_revision()).contains(revision)
         });
@@ -132,10 +134,14 @@ impl Follower {
         self.write(batch, None);
     }
 
-    pub(super) fn handle_settled(&mut self, leases: Result<Vec<i64>, String>, copy: &Reader) {
+    pub(super) fn handle_settled(
+        &mut self,
+        leases: Result<BTreeMap<i64, i64>, String>,
+        copy: &Reader,
+    ) {
         match leases {
-            Ok(ids) => {
-                (self.local, self.leases) = (Local::Idle, Leases::of(ids));
+            Ok(held) => {
+                (self.local, self.leases) = (Local::Idle, Leases::of(held));
                 self.queue.restart_after(copy.current_revision());
             }
             Err(error) => self.fail_locally(&error),

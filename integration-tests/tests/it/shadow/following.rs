@@ -197,8 +197,49 @@ pub(super) fn shadow_behind_a_compaction_copies_again(binary: &Binary) {
     pair.wait_equal();
 }
 
-pub(super) fn shadow_of_a_restored_source_stops_and_keeps_its_data(binary: &Binary) {
+pub(super) fn snapshot_of_a_wiped_source_replaces_no_copy(binary: &Binary) {
     let mut pair = Pair::start(binary, &[]);
+    pair.shadow_server.kill().unwrap();
+    pair.source_server.kill().unwrap();
+    let data = pair.source.data_dir();
+    std::fs::remove_dir_all(&data).unwrap();
+
+    // Another cluster at its address may be a mistake that passes.
+    let stranger = pair
+        .source
+        .spawn_with(&["--initial-cluster-token=other"])
+        .unwrap();
+    pair.shadow_server = pair.shadow.start().unwrap();
+    wait_for("responds in its place", || {
+        ctl(&pair.shadow.endpoint(), "shadow status")
+    });
+    pair.shadow_server.kill().unwrap();
+    drop(stranger);
+
+    std::fs::remove_dir_all(&data).unwrap();
+    pair.source_server = pair.source.start().unwrap();
+    (0..20).for_each(|_| drop(run(&pair.source, "put /other 1")));
+    run(
+        &pair.source,
+        &format!("compact --physical {}", pair.revision()),
+    );
+    pair.shadow_server = pair.shadow.start().unwrap();
+    wait_for("probably restored", || {
+        ctl(&pair.shadow.endpoint(), "shadow status")
+    });
+    assert_eq!(
+        run(&pair.shadow, "get /old/a --consistency s"),
+        "/old/a\n2\n"
+    );
+}
+
+pub(super) fn shadow_of_a_restored_source_stops_and_keeps_its_data(binary: &Binary) {
+    let dir = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", dir.path().display());
+    let mut pair = Pair::start(
+        binary,
+        &[&format!("--backup-url={url}"), "--backup-interval=200ms"],
+    );
     let (data, old) = (
         pair.source.data_dir(),
         pair.source.data_dir().with_extension("old"),
@@ -215,23 +256,16 @@ pub(super) fn shadow_of_a_restored_source_stops_and_keeps_its_data(binary: &Bina
     pair.source_server = pair.source.start().unwrap();
     run(&pair.source, "put /precious 1");
     pair.wait_equal();
+    wait_for("to 5, from", || {
+        ctl(
+            &pair.shadow.endpoint(),
+            &format!("backup status --url {url}"),
+        )
+    });
     pair.shadow_server.kill().unwrap();
     pair.source_server.kill().unwrap();
     std::fs::remove_dir_all(&data).unwrap();
 
-    // Another cluster at its address may be a mistake that passes.
-    let stranger = pair
-        .source
-        .spawn_with(&["--initial-cluster-token=other"])
-        .unwrap();
-    pair.shadow_server = pair.shadow.start().unwrap();
-    wait_for("responds in its place", || {
-        ctl(&pair.shadow.endpoint(), "shadow status")
-    });
-    pair.shadow_server.kill().unwrap();
-    drop(stranger);
-
-    std::fs::remove_dir_all(&data).unwrap();
     std::fs::rename(&old, &data).unwrap();
     pair.source_server = pair.source.start().unwrap();
     for value in 0..3 {
@@ -239,6 +273,16 @@ pub(super) fn shadow_of_a_restored_source_stops_and_keeps_its_data(binary: &Bina
     }
     for _ in 0..2 {
         pair.shadow_server = pair.shadow.start().unwrap();
+        wait_for(".parted", || {
+            String::from_utf8(
+                Command::new("find")
+                    .arg(dir.path())
+                    .output()
+                    .unwrap()
+                    .stdout,
+            )
+            .unwrap()
+        });
         wait_for("probably restored", || {
             ctl(&pair.shadow.endpoint(), "shadow status")
         });
@@ -253,6 +297,13 @@ pub(super) fn shadow_of_a_restored_source_stops_and_keeps_its_data(binary: &Bina
         pair.assert_refused("shadow promote", "does not follow its source");
         pair.shadow_server.kill().unwrap();
     }
+    // The archive has another revision 5 than the source has had since.
+    run(&pair.source, "compact 7");
+    let refusal = ctl(
+        &pair.source.endpoint(),
+        &format!("rollback /p --to-revision 5 --url {url} --yes"),
+    );
+    assert_has(&refusal, &["--timeline", "exit 1"]);
 }
 
 pub(super) fn shadow_logs_in_with_tls_and_gets_new_users(binary: &Binary) {

@@ -120,6 +120,7 @@ with_each_source!(
     following::shadow_has_revisions_and_leases_of_its_source_through_restarts,
     following::shadow_refuses_writes_and_stale_reads,
     following::shadow_behind_a_compaction_copies_again,
+    following::snapshot_of_a_wiped_source_replaces_no_copy,
     following::shadow_of_a_restored_source_stops_and_keeps_its_data,
     following::shadow_logs_in_with_tls_and_gets_new_users,
     following::archive_of_a_shadow_undoes_a_compacted_deletion_in_its_source,

@@ -20,7 +20,7 @@ const UNUSED_AUTH_INTERVAL_MS: u64 = 3_600_000;
 const ACCOUNTS_PAUSE_MS: (u64, u64) = (5_000, 3_600_000);
 
 #[derive(Debug)]
-pub(super) struct Chores {
+pub(super) struct Maintenance {
     pub(super) comparison: Comparison,
     compactions: Compactions,
     status: Pace,
@@ -35,22 +35,24 @@ pub(super) struct Chores {
     account_changes: Option<(Vec<Request>, AuthState)>,
 }
 
-impl Chores {
+impl Maintenance {
     pub(super) fn new(options: &Options, record: &Record, now: Now) -> Self {
         let interval_ms = options.compare_interval_ms.unwrap_or(u64::MAX);
         // A restart is no reason to compare again.
-        let wait_ms = match (options.compare_interval_ms, record.compared.count) {
+        let wait_ms = match (options.compare_interval_ms, record.compared.unix_ms) {
             (Some(_), 0) => 0,
             _ => interval_ms.saturating_sub(now.unix_ms.abs_diff(record.compared.unix_ms)),
         };
-        let auth_ms = auth_interval_ms(options, record) - AUTH_INTERVAL_MS;
+        // A snapshot has just brought the accounts.
+        let is_fresh = record.compared.unix_ms == 0;
+        let auth_ms = (auth_interval_ms(options, record) - AUTH_INTERVAL_MS) * u64::from(is_fresh);
         Self {
             comparison: Comparison::new(now.ms.saturating_add(wait_ms), interval_ms),
             compactions: Compactions::default(),
             status: Pace::default(),
             last_status: None,
             leases: Pace::default(),
-            auth: Pace::from(now.ms + auth_ms),
+            auth: Pace::due_at(now.ms + auth_ms),
             accounts: Pace::default(),
             downloads: 0,
             account_changes: None,
@@ -61,9 +63,9 @@ impl Chores {
     pub(super) fn abort(&mut self, now_ms: u64) {
         self.comparison.abort(now_ms);
         self.compactions.abort(now_ms);
-        self.status.abort(now_ms, STATUS_INTERVAL_MS);
-        self.leases.abort(now_ms, LEASES_INTERVAL_MS);
-        self.auth.abort(now_ms, AUTH_INTERVAL_MS);
+        self.status.end(now_ms, STATUS_INTERVAL_MS);
+        self.leases.end(now_ms, LEASES_INTERVAL_MS);
+        self.auth.end(now_ms, AUTH_INTERVAL_MS);
     }
 
     /// Returns the revision at which the copy should be compacted.
@@ -91,25 +93,26 @@ fn auth_interval_ms(options: &Options, record: &Record) -> u64 {
 }
 
 impl Follower {
-    pub(super) fn advance_chores(&mut self, copy: &Reader) {
-        let (chores, now_ms) = (&mut self.chores, self.now.ms);
+    pub(super) fn advance_maintenance(&mut self, copy: &Reader) {
+        let (maintenance, now_ms) = (&mut self.maintenance, self.now.ms);
         let is_current = self.polls.reached.number > 0;
-        let copies_accounts = chores.accounts.is_running()
-            || chores.account_changes.is_some()
+        let copies_accounts = maintenance.accounts.is_running()
+            || maintenance.account_changes.is_some()
             || matches!(self.local, Local::Writing { auth: Some(_), .. });
         let calls = [
             self.polls
                 .begin(self.now, self.queue.received())
                 .then_some(Call::Revision),
-            chores.status.begin(now_ms).then_some(Call::Status),
-            (chores
+            maintenance.status.begin(now_ms).then_some(Call::Status),
+            (maintenance
                 .compactions
                 .begin(now_ms, copy.compact_revision(), self.source.revision))
             .map(Call::IsCompacted),
-            (self.leases.is_reconciled() && chores.leases.begin(now_ms)).then_some(Call::Leases),
-            (!copies_accounts && chores.auth.begin(now_ms)).then_some(Call::Auth),
+            (self.leases.is_reconciled() && maintenance.leases.begin(now_ms))
+                .then_some(Call::Leases),
+            (!copies_accounts && maintenance.auth.begin(now_ms)).then_some(Call::Auth),
             is_current
-                .then(|| chores.comparison.begin(now_ms, copy))
+                .then(|| maintenance.comparison.begin(now_ms, copy))
                 .flatten()
                 .map(Call::Hash),
         ];
@@ -122,16 +125,20 @@ impl Follower {
                 .map(Action::Call),
         );
         self.actions
-            .extend(chores.comparison.begin_own(copy).map(Action::Hash));
+            .extend(maintenance.comparison.begin_own(copy).map(Action::Hash));
     }
 
     pub(super) fn handle_status(&mut self, status: StatusResponse) {
         let (now_ms, header) = (self.now.ms, status.header.unwrap_or_default());
-        self.chores.status.abort(now_ms, STATUS_INTERVAL_MS);
+        self.maintenance.status.end(now_ms, STATUS_INTERVAL_MS);
         if !self.check_status(&status) {
             return;
         }
-        if let Some((ms, revision)) = self.chores.last_status.replace((now_ms, header.revision)) {
+        if let Some((ms, revision)) = self
+            .maintenance
+            .last_status
+            .replace((now_ms, header.revision))
+        {
             let count = u64::try_from(header.revision.saturating_sub(revision)).unwrap_or(0);
             let peak = &mut self.source.peak_revisions_per_second;
             *peak = (*peak).max(count.saturating_mul(1_000).div_ceil((now_ms - ms).max(1)));
@@ -150,12 +157,18 @@ impl Follower {
         };
         self.source.status.clone_from(status);
         let checked = self.record.origin.check_leads_to(place);
+        if checked.is_ok() && place.revision > self.record.origin.revision {
+            self.record.origin = Origin {
+                index: status.raft_applied_index,
+                ..place
+            };
+        }
         checked.map_err(|reason| self.halt(reason)).is_ok()
     }
 
     pub(super) fn handle_compacted(&mut self, is_compacted: bool) {
         if let Some(revision) = self
-            .chores
+            .maintenance
             .compactions
             .handle_reply(self.now.ms, is_compacted)
         {
@@ -164,40 +177,46 @@ impl Follower {
     }
 
     pub(super) fn handle_lease_list(&mut self, ids: Vec<i64>) {
-        self.chores.leases.finish(self.now.ms, LEASES_INTERVAL_MS);
+        self.maintenance
+            .leases
+            .finish(self.now.ms, LEASES_INTERVAL_MS);
         self.leases.handle_list(ids);
     }
 
     pub(super) fn handle_auth(&mut self, state: AuthState) {
-        let (chores, now_ms) = (&mut self.chores, self.now.ms);
+        let (maintenance, now_ms) = (&mut self.maintenance, self.now.ms);
         if (AuthState {
             revision: state.revision.max(1),
             ..state
         }) == self.record.auth
         {
-            chores.downloads = 0;
-            return chores
+            maintenance.downloads = 0;
+            return maintenance
                 .auth
                 .finish(now_ms, auth_interval_ms(&self.options, &self.record));
         }
-        chores.auth.abort(now_ms, AUTH_INTERVAL_MS);
-        if chores.accounts.begin(now_ms) {
+        maintenance.auth.end(now_ms, AUTH_INTERVAL_MS);
+        if maintenance.accounts.begin(now_ms) {
             self.actions.push(Action::Download(Purpose::Accounts));
         }
     }
 
     pub(super) fn handle_download(&mut self, purpose: Purpose, result: Result<Download, String>) {
         if purpose == Purpose::Accounts {
-            let chores = &mut self.chores;
-            let pause_ms = backoff(ACCOUNTS_PAUSE_MS.0, chores.downloads, ACCOUNTS_PAUSE_MS.1);
-            chores.accounts.repeat(self.now.ms, pause_ms);
-            chores.downloads += 1;
+            let maintenance = &mut self.maintenance;
+            let pause_ms = backoff(
+                ACCOUNTS_PAUSE_MS.0,
+                maintenance.downloads,
+                ACCOUNTS_PAUSE_MS.1,
+            );
+            maintenance.accounts.end_after_work(self.now.ms, pause_ms);
+            maintenance.downloads += 1;
         }
         match (purpose, result) {
             (_, Ok(Download::Data(verdict))) => self.handle_copy(Ok(verdict)),
             // The snapshot has had a connection of its own, which no probe has checked.
             (_, Ok(Download::Accounts { own, source })) if self.link.is_verified() => {
-                self.chores.account_changes = Some((own.changes_to(&source), source.state));
+                self.maintenance.account_changes = Some((own.changes_to(&source), source.state));
             }
             (_, Ok(Download::Accounts { .. })) => {}
             (Purpose::Data, Err(error)) => self.handle_copy(Err(error)),
@@ -206,7 +225,7 @@ impl Follower {
     }
 
     pub(super) fn handle_own_hash(&mut self, hash: Option<HashKv>) {
-        match self.chores.comparison.handle_own(self.now.ms, hash) {
+        match self.maintenance.comparison.handle_own(self.now.ms, hash) {
             Some(Outcome::Equal(revision)) => {
                 let (count, unix_ms) = (self.record.compared.count + 1, self.now.unix_ms);
                 self.record.compared = Compared {

@@ -1,5 +1,8 @@
 //! Reads for people who look into a store: the sizes of its keys, and the versions of one.
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
+use quorate_backend::Revision;
 
 use crate::index::WalkProgress;
 use crate::record::key_parts_len;
@@ -19,11 +22,63 @@ pub struct KeySizes {
     pub written: i64,
 }
 
+/// A key at one moment.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyState {
+    /// Size of its version in bytes; 0 if it does not exist.
+    pub live: i64,
+    /// Number of its earlier versions and deletions that are not compacted.
+    pub old_versions: usize,
+}
+
 /// Main revision of a change, and the record of a put.
 #[doc(hidden)]
 pub type KeyChange = (i64, Option<Bytes>);
 
 impl Reader {
+    /// Returns a key as it was just before a revision. It reads only the index.
+    #[doc(hidden)]
+    pub fn key_state(&self, key: &[u8], before: Revision) -> KeyState {
+        let index = self.shared.index.read();
+        let (bytes, count) = index
+            .versions(key)
+            .map_or((None, 0), |versions| versions.before(before));
+        KeyState {
+            live: bytes.map_or(0, i64::from),
+            old_versions: count - usize::from(bytes.is_some()),
+        }
+    }
+
+    /// Returns the revision of the last compaction that has removed all its history; -1 if there is none.
+    #[doc(hidden)]
+    pub fn finished_compact_revision(&self) -> i64 {
+        self.shared.finished_compaction.load(Ordering::Acquire)
+    }
+
+    /// Visits main revision and size of each put that is not compacted. It reads only the index.
+    #[doc(hidden)]
+    pub fn visit_puts(&self, mut visitor: impl FnMut(i64, u32)) {
+        let first = Bytes::from_static(&[0]);
+        let (shared, mut rest) = (&self.shared, KeyRange::from_wire(&first, &first));
+        loop {
+            let progress = shared.index.read().visit_versions(
+                &rest,
+                shared.options.index_chunk_keys,
+                |_, versions| {
+                    let puts = versions
+                        .revisions()
+                        .filter_map(|(revision, bytes)| Some((revision.main, bytes?)));
+                    puts.for_each(|(main, bytes)| visitor(main, bytes));
+                },
+            );
+            match progress {
+                WalkProgress::Done => return,
+                WalkProgress::After(key) => rest = rest.after(&key),
+            }
+        }
+    }
+
     /// Returns the deleted keys among the next few of a range, each with the revision of its deletion, and the rest of the range.
     #[doc(hidden)]
     pub fn deleted_keys(&self, range: &KeyRange) -> (Vec<(Vec<u8>, i64)>, Option<KeyRange>) {

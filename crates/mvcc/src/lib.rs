@@ -126,7 +126,7 @@ pub use event::{EventKind, EventRecord, RevisionEvents};
 pub use event_log::{EventLog, LogRead};
 pub use hash::{CompactionHash, HashKv};
 #[doc(hidden)]
-pub use inspect::{KeyChange, KeySizes};
+pub use inspect::{KeyChange, KeySizes, KeyState};
 pub use key_range::KeyRange;
 pub use options::Options;
 pub use pinned_read::PinnedRead;

@@ -83,6 +83,11 @@ impl KeyIndex {
         self.tree.find(key)?.at(main)
     }
 
+    /// Returns all revisions of a key, also of a deleted one.
+    pub(crate) fn versions(&self, key: &[u8]) -> Option<&Versions> {
+        self.tree.find(key)
+    }
+
     /// Adds a put. Returns the new version of the key, and the revision that it replaces if the key existed. The tree is
     /// searched only once. `record_len` returns the size of the version's record.
     pub(crate) fn put(

@@ -198,6 +198,24 @@ impl Versions {
         })
     }
 
+    /// Returns the size of the last record before a revision, or `None` if the key does not exist then, and the number of all
+    /// revisions before it.
+    pub(crate) fn before(&self, revision: Revision) -> (Option<u32>, usize) {
+        match self {
+            Versions::One { bytes, .. } if self.newest() < revision => (Some(*bytes), 1),
+            Versions::One { .. } => (None, 0),
+            Versions::Many(history) => {
+                let count = history
+                    .entries
+                    .partition_point(|entry| entry.revision() < revision);
+                let last = count
+                    .checked_sub(1)
+                    .filter(|last| !history.is_tombstone(*last));
+                (last.map(|last| history.entries[last].bytes), count)
+            }
+        }
+    }
+
     /// Adds a tombstone and returns the deleted version, or `None` if the key does not exist.
     pub(crate) fn tombstone(&mut self, revision: Revision) -> Option<KeyVersion> {
         if !self.is_live() {

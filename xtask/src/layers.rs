@@ -55,6 +55,7 @@ const LAYERS: &[Layer] = &[
         tokio: Tokio::Never },
     Layer { name: "quorate-shadow", uses: &["quorate-random", "quorate-proto", "quorate-disk", "quorate-snap", "quorate-backend", "quorate-mvcc", "quorate-auth", "quorate-core"], tokio: Tokio::Never },
     Layer { name: "quorate-insight", uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-core"], tokio: Tokio::Never },
+    Layer { name: "quorate-limits", uses: &["quorate-proto", "quorate-disk", "quorate-backend", "quorate-mvcc", "quorate-core", "quorate-insight"], tokio: Tokio::Never },
     Layer { name: "quorate-console", uses: &["quorate-proto", "quorate-kubernetes", "quorate-insight"], tokio: Tokio::Never },
     Layer { name: "quorate-background", uses: &["quorate-core"], tokio: Tokio::Never },
     Layer { name: "quorate-dns", uses: &[], tokio: Tokio::May },
@@ -71,7 +72,7 @@ const LAYERS: &[Layer] = &[
         uses: &["quorate-random", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-http2", "quorate-tls", "quorate-net", "quorate-trace", "quorate-profile", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core"],
         tokio: Tokio::Must },
     Layer { name: "quorate-rpc",
-        uses: &["quorate-random", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-http2", "quorate-tls", "quorate-net", "quorate-trace", "quorate-profile", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-v2", "quorate-frontend", "quorate-insight", "quorate-console"],
+        uses: &["quorate-random", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-http2", "quorate-tls", "quorate-net", "quorate-trace", "quorate-profile", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-v2", "quorate-frontend", "quorate-insight", "quorate-limits", "quorate-console"],
         tokio: Tokio::Must },
     // Backups are files of the lower crates. Restoring one creates a data directory by the same rules as a member does.
     Layer { name: "quorate-ctl",
@@ -83,10 +84,10 @@ const LAYERS: &[Layer] = &[
         uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-log", "quorate-dns", "quorate-tls", "quorate-net", "quorate-client", "quorate-profile", "quorate-frontend"],
         tokio: Tokio::Must },
     Layer { name: "quorate-node",
-        uses: &["quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-archive", "quorate-bucket", "quorate-background", "quorate-tls", "quorate-net", "quorate-client", "quorate-transport", "quorate-insight", "quorate-shadow"],
+        uses: &["quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-archive", "quorate-bucket", "quorate-background", "quorate-tls", "quorate-net", "quorate-client", "quorate-transport", "quorate-insight", "quorate-limits", "quorate-shadow"],
         tokio: Tokio::Must },
     Layer { name: "quorate-server",
-        uses: &["quorate-proxy", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-dns", "quorate-tls", "quorate-net", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-node", "quorate-rpc", "quorate-insight"],
+        uses: &["quorate-proxy", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-dns", "quorate-tls", "quorate-net", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-limits", "quorate-node", "quorate-rpc", "quorate-insight"],
         tokio: Tokio::Must },
 ];
 

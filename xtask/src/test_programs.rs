@@ -13,7 +13,7 @@ use crate::workspace::{cargo, root};
 
 /// Folders of the packages whose tests have no timers. They spend their time computing, so only they are worth optimizing.
 const COMPUTING: &str =
-    "simulator fuzz xtask wal snap backend mvcc lease auth core archive shadow etcd-data";
+    "simulator fuzz xtask wal snap backend mvcc lease auth core archive shadow limits etcd-data";
 
 /// Variable with the number of tests that run at once in one program.
 const TEST_THREADS: &str = "RUST_TEST_THREADS";

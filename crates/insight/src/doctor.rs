@@ -11,6 +11,7 @@ use crate::Metrics;
 mod backup;
 mod examined;
 mod latency;
+mod limits;
 mod links;
 mod shadow;
 mod status;
@@ -130,6 +131,7 @@ impl Report {
         report.check_revisions(members);
         report.check_links_of_followers(members);
         report.check_settings(members);
+        report.check_limits(members);
         report.check_backup(members, now_s);
         report.fold_scrub_notes();
         report

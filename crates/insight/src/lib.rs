@@ -3,6 +3,7 @@
 //! | question | module | source of the data |
 //! |---|---|---|
 //! | what fills the database | [`space`] | a walk over the key index, which has the size of each version |
+//! | which prefix is at its limit | [`limits`] | the counts of `quorate_limits` |
 //! | who causes the load | [`traffic`], [`heat`] | a sample of the calls |
 //! | why a call was slow | [`slow`], [`stalls`] | its waits, and the long steps of the log and the raft loop |
 //! | who changed a key | [`audit`], [`authors`] | each revision, on the member that has proposed it |
@@ -16,6 +17,7 @@ pub mod day;
 pub mod doctor;
 pub mod events;
 pub mod heat;
+pub mod limits;
 mod member;
 mod metrics;
 pub mod operator;

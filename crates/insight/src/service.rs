@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::heat::{Column, Span};
+use crate::limits::Limited;
 use crate::operator::{Event, MemberDay};
 use crate::slow::SlowCall;
 use crate::space::Space;
@@ -142,6 +143,8 @@ pub struct MemberActivity {
     pub settled: Option<(u64, i64)>,
     /// Time at which it has applied its newest revision, in milliseconds since 1970.
     pub newest_unix_ms: Option<u64>,
+    /// Its prefixes that are at a limit, or that its guard has named.
+    pub limits: Vec<Limited>,
 }
 
 /// Asks for the versions of a key, the newest first.

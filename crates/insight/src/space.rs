@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::limits::Limited;
 use crate::text::{escape_start, is_separator};
 
 /// Number of the largest prefixes and keys that a report has.
@@ -102,6 +103,8 @@ pub struct Space {
     pub is_full: bool,
     /// True if the member reaches no leader, so that its data may be old.
     pub is_stale: bool,
+    /// Prefixes with limits that overlap the root, the fullest first.
+    pub limits: Vec<Limited>,
 }
 
 /// Sums up keys that come in ascending order, and keeps the largest prefixes.

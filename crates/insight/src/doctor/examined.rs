@@ -4,6 +4,7 @@ use prost::Message as _;
 use quorate_proto::etcdserverpb as pb;
 
 use crate::Metrics;
+use crate::limits::Limited;
 use crate::service::MemberActivity;
 use crate::text::escape;
 
@@ -30,6 +31,8 @@ pub struct Examined {
     pub fails_reads: bool,
     /// Time at which it has applied its newest revision, in milliseconds since 1970.
     pub newest_unix_ms: Option<u64>,
+    /// Its prefixes that are at a limit, if it has told them.
+    pub limits: Vec<Limited>,
 }
 
 impl Examined {
@@ -47,6 +50,7 @@ impl Examined {
             is_only_connected: false,
             fails_reads: false,
             newest_unix_ms: None,
+            limits: Vec::new(),
         }
     }
 
@@ -63,6 +67,7 @@ impl Examined {
             settled: activity.settled,
             release: Some(activity.release.clone()),
             newest_unix_ms: activity.newest_unix_ms,
+            limits: activity.limits.clone(),
             ..Self::unseen(member, String::new())
         }
     }

@@ -1,0 +1,157 @@
+//! Usage of prefixes against their limits, and the texts about it.
+use std::ops::AddAssign;
+
+use quorate_core::humanized;
+use serde::{Deserialize, Serialize};
+
+/// Name of the rule of the prefixes that `--quota-guard` has found.
+pub const GUARD_RULE: &str = "quota-guard";
+
+/// Something that a rule can limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Resource {
+    /// Size of the current versions.
+    LiveBytes,
+    /// Number of keys.
+    Keys,
+    /// Size of all other versions, and of deletions.
+    HistoryBytes,
+}
+
+/// An amount of each [`Resource`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Amounts {
+    /// Size of the current versions.
+    pub live_bytes: i64,
+    /// Number of keys.
+    pub keys: i64,
+    /// Size of the history.
+    pub history_bytes: i64,
+}
+
+/// A prefix with limits.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Limited {
+    /// The prefix, [escaped](crate::text::escape). With a `*` it stands for the children that are not counted apart.
+    pub prefix: String,
+    /// Name of its rule.
+    pub rule: String,
+    /// False if its writes pass all the same.
+    pub is_enforced: bool,
+    /// Its usage, without the keys that have a longer rule.
+    pub used: Amounts,
+    /// Its limits; 0 stands for none.
+    pub limits: Amounts,
+    /// A limit that it has reached, or for which a write was refused in the last minute.
+    pub reached: Option<Resource>,
+}
+
+impl Resource {
+    /// All of them, in the order of [`Amounts::all`].
+    pub const ALL: [Self; 3] = [Self::LiveBytes, Self::Keys, Self::HistoryBytes];
+
+    /// Returns its name in a rule.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        ["live-bytes", "keys", "history-bytes"][self as usize]
+    }
+
+    /// Returns an amount of it for people.
+    #[must_use]
+    pub fn show(self, amount: i64) -> String {
+        match self {
+            Self::Keys => amount.to_string(),
+            _ => humanized(amount.max(0).unsigned_abs()),
+        }
+    }
+}
+
+impl Amounts {
+    /// Returns the amounts in the order of [`Resource::ALL`].
+    #[must_use]
+    pub fn all(self) -> [i64; 3] {
+        [self.live_bytes, self.keys, self.history_bytes]
+    }
+
+    /// Returns the amount of one resource.
+    #[must_use]
+    pub fn of(self, resource: Resource) -> i64 {
+        self.all()[resource as usize]
+    }
+
+    /// Returns the highest share of a limit, in thousandths.
+    #[must_use]
+    pub fn per_mille_of(self, limits: Self) -> i64 {
+        let share = |resource| {
+            self.of(resource)
+                .saturating_mul(1_000)
+                .checked_div(limits.of(resource))
+        };
+        Resource::ALL
+            .into_iter()
+            .filter_map(share)
+            .max()
+            .unwrap_or(0)
+    }
+}
+
+impl From<[i64; 3]> for Amounts {
+    fn from([live_bytes, keys, history_bytes]: [i64; 3]) -> Self {
+        Self {
+            live_bytes,
+            keys,
+            history_bytes,
+        }
+    }
+}
+
+impl AddAssign for Amounts {
+    fn add_assign(&mut self, other: Self) {
+        *self = Self::from(Resource::ALL.map(|resource| self.of(resource) + other.of(resource)));
+    }
+}
+
+impl Limited {
+    /// Returns a sentence about its state, without a full stop.
+    #[must_use]
+    pub fn problem(&self) -> String {
+        let (prefix, resource) = (&self.prefix, self.reached.unwrap_or(Resource::LiveBytes));
+        let (used, limit) = (
+            resource.show(self.used.of(resource)),
+            resource.show(self.limits.of(resource)),
+        );
+        let what = ["of live data", "keys", "of history"][resource as usize];
+        let grown = "has grown most while the database came near its quota";
+        match (self.rule == GUARD_RULE, self.is_enforced) {
+            (true, true) => format!(
+                "the prefix \"{prefix}\" {grown}, and is held at its size: it has {used} {what}, with a limit of {limit}"
+            ),
+            (true, false) => {
+                format!("the prefix \"{prefix}\" {grown}, at which all writes will fail")
+            }
+            (false, true) => format!(
+                "the prefix \"{prefix}\" has {used} {what}, and its limit is {limit} ({})",
+                self.rule
+            ),
+            (false, false) => format!(
+                "the prefix \"{prefix}\" has {used} {what}, and its limit of {limit} only warns ({})",
+                self.rule
+            ),
+        }
+    }
+
+    /// Returns the error of a write that it refuses.
+    #[must_use]
+    pub fn refusal(&self) -> String {
+        let remedy = match self.reached {
+            Some(Resource::HistoryBytes) => {
+                "only few and small writes pass until the next compaction"
+            }
+            _ => "delete some of its keys",
+        };
+        format!("{}; {remedy}", self.problem())
+    }
+}

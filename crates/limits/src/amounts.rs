@@ -1,0 +1,110 @@
+//! Sizes and counts, as people type them.
+
+const SEPARATORS: [char; 6] = [',', '_', '\'', ' ', '\u{a0}', '\u{202f}'];
+/// Letters of the units, in ascending order.
+const UNITS: &str = "kmgt";
+
+/// Parses a size such as `500MB`, `1.5 GiB` or `64Mi`, or else a count such as `100,000` or `100k`.
+pub(crate) fn parse(text: &str, is_size: bool) -> Result<i64, &'static str> {
+    let form = match is_size {
+        true => "is no size; write it like 500MB or 1.5GiB",
+        false => "is no count; write it like 100000 or 100k",
+    };
+    let text = text.trim().to_lowercase();
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let factor = factor(unit, is_size).ok_or(form)?;
+    let (whole, fraction) = number.trim().split_once('.').unwrap_or((number.trim(), ""));
+    let mut groups = whole.split(SEPARATORS);
+    let is_grouped = groups.next().is_some_and(|first| !first.is_empty())
+        && groups.all(|group| group.len() == 3);
+    let has_decimal_comma = whole.matches(',').count() == 1 && (factor > 1 || !is_grouped);
+    if has_decimal_comma || fraction.len() == 3 || !fraction.is_empty() && factor == 1 {
+        return Err(
+            "can be read in two ways; use a point for a fraction of a unit, and nothing between thousands",
+        );
+    }
+    let digits = whole.replace(SEPARATORS, "") + fraction;
+    if !is_grouped || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Err(form);
+    }
+    let amount = || {
+        let divisor = 10_i128.checked_pow(fraction.len().try_into().ok()?)?;
+        i64::try_from(digits.parse::<i128>().ok()?.checked_mul(factor)? / divisor).ok()
+    };
+    match amount() {
+        Some(0) => Err("would refuse everything; for no limit, leave the line out"),
+        amount => amount
+            .filter(|amount| *amount < 1 << 60)
+            .ok_or("is too large"),
+    }
+}
+
+fn factor(unit: &str, is_size: bool) -> Option<i128> {
+    let ends = ["bytes", "byte", "b"].into_iter().filter(|_| is_size);
+    let unit = ends
+        .into_iter()
+        .find_map(|end| unit.strip_suffix(end))
+        .unwrap_or(unit);
+    let (letter, base) = match unit.strip_suffix('i') {
+        Some(letter) if is_size => (letter, 1_024_i128),
+        _ if unit.is_empty() => return Some(1),
+        _ => (unit, 1_000),
+    };
+    let place = UNITS.find(letter).filter(|_| letter.len() == 1)?;
+    Some(base.pow(u32::try_from(place).ok()? + 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn amounts_are_read_as_people_type_them() {
+        for (text, bytes) in [
+            ("500", 500),
+            ("500 bytes", 500),
+            ("500MB", 500_000_000),
+            (" 500 mb", 500_000_000),
+            ("500M", 500_000_000),
+            ("64Mi", 64 << 20),
+            ("1.5 GiB", 3 << 29),
+            ("0.25kB", 250),
+            ("1,000,000", 1_000_000),
+            ("1 000 MB", 1_000_000_000),
+            ("2_000", 2_000),
+        ] {
+            assert_eq!(parse(text, true), Ok(bytes), "{text}");
+        }
+        for (text, count) in [("100k", 100_000), ("1.5M", 1_500_000), ("10,000", 10_000)] {
+            assert_eq!(parse(text, false), Ok(count), "{text}");
+        }
+    }
+
+    #[test]
+    fn amounts_with_a_doubt_are_refused() {
+        for text in ["1,5GB", "1,500MB", "1.500 MB", "1.5", "10,00"] {
+            assert!(
+                parse(text, true).unwrap_err().contains("two ways"),
+                "{text}"
+            );
+        }
+        for text in [
+            "",
+            "MB",
+            "-1",
+            "0",
+            "0.0001kB",
+            "5i",
+            "5 PB",
+            "1e9",
+            "50%",
+            "1.2.3MB",
+            "9999999TiB",
+            "５",
+            "5 µB",
+        ] {
+            assert!(parse(text, true).is_err(), "{text}");
+        }
+        assert!(parse("5MB", false).is_err() && parse("5Ki", false).is_err());
+    }
+}

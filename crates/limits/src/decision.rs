@@ -1,0 +1,150 @@
+//! Decides about one put in a prefix with limits. Deletions never come here.
+//!
+//! | the put would exceed | it passes all the same if |
+//! |---|---|
+//! | the keys, or the live bytes with a new key | never |
+//! | the live bytes by more than a tenth, with a key that exists | it grows little, and the key is tiny or seldom written |
+//! | the history | it is small, and its key is seldom written, or key and prefix keep a low rate |
+use quorate_insight::limits::{Amounts, Resource};
+use quorate_mvcc::KeyState;
+use quorate_proto::etcdserverpb::PutRequest;
+
+/// Largest record of a leader, and largest small one, in bytes.
+pub(crate) const TINY_BYTES: i64 = 2 << 10;
+const SMALL_BYTES: i64 = 16 << 10;
+/// Growth in bytes that marks an object of Kubernetes as deleted, or gives it a finalizer.
+const LITTLE_BYTES: i64 = 512;
+/// Number of old versions up to which a key is seldom written.
+const OLD_VERSIONS_MAX: usize = 2;
+/// Usual size of a record without its key and its value, and the most by which it differs from that, in bytes.
+const OVERHEAD_BYTES: i64 = 24;
+/// Rates at the limit of the history in bytes per second: of one key, and of all keys of a prefix.
+const KEY_RATE: u64 = 2 << 10;
+const PREFIX_RATE: u64 = 8 << 10;
+/// Time for which a rate can be saved up, in microseconds.
+const BURST_US: u64 = 8_000_000;
+/// Number of rates that all keys share, by their hashes.
+const KEY_SLOTS: usize = 4_096;
+/// Kubernetes puts this key before each compaction.
+const COMPACTION_KEY: &[u8] = b"compact_rev_key";
+/// Parts of the keys with which Kubernetes keeps its leaders, its nodes and its API servers alive.
+const LEASE_PARTS: [&[u8]; 2] = [b"/leases/", b"/masterleases/"];
+
+/// A put, with the key as it is now.
+pub(crate) struct Put<'a> {
+    key: &'a [u8],
+    /// Estimated size of its record.
+    bytes: i64,
+    old: KeyState,
+}
+
+/// A token bucket: the time in microseconds at which it is full again.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Rate(u64);
+
+/// The rates of single keys.
+#[derive(Debug, Default)]
+pub(crate) struct KeyRates(Vec<Rate>);
+
+/// Returns the estimated size of a put's record, without a value that it keeps.
+pub(crate) fn record_bytes(put: &PutRequest) -> i64 {
+    i64::try_from(put.key.len() + put.value.len()).unwrap_or(0) + OVERHEAD_BYTES
+}
+
+/// Returns true for a put that no limit may stop, since history would then stay for ever.
+pub(crate) fn is_exempt(put: &PutRequest) -> bool {
+    put.key == COMPACTION_KEY && record_bytes(put) <= TINY_BYTES
+}
+
+impl<'a> Put<'a> {
+    pub(crate) fn new(put: &'a PutRequest, old: KeyState) -> Self {
+        let bytes = if put.ignore_value {
+            old.live
+        } else {
+            record_bytes(put)
+        };
+        Self {
+            key: &put.key,
+            bytes,
+            old,
+        }
+    }
+
+    fn is_new(&self) -> bool {
+        self.old.live == 0
+    }
+
+    fn is_seldom_written(&self) -> bool {
+        !self.is_new() && self.old.old_versions <= OLD_VERSIONS_MAX
+    }
+
+    /// Returns what it adds to its prefix.
+    pub(crate) fn growth(&self) -> Amounts {
+        let live_bytes = Some(self.bytes - self.old.live).filter(|bytes| *bytes > OVERHEAD_BYTES);
+        Amounts {
+            live_bytes: live_bytes.unwrap_or(0),
+            keys: self.is_new().into(),
+            history_bytes: self.old.live,
+        }
+    }
+
+    /// Returns the first limit that it exceeds, after `used`. The history comes last.
+    pub(crate) fn exceeded(&self, limits: Amounts, used: Amounts) -> Option<Resource> {
+        let exceeds = |limit: i64, used: i64, added: i64| limit > 0 && used + added > limit;
+        let (growth, live) = (self.growth(), limits.live_bytes);
+        let is_harmless = !self.is_new()
+            && growth.live_bytes <= LITTLE_BYTES
+            && (self.bytes <= TINY_BYTES || self.is_seldom_written());
+        let margin = if self.is_new() { 0 } else { live / 10 };
+        if self.is_new() && exceeds(limits.keys, used.keys, 1) {
+            Some(Resource::Keys)
+        } else if growth.live_bytes > 0
+            && !is_harmless
+            && exceeds(live + margin, used.live_bytes, growth.live_bytes)
+        {
+            Some(Resource::LiveBytes)
+        } else {
+            // A value above the limit can still be replaced once after each compaction.
+            let replaced = growth.history_bytes.min(limits.history_bytes / 2);
+            exceeds(limits.history_bytes, used.history_bytes, replaced)
+                .then_some(Resource::HistoryBytes)
+        }
+    }
+
+    /// Returns true if it passes at the limit of the history, and then takes it from the rates. `has_room` is false if the database
+    /// cannot take a few more versions of each key.
+    pub(crate) fn trickles(
+        &self,
+        now_ms: u64,
+        has_room: bool,
+        prefix: &mut Rate,
+        keys: &mut KeyRates,
+    ) -> bool {
+        let bytes = self.bytes.max(self.old.live);
+        if bytes > SMALL_BYTES {
+            return false;
+        } else if has_room && self.is_seldom_written() {
+            return true;
+        }
+        keys.0.resize(KEY_SLOTS, Rate::default());
+        let key = &mut keys.0[crc32c::crc32c(self.key) as usize % KEY_SLOTS];
+        let has = |part: &[u8]| self.key.windows(part.len()).any(|window| window == part);
+        let is_lease = !self.is_new() && bytes <= TINY_BYTES && LEASE_PARTS.into_iter().any(has);
+        let of_prefix = if is_lease {
+            Some(*prefix)
+        } else {
+            prefix.after(now_ms, bytes, PREFIX_RATE)
+        };
+        let rates = of_prefix.zip(key.after(now_ms, bytes, KEY_RATE));
+        rates.map(|rates| (*prefix, *key) = rates).is_some()
+    }
+}
+
+impl Rate {
+    /// Returns the bucket after a write, if it has enough for that.
+    fn after(self, now_ms: u64, bytes: i64, bytes_per_second: u64) -> Option<Self> {
+        let now_us = now_ms * 1_000;
+        let full_us = self.0.max(now_us) + bytes.unsigned_abs() * 1_000_000 / bytes_per_second;
+        (full_us <= now_us + BURST_US).then_some(Self(full_us))
+    }
+}

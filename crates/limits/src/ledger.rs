@@ -1,0 +1,274 @@
+//! The usage of each prefix that has a rule.
+//!
+//! A walk over the key index counts them. From then on the events of the store keep the counts exact, until a compaction or a
+//! snapshot changes the index without events.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_backend::Revision;
+use quorate_insight::limits::{Amounts, Limited, Resource};
+use quorate_insight::query::prefix_request;
+use quorate_insight::text::escape_start;
+use quorate_mvcc::{EventKind, KeyRange, LogRead, Reader, RevisionEvents};
+use quorate_proto::etcdserverpb::PutRequest;
+
+use crate::Stores;
+use crate::decision::{KeyRates, Put, Rate};
+use crate::rules::{Rule, Rules};
+use crate::ticket::{Pending, Ticket};
+
+/// Most children that are counted apart, and the longest prefix of one in bytes. All others of a rule share one count.
+const CHILDREN_MAX: usize = 10_000;
+const CHILD_BYTES_MAX: usize = 512;
+/// Most events that are counted at once. A walk counts a longer backlog, so that no write waits for it.
+const EVENTS_MAX: usize = 20_000;
+/// Time after a refusal for which its prefix counts as being at its limit, in milliseconds.
+const REFUSING_MS: u64 = 60_000;
+
+/// One prefix.
+#[derive(Debug, Default)]
+pub(crate) struct Account {
+    pub(crate) rule: usize,
+    /// `None` for the account that each rule has.
+    child: Option<Vec<u8>>,
+    pub(crate) used: Amounts,
+    pub(crate) activity: Activity,
+}
+
+/// The part of an account that outlasts a walk.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Activity {
+    pending: Arc<Pending>,
+    rate: Rate,
+    /// Time of the last refusal, and its cause.
+    refusal: Option<(u64, Resource)>,
+    /// Time of the last line in the log.
+    pub(crate) logged_ms: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Ledger {
+    pub(crate) rules: Rules,
+    /// One for each rule, and then those of the children.
+    pub(crate) accounts: Vec<Account>,
+    children: BTreeMap<Vec<u8>, usize>,
+    /// Last revision that is counted.
+    revision: i64,
+    /// State of the index at the walk; `None` if events were left out since.
+    walked: Option<(u64, i64)>,
+    events: Vec<Arc<RevisionEvents>>,
+}
+
+impl Ledger {
+    /// Counts the prefixes of the rules. It reads the whole index of their keys.
+    pub(crate) fn walk(rules: Rules, stores: Stores<'_>) -> Self {
+        let (reader, account) = (&stores.handles.reader, |rule| Account {
+            rule,
+            ..Account::default()
+        });
+        let mut ledger = Self {
+            accounts: (0..rules.all().len()).map(account).collect(),
+            walked: Some(stores.index_state()),
+            revision: reader.current_revision(),
+            rules: rules.clone(),
+            ..Self::default()
+        };
+        for all in rules.heads().into_iter().map(prefix_request) {
+            reader.visit_sizes(
+                &KeyRange::from_wire(&all.key, &all.range_end),
+                0,
+                ledger.revision,
+                |key, sizes| {
+                    if let Some(at) = ledger.place_of(key) {
+                        ledger.accounts[at].used += Amounts::from([
+                            sizes.live,
+                            (sizes.live > 0).into(),
+                            sizes.stored - sizes.live,
+                        ]);
+                    }
+                },
+            );
+        }
+        ledger
+    }
+
+    /// Takes the writes under way and the rates of the ledger that this one replaces.
+    pub(crate) fn inherit(&mut self, old: &Self) {
+        let patterns = BTreeMap::from_iter((self.rules.all().iter().map(Rule::pattern)).zip(0..));
+        for account in &old.accounts {
+            let place = match &account.child {
+                Some(child) if account.activity.pending.get() != Amounts::default() => {
+                    self.place_of(child)
+                }
+                Some(child) => self.children.get(child).copied(),
+                None => patterns
+                    .get(&old.rules.all()[account.rule].pattern())
+                    .copied(),
+            };
+            if let Some(at) = place {
+                let (activity, rule) = (account.activity.clone(), self.accounts[at].rule);
+                let is_same = self.rules.all()[rule] == old.rules.all()[account.rule];
+                self.accounts[at].activity = Activity {
+                    refusal: activity.refusal.filter(|_| is_same),
+                    ..activity
+                };
+            }
+        }
+    }
+
+    pub(crate) fn needs_walk(&self, stores: Stores<'_>) -> bool {
+        !self.accounts.is_empty() && self.walked != Some(stores.index_state())
+    }
+
+    /// Returns the place of a key's account, which it opens if that is new.
+    fn place_of(&mut self, key: &[u8]) -> Option<usize> {
+        let (rule, len) = self.rules.find(key)?;
+        if self.rules.all()[rule].tails.is_empty() {
+            return Some(rule);
+        } else if let Some(at) = self.children.get(&key[..len]) {
+            return Some(*at);
+        } else if self.children.len() >= CHILDREN_MAX || len > CHILD_BYTES_MAX {
+            return Some(rule);
+        }
+        let (child, at) = (key[..len].to_vec(), self.accounts.len());
+        self.children.insert(child.clone(), at);
+        self.accounts.push(Account {
+            rule,
+            child: Some(child),
+            ..Account::default()
+        });
+        Some(at)
+    }
+
+    /// Counts the revisions that the store has published since the last call.
+    pub(crate) fn catch_up(&mut self, reader: &Reader) {
+        let (log, first) = (reader.event_log(), self.revision + 1);
+        let last = log.last_revision();
+        if last < first || self.accounts.is_empty() {
+            return;
+        }
+        let mut revisions = std::mem::take(&mut self.events);
+        let is_read =
+            log.read(first, last + 1, EVENTS_MAX + 1, usize::MAX, &mut revisions) == LogRead::Read;
+        if !is_read
+            || revisions
+                .iter()
+                .map(|revision| revision.events.len())
+                .sum::<usize>()
+                > EVENTS_MAX
+        {
+            self.walked = None;
+            revisions.clear();
+        }
+        for event in revisions.iter().flat_map(|revision| &revision.events) {
+            let Some(at) = self.place_of(&event.key) else {
+                continue;
+            };
+            let (old, bytes) = (
+                reader.key_state(&event.key, event.revision).live,
+                i64::try_from(event.record.len()).unwrap_or(0),
+            );
+            let live = if event.kind == EventKind::Put {
+                bytes
+            } else {
+                0
+            };
+            self.accounts[at].used += Amounts::from([
+                live - old,
+                i64::from(live > 0) - i64::from(old > 0),
+                old + bytes - live,
+            ]);
+        }
+        revisions.clear();
+        (self.revision, self.events) = (last, revisions);
+    }
+
+    /// Adds a put to a ticket, or returns the place of the account that refuses it.
+    pub(crate) fn admit(
+        &mut self,
+        put: &PutRequest,
+        ticket: &mut Ticket,
+        at: &mut Moment<'_>,
+    ) -> Result<(), usize> {
+        let Some(place) = self.place_of(&put.key) else {
+            return Ok(());
+        };
+        let rule = &self.rules.all()[self.accounts[place].rule];
+        let limits = rule.limits;
+        if rule.only_warns {
+            return Ok(());
+        }
+        // A write leaves the pending ones only after its events are published. So in this order none is missed.
+        let mut used = self.accounts[place].activity.pending.get();
+        self.catch_up(at.reader);
+        let (account, put) = (
+            &mut self.accounts[place],
+            Put::new(
+                put,
+                at.reader
+                    .key_state(&put.key, Revision::new(self.revision + 1, 0)),
+            ),
+        );
+        used += account.used;
+        let activity = &mut account.activity;
+        match put.exceeded(limits, used) {
+            Some(Resource::HistoryBytes)
+                if put.trickles(at.now_ms, at.has_room, &mut activity.rate, at.key_rates) => {}
+            Some(resource) => {
+                activity.refusal = Some((at.now_ms, resource));
+                return Err(place);
+            }
+            None => {}
+        }
+        ticket.add(&activity.pending, put.growth());
+        Ok(())
+    }
+
+    /// Returns the limit that an account has reached, or for which it has just refused a write.
+    pub(crate) fn reached(&self, account: &Account, now_ms: u64) -> Option<Resource> {
+        let limits = self.rules.all()[account.rule].limits;
+        let is_reached =
+            |resource: &Resource| (1..=account.used.of(*resource)).contains(&limits.of(*resource));
+        let refusal = account
+            .activity
+            .refusal
+            .filter(|(ms, _)| now_ms < ms + REFUSING_MS);
+        refusal
+            .map(|(_, resource)| resource)
+            .or(Resource::ALL.into_iter().find(is_reached))
+    }
+
+    pub(crate) fn describe(&self, account: &Account, now_ms: u64) -> Limited {
+        let rule = &self.rules.all()[account.rule];
+        Limited {
+            prefix: escape_start(
+                &account.child.clone().unwrap_or_else(|| rule.pattern()),
+                CHILD_BYTES_MAX,
+            ),
+            rule: rule.name.clone(),
+            is_enforced: !rule.only_warns,
+            used: account.used,
+            limits: rule.limits,
+            reached: self.reached(account, now_ms),
+        }
+    }
+
+    /// Returns the accounts that a report lists: those that overlap a prefix, without the shared one of a rule while it is empty.
+    pub(crate) fn listed<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Account> {
+        self.accounts.iter().filter(move |account| {
+            let rule = &self.rules.all()[account.rule];
+            let own = account.child.as_ref().unwrap_or(&rule.head);
+            (rule.tails.is_empty() || account.used != Amounts::default())
+                && (own.starts_with(prefix) || prefix.starts_with(own))
+        })
+    }
+}
+
+/// All that a decision needs beside the ledger.
+pub(crate) struct Moment<'a> {
+    pub(crate) now_ms: u64,
+    pub(crate) reader: &'a Reader,
+    /// See [`Put::trickles`].
+    pub(crate) has_room: bool,
+    pub(crate) key_rates: &'a mut KeyRates,
+}

@@ -1,0 +1,277 @@
+//! The rules of a file, and the one that applies to a key.
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_insight::limits::{Amounts, GUARD_RULE};
+use quorate_insight::text::unescape;
+
+use crate::amounts;
+
+const NAME_CHARS_MAX: usize = 63;
+
+/// A setting of a rule in a file: its line, its name and its value.
+pub type Field = (u64, String, String);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Rule {
+    pub(crate) name: String,
+    /// The prefix up to its first `*`.
+    pub(crate) head: Vec<u8>,
+    /// The text after each `*`. **Invariant:** none is empty.
+    pub(crate) tails: Vec<Vec<u8>>,
+    /// 0 stands for no limit.
+    pub(crate) limits: Amounts,
+    pub(crate) only_warns: bool,
+}
+
+/// Rules with different prefixes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rules {
+    all: Vec<Rule>,
+    /// Places of the rules without a `*` by their prefixes, and the lengths of these.
+    plain: BTreeMap<Vec<u8>, usize>,
+    lengths: Vec<usize>,
+    /// Places of the others. Of two that match as much, the later one has more text of its own.
+    starred: Vec<usize>,
+}
+
+impl Rule {
+    fn parse(number: usize, fields: &[Field]) -> Result<Self, String> {
+        let mut rule = Self {
+            name: format!("rule-{number}"),
+            ..Self::default()
+        };
+        let mut seen = BTreeSet::new();
+        for (line, name, value) in fields {
+            let name = name.to_lowercase().replace('_', "-");
+            let set = rule.set(&name, value);
+            set.map_err(|why| format!("line {line}: {why}"))?;
+            if !seen.insert(name.clone()) {
+                return Err(format!(
+                    "line {line}: the rule has {name} twice; begin each rule with \"- \""
+                ));
+            }
+        }
+        match seen.contains("prefix") {
+            true => Ok(rule),
+            false => Err(format!("line {}: the rule has no prefix", line_of(fields))),
+        }
+    }
+
+    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+        let amount = |is_size| {
+            amounts::parse(value, is_size).map_err(|why| format!("{name}: {value:?} {why}"))
+        };
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+        match name {
+            "prefix" => {
+                let mut parts = value.split('*').map(unescape);
+                (self.head, self.tails) = (parts.next().unwrap_or_default(), parts.collect());
+                if self.tails.iter().any(Vec::is_empty) {
+                    return Err(format!(
+                        "in {value:?}, write \"*/\" for a limit of each child, or no \"*\" for one of all keys"
+                    ));
+                }
+            }
+            "live-bytes" => self.limits.live_bytes = amount(true)?,
+            "history-bytes" => self.limits.history_bytes = amount(true)?,
+            "keys" => self.limits.keys = amount(false)?,
+            "mode" if value.eq_ignore_ascii_case("warn") => self.only_warns = true,
+            "mode" if value.eq_ignore_ascii_case("enforce") => {}
+            "mode" => return Err(format!("the mode is warn or enforce, not {value:?}")),
+            "name"
+                if (1..=NAME_CHARS_MAX).contains(&value.len()) && value.chars().all(is_plain) =>
+            {
+                value.clone_into(&mut self.name)
+            }
+            "name" => {
+                return Err(format!(
+                    "a name has up to {NAME_CHARS_MAX} letters, digits, '-', '_' and '.', unlike {value:?}"
+                ));
+            }
+            _ => {
+                return Err(format!(
+                    "{name:?} is unknown; a rule has prefix, live-bytes, keys, history-bytes, mode and name"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the length of the prefix of a key that it matches. A `*` ends at the first byte of the text after it.
+    fn matched(&self, key: &[u8]) -> Option<usize> {
+        let mut rest = key.strip_prefix(&self.head[..])?;
+        for tail in &self.tails {
+            let child_len = rest.iter().position(|byte| *byte == tail[0])?;
+            rest = rest[child_len..].strip_prefix(&tail[..])?;
+        }
+        Some(key.len() - rest.len())
+    }
+
+    /// Returns its prefix, with each `*`.
+    pub(crate) fn pattern(&self) -> Vec<u8> {
+        Vec::from_iter([&self.head].into_iter().chain(&self.tails).cloned()).join(&b'*')
+    }
+}
+
+fn line_of(fields: &[Field]) -> u64 {
+    fields.first().map_or(1, |field| field.0)
+}
+
+impl Rules {
+    /// Reads the rules of a file, each from its fields.
+    ///
+    /// # Errors
+    /// The line and the cause of the first mistake.
+    pub fn parse(records: &[Vec<Field>]) -> Result<Self, String> {
+        let (mut all, mut prefixes, mut names) = (
+            Vec::new(),
+            BTreeMap::new(),
+            BTreeSet::from([GUARD_RULE.to_owned()]),
+        );
+        for (number, fields) in (1..).zip(records) {
+            let (rule, line) = (Rule::parse(number, fields)?, line_of(fields));
+            if let Some(earlier) = prefixes.insert((rule.head.clone(), rule.tails.clone()), line) {
+                return Err(format!(
+                    "line {line}: the rule in line {earlier} has the same prefix"
+                ));
+            } else if !names.insert(rule.name.clone()) {
+                return Err(format!("line {line}: the name {} is taken", rule.name));
+            }
+            all.push(rule);
+        }
+        Ok(Self::of(all))
+    }
+
+    pub(crate) fn of(all: Vec<Rule>) -> Self {
+        let (plain, mut starred): (Vec<_>, Vec<_>) =
+            (0..all.len()).partition(|at| all[*at].tails.is_empty());
+        let plain = BTreeMap::from_iter(plain.into_iter().map(|at| (all[at].head.clone(), at)));
+        starred.sort_by_key(|at| {
+            (
+                all[*at].pattern().len() - all[*at].tails.len(),
+                all[*at].pattern(),
+            )
+        });
+        let lengths = BTreeSet::from_iter(plain.keys().map(Vec::len));
+        Self {
+            lengths: lengths.into_iter().rev().collect(),
+            all,
+            plain,
+            starred,
+        }
+    }
+
+    pub(crate) fn all(&self) -> &[Rule] {
+        &self.all
+    }
+
+    /// Returns the place of the rule that matches the longest prefix of a key, and that length. One without a `*` wins a tie.
+    pub(crate) fn find(&self, key: &[u8]) -> Option<(usize, usize)> {
+        let plain = self
+            .lengths
+            .iter()
+            .find_map(|len| Some((*self.plain.get(key.get(..*len)?)?, *len)));
+        let starred = self
+            .starred
+            .iter()
+            .filter_map(|at| Some((*at, self.all[*at].matched(key)?)));
+        starred.chain(plain).max_by_key(|(_, len)| *len)
+    }
+
+    /// Returns prefixes that do not overlap, and that have all keys with a rule.
+    pub(crate) fn heads(&self) -> Vec<&[u8]> {
+        let mut heads = Vec::from_iter(self.all.iter().map(|rule| &rule.head[..]));
+        heads.sort_unstable();
+        heads.dedup_by(|later, earlier| later.starts_with(earlier));
+        heads
+    }
+
+    /// Returns a short text that is equal for rules with the same effect, whatever their names and their order are.
+    #[must_use]
+    pub fn digest(&self) -> String {
+        let describe = |rule: &Rule| {
+            format!(
+                "{:?}",
+                (&rule.head, &rule.tails, rule.limits.all(), rule.only_warns)
+            )
+        };
+        match String::from_iter(BTreeSet::from_iter(self.all.iter().map(describe))) {
+            text if text.is_empty() => "none".to_owned(),
+            text => format!("{:08x}", crc32c::crc32c(text.as_bytes())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Parses rules with one line each, in which `;` separates fields.
+    fn parse(lines: &[&str]) -> Result<Rules, String> {
+        let record = |(line, text): (u64, &&str)| {
+            let fields = text.split(';').filter_map(|field| field.split_once('='));
+            Vec::from_iter(fields.map(|(name, value)| (line, name.to_owned(), value.to_owned())))
+        };
+        Rules::parse(&Vec::from_iter((1..).zip(lines).map(record)))
+    }
+
+    #[test]
+    fn longest_match_wins_and_then_the_more_special_rule() {
+        let prefixes = [
+            "prefix=/r/*/sys/",
+            "prefix=/r/pods/",
+            "prefix=/r/*/",
+            "prefix=/r/*/*/",
+            "prefix=/",
+            "prefix=s:*:",
+        ];
+        let rules = parse(&prefixes).unwrap();
+        for (key, found) in [
+            ("/r/pods/p", Some((1, 8))),
+            ("/r/jobs/j", Some((2, 8))),
+            ("/r/pods/ci/p", Some((3, 11))),
+            ("/r/pods/sys/p", Some((0, 12))),
+            ("/r/jobs", Some((4, 1))),
+            ("s:a/b:c", Some((5, 6))),
+            ("other", None),
+        ] {
+            assert_eq!(rules.find(key.as_bytes()), found, "{key}");
+        }
+        assert_eq!(rules.heads(), [&b"/"[..], b"s:"]);
+    }
+
+    #[test]
+    fn mistake_is_named_with_its_line() {
+        for (second, cause) in [
+            ("keys=1", "no prefix"),
+            ("prefix=/a/", "line 1 has the same prefix"),
+            ("prefix=/b/*", "for a limit of each child"),
+            ("prefix=/b/;bytes=1", "\"bytes\" is unknown"),
+            ("prefix=/b/;keys=1;keys=2", "twice"),
+            ("prefix=/b/;keys=many", "is no count"),
+            ("prefix=/b/;mode=on", "warn or enforce"),
+            ("prefix=/b/;name=rule-1", "is taken"),
+            ("prefix=/b/;name=a\"b", "letters"),
+        ] {
+            let error = parse(&["prefix=/a/", second]).unwrap_err();
+            assert!(
+                error.starts_with("line 2: ") && error.contains(cause),
+                "{error}"
+            );
+        }
+    }
+
+    #[test]
+    fn digest_follows_only_the_effect() {
+        let digest = |lines: &[&str]| parse(lines).unwrap().digest();
+        let first = digest(&["prefix=/a/;keys=1k", "prefix=/b/"]);
+        assert_eq!(
+            first,
+            digest(&["prefix=/b/;name=b", "Prefix=/a/;keys=1000;mode=Enforce"])
+        );
+        assert_ne!(
+            first,
+            digest(&["prefix=/a/;keys=1k;mode=warn", "prefix=/b/"])
+        );
+    }
+}

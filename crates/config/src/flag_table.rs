@@ -81,6 +81,10 @@ pub(crate) const SECTIONS: &[Section] = &[
         flags: crate::backup::FLAGS,
     },
     Section {
+        title: "Limits by prefix",
+        flags: crate::limits::FLAGS,
+    },
+    Section {
         title: "Shadow",
         flags: crate::shadow::FLAGS,
     },

@@ -32,6 +32,7 @@ mod help;
 mod ignored_flags;
 mod initial_cluster;
 mod insight;
+mod limits;
 mod load;
 mod log_options;
 mod member_config;
@@ -93,6 +94,8 @@ pub use tls_options::TlsConfig;
 pub use url::{Scheme, Url};
 #[doc(hidden)]
 pub use yaml::check_yaml;
+#[doc(hidden)]
+pub use {limits::LimitOptions, yaml::read_records};
 
 #[cfg(test)]
 mod reference_page;

@@ -8,6 +8,7 @@ use crate::extras::Extras;
 use crate::flag_set::FlagSet;
 use crate::healing::HealingOptions;
 use crate::insight::InsightOptions;
+use crate::limits::LimitOptions;
 use crate::log_options;
 use crate::platform::PlatformOptions;
 use crate::resource_limits::ResourceLimits;
@@ -34,6 +35,7 @@ pub struct Observability {
     pub(crate) extras: Extras,
     pub(crate) insight: InsightOptions,
     pub(crate) platform: PlatformOptions,
+    pub(crate) limits: LimitOptions,
     pub(crate) shadow: Option<ShadowOptions>,
 }
 
@@ -75,6 +77,7 @@ impl Observability {
             extras: Extras::from_flags(flags),
             platform: PlatformOptions::from_flags(flags),
             insight: InsightOptions::from_flags(flags)?,
+            limits: LimitOptions::from_flags(flags)?,
             shadow: ShadowOptions::from_flags(flags)?,
         })
     }

@@ -87,6 +87,7 @@ fn every_flag_of_etcd_is_known_with_its_type_and_default() {
         + healing::FLAGS.len()
         + extras::FLAGS.len()
         + platform::FLAGS.len()
+        + limits::FLAGS.len()
         + shadow::FLAGS.len()
         + insight::FLAGS.len();
     assert_eq!(known, rows.len() + own + ["check"].len(), "and no other");

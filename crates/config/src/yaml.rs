@@ -6,6 +6,7 @@
 mod document;
 mod encoding;
 mod events;
+mod records;
 mod scalar;
 mod unknown_keys;
 mod value;
@@ -14,6 +15,7 @@ use quorate_log::{Level, Record};
 
 use self::document::Document;
 use self::events::SyntaxError;
+pub use self::records::read_records;
 use self::value::{Entry, Mapping, Value as Yaml};
 use crate::error::Error;
 use crate::feature_gates::FeatureGates;
@@ -77,7 +79,7 @@ pub(crate) fn read(
             let value = match &entry.value {
                 Yaml::Null if matches!(flag.kind, Kind::List | Kind::Set) => default.clone(),
                 // Without quotes, `on` and `off` are booleans.
-                Yaml::Bool(is_on) if flag.name == "proxy" => {
+                Yaml::Bool(is_on) if ["proxy", "quota-guard"].contains(&flag.name) => {
                     Value::Text(if *is_on { "on" } else { "off" }.to_owned())
                 }
                 Yaml::Text(item) if ONE_OR_MANY.contains(&flag.name) => {

@@ -16,6 +16,7 @@ const V2_STORE: &str =
 // Meanings that differ from etcd's.
 const BACKUP: &str = "Only with `--backup-url`.";
 const REHEARSAL: &str = "Only with `--backup-rehearsal-interval`.";
+const LIMITS: &str = "Only with rules, or while the guard names a prefix.";
 const SHADOW: &str = "Only on a shadow.";
 const IDLE: &str = "Mapped memory that is private and writable, and not resident.";
 const NO_GO: &str = "The version is `none (rust)`.";
@@ -205,6 +206,11 @@ pub(crate) const FAMILIES: &[Family] = &[
     own("quorate_disk_free_bytes", Gauge, &["dir"], "Free space of the disk with the data directory or the log, in bytes."),
     own("quorate_foreign_peers", Gauge, &["kind"], "For history, the number of connected members that hold another one. For cluster, 1 while a member of another one calls this member or has the address of its peer."),
     own("quorate_grpc_proxy_upstream_watchers", Gauge, &[], "Number of watchers that the proxy has on members.").note("Only on `grpc-proxy`."),
+    own("quorate_limit_reached_prefixes", Gauge, &["mode", "rule"], "Number of the prefixes of a rule that are at a limit. For the rule quota-guard, those that the guard has named.").note(LIMITS),
+    own("quorate_limit_refused_writes_total", Counter, &["rule"], "The total number of writes that a rule has refused.").note(LIMITS),
+    own("quorate_limit_usage_ratio", Gauge, &["resource", "rule"], "Usage of the fullest prefix of a rule, divided by its limit.").note(LIMITS),
+    own("quorate_limits_file_failing", Gauge, &[], "Whether --limits-file was refused, so that older rules are in use. 1 if it was, 0 otherwise."),
+    own("quorate_limits_info", Gauge, &["guard", "rules"], "The mode of --quota-guard, and a digest of the rules in use, or none. The value is 1."),
     own("quorate_refused_writes_total", Counter, &["client", "reason"], "The total number of writes that were not admitted, by client and reason."),
     own("quorate_repair_last_time_seconds", Gauge, &["fault"], "Time of the last repair of this member since unix epoch in seconds; 0 if there was none."),
     own("quorate_repair_sending", Gauge, &[], "Whether this member sends its state to one that repairs itself. 1 if it does, 0 otherwise."),

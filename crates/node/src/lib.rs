@@ -17,6 +17,7 @@
 //! | `image`, `fill`, `install`, `close`, `forget` | send, receive, install and remove snapshots; they exist only while needed |
 //! | `backup`, `backup-base` | write segments and bases to the archive, if there is one |
 //! | `shadow` | follows the source, if the member is a shadow |
+//! | `limits` | counts the prefixes with limits, reads their file, and guards the quota |
 //! | `starting` | responds to other members while this one decides how to start |
 //! | `scrub` | reads all files once a day |
 //! | `repair` | encodes the state for a member that repairs itself; it exists only while needed |
@@ -40,6 +41,7 @@ mod feed;
 mod force_new_cluster;
 pub mod found_or_join;
 mod insight;
+mod limits;
 mod local_client;
 mod metrics;
 mod node;
@@ -82,6 +84,7 @@ pub use error::{ExitReason, Failure, StartError};
 pub use feed::{Feed, Feeds};
 #[doc(hidden)]
 pub use insight::ActivityCall;
+pub use limits::check_file as check_limits_file;
 pub use node::{Node, NodeEvent, Options};
 pub use peers::{Capabilities, CatchUp};
 pub use root_user::RootUser;

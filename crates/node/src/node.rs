@@ -9,6 +9,7 @@ use quorate_core::{Handles, ReplySink};
 use quorate_disk::File;
 use quorate_insight::Insight;
 use quorate_insight::service::Backups;
+use quorate_limits::Limiter;
 use quorate_metrics::TextEncoder;
 use quorate_net::{Clock, Listener};
 use quorate_proto::MemberId;
@@ -22,6 +23,7 @@ use crate::config::{Config, MemoryBudgets};
 use crate::error::{ExitReason, Failure, StartError};
 use crate::feed::Feeds;
 use crate::insight::ActivityCall;
+use crate::limits::Limits;
 use crate::local_client::LocalClient;
 use crate::log::Logger;
 use crate::metrics::Metrics;
@@ -79,6 +81,7 @@ pub struct Node {
     feeds: Feeds,
     backup: Option<Backup>,
     shadow: Option<shadow::Running>,
+    limits: Option<Limits>,
     insight: Arc<Insight>,
     activity_calls: Option<mpsc::Receiver<ActivityCall>>,
     /// Dropping it ends the thread `scrub`.
@@ -186,6 +189,21 @@ impl Node {
         self.shadow.as_ref().map(|running| running.handle.clone())
     }
 
+    /// Returns the limits by prefix, and the source of their metrics.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn limits(
+        &self,
+    ) -> Option<(
+        Arc<Limiter>,
+        impl Fn(&mut TextEncoder) + Send + Sync + use<>,
+    )> {
+        let shared = self.limits.as_ref()?.shared.clone();
+        Some((shared.limiter.clone(), move |text: &mut TextEncoder| {
+            shared.render_metrics(text)
+        }))
+    }
+
     /// Returns the clock of the raft loop.
     #[must_use]
     pub fn clock(&self) -> Clock {
@@ -263,7 +281,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        drop(self.scrubber.take());
+        drop((self.scrubber.take(), self.limits.take()));
         self.stop_raft_loop();
         drop(self.shadow.take());
         drop(self.peers_runtime.take());

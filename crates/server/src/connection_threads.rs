@@ -4,6 +4,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use quorate_core::Handles;
+use quorate_limits::Limiter;
 use quorate_net::Listener;
 use quorate_proto::TXN_STACK_BYTES;
 use quorate_rpc::{
@@ -36,6 +37,7 @@ pub(crate) struct ServiceParts {
     pub(crate) clock: Clock,
     pub(crate) leader: Arc<dyn LeaderClient>,
     pub(crate) insight: InsightOptions,
+    pub(crate) limiter: Option<Arc<Limiter>>,
     pub(crate) shadow: Option<Arc<dyn ShadowLink>>,
     /// `None` if the v2 API is not served.
     pub(crate) v2: Option<V2Options>,
@@ -52,6 +54,7 @@ impl ServiceParts {
             self.clock,
             options,
         )
+        .with_limiter(self.limiter)
         .with_shadow(self.shadow)
     }
 }

@@ -134,6 +134,7 @@ impl RunningMember {
             shadow: node
                 .shadow()
                 .map(|shadow| Arc::new(shadow::Link(shadow)) as _),
+            limiter: node.limits().map(|(limiter, _)| limiter),
             v2: v2_options::options(&config, node.transport()),
         };
         let metrics_server =

@@ -21,6 +21,7 @@ use crate::disk_threads::{DiskThreadOptions, DiskThreads};
 use crate::error::{ExitReason, Failure, StartError};
 use crate::feed::{FeedChannels, Feeds};
 use crate::insight::{RevisionLog, SharedInsight};
+use crate::limits::Limits;
 use crate::local_client::{LocalClient, ReplyRouter};
 use crate::operator_log::OperatorLog;
 use crate::peers::{self, Monitor, PeerConnections};
@@ -82,6 +83,7 @@ pub(super) fn start_without_backup<R: ReplySink + Send + 'static>(
         feeds,
         backup: None,
         shadow: None,
+        limits: None,
         insight: insight.statistics,
         activity_calls: Some(activity_calls),
         scrubber: None,
@@ -94,7 +96,6 @@ pub(super) fn start_without_backup<R: ReplySink + Send + 'static>(
         _lock: opened.lock,
     };
     let monitor = peers.monitor.clone();
-    monitor.runtime.spawn(insight.recorder.keep());
     start_tasks(&mut node, &options, &monitor, data_dir.shadow).map_err(StartError::Thread)?;
     let parts = LoopParts {
         member,
@@ -109,14 +110,23 @@ pub(super) fn start_without_backup<R: ReplySink + Send + 'static>(
     Ok((node, monitor))
 }
 
-/// Starts the scrubber, and the follower if the directory has the `record` of a shadow. The raft loop must not run yet.
+/// Starts the background work, with the follower if the directory has the `record` of a shadow. The raft loop must not run yet.
 fn start_tasks<R>(
     node: &mut Node,
     options: &Options<'_, R>,
     monitor: &Monitor,
     record: Option<Record>,
 ) -> std::io::Result<()> {
+    monitor
+        .runtime
+        .spawn(monitor.insight.recorder.clone().keep());
     node.scrubber = Some(scrub::start(options.config, monitor)?);
+    node.limits = Some(Limits::start(
+        options.config,
+        &node.handles.live,
+        node.clock,
+        &node.workers,
+    )?);
     if record.is_some() {
         node.handles.view.set_shadow();
     }

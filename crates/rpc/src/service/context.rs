@@ -102,6 +102,8 @@ pub(crate) struct Context {
     pub(crate) kept_values: tokio::sync::Semaphore,
     /// Statistics and audit log, if the member has them.
     pub(super) observer: OnceCell<Observer>,
+    /// Limits by prefix, if the member has them.
+    pub(super) limiter: OnceCell<Arc<quorate_limits::Limiter>>,
     /// The follower, if the member is a shadow.
     pub(super) shadow: OnceCell<Arc<dyn ShadowLink>>,
     /// Stores, with the generation at which they were read.
@@ -155,6 +157,7 @@ impl Context {
             watch_driver: watch,
             kept_values: tokio::sync::Semaphore::new(1000),
             observer: OnceCell::new(),
+            limiter: OnceCell::new(),
             shadow: OnceCell::new(),
             cached_stores: RefCell::new((generation, current)),
             clock,

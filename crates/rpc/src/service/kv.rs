@@ -23,6 +23,7 @@ use self::read::read_inline_or_on_pool;
 use self::response_memory::ResponseSize;
 use super::context::{Context, decode, decode_ref};
 use super::insight::author_of;
+use super::limits;
 use crate::encode;
 
 /// Returns true if `body` is a valid range request with `serializable` set, which needs no quorum.
@@ -106,7 +107,7 @@ pub(super) fn exceeds_quota(context: &Context, cost_bytes: i64) -> bool {
     !context.stores().quota.check_room(cost_bytes)
 }
 
-/// Proposes a request as the caller once there is memory for a response of `size`, and turns its result into the response with
+/// Proposes a request as the caller, if the limits of its prefixes allow it, once there is memory for a response of `size`, and turns its result into the response with
 /// `encode`. `raw` has the request's bytes as the client sent them, so that they need not be encoded again.
 fn replicate(
     context: &Rc<Context>,
@@ -116,10 +117,11 @@ fn replicate(
     encode: impl Fn(&Context, ApplyResult) -> Message + 'static,
 ) -> UnaryResponse {
     if let Some(memory) = size.try_reserve(call)
-        && let Some(identity) = context.try_identity(call)
+        && let Some(Ok(identity)) = context.try_identity(call)
+        && let Some(admitted) = limits::try_admit(context, &request, &identity)
     {
-        let identity = match identity {
-            Ok(identity) => identity,
+        let ticket = match admitted {
+            Ok(ticket) => ticket,
             Err(status) => return UnaryResponse::Now(Err(status)),
         };
         // The request is submitted before anything is awaited, so that it belongs to the current batch.
@@ -132,6 +134,7 @@ fn replicate(
         let context = context.clone();
         return UnaryResponse::later(async move {
             let applied = wait.await?;
+            drop(ticket);
             Ok(memory.attach_to(encode(&context, applied)))
         });
     }
@@ -139,6 +142,7 @@ fn replicate(
     UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         let memory = size.reserve(&context, &call, &identity).await?;
+        let _ticket = limits::admit(&context, &request, &identity).await?;
         let author = author_of(&context, &call, &identity.username);
         let applied = context
             .raft_client

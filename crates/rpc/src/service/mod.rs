@@ -12,6 +12,7 @@ mod insight;
 mod key_watch;
 mod kv;
 mod lease;
+mod limits;
 mod load_shedder;
 mod lock;
 mod lock_queue;
@@ -114,6 +115,16 @@ impl Services {
     pub fn with_insight(mut self, thread: usize, options: &InsightOptions) -> Self {
         self.routes
             .extend(insight::start(&self.context, thread, options));
+        self
+    }
+
+    /// Checks writes against limits by prefix.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_limiter(self, limiter: Option<std::sync::Arc<quorate_limits::Limiter>>) -> Self {
+        if let Some(limiter) = limiter {
+            self.context.limiter.get_or_init(|| limiter);
+        }
         self
     }
 

@@ -68,6 +68,9 @@ pub(crate) fn registry(config: &Config, logger: &Logger, node: &Node, threads: u
     if let Some(source) = node.backup_metrics() {
         registry.add_source(source);
     }
+    if let Some((_, source)) = node.limits() {
+        registry.add_source(source);
+    }
     if let Some(shadow) = node.shadow() {
         registry.add_source(move |text| shadow.render_metrics(text));
     }

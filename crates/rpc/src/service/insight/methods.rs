@@ -10,6 +10,7 @@ use prost::Message as _;
 use quorate_auth::Operation;
 use quorate_core::{DatedMark, MemberStatus, TimeMark};
 use quorate_frontend::{Call, Code, InsightMethod, Message, Status, UnaryResponse};
+use quorate_insight::limits::GUARD_RULE;
 use quorate_insight::query::prefix_request;
 use quorate_insight::service::{
     ACTIVITY_TOPIC, ActivityRequest, Backups, Binary, History, HistoryRequest, MemberActivity,
@@ -27,7 +28,7 @@ use serde_json::to_string;
 use super::{ActivityCalls, MemberError, Observer, operator, reserve};
 use crate::service::context::Context;
 use crate::service::maintenance::status_of;
-use crate::service::shadow;
+use crate::service::{limits, shadow};
 
 /// Longest time that growth refers to, in milliseconds.
 const GROWTH_WINDOW_MS: u64 = 3_600_000;
@@ -155,6 +156,7 @@ async fn space(
         (mark.revision, now_ms.saturating_sub(mark.time_ms))
     });
     let status = status_of(context);
+    let limits = limits::report(context, &prefix);
     let walk = move || sum_up(&reader, &prefix, before, revision);
     Ok(Space {
         root: context.pool(call).hash_store(walk).await?,
@@ -166,6 +168,7 @@ async fn space(
         quota_bytes: status.db_size_quota,
         is_full: status.errors.iter().any(|error| error.contains("NOSPACE")),
         is_stale,
+        limits,
     })
 }
 
@@ -357,6 +360,9 @@ pub(super) fn own_activity(
             env!("CARGO_PKG_VERSION").clone_into(&mut own.release);
             own.status = Binary(status_of(context).encode_to_vec());
             own.metrics = select_metrics(&context.registry.render());
+            own.limits = limits::report(context, &[]);
+            own.limits
+                .retain(|row| row.reached.is_some() || row.rule == GUARD_RULE);
             let day = insight.day.lock();
             let latencies = day.earlier_metrics().split_inclusive('\n');
             let latencies =

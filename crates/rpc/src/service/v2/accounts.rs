@@ -58,7 +58,7 @@ async fn serve(
     while context.now_ms() < deadline_ms {
         let plan = api.read(|tree| tree.plan_auth(&request))?;
         if let Some(txn) = plan.txn {
-            let result = api.replicate(exchange, txn).await;
+            let result = api.replicate(exchange, txn, false).await;
             if !result.map_err(cluster_error)?.succeeded {
                 continue;
             }

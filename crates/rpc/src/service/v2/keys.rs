@@ -151,13 +151,17 @@ async fn replicate(api: &Api, exchange: &Exchange<'_>, write: &Write) -> Result<
         let number_min = next_number.as_ref().map_or(0, |next| next.get());
         match api.read(|tree| tree.plan(api.now_ns(), write, number_min)) {
             Ok((mut txn, plan)) => {
-                if write.operation.action().is_removal() {
+                let is_removal = write.operation.action().is_removal();
+                if is_removal {
                     api.fit_to_quota(&plan, &mut txn);
                 }
                 if let Some(next) = &next_number {
                     next.set(plan.number().saturating_add(1));
                 }
-                let result = api.replicate(exchange, txn).await.map_err(cluster_error)?;
+                let result = api
+                    .replicate(exchange, txn, !is_removal)
+                    .await
+                    .map_err(cluster_error)?;
                 if let Some(event) = plan.finish(&result)? {
                     return Ok(event);
                 }

@@ -204,26 +204,27 @@ impl Api {
         }
     }
 
-    /// Replicates a transaction, or raises the `NOSPACE` alarm and fails if it exceeds the quota. After a success, the
-    /// local tree has all writes that were acknowledged before this call.
+    /// Replicates a transaction, or raises the `NOSPACE` alarm and fails if it exceeds the quota. If it `is_limited`, it
+    /// must keep the limits of its prefix. After a success, the local tree has all writes that were acknowledged before this call.
     async fn replicate(
         &self,
         exchange: &Exchange<'_>,
         txn: TxnRequest,
+        is_limited: bool,
     ) -> Result<TxnResult, Status> {
         let (context, call, identity) = (&self.context, &exchange.call, self.v3_identity());
         let cost_bytes = txn_cost(&txn);
         if cost_bytes > 0 && exceeds_quota(context, cost_bytes) {
             reject_over_quota(context, call).wait().await?;
         }
+        let request = Request::Txn(txn);
+        let _ticket = match is_limited {
+            true => Some(super::limits::admit(context, &request, &identity).await?),
+            false => None,
+        };
         let author = author_of(context, call, &exchange.user.borrow());
-        let proposal = context.raft_client.propose_by(
-            author,
-            call.origin(),
-            Request::Txn(txn),
-            None,
-            identity,
-        );
+        let proposal =
+            (context.raft_client).propose_by(author, call.origin(), request, None, identity);
         match proposal.await? {
             ApplyResult::Txn(result) => Ok(result),
             other => panic_on_unexpected_result(&other),

@@ -1,0 +1,53 @@
+//! Options of the limits by prefix. etcd has no such flags.
+
+use std::path::PathBuf;
+
+use crate::error::Error;
+use crate::flag::{Flag, FlagSupport, Kind, flag};
+use crate::flag_set::FlagSet;
+use crate::member_config::Config;
+
+#[rustfmt::skip]
+pub(crate) const FLAGS: &[Flag] = &[
+    flag("quota-guard", Kind::Text, "warn", FlagSupport::Supported,
+        "Near the quota, 'warn' names the prefix that has grown most, 'enforce' also holds it at its size, and 'off' does neither."),
+    flag("limits-file", Kind::Text, "", FlagSupport::Supported,
+        "YAML file with limits of live bytes, keys and history by prefix. It is read again when it changes."),
+];
+
+/// Options of the limits by prefix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct LimitOptions {
+    pub file: Option<PathBuf>,
+    /// `None` if the guard is off, and true if it enforces.
+    pub guard: Option<bool>,
+}
+
+impl LimitOptions {
+    pub(crate) fn from_flags(flags: &FlagSet) -> Result<Self, Error> {
+        let guard = match flags.text("quota-guard") {
+            "off" => None,
+            "warn" => Some(false),
+            "enforce" => Some(true),
+            other => {
+                return Err(Error::Invalid(format!(
+                    "--quota-guard must be warn, enforce or off, not {other:?}"
+                )));
+            }
+        };
+        let file = Some(flags.text("limits-file")).filter(|path| !path.is_empty());
+        Ok(Self {
+            file: file.map(PathBuf::from),
+            guard,
+        })
+    }
+}
+
+impl Config {
+    /// Returns the options of the limits by prefix.
+    #[doc(hidden)]
+    pub fn limits(&self) -> &LimitOptions {
+        &self.observability.limits
+    }
+}

@@ -1,0 +1,121 @@
+//! A file with one list of flat mappings. Values stay the text that was typed, so `1.500` or `off` is not guessed at.
+
+use super::document::{Content, Document, Node, NodeId};
+use super::encoding;
+
+/// The fields of a mapping, each with its line, its name and its value.
+type Record = Vec<(u64, String, String)>;
+
+/// Reads the list under the only key of a file.
+///
+/// # Errors
+/// The line and the cause, if the file has another form.
+#[doc(hidden)]
+pub fn read_records(bytes: &[u8], key: &str) -> Result<Vec<Record>, String> {
+    let parsed = Document::parse(&encoding::decode(bytes)?);
+    let document = parsed.map_err(|error| format!("line {}: {}", error.line, error.problem))?;
+    if let Some(line) = document.unread_from {
+        return Err(format!("line {line}: a second document begins"));
+    }
+    let form = |node: &Node| {
+        format!(
+            "line {}: the file must have the key \"{key}:\" alone, with a list; \"{key}: []\" is an empty one",
+            node.line
+        )
+    };
+    let empty = Node {
+        line: 1,
+        content: Content::List(Vec::new()),
+    };
+    let root = document.root.map_or(&empty, |id| resolved(&document, id));
+    let list = match &root.content {
+        Content::Mapping(pairs) => match pairs[..] {
+            [(name, list)] if text(&document, name) == Some(key) => resolved(&document, list),
+            [_, (second, _), ..] => return Err(form(document.node(second))),
+            _ => return Err(form(root)),
+        },
+        _ => return Err(form(root)),
+    };
+    match &list.content {
+        Content::List(items) => items
+            .iter()
+            .map(|item| record(&document, resolved(&document, *item)))
+            .collect(),
+        _ => Err(form(list)),
+    }
+}
+
+fn record(document: &Document, node: &Node) -> Result<Record, String> {
+    let field = |(name, value): &(NodeId, NodeId)| {
+        let (line, name) = (
+            document.node(*name).line,
+            text(document, *name).unwrap_or_default(),
+        );
+        let value = text(document, *value)
+            .ok_or_else(|| format!("line {line}: {name:?} needs one value"))?;
+        Ok((line, name.to_owned(), value.to_owned()))
+    };
+    match &node.content {
+        Content::Mapping(pairs) if !pairs.is_empty() => pairs.iter().map(field).collect(),
+        _ => Err(format!(
+            "line {}: an item of the list must have lines such as \"name: value\"",
+            node.line
+        )),
+    }
+}
+
+fn resolved(document: &Document, id: NodeId) -> &Node {
+    match document.node(id) {
+        Node {
+            content: Content::Alias(target),
+            ..
+        } => document.node(*target),
+        node => node,
+    }
+}
+
+/// Returns the text of a scalar. An empty one counts only in quotes.
+fn text(document: &Document, id: NodeId) -> Option<&str> {
+    match &resolved(document, id).content {
+        Content::Scalar { text, is_plain, .. } if !(*is_plain && text.is_empty()) => Some(text),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_stay_text_and_other_forms_are_named_by_their_line() {
+        let records = read_records(
+            b"\xef\xbb\xbfl:\r\n- a: &x 1.500 # note\r\n- {a: *x, b: ''}\r\n",
+            "l",
+        )
+        .unwrap();
+        let field = |line, name: &str, value: &str| (line, name.to_owned(), value.to_owned());
+        assert_eq!(
+            records,
+            [
+                vec![field(2, "a", "1.500")],
+                vec![field(3, "a", "1.500"), field(3, "b", "")]
+            ]
+        );
+        assert_eq!(read_records(b"l: []", "l"), Ok(Vec::new()));
+        for (text, line) in [
+            ("", 1),
+            ("l:", 1),
+            ("- a: 1", 1),
+            ("l: []\nm: 1", 2),
+            ("l:\n- a", 2),
+            ("l:\n- a: 1\n  b:", 3),
+            ("l: []\n---\nl: []", 3),
+        ] {
+            let error = read_records(text.as_bytes(), "l").unwrap_err();
+            assert!(
+                error.starts_with(&format!("line {line}: ")),
+                "{text:?}: {error}"
+            );
+        }
+    }
+}

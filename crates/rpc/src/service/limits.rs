@@ -1,0 +1,89 @@
+//! Limits by prefix. Each write of keys passes here before it is proposed.
+use std::time::Duration;
+
+use quorate_auth::{Identity, Stage};
+use quorate_core::Request;
+use quorate_frontend::{Code, Status};
+use quorate_insight::limits::Limited;
+use quorate_limits::{Denial, Limiter, Stores, Ticket};
+
+use super::context::Context;
+
+/// Interval at which a write asks again while the guard decides, and the most times that it does.
+const GUARD_POLL: Duration = Duration::from_millis(2);
+const GUARD_POLLS_MAX: u32 = 500;
+
+fn with_stores<T>(context: &Context, work: impl FnOnce(Stores<'_>) -> T) -> T {
+    let generation = context.handles.live.generation();
+    work(Stores {
+        generation,
+        handles: &context.stores(),
+    })
+}
+
+fn ask(
+    context: &Context,
+    limiter: &Limiter,
+    request: &Request,
+    identity: &Identity,
+    may_wait: bool,
+) -> Option<Result<Ticket, Status>> {
+    let auth = context.auth();
+    let is_permitted = || {
+        !auth.is_enabled()
+            || auth
+                .authorize(identity, Stage::Apply, &request.operation(), |_| Vec::new())
+                .is_ok()
+    };
+    match with_stores(context, |stores| {
+        limiter.admit((context.now_ms(), stores), request, may_wait, is_permitted)
+    }) {
+        Ok(ticket) => Some(Ok(ticket)),
+        Err(Denial::Refused(text)) => Some(Err(Status::new(Code::ResourceExhausted, text))),
+        Err(Denial::Undecided) => None,
+    }
+}
+
+/// Decides about a write, unless it must wait for the guard. The ticket must be kept until the write has its result.
+pub(super) fn try_admit(
+    context: &Context,
+    request: &Request,
+    identity: &Identity,
+) -> Option<Result<Ticket, Status>> {
+    match context.limiter.get().filter(|limiter| limiter.is_active()) {
+        Some(limiter) => ask(context, limiter, request, identity, true),
+        None => Some(Ok(Ticket::default())),
+    }
+}
+
+/// Does the same, and waits for the guard.
+pub(super) async fn admit(
+    context: &Context,
+    request: &Request,
+    identity: &Identity,
+) -> Result<Ticket, Status> {
+    let Some(limiter) = context.limiter.get().filter(|limiter| limiter.is_active()) else {
+        return Ok(Ticket::default());
+    };
+    let mut polls = 0;
+    loop {
+        if let Some(decided) = ask(context, limiter, request, identity, polls < GUARD_POLLS_MAX) {
+            return decided;
+        }
+        polls += 1;
+        tokio::time::sleep(GUARD_POLL).await;
+    }
+}
+
+/// Returns the prefixes with limits that overlap a prefix, the fullest first.
+pub(super) fn report(context: &Context, prefix: &[u8]) -> Vec<Limited> {
+    let report = |limiter: &Limiter| {
+        with_stores(context, |stores| {
+            limiter.report(context.now_ms(), stores, prefix)
+        })
+    };
+    context
+        .limiter
+        .get()
+        .map_or_else(Vec::new, |limiter| report(limiter))
+}

@@ -27,9 +27,11 @@ interface SpaceNode {
   name: string; kind: "prefix" | "key" | "rest"; children?: SpaceNode[];
   keys: number; live_bytes: number; history_bytes: number; growth_bytes: number; written_bytes: number;
 }
+interface Amounts { live_bytes: number; keys: number; history_bytes: number }
+interface Limited { prefix: string; rule: string; is_enforced: boolean; used: Amounts; limits: Amounts; reached: keyof Amounts | null }
 interface Space {
   root: SpaceNode; rows: SpaceNode[]; has_history: boolean; window_ms: number; revision: number; file_bytes: number; free_bytes: number;
-  quota_bytes: number; is_full: boolean;
+  quota_bytes: number; is_full: boolean; limits: Limited[];
 }
 
 interface Counts { reads: number; writes: number; bytes: number; scanned: number; events: number }

@@ -3,7 +3,7 @@ import { call } from "../api.js";
 import { bytes, count, duration, growth, NONE, percent } from "../format.js";
 import { html } from "../html.js";
 import { useLoad } from "../load.js";
-import { Card, Crumbs, Page, Refresh, Stat, Swatch } from "../parts/page.js";
+import { Badge, Card, Crumbs, Page, Refresh, Stat, Swatch } from "../parts/page.js";
 import { Empty, Notice, whenLoaded } from "../parts/states.js";
 import { table } from "../parts/table.js";
 import { nodeHref, sizeOf, Treemap } from "../parts/treemap.js";
@@ -32,6 +32,29 @@ function rowTable({ root, rows, has_history }) {
   return table("Largest prefixes", rows, has_history ? columns : columns.slice(0, -3), 15);
 }
 
+/** @param {Limited[]} rows */
+function limitTable(rows) {
+  /** @param {string} title @param {keyof Amounts} resource @param {(amount: number) => string} show */
+  const usage = (title, resource, show) => /** @type {import("../parts/table.js").Column<Limited>} */ ({
+    title,
+    kind: "number",
+    cell: ({ used, limits }) => html`${show(used[resource])}${limits[resource] > 0 && html`<span class="muted"> of ${show(limits[resource])}</span>`}`,
+    order: ({ used, limits }) => used[resource] / (limits[resource] || Infinity),
+  });
+  /** @param {Limited} row */
+  const state = ({ reached, is_enforced }) => reached && html`<${Badge} tone=${is_enforced ? "bad" : "warn"}>${is_enforced ? "At its limit" : "Warning"}<//>`;
+  /** @type {import("../parts/table.js").Column<Limited>[]} */
+  const columns = [
+    { title: "Prefix", kind: "wide", cell: ({ prefix }) => html`<a class="key" title=${prefix} href=${href("space", { prefix })}>${prefix || "all keys"}</a>` },
+    { title: "State", cell: state },
+    { title: "Rule", cell: (row) => row.rule },
+    usage("Keys", "keys", count),
+    usage("Live", "live_bytes", bytes),
+    usage("History", "history_bytes", bytes),
+  ];
+  return table("Limits", rows, columns, 10);
+}
+
 /** @param {{space: Space, prefix: string}} props */
 function Report({ space, prefix }) {
   const { root, has_history } = space;
@@ -50,6 +73,7 @@ function Report({ space, prefix }) {
       ${space.file_bytes > 0 && html`<${Stat} label="Database file" value=${bytes(space.file_bytes)} tone=${space.is_full ? "bad" : ""}
         note="${bytes(space.free_bytes)} of it free${space.quota_bytes > 0 ? `; the quota is ${bytes(space.quota_bytes)}` : ""}" />`}
     </div>
+    ${space.limits.length > 0 && html`<${Card} title="Limits">${limitTable(space.limits)}<//>`}
     <${Card} title=${html`<${Crumbs} prefix=${prefix} link=${(/** @type {string} */ above) => href("space", { prefix: above })} />`} tools=${tools}>
       ${sizeOf(root) > 0
         ? html`<${Treemap} key=${prefix} root=${root} hasHistory=${has_history} />`

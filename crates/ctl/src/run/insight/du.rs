@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use quorate_insight::limits::{Limited, Resource};
 use quorate_insight::query::{scan_space, space};
 use quorate_insight::space::{Kind, Node, Sizes, Space};
 use serde_json::json;
@@ -105,7 +106,36 @@ fn to_text(space: &Space, rows: &[Node], limit: usize) -> String {
     } else {
         ""
     };
-    format!("{alarm}{text}{}{}", remarks(space), advice(space))
+    let limits = limit_table(&space.limits, limit);
+    format!("{alarm}{text}{limits}{}{}", remarks(space), advice(space))
+}
+
+/// Returns the usage of the prefixes with limits, if there are any.
+fn limit_table(rows: &[Limited], limit: usize) -> String {
+    let cells = |row: &Limited| {
+        let usage = |resource: Resource| match (
+            resource.show(row.used.of(resource)),
+            row.limits.of(resource),
+        ) {
+            (used, 0) => used,
+            (used, limit) => format!("{used} / {}", resource.show(limit)),
+        };
+        let state = match (row.reached.is_some(), row.is_enforced) {
+            (true, true) => "at its limit",
+            (true, false) => "warning",
+            (false, _) => "ok",
+        };
+        let usage = [Resource::Keys, Resource::LiveBytes, Resource::HistoryBytes].map(usage);
+        usage
+            .into_iter()
+            .chain([state.to_owned(), row.rule.clone(), row.prefix.clone()])
+            .collect()
+    };
+    let heads = ["KEYS", "LIVE", "HISTORY", "STATE", "RULE", "LIMITED PREFIX"];
+    match rows.is_empty() {
+        true => String::new(),
+        false => format!("\n{}", table(&heads, 3, rows.iter().take(limit).map(cells))),
+    }
 }
 
 fn remarks(space: &Space) -> String {

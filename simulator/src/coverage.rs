@@ -89,7 +89,7 @@ pub const NAMES: &[&str] = &[
     "watcher canceled", "watcher overtaken by a compaction", "watch stream complete at the end",
     "stream told of progress", "stream told of progress before a watcher was created",
     "request refused for good", "outcome of a request unknown", "request applied",
-    "request refused by the log",
+    "request refused by the log", "write refused by a limit", "counts of limits compared",
     "request refused before the log", "request refused: too many requests",
     "read refused: too many requests", "question about a lease refused: too many requests",
     "request lost on its way to a member", "request came late to a member", "answer lost on its way to a client",

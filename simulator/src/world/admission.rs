@@ -153,8 +153,12 @@ impl World {
         let Some(running) = self.running(number) else {
             return;
         };
-        let submissions = std::mem::take(&mut running.inbox);
+        let mut submissions = std::mem::take(&mut running.inbox);
         let mut verdicts = Verdicts::default();
+        // For the clients, one refusal before the log is like any other.
+        for token in self.take_over_limit(number, &mut submissions) {
+            self.deliver_reply(number, token, SubmitResult::Failed(Error::TooManyRequests));
+        }
         if let Some(queue) = self.admission(number) {
             for submission in submissions {
                 queue.handle_submission(submission, &mut verdicts);
@@ -176,6 +180,9 @@ impl World {
 
     /// Reports the result of an admitted proposal to the member's admission control, so that it can admit more.
     pub(super) fn finish_admitted(&mut self, number: u64, token: Token, outcome: &SubmitResult) {
+        if let Some(limits) = &mut self.limits {
+            limits.finish(number, token);
+        }
         if let Some(queue) = self.admission(number)
             && let Some(call) = queue.admitted.remove(&token)
         {

@@ -259,6 +259,7 @@ impl World {
             return self.finish_stop(number);
         }
         self.schedule_admission(number);
+        self.check_limits(number);
         self.after(next_ms, number, Event::Tick);
     }
 

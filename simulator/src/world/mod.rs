@@ -33,6 +33,7 @@ mod first_start;
 mod introductions;
 mod leadership;
 mod lifecycle;
+mod limits;
 mod lost_disks;
 mod member_lists;
 mod nemesis;
@@ -219,6 +220,8 @@ pub struct World {
     admission_limits: Option<AdmissionLimits>,
     /// Admission queues, by machine.
     admissions: BTreeMap<u64, MemberAdmission>,
+    /// Limits by prefix; `None` if the run has none.
+    limits: Option<limits::Limits>,
     /// Lists of members that are checked again after a linearizable read.
     member_lists: BTreeMap<Token, MemberList>,
     /// Copy of a disk that may replace the original later.
@@ -273,6 +276,7 @@ impl World {
             waiting: BTreeMap::new(),
             admission_limits: admission::draw_limits(plan.seed),
             admissions: BTreeMap::new(),
+            limits: limits::Limits::draw(plan.seed),
             member_lists: BTreeMap::new(),
             disk_copy: None,
             cancelled: BTreeSet::new(),

@@ -73,7 +73,7 @@ impl Scenario {
             ..Plan::quiet(seed, count)
         };
         let mut world = World::new(plan, Trace::Off);
-        world.admission_limits = None;
+        (world.admission_limits, world.limits) = (None, None);
         let mut scenario = Self {
             world,
             faults: ScriptedFaults::default(),

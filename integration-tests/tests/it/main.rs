@@ -19,6 +19,7 @@ mod healing;
 mod host_features;
 mod insight;
 mod intermediaries;
+mod limits;
 mod listeners;
 mod lost_data;
 mod machine;

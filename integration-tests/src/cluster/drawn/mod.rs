@@ -14,6 +14,7 @@
 //! | `doctor` | a member that takes no write while `doctor` is content; a planted fault that it does not name, or one that is over |
 //! | `burst` | concurrent large calls that get no response from a sound member, or all fail |
 //! | `undo` | a rollback that succeeds with other keys |
+//! | `limits` | a member that takes more keys than its limit allows, or whose counts differ from `du` |
 //! | `shadow` | a shadow that does not find equal hashes in the end, or has stopped without a mistake of the operator |
 //! | `survivor` | a cluster that does not become whole by the flags that the manual or its members name |
 //! | `panic` | a panic or a crash of a member, or of a command |
@@ -24,6 +25,7 @@ mod bursts;
 mod ctl;
 mod faults;
 mod health;
+mod limits;
 mod membership;
 mod mistakes;
 mod procedures;
@@ -167,6 +169,9 @@ fn finish_load(site: &mut Site, options: &DrawnOptions) -> Outcome<Recording> {
     let mut recording = site.load.finish(revision)?;
     recording.hashes = site.cluster.hashes()?;
     recording.has_unrecorded_writes = true;
+    if site.settings.has_limits {
+        limits::check_counts(site);
+    }
     let is_mistake = |procedure| matches!(procedure, &Procedure::Mistake(_));
     shadow::check(site, revision, options.procedures.iter().any(is_mistake))?;
     for watch in &mut recording.watches {

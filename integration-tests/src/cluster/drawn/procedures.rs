@@ -12,7 +12,7 @@ use super::mistakes::{self, Mistake};
 use super::restores::SEVERAL;
 use super::settings::Settings;
 use super::site::{STEP_TIMEOUT, Site, VOTERS};
-use super::{archive, bursts, membership};
+use super::{archive, bursts, limits, membership};
 use crate::checker::{KeyRange, UNRECORDED_PREFIX};
 use crate::cluster::translate::kvs;
 use crate::cluster::{DiskKind, Place};
@@ -43,6 +43,8 @@ pub enum Procedure {
     Undo,
     /// Sends many large calls at once.
     Burst,
+    /// Creates keys until a limit refuses them, and deletes them.
+    RunAway,
     /// Makes a mistake that may begin a second history.
     Mistake(Mistake),
     /// Changes the key of the archive by the manual.
@@ -65,6 +67,7 @@ impl Procedure {
         let groups = [
             (true, &[Doctor, RollingRestart, Replace, Damage, Undo][..]),
             (settings.rejoins, &[LoseDisk]),
+            (settings.has_limits, &[RunAway]),
             (settings.disk != DiskKind::Small, &[Burst]),
             // Members of etcd and of the last release tell no history, so two histories mix among them.
             (
@@ -96,6 +99,7 @@ impl Procedure {
             Procedure::Damage => damage(site),
             Procedure::Undo => undo(site),
             Procedure::Burst => bursts::run(site),
+            Procedure::RunAway => limits::run_away(site),
             Procedure::Mistake(mistake) => mistakes::run(site, mistake),
             Procedure::RotateKey => archive::rotate_key(site),
             Procedure::OverwriteKey => archive::overwrite_key(site),

@@ -14,6 +14,8 @@ pub(super) const FOREIGN: Place = 2;
 /// Names of the archive and of its key file, in the directory of a run.
 pub(super) const ARCHIVE: &str = "archive";
 pub(super) const KEY_FILE: &str = "backup.keys";
+/// Name of the file with the limits, in the same directory.
+pub(super) const LIMITS_FILE: &str = "limits.yaml";
 
 /// Variables that name the servers of etcd and of the last release.
 const OTHERS: [&str; 2] = ["QUORATE_REFERENCE_ETCD", "QUORATE_RELEASED_BIN"];
@@ -79,6 +81,7 @@ pub struct Settings {
     pub(super) rejoins: bool,
     pub(super) has_replica: bool,
     pub(super) has_shadow: bool,
+    pub(super) has_limits: bool,
     follows_initial_cluster: bool,
     scrubs: bool,
     has_priorities: bool,
@@ -103,6 +106,7 @@ impl Settings {
             rejoins: true,
             has_replica: true,
             has_shadow: true,
+            has_limits: true,
             follows_initial_cluster: true,
             scrubs: true,
             has_priorities: true,
@@ -141,6 +145,8 @@ impl Settings {
             audits: random.one_in(2),
             has_short_log: random.one_in(2),
             has_shadow: random.one_in(2),
+            // Beside a member that enforces none, `doctor` is never content.
+            has_limits: random.one_in(2) && other >= OTHERS.len(),
         }
     }
 
@@ -173,6 +179,7 @@ impl Settings {
             "ETCD_MEMORY_LIMIT={}MiB",
             self.memory_limit_mib.unwrap_or(0)
         );
+        let rules = format!("ETCD_LIMITS_FILE={}", dir.join(LIMITS_FILE).display());
         let follows = self.follows_initial_cluster && !is_replica;
         let chosen = [
             (true, "--heartbeat-interval=60 --election-timeout=600"),
@@ -187,6 +194,8 @@ impl Settings {
             (self.scrubs, "ETCD_SCRUB_INTERVAL=4s"),
             (self.audits, "ETCD_AUDIT_LOG=audit.log"),
             (self.has_priorities, &priority),
+            (self.has_limits, &rules),
+            (self.has_limits, "ETCD_QUOTA_GUARD=enforce"),
             (self.memory_limit_mib.is_some(), &limit),
             (self.has_backup, "ETCD_BACKUP_INTERVAL=500ms"),
         ];
@@ -213,6 +222,7 @@ impl fmt::Display for Settings {
             (self.follows_initial_cluster, "follow"),
             (self.has_replica, "replica"),
             (self.has_shadow, "shadow"),
+            (self.has_limits, "limits"),
             (self.scrubs, "scrub"),
             (self.has_priorities, "priorities"),
             (self.audits, "audit"),

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use super::archive::new_key;
 use super::faults::Faults;
-use super::settings::{ARCHIVE, FOREIGN, KEY_FILE, Settings};
+use super::settings::{ARCHIVE, FOREIGN, KEY_FILE, LIMITS_FILE, Settings};
 use super::shadow::Shadow;
 use super::supervisor::Supervisor;
 use crate::certificates::Authority;
@@ -80,6 +80,7 @@ impl Site {
         let mut random = Random::new(seed);
         fs::create_dir(dir.path().join(ARCHIVE))?;
         fs::write(dir.path().join(KEY_FILE), new_key(&mut random))?;
+        fs::write(dir.path().join(LIMITS_FILE), super::limits::rules())?;
         let issue = || Authority::create(dir.path())?.issue_with("member", "member", |_| {});
         let clients = ClientSetup {
             tls: settings.has_tls.then(issue).transpose()?,

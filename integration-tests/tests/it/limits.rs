@@ -1,0 +1,278 @@
+//! Tests of limits by prefix, and of the guard of the quota.
+
+use std::fs;
+use std::path::Path;
+
+use quorate_integration_tests::cluster::Cluster;
+use quorate_integration_tests::v2::Request;
+use quorate_integration_tests::{Binary, Client, ServerSetup};
+use quorate_proto::etcdserverpb as pb;
+use serde_json::Value;
+use tonic::{Code, Status};
+
+use crate::healing::{among_etcd, assert_has, ctl, direct_cluster, quorate, wait_for};
+
+fn setup(args: &[&str]) -> ServerSetup {
+    ServerSetup::new(&Binary::quorate().unwrap())
+        .unwrap()
+        .with_args(args)
+}
+
+/// Writes a file with rules, and returns its flag.
+fn write_rules(path: &Path, rules: &str) -> String {
+    fs::write(path, format!("limits:\n{rules}")).unwrap();
+    format!("--limits-file={}", path.display())
+}
+
+fn get(endpoint: &str, path: &str) -> String {
+    Request::new(format!("GET {path}"))
+        .send(endpoint)
+        .unwrap()
+        .body
+}
+
+/// Lets `clients` clients put keys, each until it is refused. Returns the number of their puts, and one refusal.
+fn run_away(
+    endpoint: &str,
+    clients: usize,
+    bytes: usize,
+    key: impl Fn(usize, usize) -> String,
+) -> (usize, Status) {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let write = async |number| {
+        let (client, mut count) = (Client::connect(endpoint).await.unwrap(), 0);
+        loop {
+            let put = pb::PutRequest {
+                key: key(number, count).into(),
+                value: vec![1; bytes].into(),
+                ..Default::default()
+            };
+            match client.call::<_, pb::PutResponse>("KV/Put", put).await {
+                Ok(_) => count += 1,
+                Err(status) => return (count, status),
+            }
+        }
+    };
+    let mut ends = runtime
+        .unwrap()
+        .block_on(futures_util::future::join_all((0..clients).map(write)));
+    (
+        ends.iter().map(|(count, _)| count).sum(),
+        ends.swap_remove(0).1,
+    )
+}
+
+/// Returns "equal" if the only rule that overlaps a prefix has the sums of `du`, and else the report.
+fn compare_counts(endpoint: &str, prefix: &str) -> String {
+    let text = ctl(endpoint, &format!("du {prefix} -w json"));
+    let space: Value = text.lines().next().unwrap().parse().unwrap_or_default();
+    let is_equal = |name| {
+        space["root"][name].is_i64() && space["root"][name] == space["limits"][0]["used"][name]
+    };
+    if ["keys", "live_bytes", "history_bytes"]
+        .into_iter()
+        .all(is_equal)
+    {
+        "equal".to_owned()
+    } else {
+        text
+    }
+}
+
+fn compact(endpoint: &str) {
+    let text = ctl(endpoint, "get x -w json");
+    let read: Value = text.lines().next().unwrap().parse().unwrap();
+    assert_has(
+        &ctl(
+            endpoint,
+            &format!("compact --physical {}", read["header"]["revision"]),
+        ),
+        &["exit 0"],
+    );
+}
+
+#[test]
+fn guard_holds_a_runaway_writer_alone_and_releases_it() {
+    for (clients, bytes, keys) in [(8, 900_000, 1), (32, 20_000, usize::MAX)] {
+        let setup = setup(&["--quota-backend-bytes=16000000", "--quota-guard=enforce"]);
+        let (_server, endpoint) = (setup.start().unwrap(), setup.endpoint());
+        ctl(&endpoint, "put /calm/a 1");
+        let (_, refusal) = run_away(&endpoint, clients, bytes, |client, count| {
+            format!("/wild/{}", (count * clients + client) % keys)
+        });
+        assert_eq!(refusal.code(), Code::ResourceExhausted);
+        assert_has(refusal.message(), &["\"/wild/\"", "held at its size"]);
+        for line in ["put /calm/b 2", "lease grant 60", "endpoint health"] {
+            assert_has(&ctl(&endpoint, line), &["exit 0"]);
+        }
+        assert_eq!(ctl(&endpoint, "alarm list"), "exit 0");
+        assert!(get(&endpoint, "/readyz").starts_with("ok"));
+        assert_has(&ctl(&endpoint, "doctor"), &["\"/wild/\" has grown most"]);
+        assert_has(
+            &get(&endpoint, "/metrics"),
+            &["quorate_limit_reached_prefixes{mode=\"enforce\",rule=\"quota-guard\"} 1"],
+        );
+        assert!(!get(&endpoint, "/metrics").contains("wild"));
+
+        assert_has(&ctl(&endpoint, "del /wild/ --prefix"), &["exit 0"]);
+        compact(&endpoint);
+        wait_for("no longer near its quota", || setup.log());
+        assert_has(
+            &ctl(&endpoint, &format!("put /wild/0 {}", "x".repeat(99_999))),
+            &["exit 0"],
+        );
+    }
+}
+
+#[test]
+fn by_default_the_guard_only_names_the_prefix() {
+    let setup = setup(&["--quota-backend-bytes=8000000"]);
+    let (_server, endpoint) = (setup.start().unwrap(), setup.endpoint());
+    let (_, refusal) = run_away(&endpoint, 1, 100_000, |_, count| format!("/wild/{count}"));
+    assert_has(refusal.message(), &["database space exceeded"]);
+    wait_for("\"prefix\":\"/wild/\"", || setup.log());
+    assert_has(
+        &ctl(&endpoint, "doctor"),
+        &["\"/wild/\" has grown most", "--quota-guard=enforce"],
+    );
+}
+
+#[test]
+fn file_limits_each_route_and_is_read_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("limits.yaml");
+    let flag = write_rules(&path, "- prefix: /*/\n  keys: 1,5\n");
+    let setup = setup(&[&flag, "--enable-v2", "--bcrypt-cost=4"]);
+    assert_has(
+        &setup.start_refused().unwrap().1,
+        &["limits.yaml: line 3: keys"],
+    );
+    write_rules(
+        &path,
+        "- {prefix: /*/, keys: 50, name: teams}\n- {prefix: '', live-bytes: 2 kB}\n",
+    );
+    let (mut server, endpoint) = (setup.start().unwrap(), setup.endpoint());
+    let (count, refusal) = run_away(&endpoint, 16, 10, |client, count| {
+        format!("/a/{client}-{count}")
+    });
+    assert!((35..=50).contains(&count), "{count}");
+    assert_has(refusal.message(), &["\"/a/\"", "its limit is 50 (teams)"]);
+    assert_eq!(
+        run_away(&endpoint, 1, 10, |_, count| format!("/a/{count}")).0,
+        50 - count
+    );
+    for line in ["lock /a/lock true", "elect /a/election me"] {
+        assert_has(&ctl(&endpoint, line), &["its limit is 50", "exit 1"]);
+    }
+    let gateway = Request::new("POST /v3/kv/put")
+        .body(r#"{"key":"L2EveA=="}"#)
+        .send(&endpoint);
+    assert_eq!(gateway.unwrap().status, 429);
+    let v2 = |request: &str, bytes| {
+        Request::new(format!("{request}?value={}", "x".repeat(bytes)))
+            .send(&endpoint)
+            .unwrap()
+            .body
+    };
+    assert_has(&v2("PUT /v2/keys/small", 1), &["\"set\""]);
+    assert_has(
+        &ctl(&endpoint, "du /a/"),
+        &["50 / 50", "at its limit", "teams"],
+    );
+
+    write_rules(&path, "- prefix: /*/\n  key: 60\n");
+    wait_for(r#"line 3: \"key\" is unknown"#, || setup.log());
+    assert_has(&ctl(&endpoint, "put /a/more 1"), &["its limit is 50"]);
+    assert_has(
+        &ctl(&endpoint, "doctor"),
+        &["has refused its --limits-file"],
+    );
+    write_rules(
+        &path,
+        "- {prefix: /a/, keys: 51}\n- {prefix: '', live-bytes: 1}\n",
+    );
+    wait_for("OK", || ctl(&endpoint, "put /a/more 1"));
+    assert_has(&v2("PUT /v2/keys/other", 1), &["its limit is 1 B"]);
+    assert_has(&v2("DELETE /v2/keys/small", 0), &["\"delete\""]);
+
+    for line in [
+        "user add root:pw",
+        "user add bob:pw",
+        "user grant-role root root",
+        "auth enable",
+    ] {
+        ctl(&endpoint, line);
+    }
+    server.kill().unwrap();
+    let _server = setup.start().unwrap();
+    assert_has(
+        &ctl(&endpoint, "--user root:pw put /a/x 1"),
+        &["its limit is 51"],
+    );
+    let denied = ctl(&endpoint, "--user bob:pw put /a/x 1");
+    assert!(
+        denied.contains("permission denied") && !denied.contains("limit"),
+        "{denied}"
+    );
+}
+
+/// Gives the first member rules, writes through all, and checks counts and hashes. Returns the report of `doctor`.
+fn write_beside_members_without_rules(mut cluster: Cluster) -> String {
+    let flag = write_rules(
+        &cluster.dir().join("limits.yaml"),
+        "- {prefix: /a/, keys: 5}\n",
+    );
+    cluster.kill(0).unwrap();
+    cluster.start_with(0, &[&flag]).unwrap();
+    let [limited, other] = [0, 2].map(|place| cluster.member(place).endpoint());
+    wait_for("OK", || ctl(&limited, "put /b 1"));
+    assert_eq!(
+        run_away(&limited, 1, 10, |_, count| format!("/a/{count}")).0,
+        5
+    );
+    let lease = ctl(&other, "lease grant 2");
+    for line in [
+        "put /a/0 again",
+        "del /a/1",
+        "put /a/x 1",
+        &format!("put /a/y 1 --lease {}", lease.split(' ').nth(1).unwrap()),
+    ] {
+        assert_has(&ctl(&other, line), &["exit 0"]);
+    }
+    wait_for("already expired", || {
+        ctl(
+            &other,
+            &format!("lease timetolive {}", lease.split(' ').nth(1).unwrap()),
+        )
+    });
+    assert_eq!(compare_counts(&limited, "/a/"), "equal");
+    compact(&other);
+    wait_for("equal", || compare_counts(&limited, "/a/"));
+    assert_has(&ctl(&limited, "put /a/z 1"), &["its limit is 5"]);
+    cluster.converge().unwrap();
+    let hashes = Vec::from_iter(
+        (0..3).map(|place| ctl(&cluster.member(place).endpoint(), "endpoint hashkv")),
+    );
+    assert!(
+        hashes
+            .iter()
+            .all(|hash| hash.split(',').nth(1) == hashes[0].split(',').nth(1)),
+        "{hashes:?}"
+    );
+    ctl(&limited, "doctor")
+}
+
+#[test]
+fn members_with_other_rules_keep_equal_data_and_are_named() {
+    let report = write_beside_members_without_rules(direct_cluster(quorate(), &[]));
+    assert_has(&report, &["the limits differ", "\"/a/\" has 5 keys"]);
+}
+
+#[test]
+#[ignore = "needs a real etcd"]
+fn members_of_etcd_keep_equal_data_and_are_named() {
+    let report = write_beside_members_without_rules(direct_cluster(among_etcd(false), &[]));
+    assert_has(&report, &["no limit holds for writes through etcd"]);
+}

@@ -24,6 +24,10 @@ tests:
       - {series: 'quorate_disk_free_bytes{dir="data"}', values: 1000000x6}
       - {series: etcd_server_quota_backend_bytes, values: 2147483648x6}
       - {series: quorate_server_quota_nearly_full, values: 1x6}
+      - {series: 'quorate_limit_reached_prefixes{rule="quota-guard", mode="warn"}', values: 1x6}
+      - {series: 'quorate_limit_usage_ratio{rule="a", resource="keys"}', values: 0.95x6}
+      - {series: 'quorate_limit_usage_ratio{rule="a", resource="history-bytes"}', values: 0.95x6}
+      - {series: quorate_limits_file_failing, values: 1x6}
       - {series: quorate_audit_dropped_lines_total, values: 0+1x6}
       - {series: quorate_certificate_expiry_days, values: 20 3x5}
     promql_expr_test:
@@ -46,6 +50,9 @@ tests:
           - {labels: '{alertname="QuorateDiskNearlyFull"}', value: 1}
           - {labels: '{alertname="QuorateDiskFull"}', value: 1}
           - {labels: '{alertname="QuorateQuotaNearlyFull"}', value: 1}
+          - {labels: '{alertname="QuoratePrefixAtLimit"}', value: 1}
+          - {labels: '{alertname="QuoratePrefixNearLimit"}', value: 1}
+          - {labels: '{alertname="QuorateLimitsFileRefused"}', value: 1}
           - {labels: '{alertname="QuorateAuditLinesDropped"}', value: 1}
           - {labels: '{alertname="QuorateCertificateNotRenewed"}', value: 1}
   - name: after a week, only the member whose scrubs have stopped has an alert

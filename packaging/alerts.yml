@@ -126,6 +126,26 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} uses 90% of its quota or more. Compact, delete keys, or raise the quota."
+      - alert: QuoratePrefixAtLimit
+        expr: max by (job, rule, mode) (quorate_limit_reached_prefixes) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "A prefix in {{ $labels.job }} is at its limit ({{ $labels.rule }}, {{ $labels.mode }}). `quoratectl doctor` names it."
+      - alert: QuoratePrefixNearLimit
+        expr: max by (job, rule, resource) (quorate_limit_usage_ratio{resource!="history-bytes"}) > 0.9
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A prefix in {{ $labels.job }} has {{ $value | humanizePercentage }} of its {{ $labels.resource }} ({{ $labels.rule }}). `quoratectl du` names it."
+      - alert: QuorateLimitsFileRefused
+        expr: quorate_limits_file_failing == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has refused its --limits-file, and would not start with it. Its log has the line and the cause."
   - name: quorate-security
     rules:
       - alert: QuorateAuditLinesDropped

@@ -118,7 +118,13 @@ impl Limited {
     /// Returns a sentence about its state, without a full stop.
     #[must_use]
     pub fn problem(&self) -> String {
-        let (prefix, resource) = (&self.prefix, self.reached.unwrap_or(Resource::LiveBytes));
+        let limited = Resource::ALL
+            .into_iter()
+            .find(|resource| self.limits.of(*resource) > 0);
+        let (prefix, resource) = (
+            &self.prefix,
+            self.reached.or(limited).unwrap_or(Resource::LiveBytes),
+        );
         let (used, limit) = (
             resource.show(self.used.of(resource)),
             resource.show(self.limits.of(resource)),
@@ -148,9 +154,9 @@ impl Limited {
     pub fn refusal(&self) -> String {
         let remedy = match self.reached {
             Some(Resource::HistoryBytes) => {
-                "only few and small writes pass until the next compaction"
+                "only few and small writes pass until the limit is raised, or the history is compacted"
             }
-            _ => "delete some of its keys",
+            _ => "this write does not fit, so delete some of its keys",
         };
         format!("{}; {remedy}", self.problem())
     }

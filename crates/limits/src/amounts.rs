@@ -18,9 +18,12 @@ pub(crate) fn parse(text: &str, is_size: bool) -> Result<i64, &'static str> {
     let is_grouped = groups.next().is_some_and(|first| !first.is_empty())
         && groups.all(|group| group.len() == 3);
     let has_decimal_comma = whole.matches(',').count() == 1 && (factor > 1 || !is_grouped);
-    if has_decimal_comma || fraction.len() == 3 || !fraction.is_empty() && factor == 1 {
+    if has_decimal_comma
+        || fraction.len() == 3 && whole != "0"
+        || !fraction.is_empty() && factor == 1
+    {
         return Err(
-            "can be read in two ways; use a point for a fraction of a unit, and nothing between thousands",
+            "can be read in two ways; write a whole number with a smaller unit, such as 1500MB",
         );
     }
     let digits = whole.replace(SEPARATORS, "") + fraction;

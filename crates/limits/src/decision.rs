@@ -4,7 +4,7 @@
 //! |---|---|
 //! | the keys, or the live bytes with a new key | never |
 //! | the live bytes by more than a tenth, with a key that exists | it grows little, and the key is tiny or seldom written |
-//! | the history | it is small, and its key is seldom written, or key and prefix keep a low rate |
+//! | the history | it is small, and its key is seldom written or keeps a low rate; it is a new key, and there is room |
 use quorate_insight::limits::{Amounts, Resource};
 use quorate_mvcc::KeyState;
 use quorate_proto::etcdserverpb::PutRequest;
@@ -28,7 +28,7 @@ const KEY_SLOTS: usize = 4_096;
 /// Kubernetes puts this key before each compaction.
 const COMPACTION_KEY: &[u8] = b"compact_rev_key";
 /// Parts of the keys with which Kubernetes keeps its leaders, its nodes and its API servers alive.
-const LEASE_PARTS: [&[u8]; 2] = [b"/leases/", b"/masterleases/"];
+const LEASE_PARTS: [&[u8]; 2] = [b"/leases/kube-", b"/masterleases/"];
 
 /// A put, with the key as it is now.
 pub(crate) struct Put<'a> {
@@ -111,21 +111,22 @@ impl<'a> Put<'a> {
         }
     }
 
-    /// Returns true if it passes at the limit of the history, and then takes it from the rates. `has_room` is false if the database
-    /// cannot take a few more versions of each key.
-    pub(crate) fn trickles(
-        &self,
-        now_ms: u64,
-        has_room: bool,
-        prefix: &mut Rate,
-        keys: &mut KeyRates,
-    ) -> bool {
-        let bytes = self.bytes.max(self.old.live);
-        if bytes > SMALL_BYTES {
-            return false;
-        } else if has_room && self.is_seldom_written() {
-            return true;
+    /// Returns true if it passes at the limit of the history without a rate. `has_room` tells whether the prefix may take a few
+    /// more versions of each key, and whether it may take new keys.
+    pub(crate) fn is_spared(&self, has_room: (bool, bool)) -> bool {
+        match self.is_new() {
+            true => has_room.1,
+            false => has_room.0 && self.is_small() && self.is_seldom_written(),
         }
+    }
+
+    pub(crate) fn is_small(&self) -> bool {
+        self.bytes.max(self.old.live) <= SMALL_BYTES
+    }
+
+    /// Takes it from the rates of its prefix and its key. Returns false if they do not have enough.
+    pub(crate) fn take_from(&self, now_ms: u64, prefix: &mut Rate, keys: &mut KeyRates) -> bool {
+        let bytes = self.bytes.max(self.old.live);
         keys.0.resize(KEY_SLOTS, Rate::default());
         let key = &mut keys.0[crc32c::crc32c(self.key) as usize % KEY_SLOTS];
         let has = |part: &[u8]| self.key.windows(part.len()).any(|window| window == part);

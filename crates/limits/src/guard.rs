@@ -1,24 +1,27 @@
 //! Finds the prefix that has grown most while the database has come near its quota.
 //!
-//! Growth is measured from the moment at which the database had 70 % of its quota. So it does not matter how fast a writer is, and
-//! neither large old data nor steady churn is taken for growth.
+//! Growth is measured from the moment at which the database had 70 % of its quota, so it does not matter how fast a writer is.
+//! Live data and history are judged apart, because each compaction ends the growth of history.
 use std::collections::BTreeMap;
 
+use quorate_insight::limits::Resource;
 use quorate_insight::space::{Kind, Node, Sizes, TreeBuilder};
 use quorate_insight::text::{is_separator, unescape};
-use quorate_mvcc::{KeyRange, Reader};
+use quorate_mvcc::Reader;
 
 /// Percentage of the quota from which growth counts, and below which all prefixes are released.
 const BASE_PERCENT: u64 = 70;
-/// Percentages at each of which one more prefix is held.
-const STEPS_PERCENT: [u64; 3] = [80, 90, 95];
-/// Distance in percent by which the usage must fall below a mark before that counts again.
-const SLACK_PERCENT: u64 = 5;
+/// Percentage below which growth is forgotten.
+const FORGET_PERCENT: u64 = 65;
+/// Percentage of the first decision. Each further one comes when half of the remaining room is gone.
+const DECISION_PERCENT: u64 = 80;
+/// Percentage from which a prefix of many writers is held, which is better than the alarm.
+const LAST_RESORT_PERCENT: u64 = 94;
 /// Number of keys outside a prefix below which it is that of all clients, such as `/registry/`.
-const OUTSIDE_KEYS_MIN: i64 = 10;
-/// A part is blamed in place of its prefix if it has one in so many bytes of the growth, and the same for a prefix of all clients.
-const BLAME_ONE_IN: (i64, i64) = (3, 20);
-/// Number of bits by which ages of records with the same magnitude are told apart.
+const OUTSIDE_KEYS_MIN: i64 = 3;
+/// A part is blamed in place of its prefix if it has one in so many bytes of the growth.
+const BLAME_ONE_IN: i64 = 4;
+/// Number of bits by which ages of keys with the same magnitude are told apart.
 const AGE_BITS: u32 = 4;
 
 /// Value of `--quota-guard`.
@@ -32,18 +35,31 @@ pub enum GuardMode {
     Enforce,
 }
 
+/// Bytes of the largest prefixes and keys.
+type Bytes = BTreeMap<(String, Kind), i64>;
+
+/// The state from which growth counts.
+#[derive(Debug)]
+struct Base {
+    live: Bytes,
+    history: Bytes,
+    /// The compaction that `history` has followed.
+    compacted: i64,
+    /// Least size in use since the last decision.
+    low_bytes: u64,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Guard {
-    /// Stored bytes of the largest prefixes and keys, at the moment from which growth counts.
-    base: Option<BTreeMap<(String, Kind), i64>>,
-    /// Number of the steps that were taken.
-    steps: usize,
+    base: Option<Base>,
+    has_decided: bool,
 }
 
 pub(crate) enum Verdict {
     Wait,
-    /// This prefix is held, in place of those within it. `None` if the growth is spread evenly.
-    Hold(Option<Vec<u8>>),
+    /// This prefix has grown, in its live bytes or its history.
+    Hold(Vec<u8>, Resource),
+    NoCulprit,
     Release,
 }
 
@@ -64,12 +80,17 @@ pub(crate) fn share(quota_bytes: u64, percent: u64) -> u64 {
 }
 
 impl Guard {
-    /// Returns the percentage of the quota at which it takes its next step.
-    pub(crate) fn next_percent(&self) -> Option<u64> {
-        STEPS_PERCENT.get(self.steps).copied()
+    /// Returns the size in use at which it has to look next.
+    pub(crate) fn due_bytes(&self, quota_bytes: u64) -> u64 {
+        let of = |percent| share(quota_bytes, percent);
+        self.base.as_ref().map_or(of(BASE_PERCENT), |base| {
+            let gap = (quota_bytes.saturating_sub(base.low_bytes) / 2)
+                .clamp(of(1), of(DECISION_PERCENT - BASE_PERCENT));
+            (base.low_bytes + gap).max(of(DECISION_PERCENT))
+        })
     }
 
-    /// Looks at a database of which `used_bytes` are in use. It walks the index only when a mark is passed.
+    /// Looks at a database of which `used_bytes` are in use. It walks the index only when that is due.
     pub(crate) fn examine(
         &mut self,
         reader: &Reader,
@@ -77,120 +98,170 @@ impl Guard {
         quota_bytes: u64,
         held: &[Vec<u8>],
     ) -> Verdict {
-        let is_below = |percent| used_bytes < share(quota_bytes, percent);
-        if is_below(BASE_PERCENT) {
-            let was_near = std::mem::take(&mut self.steps) > 0;
+        let base_bytes = share(quota_bytes, BASE_PERCENT);
+        if used_bytes < base_bytes {
             self.base
-                .take_if(|_| was_near || is_below(BASE_PERCENT - SLACK_PERCENT));
-            return if was_near {
+                .take_if(|_| self.has_decided || used_bytes < share(quota_bytes, FORGET_PERCENT));
+            self.base
+                .iter_mut()
+                .for_each(|base| base.low_bytes = base_bytes);
+            return if std::mem::take(&mut self.has_decided) {
                 Verdict::Release
             } else {
                 Verdict::Wait
             };
-        } else if is_below(STEPS_PERCENT[1] - SLACK_PERCENT) {
-            self.steps = self.steps.min(1);
         }
-        let base = self.base.get_or_insert_with(|| {
-            let newer = (used_bytes - share(quota_bytes, BASE_PERCENT), used_bytes);
-            sizes(&tree(reader, revision_before(reader, newer)))
-        });
-        if STEPS_PERCENT
-            .get(self.steps)
-            .is_none_or(|percent| is_below(*percent))
-        {
+        let base = self
+            .base
+            .get_or_insert_with(|| Base::estimate(reader, used_bytes, base_bytes));
+        base.low_bytes = base.low_bytes.min(used_bytes);
+        let (due_bytes, compacted) = (
+            self.due_bytes(quota_bytes),
+            reader.finished_compact_revision(),
+        );
+        let Some(base) = self.base.as_mut().filter(|_| used_bytes >= due_bytes) else {
             return Verdict::Wait;
+        };
+        if std::mem::replace(&mut base.compacted, compacted) != compacted {
+            base.history.clear();
         }
-        self.steps = STEPS_PERCENT.partition_point(|percent| !is_below(*percent));
-        let root = tree(reader, reader.current_revision());
-        let culprit = blame(&root, base, held);
-        self.base = Some(sizes(&root));
-        Verdict::Hold(culprit)
+        let root = tree(reader, i64::MAX);
+        let (live, history) = (
+            bytes_of(&root, |sizes| sizes.live_bytes),
+            bytes_of(&root, |sizes| sizes.history_bytes),
+        );
+        let (resource, now, before) =
+            match growth(&root, &live, &base.live) >= growth(&root, &history, &base.history) {
+                true => (Resource::LiveBytes, &live, &base.live),
+                false => (Resource::HistoryBytes, &history, &base.history),
+            };
+        let is_last_resort = used_bytes >= share(quota_bytes, LAST_RESORT_PERCENT);
+        let culprit = blame(
+            &root,
+            |node| growth(node, now, before),
+            held,
+            is_last_resort,
+        );
+        if resource == Resource::LiveBytes {
+            base.live = live;
+        }
+        (base.history, base.low_bytes, self.has_decided) = (history, used_bytes, true);
+        culprit.map_or(Verdict::NoCulprit, |prefix| Verdict::Hold(prefix, resource))
     }
 }
 
-/// Returns about the revision after which a fraction of all stored bytes was written.
-fn revision_before(reader: &Reader, (part, whole): (u64, u64)) -> i64 {
-    let (now, mut by_age) = (reader.current_revision(), vec![(0, 0_u64); 64 << AGE_BITS]);
-    reader.visit_puts(|revision, bytes| {
-        let age = (now - revision).max(0).unsigned_abs();
-        let shift = age.max(1).ilog2().saturating_sub(AGE_BITS);
-        let (oldest, sum) = &mut by_age
-            [usize::try_from((u64::from(shift) << AGE_BITS) + (age >> shift)).unwrap_or(0)];
-        (*oldest, *sum) = (age.max(*oldest), *sum + u64::from(bytes));
-    });
-    let all: u128 = by_age.iter().map(|(_, bytes)| u128::from(*bytes)).sum();
-    let (wanted, mut newer) = (all * u128::from(part) / u128::from(whole.max(1)), 0);
-    let last = by_age.into_iter().find(|(_, bytes)| {
-        newer += u128::from(*bytes);
-        newer >= wanted
-    });
-    now - last.map_or(0, |(age, _)| age.cast_signed()) - 1
+impl Base {
+    /// Returns about the state at which `base_bytes` were in use. The history, and then the youngest keys, have come since.
+    fn estimate(reader: &Reader, used_bytes: u64, base_bytes: u64) -> Self {
+        let (now, mut by_age, mut history) =
+            (reader.current_revision(), vec![(0, 0); 64 << AGE_BITS], 0);
+        reader.visit_keys(|_, created, live_bytes, history_bytes| {
+            let age = (now - created).max(0).unsigned_abs();
+            let shift = age.max(1).ilog2().saturating_sub(AGE_BITS);
+            let (oldest, sum) = &mut by_age
+                [usize::try_from((u64::from(shift) << AGE_BITS) + (age >> shift)).unwrap_or(0)];
+            (*oldest, *sum, history) =
+                (age.max(*oldest), *sum + live_bytes, history + history_bytes);
+        });
+        let part = |bytes: i64, part: i64, whole: i64| {
+            i64::try_from(i128::from(bytes) * i128::from(part) / i128::from(whole.max(1)))
+                .unwrap_or(0)
+        };
+        let all = history + by_age.iter().map(|(_, bytes)| bytes).sum::<i64>();
+        let grown = part(
+            all,
+            (used_bytes - base_bytes).cast_signed(),
+            used_bytes.cast_signed(),
+        );
+        let (mut younger, mut created_max) = (history, now);
+        for (age, bytes) in by_age.into_iter().filter(|(_, bytes)| *bytes > 0) {
+            if younger < grown {
+                (younger, created_max) = (younger + bytes, now - age.cast_signed() - 1);
+            }
+        }
+        let root = tree(reader, created_max);
+        Self {
+            live: bytes_of(&root, |sizes| sizes.live_bytes - sizes.growth_bytes),
+            history: bytes_of(&root, |sizes| {
+                part(sizes.history_bytes, (history - grown).max(0), history)
+            }),
+            compacted: reader.finished_compact_revision(),
+            low_bytes: base_bytes,
+        }
+    }
 }
 
-/// Returns the largest prefixes, with the bytes that were written after a revision.
-fn tree(reader: &Reader, before: i64) -> Node {
+/// Returns the largest prefixes. Their growth is the size of the keys that were created after a revision.
+fn tree(reader: &Reader, created_max: i64) -> Node {
     let mut tree = TreeBuilder::new(&[]);
-    let all = KeyRange::from_wire(&vec![0].into(), &vec![0].into());
-    reader.visit_sizes(&all, before, reader.current_revision(), |key, sizes| {
-        let (keys, history_bytes) = ((sizes.live > 0).into(), sizes.stored - sizes.live);
+    reader.visit_keys(|key, created, live_bytes, history_bytes| {
+        let (keys, growth_bytes) = (
+            (live_bytes > 0).into(),
+            if created > created_max { live_bytes } else { 0 },
+        );
         tree.add(
             key,
             Sizes {
                 keys,
-                live_bytes: sizes.live,
+                live_bytes,
                 history_bytes,
-                growth_bytes: 0,
-                written_bytes: sizes.written,
+                growth_bytes,
+                written_bytes: 0,
             },
         );
     });
     tree.finish()
 }
 
-/// Returns the stored bytes of all nodes, without their written ones.
-fn sizes(root: &Node) -> BTreeMap<(String, Kind), i64> {
-    let (mut sizes, mut open) = (BTreeMap::new(), vec![root]);
+fn bytes_of(root: &Node, bytes: impl Fn(&Sizes) -> i64) -> Bytes {
+    let (mut all, mut open) = (Bytes::new(), vec![root]);
     while let Some(node) = open.pop() {
-        sizes.insert(
-            (node.name.clone(), node.kind),
-            node.sizes.bytes().cast_signed() - node.sizes.written_bytes,
-        );
+        all.insert((node.name.clone(), node.kind), bytes(&node.sizes));
         open.extend(&node.children);
     }
-    sizes
+    all
 }
 
-/// Returns the narrowest prefix that explains the growth since `base`.
-fn blame(root: &Node, base: &BTreeMap<(String, Kind), i64>, held: &[Vec<u8>]) -> Option<Vec<u8>> {
-    let growth = |node: &Node| {
-        node.sizes.bytes().cast_signed() - base.get(&(node.name.clone(), node.kind)).unwrap_or(&0)
+fn growth(node: &Node, now: &Bytes, before: &Bytes) -> i64 {
+    let of = |all: &Bytes| {
+        all.get(&(node.name.clone(), node.kind))
+            .copied()
+            .unwrap_or(0)
     };
+    of(now) - of(before)
+}
+
+/// Returns the narrowest prefix that explains the growth. Only as the last resort is that one of all clients, or the parent of
+/// one that is `held` already.
+fn blame(
+    root: &Node,
+    growth: impl Fn(&Node) -> i64,
+    held: &[Vec<u8>],
+    is_last_resort: bool,
+) -> Option<Vec<u8>> {
     let mut node = root;
     loop {
         let prefix = unescape(&node.name);
-        let is_of_all = root.sizes.keys - node.sizes.keys < OUTSIDE_KEYS_MIN;
         let is_nameless = prefix.iter().all(|byte| is_separator(*byte));
+        let is_prefix = |part: &&Node| part.kind == Kind::Prefix;
         // A single key can run away only by its history.
         let parts = node.children.iter().filter(|part| {
-            part.kind == Kind::Prefix || is_nameless && part.sizes.history_bytes > 0
+            is_prefix(part) || is_nameless && part.sizes.history_bytes > part.sizes.live_bytes
         });
-        let one_in = if is_of_all || is_nameless {
-            BLAME_ONE_IN.1
-        } else {
-            BLAME_ONE_IN.0
-        };
         let part = parts
             .max_by_key(|part| growth(part))
-            .filter(|part| growth(part) * one_in >= growth(node).max(1));
-        // The writer has gone on beside a prefix that is held.
+            .filter(|part| growth(part) * BLAME_ONE_IN >= growth(node).max(1));
+        let has_all = root.sizes.keys - node.sizes.keys < OUTSIDE_KEYS_MIN
+            && node.children.iter().any(|part| is_prefix(&part));
+        let is_shared = is_nameless || has_all;
         let has_moved = |part: &Node| {
-            let is_sibling =
+            let is_held =
                 |other: &Node| other.name != part.name && held.contains(&unescape(&other.name));
-            !is_of_all && !is_nameless && node.children.iter().any(is_sibling)
+            is_last_resort && !is_shared && node.children.iter().any(is_held)
         };
         match part {
             Some(part) if !has_moved(part) => node = part,
-            _ => return (!is_nameless).then_some(prefix),
+            _ => return (is_last_resort || !is_shared).then_some(prefix),
         }
     }
 }

@@ -9,7 +9,7 @@ use quorate_backend::Revision;
 use quorate_insight::limits::{Amounts, Limited, Resource};
 use quorate_insight::query::prefix_request;
 use quorate_insight::text::escape_start;
-use quorate_mvcc::{EventKind, KeyRange, LogRead, Reader, RevisionEvents};
+use quorate_mvcc::{EventKind, KeyRange, Reader, RevisionEvents};
 use quorate_proto::etcdserverpb::PutRequest;
 
 use crate::Stores;
@@ -20,7 +20,9 @@ use crate::ticket::{Pending, Ticket};
 /// Most children that are counted apart, and the longest prefix of one in bytes. All others of a rule share one count.
 const CHILDREN_MAX: usize = 10_000;
 const CHILD_BYTES_MAX: usize = 512;
-/// Most events that are counted at once. A walk counts a longer backlog, so that no write waits for it.
+/// Most revisions that are counted at once, and the most memory that they have in the log of events, in bytes.
+const BATCH: (usize, usize) = (1_000, 1 << 20);
+/// Most events of a revision that are counted. A walk counts a larger one, so that no write waits for it.
 const EVENTS_MAX: usize = 20_000;
 /// Time after a refusal for which its prefix counts as being at its limit, in milliseconds.
 const REFUSING_MS: u64 = 60_000;
@@ -60,8 +62,8 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// Counts the prefixes of the rules. It reads the whole index of their keys.
-    pub(crate) fn walk(rules: Rules, stores: Stores<'_>) -> Self {
+    /// Counts the prefixes of the rules. It reads the whole index of their keys. The `known` children stay apart.
+    pub(crate) fn walk(rules: Rules, known: &[Vec<u8>], stores: Stores<'_>) -> Self {
         let (reader, account) = (&stores.handles.reader, |rule| Account {
             rule,
             ..Account::default()
@@ -73,6 +75,7 @@ impl Ledger {
             rules: rules.clone(),
             ..Self::default()
         };
+        known.iter().for_each(|child| _ = ledger.place_of(child));
         for all in rules.heads().into_iter().map(prefix_request) {
             reader.visit_sizes(
                 &KeyRange::from_wire(&all.key, &all.range_end),
@@ -89,6 +92,7 @@ impl Ledger {
                 },
             );
         }
+        while !ledger.catch_up(reader) {}
         ledger
     }
 
@@ -116,6 +120,12 @@ impl Ledger {
         }
     }
 
+    /// Returns the children that are counted apart, and have keys.
+    pub(crate) fn known_children(&self) -> Vec<Vec<u8>> {
+        let filled = self.accounts.iter().filter(|account| account.used.keys > 0);
+        filled.filter_map(|account| account.child.clone()).collect()
+    }
+
     pub(crate) fn needs_walk(&self, stores: Stores<'_>) -> bool {
         !self.accounts.is_empty() && self.walked != Some(stores.index_state())
     }
@@ -140,22 +150,20 @@ impl Ledger {
         Some(at)
     }
 
-    /// Counts the revisions that the store has published since the last call.
-    pub(crate) fn catch_up(&mut self, reader: &Reader) {
+    /// Counts the next few revisions that the store has published. Returns true if there are no further ones.
+    pub(crate) fn catch_up(&mut self, reader: &Reader) -> bool {
         let (log, first) = (reader.event_log(), self.revision + 1);
         let last = log.last_revision();
         if last < first || self.accounts.is_empty() {
-            return;
+            return true;
         }
         let mut revisions = std::mem::take(&mut self.events);
-        let is_read =
-            log.read(first, last + 1, EVENTS_MAX + 1, usize::MAX, &mut revisions) == LogRead::Read;
-        if !is_read
+        log.read(first, last + 1, BATCH.0, BATCH.1, &mut revisions);
+        self.revision = revisions.last().map_or(last, |revision| revision.main);
+        if revisions.is_empty()
             || revisions
                 .iter()
-                .map(|revision| revision.events.len())
-                .sum::<usize>()
-                > EVENTS_MAX
+                .any(|revision| revision.events.len() > EVENTS_MAX)
         {
             self.walked = None;
             revisions.clear();
@@ -180,7 +188,8 @@ impl Ledger {
             ]);
         }
         revisions.clear();
-        (self.revision, self.events) = (last, revisions);
+        self.events = revisions;
+        self.revision == last
     }
 
     /// Adds a put to a ticket, or returns the place of the account that refuses it.
@@ -188,7 +197,7 @@ impl Ledger {
         &mut self,
         put: &PutRequest,
         ticket: &mut Ticket,
-        at: &mut Moment<'_>,
+        at: &mut PutContext<'_>,
     ) -> Result<(), usize> {
         let Some(place) = self.place_of(&put.key) else {
             return Ok(());
@@ -200,7 +209,7 @@ impl Ledger {
         }
         // A write leaves the pending ones only after its events are published. So in this order none is missed.
         let mut used = self.accounts[place].activity.pending.get();
-        self.catch_up(at.reader);
+        while !self.catch_up(at.reader) {}
         let (account, put) = (
             &mut self.accounts[place],
             Put::new(
@@ -211,9 +220,19 @@ impl Ledger {
         );
         used += account.used;
         let activity = &mut account.activity;
+        // A file leaves room for one deletion of all keys, and for its undo.
+        let has_room = at.quota_has_room.map_or(
+            (
+                true,
+                used.history_bytes <= limits.history_bytes + limits.live_bytes,
+            ),
+            |room| (room, room),
+        );
+        let mut keeps_rates =
+            || !(at.is_likely)() || put.take_from(at.now_ms, &mut activity.rate, at.key_rates);
         match put.exceeded(limits, used) {
             Some(Resource::HistoryBytes)
-                if put.trickles(at.now_ms, at.has_room, &mut activity.rate, at.key_rates) => {}
+                if put.is_spared(has_room) || put.is_small() && keeps_rates() => {}
             Some(resource) => {
                 activity.refusal = Some((at.now_ms, resource));
                 return Err(place);
@@ -265,10 +284,12 @@ impl Ledger {
 }
 
 /// All that a decision needs beside the ledger.
-pub(crate) struct Moment<'a> {
+pub(crate) struct PutContext<'a> {
     pub(crate) now_ms: u64,
     pub(crate) reader: &'a Reader,
-    /// See [`Put::trickles`].
-    pub(crate) has_room: bool,
+    /// For the prefixes that the guard holds, whether the database is not nearly full.
+    pub(crate) quota_has_room: Option<bool>,
+    /// Returns false if the compares of a transaction now lead to its other branch. Its puts then use up no rate.
+    pub(crate) is_likely: &'a dyn Fn() -> bool,
     pub(crate) key_rates: &'a mut KeyRates,
 }

@@ -7,11 +7,11 @@ use parking_lot::Mutex;
 use quorate_core::{Request, StoreHandles};
 use quorate_insight::limits::{Amounts, GUARD_RULE, Limited, Resource};
 use quorate_proto::etcdserverpb::request_op::Request as Operation;
-use quorate_proto::etcdserverpb::{PutRequest, RequestOp};
+use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 
 use crate::decision::{KeyRates, TINY_BYTES, is_exempt, record_bytes};
 use crate::guard::{Guard, GuardMode, Verdict, share};
-use crate::ledger::{Ledger, Moment};
+use crate::ledger::{Ledger, PutContext};
 use crate::rules::{Rule, Rules};
 use crate::ticket::{Pending, Ticket};
 
@@ -20,6 +20,8 @@ const FILE: usize = 0;
 const HELD: usize = 1;
 /// Percentage of the quota by which the history of a held prefix may still grow.
 const HELD_HISTORY_PERCENT: u64 = 1;
+/// Most prefixes that the guard holds.
+const HELD_MAX: usize = 64;
 /// Least time between two notices about one prefix in milliseconds, and the most notices of one round.
 const NOTICE_INTERVAL_MS: u64 = 600_000;
 const NOTICES_MAX: usize = 3;
@@ -75,8 +77,8 @@ pub struct Limiter {
     mode: GuardMode,
     /// True while a ledger has a rule that refuses writes.
     has_rules: AtomicBool,
-    /// Percentage of the quota from which writes wait for the guard; 0 for none.
-    step_percent: AtomicU64,
+    /// Size in use from which writes wait for the guard; 0 before its first look.
+    due_bytes: AtomicU64,
     /// All admitted writes that are not tiny, while the guard enforces.
     pending: Arc<Pending>,
     /// Asks for a call of [`Self::maintain`].
@@ -143,17 +145,28 @@ fn visit_branch<E>(
     }
 }
 
+/// Releases the prefixes that are held only for a history of which a compaction has freed half.
+fn without_compacted(held: Ledger, stores: Stores<'_>) -> Ledger {
+    let rules = held.rules.all().iter().zip(&held.accounts);
+    let kept = rules.filter(|(rule, account)| {
+        rule.limits.live_bytes > 0 || 2 * account.used.history_bytes > rule.limits.history_bytes
+    });
+    match Vec::from_iter(kept.map(|(rule, _)| rule.clone())) {
+        kept if kept.len() == held.accounts.len() => held,
+        kept => Ledger::walk(Rules::of(kept), &[], stores),
+    }
+}
+
 impl Limiter {
     /// Creates a limiter without rules. `wake` asks for a call of [`Self::maintain`], and must not block.
     pub fn new(mode: GuardMode, wake: impl Fn() + Send + Sync + 'static) -> Self {
-        let (guard, is_enforced) = (Guard::default(), mode == GuardMode::Enforce);
         Self {
             mode,
             has_rules: AtomicBool::new(false),
-            step_percent: AtomicU64::new(guard.next_percent().filter(|_| is_enforced).unwrap_or(0)),
+            due_bytes: AtomicU64::new(0),
             pending: Arc::default(),
             wake: Box::new(wake),
-            guard: Mutex::new(guard),
+            guard: Mutex::default(),
             state: Mutex::default(),
         }
     }
@@ -176,12 +189,12 @@ impl Limiter {
         is_permitted: impl FnOnce() -> bool,
     ) -> Result<Ticket, Denial> {
         let mut ticket = Ticket::default();
-        if self.mode == GuardMode::Enforce
-            && !self.passes_guard(stores, request, &mut ticket)
-            && may_wait
-        {
+        let must_wait =
+            self.mode == GuardMode::Enforce && !self.passes_guard(stores, request, &mut ticket);
+        if must_wait && may_wait {
             return Err(Denial::Undecided);
-        } else if !self.has_rules.load(Ordering::Relaxed) || !is_permitted() {
+        }
+        if !self.has_rules.load(Ordering::Relaxed) || !is_permitted() {
             return Ok(ticket);
         }
         let mut state = self.state.lock();
@@ -193,10 +206,10 @@ impl Limiter {
         Ok(first)
     }
 
-    /// Returns false if the writes under way reach the next step of the guard, and this one is not tiny.
+    /// Returns false if the writes under way reach the next look of the guard, and this one is not tiny.
     fn passes_guard(&self, stores: Stores<'_>, request: &Request, ticket: &mut Ticket) -> bool {
-        let (percent, mut live_bytes) = (self.step_percent.load(Ordering::Acquire), 0);
-        let Some((used_bytes, quota_bytes)) = stores.usage().filter(|_| percent > 0) else {
+        let (due_bytes, mut live_bytes) = (self.due_bytes.load(Ordering::Acquire), 0);
+        let Some((used_bytes, _)) = stores.usage() else {
             return true;
         };
         for succeeds in [true, false] {
@@ -205,8 +218,7 @@ impl Limiter {
                 Ok(())
             });
         }
-        let is_due = used_bytes + self.pending.get().live_bytes.unsigned_abs()
-            >= share(quota_bytes, percent);
+        let is_due = used_bytes + self.pending.get().live_bytes.unsigned_abs() >= due_bytes;
         if is_due {
             (self.wake)();
         }
@@ -225,7 +237,8 @@ impl Limiter {
     /// Counts the prefixes of other rules, and then uses them.
     pub fn set_rules(&self, stores: Stores<'_>, rules: Rules) {
         let _turn = self.guard.lock();
-        self.install(FILE, Ledger::walk(rules, stores));
+        let known = self.state.lock().ledgers[FILE].known_children();
+        self.install(FILE, Ledger::walk(rules, &known, stores));
     }
 
     fn install(&self, place: usize, mut ledger: Ledger) {
@@ -249,55 +262,84 @@ impl Limiter {
             let prefixes = Vec::from_iter(held.iter().map(|rule| rule.head.clone()));
             match guard.examine(&stores.handles.reader, used_bytes, quota_bytes, &prefixes) {
                 Verdict::Wait => {}
-                Verdict::Hold(Some(prefix)) => self.hold(stores, held, prefix, quota_bytes),
-                Verdict::Hold(None) => notices.push(Notice::NoCulprit),
+                Verdict::Hold(prefix, resource) => {
+                    self.hold(stores, held, (prefix, resource), quota_bytes)
+                }
+                Verdict::NoCulprit => notices.push(Notice::NoCulprit),
                 Verdict::Release => {
                     self.install(HELD, Ledger::default());
                     notices.push(Notice::Released);
                 }
             }
-            self.step_percent
-                .store(guard.next_percent().unwrap_or(0), Ordering::Release);
+            self.due_bytes
+                .store(guard.due_bytes(quota_bytes), Ordering::Release);
         }
         for place in [FILE, HELD] {
-            let mut state = self.state.lock();
-            let ledger = &mut state.ledgers[place];
-            ledger.catch_up(&stores.handles.reader);
-            if let Some(rules) = ledger.needs_walk(stores).then(|| ledger.rules.clone()) {
+            while !self.state.lock().ledgers[place].catch_up(&stores.handles.reader) {}
+            let state = self.state.lock();
+            let ledger = &state.ledgers[place];
+            if ledger.needs_walk(stores) {
+                let (rules, known) = (ledger.rules.clone(), ledger.known_children());
                 drop(state);
-                self.install(place, Ledger::walk(rules, stores));
+                let ledger = Ledger::walk(rules, &known, stores);
+                self.install(
+                    place,
+                    if place == HELD {
+                        without_compacted(ledger, stores)
+                    } else {
+                        ledger
+                    },
+                );
             }
         }
         notices.extend(self.state.lock().take_notices(now_ms));
         notices
     }
 
-    /// Gives a prefix its present size as its limits, unless it is held already.
-    fn hold(&self, stores: Stores<'_>, mut held: Vec<Rule>, head: Vec<u8>, quota_bytes: u64) {
-        if held.iter().any(|rule| head.starts_with(&rule.head)) {
+    /// Gives a prefix its present size as its limits: all of them if its live bytes have grown, and else that of its history.
+    fn hold(
+        &self,
+        stores: Stores<'_>,
+        mut held: Vec<Rule>,
+        (head, resource): (Vec<u8>, Resource),
+        quota_bytes: u64,
+    ) {
+        let is_live = resource == Resource::LiveBytes;
+        let is_as_strict = |rule: &Rule| rule.limits.live_bytes > 0 || !is_live;
+        if held
+            .iter()
+            .any(|rule| head.starts_with(&rule.head) && is_as_strict(rule))
+            || held.len() >= HELD_MAX
+        {
             return;
         }
-        held.retain(|rule| !rule.head.starts_with(&head));
-        let only_warns = self.mode != GuardMode::Enforce;
-        let mut rule = Rule {
+        held.retain(|rule| !rule.head.starts_with(&head) || rule.limits.live_bytes > 0 && !is_live);
+        let (at, only_warns) = (held.len(), self.mode != GuardMode::Enforce);
+        held.push(Rule {
             name: GUARD_RULE.to_owned(),
             head,
             only_warns,
             ..Rule::default()
+        });
+        let mut ledger = Ledger::walk(Rules::of(held), &[], stores);
+        let (used, margin) = (
+            ledger.accounts[at].used,
+            share(quota_bytes, HELD_HISTORY_PERCENT).cast_signed(),
+        );
+        let limits = Amounts {
+            live_bytes: used.live_bytes.max(1) * i64::from(is_live),
+            keys: used.keys.max(1) * i64::from(is_live),
+            history_bytes: used.history_bytes + margin,
         };
-        rule.limits = Ledger::walk(Rules::of(vec![rule.clone()]), stores).accounts[0].used;
-        rule.limits +=
-            Amounts::from([0, 0, share(quota_bytes, HELD_HISTORY_PERCENT).cast_signed()]);
-        rule.limits = Amounts::from(rule.limits.all().map(|limit| limit.max(1)));
-        held.push(rule);
-        self.install(HELD, Ledger::walk(Rules::of(held), stores));
+        ledger.rules.set_limits(at, limits);
+        self.install(HELD, ledger);
     }
 
     /// Returns the prefixes with limits that overlap a prefix, the fullest first.
     pub fn report(&self, now_ms: u64, stores: Stores<'_>, prefix: &[u8]) -> Vec<Limited> {
         let (mut state, mut rows) = (self.state.lock(), Vec::new());
         for ledger in state.ledgers.iter_mut().rev() {
-            ledger.catch_up(&stores.handles.reader);
+            while !ledger.catch_up(&stores.handles.reader) {}
             let mut accounts = Vec::from_iter(ledger.listed(prefix));
             accounts.sort_by_cached_key(|account| {
                 let per_mille = account
@@ -355,22 +397,37 @@ impl State {
         request: &Request,
         succeeds: bool,
     ) -> Result<Ticket, Denial> {
-        let mut ticket = Ticket::default();
+        let (mut ticket, reader) = (Ticket::default(), &stores.handles.reader);
+        let is_likely = || {
+            let Request::Txn(TxnRequest { compare, .. }) = request else {
+                return true;
+            };
+            let compares = TxnRequest {
+                compare: compare.clone(),
+                ..TxnRequest::default()
+            };
+            // A compare of a range may take long.
+            let is_quick = compare.iter().all(|compare| compare.range_end.is_empty());
+            !(is_quick
+                && reader
+                    .txn_read_only(&compares)
+                    .is_ok_and(|result| result.succeeded != succeeds))
+        };
         for (place, ledger) in self
             .ledgers
             .iter_mut()
             .enumerate()
             .filter(|(_, ledger)| !ledger.accounts.is_empty())
         {
-            let has_room = place == FILE || !stores.handles.quota.is_nearly_full();
-            let mut moment = Moment {
+            let mut context = PutContext {
                 now_ms,
-                reader: &stores.handles.reader,
-                has_room,
+                reader,
+                quota_has_room: (place == HELD).then(|| !stores.handles.quota.is_nearly_full()),
+                is_likely: &is_likely,
                 key_rates: &mut self.key_rates,
             };
             if let Err(at) = visit_branch(request, succeeds, |put| {
-                ledger.admit(put, &mut ticket, &mut moment)
+                ledger.admit(put, &mut ticket, &mut context)
             }) {
                 let limited = ledger.describe(&ledger.accounts[at], now_ms);
                 let text = limited.refusal();

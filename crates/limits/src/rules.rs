@@ -1,4 +1,5 @@
 //! The rules of a file, and the one that applies to a key.
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_insight::limits::{Amounts, GUARD_RULE};
@@ -7,6 +8,8 @@ use quorate_insight::text::unescape;
 use crate::amounts;
 
 const NAME_CHARS_MAX: usize = 63;
+/// Characters that a line with a wrong indentation, or a word processor, brings into a prefix.
+const SUSPECT: [char; 7] = [' ', '\n', '\u{a0}', '“', '”', '‘', '’'];
 
 /// A setting of a rule in a file: its line, its name and its value.
 pub type Field = (u64, String, String);
@@ -30,7 +33,7 @@ pub struct Rules {
     /// Places of the rules without a `*` by their prefixes, and the lengths of these.
     plain: BTreeMap<Vec<u8>, usize>,
     lengths: Vec<usize>,
-    /// Places of the others. Of two that match as much, the later one has more text of its own.
+    /// Places of the others, the longest first.
     starred: Vec<usize>,
 }
 
@@ -63,6 +66,11 @@ impl Rule {
         };
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
         match name {
+            "prefix" if value.contains(SUSPECT) || ["null", "~"].contains(&value) => {
+                return Err(format!(
+                    "the prefix {value:?} looks like a mistake; if it is none, write such characters as bytes, like \\x20"
+                ));
+            }
             "prefix" => {
                 let mut parts = value.split('*').map(unescape);
                 (self.head, self.tails) = (parts.next().unwrap_or_default(), parts.collect());
@@ -107,6 +115,11 @@ impl Rule {
         Some(key.len() - rest.len())
     }
 
+    /// Returns the length of its prefix without the `*`.
+    fn len(&self) -> usize {
+        self.head.len() + self.tails.iter().map(Vec::len).sum::<usize>()
+    }
+
     /// Returns its prefix, with each `*`.
     pub(crate) fn pattern(&self) -> Vec<u8> {
         Vec::from_iter([&self.head].into_iter().chain(&self.tails).cloned()).join(&b'*')
@@ -146,12 +159,7 @@ impl Rules {
         let (plain, mut starred): (Vec<_>, Vec<_>) =
             (0..all.len()).partition(|at| all[*at].tails.is_empty());
         let plain = BTreeMap::from_iter(plain.into_iter().map(|at| (all[at].head.clone(), at)));
-        starred.sort_by_key(|at| {
-            (
-                all[*at].pattern().len() - all[*at].tails.len(),
-                all[*at].pattern(),
-            )
-        });
+        starred.sort_by_key(|at| Reverse((all[*at].len(), all[*at].pattern())));
         let lengths = BTreeSet::from_iter(plain.keys().map(Vec::len));
         Self {
             lengths: lengths.into_iter().rev().collect(),
@@ -165,7 +173,7 @@ impl Rules {
         &self.all
     }
 
-    /// Returns the place of the rule that matches the longest prefix of a key, and that length. One without a `*` wins a tie.
+    /// Returns the place of the longest rule for a key, and the length of the prefix that it matches. One without a `*` wins a tie.
     pub(crate) fn find(&self, key: &[u8]) -> Option<(usize, usize)> {
         let plain = self
             .lengths
@@ -174,8 +182,15 @@ impl Rules {
         let starred = self
             .starred
             .iter()
-            .filter_map(|at| Some((*at, self.all[*at].matched(key)?)));
-        starred.chain(plain).max_by_key(|(_, len)| *len)
+            .find_map(|at| Some((*at, self.all[*at].matched(key)?)));
+        starred
+            .into_iter()
+            .chain(plain)
+            .max_by_key(|(at, _)| self.all[*at].len())
+    }
+
+    pub(crate) fn set_limits(&mut self, at: usize, limits: Amounts) {
+        self.all[at].limits = limits;
     }
 
     /// Returns prefixes that do not overlap, and that have all keys with a rule.
@@ -216,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn longest_match_wins_and_then_the_more_special_rule() {
+    fn longest_rule_wins() {
         let prefixes = [
             "prefix=/r/*/sys/",
             "prefix=/r/pods/",
@@ -229,8 +244,9 @@ mod tests {
         for (key, found) in [
             ("/r/pods/p", Some((1, 8))),
             ("/r/jobs/j", Some((2, 8))),
-            ("/r/pods/ci/p", Some((3, 11))),
-            ("/r/pods/sys/p", Some((0, 12))),
+            ("/r/jobs/ci/j", Some((3, 11))),
+            ("/r/jobs/sys/j", Some((0, 12))),
+            ("/r/pods/sys/p", Some((1, 8))),
             ("/r/jobs", Some((4, 1))),
             ("s:a/b:c", Some((5, 6))),
             ("other", None),
@@ -246,6 +262,7 @@ mod tests {
             ("keys=1", "no prefix"),
             ("prefix=/a/", "line 1 has the same prefix"),
             ("prefix=/b/*", "for a limit of each child"),
+            ("prefix=/b/ keys:1", "looks like a mistake"),
             ("prefix=/b/;bytes=1", "\"bytes\" is unknown"),
             ("prefix=/b/;keys=1;keys=2", "twice"),
             ("prefix=/b/;keys=many", "is no count"),

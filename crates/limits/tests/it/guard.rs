@@ -1,5 +1,6 @@
 //! The guard of the quota.
 use quorate_limits::GuardMode::{self, Enforce, Warn};
+use quorate_limits::Limiter;
 
 use crate::Member;
 
@@ -65,31 +66,57 @@ fn prefix_that_has_grown_is_held_and_not_the_largest() {
 }
 
 #[test]
-fn steady_churn_is_not_taken_for_growth() {
+fn slow_leak_is_held_for_good_and_heavy_churn_never_loses_its_new_keys() {
     let mut member = filled(Enforce);
-    for number in 0.. {
-        // The churn writes ten times as much as the slow leak.
-        (0..10).for_each(|at| {
+    for cycle in 0.. {
+        // Between two compactions the churn writes 14 % of the quota, and the leak 2 %.
+        (0..700).for_each(|at| drop(member.put(&format!("/registry/pods/ns/{}", at % 10), 2_000)));
+        member
+            .put(&format!("/registry/pods/ns/new{cycle}"), 2_000)
+            .unwrap();
+        let leaks = (0..40).all(|at| {
             member
-                .put(&format!("/registry/pods/ns/{at}"), 5_000)
-                .unwrap()
+                .put(&format!("/registry/reports/{cycle}-{at}"), 5_000)
+                .is_ok()
         });
-        if member
-            .put(&format!("/registry/reports/{number}"), 5_000)
-            .is_err()
-        {
+        assert!(member.handles.quota.check_room(1));
+        member.compact();
+        if !leaks {
             break;
         }
-        member.maintain();
-        if number % 5 == 0 {
-            member.compact();
-        }
+        assert!(
+            held(&member)
+                .iter()
+                .all(|prefix| prefix == "/registry/reports/")
+        );
     }
     assert_eq!(held(&member), ["/registry/reports/"]);
 }
 
 #[test]
-fn writer_that_moves_on_gets_the_wider_prefix_held_and_a_second_one_its_own() {
+fn restart_holds_the_same_prefix_although_others_were_written_later() {
+    let mut member = filled(Enforce);
+    run_away(&mut member, 5_000, |number| {
+        format!("/registry/jobs/{number}")
+    });
+    for number in 0..200 {
+        member
+            .put(
+                &format!("/registry/secrets/ns{}/{number}", number % 7),
+                10_000,
+            )
+            .unwrap();
+        if number % 20 == 19 {
+            member.compact();
+        }
+    }
+    member.limiter = Limiter::new(Enforce, || {});
+    member.maintain();
+    assert_eq!(held(&member), ["/registry/jobs/"]);
+}
+
+#[test]
+fn each_further_writer_is_held_alone_and_a_parent_only_as_the_last_resort() {
     let mut member = filled(Enforce);
     run_away(&mut member, 5_000, |number| {
         format!("/registry/jobs/a/{number}")
@@ -97,7 +124,10 @@ fn writer_that_moves_on_gets_the_wider_prefix_held_and_a_second_one_its_own() {
     run_away(&mut member, 5_000, |number| {
         format!("/registry/jobs/b/{number}")
     });
-    assert_eq!(held(&member), ["/registry/jobs/"]);
+    assert_eq!(held(&member), ["/registry/jobs/a/", "/registry/jobs/b/"]);
+    run_away(&mut member, 5_000, |number| {
+        format!("/registry/jobs/c/{number}")
+    });
     run_away(&mut member, 5_000, |number| {
         format!("/registry/events/{number}")
     });
@@ -119,13 +149,12 @@ fn by_default_the_prefix_is_only_named_also_after_a_restart() {
 }
 
 #[test]
-fn even_growth_holds_nobody() {
+fn even_growth_is_held_only_just_before_the_alarm() {
     let mut member = Member::new(Enforce, &[]);
-    (0..1_700).for_each(|number| {
-        member
-            .put(&format!("/{}/{number}", number % 100), 5_000)
-            .unwrap()
+    run_away(&mut member, 5_000, |number| {
+        format!("/{}/{number}", number % 100)
     });
-    assert!(member.handles.backend.sizes().in_use_bytes > 8_000_000);
-    assert_eq!(member.report(), []);
+    assert!(member.handles.backend.sizes().in_use_bytes > 9_400_000);
+    assert_eq!(held(&member), ["/"]);
+    member.put("/0/0", 5_000).unwrap();
 }

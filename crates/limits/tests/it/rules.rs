@@ -106,7 +106,7 @@ fn at_the_limit_of_history_only_leaders_and_seldom_written_keys_go_on() {
     for key in objects
         .iter()
         .map(String::as_str)
-        .chain(["/leader", "/leases/a"])
+        .chain(["/leader", "/leases/kube-system/a"])
     {
         member.put(key, 500).unwrap();
     }
@@ -131,7 +131,7 @@ fn at_the_limit_of_history_only_leaders_and_seldom_written_keys_go_on() {
         let (runaway, leader) = if round < 6_000 {
             ("/hot", "/leader")
         } else {
-            (&objects[round % 300][..], "/leases/a")
+            (&objects[round % 300][..], "/leases/kube-system/a")
         };
         let _ = member.put(runaway, 500);
         if round % 100 == 0 {
@@ -154,4 +154,35 @@ fn children_beyond_the_bound_share_one_count() {
     assert_eq!(created.count(), 10_002);
     assert_eq!(member.report()[0].prefix, "/*/");
     member.put("/7/other", 1).unwrap();
+    member.compact();
+    member.put("/9999/other", 1).unwrap();
+}
+
+#[test]
+fn deletion_of_all_keys_can_be_undone_but_not_again_and_again() {
+    let mut member = Member::new(Off, &["prefix=/a/ live-bytes=1MB history-bytes=100kB"]);
+    for is_taken in [true, true, false] {
+        assert_eq!(
+            (0..9).all(|number| member.put(&format!("/a/{number}"), 100_000).is_ok()),
+            is_taken
+        );
+        member.delete("/a/");
+    }
+}
+
+#[test]
+fn compares_that_fail_use_up_no_rate() {
+    let mut member = Member::new(Off, &["prefix=/a/ history-bytes=1"]);
+    let mut contender = txn(&[Operation::RequestPut(put("/a/leader", 500))], &[]);
+    let target_union = Some(pb::compare::TargetUnion::Version(0));
+    contender.compare.push(pb::Compare {
+        key: "/a/leader".into(),
+        target_union,
+        ..Default::default()
+    });
+    for _ in 0..100 {
+        member.now_ms += 1_000;
+        member.put("/a/leader", 500).unwrap();
+        (0..50).for_each(|_| drop(member.write(&Request::Txn(contender.clone()))));
+    }
 }

@@ -192,8 +192,14 @@ impl World {
         }
     }
 
+    /// Does the periodic work of the parts in front of a member.
+    pub(super) fn tick_front(&mut self, number: u64) {
+        self.schedule_admission(number);
+        self.check_limits(number);
+    }
+
     /// Schedules an `Inbox` event if proposals wait for admission at a member, so that they are checked again.
-    pub(super) fn schedule_admission(&mut self, number: u64) {
+    fn schedule_admission(&mut self, number: u64) {
         if self.admission(number).is_some_and(|q| !q.queued.is_empty()) {
             self.after(0, number, Event::Inbox);
         }

@@ -258,8 +258,7 @@ impl World {
         if stops.is_some_and(|ms| has_handed_over || now_ms >= ms) {
             return self.finish_stop(number);
         }
-        self.schedule_admission(number);
-        self.check_limits(number);
+        self.tick_front(number);
         self.after(next_ms, number, Event::Tick);
     }
 

@@ -49,9 +49,9 @@ impl Limits {
 fn draw_rules(random: &mut Random) -> Rules {
     let record = |prefix: &str| {
         let limits = [
-            ("keys", 60),
-            ("live-bytes", 30_000),
-            ("history-bytes", 30_000),
+            ("keys", 12),
+            ("live-bytes", 2_000),
+            ("history-bytes", 10_000),
         ];
         let limits = limits.map(|(name, most)| {
             (

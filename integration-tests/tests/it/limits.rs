@@ -219,7 +219,7 @@ fn file_limits_each_route_and_is_read_again() {
 }
 
 /// Gives the first member rules, writes through all, and checks counts and hashes. Returns the report of `doctor`.
-fn write_beside_members_without_rules(mut cluster: Cluster) -> String {
+fn write_with_rules_on_one_member(mut cluster: Cluster) -> String {
     let flag = write_rules(
         &cluster.dir().join("limits.yaml"),
         "- {prefix: /a/, keys: 5}\n",
@@ -266,13 +266,13 @@ fn write_beside_members_without_rules(mut cluster: Cluster) -> String {
 
 #[test]
 fn members_with_other_rules_keep_equal_data_and_are_named() {
-    let report = write_beside_members_without_rules(direct_cluster(quorate(), &[]));
+    let report = write_with_rules_on_one_member(direct_cluster(quorate(), &[]));
     assert_has(&report, &["the limits differ", "\"/a/\" has 5 keys"]);
 }
 
 #[test]
 #[ignore = "needs a real etcd"]
 fn members_of_etcd_keep_equal_data_and_are_named() {
-    let report = write_beside_members_without_rules(direct_cluster(among_etcd(false), &[]));
+    let report = write_with_rules_on_one_member(direct_cluster(among_etcd(false), &[]));
     assert_has(&report, &["no limit holds for writes through etcd"]);
 }

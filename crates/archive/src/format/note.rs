@@ -22,7 +22,7 @@ pub enum Note {
     Rehearsed(Rehearsed),
     /// Its writer is a shadow of the cluster with this id, so it has that cluster's revisions.
     Shadows(u64),
-    /// That cluster was found to have another history than this timeline, and than the earlier ones of its writer.
+    /// The cluster with this id has another history than this timeline, and than the earlier ones of its writer.
     Parted(u64),
 }
 

@@ -56,6 +56,21 @@ pub(crate) fn is_exempt(put: &PutRequest) -> bool {
     put.key == COMPACTION_KEY && record_bytes(put) <= TINY_BYTES
 }
 
+/// Returns a guess of what a put adds, if its prefix then has at most half of each limit. That saves a search for its key.
+pub(crate) fn far_from(limits: Amounts, used: Amounts, put: &PutRequest) -> Option<Amounts> {
+    let bytes = record_bytes(put);
+    let guess = Amounts {
+        live_bytes: bytes,
+        keys: 1,
+        history_bytes: bytes,
+    };
+    let is_far = |resource| {
+        limits.of(resource) == 0
+            || 2 * (used.of(resource) + guess.of(resource)) <= limits.of(resource)
+    };
+    (!put.ignore_value && Resource::ALL.into_iter().all(is_far)).then_some(guess)
+}
+
 impl<'a> Put<'a> {
     pub(crate) fn new(put: &'a PutRequest, old: KeyState) -> Self {
         let bytes = if put.ignore_value {

@@ -13,7 +13,7 @@ use quorate_mvcc::{EventKind, KeyRange, Reader, RevisionEvents};
 use quorate_proto::etcdserverpb::PutRequest;
 
 use crate::Stores;
-use crate::decision::{KeyRates, Put, Rate};
+use crate::decision::{KeyRates, Put, Rate, far_from};
 use crate::rules::{Rule, Rules};
 use crate::ticket::{Pending, Ticket};
 
@@ -42,8 +42,8 @@ pub(crate) struct Account {
 pub(crate) struct Activity {
     pending: Arc<Pending>,
     rate: Rate,
-    /// Time of the last refusal, and its cause.
-    refusal: Option<(u64, Resource)>,
+    /// Time of the last refusal, its cause, and the usage of that.
+    refusal: Option<(u64, Resource, i64)>,
     /// Time of the last line in the log.
     pub(crate) logged_ms: Option<u64>,
 }
@@ -210,16 +210,15 @@ impl Ledger {
         // A write leaves the pending ones only after its events are published. So in this order none is missed.
         let mut used = self.accounts[place].activity.pending.get();
         while !self.catch_up(at.reader) {}
-        let (account, put) = (
-            &mut self.accounts[place],
-            Put::new(
-                put,
-                at.reader
-                    .key_state(&put.key, Revision::new(self.revision + 1, 0)),
-            ),
-        );
+        let account = &mut self.accounts[place];
         used += account.used;
         let activity = &mut account.activity;
+        if let Some(growth) = far_from(limits, used, put) {
+            ticket.add(&activity.pending, growth);
+            return Ok(());
+        }
+        let next = Revision::new(self.revision + 1, 0);
+        let put = Put::new(put, at.reader.key_state(&put.key, next));
         // A file leaves room for one deletion of all keys, and for its undo.
         let has_room = at.quota_has_room.map_or(
             (
@@ -234,7 +233,7 @@ impl Ledger {
             Some(Resource::HistoryBytes)
                 if put.is_spared(has_room) || put.is_small() && keeps_rates() => {}
             Some(resource) => {
-                activity.refusal = Some((at.now_ms, resource));
+                activity.refusal = Some((at.now_ms, resource, account.used.of(resource)));
                 return Err(place);
             }
             None => {}
@@ -243,17 +242,16 @@ impl Ledger {
         Ok(())
     }
 
-    /// Returns the limit that an account has reached, or for which it has just refused a write.
+    /// Returns the limit that an account has reached, or for which it has just refused a write and not shrunk since.
     pub(crate) fn reached(&self, account: &Account, now_ms: u64) -> Option<Resource> {
         let limits = self.rules.all()[account.rule].limits;
         let is_reached =
             |resource: &Resource| (1..=account.used.of(*resource)).contains(&limits.of(*resource));
-        let refusal = account
-            .activity
-            .refusal
-            .filter(|(ms, _)| now_ms < ms + REFUSING_MS);
+        let refusal = account.activity.refusal.filter(|(ms, resource, used)| {
+            now_ms < ms + REFUSING_MS && account.used.of(*resource) >= *used
+        });
         refusal
-            .map(|(_, resource)| resource)
+            .map(|(_, resource, _)| resource)
             .or(Resource::ALL.into_iter().find(is_reached))
     }
 

@@ -45,6 +45,12 @@ fn each_child_has_its_own_limit_which_counts_the_writes_under_way() {
     member.put("/a/3", 1).unwrap();
     member.put("/a/4", 1).unwrap_err();
     member.delete("/a/1");
+    assert!(
+        member
+            .report()
+            .iter()
+            .any(|row| row.prefix == "/a/" && row.reached.is_none())
+    );
     member.put("/a/4", 1).unwrap();
     let warned = member
         .report()

@@ -99,7 +99,8 @@ impl Catalog {
                 self.check_no_other_had(history, &all, revision)?;
                 (*history, None)
             }
-            ([_], Target::Time(time_ms)) => {
+            ([only], Target::Time(time_ms)) => {
+                check_no_rival_lost(only, &all, &lineage, time_ms)?;
                 let (history, found) = date(archive, &histories, &longest, time_ms)
                     .map_err(|error| with_earlier_ends(error, &all, &histories, time_ms))?;
                 // The revision may have changed at any time before a mark from a wrong clock.
@@ -300,6 +301,30 @@ fn newest<'a>(
     match newest.is_empty() {
         true => History::without_continued(archive, histories.to_vec()),
         false => Ok(newest),
+    }
+}
+
+/// Fails if a time lies in a gap of another timeline, and neither of the two has replaced the other. The clients of that time may
+/// have used it.
+fn check_no_rival_lost(
+    history: &History,
+    all: &[&History],
+    lineage: &Lineage<'_>,
+    time_ms: u64,
+) -> Result<(), Error> {
+    let is_newest = |history: &History| lineage.standing(history.timeline.id) == Standing::Newest;
+    let ends_gap = |later: &&&History| {
+        let begins = |earlier: &&History| {
+            earlier.timeline == later.timeline && earlier.start().time_ms <= time_ms
+        };
+        later.timeline != history.timeline
+            && is_newest(later)
+            && later.start().time_ms > time_ms
+            && all.iter().any(begins)
+    };
+    match all.iter().find(ends_gap).filter(|_| is_newest(history)) {
+        Some(rival) => Err(Error::Ambiguous(selectors(&[rival, history]))),
+        None => Ok(()),
     }
 }
 

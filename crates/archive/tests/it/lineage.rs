@@ -201,6 +201,28 @@ fn time_between_two_timelines_is_not_taken_from_a_fork_that_had_ended_before() {
 }
 
 #[test]
+fn time_in_a_gap_is_not_taken_from_a_trial_with_writes() {
+    let mut production = Line::production();
+    let mut trial = production.restore(4, 5);
+    production.note(Note::Seen(trial.timeline.id));
+    trial.write(7);
+    // The segments after the fourth minute are lost.
+    production.end.position.index += 9;
+    (production.end.revision, production.end.time_ms) = (13, 9 * 60_000);
+    production.put(Name::Base(BaseName {
+        end: production.end,
+        previous: 5,
+        log_end: 0,
+        is_encrypted: false,
+    }));
+
+    let archive = Archive::new(production.store.clone(), None);
+    let catalog = Catalog::load(&archive).unwrap();
+    let refusal = catalog.plan(&archive, Target::Time(8 * 60_000), Scope::default());
+    assert!(matches!(refusal, Err(Error::Ambiguous(_))), "{refusal:?}");
+}
+
+#[test]
 fn cluster_that_was_founded_empty_replaces_nothing() {
     let production = Line::production();
     production.stop();

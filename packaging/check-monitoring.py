@@ -29,7 +29,9 @@ MAY_BE_EMPTY = {
     "quorate_certificate_expiry_days": "TLS",
     "quorate_unserved_calls_total": "an overload",
     "quorate_grpc_proxy_upstream_watchers": "a proxy",
+    "quorate_limit_": "rules",
     "quorate_refused_writes_total": "overload",
+    "quorate_shadow_": "a shadow",
     "time() - (quorate_repair_last_time_seconds": "a repair",
 }
 VARIABLES = {"$job": "quorate", "$instance": ".+", "$__rate_interval": "1m"}

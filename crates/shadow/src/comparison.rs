@@ -94,7 +94,8 @@ impl Comparison {
         let Step::Hashing(theirs) = self.step else {
             return None;
         };
-        let place = |hash: &HashKv| (hash.hash_revision, hash.compact_revision);
+        // A compaction at revision 1 removes nothing, and no read shows it.
+        let place = |hash: &HashKv| (hash.hash_revision, hash.compact_revision.max(1));
         let own = own.filter(|own| place(own) == place(&theirs));
         if own.is_some_and(|own| own.hash == theirs.hash) {
             (self.step, self.has_differed) = (Step::Idle, false);
@@ -118,5 +119,26 @@ fn askable(revision: i64, copy: &Reader) -> i64 {
         revision
     } else {
         0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hashes_count_only_after_compactions_that_have_removed_the_same() {
+        let hash = |compact_revision| HashKv {
+            hash: 7,
+            compact_revision,
+            hash_revision: 9,
+            revision: 9,
+        };
+        for (theirs, own, counts) in [(-1, 1, true), (0, 1, true), (4, 4, true), (1, 2, false)] {
+            let mut comparison = Comparison::new(0, 1_000);
+            comparison.step = Step::Hashing(hash(theirs));
+            let outcome = comparison.handle_own(0, Some(hash(own)));
+            assert_eq!(outcome, counts.then_some(Outcome::Equal(9)));
+        }
     }
 }

@@ -7,8 +7,9 @@ const PAUSE_FACTOR: u64 = 20;
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
     due_ms: u64,
-    /// Start of the round that runs.
+    /// Start of the last round.
     begun_ms: Option<u64>,
+    is_running: bool,
     /// Start of the last round that has succeeded.
     done_ms: Option<u64>,
 }
@@ -23,18 +24,22 @@ impl Pace {
 
     /// Returns true if a round begins now.
     pub(crate) fn begin(&mut self, now_ms: u64) -> bool {
-        let begins = self.begun_ms.is_none() && now_ms >= self.due_ms;
-        self.begun_ms = self.begun_ms.or(begins.then_some(now_ms));
+        let begins = !self.is_running && now_ms >= self.due_ms;
+        if begins {
+            (self.begun_ms, self.is_running) = (Some(now_ms), true);
+        }
         begins
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        self.begun_ms.is_some()
+        self.is_running
     }
 
     /// Ends a round that has succeeded.
     pub(crate) fn finish(&mut self, now_ms: u64, pause_ms: u64) {
-        self.done_ms = self.begun_ms.or(self.done_ms);
+        if self.is_running {
+            self.done_ms = self.begun_ms;
+        }
         self.end_after_work(now_ms, pause_ms);
     }
 
@@ -46,7 +51,7 @@ impl Pace {
 
     /// Ends the round, if one runs, whatever its duration was.
     pub(crate) fn end(&mut self, now_ms: u64, pause_ms: u64) {
-        if self.begun_ms.take().is_some() {
+        if std::mem::take(&mut self.is_running) {
             self.due_ms = now_ms.saturating_add(pause_ms);
         }
     }
@@ -56,13 +61,13 @@ impl Pace {
         self.due_ms = 0;
     }
 
-    /// Returns true if a round that began at or after a time has succeeded. Otherwise makes the next one due.
+    /// Returns true if a round that began at or after a time has succeeded. The first such round is due at once, and a failed
+    /// one keeps its pause.
     pub(crate) fn demand_since(&mut self, since_ms: u64) -> bool {
-        let is_done = self.done_ms >= Some(since_ms);
-        if !is_done {
+        if self.begun_ms < Some(since_ms) {
             self.hurry();
         }
-        is_done
+        self.done_ms >= Some(since_ms)
     }
 }
 
@@ -84,5 +89,13 @@ mod tests {
         pace.finish(2_111, 500);
         assert!(pace.demand_since(2_110) && !pace.begin(2_610));
         assert!(!pace.demand_since(2_111) && pace.begin(2_200));
+    }
+
+    #[test]
+    fn demand_does_not_shorten_the_pause_after_a_failure() {
+        let mut pace = Pace::due_at(1_000);
+        assert!(!pace.demand_since(10) && pace.begin(10));
+        pace.end_after_work(11, 500);
+        assert!(!pace.demand_since(10) && !pace.begin(510) && pace.begin(511));
     }
 }

@@ -136,8 +136,6 @@ impl Run {
     fn schedule(&mut self, work: Work) {
         let delay_ms = match work {
             Work::Write(_) => self.random.below(self.delay_ms_max / 20 + 1),
-            // A promotion repeats its comparison at once, so time must pass in each.
-            Work::Hash(_) => 1 + self.random.below(self.delay_ms_max + 1),
             _ => self.random.below(self.delay_ms_max + 1),
         };
         self.schedule_in(delay_ms, work);

@@ -74,12 +74,13 @@ impl Maintenance {
     }
 
     pub(super) fn take_account_changes(&mut self) -> Option<(Vec<Request>, AuthState)> {
-        self.account_changes.take()
+        self.account_changes.take().inspect(|_| self.auth.hurry())
     }
 
     /// Returns true if leases, accounts and hashes were compared since a time. Otherwise makes that due.
     pub(super) fn demand_since(&mut self, since_ms: u64) -> bool {
-        self.accounts.hurry();
+        // The round of `auth` tells whether the accounts are current.
+        self.accounts.demand_since(since_ms);
         let paces = [&mut self.leases, &mut self.auth, &mut self.comparison.pace];
         paces.map(|pace| pace.demand_since(since_ms)) == [true; 3]
     }

@@ -122,10 +122,6 @@ impl Opened {
     ) -> Outcome<Plan<'_>> {
         let selector = self.selector;
         let cluster_id = cluster_id.filter(|_| selector.is_none());
-        let timelines = &self.catalog.timelines;
-        let has_others = cluster_id.is_some_and(|id| {
-            timelines.len() > 1 || timelines.iter().any(|t| t.timeline.cluster_id != id)
-        });
         let scope = Scope {
             selector,
             cluster_id,
@@ -135,11 +131,21 @@ impl Opened {
             Ok(plan) => return Ok(plan),
             Err(error) => error,
         };
+        let is_elsewhere = || {
+            let all = Scope {
+                cluster_id: None,
+                ..scope
+            };
+            !matches!(
+                self.catalog.plan(&self.archive, target, all),
+                Err(Error::NotCovered)
+            )
+        };
         let hint = match error {
             Error::Ambiguous(_) => "; choose one with --timeline",
             Error::MissingEntries { .. } => "; choose a revision before that with --to-revision",
             Error::TimeUnknown { .. } => "; choose one with --to-revision",
-            Error::NotCovered if has_others => {
+            Error::NotCovered if is_elsewhere() => {
                 " for this cluster; name a timeline of another cluster with --timeline"
             }
             Error::NotCovered | Error::NoTimeline(_) => "",

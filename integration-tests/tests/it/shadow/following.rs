@@ -5,7 +5,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use quorate_integration_tests::v2::Request;
-use quorate_integration_tests::{Authority, Binary, Client, ServerSetup, TlsFiles};
+use quorate_integration_tests::{Binary, Client, ServerSetup};
 use quorate_proto::etcdserverpb as pb;
 
 use super::{Pair, json, run, runtime, shadow_of};
@@ -15,6 +15,12 @@ use crate::healing::{assert_has, ctl, wait_for};
 pub(super) fn grant(setup: &ServerSetup, ttl_s: u32) -> String {
     let text = run(setup, &format!("lease grant {ttl_s}"));
     text.split(' ').nth(1).unwrap().to_owned()
+}
+
+fn raft_index(setup: &ServerSetup) -> u64 {
+    json(setup, "endpoint status")[0]["Status"]["raftIndex"]
+        .as_u64()
+        .unwrap()
 }
 
 fn get(setup: &ServerSetup, path: &str) -> (u16, String) {
@@ -76,11 +82,7 @@ pub(super) fn shadow_has_revisions_and_leases_of_its_source_through_restarts(bin
     wait_for("compacted", || {
         ctl(&pair.shadow.endpoint(), "get /old/a --rev 3")
     });
-    let index = || {
-        json(&pair.source, "endpoint status")[0]["Status"]["raftIndex"]
-            .as_u64()
-            .unwrap()
-    };
+    let index = || raft_index(&pair.source);
     let (before, compared) = (index(), pair.wait_equal()["comparisons"].as_u64());
     sleep(Duration::from_millis(1_500));
     let status = pair.wait_equal();
@@ -169,7 +171,9 @@ pub(super) fn shadow_refuses_writes_and_stale_reads(binary: &Binary) {
 }
 
 pub(super) fn shadow_behind_a_compaction_copies_again(binary: &Binary) {
-    let mut pair = Pair::start(binary, &[]);
+    let dir = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", dir.path().display());
+    let mut pair = Pair::start(binary, &[&format!("--backup-url={url}")]);
     let lease = grant(&pair.source, 600);
     run(&pair.source, &format!("put /leased 1 --lease {lease}"));
     pair.wait_equal();
@@ -195,6 +199,37 @@ pub(super) fn shadow_behind_a_compaction_copies_again(binary: &Binary) {
     );
     run(&pair.source, "put /new 2");
     pair.wait_equal();
+
+    wait_for("revisions 8 to", || {
+        ctl(
+            &pair.shadow.endpoint(),
+            &format!("backup status --url {url}"),
+        )
+    });
+    let in_gap = format!("rollback /old --to-revision 7 --url {url} --yes");
+    assert_has(
+        &ctl(&pair.source.endpoint(), &in_gap),
+        &["does not have that moment\n", "exit 1"],
+    );
+}
+
+pub(super) fn shadow_of_a_shadow_outlasts_a_new_copy(binary: &Binary) {
+    let mut pair = Pair::start(binary, &[]);
+    let second = shadow_of(&pair.shadow.endpoint());
+    let _second = second.start().unwrap();
+    let (index, revision) = (raft_index(&pair.shadow), pair.revision());
+    pair.shadow_server.kill().unwrap();
+    (0..30).for_each(|_| drop(run(&pair.source, "put /new 1")));
+    run(
+        &pair.source,
+        &format!("compact --physical {}", revision + 30),
+    );
+    pair.shadow_server = pair.shadow.start().unwrap();
+    assert_eq!(pair.wait_equal()["copies"], 2);
+    // Only a restored source has more revisions than entries.
+    assert!(raft_index(&pair.shadow) >= index + 30);
+    run(&pair.source, "put /new 2");
+    wait_for("/new\n2\n", || ctl(&second.endpoint(), "get /new"));
 }
 
 pub(super) fn snapshot_of_a_wiped_source_replaces_no_copy(binary: &Binary) {
@@ -304,75 +339,6 @@ pub(super) fn shadow_of_a_restored_source_stops_and_keeps_its_data(binary: &Bina
         &format!("rollback /p --to-revision 5 --url {url} --yes"),
     );
     assert_has(&refusal, &["--timeline", "exit 1"]);
-}
-
-pub(super) fn shadow_logs_in_with_tls_and_gets_new_users(binary: &Binary) {
-    let dir = tempfile::tempdir().unwrap();
-    let authority = Authority::create(dir.path()).unwrap();
-    let files = TlsFiles {
-        own: authority.issue("member", "member").unwrap(),
-        authority: authority.file(),
-    };
-    let source = ServerSetup::new(&binary.clone().with_tls(&files))
-        .unwrap()
-        .with_args(&["--bcrypt-cost=4"]);
-    let (_source, url) = (
-        source.start().unwrap(),
-        format!("https://{}", source.endpoint()),
-    );
-    let tls = |prefix| {
-        let files = [
-            ("cacert", &files.authority),
-            ("cert", &files.own.cert),
-            ("key", &files.own.key),
-        ];
-        files
-            .map(|(name, path)| format!("--{prefix}{name}={}", path.display()))
-            .join(" ")
-    };
-    let change = |line: &str| assert_has(&ctl(&url, &format!("{} {line}", tls(""))), &["exit 0"]);
-    for line in [
-        "put /k 1",
-        "user add root:sesame",
-        "user add gone:pw",
-        "user grant-role root root",
-        "auth enable",
-    ] {
-        change(line);
-    }
-    let password = dir.path().join("password");
-    std::fs::write(&password, "wrong\n").unwrap();
-    let args = format!(
-        "{} --shadow-user=root --shadow-password-file={}",
-        tls("shadow-"),
-        password.display()
-    );
-    let shadow = shadow_of(&url).with_args(&Vec::from_iter(args.split(' ')));
-    let mut server = shadow.spawn().unwrap();
-    wait_for("authentication failed", || shadow.log());
-    std::fs::write(&password, "sesame\n").unwrap();
-    server.wait_ready().unwrap();
-    assert_has(&ctl(&shadow.endpoint(), "get /k"), &["user name is empty"]);
-
-    for line in [
-        "user delete gone",
-        "user add bob:pw",
-        "role add r",
-        "role grant-permission r read /k",
-        "user grant-role bob r",
-        "put /k 2",
-    ] {
-        change(&format!("--user root:sesame {line}"));
-    }
-    wait_for("/k\n2\n", || {
-        ctl(&shadow.endpoint(), "--user bob:pw get /k")
-    });
-    assert_eq!(run(&shadow, "--user root:sesame user list"), "bob\nroot\n");
-    assert_has(
-        &ctl(&shadow.endpoint(), "--user bob:pw shadow promote --force"),
-        &["permission denied"],
-    );
-    assert!(!shadow.log().contains("sesame"));
 }
 
 pub(super) fn archive_of_a_shadow_undoes_a_compacted_deletion_in_its_source(binary: &Binary) {

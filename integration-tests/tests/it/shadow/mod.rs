@@ -2,6 +2,7 @@
 
 mod following;
 mod promotion;
+mod users;
 
 use quorate_integration_tests::{Binary, Failure, Server, ServerSetup};
 use serde_json::Value;
@@ -122,8 +123,12 @@ with_each_source!(
     following::shadow_behind_a_compaction_copies_again,
     following::snapshot_of_a_wiped_source_replaces_no_copy,
     following::shadow_of_a_restored_source_stops_and_keeps_its_data,
-    following::shadow_logs_in_with_tls_and_gets_new_users,
+    following::shadow_of_a_shadow_outlasts_a_new_copy,
     following::archive_of_a_shadow_undoes_a_compacted_deletion_in_its_source,
     promotion::planned_promotion_continues_history_watches_and_leases,
-    promotion::forced_promotion_raises_the_revision
+    promotion::forced_promotion_raises_the_revision,
+    promotion::rehearsal_with_the_flags_of_the_source_is_not_taken_for_its_history,
+    users::shadow_logs_in_with_tls_and_gets_new_users,
+    users::first_users_of_a_source_come_with_a_restart,
+    users::promotion_succeeds_if_it_brings_the_first_users
 );

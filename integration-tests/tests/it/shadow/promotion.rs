@@ -6,7 +6,7 @@ use quorate_integration_tests::{Binary, Client, ServerSetup};
 use quorate_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 
 use super::following::grant;
-use super::{Pair, json, run, runtime};
+use super::{Pair, json, run, runtime, shadow_of};
 use crate::healing::{assert_has, ctl, wait_for};
 
 /// Returns the first response of a watch of all keys that is no confirmation.
@@ -116,4 +116,42 @@ pub(super) fn forced_promotion_raises_the_revision(binary: &Binary) {
         json(&pair.shadow, "get /new")["kvs"][0]["mod_revision"],
         1_000_000_007
     );
+}
+
+pub(super) fn rehearsal_with_the_flags_of_the_source_is_not_taken_for_its_history(binary: &Binary) {
+    let (dir, source) = (
+        tempfile::tempdir().unwrap(),
+        ServerSetup::new(binary).unwrap(),
+    );
+    let _source = source.start().unwrap();
+    run(&source, "put /a 1");
+    let (url, peer) = (
+        format!("file://{}", dir.path().display()),
+        source.peer_endpoint(),
+    );
+    let shadow = shadow_of(&source.endpoint()).with_args(&[
+        &format!("--backup-url={url}"),
+        "--backup-interval=200ms",
+        &format!("--initial-advertise-peer-urls=http://{peer}"),
+        &format!("--initial-cluster=default=http://{peer}"),
+    ]);
+    let _shadow = shadow.start().unwrap();
+    let header = |setup| json(setup, "get /a")["header"].take();
+    assert_eq!(header(&shadow)["member_id"], header(&source)["member_id"]);
+    assert_ne!(header(&shadow)["cluster_id"], header(&source)["cluster_id"]);
+
+    run(&shadow, "shadow promote");
+    run(&shadow, "put /a rehearsal");
+    wait_for("to 3, from", || {
+        ctl(&shadow.endpoint(), &format!("backup status --url {url}"))
+    });
+    for line in ["put /a real", "put /a junk", "compact 4"] {
+        run(&source, line);
+    }
+    let rollback = format!("rollback /a --to-revision 3 --url {url} --yes");
+    assert_has(
+        &ctl(&source.endpoint(), &rollback),
+        &["--timeline", "exit 1"],
+    );
+    assert_eq!(run(&source, "get /a"), "/a\njunk\n");
 }

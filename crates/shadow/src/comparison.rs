@@ -1,5 +1,8 @@
 //! Compares the hashes of the copy and the source. They mean the same only for one revision and one compact revision.
 //!
+//! The source is asked for its newest revision. For one that it has compacted, it would respond with the hash from that compaction,
+//! which can differ for the same data.
+//!
 //! Hashes count as different when two comparisons in a row say so. That of etcd can be off while a compaction removes its last keys.
 use quorate_mvcc::{HashKv, Reader};
 use quorate_proto::etcdserverpb::HashKvResponse;
@@ -20,7 +23,7 @@ pub(crate) struct Comparison {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Idle,
-    /// The source hashes at this revision.
+    /// The source hashes. Its member must have this revision, at which the copy was.
     Asking(i64),
     /// The copy has yet to reach the revisions of the source's hash.
     Waiting(HashKv),
@@ -45,25 +48,28 @@ impl Comparison {
         }
     }
 
-    /// Returns the revision at which the source is asked for its hash, if a comparison begins.
-    pub(crate) fn begin(&mut self, now_ms: u64, copy: &Reader) -> Option<i64> {
-        self.pace.begin(now_ms).then(|| {
-            let revision = askable(copy.current_revision(), copy);
-            self.step = Step::Asking(revision);
-            revision
-        })
+    /// Returns true if a comparison begins, so that the source is asked for its hash.
+    pub(crate) fn begin(&mut self, now_ms: u64, copy: &Reader) -> bool {
+        let begins = self.pace.begin(now_ms);
+        if begins {
+            self.step = Step::Asking(copy.current_revision());
+        }
+        begins
     }
 
-    pub(crate) fn handle_reply(&mut self, now_ms: u64, reply: Option<HashKvResponse>) {
-        let (Step::Asking(asked), Some(reply)) = (self.step, reply) else {
-            return self.abort(now_ms);
+    pub(crate) fn handle_reply(&mut self, now_ms: u64, reply: HashKvResponse) {
+        // etcd 3.5 names the revision of its hash only in the header.
+        let revision = match reply.hash_revision {
+            0 => reply.header.unwrap_or_default().revision,
+            revision => revision,
         };
-        // etcd 3.5 does not name the revision of its hash.
-        let revision = reply.header.unwrap_or_default().revision;
+        if !matches!(self.step, Step::Asking(least) if revision >= least) {
+            return self.abort(now_ms);
+        }
         self.step = Step::Waiting(HashKv {
             hash: reply.hash,
             compact_revision: reply.compact_revision,
-            hash_revision: if asked == 0 { revision } else { asked },
+            hash_revision: revision,
             revision,
         });
     }
@@ -86,7 +92,11 @@ impl Comparison {
             && copy.compact_revision() >= theirs.compact_revision;
         is_reached.then(|| {
             self.step = Step::Hashing(theirs);
-            askable(theirs.hash_revision, copy)
+            // For its compact revision the copy would respond with the hash from that compaction, too.
+            match theirs.hash_revision > copy.compact_revision() {
+                true => theirs.hash_revision,
+                false => 0,
+            }
         })
     }
 
@@ -113,15 +123,6 @@ impl Comparison {
     }
 }
 
-/// Returns 0 for the compact revision, because a store responds to that with the hash from before its compaction.
-fn askable(revision: i64, copy: &Reader) -> i64 {
-    if revision > copy.compact_revision() {
-        revision
-    } else {
-        0
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -139,6 +140,22 @@ mod tests {
             comparison.step = Step::Hashing(hash(theirs));
             let outcome = comparison.handle_own(0, Some(hash(own)));
             assert_eq!(outcome, counts.then_some(Outcome::Equal(9)));
+        }
+    }
+
+    #[test]
+    fn hash_of_a_member_that_is_behind_the_copy_is_not_compared() {
+        for (hash_revision, is_compared) in [(8, false), (9, true), (10, true)] {
+            let mut comparison = Comparison::new(0, 1_000);
+            comparison.step = Step::Asking(9);
+            comparison.handle_reply(
+                0,
+                HashKvResponse {
+                    hash_revision,
+                    ..Default::default()
+                },
+            );
+            assert_eq!(comparison.step != Step::Idle, is_compared);
         }
     }
 }

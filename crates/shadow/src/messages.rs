@@ -85,8 +85,8 @@ pub enum Call {
     Leases,
     /// The auth revision.
     Auth,
-    /// The hash at a revision, or at the current one for 0.
-    Hash(i64),
+    /// The hash at the newest revision.
+    Hash,
 }
 
 /// Response to the [`Call`] with the same name.
@@ -106,8 +106,8 @@ pub enum Reply {
     Leases(Vec<i64>),
     /// The revision, and whether authentication is on.
     Auth(AuthState),
-    /// The hash; `None` if the member does not have the revision.
-    Hash(Option<pb::HashKvResponse>),
+    /// The hash.
+    Hash(pb::HashKvResponse),
 }
 
 /// Responses to a [`Call::Probe`].

@@ -116,15 +116,14 @@ impl Source {
                 revision: stores.auth.revision(),
                 is_enabled: stores.auth.is_enabled(),
             }),
-            Call::Hash(revision) => {
-                Reply::Hash(self.store.reader().hash_kv(revision).ok().map(|hash| {
-                    pb::HashKvResponse {
-                        header: Some(self.header()),
-                        hash: hash.hash,
-                        compact_revision: hash.compact_revision,
-                        hash_revision: hash.hash_revision,
-                    }
-                }))
+            Call::Hash => {
+                let hash = self.store.reader().hash_kv(0).expect("it is sound");
+                Reply::Hash(pb::HashKvResponse {
+                    header: Some(self.header()),
+                    hash: hash.hash,
+                    compact_revision: hash.compact_revision,
+                    hash_revision: hash.hash_revision,
+                })
             }
         }
     }

@@ -18,6 +18,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const LONG_TIMEOUT: Duration = Duration::from_secs(900);
 /// Flow-control window of a stream in bytes. It allows 160 MB/s at a round trip of 100 ms.
 const WINDOW_BYTES: u32 = 16 << 20;
+/// No call is repeated: the follower probes the source before it trusts another connection.
+const ONCE: RetryPolicy = RetryPolicy::NonRepeatable;
 
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
@@ -125,13 +127,12 @@ impl Source {
                     is_enabled: auth.enabled,
                 })
             }
-            Call::Hash(revision) => {
-                let hash = self.at_revision(
-                    "Maintenance/HashKV",
-                    pb::HashKvRequest { revision },
-                    LONG_TIMEOUT,
-                );
-                Reply::Hash(hash.await?.ok())
+            Call::Hash => {
+                let newest = pb::HashKvRequest::default();
+                Reply::Hash(
+                    self.unary("Maintenance/HashKV", newest, LONG_TIMEOUT)
+                        .await?,
+                )
             }
         })
     }
@@ -159,32 +160,13 @@ impl Source {
             revision,
             ..Default::default()
         };
-        Ok(
-            match self
-                .at_revision::<_, pb::RangeResponse>("KV/Range", request, TIMEOUT)
-                .await?
-            {
-                Ok(read) => Found::Key(read.kvs.into_iter().next()),
-                Err(missing) => missing,
-            },
-        )
-    }
-
-    /// Makes a call for a revision that the member may not have.
-    async fn at_revision<Q, A>(
-        &self,
-        method: &str,
-        request: Q,
-        timeout: Duration,
-    ) -> Result<Result<A, Found>, String>
-    where
-        Q: Message + Clone + 'static,
-        A: Message + Default + 'static,
-    {
-        match once(self.client().await?, method, request, timeout).await {
-            Err(error) if error.is(COMPACTED) => Ok(Err(Found::Compacted)),
-            Err(error) if error.is(FUTURE) => Ok(Err(Found::Future)),
-            result => result.map(Ok).map_err(|error| describe(method, &error)),
+        let (client, deadline) = (self.client().await?, Some(Instant::now() + TIMEOUT));
+        let method = "KV/Range";
+        match client.call(method, &request, deadline, ONCE).await {
+            Ok(pb::RangeResponse { kvs, .. }) => Ok(Found::Key(kvs.into_iter().next())),
+            Err(error) if error.is(COMPACTED) => Ok(Found::Compacted),
+            Err(error) if error.is(FUTURE) => Ok(Found::Future),
+            Err(error) => Err(describe(method, &error)),
         }
     }
 
@@ -193,7 +175,8 @@ impl Source {
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
     {
-        let result = once(self.client().await?, method, request, timeout).await;
+        let (client, deadline) = (self.client().await?, Some(Instant::now() + timeout));
+        let result = client.call(method, &request, deadline, ONCE).await;
         result.map_err(|error| describe(method, &error))
     }
 
@@ -237,23 +220,6 @@ impl Source {
             Err(error) => Event::Failed(describe("the watch", &error)),
         }
     }
-}
-
-/// Makes a call, which is not repeated: the follower probes the source before it trusts another connection.
-async fn once<Q, A>(
-    client: &Client,
-    method: &str,
-    request: Q,
-    timeout: Duration,
-) -> Result<A, CallError>
-where
-    Q: Message + Clone + 'static,
-    A: Message + Default + 'static,
-{
-    let deadline = Some(Instant::now() + timeout);
-    client
-        .call(method, &request, deadline, RetryPolicy::NonRepeatable)
-        .await
 }
 
 pub(super) fn describe(step: &str, error: &CallError) -> String {

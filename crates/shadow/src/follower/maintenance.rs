@@ -112,10 +112,7 @@ impl Follower {
             (self.leases.is_reconciled() && maintenance.leases.begin(now_ms))
                 .then_some(Call::Leases),
             (!copies_accounts && maintenance.auth.begin(now_ms)).then_some(Call::Auth),
-            is_current
-                .then(|| maintenance.comparison.begin(now_ms, copy))
-                .flatten()
-                .map(Call::Hash),
+            (is_current && maintenance.comparison.begin(now_ms, copy)).then_some(Call::Hash),
         ];
         let questions = std::iter::from_fn(|| self.leases.next_question()).map(Call::Lease);
         self.actions.extend(

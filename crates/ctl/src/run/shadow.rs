@@ -3,7 +3,6 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use prost::Message;
 use quorate_client::{CallError, Deadline, RetryPolicy};
 use quorate_core::humanized;
 use quorate_insight::doctor::SHADOW_PROVES;
@@ -50,9 +49,11 @@ pub(super) async fn promote(invocation: Invocation) -> Outcome {
     let request = ShadowPromoteRequest {
         force: s.flags.bool("force"),
     };
-    let promoted: ShadowPromoteResponse = call(&s, "ShadowPromote", request, deadline)
-        .await
-        .map_err(failure)?;
+    let path = format!("{OPERATOR_PATH}ShadowPromote");
+    let call = s
+        .client
+        .call(&path, &request, deadline, RetryPolicy::NonRepeatable);
+    let promoted: ShadowPromoteResponse = call.await.map_err(failure)?;
     wait_for_restart(&s, deadline).await?;
     print_either(&s, promoted, || describe_promotion(promoted));
     Ok(())
@@ -67,24 +68,14 @@ async fn connect(invocation: Invocation) -> Outcome<Connected> {
     invocation.connect().await
 }
 
-async fn call<Q, A>(
-    s: &Connected,
-    method: &str,
-    request: Q,
-    deadline: Deadline,
-) -> Result<A, CallError>
-where
-    Q: Message + Clone + 'static,
-    A: Message + Default + 'static,
-{
-    let path = format!("{OPERATOR_PATH}{method}");
+async fn ask_status(s: &Connected, deadline: Deadline) -> Result<ShadowStatusResponse, CallError> {
+    let (path, request) = (
+        format!("{OPERATOR_PATH}ShadowStatus"),
+        ShadowStatusRequest {},
+    );
     s.client
         .call(&path, &request, deadline, RetryPolicy::NonRepeatable)
         .await
-}
-
-async fn ask_status(s: &Connected, deadline: Deadline) -> Result<ShadowStatusResponse, CallError> {
-    call(s, "ShadowStatus", ShadowStatusRequest {}, deadline).await
 }
 
 fn failure(error: CallError) -> Failure {

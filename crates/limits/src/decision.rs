@@ -85,7 +85,7 @@ impl<'a> Put<'a> {
         }
     }
 
-    fn is_new(&self) -> bool {
+    pub(crate) fn is_new(&self) -> bool {
         self.old.live == 0
     }
 
@@ -126,13 +126,8 @@ impl<'a> Put<'a> {
         }
     }
 
-    /// Returns true if it passes at the limit of the history without a rate. `has_room` tells whether the prefix may take a few
-    /// more versions of each key, and whether it may take new keys.
-    pub(crate) fn is_spared(&self, has_room: (bool, bool)) -> bool {
-        match self.is_new() {
-            true => has_room.1,
-            false => has_room.0 && self.is_small() && self.is_seldom_written(),
-        }
+    pub(crate) fn is_seldom_and_small(&self) -> bool {
+        self.is_small() && self.is_seldom_written()
     }
 
     pub(crate) fn is_small(&self) -> bool {

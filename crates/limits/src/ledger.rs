@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_backend::Revision;
+use quorate_core::Quota;
 use quorate_insight::limits::{Amounts, Limited, Resource};
 use quorate_insight::query::prefix_request;
 use quorate_insight::text::escape_start;
@@ -32,7 +33,7 @@ const REFUSING_MS: u64 = 60_000;
 pub(crate) struct Account {
     pub(crate) rule: usize,
     /// `None` for the account that each rule has.
-    child: Option<Vec<u8>>,
+    pub(crate) child: Option<Vec<u8>>,
     pub(crate) used: Amounts,
     pub(crate) activity: Activity,
 }
@@ -83,11 +84,11 @@ impl Ledger {
                 ledger.revision,
                 |key, sizes| {
                     if let Some(at) = ledger.place_of(key) {
-                        ledger.accounts[at].used += Amounts::from([
-                            sizes.live,
-                            (sizes.live > 0).into(),
-                            sizes.stored - sizes.live,
-                        ]);
+                        ledger.accounts[at].used += Amounts {
+                            live_bytes: sizes.live,
+                            keys: (sizes.live > 0).into(),
+                            history_bytes: sizes.stored - sizes.live,
+                        };
                     }
                 },
             );
@@ -105,13 +106,11 @@ impl Ledger {
                     self.place_of(child)
                 }
                 Some(child) => self.children.get(child).copied(),
-                None => patterns
-                    .get(&old.rules.all()[account.rule].pattern())
-                    .copied(),
+                None => patterns.get(&old.rule_of(account).pattern()).copied(),
             };
             if let Some(at) = place {
                 let (activity, rule) = (account.activity.clone(), self.accounts[at].rule);
-                let is_same = self.rules.all()[rule] == old.rules.all()[account.rule];
+                let is_same = self.rules.all()[rule] == *old.rule_of(account);
                 self.accounts[at].activity = Activity {
                     refusal: activity.refusal.filter(|_| is_same),
                     ..activity
@@ -124,6 +123,10 @@ impl Ledger {
     pub(crate) fn known_children(&self) -> Vec<Vec<u8>> {
         let filled = self.accounts.iter().filter(|account| account.used.keys > 0);
         filled.filter_map(|account| account.child.clone()).collect()
+    }
+
+    pub(crate) fn rule_of(&self, account: &Account) -> &Rule {
+        &self.rules.all()[account.rule]
     }
 
     pub(crate) fn needs_walk(&self, stores: Stores<'_>) -> bool {
@@ -181,11 +184,11 @@ impl Ledger {
             } else {
                 0
             };
-            self.accounts[at].used += Amounts::from([
-                live - old,
-                i64::from(live > 0) - i64::from(old > 0),
-                old + bytes - live,
-            ]);
+            self.accounts[at].used += Amounts {
+                live_bytes: live - old,
+                keys: i64::from(live > 0) - i64::from(old > 0),
+                history_bytes: old + bytes - live,
+            };
         }
         revisions.clear();
         self.events = revisions;
@@ -202,8 +205,8 @@ impl Ledger {
         let Some(place) = self.place_of(&put.key) else {
             return Ok(());
         };
-        let rule = &self.rules.all()[self.accounts[place].rule];
-        let limits = rule.limits;
+        let rule = self.rule_of(&self.accounts[place]);
+        let (limits, is_of_guard) = (rule.limits, rule.is_of_guard());
         if rule.only_warns {
             return Ok(());
         }
@@ -219,19 +222,16 @@ impl Ledger {
         }
         let next = Revision::new(self.revision + 1, 0);
         let put = Put::new(put, at.reader.key_state(&put.key, next));
-        // A file leaves room for one deletion of all keys, and for its undo.
-        let has_room = at.quota_has_room.map_or(
-            (
-                true,
-                used.history_bytes <= limits.history_bytes + limits.live_bytes,
-            ),
-            |room| (room, room),
-        );
+        let is_spared = || match is_of_guard {
+            true => !at.quota.is_nearly_full() && (put.is_new() || put.is_seldom_and_small()),
+            // A file leaves room for one deletion of all keys, and for its undo.
+            false if put.is_new() => used.history_bytes <= limits.history_bytes + limits.live_bytes,
+            false => put.is_seldom_and_small(),
+        };
         let mut keeps_rates =
             || !(at.is_likely)() || put.take_from(at.now_ms, &mut activity.rate, at.key_rates);
         match put.exceeded(limits, used) {
-            Some(Resource::HistoryBytes)
-                if put.is_spared(has_room) || put.is_small() && keeps_rates() => {}
+            Some(Resource::HistoryBytes) if is_spared() || put.is_small() && keeps_rates() => {}
             Some(resource) => {
                 activity.refusal = Some((at.now_ms, resource, account.used.of(resource)));
                 return Err(place);
@@ -244,7 +244,7 @@ impl Ledger {
 
     /// Returns the limit that an account has reached, or for which it has just refused a write and not shrunk since.
     pub(crate) fn reached(&self, account: &Account, now_ms: u64) -> Option<Resource> {
-        let limits = self.rules.all()[account.rule].limits;
+        let limits = self.rule_of(account).limits;
         let is_reached =
             |resource: &Resource| (1..=account.used.of(*resource)).contains(&limits.of(*resource));
         let refusal = account.activity.refusal.filter(|(ms, resource, used)| {
@@ -256,7 +256,7 @@ impl Ledger {
     }
 
     pub(crate) fn describe(&self, account: &Account, now_ms: u64) -> Limited {
-        let rule = &self.rules.all()[account.rule];
+        let rule = self.rule_of(account);
         Limited {
             prefix: escape_start(
                 &account.child.clone().unwrap_or_else(|| rule.pattern()),
@@ -269,24 +269,13 @@ impl Ledger {
             reached: self.reached(account, now_ms),
         }
     }
-
-    /// Returns the accounts that a report lists: those that overlap a prefix, without the shared one of a rule while it is empty.
-    pub(crate) fn listed<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Account> {
-        self.accounts.iter().filter(move |account| {
-            let rule = &self.rules.all()[account.rule];
-            let own = account.child.as_ref().unwrap_or(&rule.head);
-            (rule.tails.is_empty() || account.used != Amounts::default())
-                && (own.starts_with(prefix) || prefix.starts_with(own))
-        })
-    }
 }
 
 /// All that a decision needs beside the ledger.
 pub(crate) struct PutContext<'a> {
     pub(crate) now_ms: u64,
     pub(crate) reader: &'a Reader,
-    /// For the prefixes that the guard holds, whether the database is not nearly full.
-    pub(crate) quota_has_room: Option<bool>,
+    pub(crate) quota: &'a Quota,
     /// Returns false if the compares of a transaction now lead to its other branch. Its puts then use up no rate.
     pub(crate) is_likely: &'a dyn Fn() -> bool,
     pub(crate) key_rates: &'a mut KeyRates,

@@ -8,19 +8,26 @@
 //! |---|---|
 //! | read the rules, and find the one for a key | `rules.rs`, `amounts.rs` |
 //! | count each prefix: by a walk over the index, and then by the events | `ledger.rs` |
-//! | decide about one put | `decision.rs` |
-//! | find the prefix that has grown most | `guard.rs` |
+//! | find the puts of a request, and decide about each | `branches.rs`, `decision.rs` |
+//! | find the prefix that has grown most, and give it limits | `guard.rs`, `held.rs` |
+//! | tell the log, `du` and the metrics | `reports.rs` |
 //! | share these between the threads of a member | `limiter.rs` |
 
 mod amounts;
+mod branches;
 mod decision;
 mod guard;
+mod held;
 mod ledger;
 mod limiter;
+mod reports;
 mod rules;
+mod stores;
 mod ticket;
 
 pub use guard::GuardMode;
-pub use limiter::{Denial, Limiter, Notice, RuleFigures, Stores};
+pub use limiter::{Denial, Limiter};
+pub use reports::{Notice, RuleFigures};
 pub use rules::{Field, Rules};
+pub use stores::Stores;
 pub use ticket::Ticket;

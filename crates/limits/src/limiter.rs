@@ -4,38 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use quorate_core::{Request, StoreHandles};
-use quorate_insight::limits::{Amounts, GUARD_RULE, Limited, Resource};
-use quorate_proto::etcdserverpb::request_op::Request as Operation;
-use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
+use quorate_core::Request;
+use quorate_insight::limits::{Amounts, Limited};
 
-use crate::decision::{KeyRates, TINY_BYTES, is_exempt, record_bytes};
-use crate::guard::{Guard, GuardMode, Verdict, share};
+use crate::branches::{is_likely, visit_branch};
+use crate::decision::{KeyRates, TINY_BYTES, record_bytes};
+use crate::guard::{Guard, GuardMode, Verdict};
 use crate::ledger::{Ledger, PutContext};
-use crate::rules::{Rule, Rules};
+use crate::rules::Rules;
 use crate::ticket::{Pending, Ticket};
-
-/// Places of the two ledgers: that of the file's rules, and that of the prefixes which the guard holds.
-const FILE: usize = 0;
-const HELD: usize = 1;
-/// Percentage of the quota by which the history of a held prefix may still grow.
-const HELD_HISTORY_PERCENT: u64 = 1;
-/// Most prefixes that the guard holds.
-const HELD_MAX: usize = 64;
-/// Least time between two notices about one prefix in milliseconds, and the most notices of one round.
-const NOTICE_INTERVAL_MS: u64 = 600_000;
-const NOTICES_MAX: usize = 3;
-/// Most prefixes in a report.
-const ROWS_MAX: usize = 200;
-
-/// The current stores of a member.
-#[derive(Clone, Copy)]
-pub struct Stores<'a> {
-    /// Number of times that they were replaced.
-    pub generation: u64,
-    /// Their handles.
-    pub handles: &'a StoreHandles,
-}
+use crate::{Notice, RuleFigures, Stores, held};
 
 /// Reason why a write is not admitted.
 #[derive(Debug, PartialEq, Eq)]
@@ -44,32 +22,6 @@ pub enum Denial {
     Refused(String),
     /// The guard is about to decide. Ask again in a moment.
     Undecided,
-}
-
-/// News for the log.
-#[derive(Debug)]
-pub enum Notice {
-    /// A prefix is at a limit, or the guard has named it.
-    Reached(Limited),
-    /// The database is near its quota, and no prefix has grown more than the others.
-    NoCulprit,
-    /// It has room again.
-    Released,
-}
-
-/// Figures of one rule, for the metrics.
-#[derive(Debug, Default)]
-pub struct RuleFigures {
-    /// False if it only warns.
-    pub is_enforced: bool,
-    /// Highest usage among its prefixes.
-    pub used: Amounts,
-    /// Its limits.
-    pub limits: Amounts,
-    /// Number of its prefixes that are at a limit.
-    pub reached: u64,
-    /// Number of the writes that it has refused.
-    pub refused: u64,
 }
 
 /// Decides about the writes that one member receives.
@@ -88,73 +40,20 @@ pub struct Limiter {
     state: Mutex<State>,
 }
 
+/// Picks one of the two ledgers.
+type Which = fn(&mut State) -> &mut Ledger;
+const FILE: Which = |state| &mut state.file;
+const HELD: Which = |state| &mut state.held;
+
 #[derive(Default)]
 struct State {
-    ledgers: [Ledger; 2],
+    /// The prefixes of the file's rules.
+    file: Ledger,
+    /// The prefixes that the guard has named.
+    held: Ledger,
     key_rates: KeyRates,
     /// Number of refused writes, by the name of the rule.
     refused: BTreeMap<String, u64>,
-}
-
-impl Stores<'_> {
-    /// Returns a value that changes whenever the index has changed without events.
-    pub(crate) fn index_state(self) -> (u64, i64) {
-        (
-            self.generation,
-            self.handles.reader.finished_compact_revision(),
-        )
-    }
-
-    /// Returns the bytes in use and the quota, if there is one.
-    fn usage(self) -> Option<(u64, u64)> {
-        let quota_bytes = self.handles.quota.limit_bytes()?.unsigned_abs();
-        Some((self.handles.backend.sizes().in_use_bytes, quota_bytes))
-    }
-}
-
-/// Visits the puts of a branch. Those of both branches of a nested transaction count.
-fn visit_puts<E>(
-    operations: &[RequestOp],
-    visit: &mut impl FnMut(&PutRequest) -> Result<(), E>,
-) -> Result<(), E> {
-    operations
-        .iter()
-        .try_for_each(|operation| match &operation.request {
-            Some(Operation::RequestPut(put)) => visit(put),
-            Some(Operation::RequestTxn(txn)) => {
-                visit_puts(&txn.success, visit).and_then(|()| visit_puts(&txn.failure, visit))
-            }
-            _ => Ok(()),
-        })
-}
-
-/// Visits the puts that a request makes if its compares succeed, or else if they fail.
-fn visit_branch<E>(
-    request: &Request,
-    succeeds: bool,
-    mut visit: impl FnMut(&PutRequest) -> Result<(), E>,
-) -> Result<(), E> {
-    let mut visit = |put: &PutRequest| if is_exempt(put) { Ok(()) } else { visit(put) };
-    match request {
-        Request::Put(put) if succeeds => visit(put),
-        Request::Txn(txn) => visit_puts(
-            if succeeds { &txn.success } else { &txn.failure },
-            &mut visit,
-        ),
-        _ => Ok(()),
-    }
-}
-
-/// Releases the prefixes that are held only for a history of which a compaction has freed half.
-fn without_compacted(held: Ledger, stores: Stores<'_>) -> Ledger {
-    let rules = held.rules.all().iter().zip(&held.accounts);
-    let kept = rules.filter(|(rule, account)| {
-        rule.limits.live_bytes > 0 || 2 * account.used.history_bytes > rule.limits.history_bytes
-    });
-    match Vec::from_iter(kept.map(|(rule, _)| rule.clone())) {
-        kept if kept.len() == held.accounts.len() => held,
-        kept => Ledger::walk(Rules::of(kept), &[], stores),
-    }
 }
 
 impl Limiter {
@@ -237,15 +136,15 @@ impl Limiter {
     /// Counts the prefixes of other rules, and then uses them.
     pub fn set_rules(&self, stores: Stores<'_>, rules: Rules) {
         let _turn = self.guard.lock();
-        let known = self.state.lock().ledgers[FILE].known_children();
+        let known = self.state.lock().file.known_children();
         self.install(FILE, Ledger::walk(rules, &known, stores));
     }
 
-    fn install(&self, place: usize, mut ledger: Ledger) {
+    fn install(&self, which: Which, mut ledger: Ledger) {
         let mut state = self.state.lock();
-        ledger.inherit(&state.ledgers[place]);
-        let old = std::mem::replace(&mut state.ledgers[place], ledger);
-        let mut rules = state.ledgers.iter().flat_map(|ledger| ledger.rules.all());
+        ledger.inherit(which(&mut state));
+        let old = std::mem::replace(which(&mut state), ledger);
+        let mut rules = state.file.rules.all().iter().chain(state.held.rules.all());
         self.has_rules
             .store(rules.any(|rule| !rule.only_warns), Ordering::Relaxed);
         drop(state);
@@ -254,136 +153,73 @@ impl Limiter {
 
     /// Brings the counts up to date, and lets the guard look. It may walk the index. Call it often while the store changes.
     pub fn maintain(&self, now_ms: u64, stores: Stores<'_>) -> Vec<Notice> {
-        let (mut guard, mut notices) = (self.guard.lock(), Vec::new());
-        if let Some((used_bytes, quota_bytes)) =
-            stores.usage().filter(|_| self.mode != GuardMode::Off)
-        {
-            let held = self.state.lock().ledgers[HELD].rules.all().to_vec();
-            let prefixes = Vec::from_iter(held.iter().map(|rule| rule.head.clone()));
-            match guard.examine(&stores.handles.reader, used_bytes, quota_bytes, &prefixes) {
-                Verdict::Wait => {}
-                Verdict::Hold(prefix, resource) => {
-                    self.hold(stores, held, (prefix, resource), quota_bytes)
-                }
-                Verdict::NoCulprit => notices.push(Notice::NoCulprit),
-                Verdict::Release => {
-                    self.install(HELD, Ledger::default());
-                    notices.push(Notice::Released);
-                }
-            }
-            self.due_bytes
-                .store(guard.due_bytes(quota_bytes), Ordering::Release);
+        let mut guard = self.guard.lock();
+        let mut notices = Vec::from_iter(self.run_guard(&mut guard, stores));
+        if let Some(ledger) = self.recount(FILE, stores) {
+            self.install(FILE, ledger);
         }
-        for place in [FILE, HELD] {
-            while !self.state.lock().ledgers[place].catch_up(&stores.handles.reader) {}
-            let state = self.state.lock();
-            let ledger = &state.ledgers[place];
-            if ledger.needs_walk(stores) {
-                let (rules, known) = (ledger.rules.clone(), ledger.known_children());
-                drop(state);
-                let ledger = Ledger::walk(rules, &known, stores);
-                self.install(
-                    place,
-                    if place == HELD {
-                        without_compacted(ledger, stores)
-                    } else {
-                        ledger
-                    },
-                );
-            }
+        if let Some(ledger) = self.recount(HELD, stores) {
+            self.install(HELD, held::without_compacted(ledger, stores));
         }
-        notices.extend(self.state.lock().take_notices(now_ms));
+        let mut state = self.state.lock();
+        notices.extend(state.held.take_notices(now_ms));
+        notices.extend(state.file.take_notices(now_ms));
         notices
     }
 
-    /// Gives a prefix its present size as its limits: all of them if its live bytes have grown, and else that of its history.
-    fn hold(
-        &self,
-        stores: Stores<'_>,
-        mut held: Vec<Rule>,
-        (head, resource): (Vec<u8>, Resource),
-        quota_bytes: u64,
-    ) {
-        let is_live = resource == Resource::LiveBytes;
-        let is_as_strict = |rule: &Rule| rule.limits.live_bytes > 0 || !is_live;
-        if held
-            .iter()
-            .any(|rule| head.starts_with(&rule.head) && is_as_strict(rule))
-            || held.len() >= HELD_MAX
-        {
-            return;
-        }
-        held.retain(|rule| !rule.head.starts_with(&head) || rule.limits.live_bytes > 0 && !is_live);
-        let (at, only_warns) = (held.len(), self.mode != GuardMode::Enforce);
-        held.push(Rule {
-            name: GUARD_RULE.to_owned(),
-            head,
-            only_warns,
-            ..Rule::default()
-        });
-        let mut ledger = Ledger::walk(Rules::of(held), &[], stores);
-        let (used, margin) = (
-            ledger.accounts[at].used,
-            share(quota_bytes, HELD_HISTORY_PERCENT).cast_signed(),
-        );
-        let limits = Amounts {
-            live_bytes: used.live_bytes.max(1) * i64::from(is_live),
-            keys: used.keys.max(1) * i64::from(is_live),
-            history_bytes: used.history_bytes + margin,
+    fn run_guard(&self, guard: &mut Guard, stores: Stores<'_>) -> Option<Notice> {
+        let (used_bytes, quota_bytes) = stores.usage().filter(|_| self.mode != GuardMode::Off)?;
+        let rules = self.state.lock().held.rules.all().to_vec();
+        let prefixes = Vec::from_iter(rules.iter().map(|rule| rule.head.clone()));
+        let verdict = guard.examine(&stores.handles.reader, used_bytes, quota_bytes, &prefixes);
+        let (ledger, notice) = match verdict {
+            Verdict::Wait => (None, None),
+            Verdict::Hold(prefix, resource) => {
+                let only_warns = self.mode != GuardMode::Enforce;
+                (
+                    held::with_prefix(rules, (prefix, resource), only_warns, stores),
+                    None,
+                )
+            }
+            Verdict::NoCulprit => (None, Some(Notice::NoCulprit)),
+            Verdict::Release => (Some(Ledger::default()), Some(Notice::Released)),
         };
-        ledger.rules.set_limits(at, limits);
-        self.install(HELD, ledger);
+        if let Some(ledger) = ledger {
+            self.install(HELD, ledger);
+        }
+        self.due_bytes
+            .store(guard.due_bytes(quota_bytes), Ordering::Release);
+        notice
     }
 
-    /// Returns the prefixes with limits that overlap a prefix, the fullest first.
+    /// Counts the new events of a ledger. Returns one in its place if events do not suffice.
+    fn recount(&self, which: Which, stores: Stores<'_>) -> Option<Ledger> {
+        while !which(&mut self.state.lock()).catch_up(&stores.handles.reader) {}
+        let mut state = self.state.lock();
+        let ledger = Some(which(&mut state)).filter(|ledger| ledger.needs_walk(stores))?;
+        let (rules, known) = (ledger.rules.clone(), ledger.known_children());
+        drop(state);
+        Some(Ledger::walk(rules, &known, stores))
+    }
+
+    /// Returns the prefixes with limits that overlap a prefix: those of the guard, and then those of the file, the fullest first.
     pub fn report(&self, now_ms: u64, stores: Stores<'_>, prefix: &[u8]) -> Vec<Limited> {
-        let (mut state, mut rows) = (self.state.lock(), Vec::new());
-        for ledger in state.ledgers.iter_mut().rev() {
+        let rows = |which: Which| {
+            let mut state = self.state.lock();
+            let ledger = which(&mut state);
             while !ledger.catch_up(&stores.handles.reader) {}
-            let mut accounts = Vec::from_iter(ledger.listed(prefix));
-            accounts.sort_by_cached_key(|account| {
-                let per_mille = account
-                    .used
-                    .per_mille_of(ledger.rules.all()[account.rule].limits);
-                std::cmp::Reverse((ledger.reached(account, now_ms).is_some(), per_mille))
-            });
-            rows.extend(
-                accounts
-                    .into_iter()
-                    .take(ROWS_MAX)
-                    .map(|account| ledger.describe(account, now_ms)),
-            );
-        }
-        rows
+            ledger.rows(now_ms, prefix)
+        };
+        [HELD, FILE].into_iter().flat_map(rows).collect()
     }
 
     /// Returns the figures of the file's rules by their names, and those of the guard while it holds a prefix.
     pub fn figures(&self, now_ms: u64) -> BTreeMap<String, RuleFigures> {
-        let (state, mut all) = (self.state.lock(), BTreeMap::<String, RuleFigures>::new());
-        for (place, ledger) in state.ledgers.iter().enumerate() {
-            let mut figures = Vec::from_iter(ledger.rules.all().iter().map(|rule| RuleFigures {
-                is_enforced: !rule.only_warns,
-                limits: if place == FILE {
-                    rule.limits
-                } else {
-                    Amounts::default()
-                },
-                refused: state.refused.get(&rule.name).copied().unwrap_or(0),
-                ..RuleFigures::default()
-            }));
-            for account in &ledger.accounts {
-                let own = &mut figures[account.rule];
-                own.used = Amounts::from(
-                    Resource::ALL
-                        .map(|resource| own.used.of(resource).max(account.used.of(resource))),
-                );
-                own.reached +=
-                    u64::from(place == HELD || ledger.reached(account, now_ms).is_some());
-            }
-            for (rule, mut own) in ledger.rules.all().iter().zip(figures) {
-                own.reached += all.get(&rule.name).map_or(0, |other| other.reached);
-                all.insert(rule.name.clone(), own);
-            }
+        let (state, mut all) = (self.state.lock(), BTreeMap::new());
+        state.file.add_figures(now_ms, &mut all);
+        state.held.add_figures(now_ms, &mut all);
+        for (name, own) in &mut all {
+            own.refused = state.refused.get(name).copied().unwrap_or(0);
         }
         all
     }
@@ -398,37 +234,17 @@ impl State {
         succeeds: bool,
     ) -> Result<Ticket, Denial> {
         let (mut ticket, reader) = (Ticket::default(), &stores.handles.reader);
-        let is_likely = || {
-            let Request::Txn(TxnRequest { compare, .. }) = request else {
-                return true;
-            };
-            let compares = TxnRequest {
-                compare: compare.clone(),
-                ..TxnRequest::default()
-            };
-            // A compare of a range may take long.
-            let is_quick = compare.iter().all(|compare| compare.range_end.is_empty());
-            !(is_quick
-                && reader
-                    .txn_read_only(&compares)
-                    .is_ok_and(|result| result.succeeded != succeeds))
+        let mut context = PutContext {
+            now_ms,
+            reader,
+            quota: &stores.handles.quota,
+            is_likely: &|| is_likely(request, succeeds, reader),
+            key_rates: &mut self.key_rates,
         };
-        for (place, ledger) in self
-            .ledgers
-            .iter_mut()
-            .enumerate()
-            .filter(|(_, ledger)| !ledger.accounts.is_empty())
-        {
-            let mut context = PutContext {
-                now_ms,
-                reader,
-                quota_has_room: (place == HELD).then(|| !stores.handles.quota.is_nearly_full()),
-                is_likely: &is_likely,
-                key_rates: &mut self.key_rates,
-            };
-            if let Err(at) = visit_branch(request, succeeds, |put| {
-                ledger.admit(put, &mut ticket, &mut context)
-            }) {
+        let ledgers = [&mut self.file, &mut self.held].into_iter();
+        for ledger in ledgers.filter(|ledger| !ledger.accounts.is_empty()) {
+            let admit = |put: &_| ledger.admit(put, &mut ticket, &mut context);
+            if let Err(at) = visit_branch(request, succeeds, admit) {
                 let limited = ledger.describe(&ledger.accounts[at], now_ms);
                 let text = limited.refusal();
                 *self.refused.entry(limited.rule).or_default() += 1;
@@ -436,26 +252,5 @@ impl State {
             }
         }
         Ok(ticket)
-    }
-
-    fn take_notices(&mut self, now_ms: u64) -> Vec<Notice> {
-        let mut notices = Vec::new();
-        for (place, ledger) in self.ledgers.iter_mut().enumerate().rev() {
-            for at in 0..ledger.accounts.len() {
-                let account = &ledger.accounts[at];
-                let is_due = account
-                    .activity
-                    .logged_ms
-                    .is_none_or(|ms| now_ms >= ms + NOTICE_INTERVAL_MS);
-                if is_due
-                    && notices.len() < NOTICES_MAX
-                    && (place == HELD || ledger.reached(account, now_ms).is_some())
-                {
-                    notices.push(Notice::Reached(ledger.describe(account, now_ms)));
-                    ledger.accounts[at].activity.logged_ms = Some(now_ms);
-                }
-            }
-        }
-        notices
     }
 }

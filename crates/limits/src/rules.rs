@@ -115,6 +115,10 @@ impl Rule {
         Some(key.len() - rest.len())
     }
 
+    pub(crate) fn is_of_guard(&self) -> bool {
+        self.name == GUARD_RULE
+    }
+
     /// Returns the length of its prefix without the `*`.
     fn len(&self) -> usize {
         self.head.len() + self.tails.iter().map(Vec::len).sum::<usize>()

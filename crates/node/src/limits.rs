@@ -39,7 +39,7 @@ pub(crate) struct Shared {
     is_stopped: AtomicBool,
 }
 
-struct Keeper {
+struct Worker {
     shared: Arc<Shared>,
     live: CurrentStores,
     path: Option<PathBuf>,
@@ -97,16 +97,16 @@ impl Limits {
             is_stopped: AtomicBool::new(false),
         });
         let path = options.file.clone();
-        let mut keeper = Keeper {
+        let mut worker = Worker {
             shared: shared.clone(),
             live: live.clone(),
             seen: path.as_deref().map(read),
             parsed: None,
             path,
         };
-        keeper.use_file();
-        if mode != GuardMode::Off || keeper.path.is_some() {
-            workers.spawn("limits", move || keeper.run(&woken))?;
+        worker.use_file();
+        if mode != GuardMode::Off || worker.path.is_some() {
+            workers.spawn("limits", move || worker.run(&woken))?;
         }
         Ok(Self { shared, wake })
     }
@@ -120,7 +120,7 @@ impl Drop for Limits {
     }
 }
 
-impl Keeper {
+impl Worker {
     fn run(&mut self, woken: &Receiver<()>) {
         let (mut looked, mut revision) = (Instant::now(), 0);
         while !self.shared.is_stopped.load(Ordering::Acquire) {
@@ -132,7 +132,7 @@ impl Keeper {
                     self.use_file();
                 }
             }
-            let notices = self.with_stores(|stores| {
+            let notices = Stores::with(&self.live, |stores| {
                 self.shared
                     .limiter
                     .maintain(self.shared.clock.now_ms(), stores)
@@ -146,14 +146,6 @@ impl Keeper {
                 BUSY_INTERVAL
             });
         }
-    }
-
-    fn with_stores<T>(&self, work: impl FnOnce(Stores<'_>) -> T) -> T {
-        let (generation, handles) = (self.live.generation(), &self.live.current());
-        work(Stores {
-            generation,
-            handles,
-        })
     }
 
     /// Takes the rules from the contents that were seen last, if those are new.
@@ -170,7 +162,9 @@ impl Keeper {
         match parse(contents) {
             Ok(rules) => {
                 let digest = rules.digest();
-                self.with_stores(|stores| self.shared.limiter.set_rules(stores, rules));
+                Stores::with(&self.live, |stores| {
+                    self.shared.limiter.set_rules(stores, rules)
+                });
                 tracing::info!(%file, digest, "read the limits");
                 *self.shared.file.lock() = (digest, false);
             }

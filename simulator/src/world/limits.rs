@@ -78,14 +78,7 @@ impl World {
         self.limits.as_ref()?;
         let (epoch, now_ms) = (self.epoch(number), self.member_now_ms(number));
         let live = self.running(number)?.member.current_stores();
-        let (generation, handles) = (live.generation(), &live.current());
-        let (Limits { random, members }, stores) = (
-            self.limits.as_mut()?,
-            Stores {
-                generation,
-                handles,
-            },
-        );
+        let Limits { random, members } = self.limits.as_mut()?;
         members.retain(|machine, limits| *machine != number || limits.epoch == epoch);
         let limits = members.entry(number).or_insert_with(|| {
             let limiter = Limiter::new(
@@ -96,14 +89,16 @@ impl World {
                 },
                 || {},
             );
-            limiter.set_rules(stores, draw_rules(random));
+            Stores::with(&live, |stores| {
+                limiter.set_rules(stores, draw_rules(random))
+            });
             MemberLimits {
                 epoch,
                 limiter,
                 tickets: BTreeMap::new(),
             }
         });
-        Some(work(limits, now_ms, stores))
+        Some(Stores::with(&live, |stores| work(limits, now_ms, stores)))
     }
 
     /// Takes the proposals that exceed a limit out of a member's submissions, and returns their tokens. After the faults all pass.

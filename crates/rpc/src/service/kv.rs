@@ -118,7 +118,7 @@ fn replicate(
 ) -> UnaryResponse {
     if let Some(memory) = size.try_reserve(call)
         && let Some(Ok(identity)) = context.try_identity(call)
-        && let Some(admitted) = limits::try_admit(context, &request, &identity)
+        && let Some(admitted) = limits::try_admit(context, &request, &identity, true)
     {
         let ticket = match admitted {
             Ok(ticket) => ticket,

@@ -13,6 +13,7 @@ use super::context::Context;
 const GUARD_POLL: Duration = Duration::from_millis(2);
 const GUARD_POLLS_MAX: u32 = 500;
 
+/// Runs `work` with the stores that the context has cached, which saves a lock.
 fn with_stores<T>(context: &Context, work: impl FnOnce(Stores<'_>) -> T) -> T {
     let generation = context.handles.live.generation();
     work(Stores {
@@ -21,13 +22,16 @@ fn with_stores<T>(context: &Context, work: impl FnOnce(Stores<'_>) -> T) -> T {
     })
 }
 
-fn ask(
+/// Decides about a write. Returns `None` if it `may_wait` for the guard, and must. The ticket must be kept until the write has its result.
+pub(super) fn try_admit(
     context: &Context,
-    limiter: &Limiter,
     request: &Request,
     identity: &Identity,
     may_wait: bool,
 ) -> Option<Result<Ticket, Status>> {
+    let Some(limiter) = context.limiter.get().filter(|limiter| limiter.is_active()) else {
+        return Some(Ok(Ticket::default()));
+    };
     let auth = context.auth();
     let is_permitted = || {
         !auth.is_enabled()
@@ -44,30 +48,15 @@ fn ask(
     }
 }
 
-/// Decides about a write, unless it must wait for the guard. The ticket must be kept until the write has its result.
-pub(super) fn try_admit(
-    context: &Context,
-    request: &Request,
-    identity: &Identity,
-) -> Option<Result<Ticket, Status>> {
-    match context.limiter.get().filter(|limiter| limiter.is_active()) {
-        Some(limiter) => ask(context, limiter, request, identity, true),
-        None => Some(Ok(Ticket::default())),
-    }
-}
-
 /// Does the same, and waits for the guard.
 pub(super) async fn admit(
     context: &Context,
     request: &Request,
     identity: &Identity,
 ) -> Result<Ticket, Status> {
-    let Some(limiter) = context.limiter.get().filter(|limiter| limiter.is_active()) else {
-        return Ok(Ticket::default());
-    };
     let mut polls = 0;
     loop {
-        if let Some(decided) = ask(context, limiter, request, identity, polls < GUARD_POLLS_MAX) {
+        if let Some(decided) = try_admit(context, request, identity, polls < GUARD_POLLS_MAX) {
             return decided;
         }
         polls += 1;

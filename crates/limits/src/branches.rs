@@ -1,0 +1,57 @@
+//! The puts of a request.
+use quorate_core::Request;
+use quorate_mvcc::Reader;
+use quorate_proto::etcdserverpb::request_op::Request as Operation;
+use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
+
+use crate::decision::is_exempt;
+
+/// Visits the puts that a request makes if its compares succeed, or else if they fail.
+pub(crate) fn visit_branch<E>(
+    request: &Request,
+    succeeds: bool,
+    mut visit: impl FnMut(&PutRequest) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut visit = |put: &PutRequest| if is_exempt(put) { Ok(()) } else { visit(put) };
+    match request {
+        Request::Put(put) if succeeds => visit(put),
+        Request::Txn(txn) => visit_puts(
+            if succeeds { &txn.success } else { &txn.failure },
+            &mut visit,
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// Visits the puts of a branch. Those of both branches of a nested transaction count.
+fn visit_puts<E>(
+    operations: &[RequestOp],
+    visit: &mut impl FnMut(&PutRequest) -> Result<(), E>,
+) -> Result<(), E> {
+    operations
+        .iter()
+        .try_for_each(|operation| match &operation.request {
+            Some(Operation::RequestPut(put)) => visit(put),
+            Some(Operation::RequestTxn(txn)) => {
+                visit_puts(&txn.success, visit).and_then(|()| visit_puts(&txn.failure, visit))
+            }
+            _ => Ok(()),
+        })
+}
+
+/// Returns false if the compares of a transaction now lead to its other branch.
+pub(crate) fn is_likely(request: &Request, succeeds: bool, reader: &Reader) -> bool {
+    let Request::Txn(TxnRequest { compare, .. }) = request else {
+        return true;
+    };
+    // A compare of a range may take long.
+    if compare.iter().any(|compare| !compare.range_end.is_empty()) {
+        return true;
+    }
+    let compares = TxnRequest {
+        compare: compare.clone(),
+        ..TxnRequest::default()
+    };
+    let result = reader.txn_read_only(&compares);
+    result.map_or(true, |result| result.succeeded == succeeds)
+}

@@ -1,0 +1,105 @@
+//! What a ledger tells the log, `du` and the metrics.
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use quorate_insight::limits::{Amounts, Limited, Resource};
+
+use crate::ledger::{Account, Ledger};
+
+/// Least time between two notices about one prefix in milliseconds, and the most notices of one round.
+const NOTICE_INTERVAL_MS: u64 = 600_000;
+const NOTICES_MAX: usize = 3;
+/// Most prefixes in a report.
+const ROWS_MAX: usize = 200;
+
+/// News for the log.
+#[derive(Debug)]
+pub enum Notice {
+    /// A prefix is at a limit, or the guard has named it.
+    Reached(Limited),
+    /// The database is near its quota, and no prefix has grown more than the others.
+    NoCulprit,
+    /// It has room again.
+    Released,
+}
+
+/// Figures of one rule, for the metrics.
+#[derive(Debug, Default)]
+pub struct RuleFigures {
+    /// False if it only warns.
+    pub is_enforced: bool,
+    /// Highest usage among its prefixes.
+    pub used: Amounts,
+    /// Its limits.
+    pub limits: Amounts,
+    /// Number of its prefixes that are at a limit.
+    pub reached: u64,
+    /// The first of these, escaped.
+    pub prefix: Option<String>,
+    /// Number of the writes that it has refused.
+    pub refused: u64,
+}
+
+impl Ledger {
+    /// Returns true if a prefix is at a limit, or the guard has named it.
+    fn needs_attention(&self, account: &Account, now_ms: u64) -> bool {
+        self.rule_of(account).is_of_guard() || self.reached(account, now_ms).is_some()
+    }
+
+    /// Returns the prefixes that overlap a prefix, the fullest first. The shared account of a rule is left out while it is empty.
+    pub(crate) fn rows(&self, now_ms: u64, prefix: &[u8]) -> Vec<Limited> {
+        let mut accounts = Vec::from_iter(self.accounts.iter().filter(|account| {
+            let rule = self.rule_of(account);
+            let own = account.child.as_ref().unwrap_or(&rule.head);
+            (rule.tails.is_empty() || account.used != Amounts::default())
+                && (own.starts_with(prefix) || prefix.starts_with(own))
+        }));
+        accounts.sort_by_cached_key(|account| {
+            let per_mille = account.used.per_mille_of(self.rule_of(account).limits);
+            Reverse((self.reached(account, now_ms).is_some(), per_mille))
+        });
+        let first = accounts.into_iter().take(ROWS_MAX);
+        first
+            .map(|account| self.describe(account, now_ms))
+            .collect()
+    }
+
+    /// Adds the figures of its rules by their names. All rules of the guard have one name, and so no common limits.
+    pub(crate) fn add_figures(&self, now_ms: u64, all: &mut BTreeMap<String, RuleFigures>) {
+        for rule in self.rules.all() {
+            all.entry(rule.name.clone()).or_default().is_enforced = !rule.only_warns;
+        }
+        for account in &self.accounts {
+            let rule = self.rule_of(account);
+            let Some(own) = all.get_mut(&rule.name) else {
+                continue;
+            };
+            if !rule.is_of_guard() {
+                let most = |resource| own.used.of(resource).max(account.used.of(resource));
+                (own.used, own.limits) = (Amounts::from(Resource::ALL.map(most)), rule.limits);
+            }
+            if self.needs_attention(account, now_ms) {
+                own.reached += 1;
+                own.prefix
+                    .get_or_insert_with(|| self.describe(account, now_ms).prefix);
+            }
+        }
+    }
+
+    /// Returns notices about a few prefixes that need attention, and that the log has not named lately.
+    pub(crate) fn take_notices(&mut self, now_ms: u64) -> Vec<Notice> {
+        let mut notices = Vec::new();
+        for at in 0..self.accounts.len() {
+            let account = &self.accounts[at];
+            let logged_ms = account.activity.logged_ms;
+            if logged_ms.is_none_or(|ms| now_ms >= ms + NOTICE_INTERVAL_MS)
+                && notices.len() < NOTICES_MAX
+                && self.needs_attention(account, now_ms)
+            {
+                notices.push(Notice::Reached(self.describe(account, now_ms)));
+                self.accounts[at].activity.logged_ms = Some(now_ms);
+            }
+        }
+        notices
+    }
+}

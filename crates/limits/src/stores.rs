@@ -1,0 +1,35 @@
+//! The stores of a member, as the limits read them.
+use quorate_core::{CurrentStores, StoreHandles};
+
+/// The current stores of a member.
+#[derive(Clone, Copy)]
+pub struct Stores<'a> {
+    /// Number of times that they were replaced.
+    pub generation: u64,
+    /// Their handles.
+    pub handles: &'a StoreHandles,
+}
+
+impl Stores<'_> {
+    /// Runs `work` with the stores that a member has now.
+    pub fn with<T>(live: &CurrentStores, work: impl FnOnce(Stores<'_>) -> T) -> T {
+        work(Stores {
+            generation: live.generation(),
+            handles: &live.current(),
+        })
+    }
+
+    /// Returns a value that changes whenever the index has changed without events.
+    pub(crate) fn index_state(self) -> (u64, i64) {
+        (
+            self.generation,
+            self.handles.reader.finished_compact_revision(),
+        )
+    }
+
+    /// Returns the bytes in use and the quota, if there is one.
+    pub(crate) fn usage(self) -> Option<(u64, u64)> {
+        let quota_bytes = self.handles.quota.limit_bytes()?.unsigned_abs();
+        Some((self.handles.backend.sizes().in_use_bytes, quota_bytes))
+    }
+}

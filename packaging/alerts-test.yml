@@ -55,6 +55,18 @@ tests:
           - {labels: '{alertname="QuorateLimitsFileRefused"}', value: 1}
           - {labels: '{alertname="QuorateAuditLinesDropped"}', value: 1}
           - {labels: '{alertname="QuorateCertificateNotRenewed"}', value: 1}
+  - name: the alert of a limit names the prefix if the metric has it
+    input_series:
+      - {series: 'quorate_limit_reached_prefixes{job="a", rule="quota-guard", mode="warn", prefix="/wild/"}', values: 1x2}
+      - {series: 'quorate_limit_reached_prefixes{job="b", rule="teams", mode="enforce"}', values: 1x2}
+    alert_rule_test:
+      - alertname: QuoratePrefixAtLimit
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: a, rule: quota-guard, mode: warn, prefix: /wild/}
+            exp_annotations: {summary: "The prefix /wild/ in a is at its limit (quota-guard, warn). Run `quoratectl doctor`."}
+          - exp_labels: {severity: warning, job: b, rule: teams, mode: enforce}
+            exp_annotations: {summary: "A prefix in b is at its limit (teams, enforce). Run `quoratectl doctor`."}
   - name: after a week, only the member whose scrubs have stopped has an alert
     interval: 5m
     input_series:

@@ -126,12 +126,13 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} uses 90% of its quota or more. Compact, delete keys, or raise the quota."
+      # It has the prefix if the members have `--metrics-with-prefixes`.
       - alert: QuoratePrefixAtLimit
-        expr: max by (job, rule, mode) (quorate_limit_reached_prefixes) > 0
+        expr: max by (job, rule, mode, prefix) (quorate_limit_reached_prefixes) > 0
         labels:
           severity: warning
         annotations:
-          summary: "A prefix in {{ $labels.job }} is at its limit ({{ $labels.rule }}, {{ $labels.mode }}). `quoratectl doctor` names it."
+          summary: "{{ with $labels.prefix }}The prefix {{ . }}{{ else }}A prefix{{ end }} in {{ $labels.job }} is at its limit ({{ $labels.rule }}, {{ $labels.mode }}). Run `quoratectl doctor`."
       - alert: QuoratePrefixNearLimit
         expr: max by (job, rule, resource) (quorate_limit_usage_ratio{resource!="history-bytes"}) > 0.9
         for: 15m

@@ -95,7 +95,7 @@ pub use url::{Scheme, Url};
 #[doc(hidden)]
 pub use yaml::check_yaml;
 #[doc(hidden)]
-pub use {limits::LimitOptions, yaml::read_records};
+pub use {limits::LimitOptions, limits::QuotaGuard, yaml::read_records};
 
 #[cfg(test)]
 mod reference_page;

@@ -13,6 +13,8 @@ pub(crate) const FLAGS: &[Flag] = &[
         "Near the quota, 'warn' names the prefix that has grown most, 'enforce' also holds it at its size, and 'off' does neither."),
     flag("limits-file", Kind::Text, "", FlagSupport::Supported,
         "YAML file with limits of live bytes, keys and history by prefix. It is read again when it changes."),
+    flag("metrics-with-prefixes", Kind::Bool, "false", FlagSupport::Supported,
+        "Names a prefix that is at its limit in the metrics, and so in the alert. Metrics need no login."),
 ];
 
 /// Options of the limits by prefix.
@@ -20,16 +22,25 @@ pub(crate) const FLAGS: &[Flag] = &[
 #[doc(hidden)]
 pub struct LimitOptions {
     pub file: Option<PathBuf>,
-    /// `None` if the guard is off, and true if it enforces.
-    pub guard: Option<bool>,
+    pub guard: QuotaGuard,
+    pub names_prefixes: bool,
+}
+
+/// Value of `--quota-guard`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum QuotaGuard {
+    Off,
+    Warn,
+    Enforce,
 }
 
 impl LimitOptions {
     pub(crate) fn from_flags(flags: &FlagSet) -> Result<Self, Error> {
         let guard = match flags.text("quota-guard") {
-            "off" => None,
-            "warn" => Some(false),
-            "enforce" => Some(true),
+            "off" => QuotaGuard::Off,
+            "warn" => QuotaGuard::Warn,
+            "enforce" => QuotaGuard::Enforce,
             other => {
                 return Err(Error::Invalid(format!(
                     "--quota-guard must be warn, enforce or off, not {other:?}"
@@ -40,6 +51,7 @@ impl LimitOptions {
         Ok(Self {
             file: file.map(PathBuf::from),
             guard,
+            names_prefixes: flags.bool("metrics-with-prefixes"),
         })
     }
 }

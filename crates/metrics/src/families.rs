@@ -206,7 +206,7 @@ pub(crate) const FAMILIES: &[Family] = &[
     own("quorate_disk_free_bytes", Gauge, &["dir"], "Free space of the disk with the data directory or the log, in bytes."),
     own("quorate_foreign_peers", Gauge, &["kind"], "For history, the number of connected members that hold another one. For cluster, 1 while a member of another one calls this member or has the address of its peer."),
     own("quorate_grpc_proxy_upstream_watchers", Gauge, &[], "Number of watchers that the proxy has on members.").note("Only on `grpc-proxy`."),
-    own("quorate_limit_reached_prefixes", Gauge, &["mode", "rule"], "Number of the prefixes of a rule that are at a limit. For the rule quota-guard, those that the guard has named.").note(LIMITS),
+    own("quorate_limit_reached_prefixes", Gauge, &["mode", "prefix", "rule"], "Number of the prefixes of a rule that are at a limit. For the rule quota-guard, those that the guard has named. With --metrics-with-prefixes, prefix is one of them.").note(LIMITS),
     own("quorate_limit_refused_writes_total", Counter, &["rule"], "The total number of writes that a rule has refused.").note(LIMITS),
     own("quorate_limit_usage_ratio", Gauge, &["resource", "rule"], "Usage of the fullest prefix of a rule, divided by its limit.").note(LIMITS),
     own("quorate_limits_file_failing", Gauge, &[], "Whether --limits-file was refused, so that older rules are in use. 1 if it was, 0 otherwise."),

@@ -13,7 +13,7 @@ use quorate_limits::{GuardMode, Limiter, Notice, Rules, Stores};
 use quorate_metrics::TextEncoder;
 use quorate_net::Clock;
 
-use crate::config::{Config, read_records};
+use crate::config::{Config, QuotaGuard, read_records};
 use crate::workers::Workers;
 
 /// Time between two rounds while the store changes, and otherwise. The second is also that between two looks at the file.
@@ -33,6 +33,8 @@ pub(crate) struct Limits {
 pub(crate) struct Shared {
     pub(crate) limiter: Arc<Limiter>,
     mode: GuardMode,
+    /// True if the metrics may have a prefix.
+    names_prefixes: bool,
     clock: Clock,
     /// Digest of the rules in use, and true if the file has others that were refused.
     file: Mutex<(String, bool)>,
@@ -84,14 +86,15 @@ impl Limits {
     ) -> io::Result<Self> {
         let (options, (wake, woken)) = (config.limits(), sync_channel(1));
         let mode = match options.guard {
-            None => GuardMode::Off,
-            Some(false) => GuardMode::Warn,
-            Some(true) => GuardMode::Enforce,
+            QuotaGuard::Off => GuardMode::Off,
+            QuotaGuard::Warn => GuardMode::Warn,
+            QuotaGuard::Enforce => GuardMode::Enforce,
         };
         let waker = wake.clone();
         let shared = Arc::new(Shared {
             limiter: Arc::new(Limiter::new(mode, move || _ = waker.try_send(()))),
             mode,
+            names_prefixes: options.names_prefixes,
             clock,
             file: Mutex::new((Rules::default().digest(), false)),
             is_stopped: AtomicBool::new(false),
@@ -212,10 +215,14 @@ impl Shared {
         }
         text.own_metric("quorate_limit_reached_prefixes");
         for (rule, own) in &figures {
-            text.labelled_sample(
-                &[if own.is_enforced { "enforce" } else { "warn" }, rule],
-                own.reached,
-            );
+            let mode = if own.is_enforced { "enforce" } else { "warn" };
+            // The doctor splits labels at quotes.
+            let prefix = own
+                .prefix
+                .as_ref()
+                .filter(|_| self.names_prefixes)
+                .map(|prefix| prefix.replace('"', r"\x22"));
+            text.labelled_sample(&[mode, &prefix.unwrap_or_default(), rule], own.reached);
         }
         text.own_metric("quorate_limit_refused_writes_total");
         for (rule, own) in &figures {

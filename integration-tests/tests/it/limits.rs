@@ -7,10 +7,11 @@ use quorate_integration_tests::cluster::Cluster;
 use quorate_integration_tests::v2::Request;
 use quorate_integration_tests::{Binary, Client, ServerSetup};
 use quorate_proto::etcdserverpb as pb;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tonic::{Code, Status};
 
 use crate::healing::{among_etcd, assert_has, ctl, direct_cluster, quorate, wait_for};
+use crate::insight::console::post;
 
 fn setup(args: &[&str]) -> ServerSetup {
     ServerSetup::new(&Binary::quorate().unwrap())
@@ -112,7 +113,9 @@ fn guard_holds_a_runaway_writer_alone_and_releases_it() {
         assert_has(&ctl(&endpoint, "doctor"), &["\"/wild/\" has grown most"]);
         assert_has(
             &get(&endpoint, "/metrics"),
-            &["quorate_limit_reached_prefixes{mode=\"enforce\",rule=\"quota-guard\"} 1"],
+            &[
+                "quorate_limit_reached_prefixes{mode=\"enforce\",prefix=\"\",rule=\"quota-guard\"} 1",
+            ],
         );
         assert!(!get(&endpoint, "/metrics").contains("wild"));
 
@@ -128,7 +131,7 @@ fn guard_holds_a_runaway_writer_alone_and_releases_it() {
 
 #[test]
 fn by_default_the_guard_only_names_the_prefix() {
-    let setup = setup(&["--quota-backend-bytes=8000000"]);
+    let setup = setup(&["--quota-backend-bytes=8000000", "--metrics-with-prefixes"]);
     let (_server, endpoint) = (setup.start().unwrap(), setup.endpoint());
     let (_, refusal) = run_away(&endpoint, 1, 100_000, |_, count| format!("/wild/{count}"));
     assert_has(refusal.message(), &["database space exceeded"]);
@@ -137,6 +140,10 @@ fn by_default_the_guard_only_names_the_prefix() {
         &ctl(&endpoint, "doctor"),
         &["\"/wild/\" has grown most", "--quota-guard=enforce"],
     );
+    assert_has(
+        &get(&endpoint, "/metrics"),
+        &[r#"{mode="warn",prefix="/wild/",rule="quota-guard"} 1"#],
+    );
 }
 
 #[test]
@@ -144,7 +151,7 @@ fn file_limits_each_route_and_is_read_again() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("limits.yaml");
     let flag = write_rules(&path, "- prefix: /*/\n  keys: 1,5\n");
-    let setup = setup(&[&flag, "--enable-v2", "--bcrypt-cost=4"]);
+    let setup = setup(&[&flag, "--enable-v2", "--console-edits", "--bcrypt-cost=4"]);
     assert_has(
         &setup.start_refused().unwrap().1,
         &["limits.yaml: line 3: keys"],
@@ -170,6 +177,8 @@ fn file_limits_each_route_and_is_read_again() {
         .body(r#"{"key":"L2EveA=="}"#)
         .send(&endpoint);
     assert_eq!(gateway.unwrap().status, 429);
+    let edit = post(&endpoint, "put", "", &json!({"key": "/a/x"}));
+    assert_has(&edit, &[" 429 ", "its limit is 50"]);
     let v2 = |request: &str, bytes| {
         Request::new(format!("{request}?value={}", "x".repeat(bytes)))
             .send(&endpoint)

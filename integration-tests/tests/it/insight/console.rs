@@ -17,7 +17,7 @@ use crate::machine::lock_machine;
 use crate::tls::Secured;
 
 /// Returns the whole response to a call of the API, with further header `fields`.
-fn post(endpoint: &str, name: &str, fields: &str, body: &Value) -> String {
+pub(crate) fn post(endpoint: &str, name: &str, fields: &str, body: &Value) -> String {
     let (mut socket, body, mut response) = (
         TcpStream::connect(endpoint).unwrap(),
         body.to_string(),

@@ -2,7 +2,7 @@
 
 mod audit;
 mod commands;
-mod console;
+pub(crate) mod console;
 mod events;
 mod revisions;
 mod routes;

@@ -132,6 +132,12 @@ impl Limited {
         let what = ["of live data", "keys", "of history"][resource as usize];
         let grown = "has grown most while the database came near its quota";
         match (self.rule == GUARD_RULE, self.is_enforced) {
+            (true, true) if prefix.is_empty() => format!(
+                "the database is nearly full, and all keys are held at their size: they have {used} {what}, with a limit of {limit}"
+            ),
+            (true, false) if prefix.is_empty() => {
+                "the database is nearly full, and its growth is spread over all keys".to_owned()
+            }
             (true, true) => format!(
                 "the prefix \"{prefix}\" {grown}, and is held at its size: it has {used} {what}, with a limit of {limit}"
             ),

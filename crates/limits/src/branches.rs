@@ -1,10 +1,12 @@
 //! The puts of a request.
+use std::convert::Infallible;
+
 use quorate_core::Request;
 use quorate_mvcc::Reader;
 use quorate_proto::etcdserverpb::request_op::Request as Operation;
 use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 
-use crate::decision::is_exempt;
+use crate::decision::{is_exempt, record_bytes};
 
 /// Visits the puts that a request makes if its compares succeed, or else if they fail.
 pub(crate) fn visit_branch<E>(
@@ -37,6 +39,18 @@ fn visit_puts<E>(
             }
             _ => Ok(()),
         })
+}
+
+/// Returns the estimated size of the puts in both branches of a request.
+pub(crate) fn put_bytes(request: &Request) -> i64 {
+    let mut bytes = 0;
+    for succeeds in [true, false] {
+        let Ok(()) = visit_branch::<Infallible>(request, succeeds, |put| {
+            bytes += record_bytes(put);
+            Ok(())
+        });
+    }
+    bytes
 }
 
 /// Returns false if the compares of a transaction now lead to its other branch.

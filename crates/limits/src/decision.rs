@@ -4,10 +4,12 @@
 //! |---|---|
 //! | the keys, or the live bytes with a new key | never |
 //! | the live bytes by more than a tenth, with a key that exists | it grows little, and the key is tiny or seldom written |
-//! | the history | it is small, and its key is seldom written or keeps a low rate; it is a new key, and there is room |
+//! | the history | it is a new key or a seldom written one, and there is room; it is small, and keeps a low rate |
 use quorate_insight::limits::{Amounts, Resource};
 use quorate_mvcc::KeyState;
 use quorate_proto::etcdserverpb::PutRequest;
+
+use crate::guard::{LAST_PERCENT, Usage};
 
 /// Largest record of a leader, and largest small one, in bytes.
 pub(crate) const TINY_BYTES: i64 = 2 << 10;
@@ -25,6 +27,8 @@ const PREFIX_RATE: u64 = 8 << 10;
 const BURST_US: u64 = 8_000_000;
 /// Number of rates that all keys share, by their hashes.
 const KEY_SLOTS: usize = 4_096;
+/// Percentage of the quota from which all puts in a held prefix must keep the rates. It stays below the warning in the status.
+const FREE_PERCENT: u64 = 88;
 /// Kubernetes puts this key before each compaction.
 const COMPACTION_KEY: &[u8] = b"compact_rev_key";
 /// Parts of the keys with which Kubernetes keeps its leaders, its nodes and its API servers alive.
@@ -36,6 +40,14 @@ pub(crate) struct Put<'a> {
     /// Estimated size of its record.
     bytes: i64,
     old: KeyState,
+}
+
+/// What a put may do in a prefix that is at its limit of history.
+pub(crate) enum Allowance {
+    Free,
+    /// It passes if it keeps the rates.
+    AtRate,
+    None,
 }
 
 /// A token bucket: the time in microseconds at which it is full again.
@@ -85,7 +97,7 @@ impl<'a> Put<'a> {
         }
     }
 
-    pub(crate) fn is_new(&self) -> bool {
+    fn is_new(&self) -> bool {
         self.old.live == 0
     }
 
@@ -126,11 +138,40 @@ impl<'a> Put<'a> {
         }
     }
 
-    pub(crate) fn is_seldom_and_small(&self) -> bool {
-        self.is_small() && self.is_seldom_written()
+    /// Returns what it may do at the limit of history that a file sets. That leaves room for one deletion of all keys, and its undo.
+    pub(crate) fn allowance_of_file(&self, limits: Amounts, used: Amounts) -> Allowance {
+        let has_room = used.history_bytes <= limits.history_bytes + limits.live_bytes;
+        if self.is_new() && has_room || self.is_seldom_written() && self.is_small() {
+            Allowance::Free
+        } else if self.is_small() {
+            Allowance::AtRate
+        } else {
+            Allowance::None
+        }
     }
 
-    pub(crate) fn is_small(&self) -> bool {
+    /// Does the same in a prefix that the guard holds for a `cause`.
+    pub(crate) fn allowance_of_guard(&self, cause: Resource, usage: Usage) -> Allowance {
+        let is_cleanup =
+            self.is_seldom_written() && (self.is_small() || cause == Resource::LiveBytes);
+        let is_needed = self.is_seldom_written() || self.is_lease();
+        if (self.is_new() || is_cleanup) && !usage.plus(self.bytes).has_reached(FREE_PERCENT) {
+            Allowance::Free
+        } else if self.is_small() && (is_needed || !usage.has_reached(LAST_PERCENT)) {
+            Allowance::AtRate
+        } else {
+            Allowance::None
+        }
+    }
+
+    fn is_lease(&self) -> bool {
+        let has = |part: &[u8]| self.key.windows(part.len()).any(|window| window == part);
+        !self.is_new()
+            && self.bytes.max(self.old.live) <= TINY_BYTES
+            && LEASE_PARTS.into_iter().any(has)
+    }
+
+    fn is_small(&self) -> bool {
         self.bytes.max(self.old.live) <= SMALL_BYTES
     }
 
@@ -139,9 +180,7 @@ impl<'a> Put<'a> {
         let bytes = self.bytes.max(self.old.live);
         keys.0.resize(KEY_SLOTS, Rate::default());
         let key = &mut keys.0[crc32c::crc32c(self.key) as usize % KEY_SLOTS];
-        let has = |part: &[u8]| self.key.windows(part.len()).any(|window| window == part);
-        let is_lease = !self.is_new() && bytes <= TINY_BYTES && LEASE_PARTS.into_iter().any(has);
-        let of_prefix = if is_lease {
+        let of_prefix = if self.is_lease() {
             Some(*prefix)
         } else {
             prefix.after(now_ms, bytes, PREFIX_RATE)

@@ -1,28 +1,28 @@
-//! Finds the prefix that has grown most while the database has come near its quota.
+//! Decides when the guard looks at the database, and which looks it compares.
 //!
-//! Growth is measured from the moment at which the database had 70 % of its quota, so it does not matter how fast a writer is.
-//! Live data and history are judged apart, because each compaction ends the growth of history.
-use std::collections::BTreeMap;
+//! It makes a mark, with the sizes of the largest prefixes, each time the size in use reaches a new height. So growth is measured
+//! between heights, and not between times: it does not matter how fast a writer is, and history that each compaction frees is in
+//! both marks. It acts only on growth that it has seen.
+use quorate_insight::space::{Node, Sizes, TreeBuilder};
+use quorate_mvcc::{KeyRange, Reader};
 
-use quorate_insight::limits::Resource;
-use quorate_insight::space::{Kind, Node, Sizes, TreeBuilder};
-use quorate_insight::text::{is_separator, unescape};
-use quorate_mvcc::Reader;
+use crate::blame::{Culprit, Mark, Scope, blame};
 
-/// Percentage of the quota from which growth counts, and below which all prefixes are released.
-const BASE_PERCENT: u64 = 70;
-/// Percentage below which growth is forgotten.
-const FORGET_PERCENT: u64 = 65;
-/// Percentage of the first decision. Each further one comes when half of the remaining room is gone.
-const DECISION_PERCENT: u64 = 80;
-/// Percentage from which a prefix of many writers is held, which is better than the alarm.
-const LAST_RESORT_PERCENT: u64 = 94;
-/// Number of keys outside a prefix below which it is that of all clients, such as `/registry/`.
-const OUTSIDE_KEYS_MIN: i64 = 3;
-/// A part is blamed in place of its prefix if it has one in so many bytes of the growth.
-const BLAME_ONE_IN: i64 = 4;
-/// Number of bits by which ages of keys with the same magnitude are told apart.
-const AGE_BITS: u32 = 4;
+/// Percentage of the quota at which it makes its first mark.
+const FIRST_PERCENT: u64 = 25;
+/// Percentage below which the marks of greater heights are of a past incident.
+const FORGET_PERCENT: u64 = 50;
+/// Percentage below which all prefixes are released.
+pub(crate) const RELEASE_PERCENT: u64 = 70;
+/// Percentage from which it holds a prefix.
+const HOLD_PERCENT: u64 = 80;
+/// Percentage from which that may be the prefix of many writers, and the one from which it is all keys. Both are better than the alarm.
+const COMMON_PERCENT: u64 = 94;
+pub(crate) const LAST_PERCENT: u64 = 97;
+/// Least distance of two marks, in percent of the quota.
+const STEP_PERCENT: u64 = 1;
+/// Growth from which it finds a prefix, and the least if it has not seen as much, in percent of the quota.
+const WINDOW_PERCENT: (u64, u64) = (5, 2);
 
 /// Value of `--quota-guard`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,30 +35,29 @@ pub enum GuardMode {
     Enforce,
 }
 
-/// Bytes of the largest prefixes and keys.
-type Bytes = BTreeMap<(String, Kind), i64>;
-
-/// The state from which growth counts.
-#[derive(Debug)]
-struct Base {
-    live: Bytes,
-    history: Bytes,
-    /// The compaction that `history` has followed.
-    compacted: i64,
-    /// Least size in use since the last decision.
-    low_bytes: u64,
+/// Size in use of a database, and its quota.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Usage {
+    pub(crate) bytes: u64,
+    pub(crate) quota_bytes: u64,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Guard {
-    base: Option<Base>,
-    has_decided: bool,
+    /// The lowest first.
+    marks: Vec<Mark>,
+    /// The last compaction, and the greatest size in use since.
+    peak: (i64, u64),
+    /// True from a release until the next mark. The size in use then need not reach a new height.
+    has_released: bool,
+    /// True from a decision until the database has room again.
+    is_near: bool,
 }
 
 pub(crate) enum Verdict {
     Wait,
-    /// This prefix has grown, in its live bytes or its history.
-    Hold(Vec<u8>, Resource),
+    Hold(Culprit),
+    /// The database has come near its quota, and no prefix is to blame so far.
     NoCulprit,
     Release,
 }
@@ -75,193 +74,114 @@ impl GuardMode {
     }
 }
 
-pub(crate) fn share(quota_bytes: u64, percent: u64) -> u64 {
-    quota_bytes / 100 * percent
+impl Usage {
+    /// Returns a percentage of the quota, in bytes.
+    pub(crate) fn share(self, percent: u64) -> u64 {
+        self.quota_bytes / 100 * percent
+    }
+
+    pub(crate) fn has_reached(self, percent: u64) -> bool {
+        self.bytes >= self.share(percent)
+    }
+
+    pub(crate) fn plus(self, bytes: i64) -> Self {
+        Self {
+            bytes: self.bytes.saturating_add_signed(bytes),
+            ..self
+        }
+    }
 }
 
 impl Guard {
-    /// Returns the size in use at which it has to look next.
-    pub(crate) fn due_bytes(&self, quota_bytes: u64) -> u64 {
-        let of = |percent| share(quota_bytes, percent);
-        self.base.as_ref().map_or(of(BASE_PERCENT), |base| {
-            let gap = (quota_bytes.saturating_sub(base.low_bytes) / 2)
-                .clamp(of(1), of(DECISION_PERCENT - BASE_PERCENT));
-            (base.low_bytes + gap).max(of(DECISION_PERCENT))
-        })
+    /// Returns the size in use of the next mark. Each walks the index, so they are few while there is much room.
+    pub(crate) fn due_bytes(&self, usage: Usage) -> u64 {
+        self.marks
+            .last()
+            .map_or(usage.share(FIRST_PERCENT), |last| {
+                let room = usage.share(HOLD_PERCENT).saturating_sub(last.used_bytes);
+                last.used_bytes + (room / 3).max(usage.share(STEP_PERCENT)).max(1)
+            })
     }
 
-    /// Looks at a database of which `used_bytes` are in use. It walks the index only when that is due.
-    pub(crate) fn examine(
-        &mut self,
-        reader: &Reader,
-        used_bytes: u64,
-        quota_bytes: u64,
-        held: &[Vec<u8>],
-    ) -> Verdict {
-        let base_bytes = share(quota_bytes, BASE_PERCENT);
-        if used_bytes < base_bytes {
-            self.base
-                .take_if(|_| self.has_decided || used_bytes < share(quota_bytes, FORGET_PERCENT));
-            self.base
-                .iter_mut()
-                .for_each(|base| base.low_bytes = base_bytes);
-            return if std::mem::take(&mut self.has_decided) {
-                Verdict::Release
-            } else {
-                Verdict::Wait
-            };
+    pub(crate) fn note_release(&mut self) {
+        self.has_released = true;
+    }
+
+    /// Looks at the database, if that is due.
+    pub(crate) fn examine(&mut self, reader: &Reader, usage: Usage, mode: GuardMode) -> Verdict {
+        self.forget(reader.finished_compact_revision(), usage);
+        if !usage.has_reached(RELEASE_PERCENT) && std::mem::take(&mut self.is_near) {
+            self.note_release();
+            return Verdict::Release;
+        } else if usage.bytes < self.due_bytes(usage) {
+            return Verdict::Wait;
         }
-        let base = self
-            .base
-            .get_or_insert_with(|| Base::estimate(reader, used_bytes, base_bytes));
-        base.low_bytes = base.low_bytes.min(used_bytes);
-        let (due_bytes, compacted) = (
-            self.due_bytes(quota_bytes),
-            reader.finished_compact_revision(),
-        );
-        let Some(base) = self.base.as_mut().filter(|_| used_bytes >= due_bytes) else {
+        let root = tree(reader);
+        let mark = Mark::of(&root, usage.bytes);
+        let verdict = self.decide(&root, usage, mode);
+        self.marks.push(mark);
+        self.has_released = false;
+        verdict
+    }
+
+    /// Drops the marks of heights that the database has left.
+    fn forget(&mut self, compacted: i64, usage: Usage) {
+        let step = usage.share(STEP_PERCENT);
+        let mut height = match self.has_released {
+            _ if !usage.has_reached(FORGET_PERCENT) => usage.bytes,
+            true => usage.bytes.max(usage.share(HOLD_PERCENT) - 2 * step),
+            false => u64::MAX,
+        };
+        if self.peak.0 != compacted {
+            height = height.min(self.peak.1.max(usage.bytes));
+            self.peak = (compacted, 0);
+        }
+        self.peak.1 = self.peak.1.max(usage.bytes);
+        self.marks
+            .retain(|mark| mark.used_bytes <= height.saturating_add(step));
+    }
+
+    fn decide(&mut self, root: &Node, usage: Usage, mode: GuardMode) -> Verdict {
+        let is_below =
+            |percent| move |mark: &&Mark| mark.used_bytes + usage.share(percent) <= usage.bytes;
+        let base = self.marks.iter().rfind(is_below(WINDOW_PERCENT.0));
+        let base = base.or(self.marks.first().filter(is_below(WINDOW_PERCENT.1)));
+        let Some((base, last)) = base
+            .zip(self.marks.last())
+            .filter(|_| usage.has_reached(HOLD_PERCENT))
+        else {
             return Verdict::Wait;
         };
-        if std::mem::replace(&mut base.compacted, compacted) != compacted {
-            base.history.clear();
-        }
-        let root = tree(reader, i64::MAX);
-        let (live, history) = (
-            bytes_of(&root, |sizes| sizes.live_bytes),
-            bytes_of(&root, |sizes| sizes.history_bytes),
-        );
-        let (resource, now, before) =
-            match growth(&root, &live, &base.live) >= growth(&root, &history, &base.history) {
-                true => (Resource::LiveBytes, &live, &base.live),
-                false => (Resource::HistoryBytes, &history, &base.history),
-            };
-        let is_last_resort = used_bytes >= share(quota_bytes, LAST_RESORT_PERCENT);
-        let culprit = blame(
-            &root,
-            |node| growth(node, now, before),
-            held,
-            is_last_resort,
-        );
-        if resource == Resource::LiveBytes {
-            base.live = live;
-        }
-        (base.history, base.low_bytes, self.has_decided) = (history, used_bytes, true);
-        culprit.map_or(Verdict::NoCulprit, |prefix| Verdict::Hold(prefix, resource))
-    }
-}
-
-impl Base {
-    /// Returns about the state at which `base_bytes` were in use. The history, and then the youngest keys, have come since.
-    fn estimate(reader: &Reader, used_bytes: u64, base_bytes: u64) -> Self {
-        let (now, mut by_age, mut history) =
-            (reader.current_revision(), vec![(0, 0); 64 << AGE_BITS], 0);
-        reader.visit_keys(|_, created, live_bytes, history_bytes| {
-            let age = (now - created).max(0).unsigned_abs();
-            let shift = age.max(1).ilog2().saturating_sub(AGE_BITS);
-            let (oldest, sum) = &mut by_age
-                [usize::try_from((u64::from(shift) << AGE_BITS) + (age >> shift)).unwrap_or(0)];
-            (*oldest, *sum, history) =
-                (age.max(*oldest), *sum + live_bytes, history + history_bytes);
-        });
-        let part = |bytes: i64, part: i64, whole: i64| {
-            i64::try_from(i128::from(bytes) * i128::from(part) / i128::from(whole.max(1)))
-                .unwrap_or(0)
+        let has_failed =
+            mode == GuardMode::Enforce && last.used_bytes >= usage.share(COMMON_PERCENT);
+        let scope = if has_failed && usage.has_reached(LAST_PERCENT) {
+            Scope::All
+        } else if usage.has_reached(COMMON_PERCENT) {
+            Scope::Common
+        } else {
+            Scope::Writer
         };
-        let all = history + by_age.iter().map(|(_, bytes)| bytes).sum::<i64>();
-        let grown = part(
-            all,
-            (used_bytes - base_bytes).cast_signed(),
-            used_bytes.cast_signed(),
-        );
-        let (mut younger, mut created_max) = (history, now);
-        for (age, bytes) in by_age.into_iter().filter(|(_, bytes)| *bytes > 0) {
-            if younger < grown {
-                (younger, created_max) = (younger + bytes, now - age.cast_signed() - 1);
-            }
-        }
-        let root = tree(reader, created_max);
-        Self {
-            live: bytes_of(&root, |sizes| sizes.live_bytes - sizes.growth_bytes),
-            history: bytes_of(&root, |sizes| {
-                part(sizes.history_bytes, (history - grown).max(0), history)
-            }),
-            compacted: reader.finished_compact_revision(),
-            low_bytes: base_bytes,
+        let was_near = std::mem::replace(&mut self.is_near, true);
+        match blame(root, usage.bytes, (base, last), scope) {
+            Some(culprit) => Verdict::Hold(culprit),
+            None if was_near => Verdict::Wait,
+            None => Verdict::NoCulprit,
         }
     }
 }
 
-/// Returns the largest prefixes. Their growth is the size of the keys that were created after a revision.
-fn tree(reader: &Reader, created_max: i64) -> Node {
-    let mut tree = TreeBuilder::new(&[]);
-    reader.visit_keys(|key, created, live_bytes, history_bytes| {
-        let (keys, growth_bytes) = (
-            (live_bytes > 0).into(),
-            if created > created_max { live_bytes } else { 0 },
-        );
-        tree.add(
-            key,
-            Sizes {
-                keys,
-                live_bytes,
-                history_bytes,
-                growth_bytes,
-                written_bytes: 0,
-            },
-        );
+/// Returns the largest prefixes.
+fn tree(reader: &Reader) -> Node {
+    let (mut tree, first) = (TreeBuilder::new(&[]), "\0".into());
+    let all = KeyRange::from_wire(&first, &first);
+    reader.visit_sizes(&all, 0, reader.current_revision(), |key, sizes| {
+        let sizes = Sizes {
+            keys: (sizes.live > 0).into(),
+            live_bytes: sizes.live,
+            history_bytes: sizes.stored - sizes.live,
+            ..Sizes::default()
+        };
+        tree.add(key, sizes);
     });
     tree.finish()
-}
-
-fn bytes_of(root: &Node, bytes: impl Fn(&Sizes) -> i64) -> Bytes {
-    let (mut all, mut open) = (Bytes::new(), vec![root]);
-    while let Some(node) = open.pop() {
-        all.insert((node.name.clone(), node.kind), bytes(&node.sizes));
-        open.extend(&node.children);
-    }
-    all
-}
-
-fn growth(node: &Node, now: &Bytes, before: &Bytes) -> i64 {
-    let of = |all: &Bytes| {
-        all.get(&(node.name.clone(), node.kind))
-            .copied()
-            .unwrap_or(0)
-    };
-    of(now) - of(before)
-}
-
-/// Returns the narrowest prefix that explains the growth. Only as the last resort is that one of all clients, or the parent of
-/// one that is `held` already.
-fn blame(
-    root: &Node,
-    growth: impl Fn(&Node) -> i64,
-    held: &[Vec<u8>],
-    is_last_resort: bool,
-) -> Option<Vec<u8>> {
-    let mut node = root;
-    loop {
-        let prefix = unescape(&node.name);
-        let is_nameless = prefix.iter().all(|byte| is_separator(*byte));
-        let is_prefix = |part: &&Node| part.kind == Kind::Prefix;
-        // A single key can run away only by its history.
-        let parts = node.children.iter().filter(|part| {
-            is_prefix(part) || is_nameless && part.sizes.history_bytes > part.sizes.live_bytes
-        });
-        let part = parts
-            .max_by_key(|part| growth(part))
-            .filter(|part| growth(part) * BLAME_ONE_IN >= growth(node).max(1));
-        let has_all = root.sizes.keys - node.sizes.keys < OUTSIDE_KEYS_MIN
-            && node.children.iter().any(|part| is_prefix(&part));
-        let is_shared = is_nameless || has_all;
-        let has_moved = |part: &Node| {
-            let is_held =
-                |other: &Node| other.name != part.name && held.contains(&unescape(&other.name));
-            is_last_resort && !is_shared && node.children.iter().any(is_held)
-        };
-        match part {
-            Some(part) if !has_moved(part) => node = part,
-            _ => return (is_last_resort || !is_shared).then_some(prefix),
-        }
-    }
 }

@@ -2,59 +2,63 @@
 use quorate_insight::limits::{Amounts, GUARD_RULE, Resource};
 
 use crate::Stores;
-use crate::guard::share;
+use crate::blame::Culprit;
 use crate::ledger::Ledger;
 use crate::rules::{Rule, Rules};
 
-/// Percentage of the quota by which the history of a held prefix may still grow.
-const HISTORY_PERCENT: u64 = 1;
-/// Most prefixes that the guard holds.
+/// Percentage of the quota by which a held prefix may still grow in history, and in live bytes if its history has run away.
+const MARGIN_PERCENT: u64 = 1;
+/// Most prefixes that the guard holds, beside all keys.
 const HELD_MAX: usize = 64;
 
-/// Gives a further prefix its present size as its limits: all of them if its live bytes have grown, and else that of its history.
-/// Returns `None` if that changes nothing.
-pub(crate) fn with_prefix(
-    mut held: Vec<Rule>,
-    (head, resource): (Vec<u8>, Resource),
+/// Gives a further prefix its present size as its limits. Returns `None` if it is held already.
+pub(crate) fn with_culprit(
+    held: &Rules,
+    culprit: Culprit,
     only_warns: bool,
     stores: Stores<'_>,
 ) -> Option<Ledger> {
-    let ((_, quota_bytes), is_live) = (stores.usage()?, resource == Resource::LiveBytes);
-    let is_as_strict = |rule: &Rule| rule.limits.live_bytes > 0 || !is_live;
-    if held
-        .iter()
-        .any(|rule| head.starts_with(&rule.head) && is_as_strict(rule))
-        || held.len() >= HELD_MAX
-    {
+    let is_full = held.all().len() >= HELD_MAX && !culprit.prefix.is_empty();
+    if is_full || held.find(&culprit.prefix).is_some() {
         return None;
     }
-    held.retain(|rule| !rule.head.starts_with(&head) || rule.limits.live_bytes > 0 && !is_live);
-    let at = held.len();
-    held.push(Rule {
+    let (at, mut rules) = (held.all().len(), held.all().to_vec());
+    rules.push(Rule {
         name: GUARD_RULE.to_owned(),
-        head,
+        head: culprit.prefix,
+        is_key: culprit.is_key,
+        held_for: Some(culprit.cause),
         only_warns,
         ..Rule::default()
     });
-    let mut ledger = Ledger::walk(Rules::of(held), &[], stores);
-    let used = ledger.accounts[at].used;
-    let limits = Amounts {
-        live_bytes: used.live_bytes.max(1) * i64::from(is_live),
-        keys: used.keys.max(1) * i64::from(is_live),
-        history_bytes: used.history_bytes + share(quota_bytes, HISTORY_PERCENT).cast_signed(),
+    let mut ledger = Ledger::walk(Rules::of(rules), &[], stores);
+    let (used, margin) = (
+        ledger.accounts[at].used,
+        stores.usage()?.share(MARGIN_PERCENT).cast_signed(),
+    );
+    let (live_bytes, keys) = match culprit.cause {
+        Resource::HistoryBytes => (used.live_bytes + margin, 0),
+        _ => (used.live_bytes.max(1), used.keys.max(1)),
     };
-    ledger.rules.set_limits(at, limits);
+    let history_bytes = used.history_bytes + margin;
+    ledger.rules.set_limits(
+        at,
+        Amounts {
+            live_bytes,
+            keys,
+            history_bytes,
+        },
+    );
     Some(ledger)
 }
 
-/// Releases the prefixes that are held only for a history of which a compaction has freed half.
-pub(crate) fn without_compacted(held: Ledger, stores: Stores<'_>) -> Ledger {
+/// Releases the prefixes that have lost half of what had run away. Returns `None` if there are none.
+pub(crate) fn without_halved(held: &Ledger, stores: Stores<'_>) -> Option<Ledger> {
     let rules = held.rules.all().iter().zip(&held.accounts);
     let kept = rules.filter(|(rule, account)| {
-        rule.limits.live_bytes > 0 || 2 * account.used.history_bytes > rule.limits.history_bytes
+        rule.held_for
+            .is_some_and(|cause| 2 * account.used.of(cause) > rule.limits.of(cause))
     });
-    match Vec::from_iter(kept.map(|(rule, _)| rule.clone())) {
-        kept if kept.len() == held.accounts.len() => held,
-        kept => Ledger::walk(Rules::of(kept), &[], stores),
-    }
+    let kept = Vec::from_iter(kept.map(|(rule, _)| rule.clone()));
+    (kept.len() < held.accounts.len()).then(|| Ledger::walk(Rules::of(kept), &[], stores))
 }

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_backend::Revision;
-use quorate_core::Quota;
 use quorate_insight::limits::{Amounts, Limited, Resource};
 use quorate_insight::query::prefix_request;
 use quorate_insight::text::escape_start;
@@ -14,7 +13,7 @@ use quorate_mvcc::{EventKind, KeyRange, Reader, RevisionEvents};
 use quorate_proto::etcdserverpb::PutRequest;
 
 use crate::Stores;
-use crate::decision::{KeyRates, Put, Rate, far_from};
+use crate::decision::{Allowance, KeyRates, Put, Rate, far_from};
 use crate::rules::{Rule, Rules};
 use crate::ticket::{Pending, Ticket};
 
@@ -206,32 +205,38 @@ impl Ledger {
             return Ok(());
         };
         let rule = self.rule_of(&self.accounts[place]);
-        let (limits, is_of_guard) = (rule.limits, rule.is_of_guard());
+        let (limits, held_for, reader) = (rule.limits, rule.held_for, &at.stores.handles.reader);
         if rule.only_warns {
             return Ok(());
         }
         // A write leaves the pending ones only after its events are published. So in this order none is missed.
-        let mut used = self.accounts[place].activity.pending.get();
-        while !self.catch_up(at.reader) {}
+        let pending = self.accounts[place].activity.pending.get();
+        while !self.catch_up(reader) {}
         let account = &mut self.accounts[place];
-        used += account.used;
+        let mut used = account.used;
+        used += pending;
         let activity = &mut account.activity;
         if let Some(growth) = far_from(limits, used, put) {
             ticket.add(&activity.pending, growth);
             return Ok(());
         }
         let next = Revision::new(self.revision + 1, 0);
-        let put = Put::new(put, at.reader.key_state(&put.key, next));
-        let is_spared = || match is_of_guard {
-            true => !at.quota.is_nearly_full() && (put.is_new() || put.is_seldom_and_small()),
-            // A file leaves room for one deletion of all keys, and for its undo.
-            false if put.is_new() => used.history_bytes <= limits.history_bytes + limits.live_bytes,
-            false => put.is_seldom_and_small(),
+        let put = Put::new(put, reader.key_state(&put.key, next));
+        let allowance = || match held_for.zip(at.stores.usage()) {
+            Some((cause, usage)) => {
+                put.allowance_of_guard(cause, usage.plus(pending.history_bytes))
+            }
+            None => put.allowance_of_file(limits, used),
         };
         let mut keeps_rates =
             || !(at.is_likely)() || put.take_from(at.now_ms, &mut activity.rate, at.key_rates);
+        let mut passes = || match allowance() {
+            Allowance::Free => true,
+            Allowance::AtRate => keeps_rates(),
+            Allowance::None => false,
+        };
         match put.exceeded(limits, used) {
-            Some(Resource::HistoryBytes) if is_spared() || put.is_small() && keeps_rates() => {}
+            Some(Resource::HistoryBytes) if passes() => {}
             Some(resource) => {
                 activity.refusal = Some((at.now_ms, resource, account.used.of(resource)));
                 return Err(place);
@@ -243,8 +248,11 @@ impl Ledger {
     }
 
     /// Returns the limit that an account has reached, or for which it has just refused a write and not shrunk since.
+    /// One of the guard always has reached one.
     pub(crate) fn reached(&self, account: &Account, now_ms: u64) -> Option<Resource> {
-        let limits = self.rule_of(account).limits;
+        let Rule {
+            limits, held_for, ..
+        } = self.rule_of(account);
         let is_reached =
             |resource: &Resource| (1..=account.used.of(*resource)).contains(&limits.of(*resource));
         let refusal = account.activity.refusal.filter(|(ms, resource, used)| {
@@ -253,6 +261,7 @@ impl Ledger {
         refusal
             .map(|(_, resource, _)| resource)
             .or(Resource::ALL.into_iter().find(is_reached))
+            .or(*held_for)
     }
 
     pub(crate) fn describe(&self, account: &Account, now_ms: u64) -> Limited {
@@ -274,8 +283,7 @@ impl Ledger {
 /// All that a decision needs beside the ledger.
 pub(crate) struct PutContext<'a> {
     pub(crate) now_ms: u64,
-    pub(crate) reader: &'a Reader,
-    pub(crate) quota: &'a Quota,
+    pub(crate) stores: Stores<'a>,
     /// Returns false if the compares of a transaction now lead to its other branch. Its puts then use up no rate.
     pub(crate) is_likely: &'a dyn Fn() -> bool,
     pub(crate) key_rates: &'a mut KeyRates,

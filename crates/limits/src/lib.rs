@@ -9,11 +9,12 @@
 //! | read the rules, and find the one for a key | `rules.rs`, `amounts.rs` |
 //! | count each prefix: by a walk over the index, and then by the events | `ledger.rs` |
 //! | find the puts of a request, and decide about each | `branches.rs`, `decision.rs` |
-//! | find the prefix that has grown most, and give it limits | `guard.rs`, `held.rs` |
+//! | find the prefix that has grown most, and give it limits | `guard.rs`, `blame.rs`, `held.rs` |
 //! | tell the log, `du` and the metrics | `reports.rs` |
 //! | share these between the threads of a member | `limiter.rs` |
 
 mod amounts;
+mod blame;
 mod branches;
 mod decision;
 mod guard;

@@ -7,9 +7,9 @@ use parking_lot::Mutex;
 use quorate_core::Request;
 use quorate_insight::limits::{Amounts, Limited};
 
-use crate::branches::{is_likely, visit_branch};
-use crate::decision::{KeyRates, TINY_BYTES, record_bytes};
-use crate::guard::{Guard, GuardMode, Verdict};
+use crate::branches::{is_likely, put_bytes, visit_branch};
+use crate::decision::{KeyRates, TINY_BYTES};
+use crate::guard::{Guard, GuardMode, RELEASE_PERCENT, Verdict};
 use crate::ledger::{Ledger, PutContext};
 use crate::rules::Rules;
 use crate::ticket::{Pending, Ticket};
@@ -29,8 +29,10 @@ pub struct Limiter {
     mode: GuardMode,
     /// True while a ledger has a rule that refuses writes.
     has_rules: AtomicBool,
-    /// Size in use from which writes wait for the guard; 0 before its first look.
+    /// Size in use of the next look of the guard; 0 before its first.
     due_bytes: AtomicU64,
+    /// Time at which a write last read the size in use. Tiny ones do that only once in a millisecond.
+    told_ms: AtomicU64,
     /// All admitted writes that are not tiny, while the guard enforces.
     pending: Arc<Pending>,
     /// Asks for a call of [`Self::maintain`].
@@ -63,6 +65,7 @@ impl Limiter {
             mode,
             has_rules: AtomicBool::new(false),
             due_bytes: AtomicU64::new(0),
+            told_ms: AtomicU64::new(0),
             pending: Arc::default(),
             wake: Box::new(wake),
             guard: Mutex::default(),
@@ -70,9 +73,9 @@ impl Limiter {
         }
     }
 
-    /// Returns false if it admits all writes, so that it need not be asked.
+    /// Returns false if it need not be told of writes.
     pub fn is_active(&self) -> bool {
-        self.mode == GuardMode::Enforce || self.has_rules.load(Ordering::Relaxed)
+        self.mode != GuardMode::Off || self.has_rules.load(Ordering::Relaxed)
     }
 
     /// Decides about a write, which must pass with each of its branches. A caller for whom `is_permitted` returns false is admitted,
@@ -88,9 +91,7 @@ impl Limiter {
         is_permitted: impl FnOnce() -> bool,
     ) -> Result<Ticket, Denial> {
         let mut ticket = Ticket::default();
-        let must_wait =
-            self.mode == GuardMode::Enforce && !self.passes_guard(stores, request, &mut ticket);
-        if must_wait && may_wait {
+        if self.tell_guard((now_ms, stores), request, &mut ticket) && may_wait {
             return Err(Denial::Undecided);
         }
         if !self.has_rules.load(Ordering::Relaxed) || !is_permitted() {
@@ -105,32 +106,39 @@ impl Limiter {
         Ok(first)
     }
 
-    /// Returns false if the writes under way reach the next look of the guard, and this one is not tiny.
-    fn passes_guard(&self, stores: Stores<'_>, request: &Request, ticket: &mut Ticket) -> bool {
-        let (due_bytes, mut live_bytes) = (self.due_bytes.load(Ordering::Acquire), 0);
-        let Some((used_bytes, _)) = stores.usage() else {
-            return true;
-        };
-        for succeeds in [true, false] {
-            let _: Result<(), ()> = visit_branch(request, succeeds, |put| {
-                live_bytes += record_bytes(put);
-                Ok(())
-            });
+    /// Wakes the guard if the writes under way reach its next look. Returns true if this one must wait for that.
+    fn tell_guard(
+        &self,
+        (now_ms, stores): (u64, Stores<'_>),
+        request: &Request,
+        ticket: &mut Ticket,
+    ) -> bool {
+        let live_bytes = put_bytes(request);
+        let is_tiny = live_bytes <= TINY_BYTES;
+        if self.mode == GuardMode::Off || is_tiny && self.told_ms.load(Ordering::Relaxed) == now_ms
+        {
+            return false;
         }
-        let is_due = used_bytes + self.pending.get().live_bytes.unsigned_abs() >= due_bytes;
+        self.told_ms.store(now_ms, Ordering::Relaxed);
+        let Some(usage) = stores.usage() else {
+            return false;
+        };
+        let expected = usage.plus(self.pending.get().live_bytes);
+        let is_due = expected.bytes >= self.due_bytes.load(Ordering::Acquire);
         if is_due {
             (self.wake)();
         }
-        if live_bytes > TINY_BYTES {
-            ticket.add(
-                &self.pending,
-                Amounts {
-                    live_bytes,
-                    ..Amounts::default()
-                },
-            );
+        if is_tiny || self.mode != GuardMode::Enforce {
+            return false;
         }
-        !is_due || live_bytes <= TINY_BYTES
+        ticket.add(
+            &self.pending,
+            Amounts {
+                live_bytes,
+                ..Amounts::default()
+            },
+        );
+        is_due && expected.has_reached(RELEASE_PERCENT)
     }
 
     /// Counts the prefixes of other rules, and then uses them.
@@ -154,13 +162,14 @@ impl Limiter {
     /// Brings the counts up to date, and lets the guard look. It may walk the index. Call it often while the store changes.
     pub fn maintain(&self, now_ms: u64, stores: Stores<'_>) -> Vec<Notice> {
         let mut guard = self.guard.lock();
-        let mut notices = Vec::from_iter(self.run_guard(&mut guard, stores));
         if let Some(ledger) = self.recount(FILE, stores) {
             self.install(FILE, ledger);
         }
         if let Some(ledger) = self.recount(HELD, stores) {
-            self.install(HELD, held::without_compacted(ledger, stores));
+            let fewer = held::without_halved(&ledger, stores).inspect(|_| guard.note_release());
+            self.install(HELD, fewer.unwrap_or(ledger));
         }
+        let mut notices = Vec::from_iter(self.run_guard(&mut guard, stores));
         let mut state = self.state.lock();
         notices.extend(state.held.take_notices(now_ms));
         notices.extend(state.file.take_notices(now_ms));
@@ -168,16 +177,16 @@ impl Limiter {
     }
 
     fn run_guard(&self, guard: &mut Guard, stores: Stores<'_>) -> Option<Notice> {
-        let (used_bytes, quota_bytes) = stores.usage().filter(|_| self.mode != GuardMode::Off)?;
-        let rules = self.state.lock().held.rules.all().to_vec();
-        let prefixes = Vec::from_iter(rules.iter().map(|rule| rule.head.clone()));
-        let verdict = guard.examine(&stores.handles.reader, used_bytes, quota_bytes, &prefixes);
-        let (ledger, notice) = match verdict {
+        let usage = stores.usage().filter(|_| self.mode != GuardMode::Off)?;
+        let (ledger, notice) = match guard.examine(&stores.handles.reader, usage, self.mode) {
             Verdict::Wait => (None, None),
-            Verdict::Hold(prefix, resource) => {
-                let only_warns = self.mode != GuardMode::Enforce;
+            Verdict::Hold(culprit) => {
+                let (rules, only_warns) = (
+                    self.state.lock().held.rules.clone(),
+                    self.mode != GuardMode::Enforce,
+                );
                 (
-                    held::with_prefix(rules, (prefix, resource), only_warns, stores),
+                    held::with_culprit(&rules, culprit, only_warns, stores),
                     None,
                 )
             }
@@ -188,7 +197,7 @@ impl Limiter {
             self.install(HELD, ledger);
         }
         self.due_bytes
-            .store(guard.due_bytes(quota_bytes), Ordering::Release);
+            .store(guard.due_bytes(usage), Ordering::Release);
         notice
     }
 
@@ -236,8 +245,7 @@ impl State {
         let (mut ticket, reader) = (Ticket::default(), &stores.handles.reader);
         let mut context = PutContext {
             now_ms,
-            reader,
-            quota: &stores.handles.quota,
+            stores,
             is_likely: &|| is_likely(request, succeeds, reader),
             key_rates: &mut self.key_rates,
         };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_insight::limits::{Amounts, Limited, Resource};
 
-use crate::ledger::{Account, Ledger};
+use crate::ledger::Ledger;
 
 /// Least time between two notices about one prefix in milliseconds, and the most notices of one round.
 const NOTICE_INTERVAL_MS: u64 = 600_000;
@@ -17,7 +17,7 @@ const ROWS_MAX: usize = 200;
 pub enum Notice {
     /// A prefix is at a limit, or the guard has named it.
     Reached(Limited),
-    /// The database is near its quota, and no prefix has grown more than the others.
+    /// The database is near its quota, and no prefix has grown more than the others so far.
     NoCulprit,
     /// It has room again.
     Released,
@@ -41,11 +41,6 @@ pub struct RuleFigures {
 }
 
 impl Ledger {
-    /// Returns true if a prefix is at a limit, or the guard has named it.
-    fn needs_attention(&self, account: &Account, now_ms: u64) -> bool {
-        self.rule_of(account).is_of_guard() || self.reached(account, now_ms).is_some()
-    }
-
     /// Returns the prefixes that overlap a prefix, the fullest first. The shared account of a rule is left out while it is empty.
     pub(crate) fn rows(&self, now_ms: u64, prefix: &[u8]) -> Vec<Limited> {
         let mut accounts = Vec::from_iter(self.accounts.iter().filter(|account| {
@@ -74,11 +69,11 @@ impl Ledger {
             let Some(own) = all.get_mut(&rule.name) else {
                 continue;
             };
-            if !rule.is_of_guard() {
+            if rule.held_for.is_none() {
                 let most = |resource| own.used.of(resource).max(account.used.of(resource));
                 (own.used, own.limits) = (Amounts::from(Resource::ALL.map(most)), rule.limits);
             }
-            if self.needs_attention(account, now_ms) {
+            if self.reached(account, now_ms).is_some() {
                 own.reached += 1;
                 own.prefix
                     .get_or_insert_with(|| self.describe(account, now_ms).prefix);
@@ -86,7 +81,7 @@ impl Ledger {
         }
     }
 
-    /// Returns notices about a few prefixes that need attention, and that the log has not named lately.
+    /// Returns notices about a few prefixes that are at a limit, and that the log has not named lately.
     pub(crate) fn take_notices(&mut self, now_ms: u64) -> Vec<Notice> {
         let mut notices = Vec::new();
         for at in 0..self.accounts.len() {
@@ -94,7 +89,7 @@ impl Ledger {
             let logged_ms = account.activity.logged_ms;
             if logged_ms.is_none_or(|ms| now_ms >= ms + NOTICE_INTERVAL_MS)
                 && notices.len() < NOTICES_MAX
-                && self.needs_attention(account, now_ms)
+                && self.reached(account, now_ms).is_some()
             {
                 notices.push(Notice::Reached(self.describe(account, now_ms)));
                 self.accounts[at].activity.logged_ms = Some(now_ms);

@@ -2,7 +2,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_insight::limits::{Amounts, GUARD_RULE};
+use quorate_insight::limits::{Amounts, GUARD_RULE, Resource};
 use quorate_insight::text::unescape;
 
 use crate::amounts;
@@ -24,6 +24,10 @@ pub(crate) struct Rule {
     /// 0 stands for no limit.
     pub(crate) limits: Amounts,
     pub(crate) only_warns: bool,
+    /// For a rule of the guard, what has run away.
+    pub(crate) held_for: Option<Resource>,
+    /// True if it is only for the key `head`.
+    pub(crate) is_key: bool,
 }
 
 /// Rules with different prefixes.
@@ -115,10 +119,6 @@ impl Rule {
         Some(key.len() - rest.len())
     }
 
-    pub(crate) fn is_of_guard(&self) -> bool {
-        self.name == GUARD_RULE
-    }
-
     /// Returns the length of its prefix without the `*`.
     fn len(&self) -> usize {
         self.head.len() + self.tails.iter().map(Vec::len).sum::<usize>()
@@ -179,10 +179,10 @@ impl Rules {
 
     /// Returns the place of the longest rule for a key, and the length of the prefix that it matches. One without a `*` wins a tie.
     pub(crate) fn find(&self, key: &[u8]) -> Option<(usize, usize)> {
-        let plain = self
-            .lengths
-            .iter()
-            .find_map(|len| Some((*self.plain.get(key.get(..*len)?)?, *len)));
+        let plain = self.lengths.iter().find_map(|len| {
+            let at = *self.plain.get(key.get(..*len)?)?;
+            (*len == key.len() || !self.all[at].is_key).then_some((at, *len))
+        });
         let starred = self
             .starred
             .iter()

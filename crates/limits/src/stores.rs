@@ -1,6 +1,8 @@
 //! The stores of a member, as the limits read them.
 use quorate_core::{CurrentStores, StoreHandles};
 
+use crate::guard::Usage;
+
 /// The current stores of a member.
 #[derive(Clone, Copy)]
 pub struct Stores<'a> {
@@ -27,9 +29,11 @@ impl Stores<'_> {
         )
     }
 
-    /// Returns the bytes in use and the quota, if there is one.
-    pub(crate) fn usage(self) -> Option<(u64, u64)> {
-        let quota_bytes = self.handles.quota.limit_bytes()?.unsigned_abs();
-        Some((self.handles.backend.sizes().in_use_bytes, quota_bytes))
+    /// Returns `None` if there is no quota.
+    pub(crate) fn usage(self) -> Option<Usage> {
+        Some(Usage {
+            quota_bytes: self.handles.quota.limit_bytes()?.unsigned_abs(),
+            bytes: self.handles.backend.sizes().in_use_bytes,
+        })
     }
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use quorate_backend::Revision;
 
-use crate::index::{Versions, WalkProgress};
+use crate::index::WalkProgress;
 use crate::record::key_parts_len;
 use crate::{Error, KeyRange, Reader};
 
@@ -56,20 +56,6 @@ impl Reader {
         self.shared.finished_compaction.load(Ordering::Acquire)
     }
 
-    /// Visits all keys in order, each with the revision that has created it, the size of its current version, and that of its
-    /// history. The first two are 0 for a deleted key. It reads only the index.
-    #[doc(hidden)]
-    pub fn visit_keys(&self, mut visitor: impl FnMut(&[u8], i64, i64, i64)) {
-        let first = Bytes::from_static(&[0]);
-        let (all, now) = (KeyRange::from_wire(&first, &first), self.current_revision());
-        self.visit_sizes_with(&all, 0, now, |key, sizes, versions| {
-            let created = versions
-                .at(now)
-                .map_or(0, |version| version.create_revision);
-            visitor(key, created, sizes.live, sizes.stored - sizes.live);
-        });
-    }
-
     /// Returns the deleted keys among the next few of a range, each with the revision of its deletion, and the rest of the range.
     #[doc(hidden)]
     pub fn deleted_keys(&self, range: &KeyRange) -> (Vec<(Vec<u8>, i64)>, Option<KeyRange>) {
@@ -100,16 +86,6 @@ impl Reader {
         now: i64,
         mut visitor: impl FnMut(&[u8], KeySizes),
     ) {
-        self.visit_sizes_with(range, before, now, |key, sizes, _| visitor(key, sizes));
-    }
-
-    fn visit_sizes_with(
-        &self,
-        range: &KeyRange,
-        before: i64,
-        now: i64,
-        mut visitor: impl FnMut(&[u8], KeySizes, &Versions),
-    ) {
         let (shared, mut rest, mut whole_key) = (&self.shared, range.clone(), Vec::new());
         loop {
             let index = shared.index.read();
@@ -134,7 +110,7 @@ impl Reader {
                     whole_key.clear();
                     whole_key.extend_from_slice(key.0);
                     whole_key.extend_from_slice(key.1);
-                    visitor(&whole_key, sizes, versions);
+                    visitor(&whole_key, sizes);
                 });
             drop(index);
             match progress {

@@ -192,9 +192,9 @@ fn log(notice: &Notice) {
                 "a prefix is at its limit"
             );
         }
-        Notice::NoCulprit => tracing::warn!(
-            "the database is near its quota, and no prefix has grown much more than the others"
-        ),
+        Notice::NoCulprit => {
+            tracing::warn!("the database is near its quota, and no prefix stands out so far")
+        }
         Notice::Released => tracing::info!("the database is no longer near its quota"),
     }
 }

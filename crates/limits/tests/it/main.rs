@@ -6,6 +6,7 @@ mod rules;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_backend::Backend;
 use quorate_core::{Applier, ApplySettings, Quota, Request, StoreHandles};
@@ -20,6 +21,7 @@ struct Member {
     applier: Applier,
     handles: StoreHandles,
     limiter: Limiter,
+    is_woken: Arc<AtomicBool>,
     now_ms: u64,
 }
 
@@ -50,7 +52,7 @@ impl Member {
             applier.stores().kv.reader(),
             Quota::new(backend.clone(), QUOTA_BYTES),
         );
-        let member = Self {
+        let mut member = Self {
             applier,
             handles: StoreHandles {
                 reader,
@@ -58,10 +60,19 @@ impl Member {
                 quota,
             },
             limiter: Limiter::new(mode, || {}),
+            is_woken: Arc::default(),
             now_ms: 0,
         };
+        member.restart(mode);
         member.set_rules(rules);
         member
+    }
+
+    /// Replaces the limiter with one that has no rules.
+    fn restart(&mut self, mode: GuardMode) {
+        let is_woken = self.is_woken.clone();
+        self.limiter = Limiter::new(mode, move || is_woken.store(true, Ordering::Relaxed));
+        self.maintain();
     }
 
     fn set_rules(&self, rules: &[&str]) {
@@ -97,10 +108,13 @@ impl Member {
 
     /// Admits and applies a request. Returns the text of a refusal.
     fn write(&mut self, request: &Request) -> Result<(), String> {
-        let admitted = self.admit(request).or_else(|_| {
+        let mut admitted = self.admit(request);
+        if self.is_woken.swap(false, Ordering::Relaxed) {
             self.maintain();
-            self.admit(request)
-        });
+        }
+        if matches!(admitted, Err(Denial::Undecided)) {
+            admitted = self.admit(request);
+        }
         let _ticket = admitted.map_err(|denial| format!("{denial:?}"))?;
         self.applier
             .apply_request(request)
@@ -125,7 +139,11 @@ impl Member {
     }
 
     fn compact(&mut self) {
-        let revision = self.handles.reader.current_revision();
+        self.compact_at(self.handles.reader.current_revision());
+    }
+
+    fn compact_at(&mut self, revision: i64) {
+        self.maintain();
         self.write(&Request::Compaction(pb::CompactionRequest {
             revision,
             physical: true,

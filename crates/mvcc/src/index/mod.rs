@@ -11,4 +11,3 @@ mod versions;
 pub(crate) use key_index::{KeyIndex, RestoredRow, WalkProgress};
 pub(crate) use oldest_keys::OldestKey;
 pub(crate) use packed_keys::KeyParts;
-pub(crate) use versions::Versions;

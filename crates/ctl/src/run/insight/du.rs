@@ -125,10 +125,15 @@ fn limit_table(rows: &[Limited], limit: usize) -> String {
             (true, false) => "warning",
             (false, _) => "ok",
         };
+        let prefix = if row.prefix.is_empty() {
+            "(all keys)"
+        } else {
+            &row.prefix
+        };
         let usage = [Resource::Keys, Resource::LiveBytes, Resource::HistoryBytes].map(usage);
         usage
             .into_iter()
-            .chain([state.to_owned(), row.rule.clone(), row.prefix.clone()])
+            .chain([state.to_owned(), row.rule.clone(), prefix.to_owned()])
             .collect()
     };
     let heads = ["KEYS", "LIVE", "HISTORY", "STATE", "RULE", "LIMITED PREFIX"];

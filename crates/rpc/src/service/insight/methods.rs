@@ -10,7 +10,6 @@ use prost::Message as _;
 use quorate_auth::Operation;
 use quorate_core::{DatedMark, MemberStatus, TimeMark};
 use quorate_frontend::{Call, Code, InsightMethod, Message, Status, UnaryResponse};
-use quorate_insight::limits::GUARD_RULE;
 use quorate_insight::query::prefix_request;
 use quorate_insight::service::{
     ACTIVITY_TOPIC, ActivityRequest, Backups, Binary, History, HistoryRequest, MemberActivity,
@@ -361,8 +360,7 @@ pub(super) fn own_activity(
             own.status = Binary(status_of(context).encode_to_vec());
             own.metrics = select_metrics(&context.registry.render());
             own.limits = limits::report(context, &[]);
-            own.limits
-                .retain(|row| row.reached.is_some() || row.rule == GUARD_RULE);
+            own.limits.retain(|row| row.reached.is_some());
             let day = insight.day.lock();
             let latencies = day.earlier_metrics().split_inclusive('\n');
             let latencies =

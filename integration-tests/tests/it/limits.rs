@@ -178,7 +178,7 @@ fn file_limits_each_route_and_is_read_again() {
         .send(&endpoint);
     assert_eq!(gateway.unwrap().status, 429);
     let edit = post(&endpoint, "put", "", &json!({"key": "/a/x"}));
-    assert_has(&edit, &[" 429 ", "its limit is 50"]);
+    assert_has(&edit, &[r#"{"error":"#, "its limit is 50"]);
     let v2 = |request: &str, bytes| {
         Request::new(format!("{request}?value={}", "x".repeat(bytes)))
             .send(&endpoint)

@@ -91,6 +91,7 @@ mod visible_revisions;
 mod compare;
 mod inspect;
 mod interval_set;
+mod lineage;
 mod pinned_read;
 mod put_guard;
 mod queue_range;
@@ -128,6 +129,8 @@ pub use hash::{CompactionHash, HashKv};
 #[doc(hidden)]
 pub use inspect::{KeyChange, KeySizes, KeyState};
 pub use key_range::KeyRange;
+#[doc(hidden)]
+pub use lineage::can_follow;
 pub use options::Options;
 pub use pinned_read::PinnedRead;
 #[doc(hidden)]

@@ -6,12 +6,12 @@
 //! | the log is too short for the revision | a restore from a snapshot, which begins a new log |
 //! | the source has a revision that the copy has compacted | a restore that has lost a compaction, after which no hashes can be compared |
 //! | the newest key of the copy differs | a source that has gone on from an older state |
-//! | a key of a snapshot that was created before the copy's revision differs | the same, once the source has compacted that revision |
+//! | a key of a snapshot that cannot follow from that of the copy | the same, once the source has compacted that revision |
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_backend::{Revision, Table};
 use quorate_core::check_image;
-use quorate_mvcc::Reader;
+use quorate_mvcc::{Reader, can_follow};
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::mvccpb::KeyValue;
@@ -101,52 +101,50 @@ pub fn judge(image: &ImageReader, origin: Origin, copy: &Reader) -> Result<Verdi
     let finished = compact_revision(image, FINISHED_COMPACTION)?;
     if let Err(reason) = origin.check_leads_to(place) {
         return Ok(Verdict::Differs(reason));
-    } else if place.revision < own
-        || finished < copy.compact_revision()
-        || finished < own && own < scheduled
-    {
+    }
+    let is_behind = place.revision < own || finished < copy.compact_revision();
+    let is_compacting = finished < own && own < scheduled;
+    if is_behind || is_compacting {
         return Err(Error::Early);
     }
     let mut unseen = newest_key(copy)?.filter(|_| finished < own);
     for row in image.rows(Table::Key.name().as_bytes()) {
         let (key, record) = row?;
-        let Some((revision, false)) = Revision::from_table_key(&key) else {
+        let Some((_, false)) = Revision::from_table_key(&key) else {
             continue;
         };
         let kv = KeyValue::decode(record)?;
-        if revision.main > own {
-            let request = RangeRequest {
-                key: kv.key.clone(),
-                keys_only: true,
-                ..RangeRequest::default()
-            };
-            let is_same = |old: KeyValue| {
-                old.create_revision == kv.create_revision && old.version < kv.version
-            };
-            if (1..=own).contains(&kv.create_revision)
-                && !first_key(copy, &request)?.is_some_and(is_same)
-            {
-                return Ok(Verdict::Differs(other_data(kv.create_revision)));
-            }
-            continue;
-        }
         unseen.take_if(|newest| *newest == kv);
-        // A row that has outlasted a compaction was current at each revision up to that.
-        let request = RangeRequest {
-            key: kv.key.clone(),
-            revision: finished.min(own),
-            ..RangeRequest::default()
-        };
-        if revision.main <= finished
-            && !kv.key.is_empty()
-            && first_key(copy, &request)?.as_ref() != Some(&kv)
-        {
-            return Ok(Verdict::Differs(other_data(revision.main)));
+        if !agrees(&kv, finished, copy)? {
+            return Ok(Verdict::Differs(other_data(kv.mod_revision.min(own))));
         }
     }
     Ok(unseen.map_or(Verdict::Continues, |kv| {
         Verdict::Differs(other_data(kv.mod_revision))
     }))
+}
+
+/// Returns false if a row of a snapshot that is compacted at `compacted` contradicts the copy.
+fn agrees(kv: &KeyValue, compacted: i64, copy: &Reader) -> Result<bool, Error> {
+    let own = copy.current_revision();
+    let revision = match kv.mod_revision {
+        _ if kv.key.is_empty() || kv.create_revision > own => return Ok(true),
+        written if written > own => own,
+        // A row that has outlasted a compaction was current at each revision up to that.
+        written if written <= compacted => compacted.min(own),
+        _ => return Ok(true),
+    };
+    let request = RangeRequest {
+        key: kv.key.clone(),
+        revision,
+        keys_only: kv.mod_revision > own,
+        ..RangeRequest::default()
+    };
+    Ok(can_follow(
+        first_key(copy, &request)?.as_ref(),
+        revision,
+        kv,
+    ))
 }
 
 pub(crate) fn other_data(revision: i64) -> String {

@@ -1,4 +1,6 @@
 //! Random requests of the source's clients.
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use quorate_core::Request;
 use quorate_proto::authpb::{Permission, UserAddOptions};
@@ -49,12 +51,18 @@ pub(super) fn draw(random: &mut Random, revision: i64) -> Request {
     }
 }
 
+/// Returns a transaction without the second put of a key, for which the API would refuse it.
 fn txn(operations: impl IntoIterator<Item = Operation>) -> Request {
+    let mut keys = BTreeSet::new();
+    let is_first = |operation: &Operation| match operation {
+        Operation::RequestPut(put) => keys.insert(put.key.clone()),
+        _ => true,
+    };
     let wrap = |request| pb::RequestOp {
         request: Some(request),
     };
     Request::Txn(pb::TxnRequest {
-        success: operations.into_iter().map(wrap).collect(),
+        success: operations.into_iter().filter(is_first).map(wrap).collect(),
         ..Default::default()
     })
 }

@@ -1,0 +1,48 @@
+//! Tells whether two states of a key can be of one history.
+use quorate_proto::mvccpb::KeyValue;
+
+/// Returns true if a key that was `old` at a revision, or did not exist, can be `later` at that revision or a later one.
+#[doc(hidden)]
+#[must_use]
+pub fn can_follow(old: Option<&KeyValue>, revision: i64, later: &KeyValue) -> bool {
+    if later.mod_revision <= revision {
+        return old == Some(later);
+    }
+    // Each revision puts a key at most once.
+    let puts = 1..=later.mod_revision.saturating_sub(revision);
+    later.create_revision > revision
+        || old.is_some_and(|old| {
+            old.create_revision == later.create_revision
+                && puts.contains(&later.version.saturating_sub(old.version))
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_follows_only_by_puts_that_fit_between_the_revisions() {
+        let kv = |(create_revision, mod_revision, version)| KeyValue {
+            create_revision,
+            mod_revision,
+            version,
+            ..KeyValue::default()
+        };
+        for (old, later, follows) in [
+            (Some((2, 5, 3)), (2, 5, 3), true),
+            (Some((2, 5, 3)), (2, 6, 4), false),
+            (None, (2, 5, 3), false),
+            (None, (2, 11, 3), false),
+            (None, (11, 11, 1), true),
+            (Some((2, 5, 3)), (11, 12, 2), true),
+            (Some((2, 5, 3)), (2, 12, 5), true),
+            (Some((2, 5, 3)), (2, 12, 6), false),
+            (Some((2, 5, 3)), (2, 12, 3), false),
+            (Some((2, 5, 3)), (3, 12, 4), false),
+        ] {
+            let found = can_follow(old.map(kv).as_ref(), 10, &kv(later));
+            assert_eq!(found, follows, "{old:?} {later:?}");
+        }
+    }
+}

@@ -41,20 +41,26 @@ pub(super) async fn find<'a>(
         return Ok(Pages::new(s, origin, prefix, revision));
     }
     let location = location.ok_or_else(|| needs_archive(target))?;
-    let replay = Box::new(replay(s, target, now, *location).await?);
+    let (replay, is_of_shadow) = replay(s, target, now, *location).await?;
     let revision = replay.revision();
-    Ok(Pages::new(s, Origin::Archive(replay), prefix, revision))
+    Ok(Pages::new(
+        s,
+        Origin::Archive(replay, is_of_shadow),
+        prefix,
+        revision,
+    ))
 }
 
-/// Builds the state of a moment from the archive. `now` is a current header of the cluster.
+/// Builds the state of a moment from the archive. `now` is a current header of the cluster. Also returns true if the
+/// timeline was not named, and is that of a shadow.
 pub(super) async fn replay(
     s: &Connected,
     target: Target,
     now: ResponseHeader,
     location: Location,
-) -> Outcome<Replay> {
+) -> Outcome<(Box<Replay>, bool)> {
     let (text, temp) = (TextOutput::of(&s.flags), temp_dir(&std::env::temp_dir())?);
-    let dir = temp.path().to_owned();
+    let (dir, is_named) = (temp.path().to_owned(), s.flags.is_given("timeline"));
     // The file of the replay needs no name once it is built.
     let build = move |opened: &Opened| {
         let plan = opened.plan(target, Some(now.cluster_id))?;
@@ -65,9 +71,20 @@ pub(super) async fn replay(
         }
         let (id, cluster_id) = (plan.history.timeline.id, plan.history.timeline.cluster_id);
         text.line(&format!("Reading timeline {id} of cluster {cluster_id:x}"));
-        opened.replay(&plan, &dir)
+        let is_of_shadow = !is_named && cluster_id != now.cluster_id;
+        if is_of_shadow && plan.revision > now.revision {
+            return Err(other_history());
+        }
+        Ok((Box::new(opened.replay(&plan, &dir)?), is_of_shadow))
     };
     location.read(build).await
+}
+
+pub(super) fn other_history() -> Failure {
+    Failure::error(
+        "the shadow has archived another history than the cluster has now, which was probably restored; nothing was changed; \
+         to use that timeline all the same, name it with --timeline",
+    )
 }
 
 /// Fails if a time lies after the end of the archive, unless the cluster has not changed since.

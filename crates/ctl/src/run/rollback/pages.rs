@@ -5,10 +5,11 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use quorate_archive::{Replay, Target};
 use quorate_client::{CallError, RetryPolicy};
-use quorate_core::quorate_mvcc::Reader;
+use quorate_core::quorate_mvcc::{Reader, can_follow};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::mvccpb::KeyValue;
 
+use super::old_state::other_history;
 use super::report::TextOutput;
 use super::{header, old_state};
 use crate::failure::{Failure, Outcome};
@@ -26,7 +27,8 @@ pub(super) enum Origin {
     Current,
     /// The history of the cluster, and the archive that takes over after a compaction.
     History(Option<Box<Location>>),
-    Archive(Box<Replay>),
+    /// The archive, and true if its timeline is only said to be the history of the cluster, by a shadow.
+    Archive(Box<Replay>, bool),
     Snapshot(Reader),
 }
 
@@ -44,7 +46,7 @@ impl Origin {
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Current | Self::History(_) => "cluster",
-            Self::Archive(_) => "archive",
+            Self::Archive(..) => "archive",
             Self::Snapshot(_) => "snapshot",
         }
     }
@@ -52,7 +54,7 @@ impl Origin {
     pub(super) fn description(&self) -> &'static str {
         match self {
             Self::Current | Self::History(_) => "the history of the cluster",
-            Self::Archive(_) => "the archive",
+            Self::Archive(..) => "the archive",
             Self::Snapshot(_) => "the snapshot",
         }
     }
@@ -79,6 +81,16 @@ impl<'a> Pages<'a> {
         self.request.revision
     }
 
+    /// Fails if a key of the cluster proves that these are of another history. A shadow that was down does not know of a restore.
+    pub(super) fn check_leads_to(&self, own: Option<&KeyValue>, now: Option<&KeyValue>) -> Outcome {
+        match (&self.origin, now) {
+            (Origin::Archive(_, true), Some(now)) if !can_follow(own, self.revision(), now) => {
+                Err(other_history())
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the next key, without taking it.
     pub(super) async fn peek(&mut self) -> Outcome<Option<Bytes>> {
         if self.page.is_empty() && self.has_more {
@@ -100,7 +112,7 @@ impl<'a> Pages<'a> {
         loop {
             let response = match &self.origin {
                 Origin::Current | Origin::History(_) => range(self.s, &self.request).await,
-                Origin::Archive(replay) => {
+                Origin::Archive(replay, _) => {
                     return read_local(&replay.stores().kv.reader(), &self.request);
                 }
                 Origin::Snapshot(reader) => return read_local(reader, &self.request),
@@ -136,8 +148,9 @@ impl<'a> Pages<'a> {
         })?;
         TextOutput::of(&self.s.flags).line(&format!("Going on from the archive: {cause}"));
         let now = header(self.s, &self.prefix).await?;
-        let replay = old_state::replay(self.s, Target::Revision(revision), now, *location).await?;
-        self.origin = Origin::Archive(Box::new(replay));
+        let (replay, is_of_shadow) =
+            old_state::replay(self.s, Target::Revision(revision), now, *location).await?;
+        self.origin = Origin::Archive(replay, is_of_shadow);
         Ok(())
     }
 }

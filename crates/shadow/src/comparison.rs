@@ -3,7 +3,8 @@
 //! The source is asked for its newest revision. For one that it has compacted, it would respond with the hash from that compaction,
 //! which can differ for the same data.
 //!
-//! Hashes count as different when two comparisons in a row say so. That of etcd can be off while a compaction removes its last keys.
+//! Hashes count as different when two comparisons in a row say so. While etcd compacts a store without live keys, its hash
+//! changes from one moment to the next, and that does not count.
 use quorate_mvcc::{HashKv, Reader};
 use quorate_proto::etcdserverpb::HashKvResponse;
 
@@ -17,7 +18,8 @@ pub(crate) struct Comparison {
     pub(crate) pace: Pace,
     interval_ms: u64,
     step: Step,
-    has_differed: bool,
+    /// The hash of the source at the last comparison, if that has differed.
+    differed: Option<HashKv>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +46,7 @@ impl Comparison {
             pace: Pace::due_at(due_ms),
             interval_ms,
             step: Step::Idle,
-            has_differed: false,
+            differed: None,
         }
     }
 
@@ -108,12 +110,13 @@ impl Comparison {
         let place = |hash: &HashKv| (hash.hash_revision, hash.compact_revision.max(1));
         let own = own.filter(|own| place(own) == place(&theirs));
         if own.is_some_and(|own| own.hash == theirs.hash) {
-            (self.step, self.has_differed) = (Step::Idle, false);
+            (self.step, self.differed) = (Step::Idle, None);
             self.pace.finish(now_ms, self.interval_ms);
             return Some(Outcome::Equal(theirs.hash_revision));
         }
         self.abort(now_ms);
-        let is_confirmed = own.is_some() && std::mem::replace(&mut self.has_differed, true);
+        let earlier = own.and_then(|_| self.differed.replace(theirs))?;
+        let is_confirmed = earlier.hash == theirs.hash || place(&earlier) != place(&theirs);
         is_confirmed.then_some(Outcome::Different(theirs.hash_revision))
     }
 
@@ -140,6 +143,28 @@ mod tests {
             comparison.step = Step::Hashing(hash(theirs));
             let outcome = comparison.handle_own(0, Some(hash(own)));
             assert_eq!(outcome, counts.then_some(Outcome::Equal(9)));
+        }
+    }
+
+    #[test]
+    fn hashes_differ_only_if_that_of_the_source_is_steady() {
+        let hash = |hash, revision| HashKv {
+            hash,
+            compact_revision: 4,
+            hash_revision: revision,
+            revision,
+        };
+        for (last, revision) in [(3, 9), (4, 10)] {
+            let mut comparison = Comparison::new(0, 1_000);
+            let mut compare = |theirs, revision| {
+                comparison.step = Step::Hashing(hash(theirs, revision));
+                comparison.handle_own(0, Some(hash(7, revision)))
+            };
+            assert_eq!(
+                [1, 2, 3].map(|theirs| compare(theirs, 9)),
+                [None, None, None]
+            );
+            assert_eq!(compare(last, revision), Some(Outcome::Different(revision)));
         }
     }
 

@@ -21,9 +21,19 @@ pub(super) struct Planned {
     first_poll: u64,
     /// Revision of the source at that poll.
     revision: Option<i64>,
-    /// Time at which the copy had reached it.
-    reached_ms: Option<u64>,
-    last_poll: Option<u64>,
+    step: Step,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    /// The copy has yet to reach the first poll.
+    Reaching,
+    /// It has at this time. Nothing more is asked of a source that does not stay at rest.
+    Resting(u64),
+    /// Hashes, leases and accounts are compared from this time on.
+    Comparing(u64),
+    /// They were equal, and the copy has yet to reach this poll.
+    Confirming(u64),
 }
 
 impl Follower {
@@ -37,8 +47,7 @@ impl Follower {
         self.promotion = Some(Promoting::Planned(Planned {
             first_poll,
             revision: None,
-            reached_ms: None,
-            last_poll: None,
+            step: Step::Reaching,
         }));
         if self.progress().is_cut_off {
             let reason = self.reason().to_owned();
@@ -90,24 +99,23 @@ impl Follower {
         }));
     }
 
+    /// Takes the next step, if it can. Returns true after the last one.
     fn prove(&mut self, planned: &mut Planned) -> bool {
-        if self.polls.reached.number < planned.first_poll {
-            return false;
-        }
-        if planned.reached_ms.is_none() {
-            self.leases.doubt_all();
-        }
-        let since_ms = *planned.reached_ms.get_or_insert(self.now.ms);
-        let is_equal = self.maintenance.demand_since(since_ms)
-            && self.leases.is_reconciled()
-            && self.local == Local::Idle;
-        if is_equal && self.now.ms >= since_ms + REST_MS && planned.last_poll.is_none() {
-            planned.last_poll = Some(self.polls.sent + 1);
-            self.polls.hurry();
-        }
-        is_equal
-            && planned
-                .last_poll
-                .is_some_and(|last| self.polls.reached.number >= last)
+        let (now_ms, reached) = (self.now.ms, self.polls.reached.number);
+        let is_settled = self.leases.is_reconciled() && self.local == Local::Idle;
+        planned.step = match planned.step {
+            Step::Reaching if reached >= planned.first_poll => Step::Resting(now_ms),
+            Step::Resting(since_ms) if now_ms >= since_ms + REST_MS => {
+                self.leases.doubt_all();
+                Step::Comparing(now_ms)
+            }
+            Step::Comparing(since_ms) if self.maintenance.demand_since(since_ms) && is_settled => {
+                self.polls.hurry();
+                Step::Confirming(self.polls.sent + 1)
+            }
+            Step::Confirming(poll) => return is_settled && reached >= poll,
+            step => step,
+        };
+        false
     }
 }

@@ -28,6 +28,8 @@ pub struct Options {
     pub compare_interval_ms: Option<u64>,
     /// True if the shadow has a user for the source.
     pub logs_in: bool,
+    /// Least TTL that the copy grants, in seconds.
+    pub min_ttl_s: i64,
 }
 
 /// State of a shadow, as an operator sees it.
@@ -222,7 +224,7 @@ impl Follower {
             Reply::IsCompacted(is_compacted) => self.handle_compacted(is_compacted),
             Reply::Lease(id, ttl_s) => {
                 // No request changes the TTL of a lease with keys.
-                if !self.leases.handle_ttl(id, ttl_s) {
+                if !self.leases.handle_ttl(id, ttl_s, self.options.min_ttl_s) {
                     self.fall_behind(format!("the source has another TTL for the lease {id:x}"));
                 }
             }

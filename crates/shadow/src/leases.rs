@@ -71,6 +71,11 @@ impl Leases {
         is_usable
     }
 
+    /// Does the same for each of several leases.
+    pub(crate) fn want_all<'a>(&mut self, ids: impl IntoIterator<Item = &'a i64>) -> bool {
+        ids.into_iter().fold(true, |all, id| self.want(*id) & all)
+    }
+
     fn is_usable(&self, id: i64) -> bool {
         self.held.contains_key(&id) || self.known.contains_key(&id)
     }
@@ -89,15 +94,15 @@ impl Leases {
         None
     }
 
-    /// Takes the TTL that the source has for a lease. Returns false if the copy has another one.
-    pub(crate) fn handle_ttl(&mut self, id: i64, ttl_s: i64) -> bool {
+    /// Takes the TTL that the source has for a lease. Returns false if the copy has another one, unless it has raised it to its least TTL.
+    pub(crate) fn handle_ttl(&mut self, id: i64, ttl_s: i64, min_ttl_s: i64) -> bool {
         self.wanted.remove(&id);
         let held = self.held.get(&id);
         if self.asked.remove(&id) && held.is_none() {
             self.known
                 .insert(id, if ttl_s > 0 { ttl_s } else { ENDED_TTL_S });
         }
-        ttl_s <= 0 || held.is_none_or(|held| *held == ttl_s)
+        ttl_s <= 0 || held.is_none_or(|held| min_ttl_s.max(*held) == min_ttl_s.max(ttl_s))
     }
 
     pub(crate) fn handle_list(&mut self, ids: Vec<i64>) {

@@ -128,6 +128,7 @@ impl Run {
             queue_bytes: random.pick(&[4 << 10, 48 << 10, 1 << 20]).unwrap_or(0),
             compare_interval_ms: Some(random.choose(&[1_000, 10_000, 60_000])),
             logs_in: true,
+            min_ttl_s: 0,
         };
         let all = [
             (Fault::Crash, 150),

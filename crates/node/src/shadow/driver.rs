@@ -24,7 +24,7 @@ use super::copy::OwnMember;
 use super::source::Source;
 use super::{PromoteRequest, Shadow, Shared, download, files, report};
 use crate::config::{Config, MemoryBudgets, ShadowOptions};
-use crate::crate_options::{ms, unix_time_ms};
+use crate::crate_options::{min_ttl_s, ms, unix_time_ms};
 use crate::insight::SharedInsight;
 use crate::peers::Monitor;
 use crate::restore::REVISION_BUMP;
@@ -102,6 +102,10 @@ impl Running {
             queue_bytes: args.budgets.log.min(QUEUE_BYTES_MAX),
             compare_interval_ms: options.compare_interval.map(ms),
             logs_in: options.user.is_some(),
+            min_ttl_s: min_ttl_s(
+                ms(args.config.heartbeat_interval),
+                args.config.election_ticks.into(),
+            ),
         };
         let follower = Follower::new(follower_options, record.clone(), now(args.clock));
         let (promotions, requests) = mpsc::channel(1);
@@ -243,7 +247,7 @@ impl Driver {
         actions.into_iter().for_each(|action| self.perform(action));
         if !is_frequent {
             self.parts.publish_status();
-            self.report_state();
+            self.handle_new_state();
         }
     }
 
@@ -407,7 +411,8 @@ impl Driver {
         (self.parts.on_end)();
     }
 
-    fn report_state(&mut self) {
+    /// Logs a change of the state. After a stop the member restarts, if its archive must learn of that.
+    fn handle_new_state(&mut self) {
         let (state, reason) = (self.parts.follower.state(), self.parts.follower.reason());
         if (self.logged.0, &self.logged.1[..]) == (state, reason) || self.end.is_some() {
             return;

@@ -84,12 +84,7 @@ impl Follower {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while let Some(next) = self.queue.front()
             && (batch.is_empty() || !next.needs_copy() && bytes + next.bytes <= BATCH_BYTES)
-            && next
-                .leases
-                .iter()
-                .filter(|id| !self.leases.want(**id))
-                .count()
-                == 0
+            && self.leases.want_all(&next.leases)
             && let Some(next) = self.queue.pop()
         {
             let main = next.main;

@@ -18,6 +18,7 @@ tests:
       - {series: 'quorate_shadow_comparison_overdue{instance="b"}', values: 1x6}
       - {series: 'quorate_repair_last_time_seconds{fault="damage"}', values: 60x6}
       - {series: 'quorate_repair_last_time_seconds{fault="loss"}', values: 60x6}
+      - {series: quorate_shadow_quota_usage_ratio, values: 0.95x6}
       - {series: quorate_scrub_findings, values: 1x6}
       - {series: 'quorate_foreign_peers{kind="history"}', values: 1x6}
       - {series: quorate_backend_damaged_values, values: 2x6}
@@ -42,6 +43,7 @@ tests:
           - {labels: '{alertname="QuorateShadowStopped"}', value: 1}
           - {labels: '{alertname="QuorateShadowBehind"}', value: 1}
           - {labels: '{alertname="QuorateShadowNotCompared"}', value: 1}
+          - {labels: '{alertname="QuorateShadowNearQuota"}', value: 1}
           - {labels: '{alertname="QuorateMemberRepaired"}', value: 1}
           - {labels: '{alertname="QuorateScrubFoundDamage"}', value: 1}
           - {labels: '{alertname="QuorateMemberRejoined"}', value: 1}

@@ -56,6 +56,13 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} cannot compare its hash with that of its source. `quoratectl shadow status` has its last failure."
+      - alert: QuorateShadowNearQuota
+        expr: quorate_shadow_quota_usage_ratio > 0.9
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the quota that applies after a promotion. Raise its --quota-backend-bytes."
   - name: quorate-healing
     rules:
       - alert: QuorateMemberRepaired

@@ -3,6 +3,7 @@ use super::{Examined, Report, age};
 use crate::Metrics;
 
 const LAG_S_MAX: f64 = 10.0;
+const QUOTA_RATIO_MAX: f64 = 0.8;
 const STATUS: &str = "shadow status";
 
 /// The limits of a trial with a shadow.
@@ -44,6 +45,19 @@ impl Report {
                 let problem = format!("the shadow is {state}, and its data is {old} old");
                 self.add("shadow", who, problem, "see the cause").run(STATUS);
             }
+        }
+        let ratio = value("quorate_shadow_quota_usage_ratio");
+        if ratio > QUOTA_RATIO_MAX {
+            let problem = format!(
+                "the data has {:.0} % of the quota that applies after a promotion",
+                ratio * 100.0
+            );
+            self.add(
+                "shadow",
+                who,
+                problem,
+                "restart the shadow with a higher --quota-backend-bytes",
+            );
         }
         let compared = match value("quorate_shadow_comparison_last_time_seconds") {
             0.0 => "hashes of the shadow and its source were not found equal yet".to_owned(),

@@ -90,6 +90,10 @@ impl Shadow {
         }
         (text.own_metric("quorate_shadow_lag_seconds"))
             .float_sample(&[], age(status.complete_unix_ms).as_secs_f64());
+        #[expect(clippy::cast_precision_loss, reason = "a ratio")]
+        let ratio = Some(status.database_bytes as f64 / status.quota_bytes as f64);
+        (text.own_metric("quorate_shadow_quota_usage_ratio"))
+            .float_sample(&[], ratio.filter(|ratio| ratio.is_finite()).unwrap_or(0.0));
         text.own_metric("quorate_shadow_state");
         for name in State::ALL.map(State::name) {
             text.labelled_sample(&[name], (status.state == name).into());

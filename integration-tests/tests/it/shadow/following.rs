@@ -1,5 +1,6 @@
 //! A shadow that follows its source.
 
+use std::path::Path;
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -15,6 +16,11 @@ use crate::healing::{assert_has, ctl, wait_for};
 pub(super) fn grant(setup: &ServerSetup, ttl_s: u32) -> String {
     let text = run(setup, &format!("lease grant {ttl_s}"));
     text.split(' ').nth(1).unwrap().to_owned()
+}
+
+fn copy_dir(from: &Path, to: &Path) {
+    let status = Command::new("cp").arg("-a").args([from, to]).status();
+    assert!(status.unwrap().success());
 }
 
 fn raft_index(setup: &ServerSetup) -> u64 {
@@ -280,14 +286,7 @@ pub(super) fn shadow_of_a_restored_source_stops_and_keeps_its_data(binary: &Bina
         pair.source.data_dir().with_extension("old"),
     );
     pair.source_server.kill().unwrap();
-    assert!(
-        Command::new("cp")
-            .arg("-a")
-            .args([&data, &old])
-            .status()
-            .unwrap()
-            .success()
-    );
+    copy_dir(&data, &old);
     pair.source_server = pair.source.start().unwrap();
     run(&pair.source, "put /precious 1");
     pair.wait_equal();
@@ -339,6 +338,49 @@ pub(super) fn shadow_of_a_restored_source_stops_and_keeps_its_data(binary: &Bina
         &format!("rollback /p --to-revision 5 --url {url} --yes"),
     );
     assert_has(&refusal, &["--timeline", "exit 1"]);
+}
+
+pub(super) fn restore_while_the_shadow_is_down_changes_neither_side(binary: &Binary) {
+    let dir = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", dir.path().join("archive").display());
+    let mut pair = Pair::start(
+        binary,
+        &[&format!("--backup-url={url}"), "--backup-interval=200ms"],
+    );
+    let (data, old) = (pair.source.data_dir(), dir.path().join("old"));
+    pair.source_server.kill().unwrap();
+    copy_dir(&data, &old);
+    pair.source_server = pair.source.start().unwrap();
+    (0..3).for_each(|number| drop(run(&pair.source, &format!("put /old/lost{number} 1"))));
+    wait_for("to 7, from", || {
+        ctl(
+            &pair.shadow.endpoint(),
+            &format!("backup status --url {url}"),
+        )
+    });
+    pair.shadow_server.kill().unwrap();
+    pair.source_server.kill().unwrap();
+    std::fs::remove_dir_all(&data).unwrap();
+    copy_dir(&old, &data);
+
+    // Only the version of the key shows that the histories differ.
+    pair.source_server = pair.source.start().unwrap();
+    (0..20).for_each(|_| drop(run(&pair.source, "put /old/a 1")));
+    run(&pair.source, "compact --physical 24");
+    let rollback = format!("rollback /old/ --to-revision 7 --url {url} --yes");
+    assert_has(
+        &ctl(&pair.source.endpoint(), &rollback),
+        &["another history", "exit 1"],
+    );
+    assert_eq!(pair.revision(), 24);
+    pair.shadow_server = pair.shadow.start().unwrap();
+    wait_for("probably restored", || {
+        ctl(&pair.shadow.endpoint(), "shadow status")
+    });
+    assert_eq!(
+        run(&pair.shadow, "get /old/lost2 --consistency s"),
+        "/old/lost2\n1\n"
+    );
 }
 
 pub(super) fn archive_of_a_shadow_undoes_a_compacted_deletion_in_its_source(binary: &Binary) {

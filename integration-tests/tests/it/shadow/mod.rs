@@ -124,10 +124,13 @@ with_each_source!(
     following::snapshot_of_a_wiped_source_replaces_no_copy,
     following::shadow_of_a_restored_source_stops_and_keeps_its_data,
     following::shadow_of_a_shadow_outlasts_a_new_copy,
+    following::restore_while_the_shadow_is_down_changes_neither_side,
     following::archive_of_a_shadow_undoes_a_compacted_deletion_in_its_source,
     promotion::planned_promotion_continues_history_watches_and_leases,
     promotion::forced_promotion_raises_the_revision,
     promotion::rehearsal_with_the_flags_of_the_source_is_not_taken_for_its_history,
+    promotion::shadow_above_its_quota_follows_and_says_that_it_cannot_be_promoted,
+    promotion::lease_that_the_shadow_has_lengthened_does_not_hinder_a_promotion,
     users::shadow_logs_in_with_tls_and_gets_new_users,
     users::first_users_of_a_source_come_with_a_restart,
     users::promotion_succeeds_if_it_brings_the_first_users

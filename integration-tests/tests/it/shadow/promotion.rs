@@ -155,3 +155,35 @@ pub(super) fn rehearsal_with_the_flags_of_the_source_is_not_taken_for_its_histor
     );
     assert_eq!(run(&source, "get /a"), "/a\njunk\n");
 }
+
+pub(super) fn shadow_above_its_quota_follows_and_says_that_it_cannot_be_promoted(binary: &Binary) {
+    let pair = Pair::start(binary, &["--quota-backend-bytes=200000"]);
+    (0..3).for_each(|_| {
+        drop(run(
+            &pair.source,
+            &format!("put /large {}", "x".repeat(99_999)),
+        ))
+    });
+    pair.wait_equal();
+    wait_for("of the quota that applies after a promotion", || {
+        ctl(&pair.shadow.endpoint(), "doctor")
+    });
+    pair.assert_refused("shadow promote", "exceeds the quota");
+}
+
+pub(super) fn lease_that_the_shadow_has_lengthened_does_not_hinder_a_promotion(binary: &Binary) {
+    let mut pair = Pair::start(
+        binary,
+        &["--heartbeat-interval=1000", "--election-timeout=50000"],
+    );
+    let lease = grant(&pair.source, 70);
+    run(&pair.source, &format!("put /leased 1 --lease {lease}"));
+    pair.wait_equal();
+    pair.shadow_server.terminate().unwrap();
+    pair.shadow_server = pair.shadow.start().unwrap();
+    run(&pair.shadow, "shadow promote");
+    assert_has(
+        &run(&pair.shadow, &format!("lease timetolive {lease}")),
+        &["TTL(75s)"],
+    );
+}

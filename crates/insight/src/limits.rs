@@ -160,7 +160,7 @@ impl Limited {
     pub fn refusal(&self) -> String {
         let remedy = match self.reached {
             Some(Resource::HistoryBytes) => {
-                "only few and small writes pass until the limit is raised, or the history is compacted"
+                "only few and small writes pass until the history is compacted"
             }
             _ => "this write does not fit, so delete some of its keys",
         };

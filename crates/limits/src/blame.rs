@@ -8,7 +8,8 @@ use quorate_insight::text::{is_separator, unescape};
 /// History weighs this many times less than live data, because the next compaction frees it.
 const HISTORY_DIVISOR: i64 = 4;
 /// A part is blamed in place of its prefix if it has this percentage of the growth: for one writer, and for the common prefix of all.
-const PART_PERCENT: (i64, i64) = (25, 75);
+const WRITER_PERCENT: i64 = 25;
+const COMMON_PERCENT: i64 = 75;
 /// Least percentage that the culprit has of the latest growth. With less it has stopped.
 const ACTIVE_PERCENT: i64 = 5;
 /// Least percentage that keys have of the growth of the size in use. With less something else grows, such as leases.
@@ -40,7 +41,6 @@ pub(crate) enum Scope {
     Writer,
     /// The one that has nearly all of the growth.
     Common,
-    All,
 }
 
 #[derive(Debug)]
@@ -50,6 +50,8 @@ pub(crate) struct Culprit {
     pub(crate) is_key: bool,
     /// Live bytes or history, whichever has grown more.
     pub(crate) cause: Resource,
+    /// Growth of that.
+    pub(crate) grown_bytes: i64,
 }
 
 impl Mark {
@@ -106,7 +108,7 @@ pub(crate) fn blame(
         return None;
     }
     let node = match scope {
-        Scope::Writer => Some(narrow(root, base, PART_PERCENT.0)).filter(|node| {
+        Scope::Writer => Some(narrow(root, base, WRITER_PERCENT)).filter(|node| {
             let is_active = has_share(
                 last.growth(node).stored,
                 ACTIVE_PERCENT,
@@ -114,17 +116,18 @@ pub(crate) fn blame(
             );
             is_active && !is_of_all_clients(node, root)
         })?,
-        Scope::Common => narrow(root, base, PART_PERCENT.1),
-        Scope::All => root,
+        Scope::Common => narrow(root, base, COMMON_PERCENT),
     };
     let growth = base.growth(node);
+    let (cause, grown_bytes) = match 2 * growth.live >= growth.stored {
+        true => (Resource::LiveBytes, growth.live),
+        false => (Resource::HistoryBytes, growth.stored - growth.live),
+    };
     Some(Culprit {
         prefix: unescape(&node.name),
         is_key: node.kind == Kind::Key,
-        cause: match 2 * growth.live >= growth.stored {
-            true => Resource::LiveBytes,
-            false => Resource::HistoryBytes,
-        },
+        cause,
+        grown_bytes,
     })
 }
 

@@ -2,7 +2,7 @@
 use std::convert::Infallible;
 
 use quorate_core::Request;
-use quorate_mvcc::Reader;
+use quorate_mvcc::{KeyState, Reader, Revision};
 use quorate_proto::etcdserverpb::request_op::Request as Operation;
 use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 
@@ -42,15 +42,22 @@ fn visit_puts<E>(
 }
 
 /// Returns the estimated size of the puts in both branches of a request.
-pub(crate) fn put_bytes(request: &Request) -> i64 {
+pub(crate) fn put_bytes(request: &Request, reader: &Reader) -> i64 {
     let mut bytes = 0;
     for succeeds in [true, false] {
         let Ok(()) = visit_branch::<Infallible>(request, succeeds, |put| {
-            bytes += record_bytes(put);
+            bytes += match put.ignore_value {
+                true => current_state(put, reader).live,
+                false => record_bytes(put),
+            };
             Ok(())
         });
     }
     bytes
+}
+
+pub(crate) fn current_state(put: &PutRequest, reader: &Reader) -> KeyState {
+    reader.key_state(&put.key, Revision::new(reader.current_revision() + 1, 0))
 }
 
 /// Returns false if the compares of a transaction now lead to its other branch.

@@ -5,11 +5,13 @@
 //! | the keys, or the live bytes with a new key | never |
 //! | the live bytes by more than a tenth, with a key that exists | it grows little, and the key is tiny or seldom written |
 //! | the history | it is a new key or a seldom written one, and there is room; it is small, and keeps a low rate |
+//! | nearly all of the quota, if the guard enforces | it is small, grows little and keeps the rate, and its key is seldom written or a lease |
 use quorate_insight::limits::{Amounts, Resource};
 use quorate_mvcc::KeyState;
 use quorate_proto::etcdserverpb::PutRequest;
 
-use crate::guard::{LAST_PERCENT, Usage};
+use crate::held::{Hold, MARGIN_PERCENT};
+use crate::usage::Usage;
 
 /// Largest record of a leader, and largest small one, in bytes.
 pub(crate) const TINY_BYTES: i64 = 2 << 10;
@@ -27,8 +29,6 @@ const PREFIX_RATE: u64 = 8 << 10;
 const BURST_US: u64 = 8_000_000;
 /// Number of rates that all keys share, by their hashes.
 const KEY_SLOTS: usize = 4_096;
-/// Percentage of the quota from which all puts in a held prefix must keep the rates. It stays below the warning in the status.
-const FREE_PERCENT: u64 = 88;
 /// Kubernetes puts this key before each compaction.
 const COMPACTION_KEY: &[u8] = b"compact_rev_key";
 /// Parts of the keys with which Kubernetes keeps its leaders, its nodes and its API servers alive.
@@ -40,14 +40,6 @@ pub(crate) struct Put<'a> {
     /// Estimated size of its record.
     bytes: i64,
     old: KeyState,
-}
-
-/// What a put may do in a prefix that is at its limit of history.
-pub(crate) enum Allowance {
-    Free,
-    /// It passes if it keeps the rates.
-    AtRate,
-    None,
 }
 
 /// A token bucket: the time in microseconds at which it is full again.
@@ -115,14 +107,45 @@ impl<'a> Put<'a> {
         }
     }
 
-    /// Returns the first limit that it exceeds, after `used`. The history comes last.
-    pub(crate) fn exceeded(&self, limits: Amounts, used: Amounts) -> Option<Resource> {
+    /// Returns the limit for which it is refused, after `used`. `guard` has the hold of the prefix, and the usage of the database.
+    pub(crate) fn refusal(
+        &self,
+        limits: Amounts,
+        used: Amounts,
+        guard: Option<(Hold, Usage)>,
+        keeps_rates: impl FnOnce() -> bool,
+    ) -> Option<Resource> {
+        let margin_max = guard.map_or(i64::MAX, |(_, usage)| {
+            usage.share(MARGIN_PERCENT).cast_signed()
+        });
+        let exceeded = self.exceeded(limits, used, margin_max.min(limits.live_bytes / 10))?;
+        let is_free = match guard {
+            Some((hold, usage)) if usage.plus(self.bytes).bytes >= hold.free_bytes => false,
+            Some(_) => self.is_new() || self.is_seldom_written(),
+            None if self.is_seldom_written() => self.is_small(),
+            // A file leaves room for one deletion of all keys, and for its undo.
+            None => self.is_new() && used.history_bytes <= limits.history_bytes + limits.live_bytes,
+        };
+        let passes =
+            exceeded == Resource::HistoryBytes && (is_free || self.is_small() && keeps_rates());
+        (!passes).then_some(exceeded)
+    }
+
+    /// Returns true for an update with which Kubernetes deletes an object, or keeps a lease.
+    pub(crate) fn is_needed(&self) -> bool {
+        self.is_small()
+            && self.growth().live_bytes <= LITTLE_BYTES
+            && (self.is_seldom_written() || self.is_lease())
+    }
+
+    /// Returns the first limit that it exceeds. An update has a margin of live bytes. The history comes last.
+    fn exceeded(&self, limits: Amounts, used: Amounts, margin: i64) -> Option<Resource> {
         let exceeds = |limit: i64, used: i64, added: i64| limit > 0 && used + added > limit;
         let (growth, live) = (self.growth(), limits.live_bytes);
         let is_harmless = !self.is_new()
             && growth.live_bytes <= LITTLE_BYTES
             && (self.bytes <= TINY_BYTES || self.is_seldom_written());
-        let margin = if self.is_new() { 0 } else { live / 10 };
+        let margin = if self.is_new() { 0 } else { margin };
         if self.is_new() && exceeds(limits.keys, used.keys, 1) {
             Some(Resource::Keys)
         } else if growth.live_bytes > 0
@@ -135,32 +158,6 @@ impl<'a> Put<'a> {
             let replaced = growth.history_bytes.min(limits.history_bytes / 2);
             exceeds(limits.history_bytes, used.history_bytes, replaced)
                 .then_some(Resource::HistoryBytes)
-        }
-    }
-
-    /// Returns what it may do at the limit of history that a file sets. That leaves room for one deletion of all keys, and its undo.
-    pub(crate) fn allowance_of_file(&self, limits: Amounts, used: Amounts) -> Allowance {
-        let has_room = used.history_bytes <= limits.history_bytes + limits.live_bytes;
-        if self.is_new() && has_room || self.is_seldom_written() && self.is_small() {
-            Allowance::Free
-        } else if self.is_small() {
-            Allowance::AtRate
-        } else {
-            Allowance::None
-        }
-    }
-
-    /// Does the same in a prefix that the guard holds for a `cause`.
-    pub(crate) fn allowance_of_guard(&self, cause: Resource, usage: Usage) -> Allowance {
-        let is_cleanup =
-            self.is_seldom_written() && (self.is_small() || cause == Resource::LiveBytes);
-        let is_needed = self.is_seldom_written() || self.is_lease();
-        if (self.is_new() || is_cleanup) && !usage.plus(self.bytes).has_reached(FREE_PERCENT) {
-            Allowance::Free
-        } else if self.is_small() && (is_needed || !usage.has_reached(LAST_PERCENT)) {
-            Allowance::AtRate
-        } else {
-            Allowance::None
         }
     }
 

@@ -13,7 +13,7 @@ use quorate_mvcc::{EventKind, KeyRange, Reader, RevisionEvents};
 use quorate_proto::etcdserverpb::PutRequest;
 
 use crate::Stores;
-use crate::decision::{Allowance, KeyRates, Put, Rate, far_from};
+use crate::decision::{KeyRates, Put, Rate, far_from};
 use crate::rules::{Rule, Rules};
 use crate::ticket::{Pending, Ticket};
 
@@ -205,7 +205,7 @@ impl Ledger {
             return Ok(());
         };
         let rule = self.rule_of(&self.accounts[place]);
-        let (limits, held_for, reader) = (rule.limits, rule.held_for, &at.stores.handles.reader);
+        let (limits, hold, reader) = (rule.limits, rule.hold, &at.stores.handles.reader);
         if rule.only_warns {
             return Ok(());
         }
@@ -222,26 +222,13 @@ impl Ledger {
         }
         let next = Revision::new(self.revision + 1, 0);
         let put = Put::new(put, reader.key_state(&put.key, next));
-        let allowance = || match held_for.zip(at.stores.usage()) {
-            Some((cause, usage)) => {
-                put.allowance_of_guard(cause, usage.plus(pending.history_bytes))
-            }
-            None => put.allowance_of_file(limits, used),
-        };
-        let mut keeps_rates =
+        let guard =
+            hold.and_then(|hold| Some((hold, at.stores.usage()?.plus(pending.history_bytes))));
+        let keeps_rates =
             || !(at.is_likely)() || put.take_from(at.now_ms, &mut activity.rate, at.key_rates);
-        let mut passes = || match allowance() {
-            Allowance::Free => true,
-            Allowance::AtRate => keeps_rates(),
-            Allowance::None => false,
-        };
-        match put.exceeded(limits, used) {
-            Some(Resource::HistoryBytes) if passes() => {}
-            Some(resource) => {
-                activity.refusal = Some((at.now_ms, resource, account.used.of(resource)));
-                return Err(place);
-            }
-            None => {}
+        if let Some(resource) = put.refusal(limits, used, guard, keeps_rates) {
+            activity.refusal = Some((at.now_ms, resource, account.used.of(resource)));
+            return Err(place);
         }
         ticket.add(&activity.pending, put.growth());
         Ok(())
@@ -250,9 +237,7 @@ impl Ledger {
     /// Returns the limit that an account has reached, or for which it has just refused a write and not shrunk since.
     /// One of the guard always has reached one.
     pub(crate) fn reached(&self, account: &Account, now_ms: u64) -> Option<Resource> {
-        let Rule {
-            limits, held_for, ..
-        } = self.rule_of(account);
+        let Rule { limits, hold, .. } = self.rule_of(account);
         let is_reached =
             |resource: &Resource| (1..=account.used.of(*resource)).contains(&limits.of(*resource));
         let refusal = account.activity.refusal.filter(|(ms, resource, used)| {
@@ -261,7 +246,7 @@ impl Ledger {
         refusal
             .map(|(_, resource, _)| resource)
             .or(Resource::ALL.into_iter().find(is_reached))
-            .or(*held_for)
+            .or(hold.map(|hold| hold.cause))
     }
 
     pub(crate) fn describe(&self, account: &Account, now_ms: u64) -> Limited {

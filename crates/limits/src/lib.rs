@@ -8,6 +8,8 @@
 //! |---|---|
 //! | read the rules, and find the one for a key | `rules.rs`, `amounts.rs` |
 //! | count each prefix: by a walk over the index, and then by the events | `ledger.rs` |
+//! | count the writes under way | `ticket.rs` |
+//! | read the stores, and the size in use | `stores.rs`, `usage.rs` |
 //! | find the puts of a request, and decide about each | `branches.rs`, `decision.rs` |
 //! | find the prefix that has grown most, and give it limits | `guard.rs`, `blame.rs`, `held.rs` |
 //! | tell the log, `du` and the metrics | `reports.rs` |
@@ -25,6 +27,7 @@ mod reports;
 mod rules;
 mod stores;
 mod ticket;
+mod usage;
 
 pub use guard::GuardMode;
 pub use limiter::{Denial, Limiter};

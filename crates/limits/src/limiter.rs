@@ -5,14 +5,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use quorate_core::Request;
-use quorate_insight::limits::{Amounts, Limited};
+use quorate_insight::limits::{Amounts, GUARD_RULE, Limited};
+use quorate_proto::etcdserverpb::PutRequest;
 
-use crate::branches::{is_likely, put_bytes, visit_branch};
-use crate::decision::{KeyRates, TINY_BYTES};
-use crate::guard::{Guard, GuardMode, RELEASE_PERCENT, Verdict};
+use crate::branches::{current_state, is_likely, put_bytes, visit_branch};
+use crate::decision::{KeyRates, Put, Rate, TINY_BYTES};
+use crate::guard::{Guard, GuardMode, Verdict};
 use crate::ledger::{Ledger, PutContext};
 use crate::rules::Rules;
 use crate::ticket::{Pending, Ticket};
+use crate::usage::{LAST_PERCENT, RELEASE_PERCENT, Usage};
 use crate::{Notice, RuleFigures, Stores, held};
 
 /// Reason why a write is not admitted.
@@ -31,7 +33,7 @@ pub struct Limiter {
     has_rules: AtomicBool,
     /// Size in use of the next look of the guard; 0 before its first.
     due_bytes: AtomicU64,
-    /// Time at which a write last read the size in use. Tiny ones do that only once in a millisecond.
+    /// Time at which a write last read the size in use. If the guard only warns, tiny ones do that once in a millisecond.
     told_ms: AtomicU64,
     /// All admitted writes that are not tiny, while the guard enforces.
     pending: Arc<Pending>,
@@ -54,6 +56,8 @@ struct State {
     /// The prefixes that the guard has named.
     held: Ledger,
     key_rates: KeyRates,
+    /// The rate of all keys while the database is nearly full.
+    last_rate: Rate,
     /// Number of refused writes, by the name of the rule.
     refused: BTreeMap<String, u64>,
 }
@@ -78,6 +82,11 @@ impl Limiter {
         self.mode != GuardMode::Off || self.has_rules.load(Ordering::Relaxed)
     }
 
+    /// Returns true if it refuses the writes that do not fit into the quota, so that they need not raise the alarm.
+    pub fn is_enforcing(&self) -> bool {
+        self.mode == GuardMode::Enforce
+    }
+
     /// Decides about a write, which must pass with each of its branches. A caller for whom `is_permitted` returns false is admitted,
     /// and so learns nothing: that write fails when it is applied.
     ///
@@ -90,55 +99,52 @@ impl Limiter {
         may_wait: bool,
         is_permitted: impl FnOnce() -> bool,
     ) -> Result<Ticket, Denial> {
-        let mut ticket = Ticket::default();
-        if self.tell_guard((now_ms, stores), request, &mut ticket) && may_wait {
-            return Err(Denial::Undecided);
+        let bytes = put_bytes(request, &stores.handles.reader);
+        let (mut ticket, mut is_last) = (Ticket::default(), false);
+        if let Some(usage) = self.expected_usage(now_ms, stores, bytes) {
+            let is_due = usage.bytes >= self.due_bytes.load(Ordering::Acquire);
+            if is_due {
+                (self.wake)();
+            }
+            if self.is_enforcing() && bytes > TINY_BYTES {
+                if is_due && may_wait && usage.has_reached(RELEASE_PERCENT) {
+                    return Err(Denial::Undecided);
+                }
+                ticket.add(
+                    &self.pending,
+                    Amounts {
+                        live_bytes: bytes,
+                        ..Amounts::default()
+                    },
+                );
+            }
+            is_last = self.is_enforcing() && usage.plus(bytes).has_reached(LAST_PERCENT);
         }
-        if !self.has_rules.load(Ordering::Relaxed) || !is_permitted() {
+        if !(is_last || self.has_rules.load(Ordering::Relaxed)) || !is_permitted() {
             return Ok(ticket);
         }
         let mut state = self.state.lock();
-        let mut first = state.admit(now_ms, stores, request, true)?;
+        let mut first = state.admit((now_ms, stores), request, true, is_last)?;
         if matches!(request, Request::Txn(_)) {
-            ticket.merge(first.without(|| state.admit(now_ms, stores, request, false))?);
+            ticket.merge(first.without(|| state.admit((now_ms, stores), request, false, is_last))?);
         }
         first.merge(ticket);
         Ok(first)
     }
 
-    /// Wakes the guard if the writes under way reach its next look. Returns true if this one must wait for that.
-    fn tell_guard(
-        &self,
-        (now_ms, stores): (u64, Stores<'_>),
-        request: &Request,
-        ticket: &mut Ticket,
-    ) -> bool {
-        let live_bytes = put_bytes(request);
-        let is_tiny = live_bytes <= TINY_BYTES;
-        if self.mode == GuardMode::Off || is_tiny && self.told_ms.load(Ordering::Relaxed) == now_ms
-        {
-            return false;
+    /// Returns the usage with the writes under way, if the guard needs it for a write of this size.
+    fn expected_usage(&self, now_ms: u64, stores: Stores<'_>, bytes: i64) -> Option<Usage> {
+        match self.mode {
+            GuardMode::Off => return None,
+            GuardMode::Warn
+                if bytes <= TINY_BYTES && self.told_ms.load(Ordering::Relaxed) == now_ms =>
+            {
+                return None;
+            }
+            GuardMode::Warn => self.told_ms.store(now_ms, Ordering::Relaxed),
+            GuardMode::Enforce => {}
         }
-        self.told_ms.store(now_ms, Ordering::Relaxed);
-        let Some(usage) = stores.usage() else {
-            return false;
-        };
-        let expected = usage.plus(self.pending.get().live_bytes);
-        let is_due = expected.bytes >= self.due_bytes.load(Ordering::Acquire);
-        if is_due {
-            (self.wake)();
-        }
-        if is_tiny || self.mode != GuardMode::Enforce {
-            return false;
-        }
-        ticket.add(
-            &self.pending,
-            Amounts {
-                live_bytes,
-                ..Amounts::default()
-            },
-        );
-        is_due && expected.has_reached(RELEASE_PERCENT)
+        Some(stores.usage()?.plus(self.pending.get().live_bytes))
     }
 
     /// Counts the prefixes of other rules, and then uses them.
@@ -166,8 +172,10 @@ impl Limiter {
             self.install(FILE, ledger);
         }
         if let Some(ledger) = self.recount(HELD, stores) {
-            let fewer = held::without_halved(&ledger, stores).inspect(|_| guard.note_release());
-            self.install(HELD, fewer.unwrap_or(ledger));
+            if held::is_cleaned_up(&ledger) {
+                guard.clear();
+            }
+            self.install(HELD, held::without_shrunk(ledger, stores));
         }
         let mut notices = Vec::from_iter(self.run_guard(&mut guard, stores));
         let mut state = self.state.lock();
@@ -178,23 +186,25 @@ impl Limiter {
 
     fn run_guard(&self, guard: &mut Guard, stores: Stores<'_>) -> Option<Notice> {
         let usage = stores.usage().filter(|_| self.mode != GuardMode::Off)?;
-        let (ledger, notice) = match guard.examine(&stores.handles.reader, usage, self.mode) {
-            Verdict::Wait => (None, None),
+        let mut notice = None;
+        match guard.examine(&stores.handles.reader, usage) {
+            Verdict::Wait => {}
             Verdict::Hold(culprit) => {
-                let (rules, only_warns) = (
-                    self.state.lock().held.rules.clone(),
-                    self.mode != GuardMode::Enforce,
-                );
-                (
-                    held::with_culprit(&rules, culprit, only_warns, stores),
-                    None,
-                )
+                let rules = self.state.lock().held.rules.clone();
+                if let Some(ledger) =
+                    held::with_culprit(&rules, culprit, !self.is_enforcing(), stores)
+                {
+                    self.install(HELD, ledger);
+                }
             }
-            Verdict::NoCulprit => (None, Some(Notice::NoCulprit)),
-            Verdict::Release => (Some(Ledger::default()), Some(Notice::Released)),
-        };
-        if let Some(ledger) = ledger {
-            self.install(HELD, ledger);
+            Verdict::NoCulprit => notice = Some(Notice::NoCulprit),
+            Verdict::Release => {
+                if held::is_cleaned_up(&self.state.lock().held) {
+                    guard.clear();
+                }
+                self.install(HELD, Ledger::default());
+                notice = Some(Notice::Released);
+            }
         }
         self.due_bytes
             .store(guard.due_bytes(usage), Ordering::Release);
@@ -222,11 +232,14 @@ impl Limiter {
         [HELD, FILE].into_iter().flat_map(rows).collect()
     }
 
-    /// Returns the figures of the file's rules by their names, and those of the guard while it holds a prefix.
+    /// Returns the figures of the file's rules by their names, and those of the guard if it holds a prefix or has refused a write.
     pub fn figures(&self, now_ms: u64) -> BTreeMap<String, RuleFigures> {
         let (state, mut all) = (self.state.lock(), BTreeMap::new());
         state.file.add_figures(now_ms, &mut all);
         state.held.add_figures(now_ms, &mut all);
+        if state.refused.contains_key(GUARD_RULE) {
+            all.entry(GUARD_RULE.to_owned()).or_default().is_enforced = true;
+        }
         for (name, own) in &mut all {
             own.refused = state.refused.get(name).copied().unwrap_or(0);
         }
@@ -235,12 +248,13 @@ impl Limiter {
 }
 
 impl State {
+    /// Decides about one branch. If it `is_last`, the database is nearly full.
     fn admit(
         &mut self,
-        now_ms: u64,
-        stores: Stores<'_>,
+        (now_ms, stores): (u64, Stores<'_>),
         request: &Request,
         succeeds: bool,
+        is_last: bool,
     ) -> Result<Ticket, Denial> {
         let (mut ticket, reader) = (Ticket::default(), &stores.handles.reader);
         let mut context = PutContext {
@@ -258,6 +272,20 @@ impl State {
                 *self.refused.entry(limited.rule).or_default() += 1;
                 return Err(Denial::Refused(text));
             }
+        }
+        let needed = |put: &PutRequest| {
+            let put = Put::new(put, current_state(put, reader));
+            let passes = put.is_needed()
+                && (!(context.is_likely)()
+                    || put.take_from(now_ms, &mut self.last_rate, context.key_rates));
+            passes.then_some(()).ok_or(())
+        };
+        if is_last && visit_branch(request, succeeds, needed).is_err() {
+            *self.refused.entry(GUARD_RULE.to_owned()).or_default() += 1;
+            return Err(Denial::Refused(format!(
+                "the database has nearly all of its quota ({LAST_PERCENT} %), so only deletions and few small updates pass; \
+                 delete keys and compact the history, or raise the quota"
+            )));
         }
         Ok(ticket)
     }

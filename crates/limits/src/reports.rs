@@ -69,7 +69,7 @@ impl Ledger {
             let Some(own) = all.get_mut(&rule.name) else {
                 continue;
             };
-            if rule.held_for.is_none() {
+            if rule.hold.is_none() {
                 let most = |resource| own.used.of(resource).max(account.used.of(resource));
                 (own.used, own.limits) = (Amounts::from(Resource::ALL.map(most)), rule.limits);
             }

@@ -2,10 +2,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_insight::limits::{Amounts, GUARD_RULE, Resource};
+use quorate_insight::limits::{Amounts, GUARD_RULE};
 use quorate_insight::text::unescape;
 
 use crate::amounts;
+use crate::held::Hold;
 
 const NAME_CHARS_MAX: usize = 63;
 /// Characters that a line with a wrong indentation, or a word processor, brings into a prefix.
@@ -24,10 +25,7 @@ pub(crate) struct Rule {
     /// 0 stands for no limit.
     pub(crate) limits: Amounts,
     pub(crate) only_warns: bool,
-    /// For a rule of the guard, what has run away.
-    pub(crate) held_for: Option<Resource>,
-    /// True if it is only for the key `head`.
-    pub(crate) is_key: bool,
+    pub(crate) hold: Option<Hold>,
 }
 
 /// Rules with different prefixes.
@@ -181,7 +179,8 @@ impl Rules {
     pub(crate) fn find(&self, key: &[u8]) -> Option<(usize, usize)> {
         let plain = self.lengths.iter().find_map(|len| {
             let at = *self.plain.get(key.get(..*len)?)?;
-            (*len == key.len() || !self.all[at].is_key).then_some((at, *len))
+            (*len == key.len() || !self.all[at].hold.is_some_and(|hold| hold.is_key))
+                .then_some((at, *len))
         });
         let starred = self
             .starred
@@ -193,8 +192,8 @@ impl Rules {
             .max_by_key(|(at, _)| self.all[*at].len())
     }
 
-    pub(crate) fn set_limits(&mut self, at: usize, limits: Amounts) {
-        self.all[at].limits = limits;
+    pub(crate) fn set_limits(&mut self, at: usize, limits: Amounts, hold: Hold) {
+        (self.all[at].limits, self.all[at].hold) = (limits, Some(hold));
     }
 
     /// Returns prefixes that do not overlap, and that have all keys with a rule.

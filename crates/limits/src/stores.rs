@@ -1,7 +1,7 @@
 //! The stores of a member, as the limits read them.
 use quorate_core::{CurrentStores, StoreHandles};
 
-use crate::guard::Usage;
+use crate::usage::Usage;
 
 /// The current stores of a member.
 #[derive(Clone, Copy)]

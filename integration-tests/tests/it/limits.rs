@@ -130,6 +130,17 @@ fn guard_holds_a_runaway_writer_alone_and_releases_it() {
 }
 
 #[test]
+fn write_that_does_not_fit_is_refused_by_the_guard_without_an_alarm() {
+    let setup = setup(&["--quota-backend-bytes=2000000", "--quota-guard=enforce"]);
+    let (_server, endpoint) = (setup.start().unwrap(), setup.endpoint());
+    let (count, refusal) = run_away(&endpoint, 1, 1_200_000, |_, count| count.to_string());
+    assert_eq!((count, refusal.code()), (1, Code::ResourceExhausted));
+    assert_has(refusal.message(), &["nearly all of its quota"]);
+    assert_eq!(ctl(&endpoint, "alarm list"), "exit 0");
+    assert_has(&ctl(&endpoint, "put small 1"), &["exit 0"]);
+}
+
+#[test]
 fn by_default_the_guard_only_names_the_prefix() {
     let setup = setup(&["--quota-backend-bytes=8000000", "--metrics-with-prefixes"]);
     let (_server, endpoint) = (setup.start().unwrap(), setup.endpoint());

@@ -33,10 +33,10 @@ impl Report {
         {
             let remedy = match (row.rule == GUARD_RULE, row.is_enforced) {
                 (true, true) => {
-                    "stop its writer, and delete what it has written; it is released once a compaction has made room"
+                    "stop its writer, delete its unwanted keys, and compact; delete many small keys in parts, since a deletion takes space until then"
                 }
                 (true, false) => {
-                    "stop its writer, and delete what it has written; --quota-guard=enforce would hold it"
+                    "stop its writer, delete its unwanted keys, and compact; --quota-guard=enforce would hold it"
                 }
                 (false, _) => "stop its writer, delete some of its keys, or raise the limit",
             };

@@ -267,7 +267,7 @@ fn held_rewriter_of_small_values_never_fills_the_quota() {
         member.now_ms += 10_000;
         drop(member.put(&jobs(0), 15_000));
     }
-    assert_eq!(percent(&member), 97);
+    assert_eq!(percent(&member), 96);
     member.put("/registry/leases/kube-system/a", 500).unwrap();
 }
 
@@ -307,6 +307,65 @@ fn growth_of_leases_is_blamed_on_no_prefix() {
         }
     }
     assert_eq!(member.report(), []);
+}
+
+#[test]
+fn nothing_outlasts_the_last_step_neither_growing_updates_nor_restarts() {
+    let key = |number| format!("/registry/{}/{number}", number % 100);
+    for restarts in [false, true] {
+        let mut member = filled(Enforce);
+        (0..900).for_each(|number| member.put(&key(number), 1).unwrap());
+        let refused = (0..900).filter(|number| {
+            if restarts && number % 5 == 0 {
+                member.restart(Enforce);
+            }
+            member.put(&key(*number), 20_000).is_err()
+        });
+        assert!(refused.count() > 0);
+        assert!(percent(&member) < if restarts { 97 } else { 96 });
+        member.put("/registry/pods/ns/1", 2_080).unwrap();
+    }
+}
+
+#[test]
+fn prefix_with_wanted_data_is_released_after_its_cleanup_and_the_next_runaway_is_found() {
+    for mode in [Enforce, Warn] {
+        let mut member = filled(mode);
+        fill(&mut member, "/registry/maps/wanted", 72);
+        (0..250)
+            .for_each(|number| drop(member.put(&format!("/registry/maps/junk{number}"), 10_000)));
+        assert_eq!(held(&member), ["/registry/maps/"]);
+        member.delete("/registry/maps/junk");
+        member.compact();
+        assert_eq!(member.report(), []);
+        fill(&mut member, "/registry/import/", 77);
+        (0..50).for_each(|number| drop(member.put(&jobs(number), 10_000)));
+        assert_eq!(held(&member), ["/registry/jobs/"]);
+    }
+}
+
+#[test]
+fn height_without_a_culprit_does_not_delay_the_next_look() {
+    let mut member = filled(Enforce);
+    fill(&mut member, "/registry/secrets/", 71);
+    while percent(&member) < 92 {
+        (0..50).for_each(|number| member.put(&format!("/registry/{number}/a"), 1_000).unwrap());
+    }
+    assert_eq!(member.report(), []);
+    member.compact();
+    run_away(&mut member, 5_000, jobs);
+    assert!(percent(&member) < 84);
+}
+
+#[test]
+fn usual_history_passes_on_top_of_a_held_runaway() {
+    let mut member = filled(Enforce);
+    run_away(&mut member, 5_000, jobs);
+    for _ in 0..3 {
+        (0..90).for_each(|_| member.put("/registry/pods/ns/0", 10_000).unwrap());
+        assert_eq!(held(&member), ["/registry/jobs/"]);
+        member.compact();
+    }
 }
 
 #[test]

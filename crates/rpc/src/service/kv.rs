@@ -102,8 +102,17 @@ pub(super) fn reject_over_quota(context: &Rc<Context>, call: &Call) -> UnaryResp
     })
 }
 
-/// Returns true if a request of this cost exceeds the quota.
+/// Returns true if a request of this cost exceeds the quota. A guard that enforces refuses it later instead, unless the database is full.
 pub(super) fn exceeds_quota(context: &Context, cost_bytes: i64) -> bool {
+    let is_guarded = context
+        .limiter
+        .get()
+        .is_some_and(|limiter| limiter.is_enforcing());
+    let cost_bytes = if is_guarded {
+        cost_bytes.min(1)
+    } else {
+        cost_bytes
+    };
     !context.stores().quota.check_room(cost_bytes)
 }
 

@@ -34,7 +34,7 @@ struct Bytes {
     stored: i64,
 }
 
-/// How wide a prefix may be blamed.
+/// The widest prefix that may be blamed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
     /// The narrowest one, which still grows, and is not that of all clients.

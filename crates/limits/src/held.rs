@@ -15,7 +15,7 @@ const HELD_MAX: usize = 64;
 /// The part of a rule that only those of the guard have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Hold {
-    /// What has run away.
+    /// The resource that has run away.
     pub(crate) cause: Resource,
     /// Amount of that at which the prefix is released.
     release_bytes: i64,

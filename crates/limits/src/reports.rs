@@ -1,4 +1,4 @@
-//! What a ledger tells the log, `du` and the metrics.
+//! The reports of a ledger: for the log, `du` and the metrics.
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

@@ -86,7 +86,7 @@ fn prefix_that_has_grown_is_held_and_not_the_largest() {
 
 /// Runs a control plane that compacts as Kubernetes does, until `/registry/jobs/` is held, and three periods longer. Its pods write
 /// a percentage of the quota in each period, and `leak` is called ten times. Returns all prefixes that were held.
-fn leak_beside_churn(
+fn leak_with_churn(
     mode: GuardMode,
     churn: usize,
     mut leak: impl FnMut(&mut Member, usize),
@@ -115,7 +115,7 @@ fn leak_beside_churn(
 }
 
 #[test]
-fn leak_is_blamed_and_not_the_steady_history_beside_it() {
+fn leak_is_blamed_and_not_the_steady_history_of_others() {
     for (mode, churn, leak_bytes) in [
         (Enforce, 1, 10_000),
         (Enforce, 6, 5_000),
@@ -125,7 +125,7 @@ fn leak_is_blamed_and_not_the_steady_history_beside_it() {
         (Enforce, 10, 100_000),
     ] {
         let leak = |member: &mut Member, number| drop(member.put(&jobs(number), leak_bytes));
-        let named = leak_beside_churn(mode, churn, leak);
+        let named = leak_with_churn(mode, churn, leak);
         assert_eq!(
             Vec::from_iter(named),
             ["/registry/jobs/"],
@@ -138,7 +138,7 @@ fn leak_is_blamed_and_not_the_steady_history_beside_it() {
 fn rewriter_is_held_in_each_period_and_never_gets_further() {
     let rewrite = |member: &mut Member, _| (0..4).for_each(|_| drop(member.put(&jobs(0), 100_000)));
     assert_eq!(
-        Vec::from_iter(leak_beside_churn(Enforce, 2, rewrite)),
+        Vec::from_iter(leak_with_churn(Enforce, 2, rewrite)),
         ["/registry/jobs/"]
     );
 

@@ -367,11 +367,13 @@ pub(super) fn restore_while_the_shadow_is_down_changes_neither_side(binary: &Bin
     pair.source_server = pair.source.start().unwrap();
     (0..20).for_each(|_| drop(run(&pair.source, "put /old/a 1")));
     run(&pair.source, "compact --physical 24");
-    let rollback = format!("rollback /old/ --to-revision 7 --url {url} --yes");
-    assert_has(
-        &ctl(&pair.source.endpoint(), &rollback),
-        &["another history", "exit 1"],
-    );
+    for moment in ["7", "4 --until-revision 7"] {
+        let rollback = format!("rollback /old/ --to-revision {moment} --url {url} --yes");
+        assert_has(
+            &ctl(&pair.source.endpoint(), &rollback),
+            &["another history", "exit 1"],
+        );
+    }
     assert_eq!(pair.revision(), 24);
     pair.shadow_server = pair.shadow.start().unwrap();
     wait_for("probably restored", || {

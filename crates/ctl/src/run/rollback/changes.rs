@@ -65,10 +65,12 @@ impl Changes {
         let mut file = BufWriter::new(tempfile::tempfile().map_err(failed)?);
         let (mut counts, mut leases) = (Counts::default(), BTreeMap::from([(0, true)]));
         while let Some(key) = first_key([Some(old), until.as_deref_mut(), Some(now)]).await? {
-            let (was, now) = (old.take(&key), now.take(&key));
-            old.check_leads_to(was.as_ref(), now.as_ref())?;
-            let old = was;
-            let until = until.as_mut().map(|until| until.take(&key));
+            let now = now.take(&key);
+            let old = old.take_checked(&key, now.as_ref())?;
+            let until = until
+                .as_mut()
+                .map(|until| until.take_checked(&key, now.as_ref()))
+                .transpose()?;
             let undone = until.as_ref().unwrap_or(&now);
             if contents(&old) == contents(&now) || contents(&old) == contents(undone) {
                 continue;

@@ -81,16 +81,6 @@ impl<'a> Pages<'a> {
         self.request.revision
     }
 
-    /// Fails if a key of the cluster proves that these are of another history. A shadow that was down does not know of a restore.
-    pub(super) fn check_leads_to(&self, own: Option<&KeyValue>, now: Option<&KeyValue>) -> Outcome {
-        match (&self.origin, now) {
-            (Origin::Archive(_, true), Some(now)) if !can_follow(own, self.revision(), now) => {
-                Err(other_history())
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// Returns the next key, without taking it.
     pub(super) async fn peek(&mut self) -> Outcome<Option<Bytes>> {
         if self.page.is_empty() && self.has_more {
@@ -106,6 +96,23 @@ impl<'a> Pages<'a> {
     /// Takes the next key, if it is this one.
     pub(super) fn take(&mut self, key: &Bytes) -> Option<KeyValue> {
         self.page.pop_front_if(|kv| kv.key == key)
+    }
+
+    /// Does the same, but fails if the key as it is `now` proves another history. A shadow that was down does not know of a restore.
+    pub(super) fn take_checked(
+        &mut self,
+        key: &Bytes,
+        now: Option<&KeyValue>,
+    ) -> Outcome<Option<KeyValue>> {
+        let own = self.take(key);
+        match (&self.origin, now) {
+            (Origin::Archive(_, true), Some(now))
+                if !can_follow(own.as_ref(), self.revision(), now) =>
+            {
+                Err(other_history())
+            }
+            _ => Ok(own),
+        }
     }
 
     async fn read(&mut self) -> Outcome<RangeResponse> {

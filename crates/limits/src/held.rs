@@ -5,7 +5,7 @@ use crate::Stores;
 use crate::blame::Culprit;
 use crate::ledger::Ledger;
 use crate::rules::{Rule, Rules};
-use crate::usage::{COMMON_PERCENT, RATE_PERCENT};
+use crate::usage::RATE_PERCENT;
 
 /// Percentage of the quota by which a held prefix may still grow.
 pub(crate) const MARGIN_PERCENT: u64 = 1;
@@ -36,7 +36,7 @@ pub(crate) fn with_culprit(
     // The usual history of others comes on top of a runaway's live data.
     let is_usual = cause == Resource::HistoryBytes
         && held.all().iter().any(is_live)
-        && !usage.has_reached(COMMON_PERCENT);
+        && !usage.has_reached(RATE_PERCENT);
     if is_usual || held.all().len() >= HELD_MAX || held.find(&culprit.prefix).is_some() {
         return None;
     }

@@ -6,6 +6,13 @@ use serde::{Deserialize, Serialize};
 
 /// Name of the rule of the prefixes that `--quota-guard` has found.
 pub const GUARD_RULE: &str = "quota-guard";
+/// Name of the guard's last step in the metrics, which no rule of a file can have, and the texts about it.
+pub const LAST_STEP_RULE: &str = "quota-guard/all";
+/// Its effect.
+pub const LAST_STEP_PROBLEM: &str =
+    "the database has nearly all of its quota, so only deletions and few small updates pass";
+/// The way out of it.
+pub const LAST_STEP_REMEDY: &str = "delete keys and compact the history, or raise the quota";
 
 /// Something that a rule can limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

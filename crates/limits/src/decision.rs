@@ -5,7 +5,6 @@
 //! | the keys, or the live bytes with a new key | never |
 //! | the live bytes by more than a tenth, with a key that exists | it grows little, and the key is tiny or seldom written |
 //! | the history | it is a new key or a seldom written one, and there is room; it is small, and keeps a low rate |
-//! | nearly all of the quota, if the guard enforces | it is small, grows little and keeps the rate, and its key is seldom written or a lease |
 use quorate_insight::limits::{Amounts, Resource};
 use quorate_mvcc::KeyState;
 use quorate_proto::etcdserverpb::PutRequest;
@@ -131,11 +130,9 @@ impl<'a> Put<'a> {
         (!passes).then_some(exceeded)
     }
 
-    /// Returns true for an update with which Kubernetes deletes an object, or keeps a lease.
-    pub(crate) fn is_needed(&self) -> bool {
-        self.is_small()
-            && self.growth().live_bytes <= LITTLE_BYTES
-            && (self.is_seldom_written() || self.is_lease())
+    /// Returns true for an update that may be one with which Kubernetes deletes an object.
+    pub(crate) fn is_cleanup(&self) -> bool {
+        self.is_seldom_written() && self.growth().live_bytes <= LITTLE_BYTES
     }
 
     /// Returns the first limit that it exceeds. An update has a margin of live bytes. The history comes last.
@@ -161,7 +158,7 @@ impl<'a> Put<'a> {
         }
     }
 
-    fn is_lease(&self) -> bool {
+    pub(crate) fn is_lease(&self) -> bool {
         let has = |part: &[u8]| self.key.windows(part.len()).any(|window| window == part);
         !self.is_new()
             && self.bytes.max(self.old.live) <= TINY_BYTES

@@ -12,6 +12,7 @@
 //! | read the stores, and the size in use | `stores.rs`, `usage.rs` |
 //! | find the puts of a request, and decide about each | `branches.rs`, `decision.rs` |
 //! | find the prefix that has grown most, and give it limits | `guard.rs`, `blame.rs`, `held.rs` |
+//! | hold all keys just before the alarm | `last_step.rs` |
 //! | tell the log, `du` and the metrics | `reports.rs` |
 //! | share these between the threads of a member | `limiter.rs` |
 
@@ -21,6 +22,7 @@ mod branches;
 mod decision;
 mod guard;
 mod held;
+mod last_step;
 mod ledger;
 mod limiter;
 mod reports;

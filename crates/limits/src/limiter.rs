@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use quorate_core::Request;
-use quorate_insight::limits::{Amounts, GUARD_RULE, Limited};
-use quorate_proto::etcdserverpb::PutRequest;
+use quorate_insight::limits::{Amounts, LAST_STEP_RULE, Limited};
 
-use crate::branches::{current_state, is_likely, put_bytes, visit_branch};
-use crate::decision::{KeyRates, Put, Rate, TINY_BYTES};
+use crate::branches::{is_likely, put_bytes, visit_branch};
+use crate::decision::{KeyRates, TINY_BYTES};
 use crate::guard::{Guard, GuardMode, Verdict};
+use crate::last_step::LastStep;
 use crate::ledger::{Ledger, PutContext};
 use crate::rules::Rules;
 use crate::ticket::{Pending, Ticket};
@@ -56,8 +56,7 @@ struct State {
     /// The prefixes that the guard has named.
     held: Ledger,
     key_rates: KeyRates,
-    /// The rate of all keys while the database is nearly full.
-    last_rate: Rate,
+    last_step: LastStep,
     /// Number of refused writes, by the name of the rule.
     refused: BTreeMap<String, u64>,
 }
@@ -100,7 +99,7 @@ impl Limiter {
         is_permitted: impl FnOnce() -> bool,
     ) -> Result<Ticket, Denial> {
         let bytes = put_bytes(request, &stores.handles.reader);
-        let (mut ticket, mut is_last) = (Ticket::default(), false);
+        let (mut ticket, mut last) = (Ticket::default(), None);
         if let Some(usage) = self.expected_usage(now_ms, stores, bytes) {
             let is_due = usage.bytes >= self.due_bytes.load(Ordering::Acquire);
             if is_due {
@@ -118,15 +117,16 @@ impl Limiter {
                     },
                 );
             }
-            is_last = self.is_enforcing() && usage.plus(bytes).has_reached(LAST_PERCENT);
+            last = Some(usage.plus(bytes))
+                .filter(|after| self.is_enforcing() && after.has_reached(LAST_PERCENT));
         }
-        if !(is_last || self.has_rules.load(Ordering::Relaxed)) || !is_permitted() {
+        if !(last.is_some() || self.has_rules.load(Ordering::Relaxed)) || !is_permitted() {
             return Ok(ticket);
         }
         let mut state = self.state.lock();
-        let mut first = state.admit((now_ms, stores), request, true, is_last)?;
+        let mut first = state.admit((now_ms, stores), request, true, last)?;
         if matches!(request, Request::Txn(_)) {
-            ticket.merge(first.without(|| state.admit((now_ms, stores), request, false, is_last))?);
+            ticket.merge(first.without(|| state.admit((now_ms, stores), request, false, last))?);
         }
         first.merge(ticket);
         Ok(first)
@@ -179,6 +179,12 @@ impl Limiter {
         }
         let mut notices = Vec::from_iter(self.run_guard(&mut guard, stores));
         let mut state = self.state.lock();
+        if stores
+            .usage()
+            .is_some_and(|usage| state.last_step.observe(usage))
+        {
+            notices.push(Notice::LastStep);
+        }
         notices.extend(state.held.take_notices(now_ms));
         notices.extend(state.file.take_notices(now_ms));
         notices
@@ -237,24 +243,27 @@ impl Limiter {
         let (state, mut all) = (self.state.lock(), BTreeMap::new());
         state.file.add_figures(now_ms, &mut all);
         state.held.add_figures(now_ms, &mut all);
-        if state.refused.contains_key(GUARD_RULE) {
-            all.entry(GUARD_RULE.to_owned()).or_default().is_enforced = true;
-        }
         for (name, own) in &mut all {
             own.refused = state.refused.get(name).copied().unwrap_or(0);
         }
+        all.extend(
+            state
+                .last_step
+                .figures()
+                .map(|own| (LAST_STEP_RULE.to_owned(), own)),
+        );
         all
     }
 }
 
 impl State {
-    /// Decides about one branch. If it `is_last`, the database is nearly full.
+    /// Decides about one branch. `last` has the usage after it, if that calls for the last step.
     fn admit(
         &mut self,
         (now_ms, stores): (u64, Stores<'_>),
         request: &Request,
         succeeds: bool,
-        is_last: bool,
+        last: Option<Usage>,
     ) -> Result<Ticket, Denial> {
         let (mut ticket, reader) = (Ticket::default(), &stores.handles.reader);
         let mut context = PutContext {
@@ -273,19 +282,10 @@ impl State {
                 return Err(Denial::Refused(text));
             }
         }
-        let needed = |put: &PutRequest| {
-            let put = Put::new(put, current_state(put, reader));
-            let passes = put.is_needed()
-                && (!(context.is_likely)()
-                    || put.take_from(now_ms, &mut self.last_rate, context.key_rates));
-            passes.then_some(()).ok_or(())
-        };
-        if is_last && visit_branch(request, succeeds, needed).is_err() {
-            *self.refused.entry(GUARD_RULE.to_owned()).or_default() += 1;
-            return Err(Denial::Refused(format!(
-                "the database has nearly all of its quota ({LAST_PERCENT} %), so only deletions and few small updates pass; \
-                 delete keys and compact the history, or raise the quota"
-            )));
+        if let Some(usage) = last {
+            self.last_step
+                .admit(request, succeeds, usage, &mut context)
+                .map_err(Denial::Refused)?;
         }
         Ok(ticket)
     }

@@ -19,6 +19,8 @@ pub enum Notice {
     Reached(Limited),
     /// The database is near its quota, and no prefix has grown more than the others so far.
     NoCulprit,
+    /// The guard refuses nearly all puts.
+    LastStep,
     /// It has room again.
     Released,
 }

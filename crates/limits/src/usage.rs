@@ -8,12 +8,14 @@ pub(crate) const FORGET_PERCENT: u64 = 50;
 pub(crate) const RELEASE_PERCENT: u64 = 70;
 /// It holds the prefix of one writer.
 pub(crate) const HOLD_PERCENT: u64 = 80;
-/// All puts in a held prefix must keep the rates. This is below the warning in the status.
+/// All puts in a held prefix must keep the rates, and history is held on top of held live data. This is below the warning in the status.
 pub(crate) const RATE_PERCENT: u64 = 88;
 /// It holds the common prefix of many writers.
 pub(crate) const COMMON_PERCENT: u64 = 94;
 /// Only the updates pass that Kubernetes needs, in any prefix. That is better than the alarm.
 pub(crate) const LAST_PERCENT: u64 = 97;
+/// Only its leases pass.
+pub(crate) const LEASES_PERCENT: u64 = 99;
 
 /// Size in use of a database, and its quota.
 #[derive(Clone, Copy, Debug)]

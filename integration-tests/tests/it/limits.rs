@@ -132,12 +132,32 @@ fn guard_holds_a_runaway_writer_alone_and_releases_it() {
 #[test]
 fn write_that_does_not_fit_is_refused_by_the_guard_without_an_alarm() {
     let setup = setup(&["--quota-backend-bytes=2000000", "--quota-guard=enforce"]);
-    let (_server, endpoint) = (setup.start().unwrap(), setup.endpoint());
+    let (mut server, endpoint) = (setup.start().unwrap(), setup.endpoint());
     let (count, refusal) = run_away(&endpoint, 1, 1_200_000, |_, count| count.to_string());
     assert_eq!((count, refusal.code()), (1, Code::ResourceExhausted));
     assert_has(refusal.message(), &["nearly all of its quota"]);
     assert_eq!(ctl(&endpoint, "alarm list"), "exit 0");
     assert_has(&ctl(&endpoint, "put small 1"), &["exit 0"]);
+
+    run_away(&endpoint, 1, 20_000, |_, count| format!("k{count}"));
+    // After a restart no prefix is held, and only the last step refuses.
+    server.terminate().unwrap();
+    let _server = setup.start().unwrap();
+    assert_eq!(
+        run_away(&endpoint, 1, 100_000, |_, _| "large".to_owned()).0,
+        0
+    );
+    wait_for("nearly all of its quota", || setup.log());
+    assert_has(&ctl(&endpoint, "doctor"), &["nearly all of its quota"]);
+    assert_has(
+        &get(&endpoint, "/metrics"),
+        &[r#"prefix="",rule="quota-guard/all"} 1"#],
+    );
+    assert_has(&ctl(&endpoint, "del k --prefix"), &["exit 0"]);
+    compact(&endpoint);
+    wait_for(r#"prefix="",rule="quota-guard/all"} 0"#, || {
+        get(&endpoint, "/metrics")
+    });
 }
 
 #[test]

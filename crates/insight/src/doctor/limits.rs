@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Examined, Report};
-use crate::limits::GUARD_RULE;
+use crate::limits::{GUARD_RULE, LAST_STEP_PROBLEM, LAST_STEP_REMEDY, LAST_STEP_RULE};
 
 /// Most prefixes that get a finding.
 const PREFIXES_MAX: usize = 5;
@@ -62,6 +62,16 @@ impl Report {
                     "mend the file; the log has the line and the cause",
                 );
             }
+        }
+        if rules.remove(LAST_STEP_RULE) {
+            self.add(
+                "limit",
+                None,
+                LAST_STEP_PROBLEM.to_owned(),
+                LAST_STEP_REMEDY,
+            )
+            .critical()
+            .run("du");
         }
         // Only root is told the prefixes.
         for rule in rules.into_iter().filter(|_| !has_names).take(PREFIXES_MAX) {

@@ -328,6 +328,19 @@ fn nothing_outlasts_the_last_step_neither_growing_updates_nor_restarts() {
 }
 
 #[test]
+fn last_step_lets_objects_be_marked_but_never_up_to_the_alarm() {
+    let mut member = Member::new(Warn, &[]);
+    member.put("/registry/leases/kube-system/a", 500).unwrap();
+    fill(&mut member, "/registry/jobs/", 97);
+    member.restart(Enforce);
+    member.put("/registry/jobs/2", 10_080).unwrap();
+    let marked = (3..900).filter(|number| member.put(&jobs(*number), 10_080).is_ok());
+    assert!(marked.count() > 10);
+    assert_eq!(percent(&member), 98);
+    member.put("/registry/leases/kube-system/a", 500).unwrap();
+}
+
+#[test]
 fn prefix_with_wanted_data_is_released_after_its_cleanup_and_the_next_runaway_is_found() {
     for mode in [Enforce, Warn] {
         let mut member = filled(mode);
@@ -362,10 +375,13 @@ fn usual_history_passes_on_top_of_a_held_runaway() {
     let mut member = filled(Enforce);
     run_away(&mut member, 5_000, jobs);
     for _ in 0..3 {
-        (0..90).for_each(|_| member.put("/registry/pods/ns/0", 10_000).unwrap());
+        (0..65).for_each(|_| member.put("/registry/pods/ns/0", 10_000).unwrap());
         assert_eq!(held(&member), ["/registry/jobs/"]);
         member.compact();
     }
+    run_away(&mut member, 50_000, |_| "/registry/maps/a".to_owned());
+    assert_eq!(held(&member), ["/registry/jobs/", "/registry/maps/"]);
+    assert!(percent(&member) < 91);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::optional::LeftOut;
 use crate::reference::Reference;
 use crate::test_programs::{self, TestProgram};
 use crate::workspace::{cargo, root, run_command};
-use crate::{Outcome, dependencies, layers, optional, promises, sim, tidy, upgrade};
+use crate::{Outcome, dependencies, features, layers, optional, promises, sim, tidy, upgrade};
 
 /// Manifest of the code generator. It is outside of the workspace.
 const PROTOGEN: &str = "tools/protogen/Cargo.toml";
@@ -93,6 +93,7 @@ impl Scope {
 const FIRST: &[Step] = &[
     step("tidy", |_| tidy::run(&[])),
     step("layers", |_| layers::run(&[])),
+    step("features", |_| features::run(&[])),
     step("fmt", |_| fmt()),
     step("build", build),
 ];

@@ -100,7 +100,11 @@ const TOOLS: &[&str] = &[
     "quorate-integration-tests",
     "quorate-simulator",
     "quorate-third-party-tests",
+    WORKSPACE_HACK,
 ];
+
+/// Package that unifies features. The tests of every crate may depend on it.
+const WORKSPACE_HACK: &str = "workspace-hack";
 
 /// Libraries that only these crates may depend on, except for tests.
 #[rustfmt::skip]
@@ -198,7 +202,7 @@ fn check_edges(packages: &[Package]) -> Vec<String> {
             if !for_tests && restriction.is_some_and(|(_, allowed)| !allowed.contains(&name)) {
                 breaches.push(format!("{name} names {used}, which is for others"));
             }
-            if !members.contains(used) {
+            if !members.contains(used) || (*for_tests && used == WORKSPACE_HACK) {
                 continue;
             }
             // Tests may depend on all lower crates.

@@ -8,6 +8,7 @@
 mod ci;
 mod dependencies;
 mod evidence;
+mod features;
 mod fuzz;
 mod layers;
 mod libfuzzer;
@@ -53,6 +54,11 @@ const COMMANDS: &[Command] = &[
         name: "layers",
         usage: "layers               which crate may depend on which",
         run: layers::run,
+    },
+    Command {
+        name: "features",
+        usage: "features             whether the everyday cargo commands share one build",
+        run: features::run,
     },
     Command {
         name: "dependencies",

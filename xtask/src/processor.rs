@@ -64,6 +64,8 @@ impl Processor {
         command.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
         command.args([
             "build",
+            "--package=quorate-server",
+            "--package=quorate-ctl",
             "--profile=lto",
             "--locked",
             "--offline",

@@ -14,6 +14,7 @@ const PARTS: &[&str] = &[
     "crates",
     "rust-toolchain.toml",
     "simulator",
+    "workspace-hack",
 ];
 
 /// Creates or updates the copy, and returns its path. Does not write files that stay the same, so that little is built

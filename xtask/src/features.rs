@@ -1,0 +1,76 @@
+//! Checks that the everyday cargo commands enable the same features as continuous integration, so that they share its build.
+
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::process::Stdio;
+
+use crate::workspace::cargo;
+use crate::{Outcome, ci};
+
+/// Packages whose `cargo test -p` is checked.
+const TESTED: [&str; 6] = [
+    "quorate-mvcc",
+    "quorate-core",
+    "quorate-node",
+    "quorate-rpc",
+    "quorate-simulator",
+    "quorate-integration-tests",
+];
+
+/// Runs the check.
+pub(crate) fn run(_: &[String]) -> Outcome {
+    let shared = resolve(&["--workspace", "--features", ci::features()])?;
+    compare("cargo build", &resolve(&["--edges=no-dev"])?, &shared)?;
+    for package in TESTED {
+        let command = format!("cargo test -p {package}");
+        compare(&command, &resolve(&["--package", package])?, &shared)?;
+    }
+    Ok(())
+}
+
+/// Returns a line `CRATE VERSION: FEATURES` for each crate that a selection of packages builds.
+fn resolve(selection: &[&str]) -> Result<BTreeSet<String>, Box<dyn Error>> {
+    let mut tree = cargo();
+    tree.args([
+        "tree",
+        "--prefix=none",
+        "--color=never",
+        "--format={p}: {f}",
+    ]);
+    let output = tree.args(selection).stderr(Stdio::inherit()).output()?;
+    if !output.status.success() {
+        return Err(format!("cargo tree ended with {}", output.status).into());
+    }
+    let text = String::from_utf8(output.stdout)?;
+    let lines = text.lines().map(|line| line.trim_end_matches(" (*)"));
+    Ok(lines.map(str::to_owned).collect())
+}
+
+fn compare(command: &str, own: &BTreeSet<String>, shared: &BTreeSet<String>) -> Outcome {
+    let mut wanted = Vec::new();
+    for (name, _) in own
+        .difference(shared)
+        .filter_map(|line| line.rsplit_once(": "))
+    {
+        wanted.extend(shared.iter().filter(|line| line.starts_with(name)).cloned());
+    }
+    if wanted.is_empty() {
+        return Ok(());
+    }
+    let wanted = wanted.join("\n  ");
+    Err(format!("`{command}` lacks some of these features; enable them in workspace-hack/Cargo.toml\n  {wanted}").into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn crate_with_fewer_features_is_named_with_the_shared_ones() {
+        let shared = BTreeSet::from(["a v1.0.0: fs,net", "b v1.0.0: "].map(str::to_owned));
+        let check = |line: &str| compare("cargo build", &[line.to_owned()].into(), &shared);
+        assert!(check("b v1.0.0: ").is_ok());
+        let error = check("a v1.0.0: fs").unwrap_err().to_string();
+        assert!(error.ends_with("toml\n  a v1.0.0: fs,net"), "{error}");
+    }
+}

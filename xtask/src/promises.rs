@@ -19,6 +19,9 @@ const OFFERED: [&str; 10] = [
     "quorate-proto",
 ];
 
+/// The crates that `quorate-server` offers as its modules.
+const REEXPORTED: [&str; 2] = ["quorate-config", "quorate-log"];
+
 /// Runs the check.
 pub(crate) fn run(_: &[String]) -> Outcome {
     require_cargo_command("semver-checks")?;
@@ -30,7 +33,8 @@ pub(crate) fn run(_: &[String]) -> Outcome {
         "--baseline-rev",
         LAST_RELEASE,
     ]);
-    run_command(command.args(OFFERED.iter().flat_map(|name| ["--package", name])))
+    let names = OFFERED.iter().chain(&REEXPORTED);
+    run_command(command.args(names.flat_map(|name| ["--package", name])))
 }
 
 #[cfg(test)]
@@ -45,5 +49,23 @@ mod tests {
             .map(|(_, name)| name);
         let offered = Vec::from_iter(names.filter(|name| name.starts_with("quorate-")));
         assert_eq!(offered, OFFERED);
+    }
+
+    #[test]
+    fn each_crate_whose_page_offers_it_is_checked() {
+        for entry in std::fs::read_dir(crate::workspace::root().join("crates")).unwrap() {
+            let entry = entry.unwrap();
+            let page = std::fs::read_to_string(entry.path().join("src/lib.rs")).unwrap_or_default();
+            let name = format!("quorate-{}", entry.file_name().display());
+            let is_checked = OFFERED
+                .iter()
+                .chain(&REEXPORTED)
+                .any(|known| *known == name);
+            assert_eq!(
+                page.contains("**This crate is offered**"),
+                is_checked,
+                "{name}"
+            );
+        }
     }
 }

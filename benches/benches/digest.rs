@@ -1,7 +1,7 @@
 //! Cost of the running digest per entry. Members compare this digest to find out whether their states differ.
 //!
 //! `cargo bench -p quorate-benches --bench digest`. Compare the result with the total CPU time of a put, which
-//! `compare` prints.
+//! `compare member` prints.
 
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};

@@ -47,13 +47,13 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Reads the arguments of the process. `flags` are the flags that only this comparison has. If `--server` is among
+    /// Reads the arguments after the benchmark's name. `flags` are the flags that only this comparison has. If `--server` is among
     /// them, it selects one server, and the path of the other is not needed.
     ///
     /// # Errors
     /// Returns an error if a flag is missing or unknown, or if a value is invalid.
     pub fn parse(flags: &[&'static str]) -> Outcome<Self> {
-        let mut args = env::args().skip(1);
+        let mut args = env::args().skip(2);
         let mut given = BTreeMap::new();
         while let Some(flag) = args.next() {
             let value = args.next().ok_or_else(|| format!("{flag} needs a value"))?;

@@ -113,22 +113,22 @@ const COMMANDS: &[Command] = &[
     Command {
         name: "bench",
         usage: "bench --etcd PATH --tool PATH [--rounds N] [--only NAME] [--scale X] [--tls DIR] [--pin CPU,CPU] [--data DIR] | --etcd PATH --pictures DIR   compare with a real etcd",
-        run: |args| bench("compare", args),
+        run: |args| bench("member", args),
     },
     Command {
         name: "bench-cluster",
         usage: "bench-cluster --etcd PATH [--tool PATH] [--rounds N] [--only NAME] [--scale X] [--apart DIR]   clusters of three, the same",
-        run: |args| bench("compare_cluster", args),
+        run: |args| bench("cluster", args),
     },
     Command {
         name: "bench-kubernetes",
         usage: "bench-kubernetes --etcd PATH [--only idle|small|large|beyond] [--seconds N] [--scale X] [--data DIR] [--picture FILE]   the load of a control plane, the same",
-        run: |args| bench("compare_kubernetes", args),
+        run: |args| bench("kubernetes", args),
     },
     Command {
         name: "bench-scale",
         usage: "bench-scale --etcd PATH [--server quorate|etcd] [--only CASE] [--scale X] [--data DIR]   overload, large data and the quota, the same",
-        run: |args| bench("compare_scale", args),
+        run: |args| bench("scale", args),
     },
     Command {
         name: "fuzz",
@@ -175,13 +175,14 @@ fn run_program(profile: &str, package: &str, program: &str, args: &[String]) -> 
 }
 
 /// Compares the server, built as for the packages, with a real etcd. `--quorate PATH` names another build.
-fn bench(program: &str, args: &[String]) -> Outcome {
+fn bench(name: &str, args: &[String]) -> Outcome {
     let mut args = args.to_vec();
     if !args.iter().any(|arg| arg == "--quorate") {
         build_server("lto")?;
         args.splice(..0, ["--quorate", "target/lto/quorate"].map(str::to_owned));
     }
-    run_program("lto", "quorate-benches", program, &args)
+    args.insert(0, name.to_owned());
+    run_program("lto", "quorate-benches", "compare", &args)
 }
 
 fn main() -> ExitCode {

@@ -12,12 +12,12 @@ use crate::workspace::{cargo, root, run_command};
 const NO_VALUES: &str = "-Cllvm-args=-disable-vp";
 /// Benchmarks that need no etcd, with arguments that keep them short.
 const TRAINING: [(&str, &str); 3] = [
-    ("compare_kubernetes", "--only small --seconds 30"),
+    ("kubernetes", "--only small --seconds 30"),
     (
-        "compare_kubernetes",
+        "kubernetes",
         "--only large --seconds 20 --scale 0.01 --rate 4",
     ),
-    ("compare_scale", "--scale 0.01"),
+    ("scale", "--scale 0.01"),
 ];
 
 /// Builds into `target/pgo`. The argument is `llvm-profdata` of the LLVM that `rustc -vV` names.
@@ -42,16 +42,15 @@ pub(crate) fn run(args: &[String]) -> Outcome {
     if counts.exists() {
         fs::remove_dir_all(&counts)?;
     }
-    for (program, args) in TRAINING {
+    for (benchmark, args) in TRAINING {
         let mut command = cargo();
         command.env("LLVM_PROFILE_FILE", counts.join("%p%c.profraw"));
         command.args([
             "run",
             "--release",
             "--package=quorate-benches",
-            "--bin",
-            program,
             "--",
+            benchmark,
             "--server",
             "quorate",
             "--quorate",

@@ -161,7 +161,8 @@ fn server_that_leaves_too_little_is_killed() -> Outcome<()> {
 #[test]
 fn table_has_the_figures_of_one_server_and_the_failure_of_the_other() -> Outcome<()> {
     let data = tempfile::tempdir()?;
-    let output = Command::new(env!("CARGO_BIN_EXE_compare_scale"))
+    let output = Command::new(env!("CARGO_BIN_EXE_compare"))
+        .arg("scale")
         .args([
             "--only",
             "lists",
@@ -190,7 +191,8 @@ fn table_has_the_figures_of_one_server_and_the_failure_of_the_other() -> Outcome
 
 #[test]
 fn control_plane_gets_its_events_and_no_call_fails() -> Outcome<()> {
-    let output = Command::new(env!("CARGO_BIN_EXE_compare_kubernetes"))
+    let output = Command::new(env!("CARGO_BIN_EXE_compare"))
+        .arg("kubernetes")
         .args("--server quorate --only small --scale 0.1 --seconds 2 --quorate".split(' '))
         .arg(Binary::quorate()?.path())
         .output()?;

@@ -3,9 +3,9 @@ use quorate_benches::requests::Requests;
 use quorate_benches::{Load, Outcome, Pace, Server, ServerOptions, Settings};
 use quorate_proto::etcdserverpb::RangeRequest;
 
-use crate::Case;
-use crate::cells::{gigabytes, seconds};
-use crate::client::{PREFIX, PREFIX_END, TIMEOUT, fill};
+use super::Case;
+use super::cells::{gigabytes, seconds};
+use super::client::{PREFIX, PREFIX_END, TIMEOUT, fill};
 
 pub(crate) const CASE: Case = Case {
     name: "lists",

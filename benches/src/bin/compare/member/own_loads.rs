@@ -8,7 +8,7 @@ use quorate_integration_tests::Client;
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
-use crate::Figures;
+use super::Figures;
 
 /// Runs this many operations, and returns their rate and latency.
 pub(crate) type OwnLoad = fn(&Server, u64) -> Outcome<Figures>;

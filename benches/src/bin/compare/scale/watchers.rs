@@ -4,9 +4,9 @@ use quorate_benches::{Outcome, Server, ServerOptions, Settings, requests};
 use quorate_integration_tests as tests;
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
-use crate::Case;
-use crate::cells::bytes_each;
-use crate::client::{Client, create_watch};
+use super::Case;
+use super::cells::bytes_each;
+use super::client::{Client, create_watch};
 
 pub(crate) const CASE: Case = Case {
     name: "watchers",

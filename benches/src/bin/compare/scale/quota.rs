@@ -8,8 +8,8 @@ use quorate_proto::etcdserverpb::{
     AlarmRequest, AlarmResponse, PutRequest, RequestOp, TxnRequest, TxnResponse,
 };
 
-use crate::Case;
-use crate::client::{Client, PREFIX};
+use super::Case;
+use super::client::{Client, PREFIX};
 
 pub(crate) const CASE: Case = Case {
     name: "quota",

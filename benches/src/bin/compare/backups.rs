@@ -2,16 +2,11 @@
 //! memory. Each program runs with its own server, and both servers have the same keys.
 //!
 //! ```text
-//! compare_backups --quorate PATH --etcd PATH --tool PATH --quoratectl PATH --etcdctl PATH --etcdutl PATH [--rounds 3] [--scale 1.0]
+//! compare backups --quorate PATH --etcd PATH --tool PATH --quoratectl PATH --etcdctl PATH --etcdutl PATH [--rounds 3] [--scale 1.0]
 //! ```
 //!
 //! CPU time and memory of a command are read every few milliseconds while it runs, so its last few milliseconds are
 //! missed.
-#![expect(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "a tool for a terminal"
-)]
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -24,7 +19,7 @@ use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind};
 /// Keys on each server, at scale 1.
 const KEYS: u64 = 1_000_000;
 const FILL: &str = "--clients 500 --conns 100 put --key-size 32 --val-size 256 --key-space-size 1000000 --sequential-keys --total {n}";
-fn main() -> Outcome<()> {
+pub(crate) fn main() -> Outcome<()> {
     let settings = Settings::parse(&["--quoratectl", "--etcdctl", "--etcdutl"])?;
     settings.tool()?;
     let mut table: BTreeMap<(usize, &str), Vec<Figures>> = BTreeMap::new();

@@ -1,18 +1,13 @@
 //! Compares Quorate with etcd past saturation, with large data and past the quota, and prints a table in Markdown.
 //!
 //! ```text
-//! compare_scale --quorate PATH --etcd PATH [--server quorate|etcd] [--only CASE] [--scale 1.0] [--data DIR]
+//! compare scale --quorate PATH --etcd PATH [--server quorate|etcd] [--only CASE] [--scale 1.0] [--data DIR]
 //! ```
 //!
 //! Each case runs once on a new server of each kind, and then its rows are printed. `--scale` multiplies the sizes and numbers
 //! in the rows. `--data` is the directory for the servers' data, which needs 25 GB at scale 1. The case `beyond-memory` needs
 //! 75 GB, and runs only if `--only` names it. A server that leaves the machine too little memory or disk space is killed, and its
 //! cells say so. Memory is resident memory without mapped files.
-#![expect(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "a tool for a terminal"
-)]
 mod beyond_memory;
 mod cells;
 mod client;
@@ -52,7 +47,7 @@ struct Case {
     run: fn(&Settings, ServerOptions, &mut Vec<String>) -> Outcome<()>,
 }
 
-fn main() -> Outcome<()> {
+pub(crate) fn main() -> Outcome<()> {
     let settings = Settings::parse(&["--server", "--data"])?;
     if !CASES.iter().any(|case| settings.wants(case.name)) {
         let names = CASES.map(|case| case.name).join(", ");

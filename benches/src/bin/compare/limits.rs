@@ -2,9 +2,8 @@
 //! other writers while one is refused.
 //!
 //! ```text
-//! compare_limits --server quorate --quorate PATH [--only cpu|refusals] [--rounds 3] [--scale 1.0]
+//! compare limits --server quorate --quorate PATH [--only cpu|refusals] [--rounds 3] [--scale 1.0]
 //! ```
-#![expect(clippy::print_stdout, reason = "a tool for a terminal")]
 use std::thread::sleep;
 
 use quorate_benches::requests::{Requests, value};
@@ -19,7 +18,7 @@ const KEYS: u64 = 100_000;
 const PUTS: u64 = 500_000;
 const RULES: &str = "limits:\n- {prefix: /*/, live-bytes: 1GB, keys: 1M, history-bytes: 1GB}\n- {prefix: key, keys: 1}\n";
 
-fn main() -> Outcome<()> {
+pub(crate) fn main() -> Outcome<()> {
     let settings = Settings::parse(&["--server"])?;
     let dir = tempfile::tempdir()?;
     let path = dir.path().join("limits.yaml");

@@ -1,12 +1,11 @@
 //! Compares three members with TLS under the load of a Kubernetes control plane.
 //!
 //! ```text
-//! compare_kubernetes --quorate PATH --etcd PATH [--server quorate|etcd] [--only idle|small|large|beyond] [--seconds 300]
+//! compare kubernetes --quorate PATH --etcd PATH [--server quorate|etcd] [--only idle|small|large|beyond] [--seconds 300]
 //!                    [--scale 1.0] [--rate 1.0] [--data DIR] [--picture FILE]
 //! ```
 //!
 //! `--scale` multiplies the number of objects, and `--rate` that of the calls. The period of `--seconds` has one compaction.
-#![expect(clippy::print_stdout, reason = "a tool for a terminal")]
 mod control_plane;
 mod objects;
 mod picture;
@@ -18,7 +17,7 @@ use quorate_integration_tests::Authority;
 use tokio::task::LocalSet;
 use tokio::time::sleep;
 
-use crate::control_plane::{COMPACTION_S, ControlPlane, Samples};
+use self::control_plane::{COMPACTION_S, ControlPlane, Samples};
 
 /// Data and calls of a cluster.
 #[derive(Clone, Copy)]
@@ -98,7 +97,7 @@ type Figures = [f64; FIGURES.len()];
 
 const DAY_S: f64 = 86_400.0;
 
-fn main() -> Outcome<()> {
+pub(crate) fn main() -> Outcome<()> {
     let settings = Settings::parse(&["--server", "--data", "--seconds", "--rate", "--picture"])?;
     let period = Duration::from_secs(
         settings

@@ -12,9 +12,9 @@ use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
 };
 
-use crate::Case;
-use crate::cells::{number, p99, series};
-use crate::client::{Client, complete};
+use super::Case;
+use super::cells::{number, p99, series};
+use super::client::{Client, complete};
 
 pub(crate) const CASE: Case = Case {
     name: "overload",

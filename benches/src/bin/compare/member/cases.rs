@@ -1,6 +1,6 @@
 //! Cases of the comparison, as arguments of the load generator.
 
-use crate::own_loads::{self, OwnLoad};
+use super::own_loads::{self, OwnLoad};
 
 /// Generator of a load.
 pub(crate) enum Load {

@@ -9,8 +9,8 @@ use std::time::Duration;
 use quorate_benches::{Outcome, Server, Settings, runtime};
 use rustix::net::sockopt::set_socket_linger;
 
-use crate::own_loads::{OwnLoad, ask_version, http_connector};
-use crate::{Figures, with_costs};
+use super::own_loads::{OwnLoad, ask_version, http_connector};
+use super::{Figures, with_costs};
 
 const CONNECTIONS: u64 = 10_000;
 /// Number of periods of each kind.

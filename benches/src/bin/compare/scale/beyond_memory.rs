@@ -5,9 +5,9 @@ use quorate_benches::requests::{self, Requests};
 use quorate_benches::{Load, Outcome, Pace, Server, ServerOptions, Settings, median};
 use quorate_proto::etcdserverpb::RangeRequest;
 
-use crate::Case;
-use crate::cells::{gigabytes, number, seconds, series};
-use crate::client::{PREFIX, complete, fill};
+use super::Case;
+use super::cells::{gigabytes, number, seconds, series};
+use super::client::{PREFIX, complete, fill};
 
 pub(crate) const CASE: Case = Case {
     name: "beyond-memory",

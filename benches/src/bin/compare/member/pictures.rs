@@ -10,7 +10,7 @@ use quorate_benches::requests::{self, Requests};
 use quorate_benches::{Load, Outcome, Pace, Report, Server, ServerOptions, Settings};
 use quorate_proto::etcdserverpb::RangeRequest;
 
-use crate::chart::{self, Axis, Panel};
+use super::chart::{self, Axis, Panel};
 
 const CLIENTS: [u64; 8] = [1, 4, 16, 64, 250, 1_000, 4_000, 16_000];
 const CONNECTIONS_MAX: u64 = 100;

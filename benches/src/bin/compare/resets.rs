@@ -1,9 +1,8 @@
 //! Counts the elections in a cluster of three while the connections of its live leader are reset, for an hour at scale 1.
 //!
 //! ```text
-//! compare_resets --server quorate --quorate PATH [--scale 1.0]
+//! compare resets --server quorate --quorate PATH [--scale 1.0]
 //! ```
-#![expect(clippy::print_stdout, reason = "a tool for a terminal")]
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
 
 const RESETS: u64 = 3_600;
 
-fn main() -> Outcome<()> {
+pub(crate) fn main() -> Outcome<()> {
     let settings = Settings::parse(&["--server"])?;
     for (name, binary) in &settings.servers {
         let cluster = Cluster::start(&ClusterSetup::three_members(vec![binary.clone()], &[]))?;

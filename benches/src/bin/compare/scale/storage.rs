@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use quorate_benches::{Outcome, Server, ServerOptions, Settings};
 use rustix::fs::{Advice, fadvise};
 
-use crate::Case;
-use crate::cells::{gigabytes, seconds, series};
-use crate::client::{Client, fill};
+use super::Case;
+use super::cells::{gigabytes, seconds, series};
+use super::client::{Client, fill};
 
 pub(crate) const CASE: Case = Case {
     name: "storage",

@@ -16,8 +16,8 @@ use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::prost::Message;
 use tokio::task::{JoinSet, spawn_local};
 
-use crate::Size;
-use crate::objects::{Objects, RESOURCES, key, object_key, range_of, sent_us};
+use super::Size;
+use super::objects::{Objects, RESOURCES, key, object_key, range_of, sent_us};
 
 const API_SERVERS: usize = 5;
 const LEASE_BYTES: usize = 500;

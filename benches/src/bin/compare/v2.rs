@@ -1,15 +1,10 @@
 //! Compares the v2 API with that of etcd 3.4: reads, writes and swaps of 100 clients on one member.
 //!
 //! ```text
-//! compare_v2 --quorate PATH --etcd PATH [--rounds 3] [--only NAME] [--scale 1.0]
+//! compare v2 --quorate PATH --etcd PATH [--rounds 3] [--only NAME] [--scale 1.0]
 //! ```
 //!
 //! Each client has a thread, a connection and a key of its own. Each case runs on a new server, and the medians are printed.
-#![expect(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "a tool for a terminal"
-)]
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -27,7 +22,7 @@ const CASES: [&str; 3] = ["GET", "PUT", "CAS"];
 /// Requests per second, 99th percentile of the latency in milliseconds, and CPU time of the server per request in microseconds.
 type Figures = [f64; 3];
 
-fn main() -> Outcome<()> {
+pub(crate) fn main() -> Outcome<()> {
     let settings = Settings::parse(&[])?;
     println!(
         "| case | requests/s | etcd | p99 ms | etcd | CPU µs per request | etcd | CPU ratio |"

@@ -2,9 +2,8 @@
 //! are lost with all members or with the writer, and the time and memory of a restore.
 //!
 //! ```text
-//! compare_archive --server quorate --quorate PATH --quoratectl PATH [--only cost|takeover|restore|memory] [--rounds 3] [--scale 1.0]
+//! compare archive --server quorate --quorate PATH --quoratectl PATH [--only cost|takeover|restore|memory] [--rounds 3] [--scale 1.0]
 //! ```
-#![expect(clippy::print_stdout, reason = "a tool for a terminal")]
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
@@ -28,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Longest time until the archive has a revision.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(600);
 
-fn main() -> Outcome<()> {
+pub(crate) fn main() -> Outcome<()> {
     let settings = Settings::parse(&["--quoratectl", "--server"])?;
     if settings.wants("cost") {
         let mut rounds = Vec::new();

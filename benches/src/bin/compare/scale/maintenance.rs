@@ -7,9 +7,9 @@ use quorate_benches::requests::Requests;
 use quorate_benches::{Load, Outcome, Pace, Server, ServerOptions, Settings};
 use quorate_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 
-use crate::Case;
-use crate::cells::{gigabytes, number, p99, seconds, series};
-use crate::client::{Client, fill};
+use super::Case;
+use super::cells::{gigabytes, number, p99, seconds, series};
+use super::client::{Client, fill};
 
 pub(crate) const CASE: Case = Case {
     name: "maintenance",

@@ -6,9 +6,9 @@ use quorate_benches::{Load, Outcome, Pace, Report, Server, ServerOptions, Settin
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::etcdserverpb::{LeaseGrantRequest, WatchCreateRequest, WatchResponse};
 
-use crate::Case;
-use crate::cells::{bytes_each, number, p99, seconds};
-use crate::client::{Client, PREFIX, PREFIX_END, complete, create_watch, fill};
+use super::Case;
+use super::cells::{bytes_each, number, p99, seconds};
+use super::client::{Client, PREFIX, PREFIX_END, complete, create_watch, fill};
 
 pub(crate) const CASE: Case = Case {
     name: "leases",

@@ -1,9 +1,8 @@
 //! Measures the statistics and the audit log. etcd has neither.
 //!
 //! ```text
-//! compare_insight --server quorate --quorate PATH --quoratectl PATH [--only cost|du|top|slow|audit] [--scale 1.0]
+//! compare insight --server quorate --quorate PATH --quoratectl PATH [--only cost|du|top|slow|audit] [--scale 1.0]
 //! ```
-#![expect(clippy::print_stdout, reason = "a tool for a terminal")]
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -21,7 +20,7 @@ const QUOTA: &str = "--quota-backend-bytes=16000000000";
 
 type Case = fn(&Settings) -> Outcome<()>;
 
-fn main() -> Outcome<()> {
+pub(crate) fn main() -> Outcome<()> {
     let settings = Settings::parse(&["--quoratectl", "--server"])?;
     let cases: [(&str, Case); 5] = [
         ("cost", cost),

@@ -1,9 +1,8 @@
 //! Measures a scrub, a repair and a rejoin in a cluster of three under a steady load. etcd has none of them.
 //!
 //! ```text
-//! compare_healing --server quorate --quorate PATH --quoratectl PATH [--rounds 3] [--scale 1.0]
+//! compare healing --server quorate --quorate PATH --quoratectl PATH [--rounds 3] [--scale 1.0]
 //! ```
-#![expect(clippy::print_stdout, reason = "a tool for a terminal")]
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -22,7 +21,7 @@ const ARGS: [&str; 3] = [
     "ETCD_REJOIN_INTERVAL=none",
 ];
 
-fn main() -> Outcome<()> {
+pub(crate) fn main() -> Outcome<()> {
     let settings = Settings::parse(&["--quoratectl", "--server"])?;
     let mut cluster = Cluster::start(&ClusterSetup {
         is_direct: true,

@@ -1,9 +1,8 @@
 //! Measures a shadow of etcd: its effect on the source against that of an ordinary watcher, its lag, and one huge deletion.
 //!
 //! ```text
-//! compare_shadow --quorate PATH --etcd PATH [--only effect|lag|deletion] [--rounds 3] [--scale 1.0]
+//! compare shadow --quorate PATH --etcd PATH [--only effect|lag|deletion] [--rounds 3] [--scale 1.0]
 //! ```
-#![expect(clippy::print_stdout, reason = "a tool for a terminal")]
 use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -23,7 +22,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 const PROBE_PATIENCE: Duration = Duration::from_secs(2);
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(600);
 
-fn main() -> Outcome<()> {
+pub(crate) fn main() -> Outcome<()> {
     let settings = Settings::parse(&[])?;
     if settings.wants("effect") {
         let mut ratios = Vec::new();

@@ -2,7 +2,7 @@
 //! speed and CPU time under etcd's own `benchmark` tool.
 //!
 //! ```text
-//! compare_cluster --quorate target/lto/quorate --etcd PATH [--tool PATH] [--rounds 3] [--only NAME] [--scale 1.0] [--apart DIR]
+//! compare cluster --quorate target/lto/quorate --etcd PATH [--tool PATH] [--rounds 3] [--only NAME] [--scale 1.0] [--apart DIR]
 //! ```
 //!
 //! Everything runs on one machine, in turn, with equal flags. A gap is the longest time between two acknowledged writes
@@ -10,11 +10,6 @@
 //! system time of all members. Loads and snapshots need `--tool`; stalled and slow disks need a C compiler.
 //! With `--apart`, a directory on another disk, the follower that catches up by snapshot has its data there and a
 //! processor of its own, as if it ran on another machine.
-#![expect(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "a tool for a terminal"
-)]
 use std::collections::BTreeMap;
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
@@ -120,7 +115,7 @@ const ONE_KEY: &str = "--clients 1 --conns 1 put --key-size 1 --key-space-size 2
 /// Figures of all rounds, by case and server. The title of the printed table says which figures they are.
 type Table<const N: usize> = BTreeMap<(String, &'static str), Vec<[f64; N]>>;
 
-fn main() -> Outcome<()> {
+pub(crate) fn main() -> Outcome<()> {
     let settings = Settings::parse(&[snapshots::FOLLOWER_DISK_FLAG])?;
     let gaps = measure_gaps(&settings)?;
     print_table(

@@ -5,9 +5,9 @@ use quorate_integration_tests::Authority;
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::prost::Message as _;
 
-use crate::Case;
-use crate::cells::number;
-use crate::client::TIMEOUT;
+use super::Case;
+use super::cells::number;
+use super::client::TIMEOUT;
 
 pub(crate) const CASE: Case = Case {
     name: "connections",

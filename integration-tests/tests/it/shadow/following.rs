@@ -9,7 +9,7 @@ use quorate_integration_tests::v2::Request;
 use quorate_integration_tests::{Binary, Client, ServerSetup};
 use quorate_proto::etcdserverpb as pb;
 
-use super::{Pair, json, run, runtime, shadow_of};
+use super::{Pair, json, run, runtime, shadow_of, wait_archived};
 use crate::backups::quoratectl;
 use crate::healing::{assert_has, ctl, wait_for};
 
@@ -179,7 +179,7 @@ pub(super) fn shadow_refuses_writes_and_stale_reads(binary: &Binary) {
 pub(super) fn shadow_behind_a_compaction_copies_again(binary: &Binary) {
     let dir = tempfile::tempdir().unwrap();
     let url = format!("file://{}", dir.path().display());
-    let mut pair = Pair::start(binary, &[&format!("--backup-url={url}")]);
+    let mut pair = Pair::with_archive(binary, &url);
     let lease = grant(&pair.source, 600);
     run(&pair.source, &format!("put /leased 1 --lease {lease}"));
     pair.wait_equal();
@@ -203,6 +203,7 @@ pub(super) fn shadow_behind_a_compaction_copies_again(binary: &Binary) {
             .join("member/quorate.db.previous")
             .exists()
     );
+    wait_archived(&pair.shadow, &url, 8);
     run(&pair.source, "put /new 2");
     pair.wait_equal();
 
@@ -277,10 +278,7 @@ pub(super) fn snapshot_of_a_wiped_source_replaces_no_copy(binary: &Binary) {
 pub(super) fn shadow_of_a_restored_source_stops_and_keeps_its_data(binary: &Binary) {
     let dir = tempfile::tempdir().unwrap();
     let url = format!("file://{}", dir.path().display());
-    let mut pair = Pair::start(
-        binary,
-        &[&format!("--backup-url={url}"), "--backup-interval=200ms"],
-    );
+    let mut pair = Pair::with_archive(binary, &url);
     let (data, old) = (
         pair.source.data_dir(),
         pair.source.data_dir().with_extension("old"),
@@ -290,12 +288,7 @@ pub(super) fn shadow_of_a_restored_source_stops_and_keeps_its_data(binary: &Bina
     pair.source_server = pair.source.start().unwrap();
     run(&pair.source, "put /precious 1");
     pair.wait_equal();
-    wait_for("to 5, from", || {
-        ctl(
-            &pair.shadow.endpoint(),
-            &format!("backup status --url {url}"),
-        )
-    });
+    wait_archived(&pair.shadow, &url, 5);
     pair.shadow_server.kill().unwrap();
     pair.source_server.kill().unwrap();
     std::fs::remove_dir_all(&data).unwrap();
@@ -343,21 +336,13 @@ pub(super) fn shadow_of_a_restored_source_stops_and_keeps_its_data(binary: &Bina
 pub(super) fn restore_while_the_shadow_is_down_changes_neither_side(binary: &Binary) {
     let dir = tempfile::tempdir().unwrap();
     let url = format!("file://{}", dir.path().join("archive").display());
-    let mut pair = Pair::start(
-        binary,
-        &[&format!("--backup-url={url}"), "--backup-interval=200ms"],
-    );
+    let mut pair = Pair::with_archive(binary, &url);
     let (data, old) = (pair.source.data_dir(), dir.path().join("old"));
     pair.source_server.kill().unwrap();
     copy_dir(&data, &old);
     pair.source_server = pair.source.start().unwrap();
     (0..3).for_each(|number| drop(run(&pair.source, &format!("put /old/lost{number} 1"))));
-    wait_for("to 7, from", || {
-        ctl(
-            &pair.shadow.endpoint(),
-            &format!("backup status --url {url}"),
-        )
-    });
+    wait_archived(&pair.shadow, &url, 7);
     pair.shadow_server.kill().unwrap();
     pair.source_server.kill().unwrap();
     std::fs::remove_dir_all(&data).unwrap();
@@ -388,10 +373,7 @@ pub(super) fn restore_while_the_shadow_is_down_changes_neither_side(binary: &Bin
 pub(super) fn archive_of_a_shadow_undoes_a_compacted_deletion_in_its_source(binary: &Binary) {
     let dir = tempfile::tempdir().unwrap();
     let url = format!("file://{}", dir.path().display());
-    let mut pair = Pair::start(
-        binary,
-        &[&format!("--backup-url={url}"), "--backup-interval=200ms"],
-    );
+    let mut pair = Pair::with_archive(binary, &url);
     run(&pair.source, "put /old/c 4");
     let (keys, before) = (run(&pair.source, "get /old --prefix"), pair.revision());
     run(&pair.source, "del /old --prefix");
@@ -424,12 +406,7 @@ pub(super) fn archive_of_a_shadow_undoes_a_compacted_deletion_in_its_source(bina
     sleep(Duration::from_secs(2));
     run(&pair.source, "put /late 2");
     pair.shadow_server = pair.shadow.start().unwrap();
-    wait_for(&format!("to {}, from", pair.revision()), || {
-        ctl(
-            &pair.shadow.endpoint(),
-            &format!("backup status --url {url}"),
-        )
-    });
+    wait_archived(&pair.shadow, &url, pair.revision());
     let mut restore = Command::new(quoratectl());
     let time = format!("{}ms ago", between.elapsed().as_millis());
     restore.args(["backup", "restore", "--url", &url, "--to-time", &time]);

@@ -8,7 +8,7 @@ use quorate_integration_tests::{Binary, Failure, Server, ServerSetup};
 use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::healing::{assert_has, ctl};
+use crate::healing::{assert_has, ctl, wait_for};
 use crate::membership::eventually;
 
 /// A source and its shadow.
@@ -47,6 +47,14 @@ fn json(setup: &ServerSetup, line: &str) -> Value {
     first.unwrap_or(Value::String(text))
 }
 
+/// Waits until a range of restorable revisions ends at `revision`.
+#[track_caller]
+fn wait_archived(setup: &ServerSetup, url: &str, revision: i64) {
+    wait_for(&format!("to {revision}, from"), || {
+        ctl(&setup.endpoint(), &format!("backup status --url {url}"))
+    });
+}
+
 impl Pair {
     /// Starts a source that has a compacted history, and its shadow with further arguments.
     fn start(binary: &Binary, args: &[&str]) -> Self {
@@ -64,6 +72,16 @@ impl Pair {
             source,
             shadow,
         }
+    }
+
+    /// Starts a pair whose shadow has an archive, and waits for its first base. The archive has no revision before that.
+    fn with_archive(binary: &Binary, url: &str) -> Self {
+        let pair = Self::start(
+            binary,
+            &[&format!("--backup-url={url}"), "--backup-interval=200ms"],
+        );
+        wait_archived(&pair.shadow, url, pair.revision());
+        pair
     }
 
     fn revision(&self) -> i64 {

@@ -6,7 +6,7 @@ use quorate_integration_tests::{Binary, Client, ServerSetup};
 use quorate_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 
 use super::following::grant;
-use super::{Pair, json, run, runtime, shadow_of};
+use super::{Pair, json, run, runtime, shadow_of, wait_archived};
 use crate::healing::{assert_has, ctl, wait_for};
 
 /// Returns the first response of a watch of all keys that is no confirmation.
@@ -140,11 +140,10 @@ pub(super) fn rehearsal_with_the_flags_of_the_source_is_not_taken_for_its_histor
     assert_eq!(header(&shadow)["member_id"], header(&source)["member_id"]);
     assert_ne!(header(&shadow)["cluster_id"], header(&source)["cluster_id"]);
 
+    wait_archived(&shadow, &url, 2);
     run(&shadow, "shadow promote");
     run(&shadow, "put /a rehearsal");
-    wait_for("to 3, from", || {
-        ctl(&shadow.endpoint(), &format!("backup status --url {url}"))
-    });
+    wait_archived(&shadow, &url, 3);
     for line in ["put /a real", "put /a junk", "compact 4"] {
         run(&source, line);
     }

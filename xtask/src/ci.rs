@@ -3,15 +3,15 @@
 //! After the build, two queues of steps run side by side. Tests with real processes mostly wait for timers, and fail if they get no
 //! processor in time. So the steps that only compute run with the lowest priority, and take what those leave.
 
-use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::thread;
 use std::time::Instant;
 
 use crate::optional::LeftOut;
 use crate::reference::Reference;
-use crate::test_programs::{self, TestProgram};
+use crate::test_programs::{self, Test};
+use crate::test_runner::Runner;
 use crate::workspace::{cargo, root, run_command};
 use crate::{Outcome, dependencies, features, layers, optional, promises, sim, tidy, upgrade};
 
@@ -67,25 +67,30 @@ const fn slow(name: &'static str, run: fn(&Scope) -> Outcome) -> Step {
 struct Scope {
     /// True if it includes what is slow and rarely breaks.
     is_full: bool,
-    /// Programs of etcd, if it includes the tests that need them.
-    reference: Option<Reference>,
+    runner: Runner,
     /// Result of the build.
-    programs: OnceLock<Vec<TestProgram>>,
+    tests: OnceLock<Vec<Test>>,
     /// True once a step has failed. No further one begins then.
     has_failed: AtomicBool,
-    /// Parts that tests have skipped.
-    skipped: Mutex<BTreeSet<String>>,
 }
 
 impl Scope {
-    fn skipped(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.skipped.lock().expect("no thread panics with it")
+    fn run_tests(&self, is_wanted: impl Fn(&Test) -> bool) -> Outcome {
+        let tests = self.tests.get().expect("the build comes before the tests");
+        self.runner
+            .run(&Vec::from_iter(tests.iter().filter(|test| is_wanted(test))))
     }
 
-    fn programs(&self) -> &[TestProgram] {
-        self.programs
-            .get()
-            .expect("the build comes before the tests")
+    fn run_ignored(&self, filters: &[&str]) -> Outcome {
+        self.run_tests(|test| test.is_ignored && test.matches(filters))
+    }
+
+    /// Returns true if a test belongs to this run, and has no step of its own.
+    fn includes(&self, test: &Test) -> bool {
+        match test.is_ignored {
+            true => self.runner.reference.is_some() && !test.matches(&TESTS_OF_OTHER_COMMANDS),
+            false => self.is_full || slow_tests().all(|name| name != test.name),
+        }
     }
 }
 
@@ -100,12 +105,24 @@ const FIRST: &[Step] = &[
 
 /// Steps that depend on timers.
 const TIMED: &[Step] = &[
-    step("tests with timers", |scope| test(scope, false)),
-    step("s3", |scope| optional::s3(scope.programs())),
-    step("reverse proxies", |scope| {
-        optional::reverse_proxies(scope.programs())
+    step("tests with timers", |scope| {
+        scope.run_tests(|test| !test.only_computes() && scope.includes(test))
     }),
-    step("browser", |scope| optional::browser(scope.programs())),
+    step("s3", |scope| {
+        optional::with("QUORATE_MINIO", |_| {
+            scope.run_ignored(&[optional::S3_TESTS, optional::S3_CONTRACT_TEST])
+        })
+    }),
+    step("reverse proxies", |scope| {
+        optional::with("QUORATE_REVERSE_PROXIES", |_| {
+            scope.run_ignored(&[optional::REVERSE_PROXY_TESTS])
+        })
+    }),
+    step("browser", |scope| {
+        optional::with("QUORATE_CHROMIUM", |_| {
+            scope.run_ignored(&[optional::BROWSER_TESTS])
+        })
+    }),
     step("monitoring", |_| optional::monitoring()),
 ];
 
@@ -113,10 +130,10 @@ const TIMED: &[Step] = &[
 const COMPUTING: &[Step] = &[
     step("clippy", |_| clippy()),
     step("scripts", |_| optional::scripts()),
-    step("tests without timers", |scope| test(scope, true)),
-    step("fuzz smoke", |scope| {
-        test_programs::run_ignored(scope.programs(), &[FUZZ_SMOKE_TEST])
+    step("tests without timers", |scope| {
+        scope.run_tests(|test| test.only_computes() && scope.includes(test))
     }),
+    step("fuzz smoke", |scope| scope.run_ignored(&[FUZZ_SMOKE_TEST])),
     step("sim", |_| sim::smoke()),
     slow("proxy alone", |_| proxy_alone()),
     slow("package", |_| package()),
@@ -154,7 +171,7 @@ pub(crate) fn run(args: &[String]) -> Outcome {
     };
     let scope = Scope {
         is_full: !args.is_empty(),
-        reference,
+        runner: Runner::new(reference),
         ..Scope::default()
     };
     let begun = Instant::now();
@@ -167,20 +184,18 @@ pub(crate) fn run(args: &[String]) -> Outcome {
         });
         (run_queue(TIMED, &scope), computing.join())
     });
+    scope.runner.report()?;
     results.extend(timed?);
     results.extend(computing.map_err(|_| "a step has panicked")??);
     results.extend(run_queue(LAST, &scope)?);
     println!("{}", results.join("\n"));
-    for part in scope.skipped().iter() {
-        println!("ci: LEFT OUT in tests {part}");
-    }
     if std::env::var_os(PROTOC).is_none() {
         println!("ci: LEFT OUT the examples and tests with etcd-client: {PROTOC} is not set");
     }
     if !scope.is_full {
         println!("ci: LEFT OUT the slow steps and tests: --full runs them");
     }
-    if scope.reference.is_none() {
+    if scope.runner.reference.is_none() {
         println!("ci: LEFT OUT the tests with a real etcd: --reference runs them");
     }
     println!("ci: passed in {:.0} s", begun.elapsed().as_secs_f64());
@@ -259,38 +274,17 @@ fn server_without_features() -> Outcome {
 }
 
 fn build(scope: &Scope) -> Outcome {
-    let programs = test_programs::build()?;
-    scope.programs.get_or_init(|| programs);
+    let args = [
+        "build",
+        "--workspace",
+        "--bins",
+        "--tests",
+        "--features",
+        features(),
+    ];
+    let tests = test_programs::build(&args)?;
+    scope.tests.get_or_init(|| tests);
     Ok(())
-}
-
-/// Runs the test programs that only compute, or the others. A failure of one does not stop the rest.
-fn test(scope: &Scope, only_computes: bool) -> Outcome {
-    let skip = |name| ["--skip", name];
-    let mut failed = Vec::new();
-    for program in scope
-        .programs()
-        .iter()
-        .filter(|p| p.only_computes() == only_computes)
-    {
-        let mut command = program.command();
-        if let Some(reference) = &scope.reference {
-            reference.pass_to(&mut command);
-            command.arg("--include-ignored");
-            command.args(TESTS_OF_OTHER_COMMANDS.into_iter().flat_map(skip));
-        }
-        if !scope.is_full {
-            command.arg("--exact").args(slow_tests().flat_map(skip));
-        }
-        match program.run(command) {
-            Ok(parts) => scope.skipped().extend(parts),
-            Err(error) => failed.push(error.to_string()),
-        }
-    }
-    match failed.is_empty() {
-        true => Ok(()),
-        false => Err(failed.join("; ").into()),
-    }
 }
 
 /// Returns the names of the tests that only a full run has.

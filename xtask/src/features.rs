@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::error::Error;
-use std::process::Stdio;
 
-use crate::workspace::cargo;
+use crate::workspace::{cargo, output_of};
 use crate::{Outcome, ci};
 
 /// Packages whose `cargo test -p` is checked.
@@ -37,11 +36,7 @@ fn resolve(selection: &[&str]) -> Result<BTreeSet<String>, Box<dyn Error>> {
         "--color=never",
         "--format={p}: {f}",
     ]);
-    let output = tree.args(selection).stderr(Stdio::inherit()).output()?;
-    if !output.status.success() {
-        return Err(format!("cargo tree ended with {}", output.status).into());
-    }
-    let text = String::from_utf8(output.stdout)?;
+    let text = output_of(tree.args(selection))?;
     let lines = text.lines().map(|line| line.trim_end_matches(" (*)"));
     Ok(lines.map(str::to_owned).collect())
 }

@@ -20,7 +20,9 @@ mod promises;
 mod record;
 mod reference;
 mod sim;
+mod test_commands;
 mod test_programs;
+mod test_runner;
 mod tidy;
 mod upgrade;
 mod workspace;
@@ -44,6 +46,16 @@ const COMMANDS: &[Command] = &[
         name: "ci",
         usage: "ci [--full] [--reference DIR]   the checks of continuous integration; also the slow ones; also the tests that need the programs of etcd in DIR",
         run: ci::run,
+    },
+    Command {
+        name: "test",
+        usage: "test [-p PACKAGE] [--lib | --test NAME] [--ignored] [--reference DIR] [--profile NAME] [--times N] [FILTER..]   tests of a package, or process tests, with the unoptimized build",
+        run: test_commands::test,
+    },
+    Command {
+        name: "stress",
+        usage: "stress [FILTER..]    the same, with the same flags: 20 times under CPU load, with the build of `ci`",
+        run: test_commands::stress,
     },
     Command {
         name: "tidy",

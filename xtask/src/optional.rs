@@ -5,7 +5,6 @@ use std::process::Command;
 use std::{env, fmt};
 
 use crate::Outcome;
-use crate::test_programs::{TestProgram, run_ignored};
 use crate::workspace::{cargo, root, run_command};
 
 /// Tests that need an S3 server.
@@ -37,24 +36,6 @@ pub(crate) fn require_cargo_command(name: &str) -> Outcome {
     }
 }
 
-pub(crate) fn s3(programs: &[TestProgram]) -> Outcome {
-    with("QUORATE_MINIO", |_| {
-        run_ignored(programs, &[S3_TESTS, S3_CONTRACT_TEST])
-    })
-}
-
-pub(crate) fn browser(programs: &[TestProgram]) -> Outcome {
-    with("QUORATE_CHROMIUM", |_| {
-        run_ignored(programs, &[BROWSER_TESTS])
-    })
-}
-
-pub(crate) fn reverse_proxies(programs: &[TestProgram]) -> Outcome {
-    with("QUORATE_REVERSE_PROXIES", |_| {
-        run_ignored(programs, &[REVERSE_PROXY_TESTS])
-    })
-}
-
 /// Lints the console's scripts, and checks their types.
 pub(crate) fn scripts() -> Outcome {
     with("QUORATE_LINTERS", |mut path| {
@@ -74,6 +55,7 @@ pub(crate) fn monitoring() -> Outcome {
     })
 }
 
-fn with(variable: &str, step: impl FnOnce(OsString) -> Outcome) -> Outcome {
+/// Runs a step with the value of a variable, or leaves it out if that is not set.
+pub(crate) fn with(variable: &str, step: impl FnOnce(OsString) -> Outcome) -> Outcome {
     step(env::var_os(variable).ok_or_else(|| LeftOut(format!("{variable} is not set")))?)
 }

@@ -16,7 +16,7 @@ const SERVERS: [(&str, &str); 4] = [
 const TOOLS: [&str; 2] = ["etcdctl", "etcdutl"];
 
 /// A folder that has all programs of etcd that the tests need.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Reference {
     dir: PathBuf,
 }

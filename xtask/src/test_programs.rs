@@ -1,135 +1,97 @@
-//! Builds the test programs, and runs them without cargo, which would wait while clippy has the build directory.
+//! Builds the test programs, and lists their tests. They run without cargo, which would wait while clippy has the build directory.
 
+use std::collections::BTreeSet;
 use std::error::Error;
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
-use std::{env, thread};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fmt};
 
 use serde_json::Value as Json;
 
-use crate::Outcome;
-use crate::ci::features;
-use crate::workspace::{cargo, root};
+use crate::workspace::{cargo, output_of, root};
 
 /// Folders of the packages whose tests have no timers. They spend their time computing, so only they are worth optimizing.
 const COMPUTING: &str =
     "simulator fuzz xtask wal snap backend mvcc lease auth core archive shadow limits etcd-data";
 
-/// Variable with the number of tests that run at once in one program.
-const TEST_THREADS: &str = "RUST_TEST_THREADS";
-/// Smallest number of tests with timers that run at once.
-const TEST_THREADS_MIN: usize = 4;
-
-/// A program with tests.
-#[derive(Debug)]
-pub(crate) struct TestProgram {
-    path: PathBuf,
+/// One test of a test program.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Test {
     /// Folder of its package.
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
+    pub(crate) name: String,
+    pub(crate) program: PathBuf,
+    pub(crate) is_ignored: bool,
 }
 
-/// Builds all programs and tests with one command. Another selection of targets would enable other features of the
-/// dependencies, and so compile the workspace once more.
-pub(crate) fn build() -> Result<Vec<TestProgram>, Box<dyn Error>> {
+/// Runs a cargo command that builds test programs, and returns their tests, sorted by package and name.
+pub(crate) fn build(args: &[&str]) -> Result<Vec<Test>, Box<dyn Error>> {
     let mut command = cargo();
-    command.args(["build", "--workspace", "--features", features()]);
-    command.args([
-        "--bins",
-        "--tests",
-        "--message-format=json-render-diagnostics",
-    ]);
+    command
+        .args(args)
+        .arg("--message-format=json-render-diagnostics");
     if env::var_os("RUSTC_WRAPPER").is_none() {
         command.env("RUSTC_WRAPPER", root().join("xtask/quick-tests.sh"));
         command.env("QUORATE_OPTIMIZED_TESTS", COMPUTING);
     }
-    let output = command.stderr(Stdio::inherit()).output()?;
-    if !output.status.success() {
-        return Err(format!("cargo build ended with {}", output.status).into());
+    let mut tests = Vec::new();
+    for message in serde_json::Deserializer::from_str(&output_of(&mut command)?).into_iter() {
+        let message: Json = message?;
+        let Some((program, dir)) = program_of(&message) else {
+            continue;
+        };
+        let ignored = list(Command::new(program).arg("--ignored"))?;
+        tests.extend(
+            list(&mut Command::new(program))?
+                .into_iter()
+                .map(|name| Test {
+                    dir: dir.to_owned(),
+                    program: program.to_owned(),
+                    is_ignored: ignored.contains(&name),
+                    name,
+                }),
+        );
     }
-    let messages = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
-    let messages: Vec<Json> = messages.collect::<Result<_, _>>()?;
-    let mut programs = Vec::from_iter(messages.iter().filter_map(TestProgram::of_message));
-    programs.sort_by(|one, other| (&one.dir, &one.path).cmp(&(&other.dir, &other.path)));
-    Ok(programs)
+    tests.sort();
+    Ok(tests)
 }
 
-/// Runs the ignored tests that have one of these texts in their names. There must be some.
-pub(crate) fn run_ignored(programs: &[TestProgram], filters: &[&str]) -> Outcome {
-    let mut has_run = false;
-    for program in programs {
-        let ignored = || {
-            let mut command = program.command();
-            command.arg("--ignored").args(filters);
-            command
-        };
-        if !ignored()
-            .args(["--list", "--format=terse"])
-            .output()?
-            .stdout
-            .is_empty()
-        {
-            program.run(ignored())?;
-            has_run = true;
-        }
-    }
-    match has_run {
-        true => Ok(()),
-        false => Err(format!("there is no such test: {filters:?}").into()),
-    }
+/// Returns the test program in a message of cargo, and the folder of its package.
+fn program_of(message: &Json) -> Option<(&Path, &Path)> {
+    let program = Path::new(message["executable"].as_str()?);
+    let dir = Path::new(message["manifest_path"].as_str()?).parent()?;
+    (message["profile"]["test"] == true).then_some((program, dir))
 }
 
-impl TestProgram {
-    fn of_message(message: &Json) -> Option<TestProgram> {
-        let manifest = PathBuf::from(message["manifest_path"].as_str()?);
-        let program = TestProgram {
-            path: message["executable"].as_str()?.into(),
-            dir: manifest.parent()?.to_owned(),
-        };
-        (message["profile"]["test"] == true).then_some(program)
-    }
+fn list(program: &mut Command) -> Result<BTreeSet<String>, Box<dyn Error>> {
+    let text = output_of(program.args(["--list", "--format=terse"]))?;
+    let names = text.lines().filter_map(|line| line.strip_suffix(": test"));
+    Ok(names.map(str::to_owned).collect())
+}
 
-    /// Returns true if its results do not depend on its speed.
+impl Test {
+    /// Returns true if its result does not depend on its speed.
     pub(crate) fn only_computes(&self) -> bool {
         COMPUTING.split(' ').any(|name| self.dir.ends_with(name))
     }
 
-    /// Returns the command that runs its tests.
-    pub(crate) fn command(&self) -> Command {
-        let mut command = Command::new(&self.path);
-        command.current_dir(&self.dir);
-        if !self.only_computes() && env::var_os(TEST_THREADS).is_none() {
-            let processors = thread::available_parallelism().map_or(1, usize::from);
-            command.env(TEST_THREADS, processors.max(TEST_THREADS_MIN).to_string());
-        }
-        command
+    /// Returns true if its name contains one of the filters.
+    pub(crate) fn matches(&self, filters: &[&str]) -> bool {
+        filters.iter().any(|filter| self.name.contains(filter))
     }
 
-    /// Runs a command of this program. Its output is printed in one piece, since another program runs at the same time.
-    /// Returns the parts that its tests have skipped.
-    pub(crate) fn run(&self, mut command: Command) -> Result<Vec<String>, Box<dyn Error>> {
-        let output = command.output()?;
-        let errors = String::from_utf8_lossy(&output.stderr);
-        eprint!("{errors}");
-        let (dir, text) = (
-            self.dir.strip_prefix(root())?,
-            String::from_utf8_lossy(&output.stdout),
-        );
-        println!(
-            "Tests of {} ({}):{text}",
-            dir.display(),
-            self.path.display()
-        );
-        match output.status.success() {
-            true => Ok(skipped_parts(&errors)),
-            false => Err(format!("tests of {} ended with {}", dir.display(), output.status).into()),
-        }
+    /// Returns the command that runs only this test.
+    pub(crate) fn command(&self) -> Command {
+        let mut command = Command::new(&self.program);
+        command.current_dir(&self.dir);
+        command.args([&self.name, "--exact", "--include-ignored"]);
+        command
     }
 }
 
-/// Returns the parts that lines of the form `TEST: skipped PART` name.
-fn skipped_parts(output: &str) -> Vec<String> {
-    let lines = output
-        .lines()
-        .filter_map(|line| line.split_once(": skipped "));
-    lines.map(|(_, part)| part.to_owned()).collect()
+impl fmt::Display for Test {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let folder = self.dir.file_name().unwrap_or_default();
+        write!(f, "{} {}", folder.display(), self.name)
+    }
 }

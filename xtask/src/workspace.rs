@@ -1,7 +1,8 @@
 //! Path of the repository, and functions that run cargo in it.
 
+use std::error::Error;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, ExitStatus, Stdio};
 
 use crate::Outcome;
 
@@ -24,6 +25,17 @@ pub(crate) fn cargo() -> Command {
 /// Runs a command, and shows its output. An error names the command.
 pub(crate) fn run_command(command: &mut Command) -> Outcome {
     let status = command.status()?;
+    check_status(command, status)
+}
+
+/// Runs a command, and returns its standard output. An error names the command.
+pub(crate) fn output_of(command: &mut Command) -> Result<String, Box<dyn Error>> {
+    let output = command.stderr(Stdio::inherit()).output()?;
+    check_status(command, output.status)?;
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+fn check_status(command: &Command, status: ExitStatus) -> Outcome {
     if status.success() {
         return Ok(());
     }

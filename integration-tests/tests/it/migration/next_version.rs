@@ -57,9 +57,9 @@ fn directory_of_3_8_without_snapshot_files_is_taken_over_only_with_the_flag() {
 #[test]
 #[ignore = "needs a real etcd"]
 fn cluster_of_3_8_migrates_by_restarts_and_back_under_load() {
+    let _machine_lock = lock_machine();
     let (etcd, dir) = (Binary::etcd_3_8().unwrap(), tempfile::tempdir().unwrap());
     let next = reporting_next(dir.path());
-    let _machine_lock = lock_machine();
     let mut rolling = Rolling::start(&etcd);
     for (program, converts) in [(&next, false), (&etcd, true)] {
         for place in 0..MEMBERS {
@@ -72,9 +72,9 @@ fn cluster_of_3_8_migrates_by_restarts_and_back_under_load() {
 #[test]
 #[ignore = "needs a real etcd"]
 fn members_join_a_cluster_of_3_8_and_get_snapshots_both_ways() {
+    let _machine_lock = lock_machine();
     let (etcd, dir) = (Binary::etcd_3_8().unwrap(), tempfile::tempdir().unwrap());
     let next = reporting_next(dir.path());
-    let _machine_lock = lock_machine();
     for (old, new) in [(&etcd, &next), (&next, &etcd)] {
         let args = ["--snapshot-count=5", "--snapshot-catchup-entries=1"];
         let mut cluster =

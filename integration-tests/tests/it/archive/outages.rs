@@ -32,10 +32,13 @@ pub(crate) async fn put_mebibytes(endpoint: &str, count: u64) {
     let client = Client::connect(endpoint).await.unwrap();
     let mut random = Random::new(1);
     for number in 0..count {
-        let words = std::iter::repeat_with(|| random.number().to_le_bytes());
+        let mut value = Vec::new();
+        while value.len() < 1 << 20 {
+            value.extend_from_slice(&random.number().to_le_bytes());
+        }
         let request = PutRequest {
             key: format!("large/{number}").into(),
-            value: words.take(1 << 17).flatten().collect(),
+            value: value.into(),
             ..PutRequest::default()
         };
         let _: PutResponse = client.call("KV/Put", request).await.unwrap();
@@ -52,6 +55,13 @@ fn outage_beyond_the_log(restarts: bool, notice: &str) -> String {
     site.wait_archived(2);
     break_store(&site);
     put_mebibytes(&member.endpoint(), 150);
+    // A base is stored with a low priority, so a large one takes minutes on a busy machine.
+    for line in [
+        "del large/ --prefix",
+        "compact 153 --physical --command-timeout 60s",
+    ] {
+        site.ctl(&member.endpoint(), line).unwrap();
+    }
     if restarts {
         server.terminate().unwrap();
         server = member.start().unwrap();
@@ -59,7 +69,7 @@ fn outage_beyond_the_log(restarts: bool, notice: &str) -> String {
     mend_store(&site);
     wait_for(notice, || server.log_since_start());
     site.ctl(&member.endpoint(), "put /a 2").unwrap();
-    site.wait_archived(153);
+    site.wait_archived(154);
     site.backup("restore out.db --to-revision 2").unwrap();
     let refused = site.backup("restore out.db --to-revision 80").unwrap_err();
     assert!(refused.contains("does not have"), "{refused}");

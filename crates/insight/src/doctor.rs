@@ -10,6 +10,7 @@ use crate::Metrics;
 
 mod backup;
 mod examined;
+mod hashes;
 mod latency;
 mod limits;
 mod links;

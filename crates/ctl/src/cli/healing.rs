@@ -8,7 +8,10 @@ pub(super) const DOCTOR: Command = top_level_command(
     CLUSTER,
     "doctor",
     "Reports what is wrong with the cluster, and how to mend it",
-    &[],
+    &[Flag::boolean(
+        "hashkv",
+        "also compare the HashKV of all members, which reads all their data",
+    )],
     Action::Doctor,
 );
 

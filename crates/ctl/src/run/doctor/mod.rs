@@ -18,7 +18,7 @@ pub(super) async fn doctor(mut invocation: Invocation) -> Outcome {
     let (settings, printer) = invocation.prepare().await?;
     let flags = &invocation.flags;
     let mut report = Survey::new(&settings, flags.duration("command-timeout"))
-        .report()
+        .report(flags.bool("hashkv"))
         .await;
     let endpoints = settings.endpoints.join(",");
     let is_plain = |c: char| c.is_ascii_alphanumeric() || ".:,/-_".contains(c);

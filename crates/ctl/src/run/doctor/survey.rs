@@ -33,7 +33,7 @@ impl Survey {
         Self { settings, timeout }
     }
 
-    pub(super) async fn report(&self) -> Report {
+    pub(super) async fn report(&self, compares_hashes: bool) -> Report {
         let lists = self
             .settings
             .endpoints
@@ -70,6 +70,10 @@ impl Survey {
                 .all(|activity| activity.id != id || activity.is_foreign)
         });
         let mut report = Report::of(&members, now_s());
+        match compares_hashes {
+            true => self.compare_hashes(&members, &mut report).await,
+            false => report.note_uncompared_members(&members),
+        }
         brief.check_leaders(&responses, &mut report).await;
         // Otherwise a silent endpoint is most likely that of a member which has its finding.
         if report.findings.iter().all(|found| found.check != "member") {
@@ -81,6 +85,31 @@ impl Survey {
             }
         }
         report
+    }
+
+    /// Asks one member at a time for its hash at the newest revision that all have, because a hash can delay etcd's writes.
+    async fn compare_hashes(&self, members: &[Examined], report: &mut Report) {
+        let headers = members
+            .iter()
+            .filter_map(|m| m.status.as_ref().ok()?.header);
+        let revision = headers.map(|header| header.revision).min().unwrap_or(0);
+        let mut hashes = Vec::new();
+        for member in members {
+            let hash = async {
+                let client = client_for_endpoint(&self.settings, &member.endpoint).await?;
+                self.call(
+                    &client,
+                    "Maintenance/HashKV",
+                    pb::HashKvRequest { revision },
+                )
+                .await
+            };
+            hashes.push((
+                member,
+                hash.await.map_err(|error: CallError| error.to_string()),
+            ));
+        }
+        report.check_hashes(revision, &hashes);
     }
 
     /// Returns the report for the case that the members cannot be listed, because of `error`.

@@ -79,7 +79,8 @@ pub struct Proposal {
     pub token: Token,
     /// The decoded request.
     pub request: Request,
-    /// Client's encoding of the request if it can go into the log unchanged, else `None`.
+    /// Encoding of the request that goes into the log unchanged, or `None` to encode `request`. Never pass a client's bytes: etcd
+    /// members may read a non-canonical encoding differently, such as a `range_end` that is present and empty.
     pub raw: Option<Bytes>,
     /// Identity of the caller, as established from its auth token.
     pub identity: Identity,

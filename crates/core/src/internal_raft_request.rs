@@ -1,4 +1,4 @@
-//! Data of a normal log entry: etcd's `InternalRaftRequest`, built around the client's own request bytes.
+//! Data of a normal log entry: etcd's `InternalRaftRequest`.
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message as _;
 use quorate_auth::Identity;
@@ -28,18 +28,19 @@ pub(crate) fn encode(
         username: identity.username.clone(),
         auth_revision: identity.revision,
     };
-    let body = raw.cloned().unwrap_or_else(|| request.encode());
+    let body_len = raw.map_or_else(|| request.encoded_len(), Bytes::len);
     let (field, header_len) = (request.field(), header.encoded_len());
-    let mut data = BytesMut::with_capacity(body.len() + header_len + 24);
-    prost::encoding::encode_key(field, prost::encoding::WireType::LengthDelimited, &mut data);
+    let mut data = BytesMut::with_capacity(body_len + header_len + 24);
     let header_first = field > HEADER_FIELD;
     if header_first {
-        data.clear();
         put_header(&header, header_len, &mut data);
-        prost::encoding::encode_key(field, prost::encoding::WireType::LengthDelimited, &mut data);
     }
-    prost::encoding::encode_varint(body.len() as u64, &mut data);
-    data.put_slice(&body);
+    prost::encoding::encode_key(field, prost::encoding::WireType::LengthDelimited, &mut data);
+    prost::encoding::encode_varint(body_len as u64, &mut data);
+    match raw {
+        Some(raw) => data.put_slice(raw),
+        None => request.encode(&mut data),
+    }
     if !header_first {
         put_header(&header, header_len, &mut data);
     }
@@ -200,9 +201,15 @@ macro_rules! requests {
                 }
             }
 
-            fn encode(&self) -> Bytes {
+            fn encoded_len(&self) -> usize {
                 match self {
-                    $(Self::$variant(m) => m.encode_to_vec().into(),)*
+                    $(Self::$variant(m) => m.encoded_len(),)*
+                }
+            }
+
+            fn encode(&self, data: &mut BytesMut) {
+                match self {
+                    $(Self::$variant(m) => m.encode_raw(data),)*
                 }
             }
 

@@ -17,7 +17,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use quorate_auth::Identity;
@@ -215,16 +214,14 @@ impl RaftClient {
         })
     }
 
-    /// Submits a request to be proposed to raft, and returns the future of its result. `raw` has its bytes as the client
-    /// sent them, if they can be reused.
+    /// Submits a request to be proposed to raft, and returns the future of its result.
     pub(crate) fn propose(
         self: &Rc<Self>,
         origin: CallOrigin,
         request: Request,
-        raw: Option<Bytes>,
         identity: Identity,
     ) -> ProposalFuture {
-        self.propose_by(None, origin, request, raw, identity)
+        self.propose_by(None, origin, request, identity)
     }
 
     /// Does the same for a request that may change keys. The revision that it makes is reported with the `author`.
@@ -233,7 +230,6 @@ impl RaftClient {
         author: Option<Author>,
         origin: CallOrigin,
         request: Request,
-        raw: Option<Bytes>,
         identity: Identity,
     ) -> ProposalFuture {
         let (op, started) = (request.op(), Instant::now());
@@ -242,7 +238,7 @@ impl RaftClient {
             let proposal = Proposal {
                 token,
                 request,
-                raw,
+                raw: None,
                 identity,
             };
             if self.admit(started, origin, proposal, author).is_err() {

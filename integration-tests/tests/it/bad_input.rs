@@ -72,7 +72,7 @@ fn put(key: &str, value: Vec<u8>) -> PutRequest {
     }
 }
 
-async fn call_raw(client: &Client, path: &str, body: &[u8]) -> Result<Bytes, Status> {
+pub(crate) async fn call_raw(client: &Client, path: &str, body: &[u8]) -> Result<Bytes, Status> {
     client
         .unary(
             path,

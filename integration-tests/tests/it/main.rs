@@ -14,6 +14,7 @@ mod ctl;
 mod defragment;
 mod discovery;
 mod embedded;
+mod encodings;
 mod fault_catalogue;
 mod healing;
 mod host_features;

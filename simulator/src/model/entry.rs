@@ -6,7 +6,7 @@ use quorate_proto::etcdserverpb::{InternalRaftRequest, RequestHeader};
 
 /// Field number of the tag that a client adds to its request to find it in the log.
 ///
-/// No message of etcd uses this number. Servers ignore unknown fields and write the original bytes of the client to the log.
+/// No message of etcd uses this number. Members ignore unknown fields, and write `Proposal::raw` to the log unchanged.
 pub const TAG_FIELD: u32 = 15_000;
 
 /// Field number of the header in an entry.

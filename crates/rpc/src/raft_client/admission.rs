@@ -242,7 +242,7 @@ mod tests {
     }
 
     fn propose_from(client: &Rc<RaftClient>, origin: CallOrigin, p: Proposal) -> SubmitFuture {
-        let mut proposed = client.propose(origin, p.request, p.raw, p.identity);
+        let mut proposed = client.propose(origin, p.request, p.identity);
         client.future(proposed.result.token.take())
     }
 

@@ -17,11 +17,10 @@ pub(super) fn cost(proposal: &Proposal) -> Option<u64> {
     let (operations, bytes) = match &proposal.request {
         Request::Put(put) => (1, put.key.len() + put.value.len()),
         Request::DeleteRange(delete) => (1, delete.key.len() + delete.range_end.len()),
-        Request::Txn(txn) => {
-            let raw = proposal.raw.as_ref();
-            let bytes = raw.map_or_else(|| prost::Message::encoded_len(txn), bytes::Bytes::len);
-            (count_operations(txn).max(1), bytes)
-        }
+        Request::Txn(txn) => (
+            count_operations(txn).max(1),
+            prost::Message::encoded_len(txn),
+        ),
         Request::LeaseGrant(_) | Request::LeaseRevoke(_) => (1, 0),
         _ => return None,
     };
@@ -161,8 +160,7 @@ pub(super) mod tests {
         let nested = RequestOp {
             request: Some(Operation::RequestTxn(txn(vec![RequestOp::default(); 3]))),
         };
-        let mut txn = proposal(Request::Txn(txn(vec![nested; 2])));
-        txn.raw = Some(vec![0; 50].into());
-        assert_eq!(cost(&txn), Some(6 * OPERATION_COST + 50));
+        let txn = proposal(Request::Txn(txn(vec![nested; 2])));
+        assert_eq!(cost(&txn), Some(6 * OPERATION_COST + 26));
     }
 }

@@ -68,7 +68,6 @@ pub(super) fn authenticate(
             let wait = context.raft_client.propose(
                 call.origin(),
                 Request::Authenticate(assign),
-                None,
                 Identity::NONE,
             );
             let (revision, token) = match time_budget.wait_for(wait).await? {
@@ -137,7 +136,7 @@ pub(super) fn handle_replicated_request(
         let request = decode_request(&context, &call, &identity, method, body).await?;
         match context
             .raft_client
-            .propose(call.origin(), request, None, identity)
+            .propose(call.origin(), request, identity)
             .await?
         {
             ApplyResult::Auth { revision, answer } => {

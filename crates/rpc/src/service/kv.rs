@@ -94,7 +94,7 @@ pub(super) fn reject_over_quota(context: &Rc<Context>, call: &Call) -> UnaryResp
     });
     let wait = context
         .raft_client
-        .propose(call.origin(), request, None, Identity::NONE);
+        .propose(call.origin(), request, Identity::NONE);
     UnaryResponse::later(async move {
         // The request is rejected whether the alarm could be raised or not.
         let _ = wait.await;
@@ -117,11 +117,11 @@ pub(super) fn exceeds_quota(context: &Context, cost_bytes: i64) -> bool {
 }
 
 /// Proposes a request as the caller, if the limits of its prefixes allow it, once there is memory for a response of `size`, and turns its result into the response with
-/// `encode`. `raw` has the request's bytes as the client sent them, so that they need not be encoded again.
+/// `encode`.
 fn replicate(
     context: &Rc<Context>,
     call: &Call,
-    (request, raw): (Request, Bytes),
+    request: Request,
     size: ResponseSize,
     encode: impl Fn(&Context, ApplyResult) -> Message + 'static,
 ) -> UnaryResponse {
@@ -135,8 +135,7 @@ fn replicate(
         };
         // The request is submitted before anything is awaited, so that it belongs to the current batch.
         let author = author_of(context, call, &identity.username);
-        let wait =
-            (context.raft_client).propose_by(author, call.origin(), request, Some(raw), identity);
+        let wait = (context.raft_client).propose_by(author, call.origin(), request, identity);
         if wait.is_refused() {
             return UnaryResponse::Now(Err(Status::REQUEST_TOO_MANY_REQUESTS));
         }
@@ -155,7 +154,7 @@ fn replicate(
         let author = author_of(&context, &call, &identity.username);
         let applied = context
             .raft_client
-            .propose_by(author, call.origin(), request, Some(raw), identity)
+            .propose_by(author, call.origin(), request, identity)
             .await?;
         Ok(memory.attach_to(encode(&context, applied)))
     })
@@ -184,23 +183,18 @@ pub(super) fn put(
             context,
             call,
             bytes,
-            move |context, call| replicate_put(context, call, request, body),
+            move |context, call| replicate_put(context, call, request),
         ));
     }
-    Ok(replicate_put(context, call, request, body))
+    Ok(replicate_put(context, call, request))
 }
 
-fn replicate_put(
-    context: &Rc<Context>,
-    call: &Call,
-    request: pb::PutRequest,
-    body: Bytes,
-) -> UnaryResponse {
+fn replicate_put(context: &Rc<Context>, call: &Call, request: pb::PutRequest) -> UnaryResponse {
     let size = ResponseSize::of_put(&context.reader(), &request);
     replicate(
         context,
         call,
-        (Request::Put(request), body),
+        Request::Put(request),
         size,
         |context, applied| match applied {
             ApplyResult::Put(result) => {
@@ -228,7 +222,7 @@ pub(super) fn delete_range(
         other => panic_on_unexpected_result(&other),
     };
     let size = ResponseSize::of_delete(&context.reader(), &request);
-    let request = (Request::DeleteRange(request), body);
+    let request = Request::DeleteRange(request);
     Ok(replicate(context, call, request, size, encode))
 }
 
@@ -253,10 +247,10 @@ pub(super) fn txn(
             context,
             call,
             bytes,
-            move |context, call| guard_and_replicate_txn(context, call, request, body),
+            move |context, call| guard_and_replicate_txn(context, call, request),
         ));
     }
-    Ok(guard_and_replicate_txn(context, call, request, body))
+    Ok(guard_and_replicate_txn(context, call, request))
 }
 
 /// Replicates a valid transaction with writes, unless it would crash members of etcd.
@@ -264,28 +258,22 @@ fn guard_and_replicate_txn(
     context: &Rc<Context>,
     call: &Call,
     request: pb::TxnRequest,
-    body: Bytes,
 ) -> UnaryResponse {
     if deleted_key_put(&request).is_some() {
         let (context, call) = (context.clone(), call.clone());
         return UnaryResponse::later(guarded_txn::replicate(context, call, request));
     }
-    replicate_txn(context, call, request, body)
+    replicate_txn(context, call, request)
 }
 
 /// Replicates a transaction that is safe to propose.
-fn replicate_txn(
-    context: &Rc<Context>,
-    call: &Call,
-    request: pb::TxnRequest,
-    body: Bytes,
-) -> UnaryResponse {
+fn replicate_txn(context: &Rc<Context>, call: &Call, request: pb::TxnRequest) -> UnaryResponse {
     let encode = |context: &Context, applied| match applied {
         ApplyResult::Txn(result) => encode::txn(&context.whole_header(result.revision), &result),
         other => panic_on_unexpected_result(&other),
     };
     let size = ResponseSize::of_txn(&context.reader(), &request);
-    replicate(context, call, (Request::Txn(request), body), size, encode)
+    replicate(context, call, Request::Txn(request), size, encode)
 }
 
 /// Answers a transaction without writes from the local store, after a read index if it needs one.
@@ -337,12 +325,10 @@ pub(super) fn compact(
     Ok(UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Compact)?;
-        let wait = context.raft_client.propose(
-            call.origin(),
-            Request::Compaction(request),
-            Some(body),
-            identity,
-        );
+        let wait =
+            context
+                .raft_client
+                .propose(call.origin(), Request::Compaction(request), identity);
         match wait.await? {
             ApplyResult::Compaction { .. } => Ok(context.encode(&pb::CompactionResponse {
                 header: Some(context.header_now()),

@@ -38,7 +38,7 @@ pub(super) fn grant(
         context.authorize(&identity, &Operation::LeaseGrant)?;
         match context
             .raft_client
-            .propose(call.origin(), request, Some(body), identity)
+            .propose(call.origin(), request, identity)
             .await?
         {
             ApplyResult::LeaseGrant { id, ttl_s } => Ok(context.encode(&pb::LeaseGrantResponse {
@@ -66,7 +66,6 @@ pub(super) fn revoke(
             author_of(&context, &call, &identity.username),
             call.origin(),
             Request::LeaseRevoke(request),
-            Some(body),
             identity,
         );
         match wait.await? {

@@ -31,14 +31,14 @@ pub(super) fn alarm(
     call: &Call,
     body: Bytes,
 ) -> Result<UnaryResponse, Status> {
-    let request: pb::AlarmRequest = decode(body.clone())?;
+    let request: pb::AlarmRequest = decode(body)?;
     let (context, call) = (context.clone(), call.clone());
     Ok(UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Alarm(&request))?;
         match context
             .raft_client
-            .propose(call.origin(), Request::Alarm(request), Some(body), identity)
+            .propose(call.origin(), Request::Alarm(request), identity)
             .await?
         {
             ApplyResult::Alarm(alarms) => Ok(context.encode(&pb::AlarmResponse {

@@ -2,7 +2,6 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use prost::Message as _;
 use quorate_auth::Operation;
 use quorate_frontend::{Call, Message, Status};
 use quorate_proto::etcdserverpb as pb;
@@ -37,8 +36,7 @@ pub(super) async fn replicate(
             // The branches are the same, so a lease of the caller is missing.
             return Err(Status::LEASE_NOT_FOUND);
         }
-        let body = guarded.encode_to_vec().into();
-        let response = replicate_txn(&context, &call, guarded.clone(), body);
+        let response = replicate_txn(&context, &call, guarded.clone());
         match response.wait().await {
             Err(status) if status == Status::LEASE_NOT_FOUND => previous = Some(guarded),
             result => return result,

@@ -77,7 +77,6 @@ async fn step(
             Some(author),
             CallOrigin::UNKNOWN,
             Request::Txn(txn),
-            None,
             context.auth().root_identity(),
         );
         removals.push(async move {

@@ -13,7 +13,7 @@ pub(crate) const FLAGS: &[Flag] = &[
     flag("hand-over-leadership", Kind::Bool, "true", FlagSupport::Supported,
         "Passes leadership on while the disk is stalled or full, or the database is damaged."),
     flag("refuse-when-behind", Kind::Bool, "true", FlagSupport::Supported,
-        "Sends clients to the other members while this one does not keep up with its leader."),
+        "Fails the readiness check while this member does not keep up with its leader. No request is refused."),
     flag("disk-guard", Kind::Bool, "true", FlagSupport::Supported,
         "Keeps a reserve on the disk, and tells the others when it is full, so that puts are refused before a write fails."),
     flag("auto-disarm", Kind::Bool, "true", FlagSupport::Supported,

@@ -164,10 +164,6 @@ impl<S: Service> Service for ProfiledService<S> {
         self.inner.stop();
     }
 
-    fn sheds_connections(&self) -> bool {
-        self.inner.sheds_connections()
-    }
-
     fn tick(&self, now_ms: u64) {
         self.inner.tick(now_ms);
     }

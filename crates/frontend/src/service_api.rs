@@ -144,13 +144,6 @@ pub trait Service: 'static {
         None
     }
 
-    /// Returns true while clients should connect again, so that a load balancer can give them another server. A service that
-    /// wraps another one should return that one's answer.
-    #[doc(hidden)]
-    fn sheds_connections(&self) -> bool {
-        false
-    }
-
     /// Called once when the API server shuts down, before calls in progress are ended.
     fn stop(&self);
 

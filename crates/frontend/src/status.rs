@@ -331,10 +331,7 @@ impl Status {
         Status::fixed(Code::FailedPrecondition, "etcdserver: not capable");
     /// `etcdserver: server stopped`
     pub const STOPPED: Status = Status::fixed(Code::Unavailable, "etcdserver: server stopped");
-    /// Status of a call that a member has not begun, because it does not keep up with its leader. etcd's Go client repeats a
-    /// write on another member only after this text.
-    ///
-    /// Source: etcd v3.7.1 client/v3/retry.go `isSafeRetryMutableRPC`.
+    /// Refusal of a lagging member of release 0.1.2. The request was not applied.
     #[doc(hidden)]
     pub const BEHIND: Status = Status::fixed(Code::Unavailable, "there is no connection available");
     /// Refusal of a write by a shadow. No client repeats a call with this code.

@@ -143,10 +143,6 @@ impl<S: Service> Service for TracedService<S> {
         self.inner.stop();
     }
 
-    fn sheds_connections(&self) -> bool {
-        self.inner.sheds_connections()
-    }
-
     fn tick(&self, now_ms: u64) {
         self.inner.tick(now_ms);
     }

@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn member_that_sends_its_clients_away_is_not_healthy() {
+    fn member_that_lags_is_not_healthy() {
         let mut members = [1, 2, 3].map(|id| member(id, ""));
         let errors = &mut members[2].status.as_mut().unwrap().errors;
         errors.push("the member does not keep up with its leader".to_owned());

@@ -35,7 +35,7 @@ impl MemberStatus {
         self.lagging.store(is_lagging, Relaxed);
     }
 
-    /// Returns true if the cluster has a leader with which this member does not keep up. Its clients must use another member.
+    /// Returns true if the cluster has a leader with which this member does not keep up.
     pub fn is_behind(&self) -> bool {
         let is_follower = || self.leader() != self.member_id;
         (self.lagging.load(Relaxed) || self.out_of_space.load(Relaxed) && is_follower())

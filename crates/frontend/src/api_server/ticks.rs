@@ -5,9 +5,6 @@ use std::time::Duration;
 use crate::service_api::Service;
 use crate::thread_state::{TICK_MS, ThreadState};
 
-/// Time between two requests to all clients to connect again, in milliseconds.
-const SHEDDING_INTERVAL_MS: u64 = 1_000;
-
 /// Shortest time between two releases of a thread's free memory, in milliseconds.
 const RELEASE_INTERVAL_MS: u64 = 2_000;
 
@@ -18,15 +15,11 @@ pub(super) async fn tick<S: Service>(
     service: Rc<S>,
     release_memory: fn(),
 ) {
-    let (mut due_ms, mut next_shedding_ms) = (thread.clock.now_ms(), 0);
+    let mut due_ms = thread.clock.now_ms();
     let mut released_ms = due_ms;
     loop {
         let ticked_ms = thread.tick(due_ms);
         service.tick(ticked_ms);
-        if ticked_ms >= next_shedding_ms && service.sheds_connections() {
-            next_shedding_ms = ticked_ms + SHEDDING_INTERVAL_MS;
-            thread.drain_connections();
-        }
         if !thread.now_ms.is_busy() && ticked_ms >= released_ms + RELEASE_INTERVAL_MS {
             released_ms = ticked_ms;
             release_memory();

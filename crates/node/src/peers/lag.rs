@@ -1,4 +1,4 @@
-//! Runs the [`LagWatchdog`], and logs when this member begins and ends to send its clients to the others.
+//! Runs the [`LagWatchdog`], and logs when this member falls behind and catches up.
 use std::time::Duration;
 
 use quorate_core::{LAG_CHECK_MS, LagWatchdog};
@@ -23,9 +23,9 @@ impl Monitor {
                     (false, true) => tracing::warn!(
                         "committed-index" = committed,
                         "applied-index" = applied,
-                        "this member does not keep up with its leader, and sends its clients to the others; check its disk and its network"
+                        "this member does not keep up with its leader; check its disk and its network"
                     ),
-                    (true, false) => tracing::info!("this member serves its clients again"),
+                    (true, false) => tracing::info!("this member has caught up with its leader"),
                     _ => {}
                 }
             }

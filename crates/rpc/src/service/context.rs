@@ -114,8 +114,6 @@ pub(crate) struct Context {
     swept_ms: Cell<u64>,
     is_stopping: Cell<bool>,
     wait_for_stop: tokio::sync::Notify,
-    /// Notified at each tick while the member does not keep up with its leader.
-    behind: tokio::sync::Notify,
 }
 
 impl Context {
@@ -166,7 +164,6 @@ impl Context {
             swept_ms: Cell::new(0),
             is_stopping: Cell::new(false),
             wait_for_stop: tokio::sync::Notify::new(),
-            behind: tokio::sync::Notify::new(),
         })
     }
 
@@ -410,9 +407,6 @@ impl Context {
             drop(self.stores());
             self.watch_driver.refresh_store();
         }
-        if self.handles.view.is_behind() {
-            self.behind.notify_waiters();
-        }
         self.leader_watchdog
             .tick(now_ms, self.options.election_timeout_ms, self.has_leader());
     }
@@ -469,11 +463,6 @@ impl Context {
         if self.is_serving() {
             self.wait_for_stop.notified().await;
         }
-    }
-
-    /// Waits for a tick at which the member does not keep up with its leader.
-    pub(crate) async fn wait_until_behind(&self) {
-        self.behind.notified().await;
     }
 
     /// Waits until there has been no leader for three election timeouts.

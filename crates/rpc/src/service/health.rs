@@ -23,7 +23,6 @@ fn status_message(status: ServingStatus) -> Message {
 fn status_now(context: &Context) -> ServingStatus {
     let reports_defragment = context.options.unhealthy_while_defragmenting;
     if context.is_serving()
-        && !context.handles.view.is_behind()
         && !(reports_defragment && context.registry.maintenance().is_defragmenting())
     {
         ServingStatus::Serving
@@ -75,8 +74,7 @@ pub(super) async fn watch(
     while context.is_serving() {
         tokio::select! {
             () = context.stopping() => {}
-            () = context.wait_until_behind() => {}
-            () = tokio::time::sleep(STATUS_POLL_INTERVAL), if context.options.unhealthy_while_defragmenting || sent == ServingStatus::NotServing => {}
+            () = tokio::time::sleep(STATUS_POLL_INTERVAL), if context.options.unhealthy_while_defragmenting => {}
         }
         if status() != sent {
             sent = status();

@@ -196,22 +196,12 @@ impl Caller {
         let result = tokio::select! {
             result = self.wait_for_position(queue, entry) => result,
             () = self.context.stopping() => Err(Status::STOPPED),
-            () = self.wait_until_disk_is_full() => Err(Status::STOPPED),
         };
         delete_on_drop.0 = None;
         if result.is_err() {
             self.leave_queue(entry).await;
         }
         result
-    }
-
-    /// Waits until the member is behind with a full disk, where one of etcd exits. If it is only slow, the wait for a lock goes
-    /// on: the deletion of its key could come so late that it takes the lock from the caller's next call.
-    async fn wait_until_disk_is_full(&self) {
-        self.context.wait_until_behind().await;
-        while self.context.handles.view.disk_room() > 0 {
-            self.context.wait_until_behind().await;
-        }
     }
 
     /// Deletes the key of a call that fails. The error must be sent afterwards: a caller that tries again with the same

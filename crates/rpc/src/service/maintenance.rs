@@ -22,7 +22,9 @@ const NEARLY_FULL_WARNING: &str = "warning: the database uses 90% of its quota o
 /// Entry among these errors while a value is known to be damaged, also an old one.
 const DAMAGE_WARNING: &str =
     "warning: the database has a damaged value; the log has its position and the remedy";
-/// Entry among these errors while puts have less room on the disk than [`DISK_ROOM_BYTES_MIN`].
+/// Entry among these errors while the member lags, and the reason of its failed health checks.
+pub(super) const BEHIND: &str = "the member does not keep up with its leader";
+/// Entry among these errors while the disk has less free space than [`DISK_ROOM_BYTES_MIN`].
 const DISK_WARNING: &str = "warning: the disk is nearly full";
 const DISK_ROOM_BYTES_MIN: u64 = 16 << 20;
 
@@ -78,7 +80,7 @@ pub(super) fn status_of(context: &Context) -> pb::StatusResponse {
     let warning = is_nearly_full.then(|| NEARLY_FULL_WARNING.to_owned());
     let is_damaged = context.stores().backend.known_damage().is_some();
     let faults = [
-        (view.is_behind(), super::behind::BEHIND),
+        (view.is_behind(), BEHIND),
         (is_damaged, DAMAGE_WARNING),
         (view.disk_room() < DISK_ROOM_BYTES_MIN, DISK_WARNING),
     ];

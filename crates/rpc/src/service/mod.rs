@@ -1,6 +1,5 @@
 //! Implementation of the gRPC methods and HTTP endpoints, without any type of an HTTP library.
 mod auth;
-mod behind;
 mod cluster;
 mod context;
 mod credentials;
@@ -162,7 +161,7 @@ impl Services {
 }
 
 /// Rejects a call if this member is a learner or a shadow that may not answer it, if its API version is invalid, or if it
-/// requires a leader and there is none, or if it needs the cluster and this member is behind. Except in the first two cases, counts the call by its API version. Removes what the
+/// requires a leader and there is none. Except in the first two cases, counts the call by its API version. Removes what the
 /// handlers do not need, so that they copy less.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/api/v3rpc/interceptor.go.
@@ -188,9 +187,6 @@ fn admit(
     context.metrics.client_request(is_stream, &version);
     if call.metadata.has_leader && !context.has_leader() {
         return Err(Status::NO_LEADER);
-    }
-    if view.is_behind() && call.insight.is_none() && behind::needs_cluster(method, body) {
-        return Err(Status::BEHIND);
     }
     Ok(())
 }
@@ -294,7 +290,6 @@ impl Service for Services {
                 biased;
                 end = served => end,
                 () = context.wait_for_leader_loss(), if has_leader => Err(Status::NO_LEADER),
-                () = context.wait_until_behind(), if behind::follows_cluster(method) => Err(Status::BEHIND),
             }
         })
     }
@@ -314,10 +309,6 @@ impl Service for Services {
 
     fn load_shedder(&self) -> Option<LoadShedder> {
         load_shedder::during_overload(&self.context)
-    }
-
-    fn sheds_connections(&self) -> bool {
-        self.context.handles.view.is_behind()
     }
 
     fn stop(&self) {

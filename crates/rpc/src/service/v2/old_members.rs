@@ -111,16 +111,13 @@ impl Api {
         }
     }
 
-    /// Returns the response of `respond`, or a refusal if this member is behind or another tree may exist. Checks the
-    /// latter again afterwards, since this member may learn of a downgrade only when it applies the request.
+    /// Returns the response of `respond`, or a refusal if another tree may exist. Checks that
+    /// again afterwards, since this member may learn of a downgrade only when it applies the request.
     pub(super) async fn with_only_tree<F: Future<Output = Reply>>(
         &self,
         head: &Parts,
         respond: impl FnOnce() -> F,
     ) -> Reply {
-        if self.context.handles.view.is_behind() {
-            return self.refusal(head, crate::service::behind::BEHIND);
-        }
         if self.has_only_tree().await {
             let reply = respond().await;
             if self.has_only_tree().await {

@@ -95,7 +95,6 @@ pub(super) async fn deliver(api: Rc<Api>) {
         tokio::select! {
             () = context.watch_driver.v2_published.notified() => {}
             () = context.stopping() => {}
-            () = context.wait_until_behind() => wake_all(),
             () = &mut refusal => {
                 refusal.set(api.shared.refusal_began.notified());
                 wake_all();
@@ -126,7 +125,6 @@ impl Body for WatchBody {
         this.unsent = None;
         let api = &this.api;
         if !api.context.is_serving()
-            || api.context.handles.view.is_behind()
             || api.check_v3_permission().is_err()
             || api.old_members() == OldMembers::Possible
         {

@@ -15,7 +15,7 @@ pub(crate) const FLAGS: &[Flag] = &[
     flag("refuse-when-behind", Kind::Bool, "true", FlagSupport::Supported,
         "Fails the readiness check while this member does not keep up with its leader. No request is refused."),
     flag("disk-guard", Kind::Bool, "true", FlagSupport::Supported,
-        "Keeps a reserve on the disk, and tells the others when it is full, so that puts are refused before a write fails."),
+        "Preallocates a reserve that writes use when the disk is full, and warns when free space is low."),
     flag("auto-disarm", Kind::Bool, "true", FlagSupport::Supported,
         "During the alarm NOSPACE, a leader compacts deleted keys, and ends the alarm when there is space again."),
     flag("auto-defragment", Kind::Bool, "true", FlagSupport::Supported,

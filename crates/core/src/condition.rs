@@ -4,7 +4,7 @@ use quorate_proto::MemberId;
 /// Condition of a member, as it tells it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
-    /// Bytes that puts may still take on its disk.
+    /// Free space of its disk, in bytes.
     pub room_bytes: u64,
     /// True if reads have found damage in its database.
     pub is_damaged: bool,
@@ -34,6 +34,4 @@ pub struct LeaderReport {
     pub term: u64,
     /// Its commit index. Heartbeats tell only the part of it that the member has.
     pub committed: u64,
-    /// Bytes that puts may still take on the disks of a majority, if it knows that.
-    pub room_bytes: Option<u64>,
 }

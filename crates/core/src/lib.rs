@@ -149,7 +149,6 @@ mod condition;
 mod config;
 mod corruption_check;
 mod digest;
-mod disk_room;
 mod error;
 mod feed;
 #[doc(hidden)]

@@ -10,7 +10,6 @@ use quorate_proto::{ClusterId, MemberId};
 
 use crate::Cluster;
 use crate::applied_times::AppliedTimes;
-use crate::disk_room::DiskRoom;
 use crate::metrics::MemberMetrics;
 use crate::promotion_metrics::PromotionMetrics;
 use crate::quota::QuotaUsage;
@@ -38,9 +37,7 @@ pub struct MemberStatus {
     long_log: AtomicBool,
     /// Commit index that a leader has told last. This member may lack its entries.
     leader_committed: AtomicU64,
-    disk_room: Mutex<DiskRoom>,
-    disk_exhausted: AtomicBool,
-    out_of_space: AtomicBool,
+    disk_room: AtomicU64,
     lagging: AtomicBool,
     damaged: AtomicBool,
     awaits_repair: AtomicBool,
@@ -93,9 +90,7 @@ impl MemberStatus {
             compacting: AtomicBool::new(false),
             long_log: AtomicBool::new(false),
             leader_committed: AtomicU64::new(0),
-            disk_room: Mutex::default(),
-            disk_exhausted: AtomicBool::new(false),
-            out_of_space: AtomicBool::new(false),
+            disk_room: AtomicU64::new(u64::MAX),
             lagging: AtomicBool::new(false),
             damaged: AtomicBool::new(false),
             awaits_repair: AtomicBool::new(false),

@@ -7,10 +7,12 @@ use std::time::{Duration, Instant};
 use quorate_backend::FlushJob;
 use quorate_background::Throttle;
 use quorate_core::{Handles, SnapshotToSave};
+use quorate_disk::RealDisk;
 use quorate_mvcc::{CompactionJob, CompactionProgress};
 use quorate_snap::{Snapshot, SnapshotId, Snapshotter};
 use quorate_wal::{PrepareJob, PrepareStep, Wal};
 
+use crate::data_dir::reserve::ReserveDisk;
 use crate::defragment::run_defragment_thread;
 use crate::error::Failure;
 use crate::metrics::{CompactionTimer, Metrics};
@@ -94,15 +96,18 @@ impl DiskThreads {
         let threads = Workers::new(queue);
         let (free_space_guard, stop) = sync_channel(0);
         let member_dir = options.database.ancestors().nth(2).unwrap_or(wal.dir());
-        let (member_dir, wal_dir, member) =
-            (member_dir.to_owned(), wal.dir().to_owned(), handles.clone());
-        let refuses = options.extras.refuses_when_behind;
+        let disk = ReserveDisk {
+            disk: std::sync::Arc::new(RealDisk),
+            member_dir: member_dir.to_owned(),
+            wal_dir: wal.dir().to_owned(),
+        };
         if options.extras.guards_disk {
+            let member = handles.clone();
             threads.spawn("free-space", move || {
-                free_space::watch(&member_dir, &wal_dir, &member, refuses, &stop);
+                free_space::watch(&disk, &member, &stop)
             })?;
         } else {
-            free_space::remove_reserve(&member_dir);
+            disk.release();
         }
         let writer = WalWriter::new(wal, background_jobs.clone(), options.insight.clone());
         let (wal_handle, wal_commands, writer) = WalHandle::new(writer);

@@ -102,13 +102,11 @@ impl start::Host for Starting<'_> {
     fn announce(&mut self, plan: Plan, reason: &str) -> bool {
         match plan {
             // Clients should turn to the other members.
-            Plan::Repair(_) => {
+            Plan::Repair(_) | Plan::Wait | Plan::WaitForRoom => {
                 self.0.listeners.clients.clear();
                 self.0.show(reason);
             }
-            Plan::Wait | Plan::WaitForRoom | Plan::Restore | Plan::TakeOver | Plan::InstallCopy => {
-                self.0.show(reason)
-            }
+            Plan::Restore | Plan::TakeOver | Plan::InstallCopy => self.0.show(reason),
             // Their outcome is told with the wait that follows.
             Plan::Rejoin(_) | Plan::AddItself | Plan::ReadArchive | Plan::CopySource => {
                 self.0.show("")

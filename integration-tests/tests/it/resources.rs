@@ -88,7 +88,7 @@ async fn proxy_holds_only_some_of_many_large_responses() {
 }
 
 #[test]
-fn single_member_on_a_full_disk_refuses_puts_takes_deletions_and_recovers() {
+fn single_member_starts_and_takes_writes_on_a_full_disk() {
     if let Some(reason) = DiskKind::Small.missing_requirement() {
         return skip(&format!("all: {reason}")).unwrap();
     }
@@ -102,14 +102,15 @@ fn single_member_on_a_full_disk_refuses_puts_takes_deletions_and_recovers() {
     let place = cluster.places()[0];
     let endpoint = cluster.member(place).endpoint();
     ctl(&endpoint, None, "put a 1").unwrap();
+    crate::healing::wait_for_reserve(&cluster, place);
     cluster.kill(place).unwrap();
     cluster.fill_disk(place, true).unwrap();
     cluster.start_with(place, &[]).unwrap();
 
     let put = format!("put b {}", "x".repeat(100_000));
-    let refused = (0..100).find_map(|_| ctl(&endpoint, None, &put).err());
-    let refused = refused.unwrap();
-    assert!(refused.contains("space exceeded"), "{refused}");
+    for _ in 0..100 {
+        ctl(&endpoint, None, &put).unwrap();
+    }
     let log = fs::read_to_string(cluster.member(place).log_path()).unwrap();
     assert!(log.contains("free some space"), "{log}");
     ctl(&endpoint, None, "del a").unwrap();

@@ -84,7 +84,6 @@ impl Member {
         if kind == raftpb::MessageType::MsgApp && message.term == self.node.raft.term {
             self.hear_append(message.commit);
         }
-        let is_full = || self.is_flush_far_behind() || self.shared_status.is_disk_exhausted();
         match message.get_msg_type() {
             MessageType::MsgPropose => self.handle_forwarded(Forwarded {
                 bound_term: (message.term != 0).then_some(message.term),
@@ -92,7 +91,8 @@ impl Member {
                 ends_ms: self.now_ms + self.config.request_timeout_ms(),
             }),
             // The leader sends the entries again, as after a lost message. Its heartbeats still arrive.
-            MessageType::MsgAppend if !message.entries.is_empty() && is_full() => {}
+            MessageType::MsgAppend if !message.entries.is_empty() && self.is_flush_far_behind() => {
+            }
             MessageType::MsgReadIndex if is_leader && !self.node.raft.commit_to_current_term() => {
                 if self.pending_read_index.len() < self.config.bounds.early_reads {
                     self.pending_read_index.push(message);

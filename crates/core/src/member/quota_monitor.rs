@@ -26,8 +26,7 @@ use crate::quota::{QuotaUsage, Space};
 use crate::waiters::Waiter;
 use crate::{Alarms, AutoCompaction, Request};
 
-/// Milliseconds from the reports of the other members to the next request for them, and the same during an alarm or
-/// while the disks are nearly full.
+/// Milliseconds from the reports of the other members to the next request for them, and the same during an alarm.
 const REQUEST_INTERVAL_MS: u64 = 1_000;
 const ALARM_REQUEST_INTERVAL_MS: u64 = 200;
 /// Milliseconds between two warnings that the database is nearly full.
@@ -112,13 +111,13 @@ impl Member {
         &mut self,
         is_quorate: impl Fn(MemberId) -> bool,
     ) -> Option<Vec<MemberId>> {
-        let interval_ms = match self.shared_status.alarms().is_empty() && !self.is_room_tight() {
+        let interval_ms = match self.shared_status.alarms().is_empty() {
             true => REQUEST_INTERVAL_MS,
             false => ALARM_REQUEST_INTERVAL_MS,
         };
         let monitor = &self.quota_monitor;
         let is_due = !monitor.is_requesting && self.now_ms >= monitor.reported_ms + interval_ms;
-        if !is_due || !self.collects_conditions() || self.is_single_member() {
+        if !is_due || !self.is_leader() || self.is_single_member() {
             return None;
         }
         self.quota_monitor.is_requesting = true;

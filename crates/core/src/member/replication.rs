@@ -22,7 +22,7 @@ use crate::memory_log::EntryId;
 use crate::raft_conversion::{normal_entry, wal_entry_from_raft};
 use crate::read_index::AfterRead;
 use crate::waiters::Waiter;
-use crate::{Error, Proposal, Request, Submission, SubmitResult, internal_raft_request, quota};
+use crate::{Error, Proposal, Request, Submission, SubmitResult, internal_raft_request};
 
 /// Maximum size of a transaction that is kept decoded until it is applied, in bytes. A transaction of many small
 /// operations needs twenty times its encoded size in memory.
@@ -143,11 +143,6 @@ impl Member {
         let data = internal_raft_request::encode(id, &identity, &request, raw.as_ref());
         if data.len() > self.config.max_request_bytes && !self.shared_status.is_shadow() {
             return self.reply(token, SubmitResult::Failed(Error::RequestTooLarge));
-        }
-        // This raises no alarm, because space that somebody frees would not end it.
-        let cost_bytes = quota::cost(&request).unsigned_abs();
-        if !self.shared_status.room().take(cost_bytes) {
-            return self.reply(token, SubmitResult::Failed(Error::NoSpace));
         }
         self.keep_author(author);
         let is_kept = !matches!(request, Request::Txn(_)) || data.len() <= DECODED_TXN_BYTES_MAX;
@@ -351,7 +346,6 @@ impl Member {
                 .map(|e| e.data.len() as u64)
                 .sum::<u64>();
             self.log_snapshots.add_log_bytes(bytes);
-            self.shared_status.room().count_appended(bytes);
             let batch = Batch {
                 ticket,
                 entries: write.entries.into_iter().map(wal_entry_from_raft).collect(),

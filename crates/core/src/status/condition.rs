@@ -1,33 +1,21 @@
 //! The part of the status that says whether a member can serve: its disk, its lag, its damage and its connections.
 use std::sync::atomic::Ordering::Relaxed;
 
-use parking_lot::MutexGuard;
 use quorate_proto::MemberId;
 
 use super::MemberStatus;
 use crate::condition::{Condition, LeaderReport};
-use crate::disk_room::{DiskRoom, Source};
 
 #[doc(hidden)]
 impl MemberStatus {
-    /// Sets the bytes that puts may still take on the disk. Without a call there is no limit.
+    /// Sets the free space of the disk in bytes. Without a call it is unlimited.
     pub fn set_disk_room(&self, bytes: u64) {
-        self.room().set_own(bytes);
+        self.disk_room.store(bytes, Relaxed);
     }
 
     /// Returns the bytes of the last [`set_disk_room`](Self::set_disk_room).
     pub fn disk_room(&self) -> u64 {
-        self.room().measured_bytes()
-    }
-
-    /// Sets whether the disk is so full that a follower must take no more entries. A flush may end that.
-    pub fn set_disk_exhausted(&self, is_exhausted: bool) {
-        self.disk_exhausted.store(is_exhausted, Relaxed);
-    }
-
-    /// Sets whether the disk is exhausted until somebody frees space.
-    pub fn set_out_of_space(&self, is_out_of_space: bool) {
-        self.out_of_space.store(is_out_of_space, Relaxed);
+        self.disk_room.load(Relaxed)
     }
 
     /// Sets the verdict of the [`LagWatchdog`](crate::LagWatchdog).
@@ -37,9 +25,7 @@ impl MemberStatus {
 
     /// Returns true if the cluster has a leader with which this member does not keep up.
     pub fn is_behind(&self) -> bool {
-        let is_follower = || self.leader() != self.member_id;
-        (self.lagging.load(Relaxed) || self.out_of_space.load(Relaxed) && is_follower())
-            && self.leader().0 != 0
+        self.lagging.load(Relaxed) && self.leader().0 != 0
     }
 
     /// Returns the commit index of the cluster, as far as this member knows it.
@@ -69,9 +55,8 @@ impl MemberStatus {
 
     /// Returns the condition that this member tells the others.
     pub fn condition(&self) -> Condition {
-        let room_bytes = self.room().own_bytes();
         Condition {
-            room_bytes,
+            room_bytes: self.disk_room(),
             is_damaged: self.damaged.load(Relaxed),
             awaits_repair: self.awaits_repair.load(Relaxed),
             is_behind: self.is_behind(),
@@ -84,31 +69,18 @@ impl MemberStatus {
         (self.leader() == self.member_id).then(|| LeaderReport {
             term: self.term(),
             committed: self.committed(),
-            room_bytes: self.room().majority_bytes(),
         })
     }
 
     /// Takes in the report of a leader, unless it is of another term.
     pub fn hear_leader_report(&self, report: LeaderReport) {
-        if report.term != self.term() {
-            return;
-        }
-        self.set_leader_committed(report.committed);
-        if let Some(bytes) = report.room_bytes {
-            self.room().set_majority(bytes, Source::Leader);
+        if report.term == self.term() {
+            self.set_leader_committed(report.committed);
         }
     }
 }
 
 impl MemberStatus {
-    pub(crate) fn room(&self) -> MutexGuard<'_, DiskRoom> {
-        self.disk_room.lock()
-    }
-
-    pub(crate) fn is_disk_exhausted(&self) -> bool {
-        self.disk_exhausted.load(Relaxed)
-    }
-
     pub(crate) fn set_leader_committed(&self, index: u64) {
         self.leader_committed.store(index, Relaxed);
     }

@@ -10,7 +10,6 @@ use std::path::Path;
 use quorate_disk::{Disk as _, RealDisk, is_volume_metadata};
 use quorate_etcd_data::{Directories, Format};
 
-use crate::disk_threads::free_space::release_reserve_if_needed;
 use crate::error::StartError;
 use crate::log::{Level, Logger, Record};
 
@@ -61,7 +60,6 @@ pub fn inspect(dir: &Path, logger: &Logger) -> Result<(), StartError> {
             .text("data-dir", shown())
             .text("dir-type", kind),
     );
-    release_reserve_if_needed(&dir.join("member"));
     for path in [dir.to_owned(), dir.join("member")] {
         if let Some(warning) = loose_permission(&path) {
             logger.write(&Record::new(Level::Warn, "check file permission").text("error", warning));

@@ -3,6 +3,7 @@ pub(crate) mod checks;
 mod copy;
 pub(crate) mod in_use;
 pub(crate) mod notes;
+pub(crate) mod reserve;
 mod set_aside;
 
 use std::path::{Path, PathBuf};

@@ -83,11 +83,9 @@ pub(crate) fn pass_reports(member: &mut Member, reports: Vec<(MemberId, Option<R
 
 /// Encodes the body of a request.
 ///
-/// **Shape**: term and commit index; then the room of the majority, if it is known. Each has 8 bytes, big endian.
+/// **Shape**: term and commit index, each with 8 bytes, big endian. Release 0.1.2 may add a third number, which is ignored.
 fn encode_request(report: LeaderReport) -> Bytes {
-    let numbers = [report.term, report.committed]
-        .into_iter()
-        .chain(report.room_bytes);
+    let numbers = [report.term, report.committed].into_iter();
     numbers.flat_map(u64::to_be_bytes).collect()
 }
 
@@ -95,7 +93,6 @@ fn decode_request(mut bytes: Bytes) -> Option<LeaderReport> {
     Some(LeaderReport {
         term: bytes.try_get_u64().ok()?,
         committed: bytes.try_get_u64().ok()?,
-        room_bytes: bytes.try_get_u64().ok(),
     })
 }
 
@@ -199,13 +196,13 @@ mod tests {
 
     #[test]
     fn request_has_the_report_of_a_leader_or_nothing() {
-        for room_bytes in [None, Some(0), Some(u64::MAX)] {
-            let report = LeaderReport {
-                term: 2,
-                committed: 3,
-                room_bytes,
-            };
-            assert_eq!(decode_request(encode_request(report)), Some(report));
+        let report = LeaderReport {
+            term: 2,
+            committed: 3,
+        };
+        for tail in [&[][..], &[7; 8]] {
+            let request = [&encode_request(report), tail].concat();
+            assert_eq!(decode_request(request.into()), Some(report));
         }
         assert_eq!(decode_request(Bytes::new()), None);
     }

@@ -116,7 +116,7 @@ impl Running {
             status: Mutex::default(),
             compare_interval: options.compare_interval,
         });
-        let place = (plain_disk(args.config), args.config.data_dir.clone());
+        let place: (Arc<dyn Disk>, _) = (plain_disk(args.config), args.config.data_dir.clone());
         let parts = Parts {
             shared: shared.clone(),
             follower,

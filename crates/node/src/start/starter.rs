@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_core::{Handles, History};
-use quorate_disk::{Disk, NoSyncDisk, RealDisk};
+use quorate_disk::{NoSyncDisk, RealDisk};
 use quorate_net::Listener;
 use quorate_proto::etcdserverpb as pb;
 use quorate_shadow::Record;
@@ -19,6 +19,7 @@ use crate::bootstrap::{Opened, Start};
 use crate::config::{self, Config, InitialClusterConfig, LOOKUP_TIMEOUT, MemoryBudgets};
 use crate::crate_options::{bootstrap_options, ms, unix_time_ms};
 use crate::data_dir::in_use::when_unused;
+use crate::data_dir::reserve::ReserveDisk;
 use crate::data_dir::{Content, DataDir, Facts, checks};
 use crate::metrics::Metrics;
 use crate::recovery::{self, Restore};
@@ -331,10 +332,14 @@ pub(super) fn lookup_time(config: &Config, facts: &Facts) -> Duration {
     }
 }
 
-/// Returns the real disk, without syncs if `--unsafe-no-fsync` is set.
-pub(crate) fn plain_disk(config: &Config) -> Arc<dyn Disk> {
-    match config.unsafe_no_fsync {
-        true => Arc::new(NoSyncDisk),
-        false => Arc::new(RealDisk),
-    }
+/// Returns the real disk with the member's reserves, without syncs if `--unsafe-no-fsync` is set.
+pub(crate) fn plain_disk(config: &Config) -> Arc<ReserveDisk> {
+    Arc::new(ReserveDisk {
+        disk: match config.unsafe_no_fsync {
+            true => Arc::new(NoSyncDisk),
+            false => Arc::new(RealDisk),
+        },
+        member_dir: config.data_dir.join("member"),
+        wal_dir: config.wal_dir(),
+    })
 }

@@ -94,14 +94,9 @@ fn leader_with_a_full_disk_hands_over_survives_and_catches_up() {
     };
     let mut cluster = Cluster::start(&setup).unwrap();
     let (full, other) = leader_and_follower(&cluster);
-    // The second filling takes the space of the reserve. A write of the member may fail before it has noticed that.
-    wait_for("true", || {
-        cluster.fill_disk(full, true).unwrap();
-        let log = log(&cluster, full);
-        let has_handed_over =
-            log.contains("takes no entries") && log.contains("leadership is handed over");
-        (has_handed_over || log.contains(FAILED_WRITE)).to_string()
-    });
+    super::wait_for_reserve(&cluster, full);
+    cluster.fill_disk(full, true).unwrap();
+    wait_for("leadership is handed over", || log(&cluster, full));
     let put = format!("put a {}", "x".repeat(100_000));
     for _ in 0..20 {
         wait_for("exit 0", || ctl(&cluster.member(other).endpoint(), &put));

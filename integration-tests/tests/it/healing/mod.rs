@@ -63,6 +63,14 @@ fn log(cluster: &Cluster, place: Place) -> String {
     fs::read_to_string(cluster.member(place).log_path()).unwrap()
 }
 
+/// Waits until a member has allocated its reserve, which it does in the background.
+pub(crate) fn wait_for_reserve(cluster: &Cluster, place: Place) {
+    let path = cluster.member(place).data_dir().join("member/reserve");
+    wait_for("64000000", || {
+        path.metadata().map_or(0, |file| file.len()).to_string()
+    });
+}
+
 /// Flips a bit in each `MARK` of a file, in place.
 fn flip_marks(path: &Path) {
     let (bytes, file) = (

@@ -186,18 +186,17 @@ fn leader_without_a_priority_is_asked_and_one_below_the_default_hands_over() {
 }
 
 #[test]
-fn member_with_a_full_disk_hands_over_and_takes_entries_again_when_it_has_space() {
+fn member_with_a_full_disk_hands_over_and_keeps_taking_entries() {
     let (mut world, full) = cluster(6, 3);
     let status = world.member(full).status();
     status.set_disk_room(0);
     world.run_ms(ELECTION_MS);
     assert!(world.leader().is_some_and(|leader| leader != full));
-    status.set_disk_exhausted(true);
-    let appended = status.appended();
-    world.put_until_acknowledged("k", "w");
-    assert_eq!(status.appended(), appended);
-    status.set_disk_room(u64::MAX);
-    status.set_disk_exhausted(false);
+    let put = world.put(full, "k", "w");
+    assert!(matches!(
+        world.wait(put, ELECTION_MS),
+        SubmitResult::Applied(_)
+    ));
     world.heal_and_check();
 }
 
@@ -245,42 +244,4 @@ fn leader_that_stops_or_is_full_chooses_a_member_that_reaches_the_others_and_has
         world.run_ms(ELECTION_MS);
         assert_eq!(world.leader(), Some(others[3]), "seed {seed}");
     }
-}
-
-#[test]
-fn puts_are_refused_on_all_members_exactly_while_no_majority_has_room() {
-    let (mut world, leader) = cluster(9, 3);
-    let (a, b) = (1 + leader % 3, 1 + (leader + 1) % 3);
-    let refusals = |world: &mut Scenario, rooms: [u64; 2]| {
-        world.member(a).status().set_disk_room(rooms[0]);
-        world.member(b).status().set_disk_room(rooms[1]);
-        world.run_ms(25 * ELECTION_MS);
-        [leader, a, b].map(|number| {
-            let put = world.put(number, "k", "v");
-            match world.wait(put, ELECTION_MS) {
-                SubmitResult::Applied(_) => false,
-                SubmitResult::Failed(Error::NoSpace) => true,
-                other => panic!("{other:?}"),
-            }
-        })
-    };
-    assert_eq!(refusals(&mut world, [0, 1 << 30]), [false; 3]);
-    assert_eq!(refusals(&mut world, [0, 0]), [true; 3]);
-    assert_eq!(refusals(&mut world, [1 << 30, 0]), [false; 3]);
-    world.kill(a, false, NEVER_MS);
-    world.run_ms(25 * ELECTION_MS);
-    let put = world.put(leader, "k", "v");
-    let result = world.wait(put, ELECTION_MS);
-    assert!(matches!(result, SubmitResult::Failed(Error::NoSpace)));
-}
-
-#[test]
-fn follower_that_takes_no_entries_learns_how_far_the_cluster_is() {
-    let (mut world, leader) = cluster(10, 3);
-    let status = world.member(1 + leader % 3).status();
-    status.set_disk_exhausted(true);
-    world.put_until_acknowledged("k", "w");
-    world.run_ms(15 * ELECTION_MS);
-    let committed = world.member(leader).status().committed();
-    assert!(status.applied() < committed && status.leader_committed() == committed);
 }

@@ -232,7 +232,7 @@ fn report_of_glimpses(glimpses: &ByUrl<Examined>) -> Report {
             Report::default(),
             format!("No member serves here. {}", reasons.join("; ")),
         );
-        let remedy = "see whether the members run, and read their logs; check --endpoints and the certificates";
+        let remedy = "see whether the members run, and read their logs; check --endpoints and the certificates. A member that waits responds only on --listen-metrics-urls";
         report.add("member", None, problem, remedy).critical();
         return report;
     }

@@ -41,7 +41,8 @@ impl Round<'_> {
             Plan::Wait if detail.is_empty() => Ok(Next::Wait(decision.reason.to_owned())),
             Plan::Wait => Ok(Next::Wait(decision.detail)),
             Plan::WaitForRoom => {
-                if has_room_to_start(config) && self.starter.opened_at.elapsed() >= FULL_DISK_PAUSE
+                if has_room_to_start(&plain_disk(config))
+                    && self.starter.opened_at.elapsed() >= FULL_DISK_PAUSE
                 {
                     planner.begin_again();
                     return Ok(Next::Read);

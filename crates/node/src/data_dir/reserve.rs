@@ -1,0 +1,218 @@
+//! Disk space that a member allocates in advance, so that it outlasts a disk that other programs fill.
+//!
+//! etcd has its next WAL segment for that. Here, a write that fails for lack of space takes what it needs from a reserve file, and
+//! is retried. The rest stays allocated, because the other programs would take it. A failed sync is never retried.
+use std::ffi::OsString;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use quorate_disk::{Disk, File, FreeSpace, Mapped, OpenMode};
+
+/// Full size of a reserve. Source: etcd v3.7.1 server/storage/wal/wal.go `SegmentSizeBytes`.
+const RESERVE_BYTES: u64 = 64_000_000;
+/// Free space that the growth of a reserve leaves, in bytes.
+const FREE_BYTES_MIN: u64 = 32 << 20;
+/// Bytes that the first retry of a write releases. Each further one releases twice as many.
+const FIRST_RELEASE_BYTES: u64 = 64 << 10;
+
+const DATA_RESERVE: &str = "reserve";
+/// Reserve of a WAL on its own file system. All releases take it for a temporary file of the WAL.
+const WAL_RESERVE: &str = "spare-reserve.tmp";
+
+/// A disk whose writes draw on the reserves.
+#[derive(Clone)]
+pub(crate) struct ReserveDisk {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) member_dir: PathBuf,
+    pub(crate) wal_dir: PathBuf,
+}
+
+struct ReserveFile {
+    file: Box<dyn File>,
+    path: PathBuf,
+    disk: ReserveDisk,
+}
+
+impl ReserveDisk {
+    /// Grows the reserves as far as the free space allows. The member also works without them.
+    pub(crate) fn refill(&self) {
+        let refill = |dir| {
+            let file = self
+                .disk
+                .open(&self.reserve_for(dir), OpenMode::CreateOrOpen)?;
+            let free_bytes = self.disk.free_space(dir)?.map_or(0, |free| free.bytes);
+            // A copy of the directory may have a sparse file.
+            let bytes = file.allocated_bytes()?;
+            match bytes
+                .saturating_add(free_bytes.saturating_sub(FREE_BYTES_MIN))
+                .min(RESERVE_BYTES)
+            {
+                wanted if wanted > bytes => file.allocate(wanted),
+                _ => Ok(()),
+            }
+        };
+        let _ = (refill(&self.member_dir), refill(&self.wal_dir));
+    }
+
+    /// Removes the reserves.
+    pub(crate) fn release(&self) {
+        for dir in [&self.member_dir, &self.wal_dir] {
+            let _ = self.disk.remove_file(&self.reserve_for(dir));
+        }
+    }
+
+    fn reserve_for(&self, path: &Path) -> PathBuf {
+        let device = |dir| Some(self.disk.free_space(dir).ok()??.device);
+        match path.starts_with(&self.wal_dir) && device(&self.wal_dir) != device(&self.member_dir) {
+            true => self.wal_dir.join(WAL_RESERVE),
+            false => self.member_dir.join(DATA_RESERVE),
+        }
+    }
+
+    /// Runs an idempotent write to `path` until it no longer lacks space, or the reserve is used up.
+    fn retry<T>(&self, path: &Path, write: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        let is_full =
+            |e: &io::Error| matches!(e.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
+        let mut bytes = FIRST_RELEASE_BYTES;
+        loop {
+            match write() {
+                Err(error)
+                    if is_full(&error)
+                        && bytes <= RESERVE_BYTES
+                        && self.shrink(path, bytes).unwrap_or(false) =>
+                {
+                    bytes *= 2
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Shortens the reserve for `path`. Returns false if it was empty.
+    fn shrink(&self, path: &Path, bytes: u64) -> io::Result<bool> {
+        let file = self
+            .disk
+            .open(&self.reserve_for(path), OpenMode::ReadWrite)?;
+        let len = file.len()?;
+        file.set_len(len.saturating_sub(bytes))?;
+        // A file system may hand out the blocks only when their release is durable.
+        file.sync_all()?;
+        Ok(len > 0)
+    }
+
+    fn wrap(
+        &self,
+        path: &Path,
+        open: impl Fn() -> io::Result<Box<dyn File>>,
+    ) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(ReserveFile {
+            file: self.retry(path, open)?,
+            path: path.to_owned(),
+            disk: self.clone(),
+        }))
+    }
+}
+
+/// Implements methods by those of a field.
+macro_rules! forward {
+    ($field:ident: $($name:ident($($argument:ident: $kind:ty),*) -> $result:ty;)*) => {
+        $(fn $name(&self, $($argument: $kind),*) -> $result {
+            self.$field.$name($($argument),*)
+        })*
+    };
+}
+
+#[warn(clippy::missing_trait_methods)]
+impl Disk for ReserveDisk {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
+        self.wrap(path, || self.disk.open(path, mode))
+    }
+
+    fn open_direct(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
+        self.wrap(path, || self.disk.open_direct(path, mode))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.retry(to, || self.disk.rename(from, to))
+    }
+
+    forward! { disk:
+        create_dir_all(path: &Path) -> io::Result<()>;
+        read_dir(path: &Path) -> io::Result<Vec<OsString>>;
+        exists(path: &Path) -> io::Result<bool>;
+        remove_file(path: &Path) -> io::Result<()>;
+        sync_dir(path: &Path) -> io::Result<()>;
+        remove_dir(path: &Path) -> io::Result<()>;
+        free_space(path: &Path) -> io::Result<Option<FreeSpace>>;
+        has_record_lock(path: &Path) -> io::Result<bool>;
+    }
+}
+
+#[warn(clippy::missing_trait_methods)]
+impl File for ReserveFile {
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.disk.retry(&self.path, || self.file.set_len(len))
+    }
+
+    fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
+        self.disk
+            .retry(&self.path, || self.file.write_all_at(buf, offset))
+    }
+
+    fn write_all_vectored_at(&self, bufs: &[&[u8]], offset: u64) -> io::Result<()> {
+        self.disk
+            .retry(&self.path, || self.file.write_all_vectored_at(bufs, offset))
+    }
+
+    fn allocate(&self, len: u64) -> io::Result<()> {
+        self.disk.retry(&self.path, || self.file.allocate(len))
+    }
+
+    forward! { file:
+        len() -> io::Result<u64>;
+        is_empty() -> io::Result<bool>;
+        allocated_bytes() -> io::Result<u64>;
+        is_removed() -> io::Result<bool>;
+        has_other_handles() -> io::Result<bool>;
+        read_at(buf: &mut [u8], offset: u64) -> io::Result<usize>;
+        block_bytes() -> u64;
+        sync_data() -> io::Result<()>;
+        sync_all() -> io::Result<()>;
+        map() -> io::Result<Mapped>;
+        try_lock() -> io::Result<bool>;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_disk::SimDisk;
+
+    use super::*;
+
+    #[test]
+    fn writes_take_what_they_need_until_the_reserve_is_used_up() {
+        const STEP: u64 = FIRST_RELEASE_BYTES;
+        let (sim, dir) = (SimDisk::new(1), Path::new("/"));
+        let disk = ReserveDisk {
+            disk: Arc::new(sim.clone()),
+            member_dir: dir.into(),
+            wal_dir: dir.into(),
+        };
+        let free_bytes = || sim.free_space(dir).unwrap().unwrap().bytes;
+        sim.set_capacity(Some(FREE_BYTES_MIN + 4 * STEP));
+        disk.refill();
+        sim.set_capacity(Some(4 * STEP));
+        let file = disk.open(Path::new("/data"), OpenMode::Create).unwrap();
+        let bytes = vec![1; STEP.try_into().unwrap()];
+        for step in 0..4 {
+            file.write_all_at(&bytes, step * STEP).unwrap();
+            assert_eq!(free_bytes(), 0);
+        }
+        let error = file.write_all_at(&bytes, 4 * STEP).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::StorageFull);
+        sim.set_capacity(Some(FREE_BYTES_MIN + 8 * STEP));
+        disk.refill();
+        assert_eq!(free_bytes(), FREE_BYTES_MIN);
+    }
+}

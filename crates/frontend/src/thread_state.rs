@@ -207,7 +207,7 @@ impl ThreadState {
     }
 
     /// Asks the clients of the open connections to start no new calls on them. Streams go on unless the thread shuts down.
-    pub(crate) fn drain_connections(&self) {
+    fn drain_connections(&self) {
         for connection in self.connections.borrow().iter().filter_map(Weak::upgrade) {
             connection.drain();
         }

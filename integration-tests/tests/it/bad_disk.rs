@@ -16,7 +16,7 @@ fn new_setup() -> ServerSetup {
     ServerSetup::new(&Binary::quorate().unwrap()).unwrap()
 }
 
-/// Returns all files below `dir` with their contents.
+/// Returns all files below `dir` with their contents, except for the reserve.
 fn read_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let (mut found, mut open) = (BTreeMap::new(), vec![dir.to_path_buf()]);
     while let Some(dir) = open.pop() {
@@ -24,7 +24,7 @@ fn read_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
             let path = entry.unwrap().path();
             if path.is_dir() {
                 open.push(path);
-            } else {
+            } else if !path.ends_with("reserve") {
                 found.insert(path.clone(), fs::read(&path).unwrap());
             }
         }

@@ -88,3 +88,32 @@ fn stalled_disk_ends_no_watch_and_fails_no_put() {
         assert_eq!(events[0].kv.as_ref().unwrap().value, "first");
     });
 }
+
+#[test]
+fn member_on_a_full_disk_serves_from_its_reserve_and_then_closes_its_port() {
+    let _turn = share_machine();
+    let Some(cluster) = cluster_on(DiskKind::Small) else {
+        return;
+    };
+    let endpoint = cluster.member(2).endpoint();
+    super::wait_for_reserve(&cluster, 2);
+    let put_through = |place| {
+        cluster.fill_disk(2, true).unwrap();
+        cluster.call::<_, PutResponse>(place, "KV/Put", put_of(500_000))
+    };
+    cluster.fill_disk(2, true).unwrap();
+    wait_for("the disk is full", || log(&cluster, 2));
+    // This is more than the first WAL segment holds.
+    for _ in 0..30 {
+        put_through(2).unwrap();
+    }
+    wait_for("a write has failed on a full disk", || {
+        (0..5).for_each(|_| drop(put_through(0)));
+        log(&cluster, 2)
+    });
+    cluster.fill_disk(2, true).unwrap();
+    assert!(std::net::TcpStream::connect(&endpoint).is_err());
+    cluster.fill_disk(2, false).unwrap();
+    wait_for("exit 0", || ctl(&endpoint, "put b 1"));
+    cluster.converge().unwrap();
+}

@@ -35,3 +35,14 @@ pub struct LeaderReport {
     /// Its commit index. Heartbeats tell only the part of it that the member has.
     pub committed: u64,
 }
+
+/// Peer whose messages a member drops, because it holds another history.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IgnoredPeer {
+    /// Its id.
+    pub id: MemberId,
+    /// Its first peer URL. It is empty if that is unknown.
+    pub url: String,
+    /// False if it no longer responds.
+    pub is_running: bool,
+}

@@ -219,7 +219,7 @@ pub use comparison::{
     ComparisonReport, ComparisonTask, MemberComparison, SummaryProgress, TaskResult,
 };
 #[doc(hidden)]
-pub use condition::{Condition, LeaderReport};
+pub use condition::{Condition, IgnoredPeer, LeaderReport};
 pub use config::{Bounds, Config, request_timeout_ms};
 pub use corruption_check::{CorruptionMonitor, DIVERGED_MESSAGE, DigestComparison, Verdict};
 pub use digest::{DIGEST_KEY, digest_of_row, digest_row, fold_digest, unknown_digest_until};

@@ -375,6 +375,7 @@ impl Member {
     pub fn handle_tick(&mut self, now_ms: u64) {
         self.handle_time(now_ms);
         self.fail_if_database_unreadable();
+        self.judge_ignored_members();
         self.run_scheduled_failure();
         self.fail_if_leader_overdue();
         if self.has_failed() {

@@ -10,6 +10,7 @@ use crate::Metrics;
 
 mod backup;
 mod examined;
+mod foreign;
 mod hashes;
 mod latency;
 mod limits;
@@ -66,6 +67,8 @@ pub struct Report {
     is_shadow: bool,
     /// Voters that have themselves reported a leader.
     led_voters: BTreeSet<u64>,
+    /// Peers that a member ignores, because they hold another history.
+    foreign_peers: BTreeSet<u64>,
     /// Facts that need no action.
     pub notes: Vec<String>,
     /// All that needs a person.
@@ -101,6 +104,7 @@ impl Report {
             .iter()
             .filter_map(|examined| examined.status.as_ref().ok());
         let committed = statuses.map(|status| status.raft_index).max().unwrap_or(0);
+        report.check_foreign_peers(members);
         report.check_service(members, now_s);
         for examined in members {
             let is_healthy = report.check_status(examined, committed)
@@ -313,19 +317,6 @@ impl Report {
         let scrub = "scrub --cluster";
         if metrics.value("quorate_repair_sending") > Some(0.0) {
             self.notes.push(format!("A repair is under way: {label} sends its state to a member that is stopped meanwhile."));
-        }
-        for (kind, _) in metrics
-            .series("quorate_foreign_peers")
-            .filter(|(_, count)| *count > 0.0)
-        {
-            let cause = match kind.concat().as_str() {
-                "history" => format!("a member that holds another history is connected to {label}"),
-                _ => format!(
-                    "a member of another cluster calls {label}, or has the address of one of its peers"
-                ),
-            };
-            let problem = format!("Clients may get different data: {cause}.");
-            self.add("foreign", who, problem, FOREIGN_REMEDY).critical();
         }
         for (fault, at_s) in metrics.series("quorate_repair_last_time_seconds") {
             // A time in the future is that of a clock which was wrong.

@@ -43,9 +43,12 @@ pub(crate) struct OperatorLog {
 }
 
 impl OperatorLog {
-    /// Logs an event.
-    pub(crate) fn log(&self, event: &LogEvent) {
+    /// Logs an event. `ignored` has the URLs of the ignored peers.
+    pub(crate) fn log(&self, event: &LogEvent, ignored: &[quorate_core::IgnoredPeer]) {
         match event {
+            LogEvent::OtherHistory { id, .. } | LogEvent::ForeignPeer { id, .. } => {
+                self.log_ignored_peer(event, *id, ignored);
+            }
             LogEvent::LeaderChanged {
                 before,
                 leader,
@@ -277,7 +280,7 @@ impl OperatorLog {
                 .member_record(Level::Warn, "ignoring a member that holds another history")
                 .text("remote-peer-id", MemberId(*id).to_string())
                 .int("remote-revision", *revision)
-                .text("advice", "if no leader is elected, name the member whose data you want with --survivor"),
+                .text("advice", "if no leader is elected, restore one file on all members, or name the member whose data you want with --survivor"),
             LogEvent::PeerUrlTaken { url, id, name } => self
                 .member_record(Level::Warn, "a peer URL may be that of another member")
                 .text("url", url.as_str())
@@ -532,7 +535,9 @@ mod tests {
             quota_bytes: 20_480,
             version: version::Reported::DEFAULT,
         };
-        events.iter().for_each(|notice| operator_log.log(notice));
+        events
+            .iter()
+            .for_each(|notice| operator_log.log(notice, &[]));
         assert!(operator_log.logger.flush());
         let text = String::from_utf8(sink.0.lock().unwrap().clone()).unwrap();
         text.lines()

@@ -475,7 +475,8 @@ impl<O: ReplySink> RaftLoop<O> {
             self.snapshot_receiver.discard_received(index);
         }
         for notice in &actions.notices {
-            self.operator_log.log(notice);
+            self.operator_log
+                .log(notice, &self.member.status().ignored_peers());
             (self.peers.monitor.insight).note(&self.member, notice, self.on_ready.is_none());
         }
         if actions.removed {

@@ -84,7 +84,7 @@ fn initial_member_without_data_does_not_form_second_cluster() {
 
 /// Two of three members are a majority, so they can serve clients while the third is down.
 #[test]
-fn majority_without_data_stops_when_member_with_data_returns() {
+fn member_with_data_keeps_it_when_the_majority_has_none() {
     // The follower finds its loss only by a read in the half election timeout before its leader stops.
     let _machine_lock = lock_machine();
     on_clusters_of(3, |cluster| {
@@ -103,6 +103,19 @@ fn majority_without_data_stops_when_member_with_data_returns() {
         }
         eventually("a put", || Ok(put(cluster, 0, "b")?));
         cluster.begin_start(1).unwrap();
+        if cluster.binaries().len() == 1 {
+            assert_eq!(cluster.end_stop(1).unwrap().code(), Some(1));
+            wait_for_line(cluster, 1, &["holds another history", "keeps its files"]);
+            for place in [0, 2] {
+                eventually("a put", || Ok(put(cluster, place, "c")?));
+            }
+            [0, 2]
+                .into_iter()
+                .for_each(|place| cluster.kill(place).unwrap());
+            cluster.start_with(1, &["--force-new-cluster"]).unwrap();
+            return assert!(has_key(cluster, 1, "a"));
+        }
+        // An etcd member compares no histories, and would follow them.
         for place in [0, 2] {
             assert_stops_for_lost_data(cluster, place);
         }

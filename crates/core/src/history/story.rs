@@ -13,6 +13,8 @@ pub struct Story {
     pub cluster_id: u64,
     /// Its own id.
     pub member_id: u64,
+    /// Its first peer URL, for reports. It is empty if that is unknown.
+    pub peer_url: String,
     /// Its history.
     pub history: History,
     /// Its current revision; 0 if its database cannot be read.

@@ -4,7 +4,11 @@
 //! Raft assumes that no member loses a part of its log. A member that continues without its data votes for leaders that
 //! lack entries which it had acknowledged. An initial member without its data even creates its cluster again, and
 //! serves clients a history of its own. Its remaining data does not show the loss, so it must rely on the other
-//! members. [`Member::check_member_list`] and [`Member::check_data_loss`] follow these rules:
+//! members.
+//!
+//! Member lists count only where histories cannot be compared (`introductions.rs`): beside etcd, and before this member's first
+//! branch. The list of an unlisted peer stops no quorum; that peer is only ignored.
+//! [`Member::check_member_list`] and [`Member::check_data_loss`] follow these rules:
 //!
 //! | event | meaning | reaction |
 //! |---|---|---|
@@ -33,12 +37,15 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{Message, MessageType};
 
 use super::Member;
+use super::introductions::HistoryCheck;
 use super::message_series::MessageSeries;
 use super::publish_attributes::PublishState;
 use crate::actions::{FailureKind, LogEvent};
 use crate::digest::INITIAL_TERM;
 use crate::has_started::HasStarted as _;
 use crate::message_validation::RejectReason;
+
+mod stop;
 
 /// Time in which a leader that contradicts committed entries can find out that it has lost them itself, in milliseconds: enough to ask
 /// this member for its list twice. If this member stopped at once, nobody might be left who has the data.
@@ -67,8 +74,8 @@ pub(super) struct DataLossDetector {
     is_new_history: bool,
     /// True if this member has rejected a learner for the limit. The others may have added it, and promoted it since.
     pub(super) has_rejected_learner: bool,
-    /// Ids of ignored members, which have another history.
-    ignored_members: BTreeSet<u64>,
+    /// Members whose lists show another history, by id, with the evidence.
+    ignored_members: BTreeMap<u64, String>,
     /// Ids of members that are known to have this history.
     confirmed_members: BTreeSet<u64>,
     /// Time until which only those are accepted.
@@ -118,7 +125,7 @@ impl DataLossDetector {
             has_no_history: term <= INITIAL_TERM,
             is_new_history: false,
             has_rejected_learner: false,
-            ignored_members: BTreeSet::new(),
+            ignored_members: BTreeMap::new(),
             confirmed_members: BTreeSet::new(),
             confirmed_only_until_ms: 0,
             senders: None,
@@ -139,12 +146,9 @@ impl DataLossDetector {
         self.is_unpublished = false;
     }
 
-    /// Returns true if this member may exchange messages with member `id`; false if that one has, or may have, another
-    /// cluster history.
-    pub(super) fn may_communicate_with(&self, id: u64, now_ms: u64) -> bool {
-        let is_confirmed =
-            now_ms >= self.confirmed_only_until_ms || self.confirmed_members.contains(&id);
-        is_confirmed && !self.ignored_members.contains(&id)
+    /// Returns true if the list of a member has shown another history.
+    pub(super) fn is_ignored(&self, id: u64) -> bool {
+        self.ignored_members.contains_key(&id)
     }
 
     /// Returns true if this member will stop soon. New requests would be lost.
@@ -246,6 +250,15 @@ impl Member {
         }
     }
 
+    /// Returns false if member lists decide about member `id`, and it has or may have another history.
+    pub(super) fn may_communicate_with(&self, id: u64) -> bool {
+        let detector = &self.data_loss;
+        let is_confirmed = self.now_ms >= detector.confirmed_only_until_ms
+            || detector.confirmed_members.contains(&id);
+        is_confirmed && !detector.is_ignored(id)
+            || self.check_history_of(id) == HistoryCheck::Conclusive
+    }
+
     /// Returns true if this is an initial member that does not know yet whether its cluster existed before.
     fn needs_member_lists(&self) -> bool {
         let detector = &self.data_loss;
@@ -299,6 +312,13 @@ impl Member {
         members: &[pb::Member],
         is_read_since: bool,
     ) {
+        let sender = members.iter().find(|m| m.id == from.0);
+        self.introduce(
+            from.0,
+            sender
+                .and_then(|m| m.peer_ur_ls.first())
+                .map_or("", String::as_str),
+        );
         if self.has_failed() {
             return;
         }
@@ -308,7 +328,7 @@ impl Member {
             None => self.check_member_list(members, is_read_since),
         };
         // A list without its sender is incomplete: that member has only begun to apply the log.
-        if verdict == MemberListVerdict::Consistent && members.iter().any(|m| m.id == from.0) {
+        if verdict == MemberListVerdict::Consistent && sender.is_some() {
             self.record_sender(from.0, Sender::Accepted);
         }
         let detector = &mut self.data_loss;
@@ -324,12 +344,17 @@ impl Member {
             return;
         };
         let is_new = detector.ignored_members.len() < IGNORED_MEMBERS_MAX
-            && detector.ignored_members.insert(from.0);
-        if !detector.is_new_history {
-            self.schedule_failure(&format!(
-                "member {from} {description} (if this cluster was founded anew on purpose, stop that member instead)"
-            ));
-        } else if is_new {
+            && detector
+                .ignored_members
+                .insert(from.0, description.clone())
+                .is_none();
+        self.judge_ignored_members();
+        if is_new
+            && self.data_loss.is_ignored(from.0)
+            && !self.has_failed()
+            && !self.data_loss.is_failure_scheduled()
+        {
+            self.report_ignored_peers();
             let notice = LogEvent::OtherHistory {
                 id: from.0,
                 what: description,
@@ -440,32 +465,6 @@ impl Member {
                 _ => FailureKind::DataLost,
             };
             self.fail_member(kind, format!("{what}: {ADVICE}"));
-        }
-    }
-
-    /// Stops this member because it has lost data: at once if it is the only voter or has never published itself with
-    /// its current data, otherwise after half an election timeout. `what` describes the evidence.
-    fn schedule_failure(&mut self, what: &str) {
-        let mut why = format!("{what}: {ADVICE}");
-        if self.data_loss.has_rejected_learner {
-            why.push_str(", with the highest --max-learners that the cluster has had");
-        }
-        if self.is_sole_voter() || self.data_loss.is_unpublished {
-            return self.fail_member(FailureKind::DataLost, why);
-        }
-        let at_ms = self.now_ms + self.config.election_timeout_ms() / 2;
-        self.data_loss.scheduled_failure.get_or_insert((at_ms, why));
-    }
-
-    /// Stops this member if a stop for lost data was scheduled and is due.
-    pub(super) fn run_scheduled_failure(&mut self) {
-        let now_ms = self.now_ms;
-        let failure = self
-            .data_loss
-            .scheduled_failure
-            .take_if(|(at_ms, _)| now_ms >= *at_ms);
-        if let Some((_, why)) = failure {
-            self.fail_member(FailureKind::DataLost, why);
         }
     }
 }

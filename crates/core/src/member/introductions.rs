@@ -6,11 +6,11 @@
 //! | the peer | its messages | this member |
 //! |---|---|---|
 //! | is not introduced | are dropped | asks it, connected or not |
-//! | is in line, or too little is known | pass | takes no votes while its own log ends before the peer's commit index |
+//! | is in line, or too little is known | pass | takes no votes while its own log ends before the commit index of such a voter |
 //! | tells no story, or cannot be asked for [`PATIENCE_MS`] although it is connected | pass | |
-//! | has another history, and this member has no client's data | are dropped | stops |
+//! | has another history, and this member has no client's data, and lists the peer or is the only voter | are dropped | stops |
 //! | has another history and a leader for [`OUTVOTED_MS`], and this member has none | are dropped | stops |
-//! | has another history otherwise | are dropped | logs it, and asks again |
+//! | has another history otherwise | are dropped | reports it, and asks again |
 use std::collections::BTreeMap;
 
 use quorate_proto::MemberId;
@@ -21,6 +21,8 @@ use raft::eraftpb::Entry;
 use super::Member;
 use crate::actions::{FailureKind, LogEvent};
 use crate::history::{History, Moment, Step, Story};
+
+mod outsiders;
 
 /// Time for a peer to be introduced, in milliseconds.
 const PATIENCE_MS: u64 = 5_000;
@@ -63,6 +65,23 @@ struct Peer {
     waiting_since_ms: Option<u64>,
     /// Start of its connection at the last tick.
     link_ms: Option<u64>,
+    /// Its first peer URL, as it has reported it.
+    url: String,
+    /// True if it was not running at the last exchange.
+    is_down: bool,
+    /// True if its last story had a leader.
+    has_leader: bool,
+}
+
+/// Result of comparing a peer's history with this member's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum HistoryCheck {
+    /// The peer has not responded yet.
+    Pending,
+    /// The histories show whether the peer belongs to this cluster.
+    Conclusive,
+    /// One of the two has no history that can be compared.
+    Inconclusive,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,8 +89,8 @@ enum Acquaintance {
     #[default]
     Unmet,
     Untold,
-    /// It has this commit index; 0 if it is not known to have the same history.
-    Admitted(u64),
+    /// It has this commit index, or 0 after its connection has ended; `None` if it is not known to have the same history.
+    Admitted(Option<u64>),
     /// It has another history, with a leader since this time.
     Foreign(Option<u64>),
 }
@@ -126,7 +145,11 @@ impl Member {
     /// Returns what this member tells the others.
     pub fn story(&self) -> Story {
         let history = self.introductions.as_ref().map(|state| &state.history);
+        let own = self.stores.cluster.member(self.config.member_id.0);
         Story {
+            peer_url: own
+                .and_then(|own| own.peer_urls.first().cloned())
+                .unwrap_or_default(),
             cluster_id: self.config.cluster_id.0,
             member_id: self.config.member_id.0,
             history: history.cloned().unwrap_or_default(),
@@ -134,7 +157,7 @@ impl Member {
             later_writes: 0,
             is_running: true,
             may_vote: true,
-            has_leader: self.node.raft.leader_id != 0 && !self.data_loss.is_failure_scheduled(),
+            has_leader: self.has_live_leader() && !self.data_loss.is_failure_scheduled(),
             token: None,
         }
     }
@@ -145,7 +168,7 @@ impl Member {
         let Some(peer) = state.and_then(|state| state.peers.get_mut(&id.0)) else {
             return;
         };
-        peer.is_asked = false;
+        (peer.is_asked, peer.is_down) = (false, !matches!(introduction, Introduction::Untold));
         match introduction {
             // The address may lead to another member by now.
             Introduction::Told(story) if story.member_id == id.0 && story.is_running => {
@@ -159,16 +182,19 @@ impl Member {
         }
     }
 
-    /// Takes the story of a running peer, from its request or its response.
+    /// Takes the story of a peer, from its request or its response.
     pub fn handle_story(&mut self, story: &Story) {
         let (id, now_ms, raft) = (story.member_id, self.now_ms, &self.node.raft);
         let (members, is_blank) = (self.stores.cluster.members().count(), self.is_blank());
-        let counts = story.is_running && !self.stores.cluster.is_removed(id);
+        let (counts, has_leader) = (!self.stores.cluster.is_removed(id), self.has_live_leader());
         let Some(state) = self.introductions.as_mut().filter(|_| counts) else {
             return;
         };
         if story.cluster_id != self.config.cluster_id.0 || id == raft.id {
             return;
+        }
+        if !story.is_running {
+            return self.note_starting_peer(story);
         }
         let history = &mut state.history;
         if id == raft.leader_id && history.term == raft.term {
@@ -181,16 +207,16 @@ impl Member {
             return;
         };
         let before = peer.acquaintance;
-        let is_led =
-            story.has_leader && (is_blank || !story.history.is_blank) && raft.leader_id == 0;
+        let is_led = story.has_leader && (is_blank || !story.history.is_blank) && !has_leader;
         let led_since_ms = match before {
             Acquaintance::Foreign(since_ms) => since_ms,
             _ => None,
         };
-        peer.waiting_since_ms = None;
+        (peer.waiting_since_ms, peer.is_down, peer.has_leader) = (None, false, story.has_leader);
+        peer.set_url(&story.peer_url);
         peer.acquaintance = match is_in_line {
-            Some(true) => Acquaintance::Admitted(story.history.index),
-            None => Acquaintance::Admitted(0),
+            Some(true) => Acquaintance::Admitted(Some(story.history.index)),
+            None => Acquaintance::Admitted(None),
             Some(false) => Acquaintance::Foreign(is_led.then(|| led_since_ms.unwrap_or(now_ms))),
         };
         if let Acquaintance::Foreign(led_since_ms) = peer.acquaintance {
@@ -205,9 +231,18 @@ impl Member {
 }
 
 impl Member {
+    /// Returns true if this member has a leader. A learner never campaigns, so raft would name its last leader for ever.
+    fn has_live_leader(&self) -> bool {
+        let raft = &self.node.raft;
+        let is_heard = raft.election_elapsed < self.config.election_ticks
+            && self.active_peers.is_active(MemberId(raft.leader_id));
+        raft.leader_id != 0 && (raft.promotable() || is_heard)
+    }
+
     fn meet_other_history(&mut self, story: &Story, is_outvoted: bool, is_first: bool) {
         let id = MemberId(story.member_id);
         if is_first {
+            self.report_ignored_peers();
             self.actions.notices.push(LogEvent::ForeignPeer {
                 id: id.0,
                 revision: story.revision,
@@ -216,7 +251,8 @@ impl Member {
         if self.has_failed() {
             return;
         }
-        if is_outvoted || self.is_blank() && !story.history.is_blank {
+        if is_outvoted || self.is_blank() && !story.history.is_blank && self.may_be_stopped_by(id.0)
+        {
             let why = format!("member {id} holds another history than this one");
             self.fail_member(FailureKind::OtherHistory, why);
         }
@@ -265,11 +301,17 @@ impl Member {
         false
     }
 
-    /// Returns true if a peer has committed entries that this log lacks. Only voters that have lost them would elect this member.
+    /// Returns true if a voter has committed entries that this log lacks. Only voters that have lost them would elect this member.
     fn lacks_committed_entries(&self) -> bool {
         let last = self.node.raft.raft_log.last_index();
-        let mut peers = self.introductions.iter().flat_map(|s| s.peers.values());
-        peers.any(|peer| matches!(peer.acquaintance, Acquaintance::Admitted(index) if index > last))
+        let mut voters = self
+            .stores
+            .cluster
+            .voters()
+            .filter_map(|m| self.introductions.as_ref()?.peers.get(&m.id));
+        voters.any(
+            |peer| matches!(peer.acquaintance, Acquaintance::Admitted(Some(index)) if index > last),
+        )
     }
 
     /// Makes the requests due that wait for a connection or for a pause, and admits the peers that cannot be asked.
@@ -283,30 +325,33 @@ impl Member {
             state.peers.entry(member.id).or_default();
         }
         let needs_leader = state.history.is_untracked() && state.history.term == raft.term;
-        let (mut wanted, mut foreign) = (Vec::new(), 0);
+        let mut wanted = Vec::new();
         for (id, peer) in &mut state.peers {
             let link_ms = self.active_peers.0.get(&MemberId(*id)).copied();
             let is_new_link = std::mem::replace(&mut peer.link_ms, link_ms) != link_ms;
+            if let Acquaintance::Admitted(Some(index)) = &mut peer.acquaintance
+                && is_new_link
+                && link_ms.is_none()
+            {
+                *index = 0;
+            }
+            // A member that joins has no links before it knows the members, which only the messages of an introduced peer tell it.
+            let is_reachable =
+                link_ms.is_some() || peer.asked_ms.is_none() || cluster.member(raft.id).is_none();
             let is_wanted = match peer.acquaintance {
                 Acquaintance::Unmet => {
                     peer.wait(now_ms, is_new_link);
                     true
                 }
-                Acquaintance::Foreign(_) => {
-                    foreign += u64::from(link_ms.is_some());
-                    true
-                }
-                Acquaintance::Admitted(_) if needs_leader && *id == raft.leader_id => true,
+                Acquaintance::Foreign(_) => true,
+                _ if self.data_loss.is_ignored(*id) => true,
+                Acquaintance::Admitted(_) if needs_leader && *id == raft.leader_id => is_reachable,
                 Acquaintance::Admitted(_) | Acquaintance::Untold => {
                     peer.is_stale |= is_new_link;
-                    peer.is_stale
+                    peer.is_stale && is_reachable
                 }
             };
-            // A member that joins has no links before it knows the members, which only the messages of an introduced peer tell it.
-            let is_unmet = peer.acquaintance == Acquaintance::Unmet;
-            let is_remote = cluster.member(raft.id).is_none();
-            if is_wanted && (link_ms.is_some() || peer.asked_ms.is_none() || is_unmet || is_remote)
-            {
+            if is_wanted {
                 wanted.push((*id, is_new_link));
             }
         }
@@ -314,7 +359,7 @@ impl Member {
             let pause_ms = u64::from(!is_new_link) * self.config.election_timeout_ms();
             state.ask(id, now_ms, pause_ms);
         }
-        self.shared_status.set_foreign_peers(foreign);
+        self.report_ignored_peers();
     }
 
     /// Adds an applied entry to the history.
@@ -338,7 +383,7 @@ impl Member {
             let leader = state.peers.get(&self.node.raft.leader_id);
             let is_in_line = matches!(
                 leader.map(|peer| peer.acquaintance),
-                Some(Acquaintance::Admitted(1..))
+                Some(Acquaintance::Admitted(Some(_)))
             );
             if !is_in_line {
                 state.history.forget();
@@ -369,6 +414,12 @@ impl Member {
 }
 
 impl Peer {
+    fn set_url(&mut self, url: &str) {
+        if !url.is_empty() {
+            url.clone_into(&mut self.url);
+        }
+    }
+
     /// Counts the time for which a peer is connected without being introduced, and admits it at its end.
     fn wait(&mut self, now_ms: u64, is_new_link: bool) {
         if is_new_link || self.waiting_since_ms.is_none() {

@@ -35,7 +35,7 @@ impl Member {
         let mut delayed = Vec::new();
         for mut message in messages {
             if self.stores.cluster.is_removed(message.to)
-                || !self.data_loss.may_communicate_with(message.to, self.now_ms)
+                || !self.may_communicate_with(message.to)
                 || !self.is_introduced(message.to)
             {
                 if message.get_msg_type() == MessageType::MsgSnapshot {

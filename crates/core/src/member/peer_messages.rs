@@ -122,7 +122,7 @@ impl Member {
     /// have been added without it, and it would follow the leader of another cluster.
     fn check_sender(&self, message: &raftpb::Message) -> Result<(), RejectReason> {
         let from = message.from();
-        if !self.data_loss.may_communicate_with(from, self.now_ms) {
+        if !self.may_communicate_with(from) {
             return Err(RejectReason::OtherHistory);
         }
         let is_only_voter = self.is_caught_up_leader() && self.is_sole_voter();

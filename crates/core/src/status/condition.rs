@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use quorate_proto::MemberId;
 
 use super::MemberStatus;
-use crate::condition::{Condition, LeaderReport};
+use crate::condition::{Condition, IgnoredPeer, LeaderReport};
 
 #[doc(hidden)]
 impl MemberStatus {
@@ -48,9 +48,9 @@ impl MemberStatus {
         self.dispensable.load(Relaxed)
     }
 
-    /// Returns the number of connected peers that hold another history.
-    pub fn foreign_peers(&self) -> u64 {
-        self.foreign_peers.load(Relaxed)
+    /// Returns the peers that hold another history.
+    pub fn ignored_peers(&self) -> Vec<IgnoredPeer> {
+        self.details.read().ignored_peers.clone()
     }
 
     /// Returns the condition that this member tells the others.
@@ -85,8 +85,10 @@ impl MemberStatus {
         self.leader_committed.store(index, Relaxed);
     }
 
-    pub(crate) fn set_foreign_peers(&self, count: u64) {
-        self.foreign_peers.store(count, Relaxed);
+    pub(crate) fn set_ignored_peers(&self, peers: Vec<IgnoredPeer>) {
+        if self.details.read().ignored_peers != peers {
+            self.details.write().ignored_peers = peers;
+        }
     }
 
     pub(crate) fn set_damaged(&self, is_damaged: bool) {

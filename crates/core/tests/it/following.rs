@@ -102,6 +102,13 @@ fn learner_forgets_a_silent_leader_and_follows_it_again() {
         }
         (member.status().leader().0, member.story().has_leader)
     };
+    member.handle_messages(vec![from_leader(MessageType::MsgHeartbeat)]);
+    assert_eq!(
+        leader_after(&mut member, 0),
+        (LEADER, false),
+        "it has no connection"
+    );
+    member.set_active_peers([(MemberId(LEADER), 0)].into());
     for _ in 0..2 {
         member.handle_messages(vec![from_leader(MessageType::MsgHeartbeat)]);
         assert_eq!(leader_after(&mut member, timeout_ticks - 1), (LEADER, true));

@@ -1,10 +1,11 @@
 //! Tests of the stories that members exchange before their messages.
-use quorate_core::{FailureKind, History, Introduction, Member, Story};
+use prost::Message as _;
+use quorate_core::{Cluster, ClusterMember, FailureKind, History, Introduction, Member, Story};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::raftpb::MessageType;
+use quorate_proto::raftpb::{ConfChange, EntryType, Message, MessageType};
 
-use crate::following::{LEADER, follower, from_leader};
+use crate::following::{LEADER, follower, follower_with_entries, from_leader};
 use crate::harness::{Harness, config};
 
 /// Returns a history with one branch.
@@ -21,6 +22,32 @@ fn stranger(history: History) -> Member {
     member.set_active_peers([(MemberId(LEADER), 0)].into());
     assert!(!responds(&mut member));
     assert_eq!(member.take_introductions(), [MemberId(LEADER)]);
+    member
+}
+
+fn follower_that_lists_the_leader() -> Member {
+    let leader = ClusterMember {
+        id: LEADER,
+        peer_urls: vec!["http://leader:1".to_owned()],
+        ..ClusterMember::default()
+    };
+    let change = ConfChange {
+        node_id: Some(LEADER),
+        context: Some(Cluster::member_context(&leader)),
+        ..ConfChange::default()
+    };
+    let entry = quorate_wal::Entry {
+        index: 1,
+        term: 1,
+        kind: EntryType::EntryConfChange as u8,
+        data: change.encode_to_vec().into(),
+    };
+    let (mut member, _) = follower_with_entries(config(), vec![entry]);
+    member.handle_messages(vec![Message {
+        commit: Some(1),
+        ..from_leader(MessageType::MsgHeartbeat)
+    }]);
+    assert!(member.stores().cluster.member(LEADER).is_some());
     member
 }
 
@@ -102,9 +129,14 @@ fn member_with_another_history_ignores_the_leader_and_stops_when_it_stays_outvot
 
 #[test]
 fn only_a_member_without_writes_gives_way_at_once() {
-    let mut member = stranger(history(1, true));
+    let mut member = follower_that_lists_the_leader();
+    member.expect_introductions(history(1, true), &[]);
     hear(&mut member, history(2, false));
     assert_eq!(member.failure_kind(), Some(FailureKind::OtherHistory));
+
+    let mut member = stranger(history(1, true));
+    hear(&mut member, history(2, false));
+    assert_eq!(member.failure_kind(), None, "the peer is not listed");
 
     let mut member = stranger(history(1, false));
     for now_ms in [100, 60_000] {

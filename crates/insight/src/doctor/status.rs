@@ -49,6 +49,9 @@ impl Report {
     fn check_unseen(&mut self, examined: &Examined, error: &str) -> bool {
         let (who, has_quorum) = (Some(examined), self.has_quorum == Some(true));
         let member = &examined.member;
+        if self.foreign_peers.contains(&member.id) {
+            return false;
+        }
         if examined.is_only_connected {
             let note = format!(
                 "{} cannot be asked from here, and is connected to the others.",

@@ -9,6 +9,22 @@ use super::OperatorLog;
 use crate::log::{Level, Record};
 
 impl OperatorLog {
+    /// Logs an event about an ignored peer, with its URL.
+    pub(super) fn log_ignored_peer(
+        &self,
+        event: &LogEvent,
+        id: u64,
+        ignored: &[quorate_core::IgnoredPeer],
+    ) {
+        let url = ignored
+            .iter()
+            .find(|peer| peer.id.0 == id)
+            .map_or("", |peer| &peer.url);
+        if let Some(record) = self.to_record(event) {
+            self.logger.write(&record.text("remote-peer-url", url));
+        }
+    }
+
     /// Logs why a membership change was rejected. Does nothing unless the event is `ChangeRejected`.
     pub(super) fn log_rejected_change(&self, event: &LogEvent) {
         let LogEvent::ChangeRejected {

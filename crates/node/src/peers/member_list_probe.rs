@@ -155,11 +155,12 @@ impl MemberListProbe {
         member.map_or_else(Vec::new, |m| m.peer_ur_ls.clone())
     }
 
-    /// Returns true if the member is in the local member list and has published its client URLs.
+    /// Returns true if the member is in the local member list, has published its client URLs, and is not ignored.
     fn is_known(&self, id: MemberId) -> bool {
         let members = self.view.members();
         let known = members.iter().find(|m| m.id == id.0);
         known.is_some_and(HasStarted::has_started)
+            && self.view.ignored_peers().iter().all(|peer| peer.id != id)
     }
 
     /// Requests the member list of `id`, and passes it to the raft loop twice: at once, and again if a linearizable

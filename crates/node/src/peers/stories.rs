@@ -17,7 +17,7 @@ use crate::data_dir::{store_history, store_loss};
 use crate::queue::Event;
 use crate::start::{Flags, plain_disk};
 
-/// Topic of the request for a [`Story`]. Its body is the story of a running member, and is empty for one that starts.
+/// Topic of the request for a [`Story`]. Its body is the story of the sender, or is empty.
 pub(crate) const STORY_TOPIC: &str = "story";
 const STORY_BYTES_MAX: usize = 256 << 10;
 /// Largest number of requests that wait for the raft loop.
@@ -182,5 +182,18 @@ pub(crate) fn render_foreign_peers(
         .is_some_and(|at| at.elapsed() < REPORTED_FOR);
     text.own_metric("quorate_foreign_peers");
     text.labelled_sample(&["cluster"], u64::from(is_recent));
-    text.labelled_sample(&["history"], view.foreign_peers());
+    let ignored = view.ignored_peers();
+    text.labelled_sample(
+        &["history"],
+        ignored.iter().filter(|peer| peer.is_running).count() as u64,
+    );
+    if !ignored.is_empty() {
+        text.own_metric("quorate_ignored_peer_up");
+    }
+    for peer in ignored {
+        text.labelled_sample(
+            &[&peer.id.to_string(), &peer.url],
+            u64::from(peer.is_running),
+        );
+    }
 }

@@ -33,6 +33,8 @@ pub(crate) struct Asker<'a> {
     /// Number that this process shows at its peer URLs.
     pub(crate) token: u64,
     newcomer: Arc<Newcomer>,
+    /// Encoded story for the requests, from which the others learn why this member may exit.
+    story: Bytes,
     /// Thread that responds on the listeners, also while this one works on files.
     responder: Option<RuntimeThread>,
     runtime: Option<Runtime>,
@@ -49,6 +51,7 @@ impl<'a> Asker<'a> {
             tls,
             token,
             newcomer: Arc::new(Newcomer::new(token)),
+            story: Bytes::new(),
             responder: None,
             runtime: Some(runtime),
         })
@@ -99,8 +102,9 @@ impl<'a> Asker<'a> {
     }
 
     /// Sets the responses.
-    pub(super) fn show(&self, is_empty: bool, story: Option<&Story>) {
-        let told = story.map(|story| (STORY_TOPIC, encode_story(story)));
+    pub(super) fn show(&mut self, is_empty: bool, story: Option<&Story>) {
+        self.story = story.map(encode_story).unwrap_or_default();
+        let told = story.map(|_| (STORY_TOPIC, self.story.clone()));
         self.newcomer.show(is_empty, told);
     }
 
@@ -120,9 +124,10 @@ impl<'a> Asker<'a> {
         let mut answers = self.block_on(async {
             let (mut requests, mut answers) = (JoinSet::new(), Vec::new());
             for (urls, is_caller) in members {
-                let (client, sender) = (client.clone(), sender.clone());
+                let (client, sender, own) = (client.clone(), sender.clone(), self.story.clone());
                 requests.spawn(async move {
-                    let asked = tokio::time::timeout(timeout, ask(&client, sender, &urls, timeout));
+                    let asked =
+                        tokio::time::timeout(timeout, ask(&client, sender, own, &urls, timeout));
                     let (reply, story) = asked.await.unwrap_or((Reply::Silent, None));
                     Answer {
                         urls,
@@ -157,6 +162,7 @@ impl Drop for Asker<'_> {
 async fn ask(
     client: &PeerClient,
     mut sender: quorate_transport::Config,
+    own_story: Bytes,
     urls: &[String],
     timeout: Duration,
 ) -> (Reply, Option<Story>) {
@@ -172,7 +178,7 @@ async fn ask(
         Err(error) if Newcomer::token_in(&error).is_some() => Reply::Silent,
         Err(_) => return (Reply::Silent, None),
     };
-    let told = client.exchange(urls, &sender, STORY_TOPIC, Bytes::new(), timeout);
+    let told = client.exchange(urls, &sender, STORY_TOPIC, own_story, timeout);
     match told.await {
         Ok(body) => (reply, decode_story(&body)),
         Err(error) if error.is_unknown_topic() => (reply, None),

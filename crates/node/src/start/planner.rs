@@ -221,7 +221,12 @@ impl Planner {
     /// Returns the story that the member tells while it starts.
     #[must_use]
     pub fn story(&self, facts: &Facts) -> Option<Story> {
-        let mut story = facts.copy.as_ref()?.story.clone();
+        let copy = facts.copy.as_ref()?;
+        let mut story = copy.story.clone();
+        let own = copy.members.get(&story.member_id);
+        story.peer_url = own
+            .and_then(|own| own.urls.first().cloned())
+            .unwrap_or_default();
         story.may_vote &= !self.has_lost_id(facts);
         Some(story)
     }

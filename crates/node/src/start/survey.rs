@@ -42,10 +42,6 @@ impl Answer {
         self.list()?.members.iter().find(|m| m.id == id)
     }
 
-    fn has_started(&self, id: u64) -> bool {
-        self.member(id).is_some_and(|m| m.has_started())
-    }
-
     /// Returns true if it is etcd or an earlier release, in a cluster that has had a leader.
     fn is_untold(&self) -> bool {
         self.story.is_none() && self.has_had_leader()
@@ -255,8 +251,8 @@ impl<'a> Survey<'a> {
 
     /// Returns a member whose cluster has a leader and another history, unless one with a leader has this member's.
     ///
-    /// At the `first` start this leaves out a cluster that members without data have founded again without this one. They stop
-    /// when they hear of it.
+    /// At the `first` start this leaves out a sole member that has bootstrapped again without its data. This member may still find
+    /// a quorum of its own.
     pub(super) fn rival(self, is_first: bool) -> Option<(&'a Answer, &'a Story)> {
         let (own, history) = self.copy().map(|copy| (&copy.story, copy.longest()))?;
         // The first write of a history may not be known as committed yet.
@@ -264,19 +260,16 @@ impl<'a> Survey<'a> {
             own.history.is_in_line_with(other) == Some(false)
                 && history.relation_to(other) == Relation::Another
         };
-        let has_forgotten = |answer: &Answer, other: &History| {
-            let is_founded = other.origin.is_some_and(|origin| origin.is_empty());
-            let has_run = own.history.term > INITIAL_TERM;
-            is_founded
-                && has_run
+        let has_begun_alone = |answer: &Answer, other: &History| {
+            other.origin.is_some_and(|origin| origin.is_empty())
                 && !other.shares_a_branch(&own.history)
-                && !answer.has_started(own.member_id)
+                && answer.list().is_some_and(|list| list.members.len() == 1)
         };
         if self.has_own_leader() {
             return None;
         }
         self.led().find(|(answer, story)| {
-            is_another(&story.history) && !(is_first && has_forgotten(answer, &story.history))
+            is_another(&story.history) && !(is_first && has_begun_alone(answer, &story.history))
         })
     }
 

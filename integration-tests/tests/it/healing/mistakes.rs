@@ -179,6 +179,8 @@ fn member_keeps_the_writes_that_a_rolled_back_majority_lacks() {
     }
     site.start(&[2], REJOIN);
     assert_has(&site.wait_exit(2).1, &["holds another history"]);
+    wait_for("keep its files", || site.ctl(0, "doctor"));
+    assert!(!site.ctl(0, "doctor").contains("member replace"));
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod doctor;
 mod failover;
 mod joining;
 mod mistakes;
+mod outsiders;
 mod rejoin;
 mod repair;
 pub(crate) mod site;

@@ -1,0 +1,57 @@
+//! The decision whether the member list of a peer stops this member, and when.
+use quorate_proto::MemberId;
+
+use super::{ADVICE, Member};
+use crate::actions::FailureKind;
+use crate::member::introductions::HistoryCheck;
+
+impl Member {
+    /// Discards the evidence of member lists where the histories are conclusive, and otherwise stops this member if it must.
+    pub(in crate::member) fn judge_ignored_members(&mut self) {
+        for (id, evidence) in self.data_loss.ignored_members.clone() {
+            let is_unpublished = self.data_loss.is_unpublished;
+            let must_stop = match self.check_history_of(id) {
+                HistoryCheck::Conclusive => {
+                    self.data_loss.ignored_members.remove(&id);
+                    false
+                }
+                HistoryCheck::Pending => is_unpublished && self.may_be_stopped_by(id),
+                // An empty member may list none of the members that its cluster has by now.
+                HistoryCheck::Inconclusive => {
+                    self.may_be_stopped_by(id) || is_unpublished && self.peer_has_leader(id)
+                }
+            };
+            if must_stop && !self.data_loss.is_new_history && !self.has_failed() {
+                self.schedule_failure(&format!(
+                    "member {} {evidence} (if this cluster was founded anew on purpose, stop that member instead)", MemberId(id)
+                ));
+            }
+        }
+    }
+
+    /// Stops this member because it has lost data: at once if it is the only voter or has never published itself with
+    /// its current data, otherwise after half an election timeout. `what` describes the evidence.
+    fn schedule_failure(&mut self, what: &str) {
+        let mut why = format!("{what}: {ADVICE}");
+        if self.data_loss.has_rejected_learner {
+            why.push_str(", with the highest --max-learners that the cluster has had");
+        }
+        if self.is_sole_voter() || self.data_loss.is_unpublished {
+            return self.fail_member(FailureKind::DataLost, why);
+        }
+        let at_ms = self.now_ms + self.config.election_timeout_ms() / 2;
+        self.data_loss.scheduled_failure.get_or_insert((at_ms, why));
+    }
+
+    /// Stops this member if a stop for lost data was scheduled and is due.
+    pub(in crate::member) fn run_scheduled_failure(&mut self) {
+        let now_ms = self.now_ms;
+        let failure = self
+            .data_loss
+            .scheduled_failure
+            .take_if(|(at_ms, _)| now_ms >= *at_ms);
+        if let Some((_, why)) = failure {
+            self.fail_member(FailureKind::DataLost, why);
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Peers that may hold another history: what is known of them, whether they can stop this member, and their report.
+use quorate_proto::MemberId;
+
+use super::{Acquaintance, HistoryCheck, Member};
+use crate::condition::IgnoredPeer;
+use crate::history::Story;
+
+impl Member {
+    /// Records that a peer which is starting has another history, so that the reason of its exit can be reported.
+    pub(super) fn note_starting_peer(&mut self, story: &Story) {
+        let members = self.stores.cluster.members().count();
+        if let Some(state) = &mut self.introductions
+            && !story.history.is_blank
+            && state.history.is_in_line_with(&story.history) == Some(false)
+            && let Some(peer) = state
+                .peer(story.member_id, members)
+                .filter(|peer| peer.link_ms.is_none())
+        {
+            (peer.acquaintance, peer.is_down) = (Acquaintance::Foreign(None), true);
+            peer.set_url(&story.peer_url);
+        }
+    }
+
+    /// Returns true if a peer's data can stop this member although it has a quorum. An unlisted peer stops only a sole voter
+    /// without writes, which is what the first member of a grown cluster becomes when it loses its disk.
+    pub(in crate::member) fn may_be_stopped_by(&self, id: u64) -> bool {
+        self.introductions.is_none()
+            || self.stores.cluster.member(id).is_some()
+            || self.is_sole_voter() && self.is_blank()
+    }
+
+    pub(in crate::member) fn check_history_of(&self, id: u64) -> HistoryCheck {
+        let Some(state) = &self.introductions else {
+            return HistoryCheck::Inconclusive;
+        };
+        match state.peers.get(&id).map(|peer| peer.acquaintance) {
+            None | Some(Acquaintance::Unmet) => HistoryCheck::Pending,
+            Some(Acquaintance::Foreign(_)) => HistoryCheck::Conclusive,
+            // Before its first branch, a history is in line with all that have its origin.
+            Some(Acquaintance::Admitted(Some(_))) if !state.history.branches.is_empty() => {
+                HistoryCheck::Conclusive
+            }
+            Some(Acquaintance::Admitted(_) | Acquaintance::Untold) => HistoryCheck::Inconclusive,
+        }
+    }
+
+    /// Returns true if a peer has reported that it has a leader.
+    pub(in crate::member) fn peer_has_leader(&self, id: u64) -> bool {
+        let peer = self
+            .introductions
+            .as_ref()
+            .and_then(|state| state.peers.get(&id));
+        peer.is_some_and(|peer| peer.has_leader)
+    }
+
+    /// Asks a peer that has made contact for its story, even if it is not listed and sends no messages, like a learner.
+    pub(in crate::member) fn introduce(&mut self, id: u64, url: &str) {
+        let members = self.stores.cluster.members().count();
+        if let Some(state) = &mut self.introductions
+            && let Some(peer) = state.peer(id, members)
+        {
+            peer.set_url(url);
+            state.ask(id, self.now_ms, self.config.tick_ms);
+        }
+    }
+
+    /// Publishes the peers whose messages are dropped.
+    pub(in crate::member) fn report_ignored_peers(&mut self) {
+        let peers = self.introductions.iter().flat_map(|state| &state.peers);
+        let ignored = peers.filter(|(id, peer)| {
+            matches!(peer.acquaintance, Acquaintance::Foreign(_)) || self.data_loss.is_ignored(**id)
+        });
+        let ignored = Vec::from_iter(ignored.map(|(id, peer)| IgnoredPeer {
+            id: MemberId(*id),
+            url: peer.url.clone(),
+            is_running: !peer.is_down,
+        }));
+        self.shared_status.set_ignored_peers(ignored);
+    }
+}

@@ -1,0 +1,93 @@
+//! The check for peers that belong to another cluster, or hold another history.
+
+use std::collections::BTreeMap;
+
+use super::{Examined, FOREIGN_REMEDY, Report};
+
+/// The reports about one ignored peer.
+#[derive(Default)]
+struct Ignored<'a> {
+    url: &'a str,
+    is_running: bool,
+    reporters: Vec<String>,
+}
+
+impl Report {
+    pub(super) fn check_foreign_peers(&mut self, members: &[Examined]) {
+        let mut peers = BTreeMap::<u64, Ignored<'_>>::new();
+        for (examined, metrics) in members
+            .iter()
+            .filter_map(|m| Some((m, m.metrics.as_ref()?)))
+        {
+            let label = examined.label();
+            for (labels, up) in metrics.series("quorate_ignored_peer_up") {
+                if let [id, url] = labels[..]
+                    && let Ok(id) = u64::from_str_radix(id, 16)
+                {
+                    let peer = peers.entry(id).or_default();
+                    (peer.url, peer.is_running) = (peer.url.max(url), peer.is_running || up > 0.0);
+                    peer.reporters.push(label.clone());
+                }
+            }
+            for (kind, _) in metrics
+                .series("quorate_foreign_peers")
+                .filter(|(_, count)| *count > 0.0)
+            {
+                let cause = match kind[..] {
+                    ["history"] if !peers.is_empty() => continue,
+                    // Release 0.1.2 reports only the number.
+                    ["history"] => {
+                        format!("a member that holds another history is connected to {label}")
+                    }
+                    _ => format!(
+                        "a member of another cluster calls {label}, or has the address of one of its peers"
+                    ),
+                };
+                let problem = format!("Clients may get different data: {cause}.");
+                self.add("foreign", Some(examined), problem, FOREIGN_REMEDY)
+                    .critical();
+            }
+        }
+        for (id, peer) in peers {
+            self.add_ignored(id, &peer, members);
+        }
+    }
+
+    fn add_ignored(&mut self, id: u64, peer: &Ignored<'_>, members: &[Examined]) {
+        self.foreign_peers.insert(id);
+        let listed = members.iter().find(|m| m.member.id == id);
+        let url = listed
+            .and_then(|m| m.member.peer_ur_ls.first())
+            .map_or(peer.url, String::as_str);
+        let fact = format!(
+            "member {id:x} at {url} holds another history than {}",
+            peer.reporters.join(", ")
+        );
+        if peer.is_running {
+            let remedy = match members.iter().any(|m| m.has_leader() == Some(true)) {
+                true => FOREIGN_REMEDY,
+                false => {
+                    "if the members were restored from different snapshots, restore one file on all members"
+                }
+            };
+            self.add(
+                "foreign",
+                listed,
+                format!("Clients may get different data: {fact}, and is ignored."),
+                remedy,
+            )
+            .critical();
+        } else if listed.is_some() {
+            let remedy = "keep its files, which may have writes that the cluster lacks, and follow the last line of its log";
+            self.add(
+                "foreign",
+                listed,
+                format!("{fact}, and has stopped"),
+                remedy,
+            );
+        } else {
+            self.notes
+                .push(format!("The unlisted {fact}, and has stopped."));
+        }
+    }
+}

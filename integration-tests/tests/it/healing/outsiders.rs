@@ -1,0 +1,131 @@
+//! Tests of a healthy quorum beside a member of an earlier history.
+
+use quorate_integration_tests::{Binary, Failure, Server, ServerSetup};
+
+use super::site::{ALL, Site};
+use super::{assert_has, ctl, wait_for};
+use crate::machine::share_machine;
+use crate::membership::eventually;
+
+/// Adds a fourth member, and waits until it has the key `late`.
+fn grow(site: &Site, binary: &Binary, flag: &str) -> (ServerSetup, Server) {
+    let setup = ServerSetup::new(binary).unwrap();
+    let url = format!("http://{}", setup.peer_endpoint());
+    wait_for(&url, || {
+        site.ctl(0, &format!("member add m3 --peer-urls={url} {flag}"));
+        ALL.map(|n| site.ctl(n, "member list")).concat()
+    });
+    let others = ALL.map(|n| format!("m{n}={}", site.peer_url(n))).join(",");
+    let setup = setup.with_args(&[
+        "--name=m3",
+        "--initial-cluster-state=existing",
+        &format!("--initial-cluster={others},m3={url}"),
+    ]);
+    let server = setup.spawn().unwrap();
+    site.put(0, "late");
+    wait_for("value-of-late", || {
+        ctl(&setup.endpoint(), "get late --consistency=s")
+    });
+    (setup, server)
+}
+
+/// Checks that the outsider exits with its files, and that the cluster reports it and keeps serving.
+fn expect_exit(site: &Site, setup: &ServerSetup, outsider: &mut Server) {
+    site.put(0, "new");
+    let status = eventually("an exit", || {
+        outsider.poll()?.ok_or_else(|| Failure::new(setup.log()))
+    });
+    assert_eq!(status.code(), Some(1));
+    assert_has(
+        &outsider.log_since_start(),
+        &["holds another history", "keeps its files"],
+    );
+    site.expect_key(&ALL, "new");
+    wait_for(
+        &format!("{} holds another history", setup.peer_endpoint()),
+        || site.ctl(0, "doctor"),
+    );
+    assert!(
+        ALL.iter()
+            .all(|n| !site.data_dir(*n).join("member/lost.json").exists())
+    );
+}
+
+#[test]
+fn learner_that_outlives_a_rollback_stops_nobody() {
+    let _turn = share_machine();
+    let mut site = Site::with_data(&[]);
+    site.kill(&ALL);
+    site.copy_volumes(&ALL, "old");
+    site.serve(&ALL, &[]);
+    let (setup, mut outsider) = grow(&site, &Binary::quorate().unwrap(), "--learner");
+    site.kill(&ALL);
+    site.return_volumes(&ALL, "old");
+    site.serve(&ALL, &[]);
+    expect_exit(&site, &setup, &mut outsider);
+}
+
+#[test]
+fn forgotten_voter_stops_no_rebuilt_cluster_whether_it_runs_or_boots() {
+    let _turn = share_machine();
+    let mut site = Site::with_data(&[]);
+    let (setup, mut outsider) = grow(&site, &Binary::quorate().unwrap(), "--learner=false");
+    site.kill(&ALL);
+    wait_for("no leader", || ctl(&setup.endpoint(), "endpoint status"));
+    site.take_volumes(&ALL, "old");
+    site.serve(&ALL, &[]);
+    expect_exit(&site, &setup, &mut outsider);
+    expect_exit(&site, &setup, &mut setup.spawn().unwrap());
+}
+
+#[test]
+fn cluster_that_is_restored_while_an_old_member_runs_can_lose_its_leader() {
+    let _turn = share_machine();
+    let mut site = Site::with_data(&[]);
+    let backup = site.save_backup(0);
+    site.put(2, "abandoned");
+    for members in [&ALL[..2], &ALL[2..]] {
+        site.kill(members);
+        site.take_volumes(members, "old");
+        members.iter().for_each(|n| site.restore(*n, &backup));
+        if members.len() == 2 {
+            wait_for("no leader", || site.ctl(2, "endpoint status"));
+        }
+        site.serve(members, &[]);
+    }
+    site.expect_three_voters();
+    let is_leader = |n: &usize| site.ctl(*n, "endpoint status").contains(", true, false, ");
+    let leader = ALL.into_iter().find(is_leader).unwrap_or(0);
+    site.kill(&[leader]);
+    site.put((leader + 1) % 3, "new");
+}
+
+#[test]
+fn log_says_why_members_of_different_snapshots_elect_nobody() {
+    let _turn = share_machine();
+    let (source, mut site) = (Site::with_data(&[]), Site::new());
+    for n in ALL {
+        source.put(0, "more");
+        site.restore(n, &source.save_backup(0));
+    }
+    drop(source);
+    site.start(&ALL, &[]);
+    site.wait_logged(0, "restore one file on all members");
+}
+
+#[test]
+#[ignore = "needs a real etcd"]
+fn forgotten_etcd_learner_stops_no_rebuilt_cluster() {
+    let _turn = share_machine();
+    let mut site = Site::with_data(&[]);
+    let (setup, _outsider) = grow(&site, &Binary::etcd().unwrap(), "--learner");
+    site.kill(&ALL);
+    site.take_volumes(&ALL, "old");
+    site.serve(&ALL, &[]);
+    wait_for(
+        &format!("{} holds another history", setup.peer_endpoint()),
+        || site.ctl(0, "doctor"),
+    );
+    site.put(0, "new");
+    site.expect_key(&ALL, "new");
+}

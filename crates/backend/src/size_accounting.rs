@@ -1,4 +1,4 @@
-//! Sizes for quotas and metrics, estimated as etcd's file would measure.
+//! Sizes for quotas and metrics, as a lower bound of etcd's file, so that no quota is reached before etcd would reach it.
 //!
 //! The size of the real file is no good measure: the file grows in large steps and holds free pages. So the rows are counted.
 
@@ -6,8 +6,6 @@
 const ROW_OVERHEAD_BYTES: u64 = 16;
 /// Page size in bytes. Sizes are rounded up to whole pages.
 const PAGE_BYTES: u64 = 4096;
-/// Bytes of rows that fit in one page. Source: etcd 3.7.1 fills the pages of bucket `key` to 90 %.
-const PAGE_PAYLOAD_BYTES: u64 = PAGE_BYTES / 10 * 9;
 /// Size of a database without rows, in bytes. Source: bbolt 1.5, two meta pages, a free list and a root.
 const BASE_BYTES: u64 = 4 * PAGE_BYTES;
 
@@ -29,7 +27,7 @@ pub(crate) fn row_cost(key_bytes: usize, value_bytes: usize) -> u64 {
 
 /// Returns the size of a database whose rows have this size, in bytes.
 pub(crate) fn database_bytes(rows_bytes: u64) -> u64 {
-    BASE_BYTES + rows_bytes.div_ceil(PAGE_PAYLOAD_BYTES) * PAGE_BYTES
+    BASE_BYTES + rows_bytes.next_multiple_of(PAGE_BYTES)
 }
 
 #[cfg(test)]
@@ -37,10 +35,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn large_values_count_less_than_the_file_of_etcd() {
+        assert!(database_bytes(470 * row_cost(17, 100_030)) < 48_800_000);
+    }
+
+    #[test]
     fn database_size_is_counted_in_whole_pages() {
         assert_eq!(database_bytes(0), 16_384);
         assert_eq!(database_bytes(1), 20_480);
-        assert_eq!(database_bytes(PAGE_PAYLOAD_BYTES), 20_480);
-        assert_eq!(database_bytes(PAGE_PAYLOAD_BYTES + 1), 24_576);
+        assert_eq!(database_bytes(PAGE_BYTES), 20_480);
+        assert_eq!(database_bytes(PAGE_BYTES + 1), 24_576);
     }
 }

@@ -124,7 +124,7 @@ fn defragmentation_shrinks_database_while_writes_continue() {
 #[tokio::test]
 async fn reported_size_leaves_the_quota_with_the_size_in_use() {
     let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let setup = setup.with_args(&["--quota-backend-bytes", "23500000"]);
+    let setup = setup.with_args(&["--quota-backend-bytes", "21200000"]);
     let _server = setup.start().unwrap();
     let client = Client::connect(&setup.endpoint()).await.unwrap();
     fill_and_delete(&client).await;

@@ -175,7 +175,7 @@ fn follower_with_smaller_quota_warns_and_its_alarm_ends_without_an_operator() {
     let metric = |value: u8| format!("quorate_server_quota_nearly_full {value}");
     let metrics = || http_get(&cluster.member(small).endpoint(), "/metrics");
     assert!(metrics().contains(&metric(0)));
-    for number in 0..14 {
+    for number in 0..16 {
         put(&cluster, small, &format!("big-{number}"), VALUE_BYTES).unwrap();
     }
     let warning = "warning: the database uses 90% of its quota or more";

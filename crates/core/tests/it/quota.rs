@@ -247,7 +247,7 @@ fn alarm_that_was_raised_by_hand_stays() {
 fn alarm_for_one_large_request_stays_until_the_database_shrinks() {
     let mut harness = started(small_quota());
     harness.put("k000", &"x".repeat(200_000));
-    harness.call(put("k001", &"x".repeat(280_000), 0));
+    harness.call(put("k001", &"x".repeat(300_000), 0));
     assert_eq!(settle(&mut harness), (true, false));
     delete(&mut harness, 2);
     assert_eq!(settle(&mut harness), (false, true));
@@ -273,7 +273,7 @@ fn leader_waits_for_members_that_are_full_or_may_be_of_etcd() {
 fn nearly_full_database_is_logged_once() {
     let warnings = |h: &Harness| count(h, |e| matches!(e, LogEvent::QuotaNearlyFull { .. }));
     let mut harness = started(small_quota());
-    harness.put("a", &"x".repeat(370_000));
+    harness.put("a", &"x".repeat(410_000));
     harness.run_ms(SETTLE_MS);
     assert!(warnings(&harness) == 0 && !harness.member.quota().is_nearly_full());
     harness.put("b", &"x".repeat(30_000));

@@ -14,7 +14,7 @@ fn filled(mode: GuardMode) -> Member {
         member
             .put(
                 &format!("/registry/secrets/ns{}/{number}", number % 7),
-                10_000,
+                11_100,
             )
             .unwrap()
     });

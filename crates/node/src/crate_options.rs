@@ -153,6 +153,7 @@ fn bounds(config: &Config, budgets: &MemoryBudgets) -> quorate_core::Bounds {
             .min(budgets.peer_messages / batch_bytes),
         backlog_bytes: most.backlog_bytes.min(budgets.log),
         held_bytes: most.held_bytes.min(budgets.log),
+        trim_entries: most.trim_entries.min(config.snapshot_count.max(1)),
         catchup_bytes: budgets.catchup,
         snapshot_log_bytes: snapshot_log_bytes(config, budgets),
         ..most

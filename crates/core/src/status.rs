@@ -49,6 +49,7 @@ pub struct MemberStatus {
     wants_comparison: AtomicBool,
     read_replica: AtomicBool,
     shadow: AtomicBool,
+    leader_in_headers: AtomicBool,
     counters: MemberMetrics,
     promotions: PromotionMetrics,
 }
@@ -102,8 +103,24 @@ impl MemberStatus {
             wants_comparison: AtomicBool::new(false),
             read_replica: AtomicBool::new(false),
             shadow: AtomicBool::new(false),
+            leader_in_headers: AtomicBool::new(false),
             counters: MemberMetrics::default(),
             promotions: PromotionMetrics::default(),
+        }
+    }
+
+    /// Makes response headers name the leader, as etcd does from 3.8 on.
+    #[doc(hidden)]
+    pub fn enable_leader_in_headers(&self) {
+        self.leader_in_headers.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the field `leader_id` of a response header.
+    #[doc(hidden)]
+    pub fn header_leader_id(&self) -> u64 {
+        match self.leader_in_headers.load(Ordering::Relaxed) {
+            true => self.leader().0,
+            false => 0,
         }
     }
 

@@ -2,8 +2,10 @@
 
 use std::fs;
 
+use prost::Message as _;
 use prost::encoding::encode_varint;
-use quorate_integration_tests::{Binary, Client, Random};
+use quorate_integration_tests::{Binary, Client, Random, ServerSetup};
+use quorate_proto::etcdserverpb::RangeResponse;
 
 use crate::bad_input::call_raw;
 use crate::healing::{assert_has, ctl, direct_cluster, quorate};
@@ -228,5 +230,25 @@ fn etcd_members_get_the_same_result_from_each_encoding() {
                 .into(),
             seed,
         );
+    }
+}
+
+#[tokio::test]
+async fn header_has_a_field_beyond_those_of_3_7_only_with_3_8() {
+    for (version, has_more) in [("3.7", false), ("3.8", true)] {
+        let setup = ServerSetup::new(&Binary::quorate().unwrap())
+            .unwrap()
+            .with_args(&[&format!("--reported-version={version}")]);
+        let _server = setup.start().unwrap();
+        let client = Client::connect(&setup.endpoint()).await.unwrap();
+        let bytes = call_raw(
+            &client,
+            "/etcdserverpb.KV/Range",
+            &bytes_field(1, b"k", false),
+        )
+        .await
+        .unwrap();
+        let known_len = RangeResponse::decode(bytes.clone()).unwrap().encoded_len();
+        assert_eq!(bytes.len() > known_len, has_more, "{version}");
     }
 }

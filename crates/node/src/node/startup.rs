@@ -225,6 +225,9 @@ fn start_member<R>(
     }
     member.set_small_flush_interval(crate::crate_options::small_flush_interval_ms(config));
     member.expect_member_lists();
+    if !config.platform().version.server.starts_with("3.7.") {
+        member.status().enable_leader_in_headers();
+    }
     if !config.extras().hands_over_leadership {
         member.keep_leadership();
     }

@@ -24,7 +24,7 @@ impl Header {
                 revision,
                 raft_term: view.term(),
             },
-            leader_id: view.leader().0,
+            leader_id: view.header_leader_id(),
         }
     }
 

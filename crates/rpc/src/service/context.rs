@@ -209,7 +209,7 @@ impl Context {
 
     /// Encodes a response, and names the leader in its header.
     pub(crate) fn encode(&self, response: &impl prost::Message) -> Message {
-        encode::response(response, self.handles.view.leader().0)
+        encode::response(response, self.handles.view.header_leader_id())
     }
 
     /// Creates a complete response header with the store's current revision.

@@ -8,6 +8,11 @@ pub(crate) use linux::*;
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "these calls have no safe form")]
 mod linux {
+    use std::sync::LazyLock;
+
+    /// True unless a seccomp filter kills the process for a scheduling call, as systemd's `SystemCallFilter=~@resources` does.
+    static MAY_SCHEDULE: LazyLock<bool> = LazyLock::new(survives_scheduling_calls);
+
     /// Scheduling attributes with only the size set.
     const SCHED_ATTR: libc::sched_attr = libc::sched_attr {
         size: 48,
@@ -20,8 +25,32 @@ mod linux {
         sched_period: 0,
     };
 
+    /// Tries the calls in a child process if there is a filter, because a process cannot read its own.
+    fn survives_scheduling_calls() -> bool {
+        // SAFETY: the child makes only system calls, which are safe after a fork, and exits. The null pointers make the scheduling
+        // calls fail without an effect. `waitpid` writes only `status`.
+        unsafe {
+            if libc::prctl(libc::PR_GET_SECCOMP) <= 0 {
+                return true;
+            }
+            let child = libc::fork();
+            if child == 0 {
+                libc::prctl(libc::PR_SET_DUMPABLE, 0_usize);
+                for call in [libc::SYS_sched_setattr, libc::SYS_sched_setscheduler] {
+                    libc::syscall(call, 0_usize, 0_usize, 0_usize);
+                }
+                libc::_exit(0);
+            }
+            let mut status = -1;
+            child > 0 && libc::waitpid(child, &raw mut status, 0) == child && status == 0
+        }
+    }
+
     /// Sets the nice value and the time slice of the calling thread.
     pub(crate) fn set_thread_priority(nice: i32, time_slice_nanos: u64) {
+        if !*MAY_SCHEDULE {
+            return;
+        }
         let attributes = libc::sched_attr {
             // An operator may have set another scheduling policy, which stays.
             sched_flags: u64::from(libc::SCHED_FLAG_KEEP_POLICY.cast_unsigned()),
@@ -48,6 +77,9 @@ mod linux {
 
     /// Gives a thread the batch policy, or the normal one.
     pub(crate) fn set_policy(thread: i32, is_batch: bool) {
+        if !*MAY_SCHEDULE {
+            return;
+        }
         let policy = if is_batch {
             libc::SCHED_BATCH
         } else {
@@ -63,6 +95,58 @@ mod linux {
     pub(crate) fn has_default_policy() -> bool {
         // SAFETY: the call accesses no memory of the process.
         unsafe { libc::sched_getscheduler(0) == libc::SCHED_OTHER }
+    }
+
+    #[test]
+    fn only_a_filter_that_kills_forbids_the_scheduling_calls() {
+        use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET};
+        for (action, survives) in [
+            (libc::SECCOMP_RET_ERRNO | 1, true),
+            (libc::SECCOMP_RET_KILL_PROCESS, false),
+        ] {
+            let step = |code: u32, jf, k| libc::sock_filter {
+                code: code.try_into().unwrap(),
+                jt: 0,
+                jf,
+                k,
+            };
+            let mut filter = [
+                step(BPF_LD | BPF_ABS, 0, 0),
+                step(
+                    BPF_JMP | BPF_JEQ,
+                    1,
+                    libc::SYS_sched_setattr.try_into().unwrap(),
+                ),
+                step(BPF_RET, 0, action),
+                step(BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
+            ];
+            let check = || {
+                let program = libc::sock_fprog {
+                    len: 4,
+                    filter: filter.as_mut_ptr(),
+                };
+                // SAFETY: the calls read only `program` and `filter`, which outlive them. The filter ends with this thread.
+                unsafe {
+                    libc::prctl(
+                        libc::PR_SET_NO_NEW_PRIVS,
+                        1_usize,
+                        0_usize,
+                        0_usize,
+                        0_usize,
+                    );
+                    assert_eq!(
+                        libc::prctl(
+                            libc::PR_SET_SECCOMP,
+                            u64::from(libc::SECCOMP_MODE_FILTER),
+                            &raw const program
+                        ),
+                        0
+                    );
+                }
+                assert_eq!(survives_scheduling_calls(), survives);
+            };
+            std::thread::scope(|threads| drop(threads.spawn(check)));
+        }
     }
 }
 

@@ -11,12 +11,12 @@ use quorate_core::{Cluster, ClusterMember, RecoveredLog};
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
 use quorate_wal::{Batch, Entry, Wal};
 
-use crate::bootstrap::Error;
+use crate::bootstrap::{Error, Opened};
 
 /// Entry type of a configuration change.
 const CONF_CHANGE: u8 = 1;
 /// Peer URL for a member that is not in its own configuration. Source: etcd v3.7.1 server/storage/util.go.
-const PLACEHOLDER_PEER_URL: &str = "http://localhost:2380";
+pub(crate) const PLACEHOLDER_PEER_URL: &str = "http://localhost:2380";
 
 /// Appends the removal of every other member to the log, and marks the whole log as committed. Adds or promotes `own`
 /// first if it is not a voter.
@@ -36,12 +36,63 @@ pub(crate) fn force_new_cluster(
     own: u64,
     applied: u64,
 ) -> Result<(), Error> {
-    let last = log.entries.last().map_or(applied, |e| e.index);
     let (members, is_removed) = members_at(log, applied, own);
     if is_removed {
         return Err(Error::Removed);
     }
-    let conf_changes = conf_changes_to_sole_member(&members, own);
+    append_committed(
+        wal,
+        log,
+        applied,
+        conf_changes_to_sole_member(&members, own),
+    )?;
+    tracing::info!(
+        commit_index = log.hard_state.commit,
+        removed_members = members.keys().filter(|id| **id != own).count(),
+        "forcing restart member"
+    );
+    Ok(())
+}
+
+/// Gives a member that has just been forced these peer URLs, unless it has them.
+pub(crate) fn update_peer_urls(opened: &mut Opened, peer_urls: &[String]) -> Result<(), Error> {
+    let id = opened.member_id.0;
+    if opened
+        .stores
+        .cluster
+        .member(id)
+        .is_some_and(|own| own.peer_urls == peer_urls)
+    {
+        return Ok(());
+    }
+    let member = ClusterMember {
+        id,
+        peer_urls: peer_urls.to_vec(),
+        ..ClusterMember::default()
+    };
+    let change = ConfChange {
+        id: None,
+        r#type: Some(ConfChangeType::ConfChangeUpdateNode.into()),
+        node_id: Some(id),
+        context: Some(Cluster::member_context(&member)),
+    };
+    let applied = opened.stores.backend.durable().index;
+    append_committed(
+        &mut opened.wal,
+        &mut opened.log,
+        applied,
+        vec![change.encode_to_vec()],
+    )
+}
+
+/// Appends configuration changes durably, and marks the whole log as committed.
+fn append_committed(
+    wal: &mut Wal,
+    log: &mut RecoveredLog,
+    applied: u64,
+    conf_changes: Vec<Vec<u8>>,
+) -> Result<(), Error> {
+    let last = log.entries.last().map_or(applied, |e| e.index);
     let term = log.hard_state.term;
     let entries: Vec<Entry> = (last + 1..)
         .zip(conf_changes)
@@ -53,11 +104,6 @@ pub(crate) fn force_new_cluster(
         })
         .collect();
     log.hard_state.commit = entries.last().map_or(last, |e| e.index);
-    tracing::info!(
-        commit_index = log.hard_state.commit,
-        removed_members = members.keys().filter(|id| **id != own).count(),
-        "forcing restart member"
-    );
     let batch = Batch {
         ticket: 0,
         entries: entries.clone(),

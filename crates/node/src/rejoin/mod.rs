@@ -69,7 +69,9 @@ pub(crate) fn ask_voters(asker: &Asker<'_>, voters: &[Voter], request: &Request)
             }
             Err(error) if error.is_unknown_topic() => {}
             Err(error @ Error::Refused(_)) => reason = Some(error.to_string()),
-            Err(error) => drop(reason.get_or_insert_with(|| error.to_string())),
+            Err(error) => drop(
+                reason.get_or_insert_with(|| format!("{}: {error}", voter.peer_urls.join(","))),
+            ),
         }
     }
     reason.map_or(Outcome::Replied(VoterReply::Unsupported), Outcome::Refused)

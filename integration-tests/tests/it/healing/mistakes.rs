@@ -410,3 +410,24 @@ fn removed_member_stays_out_if_its_list_does_not_name_all_voters() {
     assert_has(&site.wait_exit(1).1, &["exit as a removed member"]);
     assert_has(&site.ctl(0, "doctor"), &["2 of 2 voters"]);
 }
+
+#[test]
+fn survivor_on_another_machine_takes_its_new_peer_url() {
+    let _turn = share_machine();
+    let mut site = Site::with_data(&[]);
+    site.kill(&ALL);
+    let url = format!("http://127.0.0.1:{}", free_port());
+    site.serve(
+        &[1],
+        &[
+            "--survivor=m1",
+            &format!("--listen-peer-urls={url}"),
+            &format!("--initial-advertise-peer-urls={url}"),
+        ],
+    );
+    assert_has(&site.ctl(1, "member list"), &[&format!("m1, {url},")]);
+    site.take_volumes(&[0], "lost");
+    site.serve(&[0], &[&format!("--join={url}")]);
+    site.put(1, "later");
+    site.expect_key(&[0], "later");
+}

@@ -12,6 +12,7 @@ use crate::crate_options::{bootstrap_options, unix_time_ms};
 use crate::data_dir::in_use::when_unused;
 use crate::data_dir::{Content, DataDir, Facts, Fate, checks, store_loss};
 use crate::disk_threads::free_space::has_room_to_start;
+use crate::force_new_cluster::{PLACEHOLDER_PEER_URL, update_peer_urls};
 use crate::metrics::{MeteredDisk, Metrics};
 use crate::rejoin::{Reply, Voter};
 use crate::restore::Restore;
@@ -316,8 +317,15 @@ impl Round<'_> {
             config.wal_dir(),
         ));
         let open = |dir: &mut DataDir| dir.open(&disk, (start.clone(), is_forced), restore);
-        let (opened, history) = when_unused(&mut self.dir, self.means.waits_for_data_dir, open)
-            .map_err(StartError::Open)?;
+        let (mut opened, mut history) =
+            when_unused(&mut self.dir, self.means.waits_for_data_dir, open)
+                .map_err(StartError::Open)?;
+        // A restart needs no peer URL in its flags, so the default says nothing about the address.
+        let urls = &reading.flags.peer_urls;
+        if is_forced && reading.flags.is_survivor() && *urls != [PLACEHOLDER_PEER_URL] {
+            update_peer_urls(&mut opened, urls).map_err(StartError::Open)?;
+            history.extend(&opened.log.entries, opened.log.hard_state.commit);
+        }
         let has_begun_empty = match decision.plan {
             Plan::Restart => history.origin.is_some_and(|origin| origin.is_empty()),
             plan => plan == Plan::Found,

@@ -29,6 +29,8 @@ pub struct Examined {
     pub is_only_connected: bool,
     /// True if it names a leader, and has failed a linearizable read.
     pub fails_reads: bool,
+    /// True if it names a leader, and was asked for a linearizable read.
+    pub was_read: bool,
     /// Time at which it has applied its newest revision, in milliseconds since 1970.
     pub newest_unix_ms: Option<u64>,
     /// Its prefixes that are at a limit, if it has told them.
@@ -49,6 +51,7 @@ impl Examined {
             settled: None,
             is_only_connected: false,
             fails_reads: false,
+            was_read: false,
             newest_unix_ms: None,
             limits: Vec::new(),
         }

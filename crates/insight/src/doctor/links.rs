@@ -21,7 +21,9 @@ impl Report {
         let ends = leader.iter().flat_map(|l| [(examined, *l), (*l, examined)]);
         let reporters = Vec::from_iter(ends.filter(|(one, other)| misses(one, other)));
         // etcd may report a link as down long after it works again.
-        let is_cut = |(one, _): &(&Examined, _)| examined.fails_reads || one.release.is_some();
+        let is_cut = |(one, _): &(&Examined, _)| {
+            examined.fails_reads || one.release.is_some() && !examined.was_read
+        };
         let label = examined.label();
         if reporters.iter().any(is_cut) {
             let problem = format!(
@@ -35,8 +37,17 @@ impl Report {
             self.add("quorum", Some(examined), problem, remedy)
                 .critical();
         } else if let Some(leader) = leader.filter(|_| !reporters.is_empty()) {
-            let problem = format!("it is not connected to its leader {}", leader.label());
-            self.add("link", Some(examined), problem, REMEDY);
+            let urls = examined.member.peer_ur_ls.join(",");
+            let problem = format!(
+                "it is not connected to its leader {}, which dials it at {urls}",
+                leader.label()
+            );
+            let remedy = format!(
+                "if its address has changed, run: quoratectl member update {:x} --peer-urls URL; if the leader is no longer at {}, run that for {leader_id:x}; otherwise {REMEDY}",
+                examined.member.id,
+                leader.member.peer_ur_ls.join(",")
+            );
+            self.add("link", Some(examined), problem, &remedy);
         }
         !examined.fails_reads && reporters.is_empty()
     }
@@ -91,6 +102,17 @@ mod tests {
             (3, vec!["(2)".to_owned()])
         );
         assert_eq!(found(&link("a", 1), &link("2", 1)), (3, Vec::new()));
+    }
+
+    #[test]
+    fn member_that_serves_at_an_unlisted_address_is_named_with_its_listed_url() {
+        let mut leader = member(1, "etcd_network_active_peers{Local=\"1\",Remote=\"2\"} 0");
+        let mut moved = member(2, "");
+        (leader.release, moved.was_read) = (Some(String::new()), true);
+        moved.member.peer_ur_ls.push("http://old:2380".to_owned());
+        let report = Report::of(&[leader, moved], NOW_S);
+        assert_eq!(report.verdict().text, "Clients are served.");
+        assert!(report.findings[0].problem.ends_with("http://old:2380"));
     }
 
     #[test]

@@ -72,6 +72,7 @@ pub(super) async fn glimpse(
     };
     Ok(Examined {
         fails_reads: status.leader != 0 && fails_reads(settings, endpoint, timeout).await,
+        was_read: status.leader != 0,
         status: Ok(status),
         metrics: Some(metrics),
         ..Examined::unseen(member, String::new())

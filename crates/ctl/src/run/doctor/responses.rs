@@ -35,6 +35,7 @@ impl Responses {
         let seen = self.glimpse_of(member.id, &endpoint);
         Examined {
             fails_reads: seen.is_some_and(|seen| seen.fails_reads),
+            was_read: seen.is_some_and(|seen| seen.was_read),
             metrics: seen.and_then(|seen| seen.metrics.clone()),
             status: Ok(status),
             endpoint,
@@ -55,6 +56,7 @@ impl Responses {
                 endpoint: direct.endpoint,
                 status: direct.status,
                 fails_reads: direct.fails_reads,
+                was_read: direct.was_read,
                 ..Examined::through_peer(member, activity)
             },
             (Some(activity), false) => Examined::through_peer(member, activity),

@@ -126,7 +126,7 @@ pub fn can_be_spared(own: MemberId, others: &[(MemberId, Condition)], voters: us
 
 /// Returns true if a voter with the hash `own` may be the source of a repair: with the voters that have the same hash, it is a
 /// majority of all `voters`. `others` are the hashes that the other voters have told, without the member that is repaired.
-/// The caller does not count voters that say that they are damaged, since they have no hash. Silent ones count.
+/// The caller does not count voters that say that they are damaged, since they have no hash. Silent ones count while there is a leader.
 #[must_use]
 pub fn may_be_source<H: PartialEq>(own: &H, others: &[H], voters: usize) -> bool {
     1 + others.iter().filter(|hash| *hash == own).count() > voters / 2

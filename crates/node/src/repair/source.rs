@@ -146,7 +146,8 @@ impl Monitor {
         }
     }
 
-    /// Fails unless a majority of the voters that are not damaged has the keys of this member, without `repaired`.
+    /// Fails unless a majority of the voters that are not damaged has the keys of this member, without `repaired`. Without a
+    /// leader, disconnected voters do not count against a damaged member, whose vote the quorum needs. That member keeps its old file.
     async fn check_majority(&self, repaired: u64) -> Result<(), String> {
         let (members, own) = (self.view.members(), self.view.member_id().0);
         if self.view.is_learner() || repaired == own || !members.iter().any(|m| m.id == repaired) {
@@ -163,7 +164,13 @@ impl Monitor {
         self.check_current().await?;
         let damaged = self.damaged_members().await;
         let hash = self.own_hash().await.ok_or("it cannot read its own keys")?;
-        let is_counted = |m: &&Member| !m.is_learner && !damaged.contains(&m.id);
+        let absent = match self.view.leader().0 == 0 && damaged.contains(&repaired) {
+            true => self.view.condition().unreached,
+            false => Vec::new(),
+        };
+        let is_counted = |m: &&Member| {
+            !m.is_learner && !damaged.contains(&m.id) && !absent.contains(&MemberId(m.id))
+        };
         let voters = Vec::from_iter(members.iter().filter(is_counted));
         // For the revision of a compaction, members tell the hash from before it.
         let is_compacted = hash.hash_revision == hash.compact_revision;

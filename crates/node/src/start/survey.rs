@@ -309,8 +309,10 @@ impl<'a> Survey<'a> {
     pub(super) fn standing_with(self, source: Option<&Answer>, is_first: bool) -> Standing {
         match (self.standing(is_first), source.map(|s| self.relation_to(s))) {
             (standing @ (Standing::Another | Standing::Disowned), _) | (standing, None) => standing,
-            // The log keeps the entries that the source lacks.
-            (_, Some(Relation::Contained | Relation::Ahead)) => Standing::Contained,
+            // The log keeps the entries that the source lacks. Without a leader, nobody may confirm the source's state.
+            (_, Some(Relation::Contained | Relation::Ahead)) if self.has_leader() => {
+                Standing::Contained
+            }
             (_, Some(_)) => Standing::Unknown,
         }
     }

@@ -163,9 +163,9 @@ static ROWS: &[Row] = &[
         "the member has stopped for another history, and is not known to have writes that the cluster lacks"),
 
     row(|s| s.needs_repair() && s.repair == Repair::Source && is_contained(s) && s.last != Last::Divergence, Plan::Repair(Fate::Evidence),
-        "the database is damaged, and a source has its history"),
+        "the database is damaged, and a source has its history and a leader"),
     row(|s| s.needs_repair() && s.repair == Repair::Source && s.has_room, Plan::Repair(Fate::Kept),
-        "the database differs from a majority, or is damaged and its history is unknown"),
+        "the database differs from a majority, or is damaged and no leader confirms its history"),
     row(|s| s.needs_repair() && s.repair == Repair::Source && s.last != Last::BearableDamage, Plan::Refuse(Refusal::NoRoom),
         "the database must be replaced and kept, and the disk has no room for that"),
     row(|s| s.needs_repair() && s.repair == Repair::Waiting, Plan::Wait,

@@ -158,3 +158,22 @@ fn member_that_can_neither_compact_nor_be_repaired_leaves_before_it_fills_the_qu
     assert_has(&log(&cluster, 1), &["compactions free no space"]);
     assert_eq!(ctl(&leader, "alarm list"), "exit 0");
 }
+
+#[test]
+fn damaged_member_restores_the_quorum_while_another_is_down_and_keeps_its_file() {
+    let _turn = share_machine();
+    let mut cluster = cluster_with_cold_marks(&[]);
+    cluster.kill(2).unwrap();
+    stop(&mut cluster, 1);
+    damage(&cluster, 1);
+    cluster.start_with(1, &[]).unwrap();
+    assert_repaired(&mut cluster, 1);
+    wait_for("exit 0", || ctl(&cluster.member(1).endpoint(), "put k v"));
+    assert!(
+        cluster
+            .member(1)
+            .data_dir()
+            .join("member/quorate.db.replaced")
+            .exists()
+    );
+}

@@ -18,7 +18,7 @@ use quorate_wal::{Batch, Entry, HardState, Recovered, Wal};
 use crate::data_dir::{is_one_history, notes};
 use crate::force_new_cluster;
 use crate::recovery::{self, Restore};
-use lost_log::{adopt_database, begin_after_database};
+use lost_log::{adopt_database, begin_after_database, continue_short_log};
 
 mod error;
 pub(crate) mod etcd_files;
@@ -148,6 +148,7 @@ pub(crate) fn open_with_lock(
     if has_log && !is_one_history(stored, Some(&backend), &recovered) {
         return Err(Error::LogOfOtherHistory(wal_dir));
     }
+    continue_short_log(&backend, &mut wal, &mut recovered, options.alone)?;
     let mut log = check_log_matches_backend(&backend, recovered)?;
     let stores = restore(&backend, &options.recovery, None).map_err(Error::Recovery)?;
     log.conf_state = conf_state(&stores.cluster, &log.entries, backend.durable().index)?;

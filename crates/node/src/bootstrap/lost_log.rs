@@ -1,8 +1,9 @@
-//! A database whose log is lost. Only `--force-new-cluster` continues with it, because acknowledged writes may be missing.
+//! A database whose log is lost or too old, so that acknowledged writes may be missing.
 use std::path::Path;
 use std::sync::Arc;
 
 use quorate_backend::{Applied, Backend, Identity};
+use quorate_core::Cluster;
 use quorate_disk::Disk;
 use quorate_wal::{Batch, HardState, Recovered, SnapshotMark, Wal};
 
@@ -40,14 +41,58 @@ pub(super) fn begin_after_database(
     wal: &mut Wal,
     recovered: &mut Recovered,
 ) -> Result<bool, Error> {
-    let Some((_, Applied { index, term, .. })) = read_position(disk, backend_path)? else {
+    let Some((_, applied)) = read_position(disk, backend_path)? else {
         return Ok(false);
     };
+    skip_to(applied, wal, recovered)?;
+    tracing::warn!(
+        "consistent-index" = applied.index,
+        "the database had no log; writes after this index are lost"
+    );
+    Ok(true)
+}
+
+/// Continues a log that ends before its database, as in a copy of a running member's files. The member must be the only voter, or
+/// be forced: nobody then relies on a vote or an entry that it has forgotten.
+pub(super) fn continue_short_log(
+    backend: &Backend,
+    wal: &mut Wal,
+    recovered: &mut Recovered,
+    is_forced: bool,
+) -> Result<(), Error> {
+    let (applied, own) = (backend.durable(), recovered.identity.member_id);
+    let last = recovered
+        .entries
+        .last()
+        .map(|entry| entry.index)
+        .or(recovered.snapshot.map(|mark| mark.index));
+    let is_alone = || {
+        Cluster::restore(backend, usize::MAX)
+            .is_ok_and(|cluster| cluster.conf_state().voters == [own])
+    };
+    if last.is_some_and(|last| last < applied.index) && (is_forced || is_alone()) {
+        skip_to(applied, wal, recovered)?;
+        tracing::warn!(
+            "last-index" = last,
+            "consistent-index" = applied.index,
+            "the WAL is older than the database; continuing from the database, without any later writes"
+        );
+    }
+    Ok(())
+}
+
+/// Makes a log begin after an applied entry, durably.
+fn skip_to(
+    Applied { index, term, .. }: Applied,
+    wal: &mut Wal,
+    recovered: &mut Recovered,
+) -> Result<(), Error> {
+    recovered.entries.clear();
     recovered.snapshot = Some(SnapshotMark { index, term });
     recovered.hard_state = HardState {
-        term,
-        vote: 0,
+        term: term.max(recovered.hard_state.term),
         commit: index,
+        ..recovered.hard_state
     };
     let batch = Batch {
         snapshot: recovered.snapshot,
@@ -55,12 +100,7 @@ pub(super) fn begin_after_database(
         must_sync: true,
         ..Batch::default()
     };
-    let _synced = wal.append(&[batch]).map_err(Error::Wal)?;
-    tracing::warn!(
-        "consistent-index" = index,
-        "the database had no log; writes after this index are lost"
-    );
-    Ok(true)
+    wal.append(&[batch]).map(drop).map_err(Error::Wal)
 }
 
 /// Returns the owner and the last entry of a database; `None` if it does not exist or has applied nothing.

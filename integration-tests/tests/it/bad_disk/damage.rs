@@ -275,3 +275,20 @@ fn directory_inside_the_data_directory_is_refused_with_a_hint() {
         }
     }
 }
+
+#[test]
+fn sole_member_starts_on_a_copy_whose_wal_is_older_than_its_database() {
+    let setup = stopped_member(0);
+    let wal = setup.data_dir().join("member/wal");
+    let older = read_files(&wal);
+    let mut server = setup.start().unwrap();
+    ok(&setup, "put late 1");
+    server.terminate().unwrap();
+    super::restore(&wal, &older);
+    let mut server = setup.start().unwrap();
+    wait_for_log(&server, "the WAL is older than the database");
+    ok(&setup, "put later 2");
+    server.kill().unwrap();
+    let _server = setup.start().unwrap();
+    assert_eq!(ok(&setup, "get late --prefix"), "late\n1\nlater\n2\n");
+}

@@ -61,6 +61,7 @@ mod log_reader;
 mod log_writer;
 mod membership;
 mod plan;
+mod rebuild;
 mod record;
 #[doc(hidden)]
 pub mod remedy;

@@ -17,6 +17,7 @@ use crate::directories::{Directories, Format, exists, sync_dir};
 use crate::error::{Error, database_error, io_error};
 use crate::from_etcd::find_format;
 use crate::journal::Journal;
+use crate::rebuild::rebuild;
 
 /// Size of the rows at which a batch ends, in bytes. Each batch is written in one transaction.
 const BATCH_BYTES: usize = 8 << 20;
@@ -36,6 +37,8 @@ pub(crate) struct Findings {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Salvaged {
+    /// True if the database was rebuilt from the WAL, with its history. Nothing is lost then, and no keys are counted.
+    pub is_rebuilt: bool,
     /// Number of keys that were copied.
     pub keys: usize,
     /// Revision of the new database. It has no earlier one.
@@ -87,7 +90,8 @@ impl Findings {
     }
 }
 
-/// Replaces the damaged database of a stopped member with one that has the readable keys, without their history. The log stays, so
+/// Replaces the damaged database of a stopped member with one that is rebuilt from the log, or else has the readable keys, without
+/// their history. The log stays, so
 /// the next start applies the entries that the database lacks. Returns `None`, and changes nothing, if there is no damage.
 ///
 /// # Errors
@@ -133,22 +137,42 @@ pub fn salvage(
     if find_damage(disk, &path).texts.is_empty() {
         return Ok(None);
     }
-    let unreadable = |source| Error::NotSalvageable(Box::new(source));
-    let mut scanner = Scanner::open(Arc::clone(disk), &path).map_err(unreadable)?;
-    let rows = scanner.other_rows().map_err(unreadable)?;
-    if !is_forced && rows.iter().filter(|row| row.0 == Table::Members).count() > 1 {
-        return Err(Error::NotAlone);
-    }
-    let copied = copy(disk, &mut scanner, rows, &unfinished).inspect_err(|_| {
+    let mut salvaged = rebuild_or_copy(disk, dirs, &unfinished, is_forced).inspect_err(|_| {
         // The next call removes the file if this fails.
         let _ = disk.remove_file(&unfinished);
-    });
-    let mut salvaged = copied.map_err(database_error(&path))?;
+    })?;
     salvaged.kept = kept(number);
     rename(&path, &salvaged.kept)?;
     rename(&unfinished, &path)?;
     sync_dir(&**disk, &dirs.snap)?;
     Ok(Some(salvaged))
+}
+
+fn rebuild_or_copy(
+    disk: &Arc<dyn Disk>,
+    dirs: &Directories,
+    new: &Path,
+    is_forced: bool,
+) -> Result<Salvaged, Error> {
+    let path = dirs.database(Format::Quorate);
+    let unreadable = |source| Error::NotSalvageable(Box::new(source));
+    let mut scanner = Scanner::open(Arc::clone(disk), &path).map_err(unreadable)?;
+    let rebuilt = rebuild(disk, dirs, &scanner, new).map_err(io::Error::other);
+    if let Some(revision) = rebuilt.map_err(io_error("rebuild", &path))? {
+        return Ok(Salvaged {
+            is_rebuilt: true,
+            revision,
+            ..Salvaged::default()
+        });
+    }
+    if exists(&**disk, new)? {
+        disk.remove_file(new).map_err(io_error("remove", new))?;
+    }
+    let rows = scanner.other_rows().map_err(unreadable)?;
+    if !is_forced && rows.iter().filter(|row| row.0 == Table::Members).count() > 1 {
+        return Err(Error::NotAlone);
+    }
+    copy(disk, &mut scanner, rows, new).map_err(database_error(&path))
 }
 
 /// Writes the readable keys of a stopped member's database to `output`, as etcd's snapshot file. Changes nothing in the data

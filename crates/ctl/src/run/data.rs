@@ -57,14 +57,20 @@ pub(super) fn salvage(invocation: &Invocation) -> Outcome {
         let last = last.map_or("the newest".to_owned(), |last| last.to_string());
         let _ = writeln!(
             text,
-            "Lost changes from revision {first} to {last}: their keys are unknown, and may be missing or outdated"
+            "Lost changes from revision {first} to {last}: their keys are unknown, and may be missing or outdated; deleted keys may exist again"
         );
     }
     let (keys, revision) = (salvaged.keys, salvaged.revision);
-    let _ = writeln!(
-        text,
-        "Salvaged {keys} keys at revision {revision}, without their history"
-    );
+    let _ = match salvaged.is_rebuilt {
+        true => writeln!(
+            text,
+            "Rebuilt the database from the WAL at revision {revision}; nothing is lost"
+        ),
+        false => writeln!(
+            text,
+            "Salvaged {keys} keys at revision {revision}, without their history"
+        ),
+    };
     let _ = match file.is_empty() {
         true => writeln!(
             text,

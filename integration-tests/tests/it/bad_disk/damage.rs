@@ -76,7 +76,18 @@ fn flip_marks(path: &Path) {
 
 /// Returns a stopped member with the key `marked`, whose value has twice `padding` bytes, between 20 other keys.
 fn stopped_member(padding: usize) -> ServerSetup {
+    // After a snapshot, the WAL no longer has all entries.
     let setup = new_setup();
+    let mut server = setup
+        .spawn_with(&["--snapshot-count=1", "--backend-batch-interval=1ms"])
+        .unwrap();
+    server.wait_ready().unwrap();
+    wait_for_log(&server, "saved snapshot");
+    server.terminate().unwrap();
+    with_marked_key(setup, padding)
+}
+
+fn with_marked_key(setup: ServerSetup, padding: usize) -> ServerSetup {
     let mut server = setup.start().unwrap();
     for n in 0..20 {
         ok(&setup, &format!("put k{n:02} {}", "v".repeat(400)));
@@ -291,4 +302,23 @@ fn sole_member_starts_on_a_copy_whose_wal_is_older_than_its_database() {
     server.kill().unwrap();
     let _server = setup.start().unwrap();
     assert_eq!(ok(&setup, "get late --prefix"), "late\n1\nlater\n2\n");
+}
+
+#[test]
+fn salvage_loses_nothing_while_the_wal_is_complete() {
+    let setup = with_marked_key(new_setup(), 0);
+    let mut server = setup.start().unwrap();
+    ok(&setup, "del k09");
+    let before = ok(&setup, "endpoint hashkv");
+    server.terminate().unwrap();
+    flip_marks(&database(&setup));
+    assert_has(
+        &ok(
+            &setup,
+            &format!("data salvage {}", setup.data_dir().display()),
+        ),
+        &["nothing is lost"],
+    );
+    let _server = setup.start().unwrap();
+    assert_eq!(ok(&setup, "endpoint hashkv"), before);
 }

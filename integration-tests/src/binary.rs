@@ -101,6 +101,16 @@ impl Binary {
         Binary::etcd().map(Some)
     }
 
+    /// Prepares a data directory for this program. An earlier release needs the manual's step for the way back.
+    pub(crate) fn prepare(&self, data_dir: &Path) -> Outcome {
+        let link = data_dir.join("member/snap/quorate.db");
+        if link.is_symlink() && Binary::released().is_ok_and(|released| released.path == self.path)
+        {
+            std::fs::rename(link.with_file_name("db"), link)?;
+        }
+        Ok(())
+    }
+
     fn named_by(variable: &str) -> Outcome<Binary> {
         let path = env::var_os(variable);
         let path = path.ok_or_else(|| Failure::new(format!("{variable} is not set")))?;

@@ -189,6 +189,7 @@ impl ServerSetup {
     /// # Errors
     /// The process cannot be started.
     pub fn spawn_with(&self, args: &[&str]) -> Outcome<Server> {
+        self.binary.prepare(&self.data_dir())?;
         let log = OpenOptions::new()
             .create(true)
             .append(true)

@@ -87,7 +87,8 @@ impl RedbFile {
             let file = RedbFile::with_pages(Arc::new(pages), options)?;
             file.make_tables()?;
             drop(file);
-            disk.rename(&unfinished, path)
+            disk.resolve(path)
+                .and_then(|target| disk.rename(&unfinished, &target))
                 .map_err(|source| io_error(path, source))
         };
         if let Err(error) = make() {

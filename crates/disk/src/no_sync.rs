@@ -1,7 +1,7 @@
 //! A disk that does not sync, for temporary files and `--unsafe-no-fsync`.
 use std::ffi::OsString;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::{Disk, File, FreeSpace, Mapped, OpenMode, RealDisk};
 
@@ -25,6 +25,10 @@ impl Disk for NoSyncDisk {
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
         RealDisk.exists(path)
+    }
+
+    fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
+        RealDisk.resolve(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

@@ -10,7 +10,7 @@ use std::ffi::OsString;
 use std::fs::{DirBuilder, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Mode of new files.
 const FILE_MODE: u32 = 0o600;
@@ -138,6 +138,21 @@ impl Disk for RealDisk {
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
         path.try_exists().map_err(|error| explain(path, error))
+    }
+
+    fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
+        match path.read_link() {
+            Ok(name) if name.parent() == Some(Path::new("")) => Ok(path.with_file_name(name)),
+            Err(error)
+                if !matches!(
+                    error.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::InvalidInput
+                ) =>
+            {
+                Err(explain(path, error))
+            }
+            _ => Ok(path.to_owned()),
+        }
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

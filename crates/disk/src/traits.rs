@@ -3,7 +3,7 @@
 use crate::Mapped;
 use std::ffi::OsString;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Mode in which [`Disk::open`] opens a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,6 +105,16 @@ pub trait Disk: Send + Sync {
     /// `NotFound`, or any other I/O error.
     fn has_record_lock(&self, _path: &Path) -> io::Result<bool> {
         Ok(false)
+    }
+
+    /// Returns the target of `path` if it is a symbolic link to a name in the same directory, and otherwise `path`. Rename or remove
+    /// that to keep the link.
+    ///
+    /// # Errors
+    /// The errors of the system.
+    #[doc(hidden)]
+    fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
+        Ok(path.to_owned())
     }
 }
 

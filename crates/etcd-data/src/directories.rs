@@ -10,7 +10,7 @@ use quorate_disk::{Disk, File, OpenMode, read_exact_at};
 use crate::error::{Error, io_error};
 use crate::record;
 
-const ETCD_DATABASE_FILE: &str = "db";
+pub(crate) const ETCD_DATABASE_FILE: &str = "db";
 const LOCK_FILE: &str = "lock";
 
 /// Program whose files a directory holds.
@@ -98,11 +98,14 @@ impl Directories {
     /// Returns the format of the database, Quorate's if there are both; without a database, that of the log. `None` if there is
     /// neither a database nor a log.
     pub(crate) fn format(&self, disk: &dyn Disk) -> Result<Option<Format>, Error> {
-        if exists(disk, &self.database(Format::Quorate))? {
+        if self.has_database(disk, Format::Quorate)? {
             return Ok(Some(Format::Quorate));
         }
-        if exists(disk, &self.database(Format::Etcd))? {
+        if self.has_database(disk, Format::Etcd)? {
             return Ok(Some(Format::Etcd));
+        }
+        if self.lacks_link(disk)? {
+            return Err(Error::LinkMissing(self.database(Format::Quorate)));
         }
         self.log_format(disk)
     }
@@ -150,7 +153,10 @@ impl Directories {
         };
         let locks = Locks {
             member: lock_if_exists(self.lock_path())?,
-            etcd_database: lock_if_exists(self.database(Format::Etcd))?,
+            etcd_database: match self.has_database(disk, Format::Etcd)? {
+                true => lock_if_exists(self.database(Format::Etcd))?,
+                false => None,
+            },
         };
         if let Some(Segment { path, .. }) = self.segments(disk)?.pop() {
             let is_locked = disk.has_record_lock(&path);
@@ -189,6 +195,13 @@ fn lock(disk: &dyn Disk, path: &Path, mode: OpenMode) -> Result<Box<dyn File>, E
     match file.try_lock().map_err(io_error("lock", path))? {
         true => Ok(file),
         false => Err(Error::InUse(path.to_owned())),
+    }
+}
+
+pub(crate) fn remove_if_exists(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
+    match exists(disk, path)? {
+        true => disk.remove_file(path).map_err(io_error("remove", path)),
+        false => Ok(()),
     }
 }
 

@@ -69,6 +69,19 @@ pub enum Error {
         /// Database of Quorate.
         quorate: PathBuf,
     },
+    /// `db` and `quorate.db` in this directory are different databases of Quorate.
+    #[error(
+        "there are two databases in {0}, db and quorate.db; move the one away that does not belong to the log"
+    )]
+    TwoDatabases(PathBuf),
+    /// The database lacks the link with this path.
+    #[error("the link to the database is missing; run `ln -s db {0}`")]
+    LinkMissing(PathBuf),
+    /// A database of etcd has replaced the one that belongs to Quorate's log.
+    #[error(
+        "{0} is a snapshot or database of etcd, but the WAL is Quorate's; move it away to get the data from the other members, or restore it into a new directory with `quoratectl snapshot restore`"
+    )]
+    Overwritten(PathBuf),
     /// A conversion of this data directory is running or was interrupted.
     #[error(
         "the conversion of {0} is not complete; start the server, or run `quoratectl data to-etcd`"

@@ -122,8 +122,12 @@ pub fn take_over_if(
     progress: &mut dyn FnMut(Progress<'_>),
     check: &Check<'_>,
 ) -> Result<Option<TakeOver>, Error> {
+    if dirs.lacks_link(&**disk)? {
+        let _locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
+        dirs.unlink_database(&**disk)?;
+    }
     if complete_interrupted(&**disk, dirs, || progress(Progress::Completing))?.is_none()
-        && !exists(&**disk, &dirs.database(Format::Etcd))?
+        && !dirs.has_database(&**disk, Format::Etcd)?
         && find_format(&**disk, dirs)? != Some(Format::Etcd)
     {
         return Ok(None);
@@ -176,9 +180,9 @@ pub fn take_over_if(
 /// Returns true if [`take_over`] has work to do, or a reason to fail.
 #[doc(hidden)]
 pub fn needs_take_over(disk: &dyn Disk, dirs: &Directories) -> bool {
-    let has = |path: &std::path::Path| exists(disk, path).unwrap_or(true);
-    has(&Journal::path(dirs))
-        || has(&dirs.database(Format::Etcd))
+    exists(disk, &Journal::path(dirs)).unwrap_or(true)
+        || dirs.has_database(disk, Format::Etcd).unwrap_or(true)
+        || dirs.lacks_link(disk).unwrap_or(true)
         || !matches!(find_format(disk, dirs), Ok(None | Some(Format::Quorate)))
 }
 
@@ -194,7 +198,11 @@ pub fn check_take_over(
     options: &Options,
     check: &Check<'_>,
 ) -> Result<Option<(MemberState, u64)>, Error> {
-    if exists(disk, &Journal::path(dirs))? || find_format(disk, dirs)? != Some(Format::Etcd) {
+    dirs.check_one_database(disk)?;
+    if exists(disk, &Journal::path(dirs))?
+        || dirs.lacks_link(disk)?
+        || find_format(disk, dirs)? != Some(Format::Etcd)
+    {
         return Ok(None);
     }
     let Some(mut plan) = Plan::read(disk, dirs, options.new_cluster.as_ref())? else {
@@ -238,15 +246,25 @@ pub(crate) fn complete_interrupted(
 /// of etcd with data, or if it has no member but the staging directory of a conversion.
 pub(crate) fn find_format(disk: &dyn Disk, dirs: &Directories) -> Result<Option<Format>, Error> {
     let format = dirs.format(disk)?;
+    let has_etcd_data = || -> Result<bool, Error> {
+        Ok(dirs.has_database(disk, Format::Etcd)?
+            && !Database::open(disk, dirs.database(Format::Etcd))?.is_empty())
+    };
     match format {
         // A conversion was interrupted while it moved the files, and its journal is in another `--wal-dir` than this one.
         None if exists(disk, &dirs.join(STAGING_DIR).snap)? => Err(dirs.log_missing()),
-        Some(Format::Quorate) if !Database::open(disk, dirs.database(Format::Etcd))?.is_empty() => {
-            Err(Error::BothFormats {
-                etcd: dirs.database(Format::Etcd),
-                quorate: dirs.database(Format::Quorate),
-            })
+        Some(Format::Etcd)
+            if dirs.has_link(disk)? && dirs.log_format(disk)? == Some(Format::Quorate) =>
+        {
+            match has_etcd_data()? {
+                true => Err(Error::Overwritten(dirs.database(Format::Etcd))),
+                false => Ok(Some(Format::Quorate)),
+            }
         }
+        Some(Format::Quorate) if has_etcd_data()? => Err(Error::BothFormats {
+            etcd: dirs.database(Format::Etcd),
+            quorate: dirs.database(Format::Quorate),
+        }),
         _ => Ok(format),
     }
 }
@@ -255,7 +273,7 @@ pub(crate) fn find_format(disk: &dyn Disk, dirs: &Directories) -> Result<Option<
 /// that it cannot start.
 fn remove_empty_database(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
     let path = dirs.database(Format::Etcd);
-    if exists(disk, &path)? {
+    if dirs.has_database(disk, Format::Etcd)? {
         disk.remove_file(&path).map_err(io_error("remove", &path))?;
         sync_dir(disk, &dirs.snap)?;
     }

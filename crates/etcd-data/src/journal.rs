@@ -80,6 +80,7 @@ pub(crate) fn convert(
             .iter()
             .try_for_each(|dir| sync_dir(disk, dir))?;
         locks.lock_member(disk, dirs)?;
+        dirs.unlink_database(disk)?;
         KeptName::next(disk, dirs, from)
     };
     let kept = stage().inspect_err(|_| {

@@ -47,6 +47,7 @@
 #![cfg_attr(not(test), deny(clippy::indexing_slicing))]
 
 mod database;
+mod database_names;
 mod defragment;
 mod directories;
 mod error;
@@ -76,6 +77,8 @@ mod v2_store;
 // Re-exported because their types appear in public signatures.
 pub use {quorate_core, quorate_disk, quorate_proto, quorate_wal};
 
+#[doc(hidden)]
+pub use database_names::{link_database, restore_link};
 #[doc(hidden)]
 pub use defragment::defragment_etcd;
 pub use directories::{Directories, Format};

@@ -17,7 +17,11 @@ pub const LOST_DATA: &str = "replace this member; if it is the only one, restore
 pub fn write_log_error(f: &mut fmt::Formatter<'_>, error: &quorate_wal::Error) -> fmt::Result {
     use quorate_wal::Error::{Corrupt, MissingEntries, MissingSegment, NotALog};
     match error {
-        Corrupt(_) | MissingEntries { .. } | MissingSegment { .. } | NotALog { .. } => {
+        NotALog { .. } => write!(
+            f,
+            "{error}; if a copy has kept this file from etcd, move only it away; otherwise {DAMAGED_LOG}"
+        ),
+        Corrupt(_) | MissingEntries { .. } | MissingSegment { .. } => {
             write!(f, "{error}; {DAMAGED_LOG}")
         }
         _ => write!(f, "{error}"),

@@ -115,6 +115,7 @@ pub fn salvage(
         dirs.snap.join(UNFINISHED_FILE),
     );
     let rename = |from: &Path, to: &Path| disk.rename(from, to).map_err(io_error("rename", from));
+    let file = disk.resolve(&path).map_err(io_error("look for", &path))?;
     let mut number = 1;
     let kept = |number: u32| path.with_extension(format!("db.damaged.{number}"));
     while exists(&**disk, &kept(number))? {
@@ -123,7 +124,7 @@ pub fn salvage(
     if exists(&**disk, &unfinished)? {
         if number > 1 && !exists(&**disk, &path)? {
             number -= 1;
-            rename(&kept(number), &path)?;
+            rename(&kept(number), &file)?;
         }
         let removed = disk.remove_file(&unfinished);
         removed.map_err(io_error("remove", &unfinished))?;
@@ -142,8 +143,8 @@ pub fn salvage(
         let _ = disk.remove_file(&unfinished);
     })?;
     salvaged.kept = kept(number);
-    rename(&path, &salvaged.kept)?;
-    rename(&unfinished, &path)?;
+    rename(&file, &salvaged.kept)?;
+    rename(&unfinished, &file)?;
     sync_dir(&**disk, &dirs.snap)?;
     Ok(Some(salvaged))
 }

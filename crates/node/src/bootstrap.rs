@@ -88,7 +88,6 @@ pub struct Opened {
 /// Term of the entries that add the initial members. Source: etcd v3.7.1 raft Bootstrap.
 pub(crate) const INITIAL_TERM: u64 = 1;
 pub(crate) const LOCK_FILE: &str = "lock";
-const ETCD_BACKEND_FILE: &str = "db";
 /// Entry type of a configuration change.
 pub(crate) const CONF_CHANGE: u8 = 1;
 
@@ -113,7 +112,7 @@ pub(crate) fn open_with_lock(
     let member_dir = options.data_dir.join("member");
     let snap_dir = member_dir.join("snap");
     let wal_dir = options.wal_dir();
-    if exists(disk, &snap_dir.join(ETCD_BACKEND_FILE))? {
+    if etcd_files::needs_conversion(disk, options)? {
         return Err(Error::Etcd(options.data_dir.clone()));
     }
     // The start that created the log also made the names of these directories durable.

@@ -97,6 +97,10 @@ impl Restore {
         let member = self.data_dir.join("member");
         // A start that has failed may have left these, without any data.
         let _ = fs::remove_file(member.join("lock"));
+        let link = quorate_core::backend_path(&self.data_dir);
+        if link.is_symlink() && !link.try_exists()? {
+            fs::remove_file(link)?;
+        }
         for dir in ["snap", "wal"] {
             let _ = fs::remove_dir(member.join(dir));
         }

@@ -239,6 +239,7 @@ impl Member {
     /// It is already running.
     pub(super) fn spawn(&mut self) -> Outcome {
         assert!(self.child.is_none(), "{} runs already", self.name);
+        self.binary.prepare(&self.data_dir())?;
         let log = OpenOptions::new()
             .create(true)
             .append(true)

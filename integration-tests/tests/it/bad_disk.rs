@@ -11,12 +11,13 @@ use quorate_integration_tests::{Binary, Client, Random, ServerSetup};
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
 
 pub(crate) mod damage;
+mod database_names;
 
 fn new_setup() -> ServerSetup {
     ServerSetup::new(&Binary::quorate().unwrap()).unwrap()
 }
 
-/// Returns all files below `dir` with their contents, except for the reserve.
+/// Returns all files below `dir` with their contents, except for the reserve and links.
 fn read_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let (mut found, mut open) = (BTreeMap::new(), vec![dir.to_path_buf()]);
     while let Some(dir) = open.pop() {
@@ -24,7 +25,7 @@ fn read_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
             let path = entry.unwrap().path();
             if path.is_dir() {
                 open.push(path);
-            } else if !path.ends_with("reserve") {
+            } else if !path.ends_with("reserve") && !path.is_symlink() {
                 found.insert(path.clone(), fs::read(&path).unwrap());
             }
         }
@@ -37,6 +38,9 @@ fn restore(dir: &Path, kept: &BTreeMap<PathBuf, Vec<u8>>) {
     for (path, bytes) in kept {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, bytes).unwrap();
+        if path.ends_with("db") {
+            std::os::unix::fs::symlink("db", path.with_file_name("quorate.db")).unwrap();
+        }
     }
 }
 

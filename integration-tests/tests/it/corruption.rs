@@ -98,7 +98,7 @@ fn log(cluster: &Cluster, place: Place) -> String {
 fn change_value_on_disk(cluster: &Cluster, place: Place, value: &'static str) {
     let snap = cluster.member(place).data_dir().join("member/snap");
     let of_etcd = snap.join("db");
-    if !of_etcd.is_file() {
+    if snap.join(BACKEND_FILE).is_file() {
         return change_value(&open_backend(&snap.join(BACKEND_FILE)), value);
     }
     let dir = tempfile::tempdir().unwrap();

@@ -136,7 +136,7 @@ fn heap_and_database_file_are_locked() {
     loop {
         let maps = fs::read_to_string(format!("/proc/{}/smaps", server.0.id())).unwrap();
         let after_file = maps
-            .split_once(quorate_core::BACKEND_FILE)
+            .split_once("member/snap/db")
             .map_or("", |(_, after)| after);
         let locked = after_file
             .lines()

@@ -371,7 +371,8 @@ impl Shared {
             return Err(Error::Replaced);
         }
         let io = |source| io_error(&path, source);
-        self.disk.rename(&copy.path, &path).map_err(io)?;
+        let target = self.disk.resolve(&path).map_err(io)?;
+        self.disk.rename(&copy.path, &target).map_err(io)?;
         // Until the directory is synced, a crash may leave the old file or the copy. Before that, nothing more may become durable
         // in either.
         let guard = PoisonGuard::new(self, &file.file);

@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ImageError {
+    /// The file is a database to which nothing was ever written.
+    #[error("{0} is an empty database without tables, not a backup")]
+    NoTables(PathBuf),
     /// A row is not valid for its bucket.
     #[error("snapshot is damaged: a row of bucket {bucket} is {what}")]
     Row {

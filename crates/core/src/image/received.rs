@@ -354,7 +354,8 @@ pub fn install_image_with(
     };
     import_image_with(&image, &backend, import, pipeline)?;
     drop(backend);
-    disk.rename(&unfinished, &finished)
+    disk.resolve(&finished)
+        .and_then(|target| disk.rename(&unfinished, &target))
         .map_err(io_error_at(&finished))?;
     disk.sync_dir(snap_dir).map_err(io_error_at(snap_dir))?;
     disk.remove_file(&image_path)
@@ -389,7 +390,8 @@ pub fn install_rows(
         });
     }
     drop(backend);
-    disk.rename(&received, &finished)
+    disk.resolve(&finished)
+        .and_then(|target| disk.rename(&received, &target))
         .map_err(io_error_at(&finished))?;
     disk.sync_dir(snap_dir).map_err(io_error_at(snap_dir))?;
     let image = snap_dir.join(image_file(index));

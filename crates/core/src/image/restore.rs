@@ -21,7 +21,7 @@ use crate::go_json::go_json;
 use crate::raft_conversion::{conf_state_json, conf_state_to_raft};
 use crate::{CONF_STATE_KEY, ClusterMember, cluster_id, member_id};
 
-/// File name of the database in `member/snap`.
+/// Name by which the database in `member/snap` is opened. The server makes it a symbolic link to `db`.
 pub const BACKEND_FILE: &str = "quorate.db";
 /// File name of the database while it is written.
 const UNFINISHED_FILE: &str = "quorate.db.restore";
@@ -126,6 +126,9 @@ fn open_checked(
                 Some(HashStatus::Absent) => return Err(ImageError::NoSeal(path.clone())),
             }
             let info = check_image(&image)?;
+            if image.buckets().next().is_none() {
+                return Err(ImageError::NoTables(path.clone()));
+            }
             return Ok((Box::new(image), info));
         }
         Err(error @ quorate_snap::Error::NotAnImage { .. }) => error,
@@ -138,6 +141,9 @@ fn open_checked(
     };
     if !restore.skip_hash_check {
         return Err(ImageError::NoSeal(path.clone()));
+    }
+    if backend.durable().index == 0 {
+        return Err(ImageError::NoTables(path.clone()));
     }
     let info = check_rows(&backend)?;
     Ok((Box::new(backend), info))

@@ -412,6 +412,7 @@ pub(super) const SNAPSHOT: &[Command] = &[
                 "how much to raise the revision (needs --mark-compacted)",
             ),
             Flag::text("data-dir", "the new data directory"),
+            Flag::boolean("for-etcd", "write the data directory in etcd's format"),
             Flag::new(
                 "initial-advertise-peer-urls",
                 Kind::Text,

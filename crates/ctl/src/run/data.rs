@@ -40,6 +40,7 @@ pub(super) fn salvage(invocation: &Invocation) -> Outcome {
     let file = invocation.flags.string("snapshot");
     let salvaged = if file.is_empty() {
         check_owner(&data_dir.join("member"))?;
+        quorate_etcd_data::restore_link(&dirs).map_err(failure)?;
         quorate_etcd_data::salvage(&disk(), &dirs, invocation.flags.bool("force"))
             .map_err(failure)?
     } else {

@@ -149,7 +149,8 @@ fn etcd_directories(flags: &Flags) -> Option<Directories> {
 }
 
 fn is_etcds(dirs: &Directories) -> bool {
-    !dirs.database(Format::Quorate).exists() && dirs.database(Format::Etcd).exists()
+    let has = |format| dirs.has_database(&RealDisk, format).unwrap_or(false);
+    !has(Format::Quorate) && has(Format::Etcd)
 }
 
 /// Loads the image at `path` into a temporary database, so that the hash is computed by the same code as in a member. That
@@ -269,6 +270,7 @@ fn open_data_dir(flags: &Flags) -> AnyResult<Backend> {
         )
         .into());
     }
+    quorate_etcd_data::restore_link(&Directories::new(&dir, None))?;
     let path = backend_path(&dir);
     check_exists(&path)?;
     Ok(open(&path, flags)?)

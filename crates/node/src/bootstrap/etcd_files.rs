@@ -177,3 +177,22 @@ fn drop_and_log(dirs: &Directories, drops: bool) -> Result<(), quorate_etcd_data
     }
     Ok(())
 }
+
+/// Returns true if `member/snap/db` is a database of etcd, or one that a member would not find under its own name.
+pub(super) fn needs_conversion(disk: &Arc<dyn Disk>, options: &Options) -> Result<bool, Error> {
+    let dirs = directories(options);
+    let has = |format| dirs.has_database(&**disk, format).map_err(Error::TakeOver);
+    Ok(super::exists(disk, &dirs.database(Format::Etcd))?
+        && (has(Format::Etcd)? || !has(Format::Quorate)?))
+}
+
+/// Gives the database the name that etcd's has.
+pub(crate) fn link_database(options: &Options) -> Result<(), Error> {
+    let dirs = directories(options);
+    quorate_etcd_data::link_database(&dirs).map_err(Error::TakeOver)?;
+    let path = dirs.database(Format::Etcd);
+    if dirs.database(Format::Quorate).exists() && !path.exists() {
+        tracing::warn!(path = %path.display(), "cannot create a symbolic link; scripts will not find the database under etcd's name");
+    }
+    Ok(())
+}

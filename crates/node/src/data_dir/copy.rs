@@ -157,7 +157,10 @@ impl DataDir {
             && Backend::open(Arc::new(view), &path, Default::default()).is_ok_and(is_unused)
         {
             self.lock_for_change()?;
-            (self.disk.remove_file(&path)).map_err(disk_error("remove", &path))?;
+            self.disk
+                .resolve(&path)
+                .and_then(|file| self.disk.remove_file(&file))
+                .map_err(disk_error("remove", &path))?;
         }
         Ok(())
     }

@@ -141,6 +141,7 @@ impl Disk for ReserveDisk {
         create_dir_all(path: &Path) -> io::Result<()>;
         read_dir(path: &Path) -> io::Result<Vec<OsString>>;
         exists(path: &Path) -> io::Result<bool>;
+        resolve(path: &Path) -> io::Result<PathBuf>;
         remove_file(path: &Path) -> io::Result<()>;
         sync_dir(path: &Path) -> io::Result<()>;
         remove_dir(path: &Path) -> io::Result<()>;

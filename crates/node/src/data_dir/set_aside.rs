@@ -165,7 +165,7 @@ impl DataDir {
 
     /// Moves the database of a shadow away for a newer copy of the same history. It takes the place of the one before it.
     pub(crate) fn keep_previous_copy(&self) -> io::Result<()> {
-        let old = backend_path(self.path());
+        let old = self.disk.resolve(&backend_path(self.path()))?;
         if self.disk.exists(&old)? {
             self.disk
                 .rename(&old, &self.member_dir().join(PREVIOUS_COPY_FILE))?;
@@ -192,6 +192,7 @@ impl DataDir {
     pub(crate) fn move_database(&self, facts: &Facts, fate: Fate) -> Result<(), Error> {
         let (disk, old) = (&*self.disk, backend_path(self.path()));
         let moved = || {
+            let old = disk.resolve(&old)?;
             if !disk.exists(&old)? {
                 return Ok(());
             }

@@ -104,6 +104,10 @@ impl Disk for MeteredDisk {
         self.disk.exists(path)
     }
 
+    fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
+        self.disk.resolve(path)
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.disk.rename(from, to)?;
         if is_temporary_snapshot(from)

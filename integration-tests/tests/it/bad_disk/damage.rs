@@ -21,14 +21,14 @@ fn ctl(setup: &ServerSetup, line: &str) -> (i32, String) {
     (code, out + &errors)
 }
 
-fn ok(setup: &ServerSetup, line: &str) -> String {
+pub(super) fn ok(setup: &ServerSetup, line: &str) -> String {
     let (code, output) = ctl(setup, line);
     assert_eq!(code, 0, "{line}: {output}");
     output
 }
 
 /// Checks that a command fails, and that its output has all these parts.
-fn fails(setup: &ServerSetup, line: &str, parts: &[&str]) {
+pub(super) fn fails(setup: &ServerSetup, line: &str, parts: &[&str]) {
     let (code, output) = ctl(setup, line);
     assert_eq!(code, 1, "{line}: {output}");
     assert_has(&output, parts);

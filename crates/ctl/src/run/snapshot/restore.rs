@@ -10,6 +10,7 @@ use std::{fs, io};
 
 use quorate_core::{ImageError, RestoreConfig, Restored, member_id, restore_backup};
 use quorate_disk::{Disk, RealDisk};
+use quorate_etcd_data::{Directories, kept_files, link_database, to_etcd};
 use quorate_proto::ClusterId;
 
 use super::{check_is_plain, initial_cluster};
@@ -55,8 +56,22 @@ pub(in crate::run) fn restore(invocation: &Invocation) -> Outcome {
     check_is_plain(&restore.backup)?;
     log_info("restoring snapshot", &restore);
     let restored = run(&restore)?;
+    let dirs = Directories::new(&restore.data_dir, restore.wal_dir.as_deref());
+    link_database(&dirs).map_err(|error| Failure::error(error.to_string()))?;
+    if flags.bool("for-etcd") {
+        convert_for_etcd(&dirs).map_err(|error| Failure::error(error.to_string()))?;
+    }
     log_members(&restore, restored.cluster_id);
     log_info("restored snapshot", &restore);
+    Ok(())
+}
+
+/// Converts a directory that was just restored, and removes the files in Quorate's format.
+fn convert_for_etcd(dirs: &Directories) -> Result<(), Box<dyn std::error::Error>> {
+    to_etcd(&(Arc::new(RealDisk) as Arc<dyn Disk>), dirs)?;
+    for files in kept_files(&RealDisk, dirs)? {
+        fs::remove_dir_all(files.path)?;
+    }
     Ok(())
 }
 

@@ -60,6 +60,9 @@ pub(in crate::run) fn status(invocation: &Invocation) -> Outcome {
 /// the number of keys that are not deleted, its size in etcd's format and its storage version.
 fn read_status(path: &Path) -> Result<Backup, ImageError> {
     let not_an_image = match ImageReader::open(&RealDisk, path) {
+        Ok(image) if image.buckets().next().is_none() => {
+            return Err(ImageError::NoTables(path.to_owned()));
+        }
         Ok(image) => return image_status(&image),
         Err(error @ quorate_snap::Error::NotAnImage { .. }) => error,
         Err(error) => return Err(error.into()),
@@ -67,6 +70,7 @@ fn read_status(path: &Path) -> Result<Backup, ImageError> {
     let view = Arc::new(CopyOnWriteDisk::new(Arc::new(RealDisk)));
     match Backend::open(view, path, quorate_backend::Options::default()) {
         Err(quorate_backend::Error::ForeignFile { .. }) => Err(not_an_image.into()),
+        Ok(backend) if backend.durable().index == 0 => Err(ImageError::NoTables(path.to_owned())),
         opened => database_status(&opened?),
     }
 }

@@ -154,6 +154,9 @@ impl Round<'_> {
         if quorate_etcd_data::needs_take_over(&RealDisk, &etcd_files::directories(&options)) {
             return Err(StartError::Open(bootstrap::Error::Etcd(options.data_dir)));
         }
+        when_unused(&mut self.dir, self.means.waits_for_data_dir, DataDir::lock)
+            .and_then(|()| etcd_files::link_database(&options))
+            .map_err(StartError::Open)?;
         Ok(Next::Read)
     }
 
@@ -320,6 +323,7 @@ impl Round<'_> {
         let (mut opened, mut history) =
             when_unused(&mut self.dir, self.means.waits_for_data_dir, open)
                 .map_err(StartError::Open)?;
+        etcd_files::link_database(self.dir.options()).map_err(StartError::Open)?;
         // A restart needs no peer URL in its flags, so the default says nothing about the address.
         let urls = &reading.flags.peer_urls;
         if is_forced && reading.flags.is_survivor() && *urls != [PLACEHOLDER_PEER_URL] {

@@ -1,0 +1,157 @@
+//! The two names of the database. Scripts test for `member/snap/db` and copy it, so that is the file. `quorate.db` is a symbolic link
+//! to it, through which Quorate opens it. The first bytes tell the format, not the name.
+//!
+//! | `quorate.db` | `db` | cause | a start |
+//! |---|---|---|---|
+//! | file | none | release 0.1.2, a conversion, or a file system without links | renames the file, and then the new link |
+//! | none | Quorate's | a crash between these renames, or a copy without links | adds the link |
+//! | file | the same bytes | a copy that has followed the link | replaces the file with the link |
+//! | file | other bytes of Quorate | one name was replaced | fails, and keeps both |
+//! | link | etcd's | a snapshot was copied over it | converts it, unless Quorate's WAL is there |
+use std::path::Path;
+
+use quorate_disk::{Disk, OpenMode, RealDisk, read_exact_at};
+
+use crate::directories::{
+    Directories, ETCD_DATABASE_FILE, Format, exists, remove_if_exists, sync_dir,
+};
+use crate::error::{Error, io_error};
+use crate::log_reader::map;
+
+/// Name of the link while it is created.
+const NEW_LINK: &str = "quorate.db.link";
+/// First bytes of Quorate's database.
+const QUORATE_MAGIC: &[u8] = b"QUORATEB";
+/// Bytes 16 to 19 of etcd's. Source: bbolt 1.5 `internal/common/types.go`.
+const BBOLT_MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Content {
+    Missing,
+    Known(Format),
+    Unknown,
+}
+
+/// Moves Quorate's database to `db`, and links `quorate.db` to it, unless `db` exists. The database may be open.
+///
+/// # Errors
+/// [`Error::Io`]. On a file system without links, the database keeps its one name.
+///
+/// # Durability
+/// Both names are durable when this returns. After a crash the database has at least one of them.
+pub fn link_database(dirs: &Directories) -> Result<(), Error> {
+    let (link, file) = (dirs.database(Format::Quorate), dirs.database(Format::Etcd));
+    if !exists(&RealDisk, &link)? || exists(&RealDisk, &file)? {
+        return Ok(());
+    }
+    let new_link = dirs.snap.join(NEW_LINK);
+    // A crash may have left it.
+    let _ = RealDisk.remove_file(&new_link);
+    if std::os::unix::fs::symlink(ETCD_DATABASE_FILE, &new_link).is_err() {
+        return Ok(());
+    }
+    dirs.rename(&RealDisk, &link, &file)?;
+    dirs.rename(&RealDisk, &new_link, &link)
+}
+
+/// Gives `db` its link again if a copy of the directory has lost or followed it.
+///
+/// # Errors
+/// [`Error::TwoDatabases`], [`Error::InUse`], [`Error::Io`].
+pub fn restore_link(dirs: &Directories) -> Result<(), Error> {
+    if dirs.lacks_link(&RealDisk)? {
+        let _locks = dirs.lock_existing(&RealDisk, OpenMode::ReadWrite)?;
+        dirs.unlink_database(&RealDisk)?;
+        link_database(dirs)?;
+    }
+    Ok(())
+}
+
+impl Directories {
+    /// Returns true if there is a database of this format, under the name that [`Self::database`] returns.
+    ///
+    /// # Errors
+    /// [`Error::Io`].
+    #[doc(hidden)]
+    pub fn has_database(&self, disk: &dyn Disk, format: Format) -> Result<bool, Error> {
+        let (link, file) = self.contents(disk)?;
+        let of_etcd = Content::Known(Format::Etcd);
+        Ok(match format {
+            Format::Quorate => link != Content::Missing && (link, file) != (of_etcd, of_etcd),
+            // A damaged file that both names lead to is Quorate's.
+            Format::Etcd => file == of_etcd || file == Content::Unknown && link != file && !self.has_link(disk)?,
+        })
+    }
+
+    /// Returns true if `db` is a database of Quorate to which `quorate.db` is no link.
+    pub(crate) fn lacks_link(&self, disk: &dyn Disk) -> Result<bool, Error> {
+        Ok(self.contents(disk)?.1 == Content::Known(Format::Quorate) && !self.has_link(disk)?)
+    }
+
+    /// Fails if the two names are different files of Quorate with different bytes.
+    pub(crate) fn check_one_database(&self, disk: &dyn Disk) -> Result<(), Error> {
+        let (link, file) = (self.database(Format::Quorate), self.database(Format::Etcd));
+        match self.lacks_link(disk)?
+            && exists(disk, &link)?
+            && *map(disk, &link)? != *map(disk, &file)?
+        {
+            true => Err(Error::TwoDatabases(self.snap.clone())),
+            false => Ok(()),
+        }
+    }
+
+    /// Leaves the database only the name of its format, as a conversion needs it.
+    pub(crate) fn unlink_database(&self, disk: &dyn Disk) -> Result<(), Error> {
+        let (link, file) = (self.database(Format::Quorate), self.database(Format::Etcd));
+        self.check_one_database(disk)?;
+        if self.lacks_link(disk)?
+            || self.has_link(disk)? && self.has_database(disk, Format::Quorate)?
+        {
+            self.rename(disk, &file, &link)?;
+            // The rename does nothing if both are hard links to one file.
+            return remove_if_exists(disk, &file);
+        }
+        if self.has_link(disk)? {
+            disk.remove_file(&link).map_err(io_error("remove", &link))?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn has_link(&self, disk: &dyn Disk) -> Result<bool, Error> {
+        let link = self.database(Format::Quorate);
+        Ok(
+            disk.resolve(&link).map_err(io_error("look for", &link))?
+                == self.database(Format::Etcd),
+        )
+    }
+
+    /// Returns the contents of `quorate.db` and of `db`.
+    fn contents(&self, disk: &dyn Disk) -> Result<(Content, Content), Error> {
+        let [link, file] =
+            [Format::Quorate, Format::Etcd].map(|format| content(disk, &self.database(format)));
+        Ok((link?, file?))
+    }
+
+    fn rename(&self, disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), Error> {
+        disk.rename(from, to).map_err(io_error("rename", from))?;
+        sync_dir(disk, &self.snap)
+    }
+}
+
+fn content(disk: &dyn Disk, path: &Path) -> Result<Content, Error> {
+    if !exists(disk, path)? {
+        return Ok(Content::Missing);
+    }
+    let mut head = [0; 20];
+    // Whoever opens an unreadable file reports the error, or repairs it.
+    Ok(
+        match disk
+            .open(path, OpenMode::Read)
+            .and_then(|file| read_exact_at(&*file, &mut head, 0))
+        {
+            Ok(()) if head.starts_with(QUORATE_MAGIC) => Content::Known(Format::Quorate),
+            Ok(()) if head.ends_with(&BBOLT_MAGIC) => Content::Known(Format::Etcd),
+            _ => Content::Unknown,
+        },
+    )
+}

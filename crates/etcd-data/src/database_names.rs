@@ -79,7 +79,10 @@ impl Directories {
         Ok(match format {
             Format::Quorate => link != Content::Missing && (link, file) != (of_etcd, of_etcd),
             // A damaged file that both names lead to is Quorate's.
-            Format::Etcd => file == of_etcd || file == Content::Unknown && link != file && !self.has_link(disk)?,
+            Format::Etcd => {
+                file == of_etcd
+                    || file == Content::Unknown && link != file && !self.has_link(disk)?
+            }
         })
     }
 

@@ -62,7 +62,6 @@ mod log_reader;
 mod log_writer;
 mod membership;
 mod plan;
-mod rebuild;
 mod record;
 #[doc(hidden)]
 pub mod remedy;

@@ -9,20 +9,27 @@ use quorate_backend::{
     Applied, Backend, CONSISTENT_INDEX_KEY, Revision, Scanned, Scanner, TERM_KEY, Table, TableRow,
 };
 use quorate_core::BboltEncoder;
-use quorate_disk::{Disk, OpenMode};
+use quorate_disk::{CopyOnWriteDisk, Disk, OpenMode};
 use quorate_snap::ImageHash;
+use quorate_wal::Wal;
 
 use crate::database::COMPACTION_KEYS;
-use crate::directories::{Directories, Format, exists, sync_dir};
+use crate::directories::{Directories, Format, exists, remove_if_exists, sync_dir};
 use crate::error::{Error, database_error, io_error};
 use crate::from_etcd::find_format;
 use crate::journal::Journal;
-use crate::rebuild::rebuild;
+
+mod rebuild;
+mod replay;
+
+type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Size of the rows at which a batch ends, in bytes. Each batch is written in one transaction.
 const BATCH_BYTES: usize = 8 << 20;
 /// Name of the new database while it is written.
 const UNFINISHED_FILE: &str = "quorate.db.salvage";
+/// Name of the database to which the end of the log is applied.
+const REPLAY_FILE: &str = "quorate.db.replay";
 
 /// Damage in a database.
 #[derive(Debug, Default)]
@@ -121,14 +128,11 @@ pub fn salvage(
     while exists(&**disk, &kept(number))? {
         number += 1;
     }
-    if exists(&**disk, &unfinished)? {
-        if number > 1 && !exists(&**disk, &path)? {
-            number -= 1;
-            rename(&kept(number), &file)?;
-        }
-        let removed = disk.remove_file(&unfinished);
-        removed.map_err(io_error("remove", &unfinished))?;
+    if exists(&**disk, &unfinished)? && number > 1 && !exists(&**disk, &path)? {
+        number -= 1;
+        rename(&kept(number), &file)?;
     }
+    remove_if_exists(&**disk, &unfinished)?;
     if find_format(&**disk, dirs)? != Some(Format::Quorate) {
         return Err(Error::NoMember {
             dir: dirs.data.clone(),
@@ -157,8 +161,19 @@ fn rebuild_or_copy(
 ) -> Result<Salvaged, Error> {
     let path = dirs.database(Format::Quorate);
     let unreadable = |source| Error::NotSalvageable(Box::new(source));
-    let mut scanner = Scanner::open(Arc::clone(disk), &path).map_err(unreadable)?;
-    let rebuilt = rebuild(disk, dirs, &scanner, new).map_err(io::Error::other);
+    let scanner = match Scanner::open(Arc::clone(disk), &path) {
+        opened @ (Ok(_) | Err(quorate_backend::Error::Corrupt { .. })) => opened,
+        Err(error) => return Err(unreadable(error)),
+    };
+    let view = Arc::new(CopyOnWriteDisk::new(Arc::clone(disk)));
+    let log = Wal::open(view, &dirs.wal, quorate_wal::Options::default())
+        .ok()
+        .map(|(_, log)| log);
+    let applied = scanner.as_ref().ok().map(Scanner::applied);
+    let rebuilt = log
+        .as_ref()
+        .map_or(Ok(None), |log| rebuild::rebuild(disk, log, applied, new))
+        .map_err(io::Error::other);
     if let Some(revision) = rebuilt.map_err(io_error("rebuild", &path))? {
         return Ok(Salvaged {
             is_rebuilt: true,
@@ -166,14 +181,23 @@ fn rebuild_or_copy(
             ..Salvaged::default()
         });
     }
-    if exists(&**disk, new)? {
-        disk.remove_file(new).map_err(io_error("remove", new))?;
-    }
+    remove_if_exists(&**disk, new)?;
+    let mut scanner = scanner.map_err(unreadable)?;
+    let mut entries = log.map(|log| log.entries).unwrap_or_default();
+    entries.retain(|entry| entry.index <= scanner.applied().index);
     let rows = scanner.other_rows().map_err(unreadable)?;
     if !is_forced && rows.iter().filter(|row| row.0 == Table::Members).count() > 1 {
         return Err(Error::NotAlone);
     }
-    copy(disk, &mut scanner, rows, new).map_err(database_error(&path))
+    let scratch = dirs.snap.join(REPLAY_FILE);
+    remove_if_exists(&**disk, &scratch)?;
+    let copied = replay::replay(disk, &entries, &mut scanner, &rows, &scratch)
+        .map_err(|error| io_error("apply the WAL to", &scratch)(io::Error::other(error)))
+        .and_then(|mut replayed| {
+            copy(disk, &mut scanner, replayed.as_mut(), rows, new).map_err(database_error(&path))
+        });
+    remove_if_exists(&**disk, &scratch)?;
+    copied
 }
 
 /// Writes the readable keys of a stopped member's database to `output`, as etcd's snapshot file. Changes nothing in the data
@@ -192,7 +216,8 @@ pub fn salvage_to_snapshot(
     let unreadable = |source| Error::NotSalvageable(Box::new(source));
     let mut scanner = Scanner::open(Arc::clone(disk), &kept).map_err(unreadable)?;
     let rows = scanner.other_rows().map_err(unreadable)?;
-    let salvaged = copy(disk, &mut scanner, rows, temporary).map_err(database_error(temporary))?;
+    let salvaged =
+        copy(disk, &mut scanner, None, rows, temporary).map_err(database_error(temporary))?;
     let backend = Backend::open(
         Arc::clone(disk),
         temporary,
@@ -217,43 +242,22 @@ pub fn salvage_to_snapshot(
     Ok(Salvaged { kept, ..salvaged })
 }
 
-/// Writes a new database with the current version of each key, and with `other_rows`.
+/// Writes a new database with the current version of each key, and with `other_rows`. The keys come from `replayed` if there is one.
 fn copy(
     disk: &Arc<dyn Disk>,
     scanner: &mut Scanner,
+    replayed: Option<&mut Scanner>,
     mut other_rows: Vec<TableRow>,
     path: &Path,
 ) -> Result<Salvaged, quorate_backend::Error> {
-    let mut salvaged = Salvaged::default();
-    let current = current_versions(scanner, &mut salvaged)?;
     let options = quorate_backend::Options {
         identity: scanner.identity(),
         ..quorate_backend::Options::default()
     };
     let backend = Backend::open(Arc::clone(disk), path, options)?;
-    backend.begin_bulk_load();
-    let (mut batch, mut bytes) = (Vec::new(), 0);
-    for (revision, key) in current {
-        let Ok(record) = scanner.record(revision)? else {
-            salvaged.lost_keys.push(key);
-            continue;
-        };
-        salvaged.keys += 1;
-        bytes += size_of::<TableRow>() + record.len();
-        batch.push((Table::Key, table_key(revision), record));
-        if bytes >= BATCH_BYTES {
-            backend.append_rows(&std::mem::take(&mut batch))?;
-            bytes = 0;
-        }
-    }
-    backend.append_rows(&batch)?;
-    salvaged.lost_keys.sort();
-
-    other_rows.retain(|(table, key, value)| {
-        let is_compaction = *table == Table::Meta && COMPACTION_KEYS.contains(&&key[..]);
-        if is_compaction && let Some((compacted, _)) = Revision::from_table_key(value) {
-            salvaged.revision = salvaged.revision.max(compacted.main);
-        }
+    let mut salvaged = copy_keys(replayed.unwrap_or(scanner), &backend, i64::MAX)?;
+    salvaged.revision = salvaged.revision.max(compact_revision(&other_rows));
+    other_rows.retain(|(table, key, _)| {
         *table != Table::Meta || ![CONSISTENT_INDEX_KEY, TERM_KEY].contains(&&key[..])
     });
     let Applied {
@@ -278,13 +282,58 @@ fn copy(
     Ok(salvaged)
 }
 
-/// Returns each key that is not deleted, by the revision of its last readable change. Records the newest and the lost revisions.
+/// Copies the keys as they were at revision `end` to an empty database.
+fn copy_keys(
+    scanner: &mut Scanner,
+    backend: &Backend,
+    end: i64,
+) -> Result<Salvaged, quorate_backend::Error> {
+    let mut salvaged = Salvaged::default();
+    let current = current_versions(scanner, end, &mut salvaged)?;
+    backend.begin_bulk_load();
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    for (revision, key) in current {
+        let Ok(record) = scanner.record(revision)? else {
+            salvaged.lost_keys.push(key);
+            continue;
+        };
+        salvaged.keys += 1;
+        bytes += size_of::<TableRow>() + record.len();
+        batch.push((Table::Key, table_key(revision), record));
+        if bytes >= BATCH_BYTES {
+            backend.append_rows(&std::mem::take(&mut batch))?;
+            bytes = 0;
+        }
+    }
+    backend.append_rows(&batch)?;
+    salvaged.lost_keys.sort();
+    Ok(salvaged)
+}
+
+fn compact_revision(rows: &[TableRow]) -> i64 {
+    let marks = rows
+        .iter()
+        .filter(|(table, key, _)| *table == Table::Meta && COMPACTION_KEYS.contains(&&key[..]));
+    let revisions = marks.filter_map(|(_, _, value)| Revision::from_table_key(value));
+    revisions
+        .map(|(revision, _)| revision.main)
+        .max()
+        .unwrap_or(0)
+}
+
+/// Returns each key that is not deleted at revision `end`, by the revision of its last readable change. Records the newest and the lost revisions.
 fn current_versions(
     scanner: &mut Scanner,
+    end: i64,
     salvaged: &mut Salvaged,
 ) -> Result<BTreeMap<Revision, Bytes>, quorate_backend::Error> {
     let mut keys = BTreeMap::new();
     scanner.visit_keys(|scanned| match scanned {
+        Scanned::Row { revision, .. }
+        | Scanned::Gap {
+            after: Some(revision),
+            ..
+        } if revision.main > end => {}
         Scanned::Row {
             revision,
             tombstone,

@@ -76,15 +76,18 @@ fn flip_marks(path: &Path) {
 
 /// Returns a stopped member with the key `marked`, whose value has twice `padding` bytes, between 20 other keys.
 fn stopped_member(padding: usize) -> ServerSetup {
-    // After a snapshot, the WAL no longer has all entries.
-    let setup = new_setup();
+    with_snapshot(with_marked_key(new_setup(), padding))
+}
+
+/// Lets a stopped member take a snapshot of its log, after which a salvage finds no entries in the WAL.
+fn with_snapshot(setup: ServerSetup) -> ServerSetup {
     let mut server = setup
         .spawn_with(&["--snapshot-count=1", "--backend-batch-interval=1ms"])
         .unwrap();
     server.wait_ready().unwrap();
     wait_for_log(&server, "saved snapshot");
     server.terminate().unwrap();
-    with_marked_key(setup, padding)
+    setup
 }
 
 fn with_marked_key(setup: ServerSetup, padding: usize) -> ServerSetup {
@@ -321,4 +324,65 @@ fn salvage_loses_nothing_while_the_wal_is_complete() {
     );
     let _server = setup.start().unwrap();
     assert_eq!(ok(&setup, "endpoint hashkv"), before);
+}
+
+#[test]
+fn salvage_takes_a_lost_page_from_the_end_of_the_wal() {
+    let setup = with_snapshot(new_setup().with_args(&["--bcrypt-cost=4"]));
+    let mut server = setup.start().unwrap();
+    for line in ["user add root:r", "user add bob:b", "auth enable"] {
+        ok(&setup, line);
+    }
+    let ok = |setup, line: &str| ok(setup, &format!("--user root:r {line}"));
+    let fill = |prefix| {
+        (0..25).for_each(|n| drop(ok(&setup, &format!("put {prefix}{n} {}", "v".repeat(400)))))
+    };
+    let lease = ok(&setup, "lease grant 600")
+        .split(' ')
+        .nth(1)
+        .unwrap()
+        .to_owned();
+    ok(&setup, &format!("put /leased 1 --lease {lease}"));
+    fill("/a");
+    fails(&setup, "--user bob:b del /a2", &["permission denied"]);
+    for line in [
+        "del /a0",
+        "del /none",
+        "put /a1 MARK",
+        &format!("lease revoke {lease}"),
+    ] {
+        ok(&setup, line);
+    }
+    fill("/b");
+    let keys = || {
+        ok(&setup, "get / --prefix -w json")
+            .parse::<serde_json::Value>()
+            .unwrap()["kvs"]
+            .take()
+    };
+    let before = keys();
+    server.terminate().unwrap();
+    flip_marks(&database(&setup));
+    let output = ok(
+        &setup,
+        &format!("data salvage {}", setup.data_dir().display()),
+    );
+    assert!(output.starts_with("Salvaged 49 keys"), "{output}");
+    let _server = setup.start().unwrap();
+    assert_eq!(keys(), before);
+}
+
+#[test]
+fn salvage_rebuilds_a_database_whose_only_page_of_keys_is_damaged() {
+    let setup = new_setup();
+    let mut server = setup.start().unwrap();
+    ok(&setup, "put k MARK");
+    server.terminate().unwrap();
+    flip_marks(&database(&setup));
+    ok(
+        &setup,
+        &format!("data salvage {}", setup.data_dir().display()),
+    );
+    let _server = setup.start().unwrap();
+    assert_eq!(ok(&setup, "get k"), "k\nMARK\n");
 }

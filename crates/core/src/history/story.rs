@@ -27,6 +27,8 @@ pub struct Story {
     pub may_vote: bool,
     /// True if it has a leader.
     pub has_leader: bool,
+    /// True if it is the only voter of its cluster.
+    pub is_sole_voter: bool,
     /// Checksum of its `--initial-cluster-token`.
     pub token: Option<u32>,
 }

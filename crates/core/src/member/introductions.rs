@@ -9,7 +9,7 @@
 //! | is in line, or too little is known | pass | takes no votes while its own log ends before the commit index of such a voter |
 //! | tells no story, or cannot be asked for [`PATIENCE_MS`] although it is connected | pass | |
 //! | has another history, and this member has no client's data, and lists the peer or is the only voter | are dropped | stops |
-//! | has another history and a leader for [`OUTVOTED_MS`], and this member has none | are dropped | stops |
+//! | has another history and a leader for [`OUTVOTED_MS`], and this member has none | are dropped | stops, unless the peer has bootstrapped alone |
 //! | has another history otherwise | are dropped | reports it, and asks again |
 use std::collections::BTreeMap;
 
@@ -158,6 +158,7 @@ impl Member {
             is_running: true,
             may_vote: true,
             has_leader: self.has_live_leader() && !self.data_loss.is_failure_scheduled(),
+            is_sole_voter: self.is_sole_voter(),
             token: None,
         }
     }
@@ -186,7 +187,10 @@ impl Member {
     pub fn handle_story(&mut self, story: &Story) {
         let (id, now_ms, raft) = (story.member_id, self.now_ms, &self.node.raft);
         let (members, is_blank) = (self.stores.cluster.members().count(), self.is_blank());
-        let (counts, has_leader) = (!self.stores.cluster.is_removed(id), self.has_live_leader());
+        let (counts, may_yield) = (
+            !self.stores.cluster.is_removed(id),
+            self.may_be_outvoted_by(story),
+        );
         let Some(state) = self.introductions.as_mut().filter(|_| counts) else {
             return;
         };
@@ -207,7 +211,7 @@ impl Member {
             return;
         };
         let before = peer.acquaintance;
-        let is_led = story.has_leader && (is_blank || !story.history.is_blank) && !has_leader;
+        let is_led = story.has_leader && (is_blank || !story.history.is_blank) && may_yield;
         let led_since_ms = match before {
             Acquaintance::Foreign(since_ms) => since_ms,
             _ => None,

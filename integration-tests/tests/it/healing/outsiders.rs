@@ -101,6 +101,37 @@ fn cluster_that_is_restored_while_an_old_member_runs_can_lose_its_leader() {
 }
 
 #[test]
+fn first_member_that_bootstraps_again_stops_no_voter_with_the_data() {
+    let _turn = share_machine();
+    let mut site = Site::new();
+    let peers = ALL.map(|n| format!("m{n}={}", site.peer_url(n)));
+    let first = |count: usize| format!("--initial-cluster={}", peers[..count].join(","));
+    site.serve(&[0], &[&first(1)]);
+    for n in [1, 2] {
+        wait_for(&site.peer_url(n), || {
+            site.ctl(
+                0,
+                &format!("member add m{n} --peer-urls={}", site.peer_url(n)),
+            );
+            site.ctl(0, "member list --consistency=s")
+        });
+        site.serve(&[n], &[&first(n + 1), "--initial-cluster-state=existing"]);
+    }
+    site.put(0, "old");
+    site.expect_key(&ALL, "old");
+    site.kill(&ALL);
+    site.take_volumes(&[0], "lost");
+    site.serve(&[0], &[&first(1)]);
+    site.put(0, "new");
+
+    site.start(&[1], &[]);
+    // A member without a leader yields to another history after ten seconds.
+    std::thread::sleep(std::time::Duration::from_secs(14));
+    site.serve(&[2], &[]);
+    site.expect_key(&[1, 2], "old");
+}
+
+#[test]
 fn log_says_why_members_of_different_snapshots_elect_nobody() {
     let _turn = share_machine();
     let (source, mut site) = (Site::with_data(&[]), Site::new());

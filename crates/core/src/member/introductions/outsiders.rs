@@ -29,6 +29,17 @@ impl Member {
             || self.is_sole_voter() && self.is_blank()
     }
 
+    /// Returns true if this member must yield to a peer that has another history and a leader. The first member of a grown
+    /// cluster bootstraps alone when it loses its disk, and must not stop the voters that can still form a quorum.
+    pub(super) fn may_be_outvoted_by(&self, story: &Story) -> bool {
+        let own = self.introductions.as_ref().map(|state| &state.history);
+        let has_begun_alone = story.is_sole_voter
+            && story.history.origin.is_some_and(|origin| origin.is_empty())
+            && own.is_some_and(|own| !story.history.shares_a_branch(own));
+        let can_do_without_it = self.stores.cluster.voters().count() >= 3;
+        !(self.has_live_leader() || has_begun_alone && can_do_without_it)
+    }
+
     pub(in crate::member) fn check_history_of(&self, id: u64) -> HistoryCheck {
         let Some(state) = &self.introductions else {
             return HistoryCheck::Inconclusive;

@@ -49,7 +49,8 @@ impl TlsSource {
 
     #[track_caller]
     fn run(&self, line: &str) {
-        let line = format!("{} {line}", self.flags("").join(" "));
+        let timeouts = "--dial-timeout=30s --command-timeout=30s";
+        let line = format!("{} {timeouts} {line}", self.flags("").join(" "));
         assert_has(&ctl(&self.url(), &line), &["exit 0"]);
     }
 

@@ -84,6 +84,7 @@ impl Runner {
             println!("{} tests passed", tests.len());
             return Ok(());
         }
+        failed.sort();
         let (count, names) = (failed.len(), failed.join("\n  "));
         Err(format!("{count} of {} tests failed\n  {names}", tests.len()).into())
     }
@@ -142,7 +143,8 @@ impl Runner {
         let mut results = self.results();
         results.skipped.extend(skipped_parts(&stderr));
         results.times.push((time, line));
-        if output.status.success() {
+        // A test program also succeeds if it has no such test, for example after a rebuild.
+        if output.status.success() && stdout.contains("ok. 1 passed") {
             println!("test {} ... ok", test.name);
             return Status::Passed;
         }
@@ -186,10 +188,11 @@ mod tests {
                 "[ -z $QUORATE_SHARED_MACHINE ] || exit 75; echo alone >>log",
             ),
             ("broken", "echo broken >>log; exit 1"),
+            ("absent", "echo ok. 0 passed; exit 0"),
             ("partial", "echo 'partial: skipped a part' >&2"),
         ];
         let tests = scripts.map(|(name, script)| {
-            fs::write(dir.join(name), script).unwrap();
+            fs::write(dir.join(name), format!("{script}; echo ok. 1 passed")).unwrap();
             Test {
                 dir: dir.clone(),
                 name: name.to_owned(),
@@ -201,13 +204,13 @@ mod tests {
         let error = runner.run(&tests.each_ref()).unwrap_err();
         assert_eq!(
             error.to_string(),
-            format!("1 of 3 tests failed\n  {}", tests[1])
+            format!("2 of 4 tests failed\n  {}\n  {}", tests[2], tests[1])
         );
         assert_eq!(
             fs::read_to_string(dir.join("log")).unwrap(),
             "broken\nalone\n"
         );
-        assert_eq!(runner.results().times.len(), 3);
+        assert_eq!(runner.results().times.len(), 4);
         assert!(runner.results().skipped.contains("a part"));
         fs::remove_dir_all(dir).unwrap();
     }

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
@@ -21,6 +22,9 @@ const EXIT_EXCLUSIVE: i32 = 75;
 const TEST_THREADS: &str = "RUST_TEST_THREADS";
 /// Smallest number of tests with timers that run at once. They mostly wait.
 const WAITING_TESTS_MIN: usize = 8;
+
+/// Time after which a running test is named, because it may hang.
+const SLOW_TIME: Duration = Duration::from_secs(60);
 
 /// File with the durations of the last run.
 const TIMES_FILE: &str = "target/test-times.txt";
@@ -126,7 +130,7 @@ impl Runner {
             Machine::Exclusive => command.env_remove(SHARED_MACHINE),
         };
         let begun = Instant::now();
-        let output = match command.output() {
+        let output = match report_if_slow(test, || command.output()) {
             Ok(output) => output,
             Err(error) => {
                 println!("FAILED {test}: {error}");
@@ -155,6 +159,19 @@ impl Runner {
     fn results(&self) -> MutexGuard<'_, Results> {
         self.results.lock().expect("no thread panics with it")
     }
+}
+
+/// Prints the name of a test after each [`SLOW_TIME`], until `run` returns.
+fn report_if_slow<T>(test: &Test, run: impl FnOnce() -> T) -> T {
+    thread::scope(|threads| {
+        let (_running, ended) = sync_channel::<()>(0);
+        threads.spawn(move || {
+            while ended.recv_timeout(SLOW_TIME) == Err(RecvTimeoutError::Timeout) {
+                println!("test {test} is still running");
+            }
+        });
+        run()
+    })
 }
 
 /// Returns the number of tests that run at once.

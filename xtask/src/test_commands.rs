@@ -95,10 +95,20 @@ impl<'a> Options<'a> {
             self.package,
         ];
         let mut tests = test_programs::build(&[&args, &self.targets[..]].concat())?;
-        tests.retain(|test| {
-            test.is_ignored == self.is_ignored
-                && (self.filters.is_empty() || test.matches(&self.filters))
-        });
+        tests.retain(|test| self.filters.is_empty() || test.matches(&self.filters));
+        let matching = tests.len();
+        tests.retain(|test| test.is_ignored == self.is_ignored);
+        if !self.is_ignored && tests.len() < matching {
+            println!(
+                "LEFT OUT {} ignored tests: --ignored runs them",
+                matching - tests.len()
+            );
+        }
+        for filter in &self.filters {
+            if !tests.iter().any(|test| test.matches(&[filter])) {
+                return Err(format!("no test matches {filter}").into());
+            }
+        }
         Ok(tests)
     }
 

@@ -3,7 +3,7 @@
 FROM docker.io/library/rust:1.95.0-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked
+RUN cargo build --release --locked -p quorate-server -p quorate-ctl
 RUN install -D --target-directory=/image/usr/local/bin target/release/quorate target/release/quoratectl \
     && ln -s quorate /image/usr/local/bin/etcd \
     && ln -s quoratectl /image/usr/local/bin/etcdctl \

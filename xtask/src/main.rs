@@ -164,13 +164,16 @@ fn run_release_program(package: &str, program: &str, args: &[String]) -> Outcome
 }
 
 fn build_server(profile: &str) -> Outcome {
-    run_command(cargo().args([
-        "build",
-        "--profile",
-        profile,
-        "--bin=quorate",
-        "--bin=quoratectl",
-    ]))
+    let selection = match profile {
+        // The packages have none of the features that `workspace-hack` adds for tests.
+        "lto" => ["--package=quorate-server", "--package=quorate-ctl"],
+        _ => ["--bin=quorate", "--bin=quoratectl"],
+    };
+    run_command(
+        cargo()
+            .args(["build", "--profile", profile])
+            .args(selection),
+    )
 }
 
 fn run_program(profile: &str, package: &str, program: &str, args: &[String]) -> Outcome {

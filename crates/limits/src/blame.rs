@@ -110,9 +110,9 @@ pub(crate) fn blame(
     let node = match scope {
         Scope::Writer => Some(narrow(root, base, WRITER_PERCENT)).filter(|node| {
             let is_active = has_share(
-                last.growth(node).stored,
+                last.growth(node).weight(),
                 ACTIVE_PERCENT,
-                last.growth(root).stored,
+                last.growth(root).weight(),
             );
             is_active && !is_of_all_clients(node, root)
         })?,

@@ -103,6 +103,7 @@ fn leak_with_churn(
             member.now_ms += 30_000;
             named.extend(held(&member));
             assert!(percent(&member) < 90, "{named:?}");
+            assert!(period < 200, "{churn} %: {named:?}");
         }
         let revision = member.handles.reader.current_revision();
         member.compact_at(std::mem::replace(&mut previous, revision));

@@ -29,6 +29,7 @@ MAY_BE_EMPTY = {
     "quorate_certificate_expiry_days": "TLS",
     "quorate_unserved_calls_total": "an overload",
     "quorate_grpc_proxy_upstream_watchers": "a proxy",
+    "quorate_ignored_peer_up": "a peer with another history",
     "quorate_limit_": "rules",
     "quorate_refused_writes_total": "overload",
     "quorate_shadow_": "a shadow",

@@ -91,11 +91,10 @@ pub(super) fn shadow_has_revisions_and_leases_of_its_source_through_restarts(bin
     let index = || raft_index(&pair.source);
     let (before, compared) = (index(), pair.wait_equal()["comparisons"].as_u64());
     sleep(Duration::from_millis(1_500));
-    let status = pair.wait_equal();
-    assert!(
-        status["comparisons"].as_u64() > compared && status["copies"] == 1,
-        "{status}"
-    );
+    wait_for("true", || {
+        (pair.wait_equal()["comparisons"].as_u64() > compared).to_string()
+    });
+    assert_eq!(pair.wait_equal()["copies"], 1);
     assert_eq!(index(), before, "the shadow has written to its source");
 
     let limits = "nothing about latency or CPU time";

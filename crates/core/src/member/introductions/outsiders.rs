@@ -2,6 +2,7 @@
 use quorate_proto::MemberId;
 
 use super::{Acquaintance, HistoryCheck, Member};
+use crate::actions::LogEvent;
 use crate::condition::IgnoredPeer;
 use crate::history::Story;
 
@@ -16,6 +17,12 @@ impl Member {
                 .peer(story.member_id, members)
                 .filter(|peer| peer.link_ms.is_none())
         {
+            if !matches!(peer.acquaintance, Acquaintance::Foreign(_)) {
+                self.actions.notices.push(LogEvent::ForeignPeer {
+                    id: story.member_id,
+                    revision: story.revision,
+                });
+            }
             (peer.acquaintance, peer.is_down) = (Acquaintance::Foreign(None), true);
             peer.set_url(&story.peer_url);
         }

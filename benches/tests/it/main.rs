@@ -59,6 +59,12 @@ fn closed_loop_writes_and_reads_more_than_the_windows() -> Outcome<()> {
 #[test]
 fn overloaded_server_responds_to_every_put_and_stores_only_the_acknowledged() -> Outcome<()> {
     const PUTS: u64 = 300_000;
+    /// Exit code with which a test asks `cargo xtask` to run it alone.
+    const EXIT_EXCLUSIVE: i32 = 75;
+    // The load generator outruns the server only if it has a processor to itself.
+    if env::var_os("QUORATE_SHARED_MACHINE").is_some() {
+        std::process::exit(EXIT_EXCLUSIVE);
+    }
     let server = Server::start(ServerOptions {
         processor: Some(machine::first_and_last_processor()?.1),
         ..options()?

@@ -104,7 +104,10 @@ impl Binary {
     /// Prepares a data directory for this program. An earlier release needs the manual's step for the way back.
     pub(crate) fn prepare(&self, data_dir: &Path) -> Outcome {
         let link = data_dir.join("member/snap/quorate.db");
-        if link.is_symlink() && Binary::released().is_ok_and(|released| released.path == self.path)
+        if link.is_symlink()
+            && Binary::released().is_ok_and(|released| {
+                released.path.canonicalize().ok() == self.path.canonicalize().ok()
+            })
         {
             std::fs::rename(link.with_file_name("db"), link)?;
         }

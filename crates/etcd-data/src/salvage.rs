@@ -189,7 +189,7 @@ fn rebuild_or_copy(
     if !is_forced && rows.iter().filter(|row| row.0 == Table::Members).count() > 1 {
         return Err(Error::NotAlone);
     }
-    let scratch = dirs.snap.join(REPLAY_FILE);
+    let scratch = new.with_file_name(REPLAY_FILE);
     remove_if_exists(&**disk, &scratch)?;
     let copied = replay::replay(disk, &entries, &mut scanner, &rows, &scratch)
         .map_err(|error| io_error("apply the WAL to", &scratch)(io::Error::other(error)))
@@ -200,8 +200,8 @@ fn rebuild_or_copy(
     copied
 }
 
-/// Writes the readable keys of a stopped member's database to `output`, as etcd's snapshot file. Changes nothing in the data
-/// directory, so entries that only the log has are left out. `temporary` is the path for a database that it removes again.
+/// Writes the result of [`salvage`] to `output`, as etcd's snapshot file. Changes nothing in the data directory. Entries that were
+/// never flushed to the database are left out. `temporary` is the path for a database that it removes again.
 ///
 /// # Errors
 /// [`Error::NotSalvageable`] as for [`salvage`]; the errors of writing.
@@ -213,11 +213,7 @@ pub fn salvage_to_snapshot(
 ) -> Result<Salvaged, Error> {
     let _locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
     let kept = dirs.database(Format::Quorate);
-    let unreadable = |source| Error::NotSalvageable(Box::new(source));
-    let mut scanner = Scanner::open(Arc::clone(disk), &kept).map_err(unreadable)?;
-    let rows = scanner.other_rows().map_err(unreadable)?;
-    let salvaged =
-        copy(disk, &mut scanner, None, rows, temporary).map_err(database_error(temporary))?;
+    let salvaged = rebuild_or_copy(disk, dirs, temporary, true)?;
     let backend = Backend::open(
         Arc::clone(disk),
         temporary,

@@ -78,7 +78,10 @@ pub(super) fn salvage(invocation: &Invocation) -> Outcome {
             "Kept {}; remove it when the member runs",
             salvaged.kept.display()
         ),
-        false => writeln!(text, "Snapshot saved at {file}"),
+        false => writeln!(
+            text,
+            "Snapshot saved at {file}; after a crash, it lacks the writes of the last seconds"
+        ),
     };
     print(text.as_bytes());
     Ok(())

@@ -206,7 +206,7 @@ fn scrub_finds_nothing_under_writes_and_has_a_damaged_segment_released() {
 }
 
 #[test]
-fn salvaged_snapshot_is_restored_without_the_lost_key() {
+fn salvaged_snapshot_lacks_a_damaged_key_only_without_the_wal() {
     let _turn = share_machine();
     let cluster = cluster_with_mark(quorate(), 20_000);
     flip_marks(&database(&cluster, 0));
@@ -220,6 +220,11 @@ fn salvaged_snapshot_is_restored_without_the_lost_key() {
         data.display(),
         file.display()
     );
+    assert_has(
+        &ctl("none", &format!("{line}.whole")),
+        &["nothing is lost", "exit 0"],
+    );
+    fs::remove_dir_all(data.join("member/wal")).unwrap();
     assert_has(
         &ctl("none", &line),
         &["Lost key \"marked\"", "Salvaged 2 keys", "exit 0"],

@@ -66,7 +66,8 @@ pub(in crate::run) fn restore(invocation: &Invocation) -> Outcome {
     Ok(())
 }
 
-/// Converts a directory that was just restored, and removes the files in Quorate's format.
+/// Converts a directory that was just restored, and removes the files in Quorate's format. A restore accepts only empty
+/// directories, so all kept files are its own.
 fn convert_for_etcd(dirs: &Directories) -> Result<(), Box<dyn std::error::Error>> {
     to_etcd(&(Arc::new(RealDisk) as Arc<dyn Disk>), dirs)?;
     for files in kept_files(&RealDisk, dirs)? {

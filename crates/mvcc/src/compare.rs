@@ -64,6 +64,7 @@ fn holds_for_missing_key(compare: &Compare) -> bool {
         revision: quorate_backend::Revision { main: 0, sub: 0 },
         create_revision: 0,
         version: 0,
+        record_bytes: 0,
     };
     match target(compare) {
         Some(CompareTarget::Value) => false,

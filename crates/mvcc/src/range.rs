@@ -304,14 +304,16 @@ fn read_then_sort(
     request: &RangeRequest,
     found: &[RangeMatch],
 ) -> Result<(Vec<Bytes>, bool), ReadError> {
-    let mut revisions: Vec<_> = found.iter().map(|found| found.version.revision).collect();
+    let stored = |found: &RangeMatch| (found.version.revision, found.version.record_bytes);
+    let mut revisions: Vec<_> = found.iter().map(stored).collect();
     if let Some(order) = order(request) {
         revisions = sort_by_value(view, revisions, order == SortOrder::Descend)?.collect();
     }
     let more = truncate_to_limit(request, &mut revisions);
+    let revisions = revisions.into_iter().map(|(revision, _)| revision);
     let mut kvs = Vec::new();
     if !request.keys_only {
-        view.records(revisions.into_iter(), &mut kvs)?;
+        view.records(revisions, &mut kvs)?;
         return Ok((kvs, more));
     }
     for revision in revisions {
@@ -332,6 +334,7 @@ pub(crate) fn without_value(bytes: &Bytes, record: &Record) -> Bytes {
         },
         create_revision: record.create_revision,
         version: record.version,
+        record_bytes: 0,
     };
     let mut out = Vec::new();
     encode_without_value(

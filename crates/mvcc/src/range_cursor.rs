@@ -36,8 +36,8 @@ pub struct RangeCursor {
 /// A key of the result.
 #[derive(Debug)]
 enum Entry {
-    /// Revision of its record.
-    Stored(Revision),
+    /// Revision of its record, and the length of that record in bytes.
+    Stored(Revision, u32),
     /// Its encoded key-value without a value, which the index provides.
     Encoded(Box<[u8]>),
 }
@@ -143,12 +143,11 @@ impl RangeCursor {
         }
         let lens = read.step(|view| {
             let count = self.fill(view)?;
-            let mut stored = view.record_lens(&self.revisions(count))?.into_iter();
             let len = |entry: &Entry| match entry {
-                Entry::Stored(_) => stored.next(),
-                Entry::Encoded(kv) => Some(kv.len()),
+                Entry::Stored(_, bytes) => *bytes as usize,
+                Entry::Encoded(kv) => kv.len(),
             };
-            Ok(self.batch.iter().take(count).filter_map(len).collect())
+            Ok(self.batch.iter().take(count).map(len).collect())
         });
         lens.inspect(|lens: &Vec<usize>| self.advance(lens.len()))
     }
@@ -162,7 +161,7 @@ impl RangeCursor {
     /// Returns the revisions among the next `count` entries.
     fn revisions(&self, count: usize) -> Vec<Revision> {
         let revision = |entry: &Entry| match entry {
-            Entry::Stored(revision) => Some(*revision),
+            Entry::Stored(revision, _) => Some(*revision),
             Entry::Encoded(_) => None,
         };
         self.batch.iter().take(count).filter_map(revision).collect()
@@ -183,7 +182,7 @@ impl RangeCursor {
         for entry in self.batch.iter().take(count) {
             let kv = match entry {
                 Entry::Encoded(kv) => Bytes::copy_from_slice(kv),
-                Entry::Stored(revision) => {
+                Entry::Stored(revision, _) => {
                     let record = records.next().flatten();
                     let record = record.map_or_else(|| view.load(*revision), Ok)?;
                     if drops_values {
@@ -271,7 +270,7 @@ fn drops_values(range: &PinnedRange) -> bool {
 /// Returns the batch entry for a key: its encoded key-value if the index alone provides it, else its revision.
 fn entry(range: &PinnedRange, key: KeyParts<'_>, version: &KeyVersion) -> Entry {
     if !range.request.keys_only || drops_values(range) {
-        return Entry::Stored(version.revision);
+        return Entry::Stored(version.revision, version.record_bytes);
     }
     let mut kv = Vec::new();
     encode_without_value(&mut kv, key, version, 0);
@@ -312,10 +311,12 @@ fn in_key_order(
 fn in_value_order(view: &View<'_>, range: &PinnedRange) -> Result<Vec<Entry>, ReadError> {
     let mut revisions = Vec::new();
     visit_ranked(view, range, |_, _, version| {
-        revisions.push(version.revision)
+        revisions.push((version.revision, version.record_bytes))
     })?;
     let sorted = sort_by_value(view, revisions, is_descending(range))?;
-    Ok(sorted.map(Entry::Stored).collect())
+    Ok(sorted
+        .map(|(revision, bytes)| Entry::Stored(revision, bytes))
+        .collect())
 }
 
 /// Returns up to `wanted` keys after `position`, sorted by version, by a revision or by descending key, and the

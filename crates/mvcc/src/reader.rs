@@ -161,8 +161,8 @@ impl Reader {
     #[doc(hidden)]
     pub fn record_len(&self, key: &[u8]) -> Result<usize, Error> {
         self.shared.read(|view, current, _| {
-            let revision = view.get(key, current)?.map(|version| version.revision);
-            Ok(view.record_lens(revision.as_slice())?.iter().sum())
+            let version = view.get(key, current)?;
+            Ok(version.map_or(0, |version| version.record_bytes as usize))
         })
     }
 

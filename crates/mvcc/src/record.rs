@@ -30,6 +30,8 @@ pub(crate) struct KeyVersion {
     pub(crate) revision: Revision,
     pub(crate) create_revision: i64,
     pub(crate) version: i64,
+    /// Length of its record; 0 while that is not encoded.
+    pub(crate) record_bytes: u32,
 }
 
 const KEY: u32 = 1;
@@ -242,6 +244,7 @@ mod tests {
             revision: Revision { main, sub: 0 },
             create_revision,
             version,
+            record_bytes: 0,
         }
     }
 

@@ -190,6 +190,7 @@ impl KeyIndexBuilder {
                     revision,
                     create_revision: record.create_revision,
                     version: record.version,
+                    record_bytes: 0,
                 },
                 len,
             )

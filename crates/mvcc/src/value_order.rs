@@ -48,13 +48,13 @@ impl Place {
     }
 }
 
-/// Sorts revisions by the values of their records. Those with equal values keep their order.
+/// Sorts revisions, each with the length of its record, by the values of their records. Those with equal values keep their order.
 pub(crate) fn sort_by_value(
     view: &View<'_>,
-    revisions: Vec<Revision>,
+    revisions: Vec<(Revision, u32)>,
     is_descending: bool,
-) -> Result<impl Iterator<Item = Revision>, ReadError> {
-    let value = |revision| -> Result<Bytes, ReadError> {
+) -> Result<impl Iterator<Item = (Revision, u32)>, ReadError> {
+    let value = |(revision, _)| -> Result<Bytes, ReadError> {
         let record = view.record_to_compare(revision)?;
         Ok(record.slice(Record::parse_stored(&record, revision)?.value))
     };

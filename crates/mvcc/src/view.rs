@@ -37,11 +37,6 @@ pub(crate) trait RecordSource {
         revisions: &[Revision],
         bytes_max: usize,
     ) -> Result<Vec<Option<Bytes>>, Error>;
-
-    /// Returns the lengths of the records of many revisions, in their order. For `None`, read the record.
-    fn record_lens(&self, revisions: &[Revision]) -> Result<Vec<Option<usize>>, Error> {
-        Ok(vec![None; revisions.len()])
-    }
 }
 
 impl RecordSource for Backend {
@@ -55,10 +50,6 @@ impl RecordSource for Backend {
         bytes_max: usize,
     ) -> Result<Vec<Option<Bytes>>, Error> {
         Ok(Backend::values(self, revisions, bytes_max)?)
-    }
-
-    fn record_lens(&self, revisions: &[Revision]) -> Result<Vec<Option<usize>>, Error> {
-        Ok(Backend::value_lens(self, revisions)?)
     }
 }
 
@@ -192,15 +183,6 @@ impl View<'_> {
     ) -> Result<Vec<Option<Bytes>>, ReadError> {
         let bytes_max = bytes_max.min(READ_AHEAD_BYTES_MAX);
         Ok(self.record_source.records(revisions, bytes_max)?)
-    }
-
-    /// Returns the lengths of the records of revisions in the index, in their order.
-    pub(crate) fn record_lens(&self, revisions: &[Revision]) -> Result<Vec<usize>, ReadError> {
-        let lens = self.record_source.record_lens(revisions)?;
-        let len = |(revision, len): (&Revision, Option<usize>)| {
-            len.map_or_else(|| Ok(self.load(*revision)?.len()), Ok)
-        };
-        revisions.iter().zip(lens).map(len).collect()
     }
 
     /// Reads the record of a revision in the index, without counting it against the budget. If it is missing, fails with

@@ -110,6 +110,7 @@ impl KeyIndex {
                     revision,
                     create_revision: revision.main,
                     version: 1,
+                    record_bytes: 0,
                 };
                 slot.insert(Versions::with_put(version))
                     .set_newest_bytes(record_len(&version));
@@ -516,6 +517,7 @@ mod tests {
                     revision: Revision { main, sub: 0 },
                     create_revision: 2,
                     version: 4,
+                    record_bytes: 0,
                 },
                 0,
             )

@@ -602,6 +602,7 @@ mod tests {
                     revision,
                     create_revision: main,
                     version: 1,
+                    record_bytes: 0,
                 }));
             }
         });

@@ -139,7 +139,7 @@ impl Versions {
                 age,
                 sub,
                 version,
-                ..
+                bytes,
             } => (*only <= main).then(|| KeyVersion {
                 revision: Revision {
                     main: *only,
@@ -147,6 +147,7 @@ impl Versions {
                 },
                 create_revision: only - i64::from(*age),
                 version: i64::from(version.get()),
+                record_bytes: *bytes,
             }),
             Versions::Many(history) => history.at(main),
         }
@@ -371,6 +372,7 @@ impl KeyHistory {
             revision: self.entries[position].revision(),
             create_revision: generation.create_revision,
             version: generation.first_version + since,
+            record_bytes: self.entries[position].bytes,
         }
     }
 
@@ -465,6 +467,7 @@ mod tests {
             revision: revision(2, 0),
             create_revision: 2,
             version: 1,
+            record_bytes: 0,
         });
         versions.put(revision(3, 4));
         assert!(versions.tombstone(revision(5, 0)).is_some());
@@ -547,6 +550,7 @@ mod tests {
             revision: revision(2, 0),
             create_revision: 2,
             version: 1,
+            record_bytes: 0,
         });
         versions.tombstone(revision(3, 0));
         versions.put(revision(3, 1));
@@ -556,7 +560,8 @@ mod tests {
             Some(KeyVersion {
                 revision: revision(3, 1),
                 create_revision: 3,
-                version: 1
+                version: 1,
+                record_bytes: 0,
             })
         );
     }
@@ -567,6 +572,7 @@ mod tests {
             revision: revision(2, 0),
             create_revision: 2,
             version: 1,
+            record_bytes: 0,
         });
         for main in 3..100 {
             versions.put(revision(main, 0));
@@ -579,7 +585,8 @@ mod tests {
             Some(KeyVersion {
                 revision: revision(99, 0),
                 create_revision: 2,
-                version: 98
+                version: 98,
+                record_bytes: 0,
             })
         );
     }
@@ -591,6 +598,7 @@ mod tests {
             revision: revision(9, 0),
             create_revision: 2,
             version: many,
+            record_bytes: 0,
         });
         assert_eq!(versions.put(revision(10, 0)).version, many + 1);
         versions.compact(10);
@@ -607,7 +615,8 @@ mod tests {
             KeyVersion {
                 revision: revision(9, 0),
                 create_revision: 9,
-                version: 1
+                version: 1,
+                record_bytes: 0,
             }
         );
         assert_eq!(versions.at(8), None);

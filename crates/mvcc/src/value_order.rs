@@ -67,6 +67,8 @@ pub(crate) fn sort_by_value(
         let mut start = group.start;
         let group = &mut keys[group];
         let pivot = value(group[group.len() / 2].2)?;
+        // In the order of the file, each page is read once, however small the caches are.
+        group.sort_unstable_by_key(|(_, _, revision)| *revision);
         for (place, _, revision) in &mut *group {
             *place = Place::of(&value(*revision)?, &pivot);
         }

@@ -1,6 +1,7 @@
 //! The backend: tables in a file, and applied batches that are not flushed yet.
 
 use crate::apply::ApplyTxn;
+use crate::block::Block;
 use crate::error::Error;
 use crate::flush::FlushJob;
 use crate::maintenance::MaintenanceTxn;
@@ -17,7 +18,6 @@ use parking_lot::{Mutex, RwLock};
 use quorate_disk::Disk;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -212,22 +212,11 @@ impl Backend {
     /// # Errors
     /// Same as [`value`](Backend::value).
     pub fn value_lens(&self, revisions: &[Revision]) -> Result<Vec<Option<usize>>, Error> {
-        let in_memory = |rev: &Revision| self.shared.value_in_memory(*rev).map(|value| value.len());
-        let mut lens: Vec<_> = revisions.iter().map(in_memory).collect();
-        let mut missing: Vec<usize> = (0..lens.len()).filter(|at| lens[*at].is_none()).collect();
-        missing.sort_unstable_by_key(|at| revisions[*at]);
-        let repeats: Vec<_> = missing
-            .chunk_by(|a, b| revisions[*a] == revisions[*b])
-            .collect();
-        let wanted: Vec<_> = repeats.iter().map(|same| revisions[same[0]]).collect();
-        self.shared.read_file(|snapshot| {
-            snapshot.visit_each_len(&wanted, |position, len| {
-                for at in repeats[position] {
-                    lens[*at] = Some(len);
-                }
-            })
-        })?;
-        Ok(lens)
+        let len = |rev: &Revision| match self.shared.value_in_memory(*rev) {
+            Some(value) => Ok(Some(value.len())),
+            None => self.shared.read_file(|snapshot| snapshot.record_len(*rev)),
+        };
+        revisions.iter().map(len).collect()
     }
 
     /// Freezes the active memtable and returns the job that flushes it. Returns `None` if there is nothing to flush or another
@@ -357,12 +346,17 @@ impl Shared {
         if let Some(value) = self.value_in_memory(rev) {
             return Ok(Some(value));
         }
+        Ok(self.read_block(rev, &[])?.and_then(|block| {
+            let value = block.record(rev);
+            self.cache.insert(block);
+            value
+        }))
+    }
+
+    /// Reads the block of a revision that is not in memory. `later` are the revisions that the caller wants next, ascending.
+    fn read_block(&self, rev: Revision, later: &[Revision]) -> Result<Option<Block>, Error> {
         // The snapshot is taken after the search in the memtables, so it has all rows that were flushed since.
-        let found = self.read_file(|snapshot| snapshot.revision(rev))?;
-        if let Some(value) = &found {
-            self.cache.insert(rev, value);
-        }
-        Ok(found)
+        self.read_file(|snapshot| snapshot.block(rev, later, self.cache.around(rev)))
     }
 
     /// Returns the record of a revision if a memtable or the cache has it.
@@ -400,19 +394,23 @@ impl Shared {
         missing.dedup_by_key(|(rev, _)| *rev);
         let wanted: Vec<Revision> = missing.iter().map(|(rev, _)| *rev).collect();
         let cached_bytes: usize = values.iter().flatten().map(Bytes::len).sum();
-        self.read_file(|snapshot| {
-            let mut bytes_left = bytes_max.saturating_sub(cached_bytes);
-            snapshot.visit_each(&wanted, |position, record| {
-                let Some(rest) = bytes_left.checked_sub(record.len()) else {
-                    return ControlFlow::Break(());
-                };
-                bytes_left = rest;
-                let value = Bytes::copy_from_slice(record);
-                self.cache.insert(wanted[position], &value);
-                values[missing[position].1] = Some(value);
-                ControlFlow::Continue(())
-            })
-        })?;
+        let (mut bytes, mut next) = (cached_bytes, 0);
+        while next < wanted.len() && bytes <= bytes_max {
+            let Some(block) = self.read_block(wanted[next], &wanted[next + 1..])? else {
+                next += 1;
+                continue;
+            };
+            for &(rev, at) in missing[next..]
+                .iter()
+                .take_while(|(rev, _)| *rev <= block.last())
+            {
+                let value = block.record(rev);
+                bytes += value.as_ref().map_or(0, Bytes::len);
+                values[at] = value.filter(|_| bytes <= bytes_max);
+                next += 1;
+            }
+            self.cache.insert(block);
+        }
         Ok(values)
     }
 

@@ -142,6 +142,7 @@ mod flush;
 mod maintenance;
 mod read;
 
+mod block;
 mod memtable;
 mod size_accounting;
 mod state;

@@ -1,149 +1,175 @@
-//! Cache of values that were read from the file.
+//! Cache of the records that were read from the file.
+//!
+//! The file is ordered by revision, so a range of keys is scattered over it. A miss therefore also caches the rows around the
+//! wanted one, which costs about as much as the miss itself. A full cache takes only wanted rows.
 
+use crate::block::{Block, ReadAround};
 use crate::revision::Revision;
 use bytes::Bytes;
-use quick_cache::sync::{Cache, DefaultLifecycle};
-use quick_cache::{OptionsBuilder, Weighter};
-use std::hash::{BuildHasher, Hasher};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use parking_lot::{RwLock, RwLockWriteGuard};
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-/// Estimated memory of an entry without its value, in bytes.
-const ENTRY_MEMORY_BYTES: u64 = 96;
-/// Smallest size of values that are not cached, in bytes.
-const VALUE_BYTES_MAX: usize = 1 << 20;
-/// Estimated mean size of a value, in bytes. It determines the size of the cache's hash table.
-const VALUE_BYTES_MEAN: u64 = 512;
+/// Most bytes that a miss reads on each side of the wanted row.
+const AROUND_BYTES_MAX: u64 = 4096;
+/// A miss reads at most the free space, divided by this number, on each side.
+const AROUND_DIVISOR: u64 = 64;
+/// A block is cached if it has at most the capacity, divided by this number.
+const BLOCK_DIVISOR: u64 = 8;
+/// Number of blocks among which the least recently used one is evicted.
+const EVICTION_CANDIDATES: usize = 4;
+/// Number of trims after which an unused block is dropped.
+const UNUSED_TRIMS_MAX: u32 = 120;
+/// Number of trims between two searches for unused blocks.
+const TRIMS_PER_SEARCH: u32 = 12;
+/// Most blocks that such a search examines while it holds the lock.
+const SEARCH_STEP_BLOCKS: usize = 256;
 
-type Entries = Cache<Revision, Bytes, ByteWeighter, FixedHash, DefaultLifecycle<Revision, Bytes>>;
+/// A cache that grows with its use, up to a capacity. Entries are never stale, since the record of a revision never changes.
+pub(crate) struct ValueCache(RwLock<Blocks>);
 
-/// Size below which the cache does not shrink, in bytes.
-const SHRUNK_BYTES_MIN: u64 = 1 << 20;
-
-/// A cache with a limit in bytes. Entries are never stale, since the record of a revision never changes.
-///
-/// It shrinks while little is read from the file, and grows back as soon as more is read than it holds.
-pub(crate) struct ValueCache {
-    entries: Option<Entries>,
-    capacity_bytes_max: u64,
-    capacity_bytes: AtomicU64,
-    /// Bytes that were read from the file since the capacity was last considered.
-    missed_bytes: AtomicU64,
+#[derive(Default)]
+struct Blocks {
+    /// **Invariant:** the blocks do not overlap.
+    by_last: BTreeMap<Revision, Entry>,
+    bytes: u64,
+    capacity_bytes: u64,
+    /// Number of trims so far, which is the clock of the cache.
+    trims: u32,
+    /// Revision after which the next eviction looks for candidates.
+    hand: Revision,
 }
 
-#[derive(Clone)]
-struct ByteWeighter;
-
-impl Weighter<Revision, Bytes> for ByteWeighter {
-    fn weight(&self, _: &Revision, value: &Bytes) -> u64 {
-        value.len() as u64 + ENTRY_MEMORY_BYTES
-    }
-}
-
-/// A hasher with the same result in every process, so that runs are reproducible.
-#[derive(Clone, Copy, Default)]
-struct FixedHash;
-
-struct FixedHasher(u64);
-
-/// An odd number with evenly spread bits. Source: the golden ratio in 64 bits.
-const MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
-
-impl BuildHasher for FixedHash {
-    type Hasher = FixedHasher;
-
-    fn build_hasher(&self) -> FixedHasher {
-        FixedHasher(0)
-    }
-}
-
-impl Hasher for FixedHasher {
-    fn write(&mut self, bytes: &[u8]) {
-        for byte in bytes {
-            self.write_u64(u64::from(*byte));
-        }
-    }
-
-    fn write_u64(&mut self, value: u64) {
-        self.0 = (self.0.rotate_left(29) ^ value).wrapping_mul(MULTIPLIER);
-    }
-
-    fn write_i64(&mut self, value: i64) {
-        self.write_u64(value.cast_unsigned());
-    }
-
-    fn finish(&self) -> u64 {
-        let mixed = (self.0 ^ (self.0 >> 32)).wrapping_mul(MULTIPLIER);
-        mixed ^ (mixed >> 29)
-    }
+struct Entry {
+    block: Block,
+    /// Value of `trims` at the last use.
+    used: AtomicU32,
 }
 
 impl ValueCache {
     pub(crate) fn new(capacity_bytes: u64) -> ValueCache {
-        ValueCache {
-            entries: (capacity_bytes > 0).then(|| Self::new_entries(capacity_bytes)),
-            capacity_bytes_max: capacity_bytes,
-            capacity_bytes: AtomicU64::new(capacity_bytes),
-            missed_bytes: AtomicU64::new(0),
+        ValueCache(RwLock::new(Blocks {
+            capacity_bytes,
+            ..Blocks::default()
+        }))
+    }
+
+    pub(crate) fn get(&self, revision: Revision) -> Option<Bytes> {
+        let blocks = self.0.read();
+        let entry = blocks.at_or_after(revision)?;
+        let record = entry.block.record(revision)?;
+        entry.used.store(blocks.trims, Relaxed);
+        Some(record)
+    }
+
+    /// Returns the rows that should be read together with a revision that the cache lacks.
+    pub(crate) fn around(&self, revision: Revision) -> ReadAround {
+        let blocks = self.0.read();
+        let previous = blocks.by_last.range(..revision).next_back();
+        let free_bytes = blocks.capacity_bytes.saturating_sub(blocks.bytes);
+        ReadAround {
+            after: previous.map_or(Revision::MIN, |(last, _)| *last),
+            before: blocks
+                .at_or_after(revision)
+                .map_or(Revision::MAX, |next| next.block.first()),
+            bytes: usize::try_from(AROUND_BYTES_MAX.min(free_bytes / AROUND_DIVISOR)).unwrap_or(0),
         }
     }
 
-    fn new_entries(capacity_bytes: u64) -> Entries {
-        let items = usize::try_from(capacity_bytes / VALUE_BYTES_MEAN)
-            .unwrap_or(usize::MAX)
-            .max(1);
-        let options = OptionsBuilder::new()
-            .weight_capacity(capacity_bytes)
-            .estimated_items_capacity(items)
-            .build()
-            .expect("both capacities are set");
-        Cache::with_options(
-            options,
-            ByteWeighter,
-            FixedHash,
-            DefaultLifecycle::default(),
-        )
-    }
-
-    /// Halves the cache if a quarter of it would hold what was read from the file since the last call.
-    pub(crate) fn shrink_if_unused(&self) {
-        let capacity_bytes = self.capacity_bytes.load(Relaxed);
-        if self.missed_bytes.swap(0, Relaxed) < capacity_bytes / 4 {
-            self.resize(capacity_bytes / 2);
+    /// Caches a block, unless it is too large, or another reader has cached some of its rows meanwhile.
+    pub(crate) fn insert(&self, block: Block) {
+        let mut blocks = self.0.write();
+        let next = blocks.at_or_after(block.first());
+        let overlaps = next.is_some_and(|next| next.block.first() <= block.last());
+        if overlaps || block.memory_bytes() > blocks.capacity_bytes / BLOCK_DIVISOR {
+            return;
+        }
+        blocks.bytes += block.memory_bytes();
+        let used = AtomicU32::new(blocks.trims);
+        blocks.by_last.insert(block.last(), Entry { block, used });
+        while blocks.bytes > blocks.capacity_bytes {
+            blocks.evict();
         }
     }
 
-    fn resize(&self, bytes: u64) {
-        let bytes = bytes.max(SHRUNK_BYTES_MIN).min(self.capacity_bytes_max);
-        if let Some(entries) = &self.entries
-            && self.capacity_bytes.swap(bytes, Relaxed) != bytes
+    /// Drops the block that has a revision.
+    pub(crate) fn remove(&self, revision: Revision) {
+        let mut blocks = self.0.write();
+        if let Some(Entry { block, .. }) = blocks.at_or_after(revision)
+            && block.first() <= revision
         {
-            entries.set_capacity(bytes);
+            let last = block.last();
+            blocks.remove(last);
         }
     }
 
-    pub(crate) fn get(&self, rev: Revision) -> Option<Bytes> {
-        self.entries.as_ref()?.get(&rev)
+    pub(crate) fn bytes(&self) -> u64 {
+        self.0.read().bytes
     }
 
-    /// Caches a value, unless it has 1 MiB or more or the cache is disabled.
-    pub(crate) fn insert(&self, rev: Revision, value: &Bytes) {
-        if let Some(entries) = &self.entries
-            && value.len() < VALUE_BYTES_MAX
-        {
-            let missed_bytes = self
-                .missed_bytes
-                .fetch_add(ByteWeighter.weight(&rev, value), Relaxed);
-            if missed_bytes > self.capacity_bytes.load(Relaxed) {
-                self.resize(2 * missed_bytes);
+    /// Sets the capacity, and drops the blocks that were not used during the last [`UNUSED_TRIMS_MAX`] calls.
+    pub(crate) fn trim(&self, capacity_bytes: u64) {
+        let mut blocks = self.0.write();
+        blocks.trims += 1;
+        let mut after = blocks
+            .trims
+            .is_multiple_of(TRIMS_PER_SEARCH)
+            .then_some(Revision::MIN);
+        while let Some(revision) = after {
+            after = blocks.drop_unused(revision);
+            RwLockWriteGuard::bump(&mut blocks);
+        }
+        // The capacity falls step by step, so that no reader has to evict the rest.
+        while blocks.bytes > capacity_bytes {
+            blocks.evict();
+            blocks.capacity_bytes = blocks.bytes;
+            RwLockWriteGuard::bump(&mut blocks);
+        }
+        blocks.capacity_bytes = capacity_bytes;
+    }
+}
+
+impl Blocks {
+    /// Returns the first block that does not end before a revision.
+    fn at_or_after(&self, revision: Revision) -> Option<&Entry> {
+        self.by_last
+            .range(revision..)
+            .next()
+            .map(|(_, entry)| entry)
+    }
+
+    /// Returns the end and the last use of the blocks that end after a revision.
+    fn uses_after(&self, revision: Revision) -> impl Iterator<Item = (Revision, u32)> {
+        let entries = self.by_last.range((Excluded(revision), Unbounded));
+        entries.map(|(last, entry)| (*last, entry.used.load(Relaxed)))
+    }
+
+    fn remove(&mut self, last: Revision) {
+        if let Some(entry) = self.by_last.remove(&last) {
+            self.bytes -= entry.block.memory_bytes();
+        }
+    }
+
+    /// Drops the least recently used of the next few blocks.
+    fn evict(&mut self) {
+        let later = self.by_last.range((Excluded(self.hand), Unbounded));
+        let candidates = later.chain(&self.by_last).take(EVICTION_CANDIDATES);
+        let passed = candidates.inspect(|(last, _)| self.hand = **last);
+        if let Some((&last, _)) = passed.min_by_key(|(_, entry)| entry.used.load(Relaxed)) {
+            self.remove(last);
+        }
+    }
+
+    /// Drops the unused ones among some blocks after a revision. Returns the revision after which to continue.
+    fn drop_unused(&mut self, after: Revision) -> Option<Revision> {
+        let uses = Vec::from_iter(self.uses_after(after).take(SEARCH_STEP_BLOCKS));
+        for &(last, used) in &uses {
+            if self.trims - used >= UNUSED_TRIMS_MAX {
+                self.remove(last);
             }
-            entries.insert(rev, value.clone());
         }
-    }
-
-    pub(crate) fn remove(&self, rev: Revision) {
-        if let Some(entries) = &self.entries {
-            entries.remove(&rev);
-        }
+        uses.last().map(|(last, _)| *last)
     }
 }
 
@@ -151,48 +177,52 @@ impl ValueCache {
 mod tests {
     use super::*;
 
+    fn revision(main: i64) -> Revision {
+        Revision::new(main, 0)
+    }
+
+    /// Returns a block with records of 100 bytes.
+    fn block(mains: &[i64]) -> Block {
+        let rows = mains
+            .iter()
+            .zip(1..)
+            .map(|(main, count)| (revision(*main), count * 100));
+        Block::new(rows.collect(), vec![0; mains.len() * 100].into())
+    }
+
     #[test]
-    fn cache_stays_within_its_byte_limit() {
+    fn blocks_never_overlap() {
+        let cache = ValueCache::new(1 << 20);
+        for mains in [&[3, 5][..], &[9], &[5, 6], &[1, 12]] {
+            cache.insert(block(mains));
+        }
+        let cached = || Vec::from_iter((1..13).filter(|main| cache.get(revision(*main)).is_some()));
+        assert_eq!(cached(), [3, 5, 9]);
+        let around = cache.around(revision(7));
+        assert_eq!((around.after.main, around.before.main), (5, 9));
+        cache.remove(revision(7));
+        cache.remove(revision(3));
+        assert_eq!(cached(), [9]);
+    }
+
+    #[test]
+    fn full_cache_keeps_its_capacity_and_takes_only_wanted_rows() {
         let cache = ValueCache::new(100_000);
-        let value = Bytes::from(vec![7; 1000]);
-        for main in 0..1000 {
-            cache.insert(Revision::new(main, 0), &value);
+        (1..1_000).for_each(|main| cache.insert(block(&[main])));
+        assert!((99_000..=100_000).contains(&cache.bytes()));
+        assert!(cache.around(revision(1_000)).bytes < crate::block::ROW_OVERHEAD_BYTES);
+        cache.trim(10_000);
+        assert!((9_000..=10_000).contains(&cache.bytes()));
+    }
+
+    #[test]
+    fn only_unused_blocks_expire() {
+        let cache = ValueCache::new(1 << 20);
+        (1..1_000).for_each(|main| cache.insert(block(&[main])));
+        for _ in 0..UNUSED_TRIMS_MAX {
+            cache.trim(1 << 20);
+            assert!(cache.get(revision(7)).is_some());
         }
-        assert!(cache.entries.as_ref().unwrap().weight() <= 100_000);
-        cache.insert(Revision::new(5000, 1), &value);
-        assert_eq!(cache.get(Revision::new(5000, 1)), Some(value));
-        cache.remove(Revision::new(5000, 1));
-        assert_eq!(cache.get(Revision::new(5000, 1)), None);
-    }
-
-    #[test]
-    fn cache_shrinks_without_misses_and_grows_with_them() {
-        let (cache, value) = (ValueCache::new(16 << 20), Bytes::from(vec![7; 1000]));
-        let fill = || (0..20_000).for_each(|main| cache.insert(Revision::new(main, 0), &value));
-        let weight = || cache.entries.as_ref().unwrap().weight();
-        fill();
-        cache.shrink_if_unused();
-        assert!(weight() > 15 << 20);
-        (0..10).for_each(|_| cache.shrink_if_unused());
-        assert!(weight() <= SHRUNK_BYTES_MIN);
-        fill();
-        assert!((8 << 20..=16 << 20).contains(&weight()));
-    }
-
-    #[test]
-    fn cache_without_capacity_stores_nothing() {
-        let cache = ValueCache::new(0);
-        cache.insert(Revision::MIN, &Bytes::from_static(b"x"));
-        assert_eq!(cache.get(Revision::MIN), None);
-    }
-
-    #[test]
-    fn hashes_of_adjacent_revisions_are_well_distributed() {
-        let mut low_bits = [0_u32; 64];
-        for main in 0..6400 {
-            let hash = FixedHash.hash_one(Revision::new(main, 0));
-            low_bits[usize::try_from(hash % 64).unwrap()] += 1;
-        }
-        assert!(low_bits.iter().all(|count| (40..200).contains(count)));
+        assert_eq!(cache.bytes(), block(&[7]).memory_bytes());
     }
 }

@@ -1,6 +1,11 @@
 //! Shares of the memory limit.
 
+use crate::resources::proc_bytes;
+
 const MIB: usize = 1 << 20;
+
+/// Part of the limit that a busy member needs even with little data, in bytes.
+const BASE_BYTES: usize = 192 * MIB;
 
 /// Smallest limit from which the budgets are derived, in bytes. A member cannot work with less.
 pub(crate) const LIMIT_BYTES_MIN: usize = 64 * MIB;
@@ -19,6 +24,8 @@ const THREAD_BYTES: usize = 32 * MIB;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct MemoryBudgets {
+    /// The memory limit.
+    limit: usize,
     /// Largest number of connection threads.
     pub threads: usize,
     /// Largest number of calls in progress on a thread.
@@ -44,8 +51,10 @@ pub struct MemoryBudgets {
     pub peer_messages: usize,
     /// Applied data that is not flushed, from which on writes wait.
     pub unflushed: usize,
-    /// Each of the caches for pages and for values.
+    /// The cache of pages, and a segment of the archive.
     pub cache: usize,
+    /// The cache of values. It takes less while memory is short.
+    pub value_cache: usize,
     /// Recent events for watchers.
     pub event_log: usize,
 }
@@ -61,6 +70,7 @@ impl MemoryBudgets {
         // These budgets drop what does not fit, so they must hold some requests of the largest size.
         let for_requests = |bytes: usize| bytes.max(request_bytes.saturating_mul(4));
         Self {
+            limit,
             threads: limit / THREAD_BYTES,
             calls: limit / CALL_BYTES,
             windows: share(32, 512),
@@ -74,8 +84,16 @@ impl MemoryBudgets {
             peer_messages: for_requests(share(16, 512)),
             unflushed: share(32, 256),
             cache: share(32, 32),
+            value_cache: (limit.saturating_sub(BASE_BYTES) / 4).max(limit / 32),
             event_log: share(64, 16),
         }
+    }
+
+    /// Returns the memory that the process may still take now, within its limit and on this machine, in bytes.
+    pub fn free_bytes(&self) -> u64 {
+        let resident = proc_bytes("/proc/self/status", "VmRSS:").unwrap_or(0);
+        let available = proc_bytes("/proc/meminfo", "MemAvailable:").unwrap_or(u64::MAX);
+        (self.limit as u64).saturating_sub(resident).min(available)
     }
 }
 

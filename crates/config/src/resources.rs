@@ -62,7 +62,7 @@ impl Resources {
             "catchup-bytes" = budgets.catchup,
             "peer-messages-bytes" = budgets.peer_messages,
             "unflushed-bytes" = budgets.unflushed,
-            "cache-bytes" = budgets.cache,
+            "cache-bytes" = budgets.value_cache,
             "event-log-bytes" = budgets.event_log,
             "derived budgets from the memory limit"
         );
@@ -86,7 +86,7 @@ fn memory_of_environment() -> (u64, &'static str) {
         .ok()
         .and_then(|text| parse_byte_count(&text));
     let limits = [
-        (machine_memory(), "machine"),
+        (proc_bytes("/proc/meminfo", "MemTotal:"), "machine"),
         (cgroup::memory_limit(Path::new("/proc/self")), "cgroup"),
         (of_go, "GOMEMLIMIT"),
     ];
@@ -98,12 +98,10 @@ fn memory_of_environment() -> (u64, &'static str) {
         .unwrap_or((u64::MAX, "none"))
 }
 
-/// Returns the memory of the machine, in bytes.
-fn machine_memory() -> Option<u64> {
-    let text = fs::read_to_string("/proc/meminfo").ok()?;
-    let total = text
-        .lines()
-        .find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kib: u64 = total.trim().strip_suffix(" kB")?.parse().ok()?;
+/// Returns the size that follows `label` in a file of `/proc`, in bytes.
+pub(crate) fn proc_bytes(path: &str, label: &str) -> Option<u64> {
+    let text = fs::read_to_string(path).ok()?;
+    let size = text.lines().find_map(|line| line.strip_prefix(label))?;
+    let kib: u64 = size.trim().strip_suffix(" kB")?.parse().ok()?;
     kib.checked_mul(1024)
 }

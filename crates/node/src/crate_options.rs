@@ -44,7 +44,7 @@ pub(crate) fn bootstrap_options(
         },
         backend: quorate_backend::Options {
             page_cache_bytes: budgets.cache.min(quorate_backend::PAGE_CACHE_BYTES_DEFAULT),
-            value_cache_bytes: budgets.cache as u64,
+            value_cache_bytes: budgets.value_cache as u64,
             ..quorate_backend::Options::default()
         },
         recovery: recovery::Options {
@@ -208,7 +208,12 @@ mod tests {
         let budgets = MemoryBudgets::new(16 << 30, config.max_request_bytes);
         assert_eq!(bounds(&config, &budgets), quorate_core::Bounds::default());
         let options = bootstrap_options(&config, &budgets, Start::Restart);
-        assert_eq!(options.backend, quorate_backend::Options::default());
+        // Only the cache of values grows with the memory.
+        let backend = quorate_backend::Options {
+            value_cache_bytes: (4 << 30) - (48 << 20),
+            ..Default::default()
+        };
+        assert_eq!(options.backend, backend);
         assert_eq!(
             options.wal.segment_bytes,
             quorate_wal::Options::default().segment_bytes

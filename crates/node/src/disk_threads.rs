@@ -75,6 +75,7 @@ pub(crate) struct DiskThreadOptions {
     pub(crate) keep_snapshots: usize,
     /// Path of the database.
     pub(crate) database: PathBuf,
+    pub(crate) budgets: quorate_config::MemoryBudgets,
     pub(crate) extras: crate::config::Extras,
 }
 
@@ -174,11 +175,16 @@ fn run_backend(
     compacted: &SyncSender<()>,
 ) {
     let mut compaction: Option<(CompactionJob, CompactionTimer, Throttle)> = None;
-    let (mut next_step, mut next_trim) = (Instant::now(), Instant::now() + TRIM_INTERVAL);
+    let (mut next_step, mut next_trim) = (Instant::now(), Instant::now());
     let mut caches = CacheTrimmer::new(EVENT_BYTES_MIN);
     loop {
         if Instant::now() >= next_trim {
-            caches.trim(&handles.live);
+            // A small cache stays however short memory is.
+            let free_bytes = options
+                .budgets
+                .free_bytes()
+                .max(options.budgets.cache as u64);
+            caches.trim(&handles.live, free_bytes);
             next_trim = Instant::now() + TRIM_INTERVAL;
         }
         let due = if compaction.is_some() {

@@ -30,7 +30,7 @@ impl Backend {
         let damage = snapshot.file().pages().damage();
         let mut values = damage.values();
         values.retain(|value| {
-            let is_deleted = matches!(snapshot.has_revision(value.revision), Ok(false));
+            let is_deleted = matches!(snapshot.record_len(value.revision), Ok(None));
             if is_deleted {
                 damage.remove_value(value.revision);
             }

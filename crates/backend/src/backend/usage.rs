@@ -8,10 +8,12 @@ use crate::size_accounting::database_bytes;
 use std::sync::Arc;
 
 impl Backend {
-    /// Halves the cache of values if little was read from the file since the last call. It grows again by itself.
+    /// Drops the cached values that have not been used for many calls, and those for which memory is short. Until the next call,
+    /// the cache may take half of the sum of its present size and `free_bytes`.
     #[doc(hidden)]
-    pub fn shrink_unused_cache(&self) {
-        self.shared.cache.shrink_if_unused();
+    pub fn trim_cache(&self, free_bytes: u64) {
+        let (cache, bytes_max) = (&self.shared.cache, self.shared.options.value_cache_bytes);
+        cache.trim(cache.bytes().midpoint(free_bytes).min(bytes_max));
     }
 
     /// Returns the space that the file takes on the disk, in bytes. It is less than [`Sizes::file_bytes`] if the file has holes.

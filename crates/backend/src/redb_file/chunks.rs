@@ -5,6 +5,7 @@
 //!
 //! In a damaged file no chunk is added or deleted: new values stay in their rows, and unused chunks stay until the file is copied.
 
+use crate::block::Block;
 use crate::damage::{DamagedValue, PageDamage, cause};
 use crate::paged_file::PagedFile;
 use crate::revision::Revision;
@@ -46,13 +47,21 @@ struct ChunkTables<'txn> {
     live_bytes: redb::Table<'txn, u64, u64>,
 }
 
+/// A row of table `key` as it is stored.
+pub(super) struct StoredRow<'a> {
+    pub(super) revision: Revision,
+    pub(super) stored: AccessGuard<'a, &'static [u8]>,
+    /// Length of its whole record in bytes.
+    pub(super) record_len: usize,
+}
+
 /// Reader of whole records. It keeps the last chunk, which often has the next value too.
 pub(super) struct ChunkReader<'a> {
     /// `None` if the rows have no heads.
     chunks: Option<&'a Chunks>,
     pages: &'a PagedFile,
     last: Option<(u64, AccessGuard<'static, &'static [u8]>)>,
-    /// Buffer for the newest record.
+    /// Buffer for the newest record, or for those of a block.
     record: Vec<u8>,
 }
 
@@ -179,6 +188,7 @@ impl<'a> ChunkReader<'a> {
         key: &[u8],
         row: &'r [u8],
     ) -> Result<&'r [u8], redb::Error> {
+        self.record.clear();
         Ok(if self.assemble(key, row)? {
             &self.record
         } else {
@@ -194,6 +204,21 @@ impl<'a> ChunkReader<'a> {
         })
     }
 
+    /// Returns the whole records of consecutive rows as a block.
+    pub(super) fn into_block(mut self, rows: &[StoredRow<'_>]) -> Result<Block, redb::Error> {
+        let bytes: usize = rows.iter().map(|row| row.record_len).sum();
+        self.record.reserve_exact(bytes.min(RESERVED_BYTES_MAX));
+        let mut ends = Vec::with_capacity(rows.len());
+        for row in rows {
+            let stored = row.stored.value();
+            if !self.assemble(row.revision.table_key(false).as_bytes(), stored)? {
+                self.record.extend_from_slice(stored);
+            }
+            ends.push((row.revision, self.record.len()));
+        }
+        Ok(Block::new(ends, self.record.into_boxed_slice().into()))
+    }
+
     /// Returns a row's record, without the value if that is in the chunks, and the length of the whole record.
     pub(super) fn head<'r>(&self, row: &'r [u8]) -> Result<(&'r [u8], usize), redb::Error> {
         let head = self.chunks.map_or(Ok(None), |_| decode(row))?;
@@ -202,7 +227,7 @@ impl<'a> ChunkReader<'a> {
         }))
     }
 
-    /// Rebuilds a whole record in `self.record` from its head and the chunks. Returns false, and does nothing, if the
+    /// Appends a whole record to `self.record`, from its head and the chunks. Returns false, and does nothing, if the
     /// row is already a whole record. A damaged value is recorded, and its error carries a [`DamagedValue`].
     fn assemble(&mut self, key: &[u8], row: &[u8]) -> Result<bool, redb::Error> {
         let Some(chunks) = self.chunks else {
@@ -233,11 +258,10 @@ impl<'a> ChunkReader<'a> {
         Err(io::Error::other(value).into())
     }
 
-    /// Replaces `self.record` with the record of a head.
+    /// Appends the record of a head to `self.record`.
     fn read_parts(&mut self, chunks: &Chunks, head: &Head<'_>) -> Result<(), redb::Error> {
         let chunks = chunks.as_ref().map_err(|page| io::Error::other(*page))?;
         let (before, after) = head.around_value();
-        self.record.clear();
         self.record
             .reserve(head.record_len().min(RESERVED_BYTES_MAX));
         self.record.extend_from_slice(before);

@@ -1,7 +1,8 @@
 //! Reads of the file as of one commit.
 
-use super::chunks::{CHUNKS, ChunkReader, Chunks};
+use super::chunks::{CHUNKS, ChunkReader, Chunks, StoredRow};
 use super::{RedbFile, definition};
+use crate::block::{Block, ROW_OVERHEAD_BYTES, ReadAround};
 use crate::damage::{PageDamage, cause};
 use crate::error::Error;
 use crate::paged_file::corrupt;
@@ -12,8 +13,8 @@ use redb::{AccessGuard, ReadOnlyTable, ReadableDatabase, ReadableTable};
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-/// Revisions at most this far apart are read in one scan. Skipping a row costs less than a tenth of looking one up.
-const NEAR_REVISIONS: i64 = 8;
+/// Size up to which consecutive wanted rows share a block, in bytes.
+const RUN_BYTES_MAX: usize = 8 << 10;
 
 type Rows = ReadOnlyTable<&'static [u8], &'static [u8]>;
 /// Result of a function that is called with stored rows.
@@ -123,7 +124,7 @@ impl Snapshot {
 
     /// Returns the record of a revision, also of a tombstone.
     pub(crate) fn revision(&self, rev: Revision) -> Result<Option<Bytes>, Error> {
-        self.check_rows(&[rev])?;
+        self.check_row(rev)?;
         let read = || -> Result<_, redb::Error> {
             let (key, row) = (rev.table_key(false), self.stored_revision(rev)?);
             row.map(|row| {
@@ -135,103 +136,113 @@ impl Snapshot {
         read().map_err(|error| self.file.storage.convert_row_error(error, Some(rev)))
     }
 
-    /// Returns true if a revision has a row. Reads no large value.
-    pub(crate) fn has_revision(&self, rev: Revision) -> Result<bool, Error> {
-        self.check_rows(&[rev])?;
-        let row = self.stored_revision(rev).map(|row| row.is_some());
-        row.map_err(|error| self.file.storage.convert_row_error(error, Some(rev)))
+    /// Returns the length of the record of a revision. Reads no large value.
+    pub(crate) fn record_len(&self, rev: Revision) -> Result<Option<usize>, Error> {
+        self.check_row(rev)?;
+        let read = || -> Result<_, redb::Error> {
+            let row = self.stored_revision(rev)?;
+            row.map(|row| Ok(self.reader(Table::Key).head(row.value())?.1))
+                .transpose()
+        };
+        read().map_err(|error| self.file.storage.convert_row_error(error, Some(rev)))
     }
 
-    /// Fails, without a read, if the row of one of these revisions is known to be unreadable.
-    fn check_rows(&self, wanted: &[Revision]) -> Result<(), Error> {
+    /// Fails, without a read, if the row of a revision is known to be unreadable.
+    fn check_row(&self, rev: Revision) -> Result<(), Error> {
         let pages = self.file.pages();
-        let check = |rev: &Revision| pages.damage().check_row(pages.path(), *rev);
-        wanted.iter().try_for_each(check)
+        pages.damage().check_row(pages.path(), rev)
     }
 
-    /// Calls a function with the record of each wanted revision and its position in `wanted`, until the function breaks. The
-    /// revisions must ascend. Revisions that do not exist are skipped. Neighbours are read in one scan.
-    pub(crate) fn visit_each(
+    /// Reads the row of `rev`, the rows of `later` that directly follow it, and those that `around` allows. `later` must ascend.
+    /// Returns `None` if `rev` has no row.
+    ///
+    /// In a damaged file it reads only `rev`. So a read that has failed for a neighbour succeeds when it is retried.
+    pub(crate) fn block(
         &self,
-        wanted: &[Revision],
-        mut found: impl FnMut(usize, &[u8]) -> ControlFlow<()>,
-    ) -> Result<(), Error> {
-        let mut reader = self.reader(Table::Key);
-        self.visit_each_stored(wanted, |at, stored| {
-            let key = wanted[at].table_key(false);
-            Ok(found(at, reader.record(key.as_bytes(), stored)?))
-        })
-    }
-
-    /// Calls a function with the position in `wanted` and the record length of each revision that exists. The revisions
-    /// must ascend. Reads no large value.
-    pub(crate) fn visit_each_len(
-        &self,
-        wanted: &[Revision],
-        mut found: impl FnMut(usize, usize),
-    ) -> Result<(), Error> {
-        let reader = self.reader(Table::Key);
-        self.visit_each_stored(wanted, |at, stored| {
-            found(at, reader.head(stored)?.1);
-            Ok(ControlFlow::Continue(()))
-        })
-    }
-
-    /// Calls a function with the position in `wanted` and the stored row of each revision that exists, until the function
-    /// breaks. A stored row may lack its large value. The revisions must ascend.
-    fn visit_each_stored(
-        &self,
-        wanted: &[Revision],
-        mut found: impl FnMut(usize, &[u8]) -> Visited,
-    ) -> Result<(), Error> {
-        let are_near = |a: &Revision, b: &Revision| b.main - a.main <= NEAR_REVISIONS;
-        let mut start = 0;
-        for run in wanted.chunk_by(are_near) {
-            self.check_rows(run)?;
-            let mut next = 0;
-            let flow = self.visit_run(run, |at, stored| {
-                let flow = found(start + at, stored)?;
-                next = at + 1;
-                Ok(flow)
-            });
-            let storage = &self.file.storage;
-            let flow = flow.map_err(|e| storage.convert_row_error(e, run.get(next).copied()))?;
-            if flow.is_break() {
-                break;
-            }
-            start += run.len();
+        rev: Revision,
+        later: &[Revision],
+        around: ReadAround,
+    ) -> Result<Option<Block>, Error> {
+        if self.file.pages().damage().is_found() {
+            return Ok(self
+                .revision(rev)?
+                .map(|record| Block::new(vec![(rev, record.len())], record)));
         }
-        Ok(())
+        let read = || {
+            let rows = self.block_rows(rev, later, around)?;
+            (!rows.is_empty())
+                .then(|| self.reader(Table::Key).into_block(&rows))
+                .transpose()
+        };
+        read().map_err(|error| self.file.storage.convert_read_error(error))
     }
 
-    /// Calls a function with the position in `run` and the stored row of each revision that exists. Returns a break if the
-    /// function does. Looks a single revision up, and reads several in one scan.
-    fn visit_run(
+    /// Returns the rows for [`block`](Self::block), in order.
+    fn block_rows(
         &self,
-        run: &[Revision],
-        mut found: impl FnMut(usize, &[u8]) -> Visited,
-    ) -> Visited {
-        if let [single] = run {
-            let row = self.stored_revision(*single)?;
-            return row.map_or(Ok(ControlFlow::Continue(())), |row| found(0, row.value()));
-        }
-        let first = run[0].table_key(false);
-        let mut missing = run.iter().enumerate().peekable();
-        for row in self.tables[Table::Key.slot()].range::<&[u8]>(first.as_bytes()..)? {
-            let (key, stored) = row?;
-            let (rev, _) = parse_revision(key.value())?;
-            // Wanted revisions before this row do not exist.
-            while missing.next_if(|(_, wanted)| **wanted < rev).is_some() {}
-            if let Some((at, _)) = missing.next_if(|(_, wanted)| **wanted == rev)
-                && found(at, stored.value())?.is_break()
+        rev: Revision,
+        later: &[Revision],
+        around: ReadAround,
+    ) -> Result<Vec<StoredRow<'_>>, redb::Error> {
+        let cost = |row: &StoredRow<'_>| row.record_len + ROW_OVERHEAD_BYTES;
+        let key = rev.table_key(false);
+        let mut following =
+            self.stored_rows((Bound::Included(key.as_bytes()), Bound::Unbounded))?;
+        let Some(wanted) = following
+            .next()
+            .transpose()?
+            .filter(|row| row.revision == rev)
+        else {
+            return Ok(Vec::new());
+        };
+        let (mut rows, mut bytes) = (Vec::new(), cost(&wanted));
+        if bytes < around.bytes {
+            for row in self
+                .stored_rows((Bound::Unbounded, Bound::Excluded(key.as_bytes())))?
+                .rev()
             {
-                return Ok(ControlFlow::Break(()));
+                let row = row?;
+                bytes += cost(&row);
+                if row.revision <= around.after || bytes > around.bytes {
+                    break;
+                }
+                rows.push(row);
             }
-            if missing.peek().is_none() {
+            rows.reverse();
+        }
+        bytes = cost(&wanted);
+        rows.push(wanted);
+        for row in following {
+            let row = row?;
+            bytes += cost(&row);
+            let is_wanted = || bytes <= RUN_BYTES_MAX && later.binary_search(&row.revision).is_ok();
+            if row.revision >= around.before || bytes > around.bytes && !is_wanted() {
                 break;
             }
+            rows.push(row);
         }
-        Ok(ControlFlow::Continue(()))
+        Ok(rows)
+    }
+
+    /// Returns the rows of table `key` within bounds.
+    fn stored_rows(
+        &self,
+        bounds: (Bound<&[u8]>, Bound<&[u8]>),
+    ) -> Result<
+        impl DoubleEndedIterator<Item = Result<StoredRow<'_>, redb::Error>> + use<'_>,
+        redb::Error,
+    > {
+        let reader = self.reader(Table::Key);
+        Ok(self.tables[Table::Key.slot()]
+            .range::<&[u8]>(bounds)?
+            .map(move |row| {
+                let (key, stored) = row?;
+                Ok(StoredRow {
+                    revision: parse_revision(key.value())?.0,
+                    record_len: reader.head(stored.value())?.1,
+                    stored,
+                })
+            }))
     }
 
     /// Returns the row of a revision as it is stored, whether it is a put or a tombstone.

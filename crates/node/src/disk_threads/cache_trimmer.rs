@@ -26,12 +26,13 @@ impl CacheTrimmer {
         }
     }
 
-    /// Frees the events from before the last round, and half of the cached values if few were read from the file since.
-    pub fn trim(&mut self, stores: &CurrentStores) {
+    /// Frees the events from before the last round, and the cached values that are unused. `free_bytes` is the memory that the
+    /// process may still take.
+    pub fn trim(&mut self, stores: &CurrentStores, free_bytes: u64) {
         let reader = stores.reader();
         let events = reader.event_log();
         events.forget_before(self.revision, self.event_bytes_min);
-        stores.backend().shrink_unused_cache();
+        stores.backend().trim_cache(free_bytes);
         self.revision = reader.current_revision();
     }
 }

@@ -162,7 +162,7 @@ fn start_raft_loop<R: ReplySink + Send + 'static>(
 ) -> Result<JoinHandle<ExitReason>, StartError> {
     node.transport
         .limit_queued_bytes(options.budgets.peer_messages);
-    let disk_options = disk_thread_options(options.config, &node.insight);
+    let disk_options = disk_thread_options(options.config, options.budgets, &node.insight);
     let disk_threads = DiskThreads::start(
         parts.wal,
         parts.snapshotter,
@@ -252,8 +252,13 @@ fn handles_of(member: &Member, queue: &Queue) -> Handles {
     }
 }
 
-fn disk_thread_options(config: &Config, insight: &Arc<Insight>) -> DiskThreadOptions {
+fn disk_thread_options(
+    config: &Config,
+    budgets: quorate_config::MemoryBudgets,
+    insight: &Arc<Insight>,
+) -> DiskThreadOptions {
     DiskThreadOptions {
+        budgets,
         insight: insight.clone(),
         compares_hashes: config.feature_gates.is_enabled(Gate::CompactHashCheck),
         // With the default, a compaction pauses only while it makes writes slower.

@@ -242,15 +242,13 @@ impl ReadTxn {
         mut visitor: impl FnMut(Revision, bool, &[u8]) -> ControlFlow<()>,
     ) {
         for visible in &self.memtables {
-            // The rows are cloned, which is cheap, so that the function runs without the memtable's lock.
-            let rows: Vec<RevisionRow> = {
-                let data = visible.memtable.read();
-                pending_rows(&data, visible.row_count, from, to)
-                    .cloned()
-                    .collect()
-            };
-            for row in rows {
-                if visitor(row.rev, row.tombstone, &row.record).is_break() {
+            let first = visible.memtable.read().lower_bound(from);
+            for at in first..visible.row_count {
+                // The row is cloned, which is cheap, so that the function runs without the memtable's lock.
+                let row = visible.memtable.read().row(at).cloned();
+                if row.is_none_or(|row| {
+                    row.rev >= to || visitor(row.rev, row.tombstone, &row.record).is_break()
+                }) {
                     return;
                 }
             }

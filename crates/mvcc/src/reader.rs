@@ -387,13 +387,21 @@ impl History for Reader {
         }
     }
 
+    fn as_reader(&self) -> Option<&Reader> {
+        Some(self)
+    }
+
     fn is_damaged_value(&self, error: &Error) -> bool {
         matches!(error, Error::Backend(error) if self.shared.backend.gets_around(error))
     }
 }
 
 /// Converts a stored row to its event.
-fn event_of(revision: Revision, tombstone: bool, bytes: Bytes) -> Result<EventRecord, Error> {
+pub(crate) fn event_of(
+    revision: Revision,
+    tombstone: bool,
+    bytes: Bytes,
+) -> Result<EventRecord, Error> {
     let record = Record::parse_stored(&bytes, revision)?;
     let (kind, create_revision) = if tombstone {
         (EventKind::Delete, 0)

@@ -183,11 +183,19 @@ impl Versions {
 
     /// Returns all revisions in ascending order, each with the size of its record, or `None` for a tombstone.
     pub(crate) fn revisions(&self) -> impl DoubleEndedIterator<Item = (Revision, Option<u32>)> {
+        self.revisions_from(Revision::MIN)
+    }
+
+    /// Returns those of [`revisions`](Self::revisions) that are not before `first`.
+    pub(crate) fn revisions_from(
+        &self,
+        first: Revision,
+    ) -> impl DoubleEndedIterator<Item = (Revision, Option<u32>)> {
         let count = match self {
             Versions::One { .. } => 1,
             Versions::Many(history) => history.entries.len(),
         };
-        (0..count).map(|position| match self {
+        (self.before(first).1..count).map(|position| match self {
             Versions::One { bytes, .. } => (self.newest(), Some(*bytes)),
             Versions::Many(history) => {
                 let entry = history.entries[position];

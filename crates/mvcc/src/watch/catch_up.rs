@@ -35,16 +35,17 @@ pub(super) struct CatchUpCursors {
 }
 
 impl<H: History> WatchHub<H> {
-    /// Sends the next events to unsynced watchers: one event range from the log, and one from the backend.
+    /// Sends the next events to unsynced watchers: some through the key index, one event range from the log, and one from the backend.
     pub(super) fn step_catch_up(&mut self) -> Result<(), Error> {
         self.forget_large_revisions();
-        if self.unsynced.is_empty() {
-            if self.slow_count == 0 {
-                self.event_ranges.clear();
-            }
+        if self.slow_count == 0 {
+            self.event_ranges.clear();
+            self.narrow.forget_lists();
             return Ok(());
         }
         let log_first = self.source.event_log().first_revision();
+        self.log_first = log_first;
+        self.step_narrow_catch_up()?;
         self.cancel_compacted(log_first);
         let start = self.catch_up_cursors.in_log.max(log_first);
         if let Some(from) = self
@@ -142,16 +143,21 @@ impl<H: History> WatchHub<H> {
         {
             return self.catch_up_in_memory(from, revision);
         }
-        let is_done = self.send_event_range(from, &event_range)?;
+        let watchers = self.unsynced.range((from, 0)..(event_range.to, 0));
+        let watchers = Vec::from_iter(watchers.take(self.options.watchers_per_step).copied());
+        let is_done = self.send_event_range(&watchers, &event_range)?;
         Ok(if is_done { event_range.to + 1 } else { from })
     }
 
-    /// Sends an event range to the unsynced watchers whose next revision is in it, from `from` on, until the step's limit is
-    /// reached. Returns true if all of them were handled.
-    fn send_event_range(&mut self, from: i64, event_range: &EventRange) -> Result<bool, Error> {
-        let chosen = self.unsynced.range((from, 0)..(event_range.to, 0));
+    /// Sends an event range to unsynced watchers, each given after its next revision, until the step's limit is reached. Returns
+    /// true if that limit was not reached.
+    pub(super) fn send_event_range(
+        &mut self,
+        watchers: &[(i64, u32)],
+        event_range: &EventRange,
+    ) -> Result<bool, Error> {
         let mut by_need: BTreeMap<_, Vec<u32>> = BTreeMap::new();
-        for &(next, watcher) in chosen.take(self.options.watchers_per_step) {
+        for &(next, watcher) in watchers {
             let Watcher { group, filter, .. } = self.watchers[watcher];
             by_need
                 .entry((next, group, filter))
@@ -195,8 +201,7 @@ impl<H: History> WatchHub<H> {
                 }
             }
         }
-        let count: usize = chosen.iter().map(|(_, alike)| alike.len()).sum();
-        Ok(count < self.options.watchers_per_step)
+        Ok(watchers.len() < self.options.watchers_per_step)
     }
 
     fn need_of(&self, watcher: u32, next: i64) -> Need<'_> {

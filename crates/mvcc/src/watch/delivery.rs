@@ -59,6 +59,7 @@ impl<H: History> WatchHub<H> {
         self.log_hold = (is_behind || self.slow_count > 0).then(|| log.hold());
         Ok(is_behind
             || !self.unsynced.is_empty()
+            || !self.narrow.unsynced.is_empty()
             || !self.progress_rounds.is_empty()
             || !self.closing_streams.is_empty())
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::event_log::approximate_bytes;
-use crate::{Error, EventKind, EventLog, EventRecord, Revision, RevisionEvents};
+use crate::{Error, EventKind, EventLog, EventRecord, Reader, Revision, RevisionEvents};
 
 /// Source of events for a hub: the store, or a simple model of it in tests.
 pub trait History {
@@ -64,6 +64,12 @@ pub trait History {
     /// # Errors
     /// The backend fails or a record is damaged.
     fn value_before(&self, key: &[u8], revision: i64) -> Result<Option<Bytes>, Error>;
+
+    /// Returns the store, if this is one. Its key index lets watchers of few keys skip the events of all others.
+    #[doc(hidden)]
+    fn as_reader(&self) -> Option<&Reader> {
+        None
+    }
 
     /// Returns true if an error of a read means that only some values are damaged, and that all others can still be read.
     #[doc(hidden)]

@@ -11,6 +11,7 @@ use super::history::{EventRangeCache, History};
 use super::large_delivery::LargeDelivery;
 use super::large_revision::LargeRevisions;
 use super::message::{StreamId, WatchCreate, WatchResponse};
+use super::narrow_catch_up::NarrowWatchers;
 use super::options::WatchOptions;
 use super::progress::ProgressRound;
 use super::slab::Slab;
@@ -80,6 +81,10 @@ pub struct WatchHub<H = Reader> {
     ///
     /// **Invariant:** that revision is at most `synced_revision`, or the next one during a large delivery.
     pub(super) unsynced: BTreeSet<(i64, u32)>,
+    /// Such watchers that are not in `unsynced`, because they use the key index.
+    pub(super) narrow: NarrowWatchers,
+    /// Oldest revision of the event log, as of the last step with slow watchers.
+    pub(super) log_first: i64,
     /// Number of unsynced and victim watchers.
     pub(super) slow_count: usize,
     /// Hold on the event log, while a watcher lacks published events.
@@ -137,6 +142,8 @@ impl<H: History> WatchHub<H> {
             groups: WatcherGroups::new(options.seed),
             future_watchers: BTreeSet::new(),
             unsynced: BTreeSet::new(),
+            narrow: NarrowWatchers::default(),
+            log_first: 0,
             slow_count: 0,
             log_hold: None,
             catch_up_cursors: CatchUpCursors::default(),
@@ -239,6 +246,7 @@ impl<H: History> WatchHub<H> {
             fragment: request.fragment,
             notify: request.progress_notify,
             quiet: true,
+            needs_scan: false,
             // `enter_state` below sets the real state.
             state: State::Compacted,
         });
@@ -347,6 +355,7 @@ impl<H: History> WatchHub<H> {
     /// Replaces the store after a snapshot was installed. Watchers keep their cursors. They get newer events of the new store as
     /// history, and no event is sent again.
     pub fn replace_source(&mut self, source: H) {
+        self.narrow.forget_lists();
         self.source = source;
         self.event_ranges.clear();
         self.large_revisions = LargeRevisions::default();

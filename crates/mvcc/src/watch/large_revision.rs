@@ -206,7 +206,7 @@ fn start_of(main: i64) -> Revision {
 }
 
 /// Groups ordered events by their main revision.
-fn into_revisions(events: Vec<EventRecord>) -> Vec<Arc<RevisionEvents>> {
+pub(super) fn into_revisions(events: Vec<EventRecord>) -> Vec<Arc<RevisionEvents>> {
     let mut revisions: Vec<RevisionEvents> = Vec::new();
     for event in events {
         let main = event.revision.main;

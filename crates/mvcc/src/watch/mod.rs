@@ -10,7 +10,7 @@
 //! group, however many watchers there are. A watcher that needs older events is **unsynced** and has its own cursor. A watcher
 //! whose stream is full is **a victim** until the stream drains, and then unsynced. Unsynced watchers read the log, or the
 //! backend for older events, in limited event ranges until they reach `synced_revision`. Watchers whose cursors are in the same
-//! event range share it.
+//! event range share it. A **narrow** watcher, which has few keys, reads only the events that the key index lists for them.
 //!
 //! Many events under many ranges are sorted by key, so that a range finds its events by a binary search, and are delivered in
 //! several steps.
@@ -37,9 +37,11 @@ mod lag;
 mod large_delivery;
 mod large_revision;
 mod message;
+mod narrow_catch_up;
 mod options;
 mod packed_range;
 mod progress;
+mod range_changes;
 mod range_index;
 mod slab;
 mod span_search;

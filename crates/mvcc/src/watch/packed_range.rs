@@ -54,6 +54,11 @@ impl PackedRange {
         }
     }
 
+    pub(super) fn unpack(&self) -> KeyRange {
+        let (start, end) = self.to_wire();
+        KeyRange::from_wire(&start.to_vec().into(), &end.to_vec().into())
+    }
+
     /// Returns the key if the range is a single key.
     pub(super) fn as_single(&self) -> Option<&[u8]> {
         let (start, end) = self.to_wire();

@@ -19,6 +19,8 @@ pub(super) struct Watcher {
     pub(super) notify: bool,
     /// True if no events were sent since the last periodic progress notification.
     pub(super) quiet: bool,
+    /// True if the key index cannot serve its current catch-up.
+    pub(super) needs_scan: bool,
     pub(super) state: State,
 }
 

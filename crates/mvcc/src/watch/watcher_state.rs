@@ -7,6 +7,7 @@ use super::watcher::State;
 impl<H: History> WatchHub<H> {
     /// Moves the cursor of the synced watchers without sending events. Watchers that need the skipped events become unsynced.
     pub(super) fn move_synced_revision(&mut self, revision: i64) {
+        self.log_first = self.source.event_log().first_revision();
         self.abandon_large_delivery();
         if revision == self.synced_revision {
             return;
@@ -51,6 +52,7 @@ impl<H: History> WatchHub<H> {
             }
             State::Unsynced { next } => {
                 self.unsynced.remove(&(next, at));
+                self.narrow.unsynced.remove(&(group, next, at));
                 self.slow_count -= 1;
                 self.streams.at_mut(stream).slow_count -= 1;
                 next
@@ -75,11 +77,18 @@ impl<H: History> WatchHub<H> {
             self.future_watchers.insert((next, at));
             State::Future { next }
         } else if next == self.synced_revision + 1 && self.large_delivery.is_none() {
+            self.watchers[at].needs_scan = false;
             State::Synced {
                 position: self.groups.add_member(&self.watchers, at),
             }
         } else {
-            self.unsynced.insert((next, at));
+            if self.may_use_index(at, next) {
+                self.narrow
+                    .unsynced
+                    .insert((self.watchers[at].group, next, at));
+            } else {
+                self.unsynced.insert((next, at));
+            }
             self.slow_count += 1;
             self.streams.at_mut(self.watchers[at].stream).slow_count += 1;
             State::Unsynced { next }

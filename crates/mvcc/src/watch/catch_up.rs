@@ -26,8 +26,8 @@ use crate::Error;
 use crate::event_log::LogRead;
 
 /// Revisions at which the next catch-up steps begin, for events from the log and from the backend. Each step continues after the
-/// last one and finally starts again from the oldest watcher. So watchers that are far apart take turns, and watchers that are
-/// close together share an event range.
+/// last one and finally starts again from the oldest watcher. In the log, watchers that are far apart take turns. The backend
+/// has one scan, which takes along the watchers that it passes. Those that arrive behind it share the next one.
 #[derive(Debug, Default)]
 pub(super) struct CatchUpCursors {
     in_log: i64,
@@ -146,7 +146,12 @@ impl<H: History> WatchHub<H> {
         let watchers = self.unsynced.range((from, 0)..(event_range.to, 0));
         let watchers = Vec::from_iter(watchers.take(self.options.watchers_per_step).copied());
         let is_done = self.send_event_range(&watchers, &event_range)?;
-        Ok(if is_done { event_range.to + 1 } else { from })
+        let takes_turns = from >= self.log_first;
+        Ok(if is_done {
+            event_range.to + i64::from(takes_turns)
+        } else {
+            from
+        })
     }
 
     /// Sends an event range to unsynced watchers, each given after its next revision, until the step's limit is reached. Returns

@@ -53,6 +53,19 @@ impl ApplyTxn {
         self.term
     }
 
+    /// Lets the batch end at an earlier entry than the one that it was begun with.
+    ///
+    /// # Panics
+    /// That entry is later, or is before the batch.
+    #[doc(hidden)]
+    pub fn end_at(&mut self, index: u64, term: u64) {
+        assert!(
+            (self.shared.applied().index..=self.index).contains(&index),
+            "entry {index} is not in the batch"
+        );
+        (self.index, self.term) = (index, term);
+    }
+
     /// Sets the value of a key.
     ///
     /// # Panics

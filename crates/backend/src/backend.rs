@@ -139,7 +139,7 @@ impl Backend {
     /// Returns the log position up to which entries are applied, including those that are not flushed yet.
     #[must_use]
     pub fn applied(&self) -> Applied {
-        self.shared.view.read().applied
+        self.shared.applied()
     }
 
     /// Returns the log position up to which applied entries are durable in the file. The log may be truncated up to this index,
@@ -307,6 +307,10 @@ impl View {
 }
 
 impl Shared {
+    pub(crate) fn applied(&self) -> Applied {
+        self.view.read().applied
+    }
+
     pub(crate) fn last_revision(&self) -> Option<Revision> {
         self.view.read().last_revision
     }

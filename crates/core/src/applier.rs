@@ -18,10 +18,13 @@ use crate::{
 mod auth;
 mod batch;
 mod error;
+mod long_write;
 mod request;
 
 pub(crate) use batch::{AppliedChange, ApplyBatch, EntryOutcome, LocalContext, StorageVersion};
 pub use error::ApplyError;
+pub(crate) use long_write::LongWrite;
+pub use long_write::{LongWriteJob, LongWriteResult};
 pub(crate) use request::Effects;
 
 /// Number of unflushed bytes from which an [`Applier`] flushes.
@@ -201,6 +204,7 @@ impl Applier {
             lease_checkpoint: self.lease_checkpoint,
             quota: &self.quota,
             response_limit: None,
+            long_write_keys: None,
         };
         for committed in entries {
             let entry = committed.to_raft();

@@ -212,6 +212,8 @@ pub use applied_times::{
 };
 #[doc(hidden)]
 pub use applier::{Applier, ApplyError, ApplySettings, CommittedEntry};
+#[doc(hidden)]
+pub use applier::{LongWriteJob, LongWriteResult};
 pub use auto_compaction::AutoCompaction;
 pub use cluster::{ChangeError, Cluster, Member as ClusterMember, RestoreError};
 #[doc(hidden)]

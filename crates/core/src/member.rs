@@ -18,6 +18,7 @@ use self::introductions::Introductions;
 use self::leader_priority::LeaderPriorities;
 use self::leadership::Leadership;
 use self::log_snapshots::LogSnapshots;
+use self::long_writes::LongWrites;
 use self::outgoing_snapshots::OutgoingSnapshots;
 use self::own_revisions::OwnRevisions;
 use self::pause_detection::PauseDetector;
@@ -69,6 +70,7 @@ mod leadership;
 mod lease_lists;
 mod leases;
 mod log_snapshots;
+mod long_writes;
 mod member_changes;
 mod message_series;
 mod metrics;
@@ -149,9 +151,10 @@ pub struct Member {
     pending_syncs: PendingSyncs,
     received_snapshot: ReceivedSnapshot,
     outgoing_snapshots: OutgoingSnapshots,
-    /// Committed entries that wait for the installation of a received snapshot, or until the commit of a removal is
+    /// Committed entries that wait for a long write or the installation of a received snapshot, or until the commit of a removal is
     /// durable.
     backlog: Vec<Entry>,
+    long_writes: LongWrites,
     applied: AppliedPoint,
     digests: RecentDigests,
     feeds: Subscriptions,
@@ -274,6 +277,7 @@ impl Member {
             received_snapshot: ReceivedSnapshot::default(),
             outgoing_snapshots: OutgoingSnapshots::default(),
             backlog: Vec::new(),
+            long_writes: LongWrites::default(),
             applied,
             digests: RecentDigests::new(applied.index, applied.digest),
             feeds: Subscriptions::default(),
@@ -447,8 +451,11 @@ impl Member {
             log.committed,
         );
         // Learners may already have applied entries that this member may not apply yet.
-        let reads_at_once =
-            self.is_caught_up_leader() && self.is_sole_voter() && !self.is_apply_blocked();
+        let may_lag =
+            self.is_waiting_for_disk() || self.long_writes.is_running() && !self.is_single_member();
+        let reads_at_once = self.is_caught_up_leader() && self.is_sole_voter() && !may_lag;
+        self.shared_status
+            .set_long_write(self.long_writes.is_running());
         self.shared_status.set_linearizable_reads(reads_at_once);
         let held_bytes = self.node.store().entry_bytes();
         let is_long = held_bytes > self.config.bounds.held_bytes / 2;

@@ -35,6 +35,7 @@ pub struct MemberStatus {
     stopping: AtomicBool,
     compacting: AtomicBool,
     long_log: AtomicBool,
+    long_write: AtomicBool,
     /// Commit index that a leader has told last. This member may lack its entries.
     leader_committed: AtomicU64,
     disk_room: AtomicU64,
@@ -90,6 +91,7 @@ impl MemberStatus {
             stopping: AtomicBool::new(false),
             compacting: AtomicBool::new(false),
             long_log: AtomicBool::new(false),
+            long_write: AtomicBool::new(false),
             leader_committed: AtomicU64::new(0),
             disk_room: AtomicU64::new(u64::MAX),
             lagging: AtomicBool::new(false),
@@ -258,6 +260,12 @@ impl MemberStatus {
         self.long_log.load(Ordering::Relaxed)
     }
 
+    /// Returns true while committed entries wait for a request that reads or deletes many keys.
+    #[doc(hidden)]
+    pub fn has_long_write(&self) -> bool {
+        self.long_write.load(Ordering::Relaxed)
+    }
+
     /// Returns the active alarms, ordered by member and type.
     pub fn alarms(&self) -> Arc<Vec<pb::AlarmMember>> {
         self.details.read().alarms.clone()
@@ -394,6 +402,10 @@ impl MemberStatus {
     /// Records whether the log in memory has at least half of its maximum size.
     pub(crate) fn set_long_log(&self, is_long: bool) {
         self.long_log.store(is_long, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_long_write(&self, is_running: bool) {
+        self.long_write.store(is_running, Ordering::Relaxed);
     }
 
     pub(crate) fn set_alarms(&self, alarms: Vec<pb::AlarmMember>) {

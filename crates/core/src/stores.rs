@@ -17,7 +17,7 @@ const RESPONSE_BYTES_MAX: usize = 128 << 20;
 /// Returns how much the member may read and hold in memory for the response to a replicated request. Two values of the
 /// maximum size always fit.
 ///
-/// The member reads this data while it applies entries, when it can do nothing else. A caller can check before it
+/// The member reads this data while it applies entries, so later writes wait for it. A caller can check before it
 /// proposes whether the response will fit: [`Reader::response_bytes`](quorate_mvcc::Reader::response_bytes).
 ///
 /// Differs from etcd, which builds responses of any size, and then rejects those of 2 GiB or more.
@@ -48,6 +48,12 @@ impl Stores {
     /// Returns the number of all keys, and of those with a lease.
     pub(crate) fn key_counts(&self) -> (usize, usize) {
         (self.kv.reader().keys_total(), self.lessor.key_count())
+    }
+
+    /// Rejects a request that an alarm or the permissions forbid.
+    pub(crate) fn check(&self, identity: &Identity, request: &Request) -> Result<(), Error> {
+        self.check_alarms(request)?;
+        self.check_auth(identity, request)
     }
 
     /// Rejects a request that an active CORRUPT or NOSPACE alarm forbids.

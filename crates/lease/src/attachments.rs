@@ -153,6 +153,11 @@ impl Attachments {
         }
     }
 
+    /// Returns the number of keys of a lease.
+    pub(crate) fn len_of(&self, lease: u32) -> usize {
+        self.list(lease).len as usize
+    }
+
     /// Returns the keys of a lease in byte order.
     pub(crate) fn keys(&self, lease: u32) -> Vec<Bytes> {
         let mut keys = self.keys_in_attach_order(lease);

@@ -229,6 +229,13 @@ impl Lessor {
             .map(|slot| self.attachments.keys_in_attach_order(slot))
     }
 
+    /// Returns the number of keys attached to a lease.
+    #[doc(hidden)]
+    pub fn key_count_of(&self, id: LeaseId) -> usize {
+        self.slot(id)
+            .map_or(0, |slot| self.attachments.len_of(slot))
+    }
+
     /// Returns true if the lease exists.
     pub fn exists(&self, id: LeaseId) -> bool {
         self.slot(id).is_some()

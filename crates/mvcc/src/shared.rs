@@ -1,7 +1,7 @@
 //! State common to the writer and the readers, and the retry of a read that a compaction overtakes.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64};
 
 use parking_lot::RwLock;
 use quorate_backend::Backend;
@@ -10,7 +10,7 @@ use crate::hash::StoredHashes;
 use crate::index::KeyIndex;
 use crate::view::{ReadError, RecordSource, View};
 use crate::visible_revisions::{RevisionPin, VisibleRevisions};
-use crate::{Error, EventLog, Options, Store};
+use crate::{Error, EventLog, Options};
 
 /// State that the writer and all readers share.
 pub(crate) struct Shared {
@@ -31,12 +31,6 @@ impl fmt::Debug for Shared {
         f.debug_struct("Shared")
             .field("revisions", &self.revisions)
             .finish_non_exhaustive()
-    }
-}
-
-impl Drop for Store {
-    fn drop(&mut self) {
-        self.shared().is_closed.store(true, Ordering::Relaxed);
     }
 }
 
@@ -97,6 +91,7 @@ mod tests {
     use quorate_proto::etcdserverpb::{PutRequest, RangeRequest};
 
     use super::*;
+    use crate::Store;
     use crate::range::{CountMode, RangeResult, read_range};
     use crate::{CompactionJob, CompactionProgress};
 
@@ -125,7 +120,12 @@ mod tests {
             change: impl FnOnce(&mut Store, &mut quorate_backend::ApplyTxn) -> R,
         ) -> R {
             self.index += 1;
-            let mut txn = self.store.shared().backend.begin_apply(self.index, 1);
+            let mut txn = self
+                .store
+                .reader()
+                .shared
+                .backend
+                .begin_apply(self.index, 1);
             let result = change(&mut self.store, &mut txn);
             txn.commit(0);
             self.store.publish();
@@ -155,7 +155,7 @@ mod tests {
             let job = self
                 .apply(|store, txn| store.compact(txn, current))
                 .unwrap();
-            if let Some(flush) = self.store.shared().backend.freeze() {
+            if let Some(flush) = self.store.reader().shared.backend.freeze() {
                 flush.run().unwrap();
             }
             job
@@ -188,7 +188,7 @@ mod tests {
     #[test]
     fn current_read_overtaken_by_compaction_is_retried_with_pin() {
         let busy = RefCell::new(BusyStore::new());
-        let shared = Arc::clone(busy.borrow().store.shared());
+        let shared = busy.borrow().store.reader().shared;
         let attempts = Cell::new(0);
         let result = shared.read(|view, current, compact| {
             if attempts.replace(attempts.get() + 1) == 0 {
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn past_read_overtaken_by_compaction_returns_compacted_error() {
         let busy = RefCell::new(BusyStore::new());
-        let shared = Arc::clone(busy.borrow().store.shared());
+        let shared = busy.borrow().store.reader().shared;
         let first = Cell::new(true);
         let result = shared.read(|view, current, compact| {
             if first.replace(false) {
@@ -218,7 +218,7 @@ mod tests {
     #[test]
     fn read_is_retried_if_compaction_removed_its_record() {
         let busy = RefCell::new(BusyStore::new());
-        let shared = Arc::clone(busy.borrow().store.shared());
+        let shared = busy.borrow().store.reader().shared;
         let attempts = Cell::new(0);
         let revision = shared.read(|view, current, _| {
             let version = view.get(b"a", current)?.unwrap();
@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn pinned_read_blocks_compaction_and_finds_all_revisions() {
         let busy = RefCell::new(BusyStore::new());
-        let shared = Arc::clone(busy.borrow().store.shared());
+        let shared = busy.borrow().store.reader().shared;
         let job = RefCell::new(None);
         let result = shared.read_pinned(|view, pin| {
             busy.borrow_mut().write(4);

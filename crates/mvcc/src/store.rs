@@ -30,6 +30,8 @@ use crate::write_results::{DeleteResult, LeaseChanges, PutResult};
 use crate::write_set::WriteSet;
 use crate::{Error, EventKind, EventLog, EventRecord, KeyRange, Options, RevisionEvents};
 
+mod fork;
+
 /// The only writer of the store. It runs on the thread that applies the log.
 ///
 /// All writes of a batch go through one [`ApplyTxn`] and see each other. Readers and watchers see them together, after
@@ -47,6 +49,7 @@ pub struct Store {
     /// Compaction that was not finished before the restart.
     pending: Option<Compaction>,
     poisoned: bool,
+    is_fork: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -100,6 +103,7 @@ impl Store {
             unpublished: Vec::new(),
             pending,
             poisoned: false,
+            is_fork: false,
         };
         Ok((store, restored.leases))
     }
@@ -336,10 +340,6 @@ impl Store {
                 .event_log
                 .append(std::mem::take(&mut self.unpublished));
         }
-    }
-
-    pub(crate) fn shared(&self) -> &Arc<Shared> {
-        &self.shared
     }
 
     fn check_poisoned(&self) -> Result<(), Error> {

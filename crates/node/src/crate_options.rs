@@ -5,6 +5,9 @@ use crate::bootstrap::{self, Opened, Start};
 use crate::config::{AuthToken, AutoCompaction, Config, Gate, MemoryBudgets};
 use crate::recovery;
 
+/// Number of keys that a request may read or delete, from which it is worth two switches between threads.
+pub(crate) const LONG_WRITE_KEYS: usize = 512;
+
 /// Unflushed bytes that start a flush at once.
 const FLUSH_BYTES: u64 = 8 << 20;
 /// Number of `--backend-batch-interval`s between flushes of little data, and the longest time between them in milliseconds. Such a

@@ -1,4 +1,4 @@
-//! Threads that access the disk: one for the log, one for the backend, one for slow background jobs, one for
+//! Threads that access the disk: one for the log, one for the backend, one for long writes, one for slow background jobs, one for
 //! automatic defragmentations, and one that watches the free space.
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate_backend::FlushJob;
 use quorate_background::Throttle;
-use quorate_core::{Handles, SnapshotToSave};
+use quorate_core::{Handles, LongWriteJob, SnapshotToSave};
 use quorate_disk::RealDisk;
 use quorate_mvcc::{CompactionJob, CompactionProgress};
 use quorate_snap::{Snapshot, SnapshotId, Snapshotter};
@@ -58,6 +58,7 @@ pub(crate) struct DiskThreads {
     pub(crate) wal: WalHandle,
     pub(crate) backend: SyncSender<BackendCommand>,
     pub(crate) background_jobs: SyncSender<BackgroundJob>,
+    pub(crate) long_writes: SyncSender<LongWriteJob>,
     /// Dropping it stops the thread that watches the free space.
     free_space_guard: SyncSender<()>,
     threads: Workers,
@@ -144,6 +145,7 @@ impl DiskThreads {
             run_background_jobs(snapshotter, &jobs, &events, &wal_sender, keep)
         })?;
         Ok(Self {
+            long_writes: start_long_writes(&threads, queue.clone(), options.insight.clone())?,
             wal: wal_handle,
             backend,
             background_jobs,
@@ -159,9 +161,28 @@ impl DiskThreads {
         let _ = self.background_jobs.send(BackgroundJob::Stop);
         let _ = self.backend.send(BackendCommand::Stop);
         self.wal.send(WalCommand::Stop);
-        drop(self.free_space_guard);
+        drop((self.free_space_guard, self.long_writes));
         self.threads.join();
     }
+}
+
+/// Starts the thread for long writes, which ends when the result is dropped.
+fn start_long_writes(
+    threads: &Workers,
+    queue: Queue,
+    insight: std::sync::Arc<quorate_insight::Insight>,
+) -> std::io::Result<SyncSender<LongWriteJob>> {
+    let (sender, jobs) = sync_channel::<LongWriteJob>(1);
+    threads.spawn("long-write", move || {
+        for job in jobs {
+            let started = Instant::now();
+            let result = job.run();
+            queue.count_busy(started.elapsed());
+            insight.stalls.end_apply(started, started.elapsed());
+            queue.push(Event::LongWrite(Box::new(result)));
+        }
+    })?;
+    Ok(sender)
 }
 
 /// Runs flushes and compactions until it is stopped, and reports their end to `queue`. Flushes come before steps of a

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `engine` | the raft loop: raft, proposals, applying entries |
 //! | `wal` | appends to the log and syncs it, batch after batch; the raft loop itself does a small append if nothing else waits |
+//! | `long-write` | requests that read or delete many keys, while the raft loop continues |
 //! | `backend` | flushes to the database, and steps of compactions |
 //! | `chores` | snapshot files, and preparing the next log segment |
 //! | `defragment` | copies the database when much of its space is free, or when it has an older format |

@@ -46,6 +46,8 @@ pub(crate) enum Event {
     Synced(Synced),
     /// The backend has finished a flush.
     Flushed,
+    /// The job of a long write has finished.
+    LongWrite(Box<quorate_core::LongWriteResult>),
     /// A compaction has finished.
     Compacted,
     /// A snapshot file is durable.

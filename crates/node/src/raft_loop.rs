@@ -36,8 +36,6 @@ const MAX_LATE_TICKS: u32 = 2;
 /// Delay of a tick that counts as a pause of the process or its machine.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// Longest time that a stopping member waits for another leader.
-const TRANSFER_TIMEOUT_MS: u64 = 2_000;
 /// Time that a removed member keeps running while it reaches others and none rejects it. A member that rejects it knows the
 /// removal for good. Until then the others may need its vote.
 ///
@@ -272,6 +270,7 @@ impl<O: ReplySink> RaftLoop<O> {
                 self.member.handle_synced(&synced);
             }
             Event::Flushed => self.member.handle_flushed(),
+            Event::LongWrite(result) => self.member.handle_long_write(*result),
             Event::Compacted => self.member.handle_compacted(),
             Event::SnapshotSaved { index, term } => self.member.handle_snapshot_saved(index, term),
             Event::PeerSnapshot(snapshot) => {
@@ -451,6 +450,9 @@ impl<O: ReplySink> RaftLoop<O> {
         self.deliver(actions.replies);
         if actions.published {
             self.reply_sink.published();
+        }
+        if let Some(job) = self.member.take_long_write() {
+            let _ = self.disk_threads.long_writes.send(job);
         }
         if let Some(job) = actions.flush {
             let _ = self.disk_threads.backend.send(BackendCommand::Flush(job));

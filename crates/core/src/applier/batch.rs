@@ -9,6 +9,7 @@ use quorate_proto::raftpb::{ConfChange, ConfChangeType};
 use raft::eraftpb::{ConfState, Entry, EntryType};
 
 use super::ApplyError;
+use super::long_write::{LongWrite, LongWriteResult, Written};
 use super::request::{ApplyContext, Effects};
 use crate::digest::{EntryEffect, fold_digest};
 use crate::internal_raft_request::{self, Content};
@@ -25,6 +26,8 @@ pub(crate) struct ApplyBatch {
     /// Index, term and digest after the last finished entry.
     applied: Applied,
     effects: Effects,
+    /// Result of the next entry, if that is a long write.
+    written: Option<Written>,
 }
 
 /// Values that differ between members which apply the same entry. None of them enters the digest.
@@ -36,6 +39,8 @@ pub(crate) struct LocalContext<'a> {
     pub(crate) quota: &'a Quota,
     /// Limit of the response; `None` if no client waits for it.
     pub(crate) response_limit: Option<ReadLimit>,
+    /// Number of keys from which a request is a long write; `None` if none is.
+    pub(crate) long_write_keys: Option<usize>,
 }
 
 /// Content of an executed entry, with its result.
@@ -46,6 +51,8 @@ pub(crate) enum EntryOutcome<'a> {
     NoOp,
     Request(DecodedRequest<'a>, Result<ApplyResult, Error>),
     ConfChange(Box<AppliedChange>),
+    /// A request that was not executed. The batch must end before it.
+    LongWrite(Box<LongWrite>),
 }
 
 /// The request of an entry.
@@ -80,6 +87,17 @@ impl ApplyBatch {
             txn: stores.backend.begin_apply(last.index, last.term),
             applied,
             effects: Effects::default(),
+            written: None,
+        }
+    }
+
+    /// Begins the batch of the one entry after `applied`, which is a long write with this result.
+    pub(crate) fn of_long_write(applied: Applied, result: LongWriteResult) -> Self {
+        Self {
+            txn: result.txn,
+            applied,
+            effects: Effects::default(),
+            written: Some(result.written),
         }
     }
 
@@ -178,6 +196,14 @@ impl ApplyBatch {
                 }
             }
         };
+        let written = self.written.take();
+        if let Some(keys_min) = local.long_write_keys.filter(|_| written.is_none())
+            && let Some(write) =
+                LongWrite::of(stores, &identity, &request, keys_min, local.response_limit)
+        {
+            self.txn.end_at(self.applied.index, self.applied.term);
+            return Ok(EntryOutcome::LongWrite(Box::new(write)));
+        }
         let is_checkpoint = matches!(*request, Request::LeaseCheckpoint(_));
         let ctx = ApplyContext {
             index,
@@ -187,7 +213,14 @@ impl ApplyBatch {
             response_limit: local.response_limit,
         };
         let (txn, effects) = (&mut self.txn, &mut self.effects);
-        let result = stores.apply(txn, ctx, &identity, &request, local.quota, effects);
+        let result = stores.apply(
+            txn,
+            ctx,
+            (&identity, &request),
+            written,
+            local.quota,
+            effects,
+        );
         Ok(EntryOutcome::Request(request, result))
     }
 
@@ -245,14 +278,14 @@ impl EntryOutcome<'_> {
     pub(crate) fn into_result(self) -> Option<Result<ApplyResult, Error>> {
         match self {
             Self::Request(_, result) => Some(result),
-            Self::Empty | Self::NoOp | Self::ConfChange(_) => None,
+            Self::Empty | Self::NoOp | Self::LongWrite(_) | Self::ConfChange(_) => None,
         }
     }
 
     /// Returns true if the entry was rejected for a reason that is the same on every member.
     fn is_rejected_everywhere(&self) -> bool {
         match self {
-            Self::Empty | Self::NoOp | Self::Request(_, Ok(_)) => false,
+            Self::Empty | Self::NoOp | Self::LongWrite(_) | Self::Request(_, Ok(_)) => false,
             Self::Request(request, Err(error)) => {
                 // Members may have different token settings, so a login may fail on only some.
                 let is_login = matches!(**request, Request::Authenticate(_));

@@ -6,6 +6,7 @@ use quorate_mvcc::{CompactionJob, LeaseChanges, ReadLimit, WriteResult};
 use quorate_proto::LeaseId;
 use quorate_proto::etcdserverpb::AlarmType;
 
+use super::long_write::{KeysWritten, Written};
 use crate::actions::LogEvent;
 use crate::quota::{self, Quota};
 use crate::{ApplyResult, Error, Request, StateCapture, Stores};
@@ -45,14 +46,15 @@ pub(crate) struct Effects {
 impl Stores {
     /// Applies one request. The checks have the same order as in etcd's chain of appliers: corrupt alarm, capped
     /// (NOSPACE alarm), auth, quota, backend. A request that only exceeds the quota is applied, and returns `NoSpace`.
+    /// `written` is the result of its job, if it is a long write.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/apply/uber_applier.go.
     pub(super) fn apply(
         &mut self,
         txn: &mut ApplyTxn,
         ctx: ApplyContext,
-        identity: &Identity,
-        request: &Request,
+        (identity, request): (&Identity, &Request),
+        written: Option<Written>,
         quota: &Quota,
         effects: &mut Effects,
     ) -> Result<ApplyResult, Error> {
@@ -74,14 +76,25 @@ impl Stores {
             }
             _ => {}
         }
-        self.check_alarms(request)?;
-        self.check_auth(identity, request)?;
+        if written.is_none() {
+            self.check(identity, request)?;
+        }
         let cost = quota::cost(request);
         let fits = cost == 0 || quota.check_room(cost);
         let may_free_space = matches!(request, Request::DeleteRange(_) | Request::Txn(_))
             && self.alarms.is_active(AlarmType::Nospace);
-        let before = may_free_space.then(|| self.key_counts());
-        let applied = self.apply_to_backend(txn, ctx, request, effects);
+        let before = may_free_space.then(|| {
+            written
+                .as_ref()
+                .map_or_else(|| self.key_counts(), |written| written.key_counts)
+        });
+        let applied = match written {
+            Some(written) => {
+                self.kv.join(written.kv);
+                self.finish_write(txn, written.result?, effects)
+            }
+            None => self.apply_to_backend(txn, ctx, request, effects),
+        };
         if let Some((keys_before, leased_before)) = before {
             let (keys, leased) = self.key_counts();
             let deleted_leased = leased_before.saturating_sub(leased);
@@ -115,14 +128,12 @@ impl Stores {
             }
             Request::DeleteRange(r) => {
                 let written = kv.delete_range_within(txn, r, ctx.response_limit)?;
-                update_lease_attachments(lessor, &written.result.changes);
-                ApplyResult::DeleteRange(into_response(written)?)
+                self.finish_write(txn, KeysWritten::Delete(written), effects)?
             }
             Request::Txn(r) => {
                 let written =
                     kv.txn_within(txn, r, |id| lessor.exists(LeaseId(id)), ctx.response_limit)?;
-                update_lease_attachments(lessor, &written.result.changes);
-                ApplyResult::Txn(into_response(written)?)
+                self.finish_write(txn, KeysWritten::Txn(written), effects)?
             }
             Request::Compaction(r) => {
                 let job = kv.compact(txn, r.revision)?;
@@ -138,7 +149,13 @@ impl Stores {
                     ttl_s: granted.ttl_s,
                 }
             }
-            Request::LeaseRevoke(r) => self.revoke(txn, LeaseId(r.id), effects)?,
+            Request::LeaseRevoke(r) => {
+                let keys = lessor
+                    .keys(LeaseId(r.id))
+                    .ok_or(quorate_lease::Error::NotFound)?;
+                let changes = kv.delete_keys(txn, &keys)?;
+                self.finish_write(txn, KeysWritten::Revoke(LeaseId(r.id), changes), effects)?
+            }
             Request::LeaseCheckpoint(r) => {
                 for checkpoint in &r.checkpoints {
                     let id = LeaseId(checkpoint.id);
@@ -170,21 +187,30 @@ impl Stores {
         })
     }
 
-    /// Revokes a lease and deletes its keys.
-    fn revoke(
+    /// Passes the changes of keys to the lessor, and returns the result of their request.
+    fn finish_write(
         &mut self,
         txn: &mut ApplyTxn,
-        id: LeaseId,
+        written: KeysWritten,
         effects: &mut Effects,
     ) -> Result<ApplyResult, Error> {
-        let keys = self.lessor.keys(id).ok_or(quorate_lease::Error::NotFound)?;
-        let changes = self.kv.delete_keys(txn, &keys)?;
-        self.lessor.revoke(txn, id)?;
-        update_lease_attachments(&mut self.lessor, &changes);
-        effects.revoked.push(id);
-        effects.revoked_keys += keys.len() as u64;
-        Ok(ApplyResult::LeaseRevoke {
-            revision: self.kv.current_revision(),
+        Ok(match written {
+            KeysWritten::Delete(written) => {
+                update_lease_attachments(&mut self.lessor, &written.result.changes);
+                ApplyResult::DeleteRange(into_response(written)?)
+            }
+            KeysWritten::Txn(written) => {
+                update_lease_attachments(&mut self.lessor, &written.result.changes);
+                ApplyResult::Txn(into_response(written)?)
+            }
+            KeysWritten::Revoke(id, changes) => {
+                self.lessor.revoke(txn, id)?;
+                effects.revoked.push(id);
+                effects.revoked_keys += changes.deleted.len() as u64;
+                ApplyResult::LeaseRevoke {
+                    revision: changes.revision,
+                }
+            }
         })
     }
 }

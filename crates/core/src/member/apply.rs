@@ -5,12 +5,14 @@
 //!    `Store::put_within` (`mvcc/src/store.rs`).
 //! 3. The transaction is committed to the backend's memtable, which is flushed later, and the stores publish their new state.
 //! 4. `finish_replies` puts the result of each waiter into `Actions::replies`. The server delivers them by their tokens.
+//!
+//! A batch ends before a request that reads or deletes many keys (`long_writes.rs`).
 use quorate_proto::etcdserverpb::AlarmType;
 use raft::eraftpb::{Entry, EntryType};
 
 use super::Member;
 use crate::actions::{FailureKind, LogEvent};
-use crate::applier::{ApplyBatch, ApplyError, Effects, EntryOutcome, LocalContext};
+use crate::applier::{ApplyBatch, ApplyError, Effects, EntryOutcome, LocalContext, LongWrite};
 use crate::internal_raft_request;
 use crate::memory_log::EntryId;
 use crate::stores::response_limit;
@@ -31,18 +33,34 @@ impl Member {
     /// One transaction contains the whole batch: the backend stores all of it or nothing.
     pub(super) fn apply_committed(&mut self, entries: &[Entry]) {
         let Some(last) = entries.last() else { return };
+        self.request_timer.start();
+        self.apply_batch(ApplyBatch::begin(&self.stores, self.applied, last), entries);
+    }
+
+    /// Applies the entries of a batch up to the first long write, and starts that one.
+    pub(super) fn apply_batch(&mut self, mut batch: ApplyBatch, entries: &[Entry]) {
         self.node.mut_store().set_snapshot_at(None);
-        let mut batch = ApplyBatch::begin(&self.stores, self.applied, last);
         let mut results = BatchResults::default();
         // Kept to find out after the batch whether the cluster version has changed.
         let version_before = self.shared_status.cluster_version();
-        self.request_timer.start();
-        for entry in entries {
-            if let Err(error) = self.apply_entry(&mut batch, entry, &mut results) {
+        for (at, entry) in entries.iter().enumerate() {
+            match self.apply_entry(&mut batch, entry, &mut results) {
+                Ok(None) => {}
+                Ok(Some(write)) => {
+                    self.backlog.splice(..0, entries[at..].iter().cloned());
+                    self.finish_batch(batch, results, &version_before);
+                    return self.start_long_write(*write, entry);
+                }
                 // Half of the batch is in memory, and nothing of it on disk. Only a restart makes the two consistent again.
-                return self.fail_member(FailureKind::Apply, error.to_string());
+                Err(error) => return self.fail_member(FailureKind::Apply, error.to_string()),
             }
         }
+        self.finish_batch(batch, results, &version_before);
+    }
+
+    /// Commits and publishes the applied entries of a batch, of which there may be none, and replies to their callers.
+    fn finish_batch(&mut self, batch: ApplyBatch, results: BatchResults, version_before: &str) {
+        let last = self.applied;
         // Readers and watchers see the batch from here on. The server then wakes the threads that have watchers.
         let conf_state = self.node.store().conf_state();
         let required = self.version_monitor.required_version();
@@ -62,7 +80,7 @@ impl Member {
         }));
         // Only now may raft accept the next configuration change, and only then do callers get the result of this one.
         self.node.advance_apply_to(last.index);
-        self.finish_effects(&mut effects, &version_before);
+        self.finish_effects(&mut effects, version_before);
         if effects.is_reconfigured {
             self.update_cluster_status();
         }
@@ -77,13 +95,13 @@ impl Member {
     }
 
     /// Applies one entry in the batch, does what follows from it for raft, and adds the result for its waiter to
-    /// `results`. An error is fatal.
+    /// `results`. Returns a long write instead of applying it. An error is fatal.
     fn apply_entry(
         &mut self,
         batch: &mut ApplyBatch,
         entry: &Entry,
         results: &mut BatchResults,
-    ) -> Result<(), ApplyError> {
+    ) -> Result<Option<Box<LongWrite>>, ApplyError> {
         let is_normal = entry.get_entry_type() == EntryType::EntryNormal;
         let header = is_normal.then(|| internal_raft_request::header(&entry.data));
         let header = header.flatten();
@@ -97,16 +115,24 @@ impl Member {
             now_ms: self.now_ms,
             lease_checkpoint: self.config.lease_checkpoint,
             quota: &self.quota,
+            long_write_keys: self.long_writes.keys_min,
             response_limit: matches!(waiter, Some(Waiter::Client { .. }))
                 .then(|| response_limit(self.config.max_request_bytes)),
         };
         let identity = header.map(internal_raft_request::identity_of);
         let outcome = batch.execute(&mut self.stores, local, entry, identity.zip(request))?;
-        match &outcome {
+        match outcome {
+            EntryOutcome::LongWrite(write) => {
+                if let Some(waiter) = waiter {
+                    // Its deadline is still queued.
+                    self.callers.waiters.register_without_deadline(id, waiter);
+                }
+                return Ok(Some(write));
+            }
             EntryOutcome::Empty => self.apply_empty_entry(entry.term),
             EntryOutcome::NoOp => self.record_required_version(entry.index, &entry.data),
-            EntryOutcome::Request(request, result) => self.measure_apply(request, result),
-            EntryOutcome::ConfChange(applied) => {
+            EntryOutcome::Request(ref request, ref result) => self.measure_apply(request, result),
+            EntryOutcome::ConfChange(ref applied) => {
                 let reply = self.apply_conf_change(entry.index, applied)?;
                 results.changes.extend(reply);
             }
@@ -120,7 +146,7 @@ impl Member {
             self.finish_own_request_timer(id, true);
             results.requests.push((waiter, result));
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Applies an empty entry, and makes pending member changes and the current ReadIndex request be sent again. The

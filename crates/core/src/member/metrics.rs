@@ -83,7 +83,7 @@ impl Member {
             apply_waits,
             compactions,
             ("writes of the log", self.pending_syncs.len()),
-            ("entries behind a snapshot", self.backlog.len()),
+            ("entries in the backlog", self.backlog.len()),
             ("snapshots being sent", self.outgoing_snapshots.len()),
             ("snapshots to be sent", self.outgoing_snapshots.unsent_len()),
         ]

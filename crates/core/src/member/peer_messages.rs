@@ -192,13 +192,14 @@ impl Member {
                 let has_room = self.node.store().entry_bytes() < self.config.bounds.backlog_bytes;
                 if known.into_iter().any(conflicts) {
                     Err(RejectReason::Conflict)
-                } else if !message.entries.is_empty() && !has_room && self.is_installing() {
+                } else if !message.entries.is_empty() && !has_room && self.is_apply_blocked() {
                     Err(RejectReason::Busy)
                 } else {
                     Ok(())
                 }
             }
-            T::MsgSnap | T::MsgTimeoutNow if self.is_apply_blocked() => Err(RejectReason::Busy),
+            T::MsgSnap if self.is_apply_blocked() => Err(RejectReason::Busy),
+            T::MsgTimeoutNow if self.is_waiting_for_disk() => Err(RejectReason::Busy),
             _ => Ok(()),
         }
     }

@@ -104,9 +104,13 @@ impl PendingRemovals {
 }
 
 impl Member {
-    /// Returns true if committed entries must wait: a received snapshot is not installed yet, or the commit of a
-    /// removal is not durable yet.
+    /// Returns true if committed entries must wait.
     pub(super) fn is_apply_blocked(&self) -> bool {
+        self.is_waiting_for_disk() || self.long_writes.is_running()
+    }
+
+    /// Returns true if a received snapshot is not installed yet, or the commit of a removal is not durable yet.
+    pub(super) fn is_waiting_for_disk(&self) -> bool {
         self.is_installing() || self.pending_removals.unsynced.is_some()
     }
 
@@ -118,17 +122,12 @@ impl Member {
         }
     }
 
-    /// Applies the committed entries in the backlog, unless a snapshot installation or an unsynced removal still blocks
-    /// them.
+    /// Applies the committed entries in the backlog, until something blocks them.
     pub(super) fn apply_backlog(&mut self) {
-        if self.is_apply_blocked() {
-            return;
-        }
-        let batch_entries = self.config.bounds.backlog_entries;
-        for entries in std::mem::take(&mut self.backlog).chunks(batch_entries) {
-            if !self.has_failed() {
-                self.apply_committed(entries);
-            }
+        while !self.backlog.is_empty() && !self.is_apply_blocked() && !self.has_failed() {
+            let count = self.backlog.len().min(self.config.bounds.backlog_entries);
+            let entries = Vec::from_iter(self.backlog.drain(..count));
+            self.apply_committed(&entries);
         }
     }
 

@@ -225,6 +225,7 @@ fn start_member<R>(
     }
     member.set_small_flush_interval(crate::crate_options::small_flush_interval_ms(config));
     member.expect_member_lists();
+    member.enable_long_writes(crate::crate_options::LONG_WRITE_KEYS);
     if !config.platform().version.server.starts_with("3.7.") {
         member.status().enable_leader_in_headers();
     }

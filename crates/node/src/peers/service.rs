@@ -52,9 +52,14 @@ impl PeerService {
     /// Waits until all entries are applied that were committed when it was called. Fails with `NotCaughtUp` after
     /// `APPLY_TIMEOUT`.
     async fn wait_applied(&self) -> Result<(), RejectReason> {
+        self.wait_applied_or(|| false).await
+    }
+
+    /// Does the same, but ends early once `is_done` returns true.
+    async fn wait_applied_or(&self, is_done: impl Fn() -> bool) -> Result<(), RejectReason> {
         let committed = self.view.committed();
         let poll_applied = async {
-            while self.view.applied() < committed {
+            while self.view.applied() < committed && !is_done() {
                 tokio::time::sleep(APPLY_POLL_INTERVAL).await;
             }
         };
@@ -251,7 +256,8 @@ impl Service for PeerService {
     fn renew_lease(&self, id: LeaseId) -> BoxFuture<Result<i64, RejectReason>> {
         let this = self.clone();
         Box::pin(async move {
-            this.wait_applied().await?;
+            // During a long write, the member itself delays the renewals that later entries concern.
+            this.wait_applied_or(|| this.view.has_long_write()).await?;
             let to_submission = |token| Submission::LeaseRenew { token, id };
             match this.local_client.request(to_submission).await {
                 SubmitResult::LeaseRenewed { ttl_s: 0 } => Err(RejectReason::LeaseNotFound),

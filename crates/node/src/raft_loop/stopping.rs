@@ -4,8 +4,11 @@ use std::time::Duration;
 use quorate_core::Member;
 use quorate_proto::MemberId;
 
-use super::{ExitReason, SHUTDOWN_GRACE_MS, TRANSFER_TIMEOUT_MS};
+use super::{ExitReason, SHUTDOWN_GRACE_MS};
 use crate::operator_log::OperatorLog;
+
+/// Longest time that a stopping member waits for another leader.
+const TRANSFER_TIMEOUT_MS: u64 = 2_000;
 
 /// A stop in progress. Leadership is transferred first, if another member can become leader.
 #[derive(Default)]

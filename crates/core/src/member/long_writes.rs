@@ -1,0 +1,93 @@
+//! Long writes run on another thread, so that heartbeats, replication and lease renewals continue.
+//!
+//! The entry of such a write waits at the front of the backlog, and all later ones behind it. So no store changes during its job.
+//! With the result of the job, the entry is applied as a batch of its own.
+use std::collections::BTreeSet;
+
+use quorate_proto::LeaseId;
+use raft::eraftpb::{Entry, EntryType};
+
+use super::Member;
+use crate::Request;
+use crate::applier::{ApplyBatch, LongWrite, LongWriteJob, LongWriteResult};
+use crate::internal_raft_request::{self, Content};
+
+#[derive(Default)]
+pub(super) struct LongWrites {
+    /// Number of keys from which a request is a long write; `None` if the driver runs no jobs.
+    pub(super) keys_min: Option<usize>,
+    running: Option<Running>,
+}
+
+#[derive(Default)]
+struct Running {
+    /// The job, until the driver takes it.
+    job: Option<LongWriteJob>,
+    /// Leases that the first `searched` entries of the backlog revoke.
+    revoked: BTreeSet<LeaseId>,
+    searched: usize,
+}
+
+impl LongWrites {
+    pub(super) fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+}
+
+impl Member {
+    /// Turns each request that may read or delete `keys_min` keys into a job. The driver must then call
+    /// [`Self::take_long_write`] after each input.
+    #[doc(hidden)]
+    pub fn enable_long_writes(&mut self, keys_min: usize) {
+        self.long_writes.keys_min = Some(keys_min);
+    }
+
+    /// Returns the job to run next. There is one at a time.
+    #[doc(hidden)]
+    pub fn take_long_write(&mut self) -> Option<LongWriteJob> {
+        self.long_writes.running.as_mut()?.job.take()
+    }
+
+    /// Applies the entry of a finished job, and the entries that have waited for it.
+    #[doc(hidden)]
+    pub fn handle_long_write(&mut self, result: LongWriteResult) {
+        if self.has_failed() {
+            return;
+        }
+        self.long_writes.running = None;
+        let entry = self.backlog.remove(0);
+        self.apply_batch(ApplyBatch::of_long_write(self.applied, result), &[entry]);
+        self.process_ready();
+    }
+
+    pub(super) fn start_long_write(&mut self, write: LongWrite, entry: &Entry) {
+        self.long_writes.running = Some(Running {
+            job: Some(write.into_job(&self.stores, entry)),
+            ..Running::default()
+        });
+    }
+
+    /// Returns true if a long write holds up the revocation of a lease. Another member may have acknowledged that revocation.
+    pub(super) fn is_revocation_waiting(&mut self, id: LeaseId) -> bool {
+        let Some(running) = &mut self.long_writes.running else {
+            return false;
+        };
+        running.revoked.extend(
+            self.backlog[running.searched..]
+                .iter()
+                .filter_map(revoked_lease),
+        );
+        running.searched = self.backlog.len();
+        running.revoked.contains(&id)
+    }
+}
+
+fn revoked_lease(entry: &Entry) -> Option<LeaseId> {
+    if entry.get_entry_type() == EntryType::EntryNormal
+        && let Content::Request(request) = internal_raft_request::decode(&entry.data).ok()?.content
+        && let Request::LeaseRevoke(revoke) = *request
+    {
+        return Some(LeaseId(revoke.id));
+    }
+    None
+}

@@ -34,7 +34,7 @@ pub const NAMES: &[&str] = &[
     "defragmented while flushing", "snapshot not wanted when it came",
     "compaction ended", "compaction in several steps", "long compaction was hurried after the faults",
     "history compacted by itself", "entry overwritten in a log",
-    "events were trimmed", "leader's flush was far behind", "follower's flush was far behind",
+    "long write ended", "events were trimmed", "leader's flush was far behind", "follower's flush was far behind",
     // Messages.
     "message lost", "message lost to a cut link", "message came twice", "message overtook another", "message damaged and refused", "image damaged and refused",
     "message for another member dropped", "link cut one way", "member cut off", "leader cut off",

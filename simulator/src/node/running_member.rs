@@ -53,6 +53,8 @@ pub(crate) struct RunningMember {
     pub(crate) compaction_steps: u64,
     pub(crate) defragmentation: Option<DefragmentJob>,
     pub(crate) snapshots_to_save: VecDeque<SnapshotToSave>,
+    /// Result of a long write that the member does not have yet.
+    pub(crate) long_write: Option<quorate_core::LongWriteResult>,
     pub(crate) segment_job: Option<PrepareJob>,
     pub(crate) install: Option<SnapshotInstall>,
     pub(crate) incoming_snapshots: IncomingSnapshots,

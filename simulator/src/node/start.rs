@@ -160,8 +160,7 @@ impl Machine {
         let own_ms = self.clock.at(now_ms);
         let member = self.start_member(log, stores, now_ms)?;
         let current_stores = member.current_stores();
-        let watch_options = self.limits.watch_options(self.random.number());
-        let hub = WatchHub::new(current_stores.reader(), watch_options);
+        let options = self.limits.watch_options(self.random.number());
         self.links.clear();
         self.status = Status::Up;
         self.running = Some(RunningMember {
@@ -170,8 +169,8 @@ impl Machine {
             is_ready: false,
             stop_deadline_ms: None,
             hub_generation: current_stores.generation(),
+            hub: WatchHub::new(current_stores.reader(), options),
             current_stores,
-            hub,
             compared_index: applied,
             next_tick_ms: own_ms + self.limits.tick_ms,
             cache_trimmer: CacheTrimmer::new(self.limits.untrimmed_event_bytes),
@@ -181,6 +180,7 @@ impl Machine {
             large_value_bytes: self.limits.large_value_bytes,
             keep_snapshots: self.limits.snapshots_kept,
             has_released: false,
+            long_write: None,
             proposing_comparison: None,
             member,
             wal,
@@ -230,6 +230,9 @@ impl Machine {
             .map_err(|e| format!("cannot start raft: {e}"))?;
         let has_new_history = has_new_history(&self.disk, Path::new(DATA_DIR));
         member.expect_member_lists();
+        if let Some(keys) = self.limits.long_write_keys {
+            member.enable_long_writes(keys);
+        }
         member.set_small_flush_interval(self.limits.small_flush_ms);
         if has_new_history.map_err(|e| e.to_string())? {
             member.set_new_history();

@@ -171,9 +171,17 @@ impl World {
         running.compaction = actions.compact.take().or(running.compaction.take());
         let install = actions.install.is_some();
         running.install = actions.install.take().or(running.install.take());
+        // The job runs at once, so that readers meet its unpublished changes in the index.
+        let written = running
+            .member
+            .take_long_write()
+            .map(quorate_core::LongWriteJob::run);
+        let long_write = written.is_some();
+        running.long_write = written.or(running.long_write.take());
         let work = [
             (usize::from(flush), 2, (|| Event::Flush) as fn() -> Event),
             (usize::from(compact), 2, || Event::Compact),
+            (usize::from(long_write), 1, || Event::LongWrite),
             (saves, 1, || Event::SaveSnapshot),
             (usize::from(install), 8, || Event::InstallSnapshot),
         ];
@@ -182,6 +190,32 @@ impl World {
                 let ms = self.draw_disk_ms(number, times);
                 self.after(ms, number, event());
             }
+        }
+    }
+
+    pub(super) fn prepare_segment(&mut self, number: u64) {
+        let Some(running) = self.running(number) else {
+            return;
+        };
+        let (more, done) = running.prepare_segment_step();
+        if more {
+            self.after(
+                super::events::PREPARE_PAUSE_MS,
+                number,
+                Event::PrepareSegment,
+            );
+        }
+        if done {
+            self.hit("log segment was prepared ahead");
+        }
+    }
+
+    pub(super) fn finish_long_write(&mut self, number: u64) {
+        if let Some(running) = self.running(number)
+            && let Some(result) = running.long_write.take()
+        {
+            running.member.handle_long_write(result);
+            self.hit("long write ended");
         }
     }
 

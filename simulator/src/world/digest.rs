@@ -122,6 +122,7 @@ fn event_code(event: &Event) -> (u64, u64, u64) {
         Event::WriteLog => (9, 0, 0),
         Event::Flush => (10, 0, 0),
         Event::Compact => (11, 0, 0),
+        Event::LongWrite => (36, 0, 0),
         Event::Defragment => (12, 0, 0),
         Event::SaveSnapshot => (13, 0, 0),
         Event::PrepareSegment => (14, 0, 0),

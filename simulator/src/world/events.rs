@@ -15,7 +15,7 @@ const MAX_LATE_TICKS: u64 = 2;
 /// clock, as in the server's raft loop.
 const REMOVAL_DELAY_MS: u64 = 60_000;
 /// Interval between two steps of preallocating a log segment, in milliseconds, as in the server's disk threads.
-const PREPARE_PAUSE_MS: u64 = 2;
+pub(super) const PREPARE_PAUSE_MS: u64 = 2;
 
 /// Milliseconds until the next attempt to kill a member with a damaged disk.
 const KILL_RETRY_MS: u64 = 50;
@@ -166,6 +166,7 @@ impl World {
             Event::MemberQuotas(ids) => self.report_quotas(number, &ids),
             Event::WriteLog => return self.complete_log_write(number),
             Event::Flush => return self.flush(number),
+            Event::LongWrite => self.finish_long_write(number),
             Event::Compact => return self.compact(number),
             Event::Defragment => return self.defragment_step(number),
             Event::SaveSnapshot => {
@@ -373,19 +374,6 @@ impl World {
             self.after(ms, number, Event::Compact);
         }
         Ok(())
-    }
-
-    fn prepare_segment(&mut self, number: u64) {
-        let Some(running) = self.running(number) else {
-            return;
-        };
-        let (more, done) = running.prepare_segment_step();
-        if more {
-            self.after(PREPARE_PAUSE_MS, number, Event::PrepareSegment);
-        }
-        if done {
-            self.hit("log segment was prepared ahead");
-        }
     }
 
     /// Installs the received snapshot that waits on a member, and gives the member its new stores.

@@ -1,8 +1,7 @@
 //! World of the simulated members: the event queue, and everything that happens to them.
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
-use quorate_core::{AdmissionLimits, ClusterMember, MemberChange, SubmitResult, Token};
-use quorate_mvcc::StreamId;
+use quorate_core::{AdmissionLimits, ClusterMember, Token};
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::Message;
 use quorate_server::bootstrap::Start;
@@ -50,6 +49,7 @@ mod send;
 mod snapshot_receive;
 mod starts;
 mod trace_format;
+mod workload_event;
 
 use admission::MemberAdmission;
 pub(crate) use client_api::RequestDelivery;
@@ -64,6 +64,7 @@ use member_lists::MemberList;
 use nemesis::Nemesis;
 use operator::Operator;
 use rejoins::{RejoinStep, Rejoins};
+pub use workload_event::WorkloadEvent;
 
 /// Origin of an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -76,64 +77,6 @@ pub struct Origin {
     pub at_ms: u64,
     /// Time on the leader's clock.
     pub own_ms: u64,
-}
-
-/// Event for a workload.
-#[derive(Debug)]
-pub enum WorkloadEvent {
-    /// An entry was committed. Each entry is reported once, in order, and before any response that depends on it.
-    Committed(CommittedEntry),
-    /// A submission was answered.
-    Answered {
-        /// Machine of the member.
-        machine: u64,
-        /// Token of the submission.
-        token: Token,
-        /// Response.
-        outcome: SubmitResult,
-    },
-    /// A submission will not be answered, because its member stopped. The request may have been applied, or may be applied later.
-    Lost {
-        /// Machine of the member.
-        machine: u64,
-        /// Token of the submission.
-        token: Token,
-    },
-    /// An alarm of [`World::set_alarm`] is due.
-    Wake(u64),
-    /// Watch streams of a member have output.
-    StreamsReady {
-        /// Machine of the member.
-        machine: u64,
-        /// Streams with output.
-        streams: Vec<StreamId>,
-    },
-    /// A membership change of the operator was answered.
-    Changed {
-        /// Machine of the member.
-        machine: u64,
-        /// Requested change.
-        change: MemberChange,
-        /// Number of committed entries at the time of the request.
-        since: u64,
-        /// Response.
-        outcome: SubmitResult,
-    },
-    /// Clients can now reach a member.
-    Ready {
-        /// Machine of the member.
-        machine: u64,
-    },
-    /// The connections between clients and a member broke. The member does not notice yet.
-    CutOff {
-        /// Machine of the member.
-        machine: u64,
-    },
-    /// A member stopped. Its streams are closed and its requests are lost.
-    Ended {
-        /// Machine of the member.
-        machine: u64,
-    },
 }
 
 /// Event in the queue.
@@ -170,6 +113,7 @@ enum Event {
     WriteLog,
     Flush,
     Compact,
+    LongWrite,
     Defragment,
     SaveSnapshot,
     PrepareSegment,

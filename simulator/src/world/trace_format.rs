@@ -107,6 +107,7 @@ pub(super) fn format_event(event: &Event) -> String {
         Event::Inbox => "reads what it is asked",
         Event::WriteLog => "writes its log",
         Event::Flush => "flushes its database",
+        Event::LongWrite => "finishes a long write",
         Event::Compact => "compacts some of its history",
         Event::Defragment => "defragments some of its database",
         Event::SaveSnapshot => "saves a snapshot of its log",

@@ -29,7 +29,7 @@ fn compaction_with_one_row_per_step_ends_in_time_after_the_faults() {
 #[test]
 fn progress_of_a_stream_may_come_before_a_watcher_is_created() {
     assert_reaches(
-        1_000_025,
+        1_000_081,
         "stream told of progress before a watcher was created",
     );
 }

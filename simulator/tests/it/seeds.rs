@@ -57,6 +57,7 @@ fn seeds_pass_all_checks_and_cover_basic_events() {
         "message lost",
         "put acknowledged",
         "events were trimmed",
+        "long write ended",
     ] {
         assert!(coverage.count(name) > 0, "{name:?} never happened");
     }

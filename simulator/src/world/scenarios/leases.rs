@@ -99,3 +99,75 @@ fn renewal_of_expired_lease_is_answered_although_its_revocation_found_no_space()
         "{outcome:?}"
     );
 }
+
+/// Returns a cluster in which each deletion is a long write, and which has the key `k`.
+fn with_long_writes() -> (Scenario, u64) {
+    let limits = Limits {
+        long_write_keys: Some(1),
+        ..Limits::default()
+    };
+    let (mut world, leader) = with_lease(limits, 2);
+    world.put_until_acknowledged("k", "v");
+    (world, leader)
+}
+
+/// Deletes the key `k`, and withholds the result of that job from the leader.
+fn begin_long_write(world: &mut Scenario, leader: u64) -> (u64, quorate_core::LongWriteResult) {
+    let delete = pb::DeleteRangeRequest {
+        key: "k".into(),
+        ..Default::default()
+    };
+    let token = world.propose(leader, Request::DeleteRange(delete));
+    let result = (0..1_000).find_map(|_| {
+        world.run_ms(1);
+        world.world.running(leader)?.long_write.take()
+    });
+    (token, result.expect("the deletion becomes a job"))
+}
+
+#[test]
+fn leader_keeps_its_term_and_its_leases_during_a_long_write() {
+    let (mut world, leader) = with_long_writes();
+    let status = world.member(leader).status();
+    let term = status.term();
+    let (deletion, result) = begin_long_write(&mut world, leader);
+    let later = world.put(leader, "later", "v");
+    for _ in 0..8 {
+        let renewal = renew(&mut world, leader);
+        assert!(matches!(
+            world.wait(renewal, 50),
+            SubmitResult::LeaseRenewed { ttl_s: 2 }
+        ));
+        world.run_ms(500);
+    }
+    assert_eq!(
+        (status.term(), status.committed() - status.applied()),
+        (term, 2)
+    );
+    world.call(leader, |member| member.handle_long_write(result));
+    for token in [deletion, later] {
+        assert!(matches!(world.wait(token, 50), SubmitResult::Applied(_)));
+    }
+    world.heal_and_check();
+}
+
+#[test]
+fn lease_that_a_follower_has_revoked_is_not_renewed_during_a_long_write() {
+    let (mut world, leader) = with_long_writes();
+    let (_, result) = begin_long_write(&mut world, leader);
+    let revocation = world.propose(
+        leader % 3 + 1,
+        Request::LeaseRevoke(pb::LeaseRevokeRequest { id: LEASE.0 }),
+    );
+    assert!(matches!(
+        world.wait(revocation, 1_000),
+        SubmitResult::Applied(_)
+    ));
+    let renewal = renew(&mut world, leader);
+    world.run_ms(100);
+    world.call(leader, |member| member.handle_long_write(result));
+    assert!(matches!(
+        world.wait(renewal, 50),
+        SubmitResult::LeaseRenewed { ttl_s: 0 }
+    ));
+}

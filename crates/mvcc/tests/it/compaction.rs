@@ -351,7 +351,7 @@ fn compaction_goes_on_when_another_reader_finds_a_damaged_value() {
     drop(db.compact(4).unwrap());
     db.flush();
     let hook = Hook::default();
-    let disk = Arc::new(HookedDisk(db.disk.kill(), hook.clone()));
+    let disk = Arc::new(HookedDisk(db.disk.kill(), hook.clone(), Arc::default()));
     let options = quorate_backend::Options {
         page_cache_bytes: 0,
         ..quorate_backend::Options::default()

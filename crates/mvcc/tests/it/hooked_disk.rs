@@ -1,9 +1,10 @@
-//! A disk that lets a test act in the middle of a read.
+//! A disk that lets a test act in the middle of a read, and counts the bytes that are read.
 
 use std::ffi::OsString;
 use std::io::Result;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 use quorate_disk::{Disk, File, Mapped, OpenMode, SimDisk};
@@ -11,14 +12,18 @@ use quorate_disk::{Disk, File, Mapped, OpenMode, SimDisk};
 /// Function that runs once, before the next read of any file.
 pub(crate) type Hook = Arc<Mutex<Option<Box<dyn FnOnce() + Send>>>>;
 
-pub(crate) struct HookedDisk(pub(crate) SimDisk, pub(crate) Hook);
+pub(crate) struct HookedDisk(
+    pub(crate) SimDisk,
+    pub(crate) Hook,
+    pub(crate) Arc<AtomicUsize>,
+);
 
-struct HookedFile(Box<dyn File>, Hook);
+struct HookedFile(Box<dyn File>, Hook, Arc<AtomicUsize>);
 
 impl Disk for HookedDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Box<dyn File>> {
         let file = self.0.open(path, mode)?;
-        Ok(Box::new(HookedFile(file, self.1.clone())))
+        Ok(Box::new(HookedFile(file, self.1.clone(), self.2.clone())))
     }
 
     fn create_dir_all(&self, path: &Path) -> Result<()> {
@@ -52,6 +57,7 @@ impl File for HookedFile {
         if let Some(hook) = hook {
             hook();
         }
+        self.2.fetch_add(buf.len(), Relaxed);
         self.0.read_at(buf, offset)
     }
 

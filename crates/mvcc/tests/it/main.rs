@@ -5,6 +5,7 @@
     reason = "a helper of a test fails as the test does"
 )]
 
+mod aged;
 mod allocations;
 mod compaction;
 mod concurrency;

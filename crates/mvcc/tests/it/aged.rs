@@ -1,0 +1,259 @@
+//! Counted work on aged data: keys that were written in no order and in transactions, read after a restart.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use quorate_backend::Backend;
+use quorate_mvcc::{Options, ReadLimit, Store, WatchCreate, WatchHub, WatchOptions};
+use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget};
+use quorate_proto::etcdserverpb::range_request::SortTarget;
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::{Compare, RangeRequest, TxnRequest};
+
+use crate::harness::{Db, bytes, delete, op, put, range, txn};
+use crate::hooked_disk::HookedDisk;
+
+const PAGE_BYTES: usize = 4096;
+/// Upper bound for the bytes of a row in the file besides its value.
+const ROW_BYTES: usize = 80;
+const LARGE_CACHE: u64 = 1 << 30;
+
+fn key(number: usize) -> String {
+    format!("k{number:06}")
+}
+
+/// Puts each of `keys` keys `versions` times, 50 in a revision.
+fn aged(keys: usize, versions: usize, value_bytes: usize) -> Db {
+    let mut db = Db::new(Options::default());
+    for first in (0..keys * versions).step_by(50) {
+        let request = |n| put(&key(n * 7_919 % keys), &format!("{n:<value_bytes$}"));
+        db.txn(&txn((first..first + 50)
+            .map(|n| op(Request::RequestPut(request(n))))
+            .collect()))
+            .unwrap();
+    }
+    db.flush();
+    db
+}
+
+/// Restarts the store with empty caches, and returns the bytes that `work` reads from its file.
+fn bytes_read(db: &Db, value_cache_bytes: u64, work: impl FnOnce(&mut Store, &Backend)) -> usize {
+    let read = Arc::<AtomicUsize>::default();
+    let disk = quorate_disk::SimDisk::new(1);
+    let path = Path::new("db");
+    quorate_disk::Disk::open(&disk, path, quorate_disk::OpenMode::Create).unwrap();
+    disk.poke(path, db.disk.peek(Path::new("/data/db")).unwrap())
+        .unwrap();
+    let options = quorate_backend::Options {
+        page_cache_bytes: 1 << 20,
+        value_cache_bytes,
+        ..Default::default()
+    };
+    let backend = Backend::open(
+        Arc::new(HookedDisk(disk, Arc::default(), read.clone())),
+        path,
+        options,
+    )
+    .unwrap();
+    let (mut store, _) = Store::restore(&backend, Options::default()).unwrap();
+    read.store(0, Relaxed);
+    work(&mut store, &backend);
+    read.load(Relaxed)
+}
+
+/// A way to read all values. It returns their number.
+type Read = fn(&mut Store, &Backend) -> usize;
+
+const READS: [(&str, Read); 6] = [
+    ("range", |store, _| {
+        store.reader().range(&range("k", "l")).unwrap().kvs.len()
+    }),
+    ("stream", |store, _| {
+        let mut stream = store
+            .reader()
+            .range_stream(&range("k", "l"), Default::default())
+            .unwrap();
+        std::iter::from_fn(|| stream.next_chunk().unwrap())
+            .map(|chunk| chunk.kvs.len())
+            .sum()
+    }),
+    ("cursor", |store, _| {
+        let read = store
+            .reader()
+            .pin_range(&range("k", "l"), ReadLimit::NONE)
+            .unwrap();
+        let mut cursor = read.cursors().remove(0);
+        std::iter::from_fn(|| {
+            cursor
+                .summary()
+                .is_none()
+                .then(|| cursor.next_kvs(1 << 19).unwrap().len())
+        })
+        .sum()
+    }),
+    ("sort", |store, _| {
+        let request = RangeRequest {
+            sort_target: SortTarget::Value.into(),
+            ..range("k", "l")
+        };
+        store.reader().range(&request).unwrap().kvs.len()
+    }),
+    ("compare", |store, backend| {
+        let compare = vec![Compare {
+            key: bytes("k"),
+            range_end: bytes("l"),
+            target: CompareTarget::Value.into(),
+            result: CompareResult::NotEqual.into(),
+            target_union: None,
+        }];
+        let request = TxnRequest {
+            compare,
+            ..Default::default()
+        };
+        assert!(
+            store
+                .txn(&mut backend.begin_apply(u64::MAX, 1), &request, |_| false)
+                .unwrap()
+                .succeeded
+        );
+        store.reader().keys_total()
+    }),
+    ("previous values", |store, backend| {
+        store
+            .delete_range(&mut backend.begin_apply(u64::MAX, 1), &delete("k", "l"))
+            .unwrap()
+            .prevs
+            .len()
+    }),
+];
+
+#[test]
+fn reads_cost_a_small_multiple_of_their_result_at_any_size() {
+    for (keys, value_bytes) in [
+        (3_000, 100),
+        (30_000, 100),
+        (1_000, 1_000),
+        (10_000, 1_000),
+        (200, 6_000),
+        (2_000, 6_000),
+    ] {
+        let db = aged(keys, 1, value_bytes);
+        for (name, read) in READS {
+            let bytes = bytes_read(&db, LARGE_CACHE, |store, backend| {
+                assert_eq!(read(store, backend), keys)
+            });
+            let rows_per_row = bytes / keys / (value_bytes + ROW_BYTES);
+            assert!(
+                rows_per_row < 8,
+                "{name} of {keys} x {value_bytes} B reads {rows_per_row} rows for each"
+            );
+        }
+    }
+}
+
+#[test]
+fn data_beyond_the_cache_costs_about_a_page_for_each_row() {
+    for keys in [2_000, 20_000] {
+        let db = aged(keys, 1, 100);
+        for (name, read) in READS {
+            let bytes = bytes_read(&db, 64 << 10, |store, backend| {
+                assert_eq!(read(store, backend), keys)
+            });
+            assert!(
+                bytes / keys < 2 * PAGE_BYTES,
+                "{name} of {keys} reads {bytes} bytes"
+            );
+        }
+    }
+}
+
+#[test]
+fn second_list_and_the_size_of_a_list_read_nothing() {
+    let db = aged(20_000, 1, 100);
+    let lists = |count| {
+        bytes_read(&db, LARGE_CACHE, |store, backend| {
+            (0..count).for_each(|_| _ = READS[0].1(store, backend))
+        })
+    };
+    assert_eq!(lists(1), lists(2));
+    let measure = |store: &mut Store, _: &Backend| {
+        let read = store
+            .reader()
+            .pin_range(&range("k", "l"), ReadLimit::NONE)
+            .unwrap();
+        assert!(!read.cursors()[0].next_lens().unwrap().is_empty());
+    };
+    assert_eq!(bytes_read(&db, LARGE_CACHE, measure), 0);
+}
+
+/// Resumes a watcher for each range of key numbers from the first revision, one after each step of the hub. Returns the number of
+/// their events.
+fn resume(store: &Store, mut ranges: impl Iterator<Item = (usize, usize)>) -> usize {
+    let options = WatchOptions {
+        stretches_kept: 0,
+        ..WatchOptions::default()
+    };
+    let mut hub = WatchHub::new(store.reader(), options).with_backlog_bytes(4 << 20);
+    let (mut events, mut has_work) = (0, true);
+    while has_work {
+        has_work = ranges.next().is_some_and(|(first, end)| {
+            let (key, range_end) = (bytes(&key(first)), bytes(&key(end)));
+            let stream = hub.open_stream(0);
+            hub.create(
+                stream,
+                WatchCreate {
+                    key,
+                    range_end,
+                    start_revision: 1,
+                    ..Default::default()
+                },
+            );
+            true
+        });
+        hub.advance().unwrap();
+        for stream in hub.take_ready() {
+            events += hub
+                .take(stream, usize::MAX)
+                .iter()
+                .map(|response| response.events.len())
+                .sum::<usize>();
+        }
+        has_work |= hub.stats().slow_watchers > 0;
+    }
+    events
+}
+
+#[test]
+fn narrow_watchers_read_only_the_pages_of_their_events() {
+    for keys in [5_000, 50_000] {
+        let ranges = (0..20).map(|n| (n * 100, n * 100 + 2));
+        let bytes = bytes_read(&aged(keys, 1, 100), LARGE_CACHE, |store, _| {
+            assert_eq!(resume(store, ranges), 40)
+        });
+        assert!(
+            bytes < 40 * 5 * PAGE_BYTES,
+            "{bytes} bytes among {keys} keys"
+        );
+    }
+}
+
+#[test]
+fn narrow_watcher_gets_more_changes_than_one_list_holds() {
+    bytes_read(&aged(100, 800, 1), LARGE_CACHE, |store, _| {
+        assert_eq!(resume(store, [(0, 90)].into_iter()), 72_000)
+    });
+}
+
+#[test]
+fn wide_watchers_that_resume_one_after_another_share_two_scans() {
+    let db = aged(40_000, 1, 100);
+    let scans = |watchers| {
+        let ranges = (0..watchers).map(|n| (n, n + 17_000));
+        bytes_read(&db, 0, |store, _| {
+            assert_eq!(resume(store, ranges), watchers * 17_000)
+        })
+    };
+    let (one, many) = (scans(1), scans(30));
+    assert!(many < 3 * one, "{many} against {one} bytes");
+}

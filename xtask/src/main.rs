@@ -133,6 +133,11 @@ const COMMANDS: &[Command] = &[
         run: |args| bench("cluster", args),
     },
     Command {
+        name: "bench-aged",
+        usage: "bench-aged --etcd PATH [--puts-per-txn N] [--only CASE] [--scale X] [--apiserver PATH]   all kinds of requests on aged data, the same",
+        run: |args| bench("aged", args),
+    },
+    Command {
         name: "bench-kubernetes",
         usage: "bench-kubernetes --etcd PATH [--only idle|small|large|beyond] [--seconds N] [--scale X] [--data DIR] [--picture FILE]   the load of a control plane, the same",
         run: |args| bench("kubernetes", args),

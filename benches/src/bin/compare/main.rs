@@ -4,6 +4,7 @@
     clippy::print_stderr,
     reason = "a tool for a terminal"
 )]
+mod aged;
 mod archive;
 mod backups;
 mod cluster;
@@ -21,7 +22,8 @@ use quorate_benches::Outcome;
 
 type Benchmark = fn() -> Outcome<()>;
 
-const BENCHMARKS: [(&str, Benchmark); 12] = [
+const BENCHMARKS: [(&str, Benchmark); 13] = [
+    ("aged", aged::main),
     ("archive", archive::main),
     ("backups", backups::main),
     ("cluster", cluster::main),

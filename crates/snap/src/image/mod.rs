@@ -49,6 +49,7 @@
 
 mod hash;
 mod page;
+mod read_ahead;
 mod reader;
 mod rows;
 mod writer;

@@ -3,6 +3,7 @@
 use super::page::{
     BUCKET_FLAG, ELEMENT_BYTES, FIRST_PAGE, HEADER_BYTES, PageHeader, PageKind, u32_at, u64_at,
 };
+use super::read_ahead::ReadAhead;
 use super::reader::Source;
 use crate::{Damage, Error};
 use bytes::Bytes;
@@ -25,6 +26,7 @@ pub(super) struct Rows<'a> {
     rows_are_buckets: bool,
     pages: Option<&'a mut PageSet>,
     failed: bool,
+    read_ahead: ReadAhead,
     /// Root page that was not read yet.
     root: Option<Root>,
 }
@@ -102,6 +104,7 @@ impl<'a> Rows<'a> {
             rows_are_buckets,
             pages,
             failed: false,
+            read_ahead: ReadAhead::default(),
             root: Some(root),
         }
     }
@@ -203,7 +206,7 @@ impl<'a> Rows<'a> {
 
     /// Reads a page and records it in `self.pages`, if that is set. Fails if it is recorded twice.
     fn read(&mut self, number: u64) -> Result<Page, Error> {
-        let page = Page::read(self.source, number)?;
+        let page = Page::read(self.source, &mut self.read_ahead, number)?;
         if let Some(pages) = &mut self.pages {
             for number in number..number + self.source.pages_of(page.bytes.len()) {
                 if !pages.insert(number) {
@@ -230,7 +233,7 @@ impl Iterator for Rows<'_> {
 
 impl Page {
     /// Reads the branch or leaf page with this number, together with the further pages of its run, and checks its header.
-    fn read(source: &Source, number: u64) -> Result<Page, Error> {
+    fn read(source: &Source, ahead: &mut ReadAhead, number: u64) -> Result<Page, Error> {
         let page_bytes = source.page_bytes();
         if number < FIRST_PAGE || number >= source.pages() {
             return Err(Error::ImageDamaged {
@@ -244,7 +247,7 @@ impl Page {
             });
         }
         let offset = number * page_bytes;
-        let mut bytes = source.read(offset, page_bytes)?;
+        let mut bytes = ahead.read(source, offset, page_bytes)?;
         let header = PageHeader::decode(&bytes)
             .ok_or_else(|| source.damage("page has no header", offset))?;
         if header.page != number {
@@ -263,9 +266,9 @@ impl Page {
             return Err(source.damage("page does not end in time", offset));
         }
         if count > 1 {
-            bytes = source.read(offset, count * page_bytes)?;
+            bytes = ahead.read(source, offset, count * page_bytes)?;
         }
-        Page::from_parts(source, offset, header, bytes.into())
+        Page::from_parts(source, offset, header, bytes)
     }
 
     /// Decodes the leaf page that a small bucket stores in its own row.

@@ -21,7 +21,7 @@ use super::large_revision::HistoryRead;
 use super::message::WatchResponse;
 use super::options::BACKLOG_RESPONSES_MAX;
 use super::stream::SendResult;
-use super::watcher::Watcher;
+use super::watcher::{State, Watcher};
 use crate::Error;
 use crate::event_log::LogRead;
 
@@ -64,7 +64,8 @@ impl<H: History> WatchHub<H> {
             .filter(before_log)
             .or_else(|| self.next_unsynced_revision(0).filter(before_log))
         {
-            self.catch_up_cursors.in_backend = self.catch_up_from(from)?;
+            let next = self.catch_up_from(from)?;
+            self.catch_up_cursors.in_backend = if next == from { turn.min(from) } else { next };
         }
         Ok(())
     }
@@ -144,14 +145,25 @@ impl<H: History> WatchHub<H> {
             return self.catch_up_in_memory(from, revision);
         }
         let watchers = self.unsynced.range((from, 0)..(event_range.to, 0));
-        let watchers = Vec::from_iter(watchers.take(self.options.watchers_per_step).copied());
+        let mut watchers = Vec::from_iter(watchers.take(self.options.watchers_per_step).copied());
+        if from >= self.log_first {
+            let is_done = self.send_event_range(&watchers, &event_range)?;
+            return Ok(if is_done { event_range.to + 1 } else { from });
+        }
+        // The scan pauses when a stream is full. Otherwise the watchers of that stream would drift apart, into a scan for each.
+        let count = watchers.len();
+        watchers.retain(|&(next, watcher)| !self.join_victims(watcher, next));
         let is_done = self.send_event_range(&watchers, &event_range)?;
-        let takes_turns = from >= self.log_first;
-        Ok(if is_done {
-            event_range.to + i64::from(takes_turns)
-        } else {
-            from
-        })
+        let is_served = |(_, watcher): &&(i64, u32)| {
+            !matches!(self.watchers[*watcher].state, State::Victim { .. })
+        };
+        Ok(
+            if is_done && watchers.iter().filter(is_served).count() == count {
+                event_range.to
+            } else {
+                from
+            },
+        )
     }
 
     /// Sends an event range to unsynced watchers, each given after its next revision, until the step's limit is reached. Returns

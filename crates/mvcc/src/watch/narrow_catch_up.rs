@@ -8,6 +8,7 @@ use super::history::{EventRange, History};
 use super::hub::WatchHub;
 use super::interval_tree::Ranges as _;
 use super::range_changes::RangeChanges;
+use super::watcher::Watcher;
 use crate::Error;
 use crate::event_log::approximate_bytes;
 
@@ -20,15 +21,31 @@ const TURN_WORK: usize = 4;
 /// Bytes of events that count as the work of one more event.
 const BYTES_PER_WORK: usize = 1 << 10;
 
+/// Watchers with the same subject read the same events.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Subject {
+    group: u32,
+    no_put: bool,
+}
+
+impl Subject {
+    pub(super) fn of(watcher: &Watcher) -> Subject {
+        Subject {
+            group: watcher.group,
+            no_put: watcher.filter.no_put,
+        }
+    }
+}
+
 /// The unsynced watchers that use the key index.
 #[derive(Debug, Default)]
 pub(super) struct NarrowWatchers {
-    /// Group, next revision and number of each.
-    pub(super) unsynced: BTreeSet<(u32, i64, u32)>,
+    /// Subject, next revision and number of each.
+    pub(super) unsynced: BTreeSet<(Subject, i64, u32)>,
     /// Place in `unsynced` at which the next turn begins.
-    turn: (u32, i64, u32),
-    /// Lists that are not read to their end, by group. The number of a group may have passed to another range.
-    lists: BTreeMap<u32, RangeChanges>,
+    turn: (Subject, i64, u32),
+    /// Lists that are not read to their end. The number of a group may have passed to another range.
+    lists: BTreeMap<Subject, RangeChanges>,
     kept_changes: usize,
 }
 
@@ -58,14 +75,22 @@ impl<H: History> WatchHub<H> {
             .next()
             .is_none()
         {
-            self.narrow.turn = (0, 0, 0);
+            self.narrow.turn = Default::default();
         }
         while work < STEP_WORK_MAX
-            && let Some(&(group, from, _)) = self.narrow.unsynced.range(self.narrow.turn..).next()
+            && let Some(&(subject, from, first)) =
+                self.narrow.unsynced.range(self.narrow.turn..).next()
         {
-            let events = self.read_own_events(group, from, &mut work);
+            if self.join_victims(first, from) {
+                work += 1;
+                continue;
+            }
+            let events = self.read_own_events(subject, from, &mut work);
             let to = events.as_ref().map_or(from + 1, |events| events.to);
-            let watchers = self.narrow.unsynced.range((group, from, 0)..(group, to, 0));
+            let watchers = self
+                .narrow
+                .unsynced
+                .range((subject, from, 0)..(subject, to, 0));
             let watchers = watchers.take(self.options.watchers_per_step);
             let watchers = Vec::from_iter(watchers.map(|&(_, next, watcher)| (next, watcher)));
             work += TURN_WORK + watchers.len();
@@ -81,24 +106,41 @@ impl<H: History> WatchHub<H> {
                 work += revision.events.len() + approximate_bytes(revision) / BYTES_PER_WORK;
             }
             self.send_event_range(&watchers, &events)?;
-            self.narrow.turn = (group, to + 1, 0);
+            self.narrow.turn = (subject, to + 1, 0);
         }
         Ok(())
     }
 
     /// Reads the next events of a group from revision `from` on. Returns `None` if it needs the scan.
-    fn read_own_events(&mut self, group: u32, from: i64, work: &mut usize) -> Option<EventRange> {
-        let (reader, range) = (self.source.as_reader()?, self.groups.range(group));
+    fn read_own_events(
+        &mut self,
+        subject: Subject,
+        from: i64,
+        work: &mut usize,
+    ) -> Option<EventRange> {
+        let (reader, range) = (self.source.as_reader()?, self.groups.range(subject.group));
         let narrow = &mut self.narrow;
-        let kept = narrow.lists.remove(&group);
+        let kept = narrow.lists.remove(&subject);
         narrow.kept_changes -= kept.as_ref().map_or(0, RangeChanges::len);
         let list = kept
             .filter(|list| list.range == *range && list.revisions.contains(&from))
-            .or_else(|| RangeChanges::list(reader, range, from..self.synced_revision + 1, work))?;
+            .or_else(|| {
+                RangeChanges::list(
+                    reader,
+                    range,
+                    subject.no_put,
+                    from..self.synced_revision + 1,
+                    work,
+                )
+            })?;
         let events = list.read(reader, from, &self.options)?;
-        if events.to < list.revisions.end && narrow.kept_changes + list.len() <= KEPT_CHANGES_MAX {
+        if events.to < list.revisions.end {
+            // With so many changes, one scan for all is cheaper than a new list for each turn.
+            if narrow.kept_changes + list.len() > KEPT_CHANGES_MAX {
+                return None;
+            }
             narrow.kept_changes += list.len();
-            narrow.lists.insert(group, list);
+            narrow.lists.insert(subject, list);
         }
         Some(events)
     }

@@ -21,7 +21,7 @@ const KEYS_PER_WORK: usize = 16;
 /// Most bytes of records that are read from one revision.
 const REVISION_BYTES_MAX: usize = 4 << 20;
 
-/// All changes of a range in some main revisions.
+/// All changes of a range, or only its deletions, in some main revisions.
 #[derive(Debug)]
 pub(super) struct RangeChanges {
     pub(super) range: PackedRange,
@@ -44,6 +44,7 @@ impl RangeChanges {
     pub(super) fn list(
         reader: &Reader,
         range: &PackedRange,
+        no_put: bool,
         mut revisions: Range<i64>,
         work: &mut usize,
     ) -> Option<RangeChanges> {
@@ -66,6 +67,9 @@ impl RangeChanges {
                     {
                         if revision.main >= revisions.end {
                             break;
+                        }
+                        if no_put && bytes.is_some() {
+                            continue;
                         }
                         changes.push(Change {
                             revision,

@@ -2,6 +2,7 @@
 
 use super::history::History;
 use super::hub::WatchHub;
+use super::narrow_catch_up::Subject;
 use super::watcher::State;
 
 impl<H: History> WatchHub<H> {
@@ -52,7 +53,9 @@ impl<H: History> WatchHub<H> {
             }
             State::Unsynced { next } => {
                 self.unsynced.remove(&(next, at));
-                self.narrow.unsynced.remove(&(group, next, at));
+                self.narrow
+                    .unsynced
+                    .remove(&(Subject::of(watcher), next, at));
                 self.slow_count -= 1;
                 self.streams.at_mut(stream).slow_count -= 1;
                 next
@@ -85,7 +88,7 @@ impl<H: History> WatchHub<H> {
             if self.may_use_index(at, next) {
                 self.narrow
                     .unsynced
-                    .insert((self.watchers[at].group, next, at));
+                    .insert((Subject::of(&self.watchers[at]), next, at));
             } else {
                 self.unsynced.insert((next, at));
             }
@@ -101,6 +104,17 @@ impl<H: History> WatchHub<H> {
         let watcher = &mut self.watchers[at];
         watcher.state = State::Compacted;
         self.streams.at_mut(watcher.stream).compacted += 1;
+    }
+
+    /// Makes an unsynced watcher a victim if others already wait for its stream to drain, so that nothing is read for it in vain.
+    /// Returns true if it did.
+    pub(super) fn join_victims(&mut self, at: u32, next: i64) -> bool {
+        let stream = self.streams.at(self.watchers[at].stream);
+        let is_full = !stream.victims.is_empty() && !stream.has_drained();
+        if is_full {
+            self.make_victim(at, next);
+        }
+        is_full
     }
 
     /// Makes a watcher wait until its stream drains. It then continues at revision `next`.

@@ -257,3 +257,40 @@ fn wide_watchers_that_resume_one_after_another_share_two_scans() {
     let (one, many) = (scans(1), scans(30));
     assert!(many < 3 * one, "{many} against {one} bytes");
 }
+
+/// The second history has too many changes for the key index, so some of its watchers share the scan.
+#[test]
+fn many_watchers_of_one_slow_stream_read_little_in_vain() {
+    for (versions, pages_per_event) in [(2, 2.0), (20, 1.5)] {
+        let bytes = bytes_read(&aged(10_000, versions, 100), 0, |store, _| {
+            let options = WatchOptions {
+                outbox_bytes_max: 256 << 10,
+                stretch_rows: 100,
+                ..WatchOptions::default()
+            };
+            let mut hub = WatchHub::new(store.reader(), options);
+            let stream = hub.open_stream(0);
+            for n in 0..100 {
+                let (key, range_end) = (bytes(&key(n * 100)), bytes(&key(n * 100 + 100)));
+                hub.create(
+                    stream,
+                    WatchCreate {
+                        key,
+                        range_end,
+                        start_revision: 1,
+                        ..Default::default()
+                    },
+                );
+            }
+            loop {
+                while hub.advance().unwrap() {}
+                if hub.take(stream, 64 << 10).is_empty() {
+                    break;
+                }
+            }
+            assert_eq!(hub.stats().events_sent, 10_000 * versions as u64);
+        });
+        let pages = bytes as f64 / (PAGE_BYTES * 10_000 * versions) as f64;
+        assert!(pages < pages_per_event, "{pages} pages for each event");
+    }
+}

@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 
 use quorate_auth::Identity;
 use quorate_backend::ApplyTxn;
-use quorate_lease::KeySnapshot;
+use quorate_lease::{KeySnapshot, Lessor};
 use quorate_mvcc::{DeleteResult, LeaseChanges, ReadLimit, Store, TxnResult, WriteResult};
 use quorate_proto::LeaseId;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, TxnRequest, request_op};
@@ -13,7 +13,15 @@ use crate::{Request, Stores};
 
 /// A long write to run on another thread. Pass its result to [`Member::handle_long_write`](crate::Member::handle_long_write).
 #[doc(hidden)]
-pub struct LongWriteJob {
+pub struct LongWriteJob(Stage);
+
+enum Stage {
+    Writing(Box<Writer>),
+    /// The job only gives other input of the raft loop a turn.
+    Detaching(Box<LongWriteResult>),
+}
+
+struct Writer {
     write: LongWrite,
     kv: Store,
     txn: ApplyTxn,
@@ -51,7 +59,11 @@ pub(super) struct Written {
 pub(super) enum KeysWritten {
     Delete(WriteResult<DeleteResult>),
     Txn(WriteResult<TxnResult>),
-    Revoke(LeaseId, LeaseChanges),
+    Revoke {
+        id: LeaseId,
+        key_count: usize,
+        changes: LeaseChanges,
+    },
 }
 
 impl LongWrite {
@@ -91,11 +103,11 @@ impl LongWrite {
 
     /// Returns the job for this write of `entry`. All earlier entries must be published.
     pub(crate) fn into_job(self, stores: &Stores, entry: &Entry) -> LongWriteJob {
-        LongWriteJob {
+        LongWriteJob(Stage::Writing(Box::new(Writer {
             write: self,
             kv: stores.kv.fork(),
             txn: stores.backend.begin_apply(entry.index, entry.term),
-        }
+        })))
     }
 }
 
@@ -103,6 +115,36 @@ impl LongWriteJob {
     /// Makes the write.
     #[must_use]
     pub fn run(self) -> LongWriteResult {
+        match self.0 {
+            Stage::Writing(writer) => writer.run(),
+            Stage::Detaching(result) => *result,
+        }
+    }
+}
+
+impl LongWriteResult {
+    /// Detaches up to `keys_max` of the deleted keys from their leases. Returns true if more are left.
+    pub(crate) fn detach_some(&mut self, lessor: &mut Lessor, keys_max: usize) -> bool {
+        let deleted = match &mut self.written.result {
+            Ok(KeysWritten::Delete(written)) => &mut written.result.changes.deleted,
+            Ok(KeysWritten::Txn(written)) => &mut written.result.changes.deleted,
+            Ok(KeysWritten::Revoke { changes, .. }) => &mut changes.deleted,
+            Err(_) => return false,
+        };
+        for key in deleted.drain(deleted.len().saturating_sub(keys_max)..) {
+            lessor.detach(&key);
+        }
+        !deleted.is_empty()
+    }
+
+    /// Returns a job that returns this result again.
+    pub(crate) fn into_job(self) -> LongWriteJob {
+        LongWriteJob(Stage::Detaching(Box::new(self)))
+    }
+}
+
+impl Writer {
+    fn run(self) -> LongWriteResult {
         let Self {
             write,
             mut kv,
@@ -120,7 +162,11 @@ impl LongWriteJob {
                 let mut keys = snapshot.keys();
                 keys.sort_unstable();
                 kv.delete_keys(&mut txn, &keys)
-                    .map(|changes| KeysWritten::Revoke(id, changes))
+                    .map(|changes| KeysWritten::Revoke {
+                        id,
+                        key_count: keys.len(),
+                        changes,
+                    })
             }
         };
         LongWriteResult {

@@ -149,13 +149,7 @@ impl Stores {
                     ttl_s: granted.ttl_s,
                 }
             }
-            Request::LeaseRevoke(r) => {
-                let keys = lessor
-                    .keys(LeaseId(r.id))
-                    .ok_or(quorate_lease::Error::NotFound)?;
-                let changes = kv.delete_keys(txn, &keys)?;
-                self.finish_write(txn, KeysWritten::Revoke(LeaseId(r.id), changes), effects)?
-            }
+            Request::LeaseRevoke(r) => self.revoke(txn, LeaseId(r.id), effects)?,
             Request::LeaseCheckpoint(r) => {
                 for checkpoint in &r.checkpoints {
                     let id = LeaseId(checkpoint.id);
@@ -187,6 +181,26 @@ impl Stores {
         })
     }
 
+    /// Revokes a lease and deletes its keys.
+    fn revoke(
+        &mut self,
+        txn: &mut ApplyTxn,
+        id: LeaseId,
+        effects: &mut Effects,
+    ) -> Result<ApplyResult, Error> {
+        let keys = self.lessor.keys(id).ok_or(quorate_lease::Error::NotFound)?;
+        let changes = self.kv.delete_keys(txn, &keys)?;
+        self.finish_write(
+            txn,
+            KeysWritten::Revoke {
+                id,
+                key_count: keys.len(),
+                changes,
+            },
+            effects,
+        )
+    }
+
     /// Passes the changes of keys to the lessor, and returns the result of their request.
     fn finish_write(
         &mut self,
@@ -203,10 +217,14 @@ impl Stores {
                 update_lease_attachments(&mut self.lessor, &written.result.changes);
                 ApplyResult::Txn(into_response(written)?)
             }
-            KeysWritten::Revoke(id, changes) => {
+            KeysWritten::Revoke {
+                id,
+                key_count,
+                changes,
+            } => {
                 self.lessor.revoke(txn, id)?;
                 effects.revoked.push(id);
-                effects.revoked_keys += changes.deleted.len() as u64;
+                effects.revoked_keys += key_count as u64;
                 ApplyResult::LeaseRevoke {
                     revision: changes.revision,
                 }

@@ -1,7 +1,7 @@
 //! Long writes run on another thread, so that heartbeats, replication and lease renewals continue.
 //!
 //! The entry of such a write waits at the front of the backlog, and all later ones behind it. So no store changes during its job.
-//! With the result of the job, the entry is applied as a batch of its own.
+//! The deleted keys are then detached from their leases in steps, and the entry is applied as a batch of its own.
 use std::collections::BTreeSet;
 
 use quorate_proto::LeaseId;
@@ -11,6 +11,9 @@ use super::Member;
 use crate::Request;
 use crate::applier::{ApplyBatch, LongWrite, LongWriteJob, LongWriteResult};
 use crate::internal_raft_request::{self, Content};
+
+/// Number of keys that are detached in one step, as a multiple of those of the shortest long write.
+const DETACHED_FACTOR: usize = 8;
 
 #[derive(Default)]
 pub(super) struct LongWrites {
@@ -50,8 +53,17 @@ impl Member {
 
     /// Applies the entry of a finished job, and the entries that have waited for it.
     #[doc(hidden)]
-    pub fn handle_long_write(&mut self, result: LongWriteResult) {
+    pub fn handle_long_write(&mut self, mut result: LongWriteResult) {
         if self.has_failed() {
+            return;
+        }
+        if let LongWrites {
+            keys_min: Some(keys_min),
+            running: Some(running),
+        } = &mut self.long_writes
+            && result.detach_some(&mut self.stores.lessor, *keys_min * DETACHED_FACTOR)
+        {
+            running.job = Some(result.into_job());
             return;
         }
         self.long_writes.running = None;

@@ -104,6 +104,11 @@ impl ValueCache {
         }
     }
 
+    pub(crate) fn free_bytes(&self) -> u64 {
+        let blocks = self.0.read();
+        blocks.capacity_bytes.saturating_sub(blocks.bytes)
+    }
+
     pub(crate) fn bytes(&self) -> u64 {
         self.0.read().bytes
     }

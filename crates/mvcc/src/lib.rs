@@ -93,6 +93,7 @@ mod inspect;
 mod interval_set;
 mod lineage;
 mod pinned_read;
+mod prefetch;
 mod put_guard;
 mod queue_range;
 mod range;

@@ -9,11 +9,12 @@ use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
 use crate::index::KeyParts;
 use crate::pinned_read::{PinnedRange, PinnedRead};
+use crate::prefetch::prefetch;
 use crate::range::{fetch_limit, limit, order, passes_filters, target, to_i64, without_value};
 use crate::record::{KeyVersion, Record, encode_without_value};
 use crate::value_order::sort_by_value;
 use crate::view::{RECORDS_PER_READ, ReadError, View};
-use crate::{Error, RangeSummary};
+use crate::{Error, KeyRange, RangeSummary};
 
 /// Position in one range of a [`PinnedRead`]. It returns the same key-values as [`Reader::range`](crate::Reader::range), a
 /// few at a time.
@@ -31,6 +32,8 @@ pub struct RangeCursor {
     left: usize,
     /// Mean size of the last records in bytes; `None` before the first.
     mean_bytes: Option<usize>,
+    /// Number of the next keys whose values are prefetched.
+    prefetched: usize,
 }
 
 /// A key of the result.
@@ -49,6 +52,16 @@ enum Position {
     AfterKey(Vec<u8>),
     AfterRank(Rank),
     End,
+}
+
+impl Position {
+    /// Returns the keys that a walk in key order has not reached.
+    fn rest_of(&self, range: &PinnedRange) -> KeyRange {
+        match self {
+            Position::AfterKey(key) => range.keys.after(key),
+            _ => range.keys.clone(),
+        }
+    }
 }
 
 /// Place of a key in a sorted result: its sort value, then its number in key order. It is unique, and the same in every walk.
@@ -89,6 +102,7 @@ impl RangeCursor {
             },
             left: limit(&range.request),
             mean_bytes: None,
+            prefetched: 0,
             read,
             index,
         }
@@ -119,6 +133,11 @@ impl RangeCursor {
             .mean_bytes
             .map_or(FIRST_RECORDS, |mean| (bytes_max / mean).max(1));
         let read = self.read.clone();
+        let range = read.range(self.index);
+        if self.prefetched == 0 && self.batch.is_empty() && sort_target(range).is_none() {
+            let keys = self.position.rest_of(range);
+            self.prefetched = prefetch(read.shared(), &range.request, &keys, range.at, self.left);
+        }
         let kvs = read.step(|view| {
             let count = self.fill(view)?.min(wanted);
             self.load(view, count, bytes_max)
@@ -156,6 +175,7 @@ impl RangeCursor {
     fn advance(&mut self, count: usize) {
         self.batch.drain(..count);
         self.left -= count;
+        self.prefetched = self.prefetched.saturating_sub(count);
     }
 
     /// Returns the revisions among the next `count` entries.
@@ -284,10 +304,7 @@ fn in_key_order(
     position: &Position,
     wanted: usize,
 ) -> Result<(Vec<Entry>, Position), ReadError> {
-    let keys = match position {
-        Position::AfterKey(key) => range.keys.after(key),
-        _ => range.keys.clone(),
-    };
+    let keys = position.rest_of(range);
     let (mut batch, mut next) = (Vec::new(), Position::End);
     let mut keys_left = view.chunk_keys.saturating_mul(CHUNKS_PER_BATCH);
     let mut bytes_left = BATCH_BYTES_MAX;

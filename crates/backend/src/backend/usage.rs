@@ -1,10 +1,11 @@
 //! The memory and the disk space that a backend takes.
 
 use super::Backend;
-use crate::Sizes;
+use crate::block::ReadAround;
 use crate::error::Error;
 use crate::paged_file::io_error;
 use crate::size_accounting::database_bytes;
+use crate::{Revision, Sizes};
 use std::sync::Arc;
 
 impl Backend {
@@ -14,6 +15,33 @@ impl Backend {
     pub fn trim_cache(&self, free_bytes: u64) {
         let (cache, bytes_max) = (&self.shared.cache, self.shared.options.value_cache_bytes);
         cache.trim(cache.bytes().midpoint(free_bytes).min(bytes_max));
+    }
+
+    /// Returns the bytes that the cache of values can take without evicting any.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cache_free_bytes(&self) -> u64 {
+        self.shared.cache.free_bytes()
+    }
+
+    /// Reads records into the cache, in the order of the file. It stops at an error, which their own reads then return.
+    #[doc(hidden)]
+    pub fn prefetch(&self, mut revisions: Vec<Revision>) {
+        let shared = &self.shared;
+        revisions.sort_unstable();
+        for (at, &rev) in revisions.iter().enumerate() {
+            if shared.value_in_memory(rev).is_none() {
+                let around = ReadAround {
+                    bytes: 0,
+                    ..shared.cache.around(rev)
+                };
+                match shared.read_file(|snapshot| snapshot.block(rev, &revisions[at + 1..], around))
+                {
+                    Ok(Some(block)) => shared.cache.insert(block),
+                    Ok(None) | Err(_) => return,
+                }
+            }
+        }
     }
 
     /// Returns the space that the file takes on the disk, in bytes. It is less than [`Sizes::file_bytes`] if the file has holes.

@@ -153,6 +153,20 @@ fn reads_cost_a_small_multiple_of_their_result_at_any_size() {
 }
 
 #[test]
+fn long_lists_read_each_chunk_once() {
+    let db = aged(5_000, 1, 3_000);
+    for (name, read) in READS
+        .into_iter()
+        .filter(|(name, _)| ["stream", "cursor"].contains(name))
+    {
+        let bytes = bytes_read(&db, LARGE_CACHE, |store, backend| {
+            assert_eq!(read(store, backend), 5_000)
+        });
+        assert!(bytes < 5_000 * 3_600, "{name} reads {bytes} bytes");
+    }
+}
+
+#[test]
 fn data_beyond_the_cache_costs_about_a_page_for_each_row() {
     for keys in [2_000, 20_000] {
         let db = aged(keys, 1, 100);

@@ -116,7 +116,7 @@ impl Member {
     /// or if the lease has expired and waits for its revocation.
     pub(super) fn renew_now(&mut self, caller: Caller, id: LeaseId) {
         if self.is_revocation_waiting(id) {
-            return self.wait_applied(caller, WaitingRequest::Renew(id));
+            return self.reply(caller.token, SubmitResult::LeaseRenewed { ttl_s: 0 });
         }
         if self
             .callers

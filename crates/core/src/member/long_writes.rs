@@ -8,9 +8,9 @@ use quorate_proto::LeaseId;
 use raft::eraftpb::{Entry, EntryType};
 
 use super::Member;
-use crate::Request;
 use crate::applier::{ApplyBatch, LongWrite, LongWriteJob, LongWriteResult};
 use crate::internal_raft_request::{self, Content};
+use crate::{Request, Stores};
 
 /// Number of keys that are detached in one step, as a multiple of those of the shortest long write.
 const DETACHED_FACTOR: usize = 8;
@@ -84,22 +84,41 @@ impl Member {
         let Some(running) = &mut self.long_writes.running else {
             return false;
         };
-        running.revoked.extend(
-            self.backlog[running.searched..]
-                .iter()
-                .filter_map(revoked_lease),
-        );
-        running.searched = self.backlog.len();
-        running.revoked.contains(&id)
+        while let Some(entry) = self.backlog.get(running.searched)
+            && running.note_revocation(&self.stores, entry)
+        {
+            running.searched += 1;
+        }
+        running.revoked.contains(&id) && !self.is_single_member()
     }
 }
 
-fn revoked_lease(entry: &Entry) -> Option<LeaseId> {
-    if entry.get_entry_type() == EntryType::EntryNormal
-        && let Content::Request(request) = internal_raft_request::decode(&entry.data).ok()?.content
-        && let Request::LeaseRevoke(revoke) = *request
-    {
-        return Some(LeaseId(revoke.id));
+impl Running {
+    /// Updates `revoked` with the next entry. Returns false, and forgets all, if that entry may change which requests are permitted.
+    fn note_revocation(&mut self, stores: &Stores, entry: &Entry) -> bool {
+        if entry.get_entry_type() == EntryType::EntryNormal
+            && let Ok(envelope) = internal_raft_request::decode(&entry.data)
+            && let Content::Request(request) = envelope.content
+        {
+            match &*request {
+                Request::LeaseRevoke(revoke) => {
+                    let is_permitted = stores.check(&envelope.identity, &request).is_ok();
+                    self.revoked
+                        .extend(is_permitted.then_some(LeaseId(revoke.id)));
+                }
+                Request::LeaseGrant(grant) => _ = self.revoked.remove(&LeaseId(grant.id)),
+                Request::Put(_)
+                | Request::DeleteRange(_)
+                | Request::Txn(_)
+                | Request::Compaction(_)
+                | Request::LeaseCheckpoint(_)
+                | Request::Authenticate(_) => {}
+                _ => {
+                    self.revoked.clear();
+                    return false;
+                }
+            }
+        }
+        true
     }
-    None
 }

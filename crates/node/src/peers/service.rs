@@ -256,7 +256,7 @@ impl Service for PeerService {
     fn renew_lease(&self, id: LeaseId) -> BoxFuture<Result<i64, RejectReason>> {
         let this = self.clone();
         Box::pin(async move {
-            // During a long write, the member itself delays the renewals that later entries concern.
+            // During a long write, the member itself looks for a revocation among the waiting entries.
             this.wait_applied_or(|| this.view.has_long_write()).await?;
             let to_submission = |token| Submission::LeaseRenew { token, id };
             match this.local_client.request(to_submission).await {

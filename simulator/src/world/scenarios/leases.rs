@@ -154,7 +154,7 @@ fn leader_keeps_its_term_and_its_leases_during_a_long_write() {
 #[test]
 fn lease_that_a_follower_has_revoked_is_not_renewed_during_a_long_write() {
     let (mut world, leader) = with_long_writes();
-    let (_, result) = begin_long_write(&mut world, leader);
+    let _withheld = begin_long_write(&mut world, leader);
     let revocation = world.propose(
         leader % 3 + 1,
         Request::LeaseRevoke(pb::LeaseRevokeRequest { id: LEASE.0 }),
@@ -164,8 +164,6 @@ fn lease_that_a_follower_has_revoked_is_not_renewed_during_a_long_write() {
         SubmitResult::Applied(_)
     ));
     let renewal = renew(&mut world, leader);
-    world.run_ms(100);
-    world.call(leader, |member| member.handle_long_write(result));
     assert!(matches!(
         world.wait(renewal, 50),
         SubmitResult::LeaseRenewed { ttl_s: 0 }

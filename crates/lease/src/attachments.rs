@@ -8,6 +8,13 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 use crate::chunks::Chunks;
 use crate::slab::{NIL, Slab};
 
+const TABLES: usize = 256;
+
+/// Returns the table of a hash, from bits that the tables themselves do not use.
+fn table_of(hash: u64) -> usize {
+    usize::from(hash.to_le_bytes()[5])
+}
+
 /// Keys attached to leases. A key is attached to at most one lease.
 ///
 /// **Shape**: the keys of a lease form a doubly linked list through the items. So an attached key costs its bytes and about 45
@@ -16,8 +23,8 @@ use crate::slab::{NIL, Slab};
 #[derive(Debug)]
 pub(crate) struct Attachments {
     items: Slab<Item>,
-    /// Items by key; never iterated.
-    by_key: HashTable<u32>,
+    /// Items by key; never iterated. A table pauses the member while it grows, so there are many.
+    by_key: Box<[HashTable<u32>; TABLES]>,
     hasher: DefaultHashBuilder,
     /// List of keys of each lease, indexed by the lease's slot.
     lists: Chunks<List>,
@@ -89,7 +96,7 @@ impl Attachments {
     pub(crate) fn new() -> Self {
         Self {
             items: Slab::new(),
-            by_key: HashTable::new(),
+            by_key: Box::new([const { HashTable::new() }; TABLES]),
             hasher: DefaultHashBuilder::default(),
             lists: Chunks::new(),
         }
@@ -103,9 +110,8 @@ impl Attachments {
     /// Returns the slot of the lease that the key is attached to.
     pub(crate) fn lease_of(&self, key: &[u8]) -> Option<u32> {
         let hash = self.hasher.hash_one(key);
-        let item = self
-            .by_key
-            .find(hash, |&item| *self.items.get(item).key == *key)?;
+        let item =
+            self.by_key[table_of(hash)].find(hash, |&item| *self.items.get(item).key == *key)?;
         Some(self.items.get(*item).lease)
     }
 
@@ -113,8 +119,7 @@ impl Attachments {
     pub(crate) fn attach(&mut self, key: &[u8], lease: u32) {
         let hash = self.hasher.hash_one(key);
         let items = &self.items;
-        let existing = self
-            .by_key
+        let existing = self.by_key[table_of(hash)]
             .find(hash, |&item| *items.get(item).key == *key)
             .copied();
         let item = match existing {
@@ -131,7 +136,7 @@ impl Attachments {
                     next: NIL,
                 });
                 let (items, hasher) = (&self.items, &self.hasher);
-                self.by_key
+                self.by_key[table_of(hash)]
                     .insert_unique(hash, item, |&i| hasher.hash_one(&*items.get(i).key));
                 item
             }
@@ -143,9 +148,8 @@ impl Attachments {
     pub(crate) fn detach(&mut self, key: &[u8]) {
         let hash = self.hasher.hash_one(key);
         let items = &self.items;
-        let found = self
-            .by_key
-            .find_entry(hash, |&item| *items.get(item).key == *key);
+        let found =
+            self.by_key[table_of(hash)].find_entry(hash, |&item| *items.get(item).key == *key);
         if let Ok(entry) = found {
             let (item, _) = entry.remove();
             self.unlink(item);
@@ -192,7 +196,7 @@ impl Attachments {
         while next != NIL {
             let item = self.items.remove(next);
             let hash = self.hasher.hash_one(&*item.key);
-            let entry = self.by_key.find_entry(hash, |&found| found == next);
+            let entry = self.by_key[table_of(hash)].find_entry(hash, |&found| found == next);
             entry
                 .unwrap_or_else(|_| panic!("an attached key is not in the index"))
                 .remove();

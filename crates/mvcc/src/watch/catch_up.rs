@@ -35,7 +35,7 @@ pub(super) struct CatchUpCursors {
 }
 
 impl<H: History> WatchHub<H> {
-    /// Sends the next events to unsynced watchers: some through the key index, one event range from the log, and one from the backend.
+    /// Sends the next events to unsynced watchers: some through the key index, one event range from the log, and up to two from the backend.
     pub(super) fn step_catch_up(&mut self) -> Result<(), Error> {
         self.forget_large_revisions();
         if self.slow_count == 0 {
@@ -66,6 +66,11 @@ impl<H: History> WatchHub<H> {
         {
             let next = self.catch_up_from(from)?;
             self.catch_up_cursors.in_backend = if next == from { turn.min(from) } else { next };
+            // The watchers that are nearly synced do not wait for the scan.
+            let newest = self.unsynced.range(..(log_first, 0)).next_back();
+            if let Some(&(newest, _)) = newest.filter(|(newest, _)| *newest > next) {
+                self.catch_up_from(newest)?;
+            }
         }
         Ok(())
     }

@@ -1,7 +1,6 @@
 //! The backend: tables in a file, and applied batches that are not flushed yet.
 
 use crate::apply::ApplyTxn;
-use crate::block::Block;
 use crate::error::Error;
 use crate::flush::FlushJob;
 use crate::maintenance::MaintenanceTxn;
@@ -350,17 +349,14 @@ impl Shared {
         if let Some(value) = self.value_in_memory(rev) {
             return Ok(Some(value));
         }
-        Ok(self.read_block(rev, &[])?.and_then(|block| {
+        // The snapshot is taken after the search in the memtables, so it has all rows that were flushed since.
+        let block =
+            self.read_file(|snapshot| snapshot.blocks().read(rev, &[], self.cache.around(rev)))?;
+        Ok(block.and_then(|block| {
             let value = block.record(rev);
             self.cache.insert(block);
             value
         }))
-    }
-
-    /// Reads the block of a revision that is not in memory. `later` are the revisions that the caller wants next, ascending.
-    fn read_block(&self, rev: Revision, later: &[Revision]) -> Result<Option<Block>, Error> {
-        // The snapshot is taken after the search in the memtables, so it has all rows that were flushed since.
-        self.read_file(|snapshot| snapshot.block(rev, later, self.cache.around(rev)))
     }
 
     /// Returns the record of a revision if a memtable or the cache has it.
@@ -399,22 +395,27 @@ impl Shared {
         let wanted: Vec<Revision> = missing.iter().map(|(rev, _)| *rev).collect();
         let cached_bytes: usize = values.iter().flatten().map(Bytes::len).sum();
         let (mut bytes, mut next) = (cached_bytes, 0);
-        while next < wanted.len() && bytes <= bytes_max {
-            let Some(block) = self.read_block(wanted[next], &wanted[next + 1..])? else {
-                next += 1;
-                continue;
-            };
-            for &(rev, at) in missing[next..]
-                .iter()
-                .take_while(|(rev, _)| *rev <= block.last())
-            {
-                let value = block.record(rev);
-                bytes += value.as_ref().map_or(0, Bytes::len);
-                values[at] = value.filter(|_| bytes <= bytes_max);
-                next += 1;
+        self.read_file(|snapshot| {
+            let mut blocks = snapshot.blocks();
+            while next < wanted.len() && bytes <= bytes_max {
+                let around = self.cache.around(wanted[next]);
+                let Some(block) = blocks.read(wanted[next], &wanted[next + 1..], around)? else {
+                    next += 1;
+                    continue;
+                };
+                for &(rev, at) in missing[next..]
+                    .iter()
+                    .take_while(|(rev, _)| *rev <= block.last())
+                {
+                    let value = block.record(rev);
+                    bytes += value.as_ref().map_or(0, Bytes::len);
+                    values[at] = value.filter(|_| bytes <= bytes_max);
+                    next += 1;
+                }
+                self.cache.insert(block);
             }
-            self.cache.insert(block);
-        }
+            Ok(())
+        })?;
         Ok(values)
     }
 

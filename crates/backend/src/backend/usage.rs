@@ -29,14 +29,15 @@ impl Backend {
     pub fn prefetch(&self, mut revisions: Vec<Revision>) {
         let shared = &self.shared;
         revisions.sort_unstable();
+        let snapshot = shared.snapshot();
+        let mut blocks = snapshot.blocks();
         for (at, &rev) in revisions.iter().enumerate() {
             if shared.value_in_memory(rev).is_none() {
                 let around = ReadAround {
                     bytes: 0,
                     ..shared.cache.around(rev)
                 };
-                match shared.read_file(|snapshot| snapshot.block(rev, &revisions[at + 1..], around))
-                {
+                match blocks.read(rev, &revisions[at + 1..], around) {
                     Ok(Some(block)) => shared.cache.insert(block),
                     Ok(None) | Err(_) => return,
                 }

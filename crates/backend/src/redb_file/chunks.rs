@@ -205,9 +205,9 @@ impl<'a> ChunkReader<'a> {
     }
 
     /// Returns the whole records of consecutive rows as a block.
-    pub(super) fn into_block(mut self, rows: &[StoredRow<'_>]) -> Result<Block, redb::Error> {
+    pub(super) fn block(&mut self, rows: &[StoredRow<'_>]) -> Result<Block, redb::Error> {
         let bytes: usize = rows.iter().map(|row| row.record_len).sum();
-        self.record.reserve_exact(bytes.min(RESERVED_BYTES_MAX));
+        self.record = Vec::with_capacity(bytes.min(RESERVED_BYTES_MAX));
         let mut ends = Vec::with_capacity(rows.len());
         for row in rows {
             let stored = row.stored.value();
@@ -216,7 +216,10 @@ impl<'a> ChunkReader<'a> {
             }
             ends.push((row.revision, self.record.len()));
         }
-        Ok(Block::new(ends, self.record.into_boxed_slice().into()))
+        Ok(Block::new(
+            ends,
+            std::mem::take(&mut self.record).into_boxed_slice().into(),
+        ))
     }
 
     /// Returns a row's record, without the value if that is in the chunks, and the length of the whole record.

@@ -29,6 +29,39 @@ pub(crate) struct Snapshot {
     file: Arc<RedbFile>,
 }
 
+/// Reader of blocks. It keeps the last chunk, which redb's small cache may drop at once.
+pub(crate) struct BlockReader<'a> {
+    snapshot: &'a Snapshot,
+    chunks: ChunkReader<'a>,
+}
+
+impl BlockReader<'_> {
+    /// Reads the row of `rev`, the rows of `later` that directly follow it, and those that `around` allows. `later` must ascend.
+    /// Returns `None` if `rev` has no row.
+    ///
+    /// In a damaged file it reads only `rev`. So a read that has failed for a neighbour succeeds when it is retried.
+    pub(crate) fn read(
+        &mut self,
+        rev: Revision,
+        later: &[Revision],
+        around: ReadAround,
+    ) -> Result<Option<Block>, Error> {
+        let snapshot = self.snapshot;
+        if snapshot.file.pages().damage().is_found() {
+            return Ok(snapshot
+                .revision(rev)?
+                .map(|record| Block::new(vec![(rev, record.len())], record)));
+        }
+        let mut read = || {
+            let rows = snapshot.block_rows(rev, later, around)?;
+            (!rows.is_empty())
+                .then(|| self.chunks.block(&rows))
+                .transpose()
+        };
+        read().map_err(|error| snapshot.file.storage.convert_read_error(error))
+    }
+}
+
 impl RedbFile {
     /// Opens a snapshot of the current state.
     pub(crate) fn snapshot(self: &Arc<Self>) -> Result<Snapshot, Error> {
@@ -153,31 +186,14 @@ impl Snapshot {
         pages.damage().check_row(pages.path(), rev)
     }
 
-    /// Reads the row of `rev`, the rows of `later` that directly follow it, and those that `around` allows. `later` must ascend.
-    /// Returns `None` if `rev` has no row.
-    ///
-    /// In a damaged file it reads only `rev`. So a read that has failed for a neighbour succeeds when it is retried.
-    pub(crate) fn block(
-        &self,
-        rev: Revision,
-        later: &[Revision],
-        around: ReadAround,
-    ) -> Result<Option<Block>, Error> {
-        if self.file.pages().damage().is_found() {
-            return Ok(self
-                .revision(rev)?
-                .map(|record| Block::new(vec![(rev, record.len())], record)));
+    pub(crate) fn blocks(&self) -> BlockReader<'_> {
+        BlockReader {
+            snapshot: self,
+            chunks: self.reader(Table::Key),
         }
-        let read = || {
-            let rows = self.block_rows(rev, later, around)?;
-            (!rows.is_empty())
-                .then(|| self.reader(Table::Key).into_block(&rows))
-                .transpose()
-        };
-        read().map_err(|error| self.file.storage.convert_read_error(error))
     }
 
-    /// Returns the rows for [`block`](Self::block), in order.
+    /// Returns the rows for [`BlockReader::read`], in order.
     fn block_rows(
         &self,
         rev: Revision,

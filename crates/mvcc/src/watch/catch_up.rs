@@ -45,7 +45,10 @@ impl<H: History> WatchHub<H> {
         }
         let log_first = self.source.event_log().first_revision();
         self.log_first = log_first;
-        self.step_narrow_catch_up()?;
+        if self.step_narrow_catch_up()? {
+            // They share their reads and their budget only if they begin together.
+            return Ok(());
+        }
         self.cancel_compacted(log_first);
         let start = self.catch_up_cursors.in_log.max(log_first);
         if let Some(from) = self

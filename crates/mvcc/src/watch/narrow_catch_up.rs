@@ -65,9 +65,10 @@ impl<H: History> WatchHub<H> {
         is_history && !watcher.needs_scan && self.source.as_reader().is_some()
     }
 
-    /// Sends the next events to some groups of watchers, which take turns.
-    pub(super) fn step_narrow_catch_up(&mut self) -> Result<(), Error> {
-        let mut work = 0;
+    /// Sends the next events to some groups of watchers, which take turns. Returns true if it has passed watchers to the scan, and
+    /// more may follow.
+    pub(super) fn step_narrow_catch_up(&mut self) -> Result<bool, Error> {
+        let (mut work, mut has_passed_on) = (0, false);
         if self
             .narrow
             .unsynced
@@ -95,6 +96,7 @@ impl<H: History> WatchHub<H> {
             let watchers = Vec::from_iter(watchers.map(|&(_, next, watcher)| (next, watcher)));
             work += TURN_WORK + watchers.len();
             let Some(events) = events else {
+                has_passed_on = true;
                 for (next, watcher) in watchers {
                     self.leave_state(watcher);
                     self.watchers[watcher].needs_scan = true;
@@ -108,7 +110,7 @@ impl<H: History> WatchHub<H> {
             self.send_event_range(&watchers, &events)?;
             self.narrow.turn = (subject, to + 1, 0);
         }
-        Ok(())
+        Ok(has_passed_on && !self.narrow.unsynced.is_empty())
     }
 
     /// Reads the next events of a group from revision `from` on. Returns `None` if it needs the scan.

@@ -67,9 +67,9 @@ pub(crate) fn run(config: Config, program: &mut Program<'_>) -> Result<ExitReaso
         drop(starting);
         has_run = true;
         (program.on_stage)(Stage::Started(&ports))?;
-        let exit_reason = member.run(program.event_receiver, || {
+        let exit_reason = member.run(&mut ports, program.event_receiver, || {
             drop((program.on_stage)(Stage::Ready))
-        });
+        })?;
         if let Some(stop) = member.report_exit(&mut starter, exit_reason) {
             if program.host == Host::Own {
                 member.abandon();

@@ -56,8 +56,8 @@ pub(crate) struct RunningMember {
     /// True once its node has asked for a restart.
     is_restarting: bool,
     root: Option<RootUser>,
-    /// The API server until the member is ready, and from then on.
-    bound_server: Option<BoundServer>,
+    /// True once it has served clients.
+    has_served: bool,
     server: Option<RunningServer>,
     metrics_server: Option<MetricsServer>,
     parts: ServiceParts,
@@ -92,7 +92,6 @@ impl RunningMember {
             credentials,
             audit_file,
         } = prepared;
-        ports.reopen()?;
         let (config, threads, budgets) =
             (ports.config.clone(), resources.threads, resources.budgets);
         // The additional mailbox is for the metrics listeners.
@@ -105,7 +104,7 @@ impl RunningMember {
                 config: &config,
                 budgets,
                 logger,
-                peer_listeners: std::mem::take(&mut ports.listeners.peers),
+                peer_listeners: ports.take_peers()?,
                 peer_tls: credentials.peer_client.clone(),
                 peer_connections_max: ConnectionLimits::of_process(threads).peers,
                 // Data that is not synced is that of a test.
@@ -140,10 +139,8 @@ impl RunningMember {
         let metrics_server =
             MetricsServer::start(ports.take_metrics()?, &parts, service_options(&config))
                 .map_err(StartError::ServeMetrics)?;
-        let tracer = exporter.as_ref().map(Exporter::tracer);
-        let clients = std::mem::take(&mut ports.listeners.clients);
         Ok(Self {
-            bound_server: Some(BoundServer::new(&config, clients, &parts, tracer)),
+            has_served: false,
             config,
             logger: logger.clone(),
             host,
@@ -164,9 +161,10 @@ impl RunningMember {
     /// the API server and then stops the raft loop. Returns when the raft loop has ended.
     pub(crate) fn run(
         &mut self,
+        ports: &mut Ports,
         events: &Receiver<MainEvent>,
         mut on_ready: impl FnMut(),
-    ) -> ExitReason {
+    ) -> Result<ExitReason, StartError> {
         // The policy concerns all threads of the process.
         let (mut scheduling, mut interval) = match self.host {
             Host::Own if self.config.extras().schedules_batches => {
@@ -198,11 +196,7 @@ impl RunningMember {
                         tracing::warn!("cannot turn authentication on yet; clients have to wait");
                         continue;
                     }
-                    tracing::info!("ready to serve client requests");
-                    Note::remove(&RealDisk, &self.config.data_dir);
-                    let serve =
-                        |server| start_connection_threads(&self.config, server, &self.parts);
-                    self.server = self.bound_server.take().map(serve);
+                    self.serve(ports)?;
                     on_ready();
                 }
                 Ok(event @ (MainEvent::Stop | MainEvent::Node(NodeEvent::NeedsRestart))) => {
@@ -221,7 +215,17 @@ impl RunningMember {
         }
         let exit_reason = self.node.stop_raft_loop();
         self.log_exit(&exit_reason);
-        exit_reason
+        Ok(exit_reason)
+    }
+
+    fn serve(&mut self, ports: &mut Ports) -> Result<(), StartError> {
+        let tracer = self.exporter.as_ref().map(Exporter::tracer);
+        let server = BoundServer::new(&self.config, ports.take_clients()?, &self.parts, tracer);
+        tracing::info!("ready to serve client requests");
+        Note::remove(&RealDisk, &self.config.data_dir);
+        self.server = Some(start_connection_threads(&self.config, server, &self.parts));
+        self.has_served = true;
+        Ok(())
     }
 
     /// Tells the starter of the member's end. Returns the reason if that is final.
@@ -235,11 +239,7 @@ impl RunningMember {
         } else if self.is_restarting && matches!(exit_reason, ExitReason::Stopped) {
             return None;
         }
-        starter.handle_exit(
-            exit_reason,
-            self.node.handles(),
-            self.bound_server.is_none(),
-        )
+        starter.handle_exit(exit_reason, self.node.handles(), self.has_served)
     }
 
     /// Takes a sample of the load, and returns the time until the next.

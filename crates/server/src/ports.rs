@@ -5,6 +5,7 @@ use parking_lot::Mutex;
 use quorate_net::Listener;
 use quorate_node::RuntimeThread;
 use quorate_node::start::{self, Plan};
+use quorate_rpc::Traffic;
 use quorate_transport::serve_probes;
 
 use crate::config::Config;
@@ -57,12 +58,16 @@ impl Ports {
         })
     }
 
-    /// Opens the listeners that were closed since the last run.
-    pub(crate) fn reopen(&mut self) -> Result<(), StartError> {
-        let (config, acceptors) = (&self.config, &self.acceptors);
-        (self.listeners.open_peers(config, acceptors))
-            .and_then(|()| self.listeners.open_clients(config, acceptors))
-            .map_err(StartError::Setup)
+    /// Returns the listeners for peers, which it opens if they are closed.
+    pub(crate) fn take_peers(&mut self) -> Result<Vec<Listener>, StartError> {
+        (self.listeners.open_peers(&self.config, &self.acceptors)).map_err(StartError::Setup)?;
+        Ok(std::mem::take(&mut self.listeners.peers))
+    }
+
+    /// Returns the listeners for clients, which it opens if they are closed. Call it only when the member is ready to serve.
+    pub(crate) fn take_clients(&mut self) -> Result<Vec<(Listener, Traffic)>, StartError> {
+        (self.listeners.open_clients(&self.config, &self.acceptors)).map_err(StartError::Setup)?;
+        Ok(std::mem::take(&mut self.listeners.clients))
     }
 
     /// Returns the listeners for metrics, on which a member responds from now on.

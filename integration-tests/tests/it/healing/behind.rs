@@ -92,7 +92,7 @@ fn stalled_disk_ends_no_watch_and_fails_no_put() {
 #[test]
 fn member_on_a_full_disk_serves_from_its_reserve_and_then_closes_its_port() {
     let _turn = share_machine();
-    let Some(cluster) = cluster_on(DiskKind::Small) else {
+    let Some(mut cluster) = cluster_on(DiskKind::Small) else {
         return;
     };
     let endpoint = cluster.member(2).endpoint();
@@ -113,7 +113,16 @@ fn member_on_a_full_disk_serves_from_its_reserve_and_then_closes_its_port() {
     });
     cluster.fill_disk(2, true).unwrap();
     assert!(std::net::TcpStream::connect(&endpoint).is_err());
+
+    // It starts again, but cannot catch up while the others are paused.
+    (0..2).for_each(|place| cluster.pause(place, true).unwrap());
+    let logged = log(&cluster, 2).len();
     cluster.fill_disk(2, false).unwrap();
+    wait_for("starting a new election", || {
+        log(&cluster, 2).split_off(logged)
+    });
+    assert!(std::net::TcpStream::connect(&endpoint).is_err());
+    (0..2).for_each(|place| cluster.pause(place, false).unwrap());
     wait_for("exit 0", || ctl(&endpoint, "put b 1"));
     cluster.converge().unwrap();
 }

@@ -75,7 +75,7 @@ pub(super) struct DataLossDetector {
     /// True if this member has rejected a learner for the limit. The others may have added it, and promoted it since.
     pub(super) has_rejected_learner: bool,
     /// Members whose lists show another history, by id, with the evidence.
-    ignored_members: BTreeMap<u64, String>,
+    ignored_members: BTreeMap<u64, ListEvidence>,
     /// Ids of members that are known to have this history.
     confirmed_members: BTreeSet<u64>,
     /// Time until which only those are accepted.
@@ -90,6 +90,14 @@ pub(super) struct DataLossDetector {
     leader_entry: Option<LeaderEntry>,
     /// Time at which this member stops, with the reason.
     scheduled_failure: Option<(u64, String)>,
+}
+
+/// A member list that shows another history.
+#[derive(Clone, Debug)]
+struct ListEvidence {
+    description: String,
+    /// True if its voters have a quorum without any member that is listed here.
+    has_own_quorum: bool,
 }
 
 /// Evidence of a loss that only holds if this member was still the leader of its term.
@@ -343,11 +351,14 @@ impl Member {
             }
             return;
         };
+        let voters = members.iter().filter(|m| !m.is_learner);
+        let unlisted = (voters.clone()).filter(|m| self.stores.cluster.member(m.id).is_none());
+        let evidence = ListEvidence {
+            description: description.clone(),
+            has_own_quorum: unlisted.count() > voters.count() / 2,
+        };
         let is_new = detector.ignored_members.len() < IGNORED_MEMBERS_MAX
-            && detector
-                .ignored_members
-                .insert(from.0, description.clone())
-                .is_none();
+            && detector.ignored_members.insert(from.0, evidence).is_none();
         self.judge_ignored_members();
         if is_new
             && self.data_loss.is_ignored(from.0)

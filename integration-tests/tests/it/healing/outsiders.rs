@@ -79,6 +79,28 @@ fn forgotten_voter_stops_no_rebuilt_cluster_whether_it_runs_or_boots() {
 }
 
 #[test]
+fn forgotten_leader_stops_no_rebuilt_cluster() {
+    let _turn = share_machine();
+    let mut site = Site::with_data(&[]);
+    let (setup, mut outsider) = grow(&site, &Binary::quorate().unwrap(), "--learner=false");
+    outsider.terminate().unwrap();
+    // It still takes itself for the leader when the others return.
+    let mut outsider = setup.spawn_with(&["--election-timeout=5000"]).unwrap();
+    outsider.wait_ready().unwrap();
+    let status = || ctl(&setup.endpoint(), "endpoint status");
+    wait_for(", true, false, ", || {
+        let id = status().split(", ").nth(1).unwrap_or("0").to_owned();
+        ALL.map(|n| site.ctl(n, &format!("move-leader {id}")))
+            .concat()
+            + &status()
+    });
+    site.kill(&ALL);
+    site.take_volumes(&ALL, "old");
+    site.serve(&ALL, &[]);
+    expect_exit(&site, &setup, &mut outsider);
+}
+
+#[test]
 fn cluster_that_is_restored_while_an_old_member_runs_can_lose_its_leader() {
     let _turn = share_machine();
     let mut site = Site::with_data(&[]);

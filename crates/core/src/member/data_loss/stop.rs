@@ -18,12 +18,13 @@ impl Member {
                 HistoryCheck::Pending => is_unpublished && self.may_be_stopped_by(id),
                 // An empty member may list none of the members that its cluster has by now.
                 HistoryCheck::Inconclusive => {
-                    self.may_be_stopped_by(id) || is_unpublished && self.peer_has_leader(id)
+                    self.may_be_stopped_by(id)
+                        || is_unpublished && evidence.has_own_quorum && self.peer_has_leader(id)
                 }
             };
             if must_stop && !self.data_loss.is_new_history && !self.has_failed() {
                 self.schedule_failure(&format!(
-                    "member {} {evidence} (if this cluster was founded anew on purpose, stop that member instead)", MemberId(id)
+                    "member {} {} (if this cluster was founded anew on purpose, stop that member instead)", MemberId(id), evidence.description
                 ));
             }
         }

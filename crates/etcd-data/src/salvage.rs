@@ -11,7 +11,7 @@ use quorate_backend::{
 use quorate_core::BboltEncoder;
 use quorate_disk::{CopyOnWriteDisk, Disk, OpenMode};
 use quorate_snap::ImageHash;
-use quorate_wal::Wal;
+use quorate_wal::{Recovered, Wal};
 
 use crate::database::COMPACTION_KEYS;
 use crate::directories::{Directories, Format, exists, remove_if_exists, sync_dir};
@@ -44,8 +44,10 @@ pub(crate) struct Findings {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Salvaged {
-    /// True if the database was rebuilt from the WAL, with its history. Nothing is lost then, and no keys are counted.
+    /// True if the database was rebuilt from the WAL, with its history. Nothing is lost then, and `keys` may be 0.
     pub is_rebuilt: bool,
+    /// True if no readable WAL continues the database. Writes that were never flushed to it are then lost.
+    pub lacks_wal: bool,
     /// Number of keys that were copied.
     pub keys: usize,
     /// Revision of the new database. It has no earlier one.
@@ -153,6 +155,13 @@ pub fn salvage(
     Ok(Some(salvaged))
 }
 
+/// Reads the WAL without changing it. Returns `None` if it is missing or damaged.
+fn read_wal(disk: &Arc<dyn Disk>, dirs: &Directories) -> Option<Recovered> {
+    let view = Arc::new(CopyOnWriteDisk::new(Arc::clone(disk)));
+    let (_, log) = Wal::open(view, &dirs.wal, quorate_wal::Options::default()).ok()?;
+    Some(log)
+}
+
 fn rebuild_or_copy(
     disk: &Arc<dyn Disk>,
     dirs: &Directories,
@@ -165,10 +174,7 @@ fn rebuild_or_copy(
         opened @ (Ok(_) | Err(quorate_backend::Error::Corrupt { .. })) => opened,
         Err(error) => return Err(unreadable(error)),
     };
-    let view = Arc::new(CopyOnWriteDisk::new(Arc::clone(disk)));
-    let log = Wal::open(view, &dirs.wal, quorate_wal::Options::default())
-        .ok()
-        .map(|(_, log)| log);
+    let log = read_wal(disk, dirs);
     let applied = scanner.as_ref().ok().map(Scanner::applied);
     let rebuilt = log
         .as_ref()
@@ -183,6 +189,7 @@ fn rebuild_or_copy(
     }
     remove_if_exists(&**disk, new)?;
     let mut scanner = scanner.map_err(unreadable)?;
+    let lacks_wal = !(log.as_ref()).is_some_and(|log| rebuild::continues(log, scanner.applied()));
     let mut entries = log.map(|log| log.entries).unwrap_or_default();
     entries.retain(|entry| entry.index <= scanner.applied().index);
     let rows = scanner.other_rows().map_err(unreadable)?;
@@ -197,11 +204,14 @@ fn rebuild_or_copy(
             copy(disk, &mut scanner, replayed.as_mut(), rows, new).map_err(database_error(&path))
         });
     remove_if_exists(&**disk, &scratch)?;
-    copied
+    Ok(Salvaged {
+        lacks_wal,
+        ..copied?
+    })
 }
 
-/// Writes the result of [`salvage`] to `output`, as etcd's snapshot file. Changes nothing in the data directory. Entries that were
-/// never flushed to the database are left out. `temporary` is the path for a database that it removes again.
+/// Writes the result of [`salvage`] to `output`, as etcd's snapshot file. Changes nothing in the data directory. Entries that only
+/// the WAL has are included. `temporary` is the path for a database that it removes again.
 ///
 /// # Errors
 /// [`Error::NotSalvageable`] as for [`salvage`]; the errors of writing.
@@ -213,15 +223,18 @@ pub fn salvage_to_snapshot(
 ) -> Result<Salvaged, Error> {
     let _locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
     let kept = dirs.database(Format::Quorate);
-    let salvaged = rebuild_or_copy(disk, dirs, temporary, true)?;
+    let mut salvaged = rebuild_or_copy(disk, dirs, temporary, true)?;
     let backend = Backend::open(
         Arc::clone(disk),
         temporary,
         quorate_backend::Options::default(),
-    );
-    let txn = backend
-        .and_then(|backend| backend.read())
-        .map_err(database_error(temporary))?;
+    )
+    .map_err(database_error(temporary))?;
+    if let Some(log) = read_wal(disk, dirs).filter(|_| !salvaged.lacks_wal) {
+        rebuild::apply_rest(backend.clone(), &log, &mut salvaged)
+            .map_err(|error| io_error("apply the WAL to", temporary)(io::Error::other(error)))?;
+    }
+    let txn = backend.read().map_err(database_error(temporary))?;
     let written = BboltEncoder::open(txn)
         .map_err(io::Error::other)
         .and_then(|mut image| {

@@ -61,6 +61,9 @@ pub(super) fn salvage(invocation: &Invocation) -> Outcome {
             "Lost changes from revision {first} to {last}: their keys are unknown, and may be missing or outdated; deleted keys may exist again"
         );
     }
+    if salvaged.lacks_wal {
+        text += "The WAL is missing or unusable: if the member crashed, the writes of its last seconds may be lost\n";
+    }
     let (keys, revision) = (salvaged.keys, salvaged.revision);
     let _ = match salvaged.is_rebuilt {
         true => writeln!(
@@ -78,10 +81,7 @@ pub(super) fn salvage(invocation: &Invocation) -> Outcome {
             "Kept {}; remove it when the member runs",
             salvaged.kept.display()
         ),
-        false => writeln!(
-            text,
-            "Snapshot saved at {file}; after a crash, it lacks the writes of the last seconds"
-        ),
+        false => writeln!(text, "Snapshot saved at {file}"),
     };
     print(text.as_bytes());
     Ok(())

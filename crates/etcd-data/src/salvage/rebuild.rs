@@ -7,7 +7,7 @@ use quorate_core::{Applier, ApplySettings, CommittedEntry};
 use quorate_disk::Disk;
 use quorate_wal::Recovered;
 
-use super::AnyError;
+use super::{AnyError, Salvaged};
 
 /// Number of entries in one transaction.
 const BATCH_ENTRIES: usize = 64;
@@ -42,19 +42,44 @@ pub(super) fn rebuild(
     };
     let mut applier = Applier::open(Backend::open(Arc::clone(disk), path, options)?, SETTINGS)?;
     let last = wanted.map_or(log.hard_state.commit, |wanted| wanted.index);
-    let entries = log
-        .entries
-        .iter()
-        .take_while(|entry| entry.index <= last)
-        .cloned();
+    apply_up_to(&mut applier, log, last)?;
+    let is_same = wanted.is_none_or(|wanted| applier.applied() == wanted);
+    Ok(is_same.then(|| applier.stores().kv.current_revision()))
+}
+
+/// Applies all entries that a database lacks, and updates its description. The stored commit index may lag behind acknowledged
+/// writes, so the entries after it count too.
+///
+/// # Errors
+/// The database cannot be written.
+pub(super) fn apply_rest(
+    backend: Backend,
+    log: &Recovered,
+    salvaged: &mut Salvaged,
+) -> Result<(), AnyError> {
+    let mut applier = Applier::open(backend, SETTINGS)?;
+    apply_up_to(&mut applier, log, u64::MAX)?;
+    let kv = &applier.stores().kv;
+    (salvaged.revision, salvaged.keys) = (kv.current_revision(), kv.reader().keys_total());
+    Ok(())
+}
+
+/// Returns true if a log has all entries that follow the position of a database.
+pub(super) fn continues(log: &Recovered, applied: Applied) -> bool {
+    let entries = log.entries.iter().map(|entry| (entry.index, entry.term));
+    let mut positions = entries.chain(log.snapshot.map(|mark| (mark.index, mark.term)));
+    positions.any(|position| position == (applied.index, applied.term))
+}
+
+fn apply_up_to(applier: &mut Applier, log: &Recovered, last: u64) -> Result<(), AnyError> {
+    let applied = applier.applied().index;
+    let entries = (log.entries.iter()).filter(|entry| applied < entry.index && entry.index <= last);
     let entries = Vec::from_iter(entries.map(|entry| CommittedEntry {
-        entry,
+        entry: entry.clone(),
         digest: None,
     }));
     for batch in entries.chunks(BATCH_ENTRIES) {
         applier.apply(0, batch)?;
     }
-    applier.flush()?;
-    let is_same = wanted.is_none_or(|wanted| applier.applied() == wanted);
-    Ok(is_same.then(|| applier.stores().kv.current_revision()))
+    Ok(applier.flush()?)
 }

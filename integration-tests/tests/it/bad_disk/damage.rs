@@ -386,3 +386,33 @@ fn salvage_rebuilds_a_database_whose_only_page_of_keys_is_damaged() {
     let _server = setup.start().unwrap();
     assert_eq!(ok(&setup, "get k"), "k\nMARK\n");
 }
+
+#[test]
+fn salvaged_snapshot_has_the_writes_that_only_the_wal_has() {
+    // The first is rebuilt from the WAL, and the keys of the second are copied.
+    for setup in [with_marked_key(new_setup(), 0), stopped_member(30_000)] {
+        let older = fs::read(database(&setup)).unwrap();
+        let mut server = setup.start().unwrap();
+        ok(&setup, "put late 1");
+        server.kill().unwrap();
+        fs::write(database(&setup), older).unwrap();
+        flip_marks(&database(&setup));
+        let dir = setup.data_dir().display().to_string();
+        let output = ok(&setup, &format!("data salvage {dir} --snapshot {dir}/1.db"));
+        assert!(
+            output.ends_with(&format!("\nSnapshot saved at {dir}/1.db\n")),
+            "{output}"
+        );
+        assert!(!output.contains("may be lost"), "{output}");
+        assert_has(
+            &ok(&setup, &format!("snapshot status {dir}/1.db")),
+            &[", 23, "],
+        );
+
+        fs::remove_dir_all(setup.data_dir().join("member/wal")).unwrap();
+        assert_has(
+            &ok(&setup, &format!("data salvage {dir} --snapshot {dir}/2.db")),
+            &["may be lost"],
+        );
+    }
+}

@@ -5,8 +5,8 @@ use super::{Examined, Report};
 const REMEDY: &str = "check the links between their peer URLs, in both directions";
 
 impl Report {
-    /// Returns false if a member fails reads, or if it or its leader reports that they are not connected. A member names a leader
-    /// for as long as it hears it, even if its own messages do not arrive.
+    /// Returns false if a member fails reads, or if it is not connected to its leader and the cause may lie with itself. A member
+    /// names a leader for as long as it hears it, even if its own messages do not arrive.
     pub(super) fn check_link_to_leader(
         &mut self,
         examined: &Examined,
@@ -36,18 +36,19 @@ impl Report {
             let remedy = "check its links in both directions, and then its load and its disk";
             self.add("quorum", Some(examined), problem, remedy)
                 .critical();
-        } else if let Some(leader) = leader.filter(|_| !reporters.is_empty()) {
-            let urls = examined.member.peer_ur_ls.join(",");
+        } else if let Some((dialer, missed)) = reporters.last() {
+            // If both ends report it, the leader's report is the last one.
+            let urls = missed.member.peer_ur_ls.join(",");
             let problem = format!(
-                "it is not connected to its leader {}, which dials it at {urls}",
-                leader.label()
+                "it is not connected to {}, which dials it at {urls}",
+                dialer.label()
             );
             let remedy = format!(
-                "if its address has changed, run: quoratectl member update {:x} --peer-urls URL; if the leader is no longer at {}, run that for {leader_id:x}; otherwise {REMEDY}",
-                examined.member.id,
-                leader.member.peer_ur_ls.join(",")
+                "if its address has changed, run: quoratectl member update {:x} --peer-urls URL; otherwise {REMEDY}",
+                missed.member.id,
             );
-            self.add("link", Some(examined), problem, &remedy);
+            self.add("link", Some(missed), problem, &remedy);
+            return examined.was_read && missed.member.id == leader_id;
         }
         !examined.fails_reads && reporters.is_empty()
     }
@@ -95,7 +96,10 @@ mod tests {
         };
         let cut = (2, vec!["(a)".to_owned()]);
         assert_eq!(found(&link("a", 0), &link("1", 1)), cut);
-        assert_eq!(found(&link("a", 1), &link("1", 0)), cut);
+        assert_eq!(
+            found(&link("a", 1), &link("1", 0)),
+            (2, vec!["(1)".to_owned()])
+        );
         // A cut between followers is reported, and both stay healthy.
         assert_eq!(
             found(&link("a", 1), &link("2", 0)),
@@ -113,6 +117,17 @@ mod tests {
         let report = Report::of(&[leader, moved], NOW_S);
         assert_eq!(report.verdict().text, "Clients are served.");
         assert!(report.findings[0].problem.ends_with("http://old:2380"));
+    }
+
+    #[test]
+    fn leader_at_an_unlisted_address_is_named_instead_of_its_followers() {
+        let cut = "etcd_network_active_peers{Local=\"x\",Remote=\"1\"} 0";
+        let mut members = [member(1, ""), member(2, cut), member(3, cut)];
+        members.iter_mut().for_each(|member| member.was_read = true);
+        let report = Report::of(&members, NOW_S);
+        let named = Vec::from_iter(report.findings.iter().map(|finding| &finding.member));
+        assert_eq!(named, ["(1)", "(1)"]);
+        assert_eq!(report.healthy_voters, 3);
     }
 
     #[test]

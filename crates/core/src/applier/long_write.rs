@@ -67,7 +67,7 @@ pub(super) enum KeysWritten {
 }
 
 impl LongWrite {
-    /// Returns `None` unless the request is permitted, and may read or delete at least `keys_min` keys.
+    /// Returns `None` unless the request is permitted, and may have the work of at least `keys_min` keys.
     pub(super) fn of(
         stores: &Stores,
         identity: &Identity,
@@ -77,12 +77,10 @@ impl LongWrite {
     ) -> Option<Self> {
         let Stores { kv, lessor, .. } = stores;
         let work = match request {
-            Request::DeleteRange(delete)
-                if kv.key_count(&delete.key, &delete.range_end) >= keys_min =>
-            {
+            Request::DeleteRange(delete) if kv.delete_work(delete) >= keys_min => {
                 Work::Delete(delete.clone())
             }
-            Request::Txn(txn) if kv.txn_key_count(txn) >= keys_min => {
+            Request::Txn(txn) if kv.txn_work(txn) >= keys_min => {
                 let mut leases = BTreeSet::new();
                 add_leases(txn, &mut leases);
                 leases.retain(|id| lessor.exists(LeaseId(*id)));

@@ -3,11 +3,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use quorate_proto::etcdserverpb::TxnRequest;
+use quorate_proto::etcdserverpb::compare::CompareTarget;
 use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::{DeleteRangeRequest, TxnRequest};
 
 use super::Store;
 use crate::KeyRange;
+
+/// Number of keys for which the read of one value counts, because it may have a megabyte.
+const VALUE_WORK: usize = 8;
 
 #[doc(hidden)]
 impl Store {
@@ -46,8 +50,18 @@ impl Store {
         (self.current, self.poisoned) = (fork.current, fork.poisoned);
     }
 
+    /// Returns the work of a deletion, in keys.
+    pub fn delete_work(&self, request: &DeleteRangeRequest) -> usize {
+        self.range_work(&request.key, &request.range_end, request.prev_kv)
+    }
+
+    fn range_work(&self, key: &Bytes, range_end: &Bytes, reads_values: bool) -> usize {
+        let weight = if reads_values { VALUE_WORK } else { 1 };
+        self.key_count(key, range_end).saturating_mul(weight)
+    }
+
     /// Returns the number of keys in a range, without visiting them. A single key counts even if it does not exist.
-    pub fn key_count(&self, key: &Bytes, range_end: &Bytes) -> usize {
+    fn key_count(&self, key: &Bytes, range_end: &Bytes) -> usize {
         if range_end.is_empty() {
             return 1;
         }
@@ -59,12 +73,15 @@ impl Store {
         count.unwrap_or(usize::MAX)
     }
 
-    /// Returns the most keys that a transaction may read or delete, in both branches together.
-    pub fn txn_key_count(&self, request: &TxnRequest) -> usize {
-        let compares = request
-            .compare
-            .iter()
-            .map(|compare| self.key_count(&compare.key, &compare.range_end));
+    /// Returns the work of the reads and deletions in both branches of a transaction, in keys.
+    pub fn txn_work(&self, request: &TxnRequest) -> usize {
+        let compares = request.compare.iter().map(|compare| {
+            let reads_values = matches!(
+                compare.target(),
+                CompareTarget::Value | CompareTarget::Lease
+            );
+            self.range_work(&compare.key, &compare.range_end, reads_values)
+        });
         let ops = request
             .success
             .iter()
@@ -76,14 +93,14 @@ impl Store {
                 {
                     usize::MAX
                 }
-                Some(Request::RequestRange(range)) => self.key_count(&range.key, &range.range_end),
-                Some(Request::RequestDeleteRange(delete)) => {
-                    self.key_count(&delete.key, &delete.range_end)
+                Some(Request::RequestRange(range)) => {
+                    self.range_work(&range.key, &range.range_end, !range.count_only)
                 }
+                Some(Request::RequestDeleteRange(delete)) => self.delete_work(delete),
                 Some(Request::RequestPut(put)) => {
-                    usize::from(put.prev_kv || put.ignore_value || put.ignore_lease)
+                    VALUE_WORK * usize::from(put.prev_kv || put.ignore_value || put.ignore_lease)
                 }
-                Some(Request::RequestTxn(nested)) => self.txn_key_count(nested),
+                Some(Request::RequestTxn(nested)) => self.txn_work(nested),
                 None => 0,
             });
         compares.chain(ops).fold(0, usize::saturating_add)

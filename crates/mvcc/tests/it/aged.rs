@@ -308,3 +308,17 @@ fn many_watchers_of_one_slow_stream_read_little_in_vain() {
         assert!(pages < pages_per_event, "{pages} pages for each event");
     }
 }
+
+#[test]
+fn reading_values_counts_as_more_work_than_visiting_keys() {
+    bytes_read(&aged(100, 1, 1), 0, |store, _| {
+        let work = |count_only| {
+            let request = RangeRequest {
+                count_only,
+                ..range("k", "l")
+            };
+            store.txn_work(&txn(vec![op(Request::RequestRange(request))]))
+        };
+        assert_eq!([work(true), work(false)], [100, 800]);
+    });
+}

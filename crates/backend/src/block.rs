@@ -22,7 +22,7 @@ pub(crate) struct ReadAround {
     pub(crate) after: Revision,
     /// Only rows below this revision.
     pub(crate) before: Revision,
-    /// Most bytes of such rows on each side.
+    /// Most bytes of such rows on each side, without the values in chunks.
     pub(crate) bytes: usize,
 }
 

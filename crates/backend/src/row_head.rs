@@ -99,6 +99,12 @@ impl<'a> Head<'a> {
         self.rest.len().saturating_add(self.field_len)
     }
 
+    /// Returns the numbers of the chunks that have the value field.
+    pub(crate) fn chunks(&self) -> Range<u64> {
+        let end = self.position + self.field_len as u64;
+        self.position / CHUNK_BYTES as u64..end.div_ceil(CHUNK_BYTES as u64)
+    }
+
     /// Returns the parts of the value field in order: the number of a chunk, and a range of its bytes.
     pub(crate) fn parts(&self) -> impl Iterator<Item = (u64, Range<usize>)> + use<> {
         let (mut position, mut left) = (self.position, self.field_len);

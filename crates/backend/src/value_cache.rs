@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 /// Most bytes that a miss reads on each side of the wanted row.
 const AROUND_BYTES_MAX: u64 = 4096;
 /// A miss reads at most the free space, divided by this number, on each side.
-const AROUND_DIVISOR: u64 = 64;
+const AROUND_DIVISOR: u64 = 1024;
 /// A block is cached if it has at most the capacity, divided by this number.
 const BLOCK_DIVISOR: u64 = 8;
 /// Number of blocks among which the least recently used one is evicted.
@@ -67,13 +67,13 @@ impl ValueCache {
     pub(crate) fn around(&self, revision: Revision) -> ReadAround {
         let blocks = self.0.read();
         let previous = blocks.by_last.range(..revision).next_back();
-        let free_bytes = blocks.capacity_bytes.saturating_sub(blocks.bytes);
         ReadAround {
             after: previous.map_or(Revision::MIN, |(last, _)| *last),
             before: blocks
                 .at_or_after(revision)
                 .map_or(Revision::MAX, |next| next.block.first()),
-            bytes: usize::try_from(AROUND_BYTES_MAX.min(free_bytes / AROUND_DIVISOR)).unwrap_or(0),
+            bytes: usize::try_from(AROUND_BYTES_MAX.min(blocks.free_bytes() / AROUND_DIVISOR))
+                .unwrap_or(0),
         }
     }
 
@@ -105,8 +105,7 @@ impl ValueCache {
     }
 
     pub(crate) fn free_bytes(&self) -> u64 {
-        let blocks = self.0.read();
-        blocks.capacity_bytes.saturating_sub(blocks.bytes)
+        self.0.read().free_bytes()
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -136,6 +135,10 @@ impl ValueCache {
 }
 
 impl Blocks {
+    fn free_bytes(&self) -> u64 {
+        self.capacity_bytes.saturating_sub(self.bytes)
+    }
+
     /// Returns the first block that does not end before a revision.
     fn at_or_after(&self, revision: Revision) -> Option<&Entry> {
         self.by_last

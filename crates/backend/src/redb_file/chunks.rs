@@ -14,6 +14,7 @@ use bytes::Bytes;
 use redb::{AccessGuard, ReadOnlyTable, ReadableTable, TableDefinition, WriteTransaction};
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 
 /// Number of a chunk to its bytes, at most [`CHUNK_BYTES`].
 pub(super) const CHUNKS: TableDefinition<u64, &[u8]> = TableDefinition::new("quorate_chunks");
@@ -53,6 +54,15 @@ pub(super) struct StoredRow<'a> {
     pub(super) stored: AccessGuard<'a, &'static [u8]>,
     /// Length of its whole record in bytes.
     pub(super) record_len: usize,
+    /// Numbers of the chunks that have its value.
+    pub(super) chunks: Range<u64>,
+}
+
+impl StoredRow<'_> {
+    /// Returns true if its record needs no other chunks than these.
+    pub(super) fn lies_in(&self, chunks: &Range<u64>) -> bool {
+        self.chunks.clone().all(|number| chunks.contains(&number))
+    }
 }
 
 /// Reader of whole records. It keeps the last chunk, which often has the next value too.
@@ -201,6 +211,23 @@ impl<'a> ChunkReader<'a> {
         Ok(match self.assemble(key, row)? {
             true => self.record.into(),
             false => Bytes::copy_from_slice(row),
+        })
+    }
+
+    pub(super) fn stored_row<'r>(
+        &self,
+        revision: Revision,
+        stored: AccessGuard<'r, &'static [u8]>,
+    ) -> Result<StoredRow<'r>, redb::Error> {
+        let head = self.chunks.map_or(Ok(None), |_| decode(stored.value()))?;
+        let (record_len, chunks) = head.map_or((stored.value().len(), 0..0), |head| {
+            (head.record_len(), head.chunks())
+        });
+        Ok(StoredRow {
+            revision,
+            stored,
+            record_len,
+            chunks,
         })
     }
 

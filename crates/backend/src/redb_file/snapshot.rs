@@ -193,14 +193,14 @@ impl Snapshot {
         }
     }
 
-    /// Returns the rows for [`BlockReader::read`], in order.
+    /// Returns the rows for [`BlockReader::read`], in order. No chunk is read only for a row that is not wanted.
     fn block_rows(
         &self,
         rev: Revision,
         later: &[Revision],
         around: ReadAround,
     ) -> Result<Vec<StoredRow<'_>>, redb::Error> {
-        let cost = |row: &StoredRow<'_>| row.record_len + ROW_OVERHEAD_BYTES;
+        let cost = |row: &StoredRow<'_>| row.stored.value().len() + ROW_OVERHEAD_BYTES;
         let key = rev.table_key(false);
         let mut following =
             self.stored_rows((Bound::Included(key.as_bytes()), Bound::Unbounded))?;
@@ -211,28 +211,31 @@ impl Snapshot {
         else {
             return Ok(Vec::new());
         };
-        let (mut rows, mut bytes) = (Vec::new(), cost(&wanted));
-        if bytes < around.bytes {
+        let (mut rows, mut bytes, chunks) = (Vec::new(), 0, wanted.chunks.clone());
+        if around.bytes > cost(&wanted) {
             for row in self
                 .stored_rows((Bound::Unbounded, Bound::Excluded(key.as_bytes())))?
                 .rev()
             {
                 let row = row?;
                 bytes += cost(&row);
-                if row.revision <= around.after || bytes > around.bytes {
+                if row.revision <= around.after || bytes > around.bytes || !row.lies_in(&chunks) {
                     break;
                 }
                 rows.push(row);
             }
             rows.reverse();
         }
-        bytes = cost(&wanted);
+        let (mut bytes, mut run_bytes) = (cost(&wanted), wanted.record_len);
         rows.push(wanted);
         for row in following {
             let row = row?;
             bytes += cost(&row);
-            let is_wanted = || bytes <= RUN_BYTES_MAX && later.binary_search(&row.revision).is_ok();
-            if row.revision >= around.before || bytes > around.bytes && !is_wanted() {
+            run_bytes += row.record_len + ROW_OVERHEAD_BYTES;
+            let is_near = bytes <= around.bytes && row.lies_in(&chunks);
+            let is_wanted =
+                || run_bytes <= RUN_BYTES_MAX && later.binary_search(&row.revision).is_ok();
+            if row.revision >= around.before || !(is_near || is_wanted()) {
                 break;
             }
             rows.push(row);
@@ -253,11 +256,7 @@ impl Snapshot {
             .range::<&[u8]>(bounds)?
             .map(move |row| {
                 let (key, stored) = row?;
-                Ok(StoredRow {
-                    revision: parse_revision(key.value())?.0,
-                    record_len: reader.head(stored.value())?.1,
-                    stored,
-                })
+                reader.stored_row(parse_revision(key.value())?.0, stored)
             }))
     }
 

@@ -322,3 +322,20 @@ fn reading_values_counts_as_more_work_than_visiting_keys() {
         assert_eq!([work(true), work(false)], [100, 800]);
     });
 }
+
+#[test]
+fn scattered_reads_cache_the_other_values_of_their_chunks() {
+    let bytes = bytes_read(&aged(5_000, 1, 2_100), LARGE_CACHE, |store, _| {
+        for number in 0..5_000 {
+            assert_eq!(
+                store
+                    .reader()
+                    .range(&range(&key(number), ""))
+                    .unwrap()
+                    .count,
+                1
+            );
+        }
+    });
+    assert!(bytes < 4 * 5_000 * 2_100, "{bytes} bytes");
+}

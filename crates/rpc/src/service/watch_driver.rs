@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::{Future as _, poll_fn};
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{self, Poll, Waker};
 use std::time::{Duration, Instant};
@@ -103,7 +103,8 @@ impl WatchDriver {
                 let has_more = self.advance();
                 self.is_due.set(has_more);
                 if has_more {
-                    cx.waker().wake_by_ref();
+                    // This wakes the task again, but only after the runtime has polled the sockets.
+                    let _ = pin!(tokio::task::yield_now()).poll(cx);
                 }
             }
             Poll::<()>::Pending

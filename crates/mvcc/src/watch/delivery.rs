@@ -170,13 +170,14 @@ impl<H: History> WatchHub<H> {
         for batch in batches {
             let send = |watchers: &mut Slab<Watcher>, member: &Member| {
                 response_count += 1;
-                if self.streams.send(
-                    member.stream,
-                    member.watch_id,
-                    member.fragment,
-                    batch.revision,
-                    &batch.events,
-                ) == SendResult::Full
+                if self.streams.at(member.stream).owes_victims()
+                    || self.streams.send(
+                        member.stream,
+                        member.watch_id,
+                        member.fragment,
+                        batch.revision,
+                        &batch.events,
+                    ) == SendResult::Full
                 {
                     full.push(member.watcher);
                 } else if member.notify {

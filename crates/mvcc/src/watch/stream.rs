@@ -236,7 +236,9 @@ impl Streams {
             revision,
             ..WatchResponse::default()
         };
-        if !self.fits(at, response.queued_bytes() + events.queued_bytes()) {
+        if self.streams[at].is_behind()
+            || !self.fits(at, response.queued_bytes() + events.queued_bytes())
+        {
             return SendResult::Full;
         }
         if fragment && !events.is_deferred() && events.is_larger_than(self.limits.fragment_bytes) {
@@ -359,7 +361,18 @@ impl OutboxLimits {
 impl Stream {
     /// Returns true if the queue is at most half full, so that victims may resume.
     pub(super) fn has_drained(&self) -> bool {
-        !self.is_half_full
+        !self.is_half_full && self.outbox.len() <= BACKLOG_RESPONSES_MAX
+    }
+
+    /// Returns true if synced watchers must wait too. They could otherwise keep the queue too long for the victims ever to resume.
+    pub(super) fn owes_victims(&self) -> bool {
+        self.outbox.len() > BACKLOG_RESPONSES_MAX && !self.victims.is_empty()
+    }
+
+    /// Returns true if so many responses wait that further revisions should be merged, as they are in etcd. A client needs much
+    /// more time for a response than for an event.
+    fn is_behind(&self) -> bool {
+        self.outbox.len() >= self.watchers.len() + 2 * BACKLOG_RESPONSES_MAX
     }
 
     /// Chooses the watch id of a new watcher: `wanted`, or the next free id if `wanted` is 0. Returns `None` if

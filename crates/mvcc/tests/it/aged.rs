@@ -339,3 +339,34 @@ fn scattered_reads_cache_the_other_values_of_their_chunks() {
     });
     assert!(bytes < 4 * 5_000 * 2_100, "{bytes} bytes");
 }
+
+/// The client reads 700 responses in the time of 1,000 events.
+#[test]
+fn all_watchers_of_a_slow_stream_keep_up_through_merged_responses() {
+    let mut db = Db::new(Options::default());
+    let mut hub = WatchHub::new(db.store.reader(), WatchOptions::default());
+    let stream = hub.open_stream(0);
+    for number in 0..1_000 {
+        hub.create(
+            stream,
+            WatchCreate {
+                key: bytes(&key(number % 10)),
+                ..Default::default()
+            },
+        );
+    }
+    hub.take(stream, usize::MAX);
+    let mut events = [0; 1_000];
+    for number in 0..1_000 {
+        db.txn(&txn(vec![op(Request::RequestPut(put(
+            &key(number % 10),
+            "v",
+        )))]))
+        .unwrap();
+        while hub.advance().unwrap() {}
+        for response in (0..70).flat_map(|_| hub.take(stream, 1)) {
+            events[usize::try_from(response.watch_id).unwrap()] += response.events.len();
+        }
+    }
+    assert!(events.iter().all(|count| *count >= 90), "{events:?}");
+}

@@ -140,7 +140,7 @@ pub(crate) const CASES: &[Case] = &[
         load: Load::Tool(
             "--clients 2 --conns 2 range {empty} --prefix --consistency s --total {n}",
         ),
-        before: "--clients 64 --conns 16 put --key-size 32 --val-size 1024 --key-space-size 10000 --sequential-keys --total 10000",
+        before: "--clients 64 --conns 16 put --key-size 32 --val-size 1024 --key-space-size 10500 --total 32000",
         operations: 60,
         last_summary: false,
         per: 1,

@@ -214,6 +214,9 @@ impl Stream {
     ///
     /// Source: etcd v3.7.1 server/etcdserver/api/v3rpc/watch.go `recvLoop`.
     async fn create(&self, request: pb::WatchCreateRequest) {
+        if request.start_revision > 0 {
+            self.context.watch_driver.wait_to_resume().await;
+        }
         let permitted = match request.start_revision >= 0 {
             true => self.authorize(&request).await,
             false => Ok(()),

@@ -18,7 +18,7 @@ use quorate_frontend::{Code, Status};
 use quorate_mvcc::{
     DeferredResponse, Error, Reader, ResponsePart, StreamId, WatchCreate, WatchHub, WatchOptions,
 };
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Sleep, sleep};
 
 use crate::blocking::drop_on_pool;
@@ -39,6 +39,9 @@ const WATCH_STEPS_MAX: usize = 16;
 /// Time after which the hub begins no further step before other tasks of the thread run.
 const WATCH_STEPS_TIME_MAX: Duration = Duration::from_millis(1);
 
+/// Number of watchers that may resume before the sockets of other clients are polled.
+const RESUMES_PER_TURN: usize = 8;
+
 /// Size from which on the events of a response are read only as fast as the client reads them, in bytes.
 const QUEUED_RESPONSE_BYTES_MAX: usize = 4 << 20;
 
@@ -53,6 +56,7 @@ pub(crate) struct WatchDriver {
     pub(super) v2_published: Notify,
     wakers: RefCell<BTreeMap<StreamId, Waker>>,
     is_due: Cell<bool>,
+    resume_permits: Arc<Semaphore>,
     driver_waker: RefCell<Option<Waker>>,
     /// Timer of the current pause, if any.
     throttle: RefCell<Option<Pin<Box<Sleep>>>>,
@@ -79,6 +83,7 @@ impl WatchDriver {
             v2_published: Notify::new(),
             wakers: RefCell::default(),
             is_due: Cell::new(false),
+            resume_permits: Arc::new(Semaphore::new(RESUMES_PER_TURN)),
             driver_waker: RefCell::new(None),
             throttle: RefCell::new(None),
             queue,
@@ -130,6 +135,16 @@ impl WatchDriver {
                 wakers.insert(stream, waker.clone());
             }
         }
+    }
+
+    /// Waits for the turn of a watcher with a start revision. After a restart all of them resume at once, and each step of another
+    /// client's call would wait for all their connections.
+    pub(super) async fn wait_to_resume(&self) {
+        let permit = Arc::clone(&self.resume_permits).acquire_owned().await;
+        tokio::spawn(async move {
+            tokio::task::yield_now().await;
+            drop(permit);
+        });
     }
 
     /// Creates a watcher on a stream. The caller must have checked the permission to read its keys.

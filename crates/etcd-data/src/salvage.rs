@@ -171,7 +171,10 @@ fn rebuild_or_copy(
     let path = dirs.database(Format::Quorate);
     let unreadable = |source| Error::NotSalvageable(Box::new(source));
     let scanner = match Scanner::open(Arc::clone(disk), &path) {
-        opened @ (Ok(_) | Err(quorate_backend::Error::Corrupt { .. })) => opened,
+        opened @ (Ok(_)
+        | Err(
+            quorate_backend::Error::Corrupt { .. } | quorate_backend::Error::ForeignFile { .. },
+        )) => opened,
         Err(error) => return Err(unreadable(error)),
     };
     let log = read_wal(disk, dirs);

@@ -416,3 +416,17 @@ fn salvaged_snapshot_has_the_writes_that_only_the_wal_has() {
         );
     }
 }
+
+#[test]
+fn salvage_rebuilds_a_database_whose_header_is_overwritten() {
+    let setup = with_marked_key(new_setup(), 0);
+    let mut bytes = fs::read(database(&setup)).unwrap();
+    bytes[..8_192].fill(7);
+    fs::write(database(&setup), bytes).unwrap();
+    ok(
+        &setup,
+        &format!("data salvage {}", setup.data_dir().display()),
+    );
+    let _server = setup.start().unwrap();
+    assert_eq!(ok(&setup, "get marked"), "marked\nMARK\n");
+}

@@ -194,7 +194,8 @@ fn rebuild_or_copy(
     let mut scanner = scanner.map_err(unreadable)?;
     let lacks_wal = !(log.as_ref()).is_some_and(|log| rebuild::continues(log, scanner.applied()));
     let mut entries = log.map(|log| log.entries).unwrap_or_default();
-    entries.retain(|entry| entry.index <= scanner.applied().index);
+    let unapplied =
+        entries.split_off(entries.partition_point(|entry| entry.index <= scanner.applied().index));
     let rows = scanner.other_rows().map_err(unreadable)?;
     if !is_forced && rows.iter().filter(|row| row.0 == Table::Members).count() > 1 {
         return Err(Error::NotAlone);
@@ -207,10 +208,18 @@ fn rebuild_or_copy(
             copy(disk, &mut scanner, replayed.as_mut(), rows, new).map_err(database_error(&path))
         });
     remove_if_exists(&**disk, &scratch)?;
-    Ok(Salvaged {
+    let mut salvaged = Salvaged {
         lacks_wal,
         ..copied?
-    })
+    };
+    // The copy has no history, so such a transaction fails when it is applied again.
+    if unapplied
+        .iter()
+        .any(|entry| replay::reads_before(entry, salvaged.revision))
+    {
+        salvaged.lost_revisions.push((salvaged.revision + 1, None));
+    }
+    Ok(salvaged)
 }
 
 /// Writes the result of [`salvage`] to `output`, as etcd's snapshot file. Changes nothing in the data directory. Entries that only

@@ -83,6 +83,26 @@ pub(super) fn replay(
     Ok((rows.last() == Some(&newest)).then_some(replayed))
 }
 
+/// Returns true if an entry has a transaction that may read at an older revision.
+pub(super) fn reads_before(entry: &Entry, revision: i64) -> bool {
+    let request = InternalRaftRequest::decode(entry.data.clone()).ok();
+    let mut txns = Vec::from_iter(request.filter(|_| entry.kind == 0).and_then(|all| all.txn));
+    while let Some(txn) = txns.pop() {
+        for op in txn.success.into_iter().chain(txn.failure) {
+            match op.request {
+                Some(request_op::Request::RequestRange(range))
+                    if (1..revision).contains(&range.revision) =>
+                {
+                    return true;
+                }
+                Some(request_op::Request::RequestTxn(nested)) => txns.push(nested),
+                _ => {}
+            }
+        }
+    }
+    false
+}
+
 /// Returns true if a request may change which requests are denied.
 fn changes_rules(all: &InternalRaftRequest) -> bool {
     all.alarm

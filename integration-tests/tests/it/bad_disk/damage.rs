@@ -430,3 +430,26 @@ fn salvage_rebuilds_a_database_whose_header_is_overwritten() {
     let _server = setup.start().unwrap();
     assert_eq!(ok(&setup, "get marked"), "marked\nMARK\n");
 }
+
+#[test]
+fn salvage_reports_a_transaction_that_needs_the_lost_history() {
+    let setup = stopped_member(0);
+    let older = fs::read(database(&setup)).unwrap();
+    let mut server = setup.start().unwrap();
+    let script = format!(
+        "printf '\\nget k00 --rev=5\\nput late 1\\n\\n\\n' | {} --endpoints {} txn",
+        quoratectl().display(),
+        setup.endpoint()
+    );
+    assert_has(&run(Path::new("sh"), &["-c", &script]).1, &["SUCCESS"]);
+    server.kill().unwrap();
+    fs::write(database(&setup), older).unwrap();
+    let line = format!(
+        "data salvage {0} --snapshot {0}/1.db",
+        setup.data_dir().display()
+    );
+    assert_has(
+        &ok(&setup, &line),
+        &["Lost changes from revision 23 to the newest"],
+    );
+}

@@ -1,5 +1,6 @@
 //! Tests of a healthy quorum beside a member of an earlier history.
 
+use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
 use quorate_integration_tests::{Binary, Failure, Server, ServerSetup};
 
 use super::site::{ALL, Site};
@@ -181,4 +182,34 @@ fn forgotten_etcd_learner_stops_no_rebuilt_cluster() {
     );
     site.put(0, "new");
     site.expect_key(&ALL, "new");
+}
+
+#[test]
+#[ignore = "needs a real etcd"]
+fn empty_initial_member_stops_if_later_etcd_members_have_its_cluster() {
+    let _turn = share_machine();
+    let mut cluster = Cluster::start(&ClusterSetup::three_members(
+        vec![Binary::quorate().unwrap()],
+        &[],
+    ))
+    .unwrap();
+    for place in [1, 2] {
+        cluster.remove(place).unwrap();
+        cluster.move_peer_address(place).unwrap();
+        cluster
+            .add(place, Some(&Binary::etcd().unwrap()), false)
+            .unwrap();
+    }
+    cluster.kill(0).unwrap();
+    cluster.member(0).wipe().unwrap();
+    // Its first look at the initial members finds nobody.
+    (1..3).for_each(|place| cluster.pause(place, true).unwrap());
+    let log = cluster.member(0).log_path();
+    std::fs::remove_file(&log).unwrap();
+    cluster.begin_start(0).unwrap();
+    wait_for("starting a new election", || {
+        std::fs::read_to_string(&log).unwrap()
+    });
+    (1..3).for_each(|place| cluster.pause(place, false).unwrap());
+    wait_for("data was lost", || std::fs::read_to_string(&log).unwrap());
 }

@@ -18,8 +18,8 @@ impl Member {
                 HistoryCheck::Pending => is_unpublished && self.may_be_stopped_by(id),
                 // An empty member may list none of the members that its cluster has by now.
                 HistoryCheck::Inconclusive => {
-                    self.may_be_stopped_by(id)
-                        || is_unpublished && evidence.has_own_quorum && self.peer_has_leader(id)
+                    let has_live_cluster = evidence.has_own_quorum && self.may_have_leader(id);
+                    self.may_be_stopped_by(id) || is_unpublished && has_live_cluster
                 }
             };
             if must_stop && !self.data_loss.is_new_history && !self.has_failed() {

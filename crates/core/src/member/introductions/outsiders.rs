@@ -62,13 +62,13 @@ impl Member {
         }
     }
 
-    /// Returns true if a peer has reported that it has a leader.
-    pub(in crate::member) fn peer_has_leader(&self, id: u64) -> bool {
+    /// Returns true if a peer has reported that it has a leader, or is an etcd member, which does not report that.
+    pub(in crate::member) fn may_have_leader(&self, id: u64) -> bool {
         let peer = self
             .introductions
             .as_ref()
             .and_then(|state| state.peers.get(&id));
-        peer.is_some_and(|peer| peer.has_leader)
+        peer.is_some_and(|peer| peer.has_leader || peer.acquaintance == Acquaintance::Untold)
     }
 
     /// Asks a peer that has made contact for its story, even if it is not listed and sends no messages, like a learner.

@@ -1,6 +1,7 @@
 //! Transaction for applied log entries.
 
 use crate::backend::Shared;
+use crate::checksum::crc32c_append;
 use crate::error::Error;
 use crate::revision::{Revision, RevisionRow};
 use crate::state::Applied;
@@ -95,7 +96,7 @@ impl ApplyTxn {
             self.last_revision
         );
         self.last_revision = Some(rev);
-        self.content = crc32c::crc32c_append(self.content, &record);
+        self.content = crc32c_append(self.content, &record);
         self.rows.push(RevisionRow {
             rev,
             tombstone,

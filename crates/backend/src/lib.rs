@@ -143,6 +143,7 @@ mod maintenance;
 mod read;
 
 mod block;
+mod checksum;
 mod memtable;
 mod size_accounting;
 mod state;
@@ -188,3 +189,6 @@ pub use size_accounting::Sizes;
 pub use state::Applied;
 pub use superblock::FORMAT_VERSION;
 pub use table::{CONSISTENT_INDEX_KEY, TERM_KEY, Table, TableRow};
+
+#[doc(hidden)]
+pub use checksum::crc32c_append;

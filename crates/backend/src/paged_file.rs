@@ -24,6 +24,7 @@
 //! | a superblock | it overwrites the copy that is not the newest synced one; both are equal after each sync |
 //! | a shorter length | the superblock that allows it is synced before |
 
+use crate::checksum::crc32c_append;
 use crate::damage::{Damage, PageDamage, REMEDY};
 use crate::dirty_pages::DirtyPages;
 use crate::error::Error;
@@ -388,7 +389,7 @@ impl PagedFile {
             prefix[8..16].copy_from_slice(&identity.cluster_id.to_le_bytes());
             prefix[16..].copy_from_slice(&identity.member_id.to_le_bytes());
         }
-        let sum = crc32c::crc32c_append(crc32c::crc32c(&prefix), content);
+        let sum = crc32c_append(crc32c_append(0, &prefix), content);
         if sum == UNWRITTEN { 1 } else { sum }
     }
 

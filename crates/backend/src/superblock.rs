@@ -1,6 +1,7 @@
 //! The first page of the file: its identity, and redb's own header.
 
 use crate::Identity;
+use crate::checksum::crc32c_append;
 
 /// Encoded size of a superblock in bytes. It is one sector, so a power loss keeps or loses it as a whole.
 pub(crate) const SUPERBLOCK_BYTES: usize = 512;
@@ -127,9 +128,9 @@ pub(crate) fn is_bbolt(bytes: &[u8; SUPERBLOCK_BYTES]) -> bool {
 }
 
 fn checksum(bytes: &[u8; SUPERBLOCK_BYTES]) -> u32 {
-    let sum = crc32c::crc32c(&bytes[..CHECKSUM_AT]);
-    let sum = crc32c::crc32c_append(sum, &[0; 4]);
-    crc32c::crc32c_append(sum, &bytes[CHECKSUM_AT + 4..])
+    let sum = crc32c_append(0, &bytes[..CHECKSUM_AT]);
+    let sum = crc32c_append(sum, &[0; 4]);
+    crc32c_append(sum, &bytes[CHECKSUM_AT + 4..])
 }
 
 fn u32_at(bytes: &[u8; SUPERBLOCK_BYTES], at: usize) -> u32 {

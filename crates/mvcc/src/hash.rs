@@ -3,7 +3,7 @@
 use std::ops::{Bound, ControlFlow};
 
 use parking_lot::Mutex;
-use quorate_backend::{ReadTxn, Revision, Table};
+use quorate_backend::{ReadTxn, Revision, Table, crc32c_append};
 
 use crate::index::KeyParts;
 use crate::record::KeyVersion;
@@ -133,7 +133,7 @@ impl KvHasher {
     /// Starts the hash of a store with the compact revision `compact`. If the compaction keeps no rows, all rows at or below
     /// `compact` are included, because etcd does not distinguish an empty set from a missing one.
     pub(crate) fn new(compact: i64, any_kept: bool) -> KvHasher {
-        let crc = crc32c::crc32c(Table::Key.name().as_bytes());
+        let crc = crc32c_append(0, Table::Key.name().as_bytes());
         KvHasher {
             crc,
             compact,
@@ -243,8 +243,8 @@ fn hash_at(
 }
 
 fn add_row(crc: u32, revision: Revision, tombstone: bool, record: &[u8]) -> u32 {
-    let crc = crc32c::crc32c_append(crc, revision.table_key(tombstone).as_bytes());
-    crc32c::crc32c_append(crc, record)
+    let crc = crc32c_append(crc, revision.table_key(tombstone).as_bytes());
+    crc32c_append(crc, record)
 }
 
 /// Returns the revision that each existing key has at main revision `at`, if that is at or below `compact`. Also returns
@@ -276,7 +276,7 @@ pub(crate) fn hash(shared: &Shared) -> Result<(u32, i64), Error> {
     let revision = shared.revisions.current();
     let mut crc = 0;
     for table in Table::ALL {
-        crc = crc32c::crc32c_append(crc, table.name().as_bytes());
+        crc = crc32c_append(crc, table.name().as_bytes());
         if table == Table::Key {
             txn.visit_revisions(
                 Revision::MIN,
@@ -309,8 +309,8 @@ fn add_table(shared: &Shared, txn: &ReadTxn, table: Table, mut crc: u32) -> Resu
             if table == Table::Meta && IGNORED_META_KEYS.contains(&&key[..]) {
                 continue;
             }
-            crc = crc32c::crc32c_append(crc, key);
-            crc = crc32c::crc32c_append(crc, value);
+            crc = crc32c_append(crc, key);
+            crc = crc32c_append(crc, value);
         }
     }
 }

@@ -257,6 +257,9 @@ fn live_revisions(
     let (mut revisions, mut any) = (Vec::new(), false);
     let visitor = |_: KeyParts<'_>, version: KeyVersion| {
         any = true;
+        if compact <= 0 {
+            return ControlFlow::Break(());
+        }
         if version.revision.main <= compact {
             revisions.push(version.revision);
         }

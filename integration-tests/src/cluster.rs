@@ -15,6 +15,7 @@ mod harness;
 mod lease_clients;
 mod load;
 mod member;
+mod operations;
 mod overload;
 mod probe;
 mod proxy;

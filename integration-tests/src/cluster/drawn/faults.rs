@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_proto::etcdserverpb::{MoveLeaderRequest, MoveLeaderResponse};
 use rustix::process::Signal;
 
 use super::supervisor::Supervisor;
 use crate::cluster::diagnosis::{NAMED_TIMEOUT, Planted};
+use crate::cluster::operations::{set_links, take_leadership};
 use crate::cluster::{Cluster, DiskKind, LinkRules, Place, Stall};
 use crate::failure::Outcome;
 use crate::random::Random;
@@ -174,20 +174,4 @@ fn end(cluster: &mut Cluster, fault: Fault, place: Place) -> Outcome {
         _ => {}
     }
     Ok(())
-}
-
-fn set_links(cluster: &Cluster, place: Place, others: &[Place], rules: LinkRules) {
-    for other in others {
-        cluster.network().set(place, *other, rules);
-        cluster.network().set(*other, place, rules);
-    }
-}
-
-/// Asks the leader for a transfer. Other faults may prevent it.
-fn take_leadership(cluster: &Cluster, place: Place) -> Option<MoveLeaderResponse> {
-    let target_id = cluster.status(place).ok()?.header?.member_id;
-    let request = MoveLeaderRequest { target_id };
-    cluster
-        .call(cluster.leader()?, "Maintenance/MoveLeader", request)
-        .ok()
 }

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use quorate_proto::etcdserverpb as pb;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -18,6 +17,7 @@ use super::shadow::Shadow;
 use super::supervisor::Supervisor;
 use crate::certificates::Authority;
 use crate::cluster::endpoint::ClientSetup;
+use crate::cluster::operations::enable_auth;
 use crate::cluster::{Cluster, ClusterSetup, Load, LoadOptions, Place};
 use crate::failure::{Failure, Outcome};
 use crate::ports::free_port;
@@ -277,21 +277,4 @@ impl Site {
             .for_each(|place| self.supervisor.enable(*place));
         self.sleep(Duration::ZERO)
     }
-}
-
-fn enable_auth(cluster: &Cluster, password: &str) -> Outcome {
-    let root = || "root".to_owned();
-    let user = pb::AuthUserAddRequest {
-        name: root(),
-        password: password.to_owned(),
-        ..pb::AuthUserAddRequest::default()
-    };
-    let grant = pb::AuthUserGrantRoleRequest {
-        user: root(),
-        role: root(),
-    };
-    let _: pb::AuthUserAddResponse = cluster.call(0, "Auth/UserAdd", user)?;
-    let _: pb::AuthUserGrantRoleResponse = cluster.call(0, "Auth/UserGrantRole", grant)?;
-    let _: pb::AuthEnableResponse = cluster.call(0, "Auth/AuthEnable", pb::AuthEnableRequest {})?;
-    Ok(())
 }

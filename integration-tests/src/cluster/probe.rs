@@ -1,121 +1,199 @@
-//! Writes at a constant rate, to measure how long a cluster accepts none.
+//! Calls at a constant rate, to measure how long a cluster serves none. No call is retried.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+mod routes;
+mod sessions;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use quorate_proto::etcdserverpb::{PutRequest, PutResponse};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
+pub(super) use self::routes::Route;
+use self::routes::{Members, Router};
 use super::endpoint::MemberEndpoint;
-use crate::client::Client;
 use crate::failure::{Failure, Outcome};
 
-/// Interval between two writes. It limits the precision of the measurement.
-const WRITE_INTERVAL: Duration = Duration::from_millis(2);
-/// Time limit of a write.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of concurrent writes.
-const CONCURRENT_WRITES_MAX: usize = 4_000;
+/// Maximum number of concurrent calls of a client.
+const CONCURRENT_CALLS_MAX: u32 = 4_000;
 
-/// Constant stream of writes to all members in rotation, on a separate thread.
+/// Clients of a probe.
+#[derive(Debug, Clone)]
+pub(super) struct ProbeOptions {
+    /// The route of each client.
+    pub(super) routes: Vec<Route>,
+    /// Interval between two calls of a client. It limits the precision of the measurement.
+    pub(super) interval: Duration,
+    /// Time limit of a call.
+    pub(super) timeout: Duration,
+    /// True if the probe also reads, watches each member, keeps a lease alive, and waits for its last calls.
+    pub(super) is_application: bool,
+}
+
+/// A finished call.
+#[derive(Debug, Clone)]
+pub(super) struct Sample {
+    pub(super) route: Route,
+    pub(super) begun: Instant,
+    pub(super) ended: Instant,
+    pub(super) result: Outcome,
+}
+
+/// All that the clients of a probe have experienced.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Observed {
+    /// The calls, in the order of their ends.
+    pub(super) samples: Vec<Sample>,
+    pub(super) ended_watches: u32,
+    pub(super) lost_leases: u32,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Recorder(Arc<Mutex<Observed>>);
+
+/// Constant streams of calls, on a separate thread.
 #[derive(Debug)]
 pub struct Probe {
-    end: Option<oneshot::Sender<()>>,
-    thread: Option<JoinHandle<Vec<Instant>>>,
-    slowest_us: Arc<AtomicU64>,
+    end: watch::Sender<()>,
+    thread: JoinHandle<Outcome>,
+    recorder: Recorder,
 }
 
 impl Probe {
-    /// Starts the writes.
+    /// Starts writes to all members in rotation.
     ///
     /// # Errors
     /// The thread cannot be started.
-    pub fn start(sites: &Arc<Vec<MemberEndpoint>>) -> Outcome<Probe> {
-        let (end, ended) = oneshot::channel();
+    pub fn start(endpoints: &Arc<Vec<MemberEndpoint>>) -> Outcome<Probe> {
+        let options = ProbeOptions {
+            routes: vec![Route::EachMember],
+            interval: Duration::from_millis(2),
+            timeout: Duration::from_secs(10),
+            is_application: false,
+        };
+        Probe::start_with(endpoints, options)
+    }
+
+    pub(super) fn start_with(
+        endpoints: &Arc<Vec<MemberEndpoint>>,
+        options: ProbeOptions,
+    ) -> Outcome<Probe> {
+        let (end, ended) = watch::channel(());
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let slowest_us = Arc::<AtomicU64>::default();
-        let writes = send_writes(Arc::clone(sites), ended, Arc::clone(&slowest_us));
+        let recorder = Recorder::default();
+        let clients = run_clients(Members::in_use(endpoints), options, ended, recorder.clone());
         let thread = thread::Builder::new()
             .name("probe".to_owned())
-            .spawn(move || runtime.block_on(writes))?;
+            .spawn(move || runtime.block_on(clients))?;
         Ok(Probe {
-            end: Some(end),
-            thread: Some(thread),
-            slowest_us,
+            end,
+            thread,
+            recorder,
         })
     }
 
-    /// Returns the longest time that a write has taken so far, whatever its result.
+    /// Returns the longest time that a call has taken so far, whatever its result.
     #[must_use]
     pub fn slowest_call(&self) -> Duration {
-        Duration::from_micros(self.slowest_us.load(Relaxed))
+        let observed = self.recorder.lock();
+        let times = observed
+            .samples
+            .iter()
+            .map(|sample| sample.ended - sample.begun);
+        times.max().unwrap_or_default()
     }
 
-    /// Stops the writes and returns the times of all acknowledgements, in order.
+    /// Stops the calls and returns the times of all acknowledgements, in order.
     ///
     /// # Errors
     /// The thread panicked.
-    pub fn finish(mut self) -> Outcome<Vec<Instant>> {
-        drop(self.end.take());
-        let joined = self.thread.take().map(JoinHandle::join);
-        match joined {
-            Some(Ok(times)) => Ok(times),
-            _ => Err(Failure::new("the probe panicked")),
-        }
+    pub fn finish(self) -> Outcome<Vec<Instant>> {
+        let samples = self.into_observed()?.samples.into_iter();
+        Ok(samples
+            .filter(|sample| sample.result.is_ok())
+            .map(|sample| sample.ended)
+            .collect())
+    }
+
+    pub(super) fn into_observed(self) -> Outcome<Observed> {
+        drop(self.end);
+        self.thread
+            .join()
+            .map_err(|_| Failure::new("the probe panicked"))??;
+        Ok(std::mem::take(&mut self.recorder.lock()))
     }
 }
 
-async fn send_writes(
-    endpoints: Arc<Vec<MemberEndpoint>>,
-    mut ended: oneshot::Receiver<()>,
-    slowest_us: Arc<AtomicU64>,
-) -> Vec<Instant> {
-    let used = endpoints.iter().filter(|site| site.is_in_use());
-    let clients: Vec<Client> = used
-        .filter_map(|site| Client::lazy(&site.endpoint).ok())
-        .collect();
-    let (done, mut acknowledged) = mpsc::unbounded_channel();
-    let room = Arc::new(Semaphore::new(CONCURRENT_WRITES_MAX));
-    let mut pace = interval(WRITE_INTERVAL);
+impl Recorder {
+    fn lock(&self) -> MutexGuard<'_, Observed> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn run_clients(
+    members: Arc<Members>,
+    options: ProbeOptions,
+    ended: watch::Receiver<()>,
+    recorder: Recorder,
+) -> Outcome {
+    if options.is_application {
+        tokio::spawn(Arc::clone(&members).check_ports());
+        for client in members.clients()? {
+            tokio::spawn(sessions::hold_watch(client, recorder.clone()));
+        }
+        tokio::spawn(sessions::hold_lease(members.clients()?, recorder.clone()));
+    }
+    let mut clients = JoinSet::new();
+    for route in &options.routes {
+        let router = Router::new(*route, &members)?;
+        clients.spawn(send_calls(
+            router,
+            options.clone(),
+            ended.clone(),
+            recorder.clone(),
+        ));
+    }
+    clients.join_all().await.into_iter().collect()
+}
+
+async fn send_calls(
+    mut router: Router,
+    options: ProbeOptions,
+    mut ended: watch::Receiver<()>,
+    recorder: Recorder,
+) -> Outcome {
+    let room = Arc::new(Semaphore::new(CONCURRENT_CALLS_MAX as usize));
+    let mut pace = interval(options.interval);
     pace.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    for client in clients.iter().cycle() {
+    for is_read in [false, options.is_application].into_iter().cycle() {
         tokio::select! {
             _ = pace.tick() => {}
-            _ = &mut ended => break,
+            _ = ended.changed() => break,
         }
-        let (client, done, slowest_us) = (client.clone(), done.clone(), Arc::clone(&slowest_us));
-        let Ok(place) = Arc::clone(&room).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&room).try_acquire_owned() else {
             continue;
         };
+        let (route, target, recorder) = (router.route, router.next_target()?, recorder.clone());
         tokio::spawn(async move {
-            let request = PutRequest {
-                key: "probe".into(),
-                value: "probe".into(),
-                ..PutRequest::default()
-            };
             let begun = Instant::now();
-            let put = client.call::<_, PutResponse>("KV/Put", request);
-            if let Ok(Ok(_)) = timeout(ANSWER_TIMEOUT, put).await {
-                // The receiver lives as long as this thread.
-                let _ = done.send(Instant::now());
-            }
-            slowest_us.fetch_max(
-                begun.elapsed().as_micros().try_into().unwrap_or(u64::MAX),
-                Relaxed,
-            );
-            drop(place);
+            let result = timeout(options.timeout, target.call(is_read)).await;
+            let result = result.unwrap_or_else(|_| Err(Failure::new("no response in time")));
+            let ended = Instant::now();
+            recorder.lock().samples.push(Sample {
+                route,
+                begun,
+                ended,
+                result,
+            });
+            drop(permit);
         });
     }
-    acknowledged.close();
-    let mut times = Vec::new();
-    while let Some(time) = acknowledged.recv().await {
-        times.push(time);
+    if options.is_application {
+        drop(room.acquire_many(CONCURRENT_CALLS_MAX).await);
     }
-    times.sort_unstable();
-    times
+    Ok(())
 }

@@ -21,6 +21,7 @@ mod probe;
 mod proxy;
 mod scenario;
 mod translate;
+pub mod twin;
 mod watchers;
 
 pub use chaos::{ChaosOptions, FailedRun, RecordedRun, Report, chaos, record, run};

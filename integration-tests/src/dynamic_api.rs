@@ -25,6 +25,13 @@ impl DynamicApi {
         }
     }
 
+    /// Returns the methods of all services.
+    pub(crate) fn methods(&self) -> Vec<MethodDescriptor> {
+        (self.pool.services())
+            .flat_map(|service| Vec::from_iter(service.methods()))
+            .collect()
+    }
+
     /// Returns the method with a short name, such as `KV/Put`.
     pub(crate) fn method(&self, rpc: &str) -> Outcome<MethodDescriptor> {
         let unknown = || Failure::new(format!("unknown method {rpc}"));

@@ -162,7 +162,8 @@ fn helper() -> Outcome<PathBuf> {
     built.clone()
 }
 
-fn run(command: &mut Command) -> Outcome {
+/// Runs a program, and fails with its error output.
+pub(super) fn run(command: &mut Command) -> Outcome {
     let output = command.stdin(Stdio::null()).output()?;
     if output.status.success() {
         return Ok(());

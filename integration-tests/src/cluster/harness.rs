@@ -355,6 +355,11 @@ impl Cluster {
         Ok(url)
     }
 
+    /// Records the id of a member, which a restore may have changed.
+    pub(super) fn set_id(&mut self, place: Place, id: u64) {
+        self.ids[place] = id;
+    }
+
     /// Returns the id of the member at a place.
     #[must_use]
     pub fn id(&self, place: Place) -> u64 {
@@ -457,7 +462,7 @@ impl Cluster {
         })
     }
 
-    fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+    pub(super) fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         self.runtime.block_on(future)
     }
 

@@ -67,7 +67,7 @@ pub struct Member {
     pub(super) peer_port: u16,
     /// Port to which other members connect.
     pub(super) proxy_port: u16,
-    /// Additional arguments. Those of the form `ETCD_NAME=value` become variables: etcd ignores a variable that it does not know,
+    /// Additional arguments. Those of the form `NAME=value` become variables: etcd ignores a variable that it does not know,
     /// but no flag.
     pub(super) args: Vec<String>,
     /// Files with which it demands TLS of its clients.
@@ -206,7 +206,10 @@ impl Member {
             }
         }
         for arg in &self.args {
-            match arg.split_once('=').filter(|_| arg.starts_with("ETCD_")) {
+            match arg
+                .split_once('=')
+                .filter(|_| arg.starts_with(char::is_uppercase))
+            {
                 Some((name, value)) => command.env(name, value),
                 None => command.arg(arg),
             };

@@ -1,0 +1,162 @@
+//! Faults of processes, links and disks, and a full quota.
+
+use std::fs;
+use std::time::Duration;
+
+use quorate_proto::etcdserverpb as pb;
+
+use super::play::{CallResults, Player};
+use super::scenario::Step;
+use crate::cluster::operations::set_links;
+use crate::cluster::{DiskKind, LinkRules, Place, Stall};
+use crate::{Failure, Outcome};
+
+pub(super) const QUOTA_BYTES: usize = 24 << 20;
+const QUOTA_VALUE_BYTES: usize = 1 << 20;
+/// Time after which etcd's quota has seen a write. Source: etcd v3.7.1 `defaultBatchInterval`, twice.
+const QUOTA_PAUSE: Duration = Duration::from_millis(200);
+const SLOW_SYNC_MS: u32 = 300;
+/// Overwritten value in which a bit flips.
+const MARK: &[u8] = b"a bit of this value flips";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fault {
+    Kill,
+    Pause,
+    Partition,
+    /// A bit of the database flips during a restart.
+    FlippedBit,
+    SlowDisk,
+    StalledDisk,
+    /// Another program takes all free space, once a second.
+    FullDisk,
+}
+
+impl Fault {
+    /// Returns the faults to draw from. Those of a special disk come twice.
+    pub(super) fn all(members: usize, disk: DiskKind) -> Vec<Fault> {
+        let mut all = vec![Fault::Kill, Fault::Pause, Fault::FlippedBit];
+        all.extend((members > 1).then_some(Fault::Partition));
+        all.extend(match disk {
+            DiskKind::Plain => Vec::new(),
+            DiskKind::Small => [Fault::FullDisk].repeat(2),
+            DiskKind::Slow => [Fault::SlowDisk, Fault::StalledDisk].repeat(2),
+        });
+        all
+    }
+
+    fn begin(self, player: &mut Player<'_>, place: Place) -> Outcome {
+        let cluster = &mut player.cluster;
+        match self {
+            Fault::Kill => player.kill([place]),
+            Fault::Pause => cluster.pause(place, true),
+            Fault::Partition => {
+                set_links(cluster, place, &cluster.places(), LinkRules::CUT);
+                Ok(())
+            }
+            Fault::FlippedBit => flip_bit(player, place),
+            Fault::SlowDisk => cluster.stall_disk(
+                place,
+                Stall {
+                    delay_ms: SLOW_SYNC_MS,
+                    ..Stall::default()
+                },
+            ),
+            Fault::StalledDisk => cluster.stall_disk(
+                place,
+                Stall {
+                    hold: true,
+                    ..Stall::default()
+                },
+            ),
+            Fault::FullDisk => cluster.fill_disk(place, true),
+        }
+    }
+
+    fn end(self, player: &mut Player<'_>, place: Place) -> Outcome {
+        let cluster = &mut player.cluster;
+        match self {
+            Fault::Kill | Fault::FlippedBit => {}
+            Fault::Pause => cluster.pause(place, false)?,
+            Fault::Partition => cluster.network().heal(),
+            Fault::SlowDisk | Fault::StalledDisk => cluster.stall_disk(place, Stall::default())?,
+            Fault::FullDisk => cluster.fill_disk(place, false)?,
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn cuts_links(step: &Step) -> bool {
+    matches!(step, Step::Faults(faults, _) if faults.iter().any(|(fault, _)| *fault == Fault::Partition))
+}
+
+pub(super) fn run(player: &mut Player<'_>, faults: &[(Fault, Place)], seconds: u64) -> Outcome {
+    player.put("marked", MARK)?;
+    player.put("marked", "intact")?;
+    player.serve(player.places())?;
+    faults
+        .iter()
+        .try_for_each(|(fault, place)| fault.begin(player, *place))?;
+    for _ in 0..seconds {
+        player.sleep(Duration::from_secs(1))?;
+        for (fault, place) in faults.iter().filter(|(fault, _)| *fault == Fault::FullDisk) {
+            fault.begin(player, *place)?;
+        }
+    }
+    faults
+        .iter()
+        .try_for_each(|(fault, place)| fault.end(player, *place))
+}
+
+fn flip_bit(player: &mut Player<'_>, place: Place) -> Outcome {
+    player.stop(place)?;
+    let dir = player.cluster.member(place).data_dir().join("member/snap");
+    // Releases before 0.1.3 have only the first name.
+    let path = Some(dir.join("quorate.db"))
+        .filter(|path| path.exists())
+        .unwrap_or(dir.join("db"));
+    let mut bytes = fs::read(&path)?;
+    let marks = Vec::from_iter(memchr::memmem::find_iter(&bytes, MARK));
+    if marks.is_empty() {
+        return Err(Failure::new("the database lacks the marked value"));
+    }
+    marks.into_iter().for_each(|at| bytes[at] ^= 1);
+    fs::write(path, bytes)?;
+    player.cluster.begin_start(place)
+}
+
+/// Overwrites a key until the quota is exceeded, and then compacts, defragments and disarms.
+pub(super) fn exceed_quota(player: &mut Player<'_>) -> Outcome<CallResults> {
+    let (mut calls, mut revision) = (Vec::new(), 0);
+    for number in 0..QUOTA_BYTES / QUOTA_VALUE_BYTES {
+        let put = player.put("large", vec![1; QUOTA_VALUE_BYTES]);
+        calls.push((format!("put {number}"), put.map(|last| revision = last)));
+        player.sleep(QUOTA_PAUSE)?;
+    }
+    let () = player.call(
+        0,
+        "KV/Compact",
+        pb::CompactionRequest {
+            revision,
+            physical: true,
+        },
+    )?;
+    player.sleep(Duration::from_secs(1))?;
+    for place in player.places() {
+        let () = player.call(place, "Maintenance/Defragment", ())?;
+    }
+    let pb::AlarmResponse { alarms, .. } = player.call(0, "Maintenance/Alarm", ())?;
+    for pb::AlarmMember { member_id, alarm } in alarms {
+        let action = pb::alarm_request::AlarmAction::Deactivate.into();
+        let () = player.call(
+            0,
+            "Maintenance/Alarm",
+            pb::AlarmRequest {
+                action,
+                member_id,
+                alarm,
+            },
+        )?;
+    }
+    Ok(calls)
+}

@@ -1,0 +1,341 @@
+//! The comparison of Quorate's plays with those of etcd.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::faults::Fault;
+use super::meter::Meter;
+use super::play::{CallResults, Play};
+use super::scenario::{Scenario, Step};
+use crate::Failure;
+use crate::cluster::probe::{Observed, Route};
+
+/// Interval between two calls of a client.
+pub(super) const CALL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A figure is worse if it exceeds etcd's times this, plus its noise floor.
+const RATIO_MAX: f64 = 1.2;
+/// Noise floor of all that an election can delay, in seconds. Each takes a random time of up to two seconds.
+const ELECTION_NOISE_S: f64 = 2.5;
+const WORKLOAD_NOISE_S: f64 = 0.3;
+const CPU_NOISE_S: f64 = 0.2;
+const MEMORY_NOISE_MIB: f64 = 32.0;
+
+/// A kind of step in which Quorate may do worse, because serving would return wrong data or destroy some.
+struct Intended {
+    applies: fn(&Scenario, &Step) -> bool,
+    reason: &'static str,
+    /// Its words in `docs/differences.md`.
+    entry: &'static str,
+}
+
+const INTENDED: [Intended; 1] = [Intended {
+    applies: |scenario, step| {
+        // A member of etcd is no source for a repair.
+        matches!(step, Step::Faults(faults, _) if faults.contains(&(Fault::FlippedBit, 0)))
+            && (scenario.members == 1 || scenario.migration.is_some())
+    },
+    reason: "any key on a damaged page may be wrong, and no member can replace it",
+    entry: "A member verifies the checksums of what it reads",
+}];
+
+/// A way in which Quorate is worse than etcd.
+#[derive(Debug, Clone)]
+pub struct Finding {
+    pub(super) step: usize,
+    subject: String,
+    detail: String,
+}
+
+/// Measurements of one step.
+#[derive(Debug, Default)]
+pub(super) struct Phase {
+    /// Reason why the step has failed, the cluster does not serve after it, or its members differ.
+    pub(super) failure: Option<Failure>,
+    pub(super) calls: CallResults,
+    /// Each play of a step has the same figures, in the same order.
+    figures: Vec<Figure>,
+}
+
+/// A measurement in which less is better.
+#[derive(Debug)]
+struct Figure {
+    name: String,
+    value: f64,
+    /// Largest value that would not be worse than this one.
+    tolerated: f64,
+    remark: String,
+}
+
+impl Finding {
+    pub(super) fn is_among(&self, findings: &[Finding]) -> bool {
+        findings
+            .iter()
+            .any(|other| (other.step, &other.subject) == (self.step, &self.subject))
+    }
+}
+
+impl Phase {
+    pub(super) fn of_costs(step: &Step, time: Duration, meter: &Meter) -> Phase {
+        let noise_s = if matches!(step, Step::Workload(_)) {
+            WORKLOAD_NOISE_S
+        } else {
+            ELECTION_NOISE_S
+        };
+        let figures = vec![
+            Figure::new("time in s", time.as_secs_f64(), noise_s),
+            Figure::new("CPU time in s", meter.cpu().as_secs_f64(), CPU_NOISE_S),
+            Figure::new(
+                "peak memory in MiB",
+                meter.peak_mib.into(),
+                MEMORY_NOISE_MIB,
+            ),
+        ];
+        Phase {
+            figures,
+            ..Phase::default()
+        }
+    }
+
+    pub(super) fn add_clients(&mut self, routes: &[Route], observed: &Observed) {
+        for route in routes {
+            let samples = Vec::from_iter(
+                observed
+                    .samples
+                    .iter()
+                    .filter(|sample| sample.route == *route),
+            );
+            let errors = Vec::from_iter(
+                samples
+                    .iter()
+                    .filter_map(|sample| sample.result.as_ref().err()),
+            );
+            let noise = ELECTION_NOISE_S / CALL_INTERVAL.as_secs_f64();
+            self.figures.push(Figure {
+                remark: errors
+                    .get(errors.len() / 2)
+                    .map(|error| format!(" ({error})"))
+                    .unwrap_or_default(),
+                ..Figure::new(
+                    &format!("failed calls of {route:?}"),
+                    errors.len() as f64,
+                    noise,
+                )
+            });
+            let served = samples.iter().filter(|sample| sample.result.is_ok());
+            let times = Vec::from_iter(
+                samples
+                    .first()
+                    .into_iter()
+                    .chain(served)
+                    .chain(samples.last())
+                    .map(|sample| sample.ended),
+            );
+            let pause = times
+                .windows(2)
+                .map(|pair| pair[1] - pair[0])
+                .max()
+                .unwrap_or_default();
+            self.figures.push(Figure::new(
+                &format!("longest pause of {route:?} in s"),
+                pause.as_secs_f64(),
+                ELECTION_NOISE_S,
+            ));
+        }
+        self.figures.push(Figure::new(
+            "ended watches",
+            observed.ended_watches.into(),
+            0.0,
+        ));
+        self.figures
+            .push(Figure::new("lost leases", observed.lost_leases.into(), 0.0));
+    }
+
+    /// Returns the ways in which this phase is worse than that of etcd. There is none if etcd has failed.
+    fn findings(&self, step: usize, etcd: &Phase) -> Vec<Finding> {
+        let finding = |subject: &str, detail| Finding {
+            step,
+            subject: subject.to_owned(),
+            detail,
+        };
+        if etcd.failure.is_some() {
+            return Vec::new();
+        }
+        if let Some(failure) = &self.failure {
+            return vec![finding("only Quorate fails", first_line(failure))];
+        }
+        let calls = self
+            .calls
+            .iter()
+            .zip(&etcd.calls)
+            .filter_map(|((name, own), (_, other))| {
+                let failure = own.as_ref().err().filter(|_| other.is_ok())?;
+                Some(finding(
+                    name,
+                    format!("only Quorate refuses it ({failure})"),
+                ))
+            });
+        let figures = self
+            .figures
+            .iter()
+            .zip(&etcd.figures)
+            .filter(|(own, other)| own.value > other.tolerated);
+        let figures = figures.map(|(own, other)| {
+            finding(
+                &own.name,
+                format!(
+                    "{:.2}, and {:.2} with etcd{}",
+                    own.value, other.value, own.remark
+                ),
+            )
+        });
+        calls.chain(figures).collect()
+    }
+}
+
+impl Figure {
+    fn new(name: &str, value: f64, noise: f64) -> Figure {
+        Figure {
+            name: name.to_owned(),
+            value,
+            tolerated: value * RATIO_MAX + noise,
+            remark: String::new(),
+        }
+    }
+}
+
+/// Returns the ways in which each play of Quorate is worse than each play of etcd, in the order of the steps.
+pub(super) fn judge(runs: &[[Play; 2]]) -> Vec<Finding> {
+    let pairs = runs
+        .iter()
+        .flat_map(|[etcd, _]| runs.iter().map(move |[_, quorate]| (etcd, quorate)));
+    let found = pairs.map(|(etcd, quorate)| {
+        let findings = quorate
+            .phases
+            .iter()
+            .filter_map(|(number, phase)| Some(phase.findings(*number, etcd.phases.get(number)?)));
+        Vec::from_iter(findings.flatten())
+    });
+    let common = found.reduce(|mut common, next| {
+        common.retain(|finding| finding.is_among(&next));
+        common
+    });
+    common.unwrap_or_default()
+}
+
+/// Returns the number of steps that a run compares, and the failure of etcd that has ended it.
+pub(super) fn compared_steps([etcd, quorate]: &[Play; 2]) -> (usize, Option<String>) {
+    let mut played = etcd.phases.iter().take(quorate.phases.len());
+    let compared = played
+        .clone()
+        .filter(|(_, phase)| phase.failure.is_none())
+        .count();
+    let note = played.find_map(|(number, phase)| {
+        Some(format!(
+            "step {number} is not compared, because etcd fails: {}",
+            first_line(phase.failure.as_ref()?)
+        ))
+    });
+    (compared, note)
+}
+
+/// Returns a scenario without the steps that have an intended difference, and a note for each of them.
+pub(super) fn without_intended(scenario: &Scenario) -> (Scenario, Vec<String>) {
+    let (mut rest, mut notes) = (scenario.clone(), Vec::new());
+    for (number, step) in &scenario.steps {
+        for Intended { reason, entry, .. } in INTENDED
+            .iter()
+            .filter(|intended| (intended.applies)(scenario, step))
+        {
+            rest.steps.remove(number);
+            notes.push(format!(
+                "step {number} is not compared: {reason} (\"{entry}\")"
+            ));
+        }
+    }
+    (rest, notes)
+}
+
+fn first_line(failure: &Failure) -> String {
+    failure.to_string().lines().take(1).collect()
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "step {}: {}: {}", self.step, self.subject, self.detail)
+    }
+}
+
+impl fmt::Display for Phase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for Figure {
+            name,
+            value,
+            remark,
+            ..
+        } in &self.figures
+        {
+            writeln!(f, "  {name}: {value:.2}{remark}")?;
+        }
+        let served = self.calls.iter().filter(|(_, result)| result.is_ok());
+        writeln!(
+            f,
+            "  own calls: {} of {} succeed",
+            served.count(),
+            self.calls.len()
+        )?;
+        self.failure
+            .iter()
+            .try_for_each(|failure| writeln!(f, "  failure: {failure}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the number of findings in runs of one step, each with a time of etcd and of Quorate, or a failure.
+    fn findings(runs: &[[Option<u64>; 2]]) -> usize {
+        let play = |seconds: Option<u64>| {
+            let mut phase = Phase::of_costs(
+                &Step::Fill,
+                Duration::from_secs(seconds.unwrap_or(0)),
+                &Meter::default(),
+            );
+            phase.failure = seconds.is_none().then(|| Failure::new("down"));
+            Play {
+                phases: [(0, phase)].into(),
+                ..Play::default()
+            }
+        };
+        judge(&Vec::from_iter(runs.iter().map(|run| run.map(play)))).len()
+    }
+
+    #[test]
+    fn figure_must_exceed_ratio_and_noise_in_all_runs() {
+        assert_eq!(findings(&[[Some(10), Some(14)]]), 0);
+        assert_eq!(findings(&[[Some(10), Some(15)], [Some(9), Some(16)]]), 1);
+        assert_eq!(findings(&[[Some(10), Some(15)], [Some(15), Some(30)]]), 0);
+    }
+
+    #[test]
+    fn failure_counts_only_where_etcd_is_correct() {
+        assert_eq!(findings(&[[Some(1), None]]), 1);
+        assert_eq!(findings(&[[None, None]]), 0);
+        assert_eq!(findings(&[[None, Some(100)]]), 0);
+    }
+
+    #[test]
+    fn each_intended_difference_is_in_the_manual() {
+        let page = std::fs::read_to_string(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../docs/differences.md"
+        ))
+        .unwrap();
+        assert!(
+            INTENDED
+                .iter()
+                .all(|intended| page.contains(intended.entry))
+        );
+    }
+}

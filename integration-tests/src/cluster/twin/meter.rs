@@ -1,0 +1,60 @@
+//! CPU time and peak memory of the members during a step, across their restarts.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::time::Duration;
+
+use crate::cluster::{Cluster, Member};
+
+/// Written to `clear_refs`, it resets the peak of the resident memory. Source: Linux `Documentation/filesystems/proc.rst`.
+const RESET_PEAK: &str = "5";
+
+#[derive(Debug, Default)]
+pub(super) struct Meter {
+    /// CPU time of each process at its last sample, by process id.
+    cpu: BTreeMap<u32, Duration>,
+    cpu_before: Duration,
+    /// Largest resident memory of one member.
+    pub(super) peak_mib: u32,
+}
+
+impl Meter {
+    pub(super) fn start(cluster: &Cluster) -> Meter {
+        for member in members(cluster) {
+            // The process may have ended.
+            let _ = fs::write(format!("/proc/{}/clear_refs", member.pid()), RESET_PEAK);
+        }
+        let mut meter = Meter::default();
+        meter.sample(cluster);
+        meter.cpu_before = meter.cpu();
+        meter
+    }
+
+    /// Reads the counters of all processes. Call it before one is stopped.
+    pub(super) fn sample(&mut self, cluster: &Cluster) {
+        for member in members(cluster) {
+            self.cpu.extend(member.cpu().map(|cpu| (member.pid(), cpu)));
+            self.peak_mib = self.peak_mib.max(peak_mib(member.pid()).unwrap_or(0));
+        }
+    }
+
+    pub(super) fn cpu(&self) -> Duration {
+        self.cpu
+            .values()
+            .sum::<Duration>()
+            .saturating_sub(self.cpu_before)
+    }
+}
+
+fn members(cluster: &Cluster) -> impl Iterator<Item = &Member> {
+    cluster
+        .places()
+        .into_iter()
+        .map(|place| cluster.member(place))
+}
+
+fn peak_mib(pid: u32) -> Option<u32> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let kib = status.split_once("VmHWM:")?.1.split_whitespace().next()?;
+    Some(kib.parse::<u32>().ok()? >> 10)
+}

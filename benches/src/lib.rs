@@ -148,13 +148,19 @@ impl Settings {
 
     /// Returns a number of operations multiplied by the scale, at least 1.
     #[must_use]
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        clippy::cast_precision_loss,
-        reason = "small counts"
-    )]
     pub fn scaled(&self, operations: u64) -> u64 {
-        ((operations as f64 * self.scale) as u64).max(1)
+        scaled(operations, self.scale)
     }
+}
+
+/// Returns a number multiplied by a scale, at least 1.
+#[must_use]
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    clippy::cast_precision_loss,
+    reason = "small counts"
+)]
+pub fn scaled(count: u64, scale: f64) -> u64 {
+    ((count as f64 * scale) as u64).max(1)
 }

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use quorate_benches::Outcome;
 use quorate_benches::requests::value;
+use quorate_benches::{Outcome, Server, Settings};
 use quorate_integration_tests::{Authority, free_port};
 use quorate_proto::etcdserverpb::PutRequest;
 use quorate_proto::prost::encoding;
@@ -37,14 +37,18 @@ impl Drop for ApiServer {
 }
 
 /// Writes the objects, half of them twice, and measures the start of the API server.
-pub(super) async fn run(store: &Store<'_>, program: &Path) -> Outcome<Cost> {
-    let objects = store.settings.scaled(OBJECTS);
+pub(super) async fn run(
+    settings: &Settings,
+    (server, store): &(Server, Store),
+    program: &Path,
+) -> Outcome<Cost> {
+    let objects = store.scaled(OBJECTS);
     store
         .fill(OBJECTS * 3 / 2, |number| {
             secret(number * WRITE_STRIDE % objects)
         })
         .await?;
-    tokio::time::sleep(store.settings.period(6.0)).await;
+    tokio::time::sleep(settings.period(6.0)).await;
     let (dir, port) = (tempfile::tempdir()?, free_port());
     let files = Authority::create(dir.path())?
         .issue_with("apiserver", "apiserver", |_| {})?
@@ -63,7 +67,7 @@ pub(super) async fn run(store: &Store<'_>, program: &Path) -> Outcome<Cost> {
             "--etcd-compaction-interval=0",
         ])
         .arg(format!("--secure-port={port}"))
-        .arg(format!("--etcd-servers=http://{}", store.server.endpoint()))
+        .arg(format!("--etcd-servers=http://{}", server.endpoint()))
         .stderr(File::create(&log)?);
     for (flag, path) in [
         ("--token-auth-file", &tokens),
@@ -74,7 +78,7 @@ pub(super) async fn run(store: &Store<'_>, program: &Path) -> Outcome<Cost> {
     ] {
         command.arg(flag).arg(path);
     }
-    measure(store, async {
+    measure(settings, server, async {
         let mut server = ApiServer(command.spawn()?);
         for path in READY_PATHS {
             while !succeeds(&format!("https://127.0.0.1:{port}{path}"))? {

@@ -9,12 +9,15 @@
 //! is a `kube-apiserver`, whose start is measured too; that needs `curl`.
 mod apiserver;
 mod resume;
-mod store;
-mod workloads;
+pub(crate) mod store;
+pub(crate) mod workloads;
 
+use std::num::NonZeroU64;
 use std::time::Instant;
 
 use quorate_benches::{Outcome, Server, ServerOptions, Settings, machine, runtime};
+use quorate_integration_tests::Client;
+use quorate_integration_tests::cluster::twin::Dataset;
 
 use self::store::Store;
 
@@ -38,14 +41,14 @@ pub(crate) fn main() -> Outcome<()> {
         {
             let mut costs = Vec::new();
             for store in start_stores(&settings).await? {
-                costs.push(apiserver::run(&store, program).await?);
+                costs.push(apiserver::run(&settings, &store, program).await?);
             }
             print_row(apiserver::NAME, &costs);
         }
         if settings.wants(resume::NAME) {
             let (mut costs, mut latencies) = (Vec::new(), Vec::new());
             for store in start_stores(&settings).await? {
-                let (cost, [before, during]) = resume::run(&store).await?;
+                let (cost, [before, during]) = resume::run(&settings, &store).await?;
                 costs.push(cost);
                 latencies.push(format!("from {before:.1} to {during:.1} ms"));
             }
@@ -60,49 +63,73 @@ pub(crate) fn main() -> Outcome<()> {
 }
 
 async fn run_workloads(settings: &Settings) -> Outcome<()> {
-    if !workloads::ALL.iter().any(|(name, _)| settings.wants(name)) {
+    let is_wanted = |(name, _): &&(&str, _)| settings.wants(name);
+    if !workloads::FILLS
+        .iter()
+        .chain(workloads::ON_DATA)
+        .any(|case| is_wanted(&case))
+    {
         return Ok(());
     }
     let stores = start_stores(settings).await?;
-    let is_wanted = |name: &str| name.starts_with("fill") || settings.wants(name);
-    for (name, workload) in workloads::ALL.iter().filter(|(name, _)| is_wanted(name)) {
+    for (name, workload) in workloads::FILLS
+        .iter()
+        .chain(workloads::ON_DATA.iter().filter(is_wanted))
+    {
         let mut costs = Vec::new();
-        for store in &stores {
+        for (server, store) in &stores {
             costs.push(
-                measure(store, workload(store))
+                measure(settings, server, workload(store))
                     .await
                     .map_err(|error| format!("{name}: {error}"))?,
             );
         }
         print_row(name, &costs);
     }
-    for (store, (name, _)) in stores.iter().zip(&settings.servers) {
+    for ((server, _), (name, _)) in stores.iter().zip(&settings.servers) {
         eprintln!(
             "peak resident memory of {name}: {} MiB",
-            store.server.peak_resident_bytes()? >> 20
+            server.peak_resident_bytes()? >> 20
         );
     }
     Ok(())
 }
 
-async fn start_stores(settings: &Settings) -> Outcome<Vec<Store<'_>>> {
+async fn start_stores(settings: &Settings) -> Outcome<Vec<(Server, Store)>> {
+    let puts_per_txn: NonZeroU64 = settings.text("--puts-per-txn").unwrap_or("50").parse()?;
+    let data = Dataset {
+        scale: settings.scale,
+        pod_bytes: 6_000,
+        item_bytes: 100,
+        key_digits: 8,
+        stride: workloads::WRITE_STRIDE,
+        puts_per_txn: puts_per_txn.get(),
+        has_churn: false,
+        has_tombstones: false,
+        has_lease: false,
+    };
     let mut stores = Vec::new();
     for (_, binary) in &settings.servers {
         let server = Server::start(ServerOptions::new(binary.path(), &settings.data_parent())?)?;
-        stores.push(Store::connect(server, settings).await?);
+        let client = Client::connect(&server.endpoint()).await?;
+        stores.push((server, Store { client, data }));
     }
     Ok(stores)
 }
 
 /// Runs work. The CPU time includes a short time afterwards, in which the server flushes and collects garbage.
-async fn measure(store: &Store<'_>, work: impl Future<Output = Outcome<()>>) -> Outcome<Cost> {
-    let (begun, cpu_us) = (Instant::now(), store.server.cpu_us()?);
+async fn measure(
+    settings: &Settings,
+    server: &Server,
+    work: impl Future<Output = Outcome<()>>,
+) -> Outcome<Cost> {
+    let (begun, cpu_us) = (Instant::now(), server.cpu_us()?);
     tokio::time::timeout(store::TIMEOUT, work).await??;
     let seconds = begun.elapsed().as_secs_f64();
-    tokio::time::sleep(store.settings.period(0.3)).await;
+    tokio::time::sleep(settings.period(0.3)).await;
     Ok(Cost {
         seconds,
-        cpu_s: (store.server.cpu_us()? - cpu_us) / 1e6,
+        cpu_s: (server.cpu_us()? - cpu_us) / 1e6,
     })
 }
 

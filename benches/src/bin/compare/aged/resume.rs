@@ -1,7 +1,7 @@
 //! Many watchers resume at once, as after the restart of a member, while another client writes.
 use futures_util::future::try_join_all;
 use quorate_benches::requests::{Requests, value};
-use quorate_benches::{Load, Outcome, Pace};
+use quorate_benches::{Load, Outcome, Pace, Server, Settings};
 use quorate_integration_tests::Client;
 
 use super::store::{Store, each, get, put, watch, watcher};
@@ -16,8 +16,11 @@ const EVENTS_PER_WATCHER: u64 = 10;
 const OTHER_PUTS_PER_SECOND: u64 = 500;
 
 /// Returns the cost, and the p99 of the other client's puts before and during it, in milliseconds.
-pub(super) async fn run(store: &Store<'_>) -> Outcome<(Cost, [f64; 2])> {
-    let (connections, endpoint) = (store.settings.scaled(CONNECTIONS), store.server.endpoint());
+pub(super) async fn run(
+    settings: &Settings,
+    (server, store): &(Server, Store),
+) -> Outcome<(Cost, [f64; 2])> {
+    let (connections, endpoint) = (store.scaled(CONNECTIONS), server.endpoint());
     let keys = connections * WATCHERS_PER_CONNECTION;
     let key = |number: u64| format!("/watched/{}", number * WRITE_STRIDE % keys);
     each(keys * EVENTS_PER_WATCHER, 400, |number| {
@@ -28,14 +31,14 @@ pub(super) async fn run(store: &Store<'_>) -> Outcome<(Cost, [f64; 2])> {
     for _ in 0..connections {
         clients.push(Client::connect(&endpoint).await?);
     }
-    tokio::time::sleep(store.settings.period(6.0)).await;
+    tokio::time::sleep(settings.period(6.0)).await;
     let other = Load::new(
         Requests::puts("other/", 100, 256),
         Pace::Rate(OTHER_PUTS_PER_SECOND),
         1,
     )
     .start(&endpoint);
-    tokio::time::sleep(store.settings.period(3.0)).await;
+    tokio::time::sleep(settings.period(3.0)).await;
     let mut p99_ms = [other.take_report().percentile_ms(99); 2];
     let streams = clients.iter().zip(0..).map(|(client, first)| {
         let watchers = (0..WATCHERS_PER_CONNECTION)
@@ -51,5 +54,5 @@ pub(super) async fn run(store: &Store<'_>) -> Outcome<(Cost, [f64; 2])> {
         p99_ms[1] = other.take_report().percentile_ms(99);
         Ok(())
     };
-    Ok((measure(store, resume).await?, p99_ms))
+    Ok((measure(settings, server, resume).await?, p99_ms))
 }

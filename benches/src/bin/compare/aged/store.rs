@@ -1,34 +1,29 @@
-//! A server, and the calls from which the workloads are built.
+//! A connection, and the calls from which the workloads are built.
 use std::time::Duration;
 
 use futures_util::future::try_join;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use quorate_benches::{Outcome, Server, Settings};
+use quorate_benches::{Outcome, scaled};
 use quorate_integration_tests::Client;
+use quorate_integration_tests::cluster::twin::Dataset;
 use quorate_proto::etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion};
 use quorate_proto::prost::Message;
 use tonic_prost::ProstCodec;
 
 /// Time limit of a workload.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(600);
 
-pub(super) struct Store<'a> {
-    pub(super) server: Server,
-    pub(super) client: Client,
-    pub(super) settings: &'a Settings,
-    pub(super) puts_per_txn: u64,
+/// Time for watchers to be created before the writes that they wait for.
+const WATCH_HEAD_START: Duration = Duration::from_millis(300);
+
+pub(crate) struct Store {
+    pub(crate) client: Client,
+    pub(crate) data: Dataset,
 }
 
-impl<'a> Store<'a> {
-    pub(super) async fn connect(server: Server, settings: &'a Settings) -> Outcome<Self> {
-        let puts_per_txn: std::num::NonZeroU64 =
-            settings.text("--puts-per-txn").unwrap_or("50").parse()?;
-        Ok(Self {
-            client: Client::connect(&server.endpoint()).await?,
-            server,
-            settings,
-            puts_per_txn: puts_per_txn.get(),
-        })
+impl Store {
+    pub(super) fn scaled(&self, count: u64) -> u64 {
+        scaled(count, self.data.scale)
     }
 
     /// Makes a call such as `KV/Put`, and reads its responses without decoding their fields.
@@ -53,7 +48,7 @@ impl<'a> Store<'a> {
         clients: usize,
         request: impl Fn(u64) -> Q,
     ) -> Outcome<()> {
-        each(self.settings.scaled(count), clients, |number| {
+        each(self.scaled(count), clients, |number| {
             self.call(method, request(number))
         })
         .await
@@ -65,7 +60,7 @@ impl<'a> Store<'a> {
         count: u64,
         put: impl Fn(u64) -> pb::PutRequest,
     ) -> Outcome<()> {
-        let (count, per) = (self.settings.scaled(count), self.puts_per_txn);
+        let (count, per) = (self.scaled(count), self.data.puts_per_txn);
         let puts = |number: u64| {
             (number * per..count.min((number + 1) * per))
                 .map(&put)
@@ -122,16 +117,14 @@ pub(super) async fn watch(
         {
             sender.send(request).await?;
         }
-        events = events
-            .checked_sub(response.events.len() as u64)
-            .ok_or("too many events")?;
+        events = events.saturating_sub(response.events.len() as u64);
     }
     Ok(())
 }
 
 /// Makes writes while some watchers of a prefix each wait for a number of events, which is scaled.
 pub(super) async fn watched(
-    store: &Store<'_>,
+    store: &Store,
     (count, watcher): (u64, pb::WatchCreateRequest),
     events: u64,
     writes: impl Future<Output = Outcome<()>>,
@@ -142,15 +135,11 @@ pub(super) async fn watched(
         ..watcher.clone()
     });
     let later = async {
-        tokio::time::sleep(store.settings.period(0.3)).await;
+        tokio::time::sleep(WATCH_HEAD_START).await;
         writes.await
     };
     try_join(
-        watch(
-            &store.client,
-            watchers,
-            count * store.settings.scaled(events),
-        ),
+        watch(&store.client, watchers, count * store.scaled(events)),
         later,
     )
     .await

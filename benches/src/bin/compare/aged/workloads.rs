@@ -1,4 +1,4 @@
-//! The workloads, on 60,000 pods of 6 kB in 200 namespaces and on 300,000 small keys of 100 bytes.
+//! The workloads, on 60,000 pods in 200 namespaces and on 300,000 small keys.
 use futures_util::future::LocalBoxFuture;
 use quorate_benches::Outcome;
 use quorate_benches::requests::value;
@@ -11,7 +11,6 @@ use tonic_prost::ProstCodec;
 use super::store::{Store, each, get, list, put, txn, watch, watched, watcher};
 
 const PODS: u64 = 60_000;
-const POD_BYTES: usize = 6_000;
 const POD_PREFIX: &str = "/registry/pods/";
 const NAMESPACES: u64 = 200;
 const ITEMS: u64 = 300_000;
@@ -20,15 +19,15 @@ const ITEM_PREFIX: &str = "/small/";
 pub(super) const WRITE_STRIDE: u64 = 7_919;
 const READ_STRIDE: u64 = 104_729;
 
-type Workload = for<'a> fn(&'a Store<'a>) -> LocalBoxFuture<'a, Outcome<()>>;
+type Workload = for<'a> fn(&'a Store) -> LocalBoxFuture<'a, Outcome<()>>;
 
-pub(super) const ALL: &[(&str, Workload)] = &[
-    ("fill the pods", |s| {
-        Box::pin(s.fill(PODS, |n| put(&pod(s, n), value(n, POD_BYTES))))
-    }),
-    ("fill the small keys", |s| {
-        Box::pin(s.fill(ITEMS, |n| put(&item(s, n), value(n, 100))))
-    }),
+pub(crate) const FILLS: &[(&str, Workload)] = &[
+    ("fill the pods", |s| Box::pin(fill_pods(s))),
+    ("fill the small keys", |s| Box::pin(fill_items(s))),
+];
+
+/// The workloads after [`FILLS`]. Any of them may be left out, but their order matters.
+pub(crate) const ON_DATA: &[(&str, Workload)] = &[
     ("random gets of pods", |s| {
         Box::pin(s.calls("KV/Range", 20_000, 32, |n| get(&pod(s, n * READ_STRIDE))))
     }),
@@ -82,7 +81,7 @@ pub(super) const ALL: &[(&str, Workload)] = &[
     ("replay 200 single keys", |s| Box::pin(replay_keys(s))),
     ("update pods, watched with `prev_kv`", |s| {
         let writes = s.calls("KV/Put", 10_000, 32, |n| {
-            put(&pod(s, n * 31), value(n, POD_BYTES))
+            put(&pod(s, n * 31), value(n, s.data.pod_bytes))
         });
         Box::pin(watched(s, (3, with_previous(POD_PREFIX)), 10_000, writes))
     }),
@@ -103,7 +102,7 @@ pub(super) const ALL: &[(&str, Workload)] = &[
         Box::pin(s.calls("KV/Range", 900, 2, |n| get(&big(s, n))))
     }),
     ("grant, put, revoke", |s| {
-        Box::pin(each(s.settings.scaled(4_000), 32, |n| use_lease(s, n)))
+        Box::pin(each(s.scaled(4_000), 32, |n| use_lease(s, n)))
     }),
     ("a lock with 50 waiters", |s| {
         Box::pin(each(50, 50, |_| use_lock(s)))
@@ -113,15 +112,7 @@ pub(super) const ALL: &[(&str, Workload)] = &[
     }),
     ("snapshot", |s| Box::pin(s.call("Maintenance/Snapshot", ()))),
     ("delete the small keys, watched with `prev_kv`", |s| {
-        let pb::RangeRequest { key, range_end, .. } = list(ITEM_PREFIX);
-        let deletion = s.call(
-            "KV/DeleteRange",
-            pb::DeleteRangeRequest {
-                key,
-                range_end,
-                prev_kv: false,
-            },
-        );
+        let deletion = delete_items(s);
         Box::pin(watched(s, (1, with_previous(ITEM_PREFIX)), ITEMS, deletion))
     }),
     ("first key among deleted ones", |s| {
@@ -148,27 +139,73 @@ pub(super) const ALL: &[(&str, Workload)] = &[
     }),
 ];
 
+async fn fill_pods(store: &Store) -> Outcome<()> {
+    let lease = if store.data.has_lease {
+        grant(store).await?
+    } else {
+        0
+    };
+    let request = |n| pb::PutRequest {
+        lease,
+        ..put(&pod(store, n), value(n, store.data.pod_bytes))
+    };
+    store.fill(PODS, request).await?;
+    if store.data.has_churn {
+        store.fill(PODS / 2, |n| request(n * WRITE_STRIDE)).await?;
+    }
+    Ok(())
+}
+
+async fn fill_items(store: &Store) -> Outcome<()> {
+    if store.data.has_tombstones {
+        store
+            .fill(ITEMS / 4, |n| put(&(item(store, n) + "-"), b""))
+            .await?;
+        delete_items(store).await?;
+    }
+    let request = |n| put(&item(store, n), value(n, store.data.item_bytes));
+    if store.data.has_churn {
+        store.fill(ITEMS / 2, request).await?;
+    }
+    store.fill(ITEMS, request).await
+}
+
+async fn delete_items(store: &Store) -> Outcome<()> {
+    let pb::RangeRequest { key, range_end, .. } = list(ITEM_PREFIX);
+    store
+        .call(
+            "KV/DeleteRange",
+            pb::DeleteRangeRequest {
+                key,
+                range_end,
+                prev_kv: false,
+            },
+        )
+        .await
+}
+
 fn namespace(number: u64) -> String {
     format!("{POD_PREFIX}ns-{:03}/", number % NAMESPACES)
 }
 
-fn pod(store: &Store<'_>, number: u64) -> String {
-    let number = number % store.settings.scaled(PODS);
+fn pod(store: &Store, number: u64) -> String {
+    let number = number % store.scaled(PODS);
     format!("{}pod-{number:06}", namespace(number))
 }
 
-fn item(store: &Store<'_>, number: u64) -> String {
+fn item(store: &Store, number: u64) -> String {
     format!(
-        "{ITEM_PREFIX}{:08}",
-        number * WRITE_STRIDE % store.settings.scaled(ITEMS)
+        "{ITEM_PREFIX}{:01$}",
+        number * store.data.stride % store.scaled(ITEMS),
+        store.data.key_digits
     )
 }
 
-fn big(store: &Store<'_>, number: u64) -> String {
-    format!("/big/{}", number % store.settings.scaled(150))
+fn big(store: &Store, number: u64) -> String {
+    format!("/big/{}", number % store.scaled(150))
 }
 
-async fn pages(store: &Store<'_>, limit: i64) -> Outcome<()> {
+async fn pages(store: &Store, limit: i64) -> Outcome<()> {
     let mut request = pb::RangeRequest {
         limit,
         ..list(POD_PREFIX)
@@ -182,7 +219,7 @@ async fn pages(store: &Store<'_>, limit: i64) -> Outcome<()> {
     }
 }
 
-async fn counts(store: &Store<'_>, revision: i64) -> Outcome<()> {
+async fn counts(store: &Store, revision: i64) -> Outcome<()> {
     store
         .calls("KV/Range", 60, 2, |_| pb::RangeRequest {
             count_only: true,
@@ -216,8 +253,8 @@ fn compare_values() -> pb::TxnRequest {
     }
 }
 
-async fn replay_namespaces(store: &Store<'_>, count: u64) -> Outcome<()> {
-    let events = (0..store.settings.scaled(PODS))
+async fn replay_namespaces(store: &Store, count: u64) -> Outcome<()> {
+    let events = (0..store.scaled(PODS))
         .filter(|number| number % NAMESPACES < count)
         .count();
     watch(
@@ -229,10 +266,14 @@ async fn replay_namespaces(store: &Store<'_>, count: u64) -> Outcome<()> {
 }
 
 /// Watches the keys that were written last, from two thirds of their fill on.
-async fn replay_keys(store: &Store<'_>) -> Outcome<()> {
-    let items = store.settings.scaled(ITEMS);
-    let start = store.revision().await? - (items / 3 / store.puts_per_txn).cast_signed();
-    let count = store.settings.scaled(200);
+async fn replay_keys(store: &Store) -> Outcome<()> {
+    let items = store.scaled(ITEMS);
+    let first: pb::RangeResponse = store
+        .client
+        .call("KV/Range", get(&item(store, items * 2 / 3)))
+        .await?;
+    let start = first.kvs.first().ok_or("a key is missing")?.mod_revision;
+    let count = store.scaled(200);
     watch(
         &store.client,
         (items - count..items).map(|number| watcher(get(&item(store, number)), start)),
@@ -248,7 +289,7 @@ fn with_previous(prefix: &str) -> pb::WatchCreateRequest {
     }
 }
 
-async fn grant(store: &Store<'_>) -> Outcome<i64> {
+async fn grant(store: &Store) -> Outcome<i64> {
     let granted: pb::LeaseGrantResponse = store
         .client
         .call(
@@ -259,7 +300,7 @@ async fn grant(store: &Store<'_>) -> Outcome<i64> {
     Ok(granted.id)
 }
 
-async fn use_lease(store: &Store<'_>, number: u64) -> Outcome<()> {
+async fn use_lease(store: &Store, number: u64) -> Outcome<()> {
     let lease = grant(store).await?;
     store
         .call(
@@ -275,12 +316,12 @@ async fn use_lease(store: &Store<'_>, number: u64) -> Outcome<()> {
         .await
 }
 
-async fn use_lock(store: &Store<'_>) -> Outcome<()> {
+async fn use_lock(store: &Store) -> Outcome<()> {
     let request = LockRequest {
         name: "/lock".into(),
         lease: grant(store).await?,
     };
-    for _ in 0..store.settings.scaled(10) {
+    for _ in 0..store.scaled(10) {
         let codec = ProstCodec::<LockRequest, LockResponse>::default();
         let held = store
             .client

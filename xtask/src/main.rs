@@ -108,6 +108,11 @@ const COMMANDS: &[Command] = &[
         run: |args| run_release_program("quorate-integration-tests", "chaos", args),
     },
     Command {
+        name: "twin",
+        usage: "twin --etcd PATH [--quorate PATH] [--seed N] [--minutes M] [--steps N,N] [--only TEXT] [--scale X] [--logs DIR]   drawn scenarios on etcd and on Quorate, which must not be worse",
+        run: |args| compare("release", "twin", args),
+    },
+    Command {
         name: "upgrade",
         usage: "upgrade              rolling upgrades from the last release under load, and the way back",
         run: upgrade::run,
@@ -194,15 +199,23 @@ fn run_program(profile: &str, package: &str, program: &str, args: &[String]) -> 
     run_command(cargo().args(run).arg("--").args(args))
 }
 
-/// Compares the server, built as for the packages, with a real etcd. `--quorate PATH` names another build.
+/// Runs a benchmark with the server built as for the packages.
 fn bench(name: &str, args: &[String]) -> Outcome {
+    compare("lto", name, args)
+}
+
+/// Compares the server with a real etcd. `--quorate PATH` names another build.
+fn compare(profile: &str, name: &str, args: &[String]) -> Outcome {
     let mut args = args.to_vec();
     if !args.iter().any(|arg| arg == "--quorate") {
-        build_server("lto")?;
-        args.splice(..0, ["--quorate", "target/lto/quorate"].map(str::to_owned));
+        build_server(profile)?;
+        args.splice(
+            ..0,
+            ["--quorate".to_owned(), format!("target/{profile}/quorate")],
+        );
     }
     args.insert(0, name.to_owned());
-    run_program("lto", "quorate-benches", "compare", &args)
+    run_program(profile, "quorate-benches", "compare", &args)
 }
 
 fn main() -> ExitCode {

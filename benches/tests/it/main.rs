@@ -1,5 +1,7 @@
 //! The load generator and the comparisons, with a real server.
 use std::env;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::process::Command;
 use std::time::Duration;
 
@@ -220,5 +222,41 @@ fn all_workloads_on_aged_data_complete() -> Outcome<()> {
         table.contains("| defragment |") && table.contains("While they resume"),
         "{table}"
     );
+    Ok(())
+}
+
+/// The server stands in for etcd, and its twin refuses large requests.
+#[test]
+fn twin_run_finds_a_refused_workload_and_shrinks_its_scenario() -> Outcome<()> {
+    let (server, dir) = (Binary::quorate()?, tempfile::tempdir()?);
+    let worse = dir.path().join("quorate");
+    fs::write(
+        &worse,
+        format!(
+            "#!/bin/sh\nexec {:?} \"$@\" --max-request-bytes=900000\n",
+            server.path()
+        ),
+    )?;
+    fs::set_permissions(&worse, Permissions::from_mode(0o755))?;
+    symlink(server.quoratectl()?.path(), dir.path().join("quoratectl"))?;
+    let output = Command::new(env!("CARGO_BIN_EXE_compare"))
+        .args("twin --seed 629 --steps 2,3 --scale 0.002".split(' '))
+        .args(["--only", "puts of 1 MB"])
+        .args([
+            "--etcd".as_ref(),
+            server.path(),
+            "--quorate".as_ref(),
+            &worse,
+            "--logs".as_ref(),
+            dir.path(),
+        ])
+        .output()?;
+    let report = String::from_utf8(output.stdout)?;
+    assert!(
+        report.contains("FOUND step 3: puts of 1 MB: only Quorate refuses it"),
+        "{report}"
+    );
+    assert!(report.contains("--seed 629 --steps 0,3\n"), "{report}");
+    assert!(!output.status.success());
     Ok(())
 }

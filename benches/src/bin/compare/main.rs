@@ -16,13 +16,14 @@ mod member;
 mod resets;
 mod scale;
 mod shadow;
+mod twin;
 mod v2;
 
 use quorate_benches::Outcome;
 
 type Benchmark = fn() -> Outcome<()>;
 
-const BENCHMARKS: [(&str, Benchmark); 13] = [
+const BENCHMARKS: [(&str, Benchmark); 14] = [
     ("aged", aged::main),
     ("archive", archive::main),
     ("backups", backups::main),
@@ -35,6 +36,7 @@ const BENCHMARKS: [(&str, Benchmark); 13] = [
     ("resets", resets::main),
     ("scale", scale::main),
     ("shadow", shadow::main),
+    ("twin", twin::main),
     ("v2", v2::main),
 ];
 

@@ -1,7 +1,7 @@
 //! Disks that fill up or stall.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{Seek as _, SeekFrom, Write as _};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
@@ -55,6 +55,16 @@ impl SmallDisk {
         for len in [BALLAST_CHUNK, 4_096] {
             while ballast.write_all(&vec![1; len]).is_ok() {}
         }
+        Ok(())
+    }
+
+    /// Fills the disk until `free_bytes` are left.
+    pub(super) fn fill_up_to(&self, free_bytes: u64) -> Outcome {
+        let mut ballast = (File::options().create(true).append(true)).open(self.filler_path())?;
+        let space = rustix::fs::statvfs(&self.dir).map_err(io::Error::from)?;
+        let bytes = (space.f_bavail * space.f_frsize).saturating_sub(free_bytes);
+        // The member may take some of that space first.
+        let _ = io::copy(&mut io::repeat(1).take(bytes), &mut ballast);
         Ok(())
     }
 

@@ -364,10 +364,14 @@ impl Member {
 
     /// Fills its disk, or frees the space again.
     pub(super) fn fill_disk(&self, is_full: bool) -> Outcome {
-        let Some(small) = &self.small else {
-            return Err(Failure::new(format!("{} is on no small disk", self.name)));
-        };
+        let small = self.small_disk()?;
         if is_full { small.fill() } else { small.free() }
+    }
+
+    pub(super) fn small_disk(&self) -> Outcome<&SmallDisk> {
+        self.small
+            .as_ref()
+            .ok_or_else(|| Failure::new(format!("{} is on no small disk", self.name)))
     }
 
     /// Changes the effect on its syncs.

@@ -12,9 +12,10 @@ use crate::cluster::{DiskKind, LinkRules, Place, Stall};
 use crate::{Failure, Outcome};
 
 pub(super) const QUOTA_BYTES: usize = 24 << 20;
-const QUOTA_VALUE_BYTES: usize = 1 << 20;
-/// Time after which etcd's quota has seen a write. Source: etcd v3.7.1 `defaultBatchInterval`, twice.
-const QUOTA_PAUSE: Duration = Duration::from_millis(200);
+const LARGE_VALUE_BYTES: usize = 1 << 20;
+/// Time after which etcd's database has a write. Source: etcd v3.7.1 `defaultBatchInterval`, twice.
+const COMMIT_TIME: Duration = Duration::from_millis(200);
+const NEARLY_FULL_BYTES: u64 = 2 << 20;
 const SLOW_SYNC_MS: u32 = 300;
 /// Overwritten value in which a bit flips.
 const MARK: &[u8] = b"a bit of this value flips";
@@ -30,6 +31,8 @@ pub(super) enum Fault {
     StalledDisk,
     /// Another program takes all free space, once a second.
     FullDisk,
+    /// The same, but it leaves a little.
+    NearlyFullDisk,
 }
 
 impl Fault {
@@ -39,7 +42,7 @@ impl Fault {
         all.extend((members > 1).then_some(Fault::Partition));
         all.extend(match disk {
             DiskKind::Plain => Vec::new(),
-            DiskKind::Small => [Fault::FullDisk].repeat(2),
+            DiskKind::Small => [Fault::FullDisk, Fault::NearlyFullDisk].repeat(2),
             DiskKind::Slow => [Fault::SlowDisk, Fault::StalledDisk].repeat(2),
         });
         all
@@ -70,6 +73,10 @@ impl Fault {
                 },
             ),
             Fault::FullDisk => cluster.fill_disk(place, true),
+            Fault::NearlyFullDisk => cluster
+                .member(place)
+                .small_disk()?
+                .fill_up_to(NEARLY_FULL_BYTES),
         }
     }
 
@@ -80,7 +87,7 @@ impl Fault {
             Fault::Pause => cluster.pause(place, false)?,
             Fault::Partition => cluster.network().heal(),
             Fault::SlowDisk | Fault::StalledDisk => cluster.stall_disk(place, Stall::default())?,
-            Fault::FullDisk => cluster.fill_disk(place, false)?,
+            Fault::FullDisk | Fault::NearlyFullDisk => cluster.fill_disk(place, false)?,
         }
         Ok(())
     }
@@ -91,7 +98,10 @@ pub(super) fn cuts_links(step: &Step) -> bool {
 }
 
 pub(super) fn run(player: &mut Player<'_>, faults: &[(Fault, Place)], seconds: u64) -> Outcome {
-    player.put("marked", MARK)?;
+    // A database in use has free pages, with which etcd outlasts a full disk.
+    player.put("marked", vec![1; LARGE_VALUE_BYTES])?;
+    player.sleep(COMMIT_TIME)?;
+    compact(player, player.put("marked", MARK)?)?;
     player.put("marked", "intact")?;
     player.serve(player.places())?;
     faults
@@ -99,13 +109,27 @@ pub(super) fn run(player: &mut Player<'_>, faults: &[(Fault, Place)], seconds: u
         .try_for_each(|(fault, place)| fault.begin(player, *place))?;
     for _ in 0..seconds {
         player.sleep(Duration::from_secs(1))?;
-        for (fault, place) in faults.iter().filter(|(fault, _)| *fault == Fault::FullDisk) {
+        for (fault, place) in faults
+            .iter()
+            .filter(|(fault, _)| matches!(fault, Fault::FullDisk | Fault::NearlyFullDisk))
+        {
             fault.begin(player, *place)?;
         }
     }
     faults
         .iter()
         .try_for_each(|(fault, place)| fault.end(player, *place))
+}
+
+fn compact(player: &Player<'_>, revision: i64) -> Outcome {
+    player.call(
+        0,
+        "KV/Compact",
+        pb::CompactionRequest {
+            revision,
+            physical: true,
+        },
+    )
 }
 
 fn flip_bit(player: &mut Player<'_>, place: Place) -> Outcome {
@@ -128,19 +152,12 @@ fn flip_bit(player: &mut Player<'_>, place: Place) -> Outcome {
 /// Overwrites a key until the quota is exceeded, and then compacts, defragments and disarms.
 pub(super) fn exceed_quota(player: &mut Player<'_>) -> Outcome<CallResults> {
     let (mut calls, mut revision) = (Vec::new(), 0);
-    for number in 0..QUOTA_BYTES / QUOTA_VALUE_BYTES {
-        let put = player.put("large", vec![1; QUOTA_VALUE_BYTES]);
+    for number in 0..QUOTA_BYTES / LARGE_VALUE_BYTES {
+        let put = player.put("large", vec![1; LARGE_VALUE_BYTES]);
         calls.push((format!("put {number}"), put.map(|last| revision = last)));
-        player.sleep(QUOTA_PAUSE)?;
+        player.sleep(COMMIT_TIME)?;
     }
-    let () = player.call(
-        0,
-        "KV/Compact",
-        pb::CompactionRequest {
-            revision,
-            physical: true,
-        },
-    )?;
+    compact(player, revision)?;
     player.sleep(Duration::from_secs(1))?;
     for place in player.places() {
         let () = player.call(place, "Maintenance/Defragment", ())?;

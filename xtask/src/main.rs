@@ -20,6 +20,7 @@ mod promises;
 mod record;
 mod reference;
 mod sim;
+mod suites;
 mod test_commands;
 mod test_programs;
 mod test_runner;
@@ -111,6 +112,11 @@ const COMMANDS: &[Command] = &[
         name: "twin",
         usage: "twin --etcd PATH [--quorate PATH] [--seed N] [--minutes M] [--steps N,N] [--only TEXT] [--scale X] [--logs DIR]   drawn scenarios on etcd and on Quorate, which must not be worse",
         run: |args| compare("release", "twin", args),
+    },
+    Command {
+        name: "suites",
+        usage: "suites DIR [--quorate PATH] [e2e|common|robustness]..   etcd's own compiled tests in DIR, against the list of expected failures",
+        run: suites::run,
     },
     Command {
         name: "upgrade",

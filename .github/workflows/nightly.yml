@@ -24,8 +24,26 @@ jobs:
           - sim mutants --jobs 4
           - fuzz bytes
           - chaos --minutes 60
+          - twin --etcd target/etcd/etcd --minutes 60
+          - suites target/etcd
     steps:
       - uses: actions/checkout@v4
+      - name: Download the releases of etcd
+        if: startsWith(matrix.command, 'twin')
+        run: |
+          for pair in v3.7.1:. v3.6.18:3.6 v3.5.36:3.5; do
+            release=${pair%:*} dir=target/etcd/${pair#*:}
+            mkdir -p "$dir"
+            curl -fsSL "https://github.com/etcd-io/etcd/releases/download/$release/etcd-$release-linux-amd64.tar.gz" |
+              tar -xz -C "$dir" --strip-components=1
+          done
+      - name: Download the compiled suites of etcd
+        if: startsWith(matrix.command, 'suites')
+        env:
+          ETCD_SUITES_URL: ${{ vars.ETCD_SUITES_URL }}
+        run: |
+          mkdir -p target/etcd
+          curl -fsSL "${ETCD_SUITES_URL:?see integration-tests/README.md}" | tar -xz -C target/etcd
       - run: cargo xtask ${{ matrix.command }}
       # The log has the seed of any other failure.
       - if: failure()
@@ -36,4 +54,6 @@ jobs:
             target/libfuzzer/*/crash-*
             target/libfuzzer/*/oom-*
             target/libfuzzer/*/timeout-*
+            target/twin
+            target/suites/*/*.log
           if-no-files-found: ignore

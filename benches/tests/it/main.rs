@@ -253,7 +253,7 @@ fn twin_run_finds_a_refused_workload_and_shrinks_its_scenario() -> Outcome<()> {
         .output()?;
     let report = String::from_utf8(output.stdout)?;
     assert!(
-        report.contains("FOUND step 3: puts of 1 MB: only Quorate refuses it"),
+        report.contains("FOUND step 3: only Quorate fails"),
         "{report}"
     );
     assert!(report.contains("--seed 629 --steps 0,3\n"), "{report}");

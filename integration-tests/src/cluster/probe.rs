@@ -32,10 +32,11 @@ pub(super) struct ProbeOptions {
     pub(super) is_application: bool,
 }
 
-/// A finished call.
+/// A finished call, or a wait for a watch event.
 #[derive(Debug, Clone)]
 pub(super) struct Sample {
-    pub(super) route: Route,
+    /// Name of its client.
+    pub(super) client: String,
     pub(super) begun: Instant,
     pub(super) ended: Instant,
     pub(super) result: Outcome,
@@ -129,6 +130,16 @@ impl Probe {
 }
 
 impl Recorder {
+    fn add(&self, client: String, begun: Instant, result: Outcome) {
+        let ended = Instant::now();
+        self.lock().samples.push(Sample {
+            client,
+            begun,
+            ended,
+            result,
+        });
+    }
+
     fn lock(&self) -> MutexGuard<'_, Observed> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -142,8 +153,8 @@ async fn run_clients(
 ) -> Outcome {
     if options.is_application {
         tokio::spawn(Arc::clone(&members).check_ports());
-        for client in members.clients()? {
-            tokio::spawn(sessions::hold_watch(client, recorder.clone()));
+        for (number, client) in members.clients()?.into_iter().enumerate() {
+            tokio::spawn(sessions::hold_watch(number, client, recorder.clone()));
         }
         tokio::spawn(sessions::hold_lease(members.clients()?, recorder.clone()));
     }
@@ -182,13 +193,7 @@ async fn send_calls(
             let begun = Instant::now();
             let result = timeout(options.timeout, target.call(is_read)).await;
             let result = result.unwrap_or_else(|_| Err(Failure::new("no response in time")));
-            let ended = Instant::now();
-            recorder.lock().samples.push(Sample {
-                route,
-                begun,
-                ended,
-                result,
-            });
+            recorder.add(format!("{route:?}"), begun, result);
             drop(permit);
         });
     }

@@ -88,7 +88,7 @@ pub(crate) fn main() -> Outcome<()> {
         begun.elapsed()
     );
     match (compared, worse) {
-        (0, _) => Err("no step was compared".into()),
+        (0, 0) => Err("no step was compared".into()),
         (_, 0) => Ok(()),
         _ => Err(format!(
             "Quorate is worse than etcd; the logs are in {}",

@@ -1,6 +1,6 @@
 //! A watch and a lease that an application holds for as long as it can.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use tokio::time::{sleep, timeout};
@@ -8,13 +8,14 @@ use tokio::time::{sleep, timeout};
 use super::Recorder;
 use super::routes::KEY;
 use crate::client::Client;
+use crate::failure::Failure;
 
 const LEASE_TTL_S: i64 = 6;
-/// Pause between two attempts, and time limit of a renewal.
+/// Interval of the renewals, and time limit of a renewal or an event.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Watches one member, and records the end of that watch.
-pub(super) async fn hold_watch(client: Client, recorder: Recorder) {
+/// Watches one member, and records the events and the end of that watch.
+pub(super) async fn hold_watch(number: usize, client: Client, recorder: Recorder) {
     let create = pb::WatchCreateRequest {
         key: KEY.into(),
         ..Default::default()
@@ -23,10 +24,17 @@ pub(super) async fn hold_watch(client: Client, recorder: Recorder) {
         request_union: Some(RequestUnion::CreateRequest(create)),
     };
     if let Ok((_requests, mut responses)) = client.stream("Watch/Watch", request).await {
-        while let Ok(Some(pb::WatchResponse {
-            canceled: false, ..
-        })) = responses.message().await
-        {}
+        loop {
+            let begun = Instant::now();
+            let result = match timeout(INTERVAL, responses.message()).await {
+                Ok(Ok(Some(pb::WatchResponse {
+                    canceled: false, ..
+                }))) => Ok(()),
+                Ok(_) => break,
+                Err(_) => Err(Failure::new("no event")),
+            };
+            recorder.add(format!("Watch({number})"), begun, result);
+        }
     }
     recorder.lock().ended_watches += 1;
 }
@@ -41,10 +49,14 @@ pub(super) async fn hold_lease(clients: Vec<Client>, recorder: Recorder) {
         clients[0].call("Lease/LeaseGrant", request).await
     {
         for client in clients.iter().cycle() {
+            let begun = Instant::now();
             let (renewed, ()) = tokio::join!(timeout(INTERVAL, renew(client, id)), sleep(INTERVAL));
-            if matches!(renewed, Ok(Some(response)) if response.ttl <= 0) {
-                break;
-            }
+            let result = match renewed {
+                Ok(Some(response)) if response.ttl <= 0 => break,
+                Ok(Some(_)) => Ok(()),
+                _ => Err(Failure::new("no renewal")),
+            };
+            recorder.add("Lease".to_owned(), begun, result);
         }
     }
     recorder.lock().lost_leases += 1;

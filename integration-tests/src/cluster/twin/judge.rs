@@ -1,5 +1,6 @@
 //! The comparison of Quorate's plays with those of etcd.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use super::meter::Meter;
 use super::play::{CallResults, Play};
 use super::scenario::{Scenario, Step};
 use crate::Failure;
-use crate::cluster::probe::{Observed, Route};
+use crate::cluster::probe::Observed;
 
 /// Interval between two calls of a client.
 pub(super) const CALL_INTERVAL: Duration = Duration::from_millis(200);
@@ -43,6 +44,8 @@ const INTENDED: [Intended; 1] = [Intended {
 #[derive(Debug, Clone)]
 pub struct Finding {
     pub(super) step: usize,
+    /// True if one run proves it.
+    pub(super) is_certain: bool,
     subject: String,
     detail: String,
 }
@@ -50,10 +53,13 @@ pub struct Finding {
 /// Measurements of one step.
 #[derive(Debug, Default)]
 pub(super) struct Phase {
-    /// Reason why the step has failed, the cluster does not serve after it, or its members differ.
+    /// Reason why the step has failed, or why the cluster does not serve after it.
     pub(super) failure: Option<Failure>,
     pub(super) calls: CallResults,
-    /// Each play of a step has the same figures, in the same order.
+    /// Hash of each member's keys after the step.
+    pub(super) hashes: Vec<u64>,
+    /// Number of the data set's keys after the step.
+    pub(super) keys: i64,
     figures: Vec<Figure>,
 }
 
@@ -82,7 +88,14 @@ impl Phase {
         } else {
             ELECTION_NOISE_S
         };
+        // A runbook may leave a member behind that has to exit.
+        let exits = if matches!(step, Step::Runbook(_)) {
+            0
+        } else {
+            meter.exits
+        };
         let figures = vec![
+            Figure::new("exits of members", exits.into(), 0.0),
             Figure::new("time in s", time.as_secs_f64(), noise_s),
             Figure::new("CPU time in s", meter.cpu().as_secs_f64(), CPU_NOISE_S),
             Figure::new(
@@ -97,13 +110,13 @@ impl Phase {
         }
     }
 
-    pub(super) fn add_clients(&mut self, routes: &[Route], observed: &Observed) {
-        for route in routes {
+    pub(super) fn add_clients(&mut self, observed: &Observed) {
+        for client in BTreeSet::from_iter(observed.samples.iter().map(|sample| &sample.client)) {
             let samples = Vec::from_iter(
                 observed
                     .samples
                     .iter()
-                    .filter(|sample| sample.route == *route),
+                    .filter(|sample| sample.client == *client),
             );
             let errors = Vec::from_iter(
                 samples
@@ -117,7 +130,7 @@ impl Phase {
                     .map(|error| format!(" ({error})"))
                     .unwrap_or_default(),
                 ..Figure::new(
-                    &format!("failed calls of {route:?}"),
+                    &format!("failed calls of {client}"),
                     errors.len() as f64,
                     noise,
                 )
@@ -137,7 +150,7 @@ impl Phase {
                 .max()
                 .unwrap_or_default();
             self.figures.push(Figure::new(
-                &format!("longest pause of {route:?} in s"),
+                &format!("longest pause of {client} in s"),
                 pause.as_secs_f64(),
                 ELECTION_NOISE_S,
             ));
@@ -151,18 +164,36 @@ impl Phase {
             .push(Figure::new("lost leases", observed.lost_leases.into(), 0.0));
     }
 
+    /// Returns the reason why the cluster is not correct after this phase, if there is one.
+    pub(super) fn fault(&self) -> Option<String> {
+        let differ = self.hashes.iter().any(|hash| *hash != self.hashes[0]);
+        (self.failure.as_ref().map(first_line))
+            .or(differ.then(|| "its members have different data".to_owned()))
+    }
+
     /// Returns the ways in which this phase is worse than that of etcd. There is none if etcd has failed.
     fn findings(&self, step: usize, etcd: &Phase) -> Vec<Finding> {
         let finding = |subject: &str, detail| Finding {
             step,
             subject: subject.to_owned(),
+            is_certain: false,
             detail,
         };
-        if etcd.failure.is_some() {
+        if etcd.fault().is_some() {
             return Vec::new();
         }
         if let Some(failure) = &self.failure {
             return vec![finding("only Quorate fails", first_line(failure))];
+        }
+        if self.fault().is_some() || self.keys != etcd.keys {
+            let detail = format!(
+                "{} keys, and {} with etcd; the members have the hashes {:x?}",
+                self.keys, etcd.keys, self.hashes
+            );
+            return vec![Finding {
+                is_certain: true,
+                ..finding("wrong data", detail)
+            }];
         }
         let calls = self
             .calls
@@ -178,7 +209,12 @@ impl Phase {
         let figures = self
             .figures
             .iter()
-            .zip(&etcd.figures)
+            .filter_map(|own| {
+                Some((
+                    own,
+                    etcd.figures.iter().find(|other| other.name == own.name)?,
+                ))
+            })
             .filter(|(own, other)| own.value > other.tolerated);
         let figures = figures.map(|(own, other)| {
             finding(
@@ -223,17 +259,19 @@ pub(super) fn judge(runs: &[[Play; 2]]) -> Vec<Finding> {
     common.unwrap_or_default()
 }
 
-/// Returns the number of steps that a run compares, and the failure of etcd that has ended it.
+/// Returns the number of steps after the first that a run compares, and the reason if it has ended early.
 pub(super) fn compared_steps([etcd, quorate]: &[Play; 2]) -> (usize, Option<String>) {
-    let mut played = etcd.phases.iter().take(quorate.phases.len());
+    let mut played = etcd.phases.iter().zip(quorate.phases.values());
     let compared = played
         .clone()
-        .filter(|(_, phase)| phase.failure.is_none())
+        .skip(1)
+        .filter(|((_, etcd), _)| etcd.fault().is_none())
         .count();
-    let note = played.find_map(|(number, phase)| {
+    let note = played.find_map(|((number, etcd), quorate)| {
+        let (name, fault) = (etcd.fault().map(|fault| ("etcd", fault)))
+            .or(quorate.fault().map(|fault| ("Quorate", fault)))?;
         Some(format!(
-            "step {number} is not compared, because etcd fails: {}",
-            first_line(phase.failure.as_ref()?)
+            "the comparison ends at step {number}, because {name} fails: {fault}"
         ))
     });
     (compared, note)
@@ -323,6 +361,19 @@ mod tests {
         assert_eq!(findings(&[[Some(1), None]]), 1);
         assert_eq!(findings(&[[None, None]]), 0);
         assert_eq!(findings(&[[None, Some(100)]]), 0);
+    }
+
+    #[test]
+    fn missing_keys_and_different_members_are_certain_findings() {
+        let phase = |keys, hashes| Phase {
+            keys,
+            hashes,
+            ..Phase::default()
+        };
+        let etcd = phase(5, vec![1, 1]);
+        assert!(phase(5, vec![2, 2]).findings(0, &etcd).is_empty());
+        assert!(phase(0, vec![2, 2]).findings(0, &etcd)[0].is_certain);
+        assert!(phase(5, vec![2, 3]).findings(0, &etcd)[0].is_certain);
     }
 
     #[test]

@@ -16,6 +16,8 @@ pub(super) struct Meter {
     cpu_before: Duration,
     /// Largest resident memory of one member.
     pub(super) peak_mib: u32,
+    /// Number of processes that have ended by themselves.
+    pub(super) exits: u32,
 }
 
 impl Meter {

@@ -44,7 +44,7 @@ pub type Connect<'a> = dyn Fn() -> Outcome<Client> + 'a;
 /// Result of a scenario.
 #[derive(Debug)]
 pub struct Verdict {
-    /// Number of steps that were compared.
+    /// Number of steps that were compared, without the start of the cluster.
     pub compared: usize,
     /// Reasons why steps were not compared, and differences that were intended or not confirmed.
     pub notes: Vec<String>,
@@ -72,20 +72,19 @@ impl Twin {
     pub fn examine(&self, scenario: &Scenario) -> Outcome<Verdict> {
         let (mut shrunk, mut notes) = without_intended(scenario);
         let mut runs = vec![self.play_both(&shrunk)?];
-        let (compared, etcd_failure) = compared_steps(&runs[0]);
-        notes.extend(etcd_failure);
+        let (compared, early_end) = compared_steps(&runs[0]);
+        notes.extend(early_end);
         let mut findings = judge(&runs);
         while let Some(last) = findings.last().filter(|_| runs.len() < CONFIRMING_RUNS) {
             shrunk.steps.retain(|number, _| *number <= last.step);
             runs.push(self.play_both(&shrunk)?);
-            let confirmed = judge(&runs);
-            let passing = findings
-                .iter()
-                .filter(|finding| !finding.is_among(&confirmed));
+            let repeated = judge(&runs);
+            let passing = findings.extract_if(.., |finding| {
+                !finding.is_certain && !finding.is_among(&repeated)
+            });
             notes.extend(passing.map(|finding| format!("not confirmed: {finding}")));
-            findings = confirmed;
         }
-        if runs.len() > 1 || compared < shrunk.steps.len() {
+        if runs.len() > 1 || compared + 1 < shrunk.steps.len() {
             std::fs::create_dir_all(&self.logs)?;
             for (name, play) in ["etcd", "quorate"].iter().zip(&runs[0]) {
                 std::fs::write(

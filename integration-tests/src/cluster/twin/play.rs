@@ -28,6 +28,8 @@ const SERVE_TIMEOUT: Duration = Duration::from_secs(25);
 const RETRY: Duration = Duration::from_millis(200);
 /// Time in which the clients connect before a step.
 const WARM_UP: Duration = Duration::from_millis(700);
+/// Range with the keys of the data set.
+const DATA_KEYS: Range<&str> = "/registry/".."/small0";
 /// Number of keys in one read of a member's data.
 const PAGE_KEYS: i64 = 5_000;
 
@@ -94,7 +96,7 @@ pub(super) fn play(
             .phases
             .entry(*number)
             .or_insert(phase)
-            .failure
+            .fault()
             .is_some()
         {
             break;
@@ -210,7 +212,8 @@ impl Player<'_> {
 
     fn runs(&mut self, place: Place) -> Outcome<bool> {
         self.meter.sample(&self.cluster);
-        Ok(!self.cluster.has_ended(place)? && self.cluster.member(place).is_running())
+        self.meter.exits += u32::from(self.cluster.has_ended(place)?);
+        Ok(self.cluster.member(place).is_running())
     }
 
     fn measure(&mut self, step: &Step) -> Outcome<Phase> {
@@ -225,9 +228,9 @@ impl Player<'_> {
         self.meter.sample(&self.cluster);
         let mut phase = Phase::of_costs(step, begun.elapsed(), &self.meter);
         if let Some(probe) = probe {
-            phase.add_clients(&self.routes(), &probe.into_observed()?);
+            phase.add_clients(&probe.into_observed()?);
         }
-        match calls.and_then(|calls| self.check_cluster().map(|()| calls)) {
+        match calls.and_then(|calls| self.read_data(&mut phase).map(|()| calls)) {
             Ok(calls) => phase.calls = calls,
             Err(failure) => phase.failure = Some(failure),
         }
@@ -260,12 +263,10 @@ impl Player<'_> {
                 if self.scenario.has_auth {
                     enable_auth(&self.cluster, PASSWORD)?;
                 }
-                self.check_cluster()?;
+                self.retry(|player| player.lead_and_write())?;
                 self.run_workload(None)?;
             }
-            Step::Workload(name) => {
-                return Ok(vec![((*name).to_owned(), self.run_workload(Some(name)))]);
-            }
+            Step::Workload(name) => self.run_workload(Some(name))?,
             // The versions of etcd refuse different calls, so a migration compares only the members' data.
             Step::Calls(seed) if self.scenario.migration.is_some() => {
                 drop(calls::run(self, *seed)?)
@@ -286,25 +287,34 @@ impl Player<'_> {
         (self.twin.run_workload)(&|| self.client(0), &self.scenario.data, name)
     }
 
-    /// Makes the first member the leader, and checks that the cluster takes a write and that all members have the same keys.
-    fn check_cluster(&mut self) -> Outcome {
-        let hashes: Vec<u64> = self.retry(|player| {
-            if player.cluster.leader() != Some(0) {
-                take_leadership(&player.cluster, 0)
-                    .ok_or_else(|| Failure::new("the first member cannot become the leader"))?;
-            }
-            let revision = player.put("step", "done")?;
-            let compared = player.places().filter(|_| player.scenario.members > 1);
-            compared
-                .map(|place| player.hash_keys(place, revision))
-                .collect()
-        })?;
-        match hashes.iter().all(|hash| *hash == hashes[0]) {
-            true => Ok(()),
-            false => Err(Failure::new(format!(
-                "the members have different data: {hashes:x?}"
-            ))),
+    /// Makes the first member the leader, and returns the revision of a write.
+    fn lead_and_write(&self) -> Outcome<i64> {
+        if self.cluster.leader() != Some(0) && take_leadership(&self.cluster, 0).is_none() {
+            return Err(Failure::new("the first member cannot become the leader"));
         }
+        self.put("step", "done")
+    }
+
+    /// Adds to a phase which data the members have after a further write.
+    fn read_data(&mut self, phase: &mut Phase) -> Outcome {
+        let count = pb::RangeRequest {
+            key: DATA_KEYS.start.into(),
+            range_end: DATA_KEYS.end.into(),
+            count_only: true,
+            ..Default::default()
+        };
+        self.retry(|player| {
+            let revision = player.lead_and_write()?;
+            // These reads fill the caches, which a single member's workloads should find empty.
+            let compared = player.places().filter(|_| player.scenario.members > 1);
+            phase.hashes = compared
+                .map(|place| player.hash_keys(place, revision))
+                .collect::<Outcome<_>>()?;
+            phase.keys = player
+                .call::<_, pb::RangeResponse>(0, "KV/Range", count.clone())?
+                .count;
+            Ok(())
+        })
     }
 
     /// Returns a hash of the keys at a revision. `HashKV` would include overwritten values, which etcd keeps when they are damaged.

@@ -294,7 +294,7 @@ async fn grant(store: &Store) -> Outcome<i64> {
         .client
         .call(
             "Lease/LeaseGrant",
-            pb::LeaseGrantRequest { ttl: 600, id: 0 },
+            pb::LeaseGrantRequest { ttl: 36_000, id: 0 },
         )
         .await?;
     Ok(granted.id)

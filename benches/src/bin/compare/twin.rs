@@ -77,6 +77,10 @@ pub(crate) fn main() -> Outcome<()> {
             break;
         }
     }
+    summarize(&twin, &verdicts, begun.elapsed())
+}
+
+fn summarize(twin: &Twin, verdicts: &[Verdict], time: Duration) -> Outcome<()> {
     let compared: usize = verdicts.iter().map(|verdict| verdict.compared).sum();
     let worse = verdicts
         .iter()
@@ -85,7 +89,7 @@ pub(crate) fn main() -> Outcome<()> {
     println!(
         "{} scenarios in {:.0?}: {compared} steps compared, {worse} scenarios with findings",
         verdicts.len(),
-        begun.elapsed()
+        time
     );
     match (compared, worse) {
         (0, 0) => Err("no step was compared".into()),

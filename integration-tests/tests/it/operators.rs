@@ -368,11 +368,18 @@ fn membership_change_survives_removal_of_leader() {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        let added = client.call("Cluster/MemberAdd", add);
-        let added: MemberAddResponse = tokio::time::timeout(TIMEOUT, added)
-            .await
-            .expect("the change was lost")
-            .unwrap();
+        // An addition needs more active links than a removal. A refused one was never proposed.
+        let added: MemberAddResponse = loop {
+            let added =
+                tokio::time::timeout(TIMEOUT, client.call("Cluster/MemberAdd", add.clone()));
+            match added.await.expect("the change was lost") {
+                Err(status) if status.message().ends_with("unhealthy cluster") => {
+                    assert!(Instant::now() < deadline, "{status}")
+                }
+                added => break added.unwrap(),
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        };
         assert_eq!(added.members.len(), 3);
         assert!(added.member.unwrap().is_learner);
     });

@@ -364,9 +364,9 @@ impl Stream {
         !self.is_half_full && self.outbox.len() <= BACKLOG_RESPONSES_MAX
     }
 
-    /// Returns true if synced watchers must wait too. They could otherwise keep the queue too long for the victims ever to resume.
+    /// Returns true if victims wait for the queue to drain. Other watchers must then wait too, or it might never drain.
     pub(super) fn owes_victims(&self) -> bool {
-        self.outbox.len() > BACKLOG_RESPONSES_MAX && !self.victims.is_empty()
+        !self.victims.is_empty() && !self.has_drained()
     }
 
     /// Returns true if so many responses wait that further revisions should be merged, as they are in etcd. A client needs much

@@ -109,8 +109,7 @@ impl<H: History> WatchHub<H> {
     /// Makes an unsynced watcher a victim if others already wait for its stream to drain, so that nothing is read for it in vain.
     /// Returns true if it did.
     pub(super) fn join_victims(&mut self, at: u32, next: i64) -> bool {
-        let stream = self.streams.at(self.watchers[at].stream);
-        let is_full = !stream.victims.is_empty() && !stream.has_drained();
+        let is_full = self.streams.at(self.watchers[at].stream).owes_victims();
         if is_full {
             self.make_victim(at, next);
         }

@@ -372,7 +372,7 @@ impl Stream {
     /// Returns true if so many responses wait that further revisions should be merged, as they are in etcd. A client needs much
     /// more time for a response than for an event.
     fn is_behind(&self) -> bool {
-        self.outbox.len() >= self.watchers.len() + 2 * BACKLOG_RESPONSES_MAX
+        self.outbox.len() >= self.watchers.len().max(2 * BACKLOG_RESPONSES_MAX)
     }
 
     /// Chooses the watch id of a new watcher: `wanted`, or the next free id if `wanted` is 0. Returns `None` if

@@ -2,11 +2,11 @@
 //!
 //! The watch driver wakes a stream for which the hub has queued responses. `send` takes them, adds the header, and hands them
 //! to the connection, as long as the client reads.
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{self, Poll};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -20,6 +20,7 @@ use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 
 use super::context::{Context, decode};
 use super::insight::{ObservedCall, count_events};
+use super::watch_driver::Pause;
 use crate::encode;
 
 /// Maximum size of the responses taken from the hub at one time, in bytes, so that many streams can share the thread.
@@ -31,6 +32,11 @@ const ITERATIONS_MAX: usize = 64;
 /// Number of requests of a stream after which other tasks run.
 const REQUESTS_PER_TURN: usize = 16;
 
+/// Number of responses in a row after which a stream pauses, so that the next revisions are merged while its client reads.
+const BURST_RESPONSES: usize = 256;
+/// Source: etcd v3.7.1 `server/storage/mvcc/watchable_store.go` `syncVictimsLoop`.
+const BURST_PAUSE: Duration = Duration::from_millis(10);
+
 /// Watch stream of the hub, closed when dropped.
 struct Stream {
     context: Rc<Context>,
@@ -38,6 +44,9 @@ struct Stream {
     call: Rc<Call>,
     /// Large response that is being sent. Later responses wait in the hub.
     deferred: RefCell<Option<Box<DeferredResponse>>>,
+    /// Number of responses since the queue was last empty.
+    burst: Cell<usize>,
+    pause: Pause,
 }
 
 impl Drop for Stream {
@@ -70,6 +79,8 @@ pub(super) async fn serve(
         id,
         call,
         deferred: RefCell::new(None),
+        burst: Cell::new(0),
+        pause: Pause::default(),
     };
     let mut is_ended = false;
     loop {
@@ -132,7 +143,9 @@ impl Stream {
 
     /// Sends pending responses if the caller has room for them. Returns true if there were any.
     fn send(&self, cx: &mut task::Context<'_>, outbound: &ResponseSink) -> Result<bool, Status> {
-        if !outbound.may_pass_unread_streams() && outbound.poll_ready(cx).is_pending() {
+        if self.pause.poll(cx).is_pending()
+            || !outbound.may_pass_unread_streams() && outbound.poll_ready(cx).is_pending()
+        {
             return Ok(false);
         }
         let driver = &self.context.watch_driver;
@@ -143,7 +156,11 @@ impl Stream {
             part.map_err(|status| self.record_failure(true, status))?
         } else {
             let mut responses = driver.hub.borrow_mut().take(self.id, TAKE_MAX_BYTES);
+            self.burst.update(|count| count + responses.len());
             if responses.is_empty() {
+                if self.burst.take() >= BURST_RESPONSES {
+                    self.pause.begin(BURST_PAUSE);
+                }
                 return Ok(false);
             }
             if let Some(last) = responses.pop_if(|last| last.events.is_deferred()) {
@@ -204,6 +221,8 @@ impl Stream {
             // Like etcd, ignores unknown requests.
             None => {}
         }
+        // The client may wait for this response before its next request.
+        self.pause.end();
         self.context.watch_driver.schedule();
         Ok(())
     }

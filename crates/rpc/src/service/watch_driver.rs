@@ -58,12 +58,35 @@ pub(crate) struct WatchDriver {
     is_due: Cell<bool>,
     resume_permits: Arc<Semaphore>,
     driver_waker: RefCell<Option<Waker>>,
-    /// Timer of the current pause, if any.
-    throttle: RefCell<Option<Pin<Box<Sleep>>>>,
+    pause: Pause,
     queue: Arc<dyn RequestQueue>,
     current_stores: CurrentStores,
     /// Store that the hub reads, with its generation.
     store: RefCell<(u64, Reader)>,
+}
+
+/// A pause after many responses.
+#[derive(Default)]
+pub(super) struct Pause(RefCell<Option<Pin<Box<Sleep>>>>);
+
+impl Pause {
+    pub(super) fn begin(&self, time: Duration) {
+        self.0.replace(Some(Box::pin(sleep(time))));
+    }
+
+    pub(super) fn end(&self) {
+        self.0.take();
+    }
+
+    /// Becomes ready when it is over, or if none has begun.
+    pub(super) fn poll(&self, cx: &mut task::Context<'_>) -> Poll<()> {
+        let mut timer = self.0.borrow_mut();
+        if let Some(sleep) = timer.as_mut() {
+            task::ready!(sleep.as_mut().poll(cx));
+            *timer = None;
+        }
+        Poll::Ready(())
+    }
 }
 
 impl WatchDriver {
@@ -85,7 +108,7 @@ impl WatchDriver {
             is_due: Cell::new(false),
             resume_permits: Arc::new(Semaphore::new(RESUMES_PER_TURN)),
             driver_waker: RefCell::new(None),
-            throttle: RefCell::new(None),
+            pause: Pause::default(),
             queue,
             current_stores,
             store: RefCell::new((generation, reader)),
@@ -104,7 +127,7 @@ impl WatchDriver {
                     self.v2_published.notify_one();
                 }
             }
-            if self.is_due.get() && self.poll_throttle(cx).is_ready() {
+            if self.is_due.get() && self.pause.poll(cx).is_ready() {
                 let has_more = self.advance();
                 self.is_due.set(has_more);
                 if has_more {
@@ -216,16 +239,6 @@ impl WatchDriver {
             .fail(format!("cannot read history for watchers: {error}"));
     }
 
-    /// Becomes ready when the pause after many responses is over.
-    fn poll_throttle(&self, cx: &mut task::Context<'_>) -> Poll<()> {
-        let mut pause = self.throttle.borrow_mut();
-        if let Some(sleep) = pause.as_mut() {
-            task::ready!(sleep.as_mut().poll(cx));
-            *pause = None;
-        }
-        Poll::Ready(())
-    }
-
     /// Advances the hub by a limited number of steps and wakes the streams that have output. Returns true if there is
     /// more to do at once.
     ///
@@ -260,7 +273,7 @@ impl WatchDriver {
         let queued = hub.responses_queued() - queued_before;
         let pause = PAUSE_PER_RESPONSE.saturating_mul(u32::try_from(queued).unwrap_or(u32::MAX));
         if !more && pause >= PAUSE_MIN {
-            *self.throttle.borrow_mut() = Some(Box::pin(sleep(pause.min(PAUSE_MAX))));
+            self.pause.begin(pause.min(PAUSE_MAX));
         }
         more
     }

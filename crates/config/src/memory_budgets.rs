@@ -24,7 +24,7 @@ const THREAD_BYTES: usize = 32 * MIB;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct MemoryBudgets {
-    /// The memory limit.
+    /// Limit of the resident memory, which includes the value cache.
     limit: usize,
     /// Largest number of connection threads.
     pub threads: usize,
@@ -86,6 +86,18 @@ impl MemoryBudgets {
             cache: share(32, 32),
             value_cache: (limit.saturating_sub(BASE_BYTES) / 4).max(limit / 32),
             event_log: share(64, 16),
+        }
+    }
+
+    /// Derives the value cache from another limit than the other budgets.
+    pub(crate) fn with_resident_limit(self, limit_bytes: u64) -> Self {
+        let Self {
+            limit, value_cache, ..
+        } = Self::new(limit_bytes, 0);
+        Self {
+            limit,
+            value_cache,
+            ..self
         }
     }
 

@@ -27,14 +27,21 @@ impl Resources {
     /// Finds the resources. The memory is that of `--memory-limit`, or else the least of `GOMEMLIMIT`, the control group and
     /// the machine. The processors are those of `--max-procs`, or else of `GOMAXPROCS`, or else of the system.
     pub fn detect(config: &Config) -> Self {
-        let (memory_bytes, memory_source) = match config.memory_limit() {
-            Some(bytes) => (bytes.get(), "--memory-limit"),
-            None => memory_of_environment(),
-        };
+        let of_flag = config
+            .memory_limit()
+            .map(|bytes| (bytes.get(), "--memory-limit"));
+        let go_limit = env::var("GOMEMLIMIT")
+            .ok()
+            .and_then(|text| parse_byte_count(&text));
+        let (memory_bytes, memory_source) =
+            of_flag.unwrap_or_else(|| memory_of_environment(go_limit));
+        // The value cache takes the place of etcd's mapped database, which `GOMEMLIMIT` does not limit.
+        let (resident_bytes, _) = of_flag.unwrap_or_else(|| memory_of_environment(None));
         let of_go = || env::var("GOMAXPROCS").ok()?.parse().ok();
         let processors = config.max_procs().or_else(of_go);
         let processors = processors.map_or_else(system_processors, NonZeroUsize::get);
-        let budgets = MemoryBudgets::new(memory_bytes, config.max_request_bytes);
+        let budgets = MemoryBudgets::new(memory_bytes, config.max_request_bytes)
+            .with_resident_limit(resident_bytes);
         Self {
             memory_bytes,
             memory_source,
@@ -81,10 +88,7 @@ fn system_processors() -> usize {
 }
 
 /// Returns the lowest limit of memory outside the configuration in bytes, with its source.
-fn memory_of_environment() -> (u64, &'static str) {
-    let of_go = env::var("GOMEMLIMIT")
-        .ok()
-        .and_then(|text| parse_byte_count(&text));
+fn memory_of_environment(of_go: Option<u64>) -> (u64, &'static str) {
     let limits = [
         (proc_bytes("/proc/meminfo", "MemTotal:"), "machine"),
         (cgroup::memory_limit(Path::new("/proc/self")), "cgroup"),

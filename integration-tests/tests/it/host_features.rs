@@ -225,6 +225,8 @@ fn memory_limit_comes_from_the_flag_or_else_from_the_environment() {
             mib / 32
         );
         assert!(log.contains(&expected), "{log}");
+        let small_cache = format!(r#""cache-bytes":{},"#, (mib << 20) / 32);
+        assert_eq!(log.contains(&small_cache), source != "GOMEMLIMIT", "{log}");
     }
 }
 

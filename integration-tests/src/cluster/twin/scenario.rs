@@ -94,7 +94,7 @@ impl Scenario {
                 } else {
                     &[0.03, 0.1]
                 });
-            // The data is then several times as large as the value cache.
+            // The data is then several times as large as each budget but the value cache.
             scenario
                 .args
                 .extend(random.one_in(4).then(|| "GOMEMLIMIT=256MiB".to_owned()));

@@ -117,7 +117,9 @@ pub(super) async fn watch(
         {
             sender.send(request).await?;
         }
-        events = events.saturating_sub(response.events.len() as u64);
+        events = events
+            .checked_sub(response.events.len() as u64)
+            .ok_or("too many events")?;
     }
     Ok(())
 }

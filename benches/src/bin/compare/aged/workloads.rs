@@ -254,7 +254,10 @@ fn compare_values() -> pb::TxnRequest {
 }
 
 async fn replay_namespaces(store: &Store, count: u64) -> Outcome<()> {
-    let events = (0..store.scaled(PODS))
+    let pods = store.scaled(PODS);
+    let churn = (0..store.scaled(PODS / 2)).filter(|_| store.data.has_churn);
+    let events = (0..pods)
+        .chain(churn.map(|number| number * WRITE_STRIDE % pods))
         .filter(|number| number % NAMESPACES < count)
         .count();
     watch(

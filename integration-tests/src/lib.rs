@@ -13,6 +13,7 @@ mod crash;
 mod dynamic_api;
 mod failure;
 mod history;
+pub mod inspect;
 mod login;
 mod normalize;
 mod panics;

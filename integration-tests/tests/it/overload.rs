@@ -100,10 +100,9 @@ async fn keep_lease_alive(client: Client, lease: i64, end: Arc<AtomicBool>) -> R
 
 /// Returns the size with this name in the status of a process.
 pub(crate) fn memory_mib(pid: u32, name: &str) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-    let line = status.lines().find(|line| line.starts_with(name));
-    let kib = line.and_then(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok());
-    kib.unwrap() / 1_024
+    quorate_integration_tests::inspect::memory_mib(pid, name)
+        .unwrap()
+        .into()
 }
 
 /// L1: ten times more load than the cluster can handle must cause no leader change and no lease expiry. The memory must stay

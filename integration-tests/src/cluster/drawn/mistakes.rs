@@ -14,7 +14,7 @@ use super::health::{compare_histories, is_ready, read_keys, wait_whole, write};
 use super::site::{REPLICA, STEP_TIMEOUT, Site, VOTERS};
 use super::{bursts, membership};
 use crate::checker::Kv;
-use crate::cluster::Place;
+use crate::cluster::{Place, disk};
 use crate::failure::{Failure, Outcome};
 
 /// Time for which a rollout waits for a member, and the operator for a remedy.
@@ -176,9 +176,7 @@ fn wait_for_room(site: &mut Site) -> Outcome {
 }
 
 fn transfer(program: &str, flag: &str, from: &Path, to: &Path) -> Outcome {
-    let status = Command::new(program).arg(flag).args([from, to]).status()?;
-    let failure = || Failure::new(format!("{program} of {} has failed", from.display()));
-    status.success().then_some(()).ok_or_else(failure)
+    disk::run(Command::new(program).arg(flag).args([from, to]))
 }
 
 /// Restores a new snapshot on the chosen members. The others go on, or are emptied. Returns a member that has all writes.

@@ -1,15 +1,15 @@
 //! Faults of processes, links and disks, and a full quota.
 
-use std::fs;
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb as pb;
 
 use super::play::{CallResults, Player};
 use super::scenario::Step;
+use crate::Outcome;
 use crate::cluster::operations::set_links;
 use crate::cluster::{DiskKind, LinkRules, Place, Stall};
-use crate::{Failure, Outcome};
+use crate::inspect::flip_bits;
 
 pub(super) const QUOTA_BYTES: usize = 24 << 20;
 const LARGE_VALUE_BYTES: usize = 1 << 20;
@@ -139,13 +139,7 @@ fn flip_bit(player: &mut Player<'_>, place: Place) -> Outcome {
     let path = Some(dir.join("quorate.db"))
         .filter(|path| path.exists())
         .unwrap_or(dir.join("db"));
-    let mut bytes = fs::read(&path)?;
-    let marks = Vec::from_iter(memchr::memmem::find_iter(&bytes, MARK));
-    if marks.is_empty() {
-        return Err(Failure::new("the database lacks the marked value"));
-    }
-    marks.into_iter().for_each(|at| bytes[at] ^= 1);
-    fs::write(path, bytes)?;
+    flip_bits(&path, MARK)?;
     player.cluster.begin_start(place)
 }
 

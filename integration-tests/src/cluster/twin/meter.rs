@@ -5,6 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use crate::cluster::{Cluster, Member};
+use crate::inspect::memory_mib;
 
 /// Written to `clear_refs`, it resets the peak of the resident memory. Source: Linux `Documentation/filesystems/proc.rst`.
 const RESET_PEAK: &str = "5";
@@ -36,7 +37,9 @@ impl Meter {
     pub(super) fn sample(&mut self, cluster: &Cluster) {
         for member in members(cluster) {
             self.cpu.extend(member.cpu().map(|cpu| (member.pid(), cpu)));
-            self.peak_mib = self.peak_mib.max(peak_mib(member.pid()).unwrap_or(0));
+            self.peak_mib = self
+                .peak_mib
+                .max(memory_mib(member.pid(), "VmHWM").unwrap_or(0));
         }
     }
 
@@ -53,10 +56,4 @@ fn members(cluster: &Cluster) -> impl Iterator<Item = &Member> {
         .places()
         .into_iter()
         .map(|place| cluster.member(place))
-}
-
-fn peak_mib(pid: u32) -> Option<u32> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let kib = status.split_once("VmHWM:")?.1.split_whitespace().next()?;
-    Some(kib.parse::<u32>().ok()? >> 10)
 }

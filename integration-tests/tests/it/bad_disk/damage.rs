@@ -10,6 +10,7 @@ use quorate_integration_tests::{Server, ServerSetup};
 
 use super::{assert_refused, new_setup, read_files};
 use crate::backups::{quoratectl, run};
+use crate::healing::flip_marks;
 
 /// Runs `quoratectl` against a member, and returns its exit code and all its output.
 fn ctl(setup: &ServerSetup, line: &str) -> (i32, String) {
@@ -63,15 +64,6 @@ pub(crate) fn readiness(endpoint: &str) -> String {
 
 fn database(setup: &ServerSetup) -> PathBuf {
     setup.data_dir().join("member/snap/quorate.db")
-}
-
-/// Flips a bit in each `MARK` of a file. It may have outdated copies.
-fn flip_marks(path: &Path) {
-    let mut bytes = fs::read(path).unwrap();
-    while let Some(at) = bytes.windows(4).position(|found| found == b"MARK") {
-        bytes[at] ^= 1;
-    }
-    fs::write(path, bytes).unwrap();
 }
 
 /// Returns a stopped member with the key `marked`, whose value has twice `padding` bytes, between 20 other keys.

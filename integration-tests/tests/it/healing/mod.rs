@@ -15,8 +15,7 @@ mod switches;
 mod two_damaged;
 mod two_volumes;
 
-use std::fs::{self, File};
-use std::os::unix::fs::FileExt as _;
+use std::fs;
 use std::path::Path;
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
@@ -73,21 +72,8 @@ pub(crate) fn wait_for_reserve(cluster: &Cluster, place: Place) {
 }
 
 /// Flips a bit in each `MARK` of a file, in place.
-fn flip_marks(path: &Path) {
-    let (bytes, file) = (
-        fs::read(path).unwrap(),
-        File::options().write(true).open(path).unwrap(),
-    );
-    let marks = (0..)
-        .zip(bytes.windows(4))
-        .filter(|(_, found)| found == b"MARK");
-    assert!(
-        marks
-            .map(|(at, _)| file.write_all_at(b"L", at).unwrap())
-            .count()
-            > 0
-    );
-    file.sync_all().unwrap();
+pub(crate) fn flip_marks(path: &Path) {
+    quorate_integration_tests::inspect::flip_bits(path, b"MARK").unwrap();
 }
 
 /// Waits until a text has a part.

@@ -1,0 +1,31 @@
+//! Access to the memory and the files of a server from outside.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use crate::{Failure, Outcome};
+
+/// Returns a figure of a process such as `VmHWM`, in MiB, unless the process has ended.
+#[must_use]
+pub fn memory_mib(pid: u32, name: &str) -> Option<u32> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let line = status.lines().find(|line| line.starts_with(name))?;
+    Some(line.split_whitespace().nth(1)?.parse::<u32>().ok()? >> 10)
+}
+
+/// Flips a bit in each occurrence of `mark` in a file, which may be in use.
+///
+/// # Errors
+/// The file lacks the mark, or cannot be changed.
+pub fn flip_bits(path: &Path, mark: &[u8]) -> Outcome {
+    let (bytes, file) = (fs::read(path)?, File::options().write(true).open(path)?);
+    let marks = Vec::from_iter(memchr::memmem::find_iter(&bytes, mark));
+    if marks.is_empty() {
+        return Err(Failure::new("the file lacks the marked value"));
+    }
+    for at in marks {
+        file.write_all_at(&[bytes[at] ^ 1], at as u64)?;
+    }
+    Ok(file.sync_all()?)
+}

@@ -10,7 +10,7 @@ use crate::member_config::Config;
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
     flag("quota-guard", Kind::Text, "warn", FlagSupport::Supported,
-        "Near the quota, 'warn' names the prefix that has grown most, 'enforce' also holds it at its size, and 'off' does neither."),
+        "From 90 % of the quota, 'warn' names the dominant prefix, 'enforce' also blocks writes to it, and 'off' does neither."),
     flag("limits-file", Kind::Text, "", FlagSupport::Supported,
         "YAML file with limits of live bytes, keys and history by prefix. It is read again when it changes."),
     flag("metrics-with-prefixes", Kind::Bool, "false", FlagSupport::Supported,

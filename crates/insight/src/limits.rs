@@ -6,13 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// Name of the rule of the prefixes that `--quota-guard` has found.
 pub const GUARD_RULE: &str = "quota-guard";
-/// Name of the guard's last step in the metrics, which no rule of a file can have, and the texts about it.
-pub const LAST_STEP_RULE: &str = "quota-guard/all";
-/// Its effect.
-pub const LAST_STEP_PROBLEM: &str =
-    "the database has nearly all of its quota, so only deletions and few small updates pass";
-/// The way out of it.
-pub const LAST_STEP_REMEDY: &str = "delete keys and compact the history, or raise the quota";
+/// Percentage of the quota from which the guard acts.
+pub const GUARD_PERCENT: u64 = 90;
 
 /// Something that a rule can limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -137,20 +132,14 @@ impl Limited {
             resource.show(self.limits.of(resource)),
         );
         let what = ["of live data", "keys", "of history"][resource as usize];
-        let grown = "has grown most while the database came near its quota";
+        let size =
+            Resource::LiveBytes.show(self.used.live_bytes.saturating_add(self.used.history_bytes));
+        let dominates = format!(
+            "the database is near its quota, and the prefix \"{prefix}\" dominates it with {size}"
+        );
         match (self.rule == GUARD_RULE, self.is_enforced) {
-            (true, true) if prefix.is_empty() => format!(
-                "the database is nearly full, and all keys are held at their size: they have {used} {what}, with a limit of {limit}"
-            ),
-            (true, false) if prefix.is_empty() => {
-                "the database is nearly full, and its growth is spread over all keys".to_owned()
-            }
-            (true, true) => format!(
-                "the prefix \"{prefix}\" {grown}, and is held at its size: it has {used} {what}, with a limit of {limit}"
-            ),
-            (true, false) => {
-                format!("the prefix \"{prefix}\" {grown}, at which all writes will fail")
-            }
+            (true, true) => format!("{dominates}, so writes to that prefix are blocked"),
+            (true, false) => dominates,
             (false, true) => format!(
                 "the prefix \"{prefix}\" has {used} {what}, and its limit is {limit} ({})",
                 self.rule
@@ -166,6 +155,8 @@ impl Limited {
     #[must_use]
     pub fn refusal(&self) -> String {
         let remedy = match self.reached {
+            Some(Resource::HistoryBytes) if self.rule == GUARD_RULE => "compact the history",
+            _ if self.rule == GUARD_RULE => "delete some of its keys, and compact the history",
             Some(Resource::HistoryBytes) => {
                 "only few and small writes pass until the history is compacted"
             }

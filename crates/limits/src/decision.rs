@@ -9,11 +9,8 @@ use quorate_insight::limits::{Amounts, Resource};
 use quorate_mvcc::KeyState;
 use quorate_proto::etcdserverpb::PutRequest;
 
-use crate::held::{Hold, MARGIN_PERCENT};
-use crate::usage::Usage;
-
 /// Largest record of a leader, and largest small one, in bytes.
-pub(crate) const TINY_BYTES: i64 = 2 << 10;
+const TINY_BYTES: i64 = 2 << 10;
 const SMALL_BYTES: i64 = 16 << 10;
 /// Growth in bytes that marks an object of Kubernetes as deleted, or gives it a finalizer.
 const LITTLE_BYTES: i64 = 512;
@@ -29,7 +26,7 @@ const BURST_US: u64 = 8_000_000;
 /// Number of rates that all keys share, by their hashes.
 const KEY_SLOTS: usize = 4_096;
 /// Kubernetes puts this key before each compaction.
-const COMPACTION_KEY: &[u8] = b"compact_rev_key";
+pub(crate) const COMPACTION_KEY: &[u8] = b"compact_rev_key";
 /// Parts of the keys with which Kubernetes keeps its leaders, its nodes and its API servers alive.
 const LEASE_PARTS: [&[u8]; 2] = [b"/leases/kube-", b"/masterleases/"];
 
@@ -106,43 +103,34 @@ impl<'a> Put<'a> {
         }
     }
 
-    /// Returns the limit for which it is refused, after `used`. `guard` has the hold of the prefix, and the usage of the database.
+    /// Returns the limit for which it is refused, after `used`.
     pub(crate) fn refusal(
         &self,
         limits: Amounts,
         used: Amounts,
-        guard: Option<(Hold, Usage)>,
         keeps_rates: impl FnOnce() -> bool,
     ) -> Option<Resource> {
-        let margin_max = guard.map_or(i64::MAX, |(_, usage)| {
-            usage.share(MARGIN_PERCENT).cast_signed()
-        });
-        let exceeded = self.exceeded(limits, used, margin_max.min(limits.live_bytes / 10))?;
-        let is_free = match guard {
-            Some((hold, usage)) if usage.plus(self.bytes).bytes >= hold.free_bytes => false,
-            Some(_) => self.is_new() || self.is_seldom_written(),
-            None if self.is_seldom_written() => self.is_small(),
-            // A file leaves room for one deletion of all keys, and for its undo.
-            None => self.is_new() && used.history_bytes <= limits.history_bytes + limits.live_bytes,
-        };
+        let exceeded = self.exceeded(limits, used)?;
+        // There is room for one deletion of all keys, and for its undo.
+        let is_free = self.is_seldom_written() && self.is_small()
+            || self.is_new() && used.history_bytes <= limits.history_bytes + limits.live_bytes;
         let passes =
             exceeded == Resource::HistoryBytes && (is_free || self.is_small() && keeps_rates());
         (!passes).then_some(exceeded)
     }
 
-    /// Returns true for an update that may be one with which Kubernetes deletes an object.
-    pub(crate) fn is_cleanup(&self) -> bool {
-        self.is_seldom_written() && self.growth().live_bytes <= LITTLE_BYTES
+    /// Returns true for an update that grows its value little, such as those with which Kubernetes deletes an object.
+    pub(crate) fn is_plain_update(&self) -> bool {
+        !self.is_new() && self.growth().live_bytes <= LITTLE_BYTES
     }
 
     /// Returns the first limit that it exceeds. An update has a margin of live bytes. The history comes last.
-    fn exceeded(&self, limits: Amounts, used: Amounts, margin: i64) -> Option<Resource> {
+    fn exceeded(&self, limits: Amounts, used: Amounts) -> Option<Resource> {
         let exceeds = |limit: i64, used: i64, added: i64| limit > 0 && used + added > limit;
         let (growth, live) = (self.growth(), limits.live_bytes);
-        let is_harmless = !self.is_new()
-            && growth.live_bytes <= LITTLE_BYTES
-            && (self.bytes <= TINY_BYTES || self.is_seldom_written());
-        let margin = if self.is_new() { 0 } else { margin };
+        let is_harmless =
+            self.is_plain_update() && (self.bytes <= TINY_BYTES || self.is_seldom_written());
+        let margin = if self.is_new() { 0 } else { live / 10 };
         if self.is_new() && exceeds(limits.keys, used.keys, 1) {
             Some(Resource::Keys)
         } else if growth.live_bytes > 0

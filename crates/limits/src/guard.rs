@@ -1,49 +1,50 @@
-//! Decides when the guard looks at the database, and which looks it compares.
-//!
-//! It makes a mark, with the sizes of the largest prefixes, each time the size in use reaches a new height. So growth is measured
-//! between heights, and not between times: it does not matter how fast a writer is, and history that each compaction frees is in
-//! both marks. It acts only on growth that it has seen.
-use quorate_insight::space::{Node, Sizes, TreeBuilder};
-use quorate_mvcc::{KeyRange, Reader};
+//! The quota guard. Its decisions depend only on the present contents of the database.
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::blame::{Culprit, Mark, Scope, blame};
-use crate::usage::{
-    COMMON_PERCENT, FIRST_PERCENT, FORGET_PERCENT, HOLD_PERCENT, RELEASE_PERCENT, Usage,
-};
+use parking_lot::Mutex;
+use quorate_core::Request;
+use quorate_insight::limits::{Amounts, GUARD_PERCENT, Limited, Resource};
+use quorate_insight::space::Node;
 
-/// Least distance of two marks, in percent of the quota.
-const STEP_PERCENT: u64 = 1;
-/// Growth from which it finds a prefix, and the least if it has not seen as much, in percent of the quota.
-const WINDOW_PERCENT: u64 = 5;
-const WINDOW_PERCENT_MIN: u64 = 2;
+use crate::branches::{current_state, put_bytes, visit_branch};
+use crate::decision::Put;
+use crate::dominant::Dominant;
+use crate::ticket::{Pending, Ticket};
+use crate::{Denial, Notice, RuleFigures, Stores};
+
+/// Percentage of the quota up to which keys of the dominant prefix can be updated. Kubernetes updates an object to delete it.
+const UPDATE_PERCENT: u64 = 95;
+/// The index is scanned again when the size in use has changed by the quota, divided by this number.
+const RESCAN_DIVISOR: u64 = 200;
 
 /// Value of `--quota-guard`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GuardMode {
     /// It does nothing.
     Off,
-    /// It names the prefix.
+    /// It names the dominant prefix.
     Warn,
-    /// It holds the prefix at its size.
+    /// It also blocks writes to that prefix.
     Enforce,
 }
 
-#[derive(Debug, Default)]
 pub(crate) struct Guard {
-    /// The lowest first.
-    marks: Vec<Mark>,
-    /// The last compaction, and the greatest size in use since.
-    peak: (i64, u64),
-    /// True from a decision until the database has room again.
-    is_near: bool,
+    pub(crate) mode: GuardMode,
+    /// `None` unless the database is near its quota.
+    scan: Mutex<Option<Arc<Scan>>>,
+    /// True if a write has asked for a scan.
+    is_wanted: AtomicBool,
+    /// The admitted puts that are not applied yet.
+    pending: Arc<Pending>,
+    refused: AtomicU64,
 }
 
-pub(crate) enum Verdict {
-    Wait,
-    Hold(Culprit),
-    /// The database has come near its quota, and no prefix is to blame so far.
-    NoCulprit,
-    Release,
+/// The cached result of a scan of the index, with the state of the store at that time.
+struct Scan {
+    dominant: Option<Dominant>,
+    used_bytes: u64,
+    index_state: (u64, i64),
 }
 
 impl GuardMode {
@@ -59,87 +60,159 @@ impl GuardMode {
 }
 
 impl Guard {
-    /// Returns the size in use of the next mark. Each walks the index, so they are few while there is much room.
-    pub(crate) fn due_bytes(&self, usage: Usage) -> u64 {
-        self.marks
-            .last()
-            .map_or(usage.share(FIRST_PERCENT), |last| {
-                let room = usage.share(HOLD_PERCENT).saturating_sub(last.used_bytes);
-                last.used_bytes + (room / 3).max(usage.share(STEP_PERCENT)).max(1)
-            })
-    }
-
-    /// Drops all marks, because they have live data that is gone.
-    pub(crate) fn clear(&mut self) {
-        self.marks.clear();
-    }
-
-    /// Looks at the database, if that is due.
-    pub(crate) fn examine(&mut self, reader: &Reader, usage: Usage) -> Verdict {
-        self.forget(reader.finished_compact_revision(), usage);
-        if !usage.has_reached(RELEASE_PERCENT) && std::mem::take(&mut self.is_near) {
-            return Verdict::Release;
-        } else if usage.bytes < self.due_bytes(usage) {
-            return Verdict::Wait;
+    pub(crate) fn new(mode: GuardMode) -> Self {
+        Self {
+            mode,
+            scan: Mutex::default(),
+            is_wanted: false.into(),
+            pending: Arc::default(),
+            refused: 0.into(),
         }
-        let root = tree(reader);
-        let mark = Mark::of(&root, usage.bytes);
-        let verdict = self.decide(&root, usage);
-        self.marks.push(mark);
-        verdict
     }
 
-    /// Drops the marks of heights that the database has left. Those below the first hold stay while each wave of history reaches them.
-    fn forget(&mut self, compacted: i64, usage: Usage) {
-        let step = usage.share(STEP_PERCENT);
-        let mut height = match usage.has_reached(FORGET_PERCENT) {
-            true => usage.bytes.max(usage.share(HOLD_PERCENT) - 2 * step),
-            false => usage.bytes,
-        };
-        if self.peak.0 != compacted {
-            height = height.min(self.peak.1.max(usage.bytes));
-            self.peak = (compacted, 0);
+    /// Decides about both branches of a request. `wake` asks for a call of [`Self::maintain`].
+    pub(crate) fn admit(
+        &self,
+        stores: Stores<'_>,
+        request: &Request,
+        may_wait: bool,
+        wake: &dyn Fn(),
+    ) -> Result<Ticket, Denial> {
+        let (mut ticket, reader) = (Ticket::default(), &stores.handles.reader);
+        if self.mode != GuardMode::Enforce {
+            return Ok(ticket);
         }
-        self.peak.1 = self.peak.1.max(usage.bytes);
-        self.marks.retain(|mark| mark.used_bytes <= height + step);
+        let (live_bytes, pending_bytes) =
+            (put_bytes(request, reader), self.pending.get().live_bytes);
+        if live_bytes > 0
+            && stores.reaches(GUARD_PERCENT, pending_bytes)
+            && let Some(scan) = self.request_scan(stores, may_wait, wake)?
+            && let Some(dominant) = &scan.dominant
+        {
+            let allows_updates = !stores.reaches(UPDATE_PERCENT, pending_bytes + live_bytes);
+            let is_exempt =
+                |put: Put<'_>| put.is_lease() || allows_updates && put.is_plain_update();
+            for succeeds in [true, false] {
+                visit_branch(request, succeeds, |put| {
+                    if !dominant.contains(&put.key)
+                        || is_exempt(Put::new(put, current_state(put, reader)))
+                    {
+                        return Ok(());
+                    }
+                    self.refused.fetch_add(1, Ordering::Relaxed);
+                    Err(Denial::Refused(self.describe(dominant, true).refusal()))
+                })?;
+            }
+        }
+        ticket.add(
+            &self.pending,
+            Amounts {
+                live_bytes,
+                ..Amounts::default()
+            },
+        );
+        Ok(ticket)
     }
 
-    fn decide(&mut self, root: &Node, usage: Usage) -> Verdict {
-        let is_below =
-            |percent| move |mark: &&Mark| mark.used_bytes + usage.share(percent) <= usage.bytes;
-        let base = self.marks.iter().rfind(is_below(WINDOW_PERCENT));
-        let base = base.or(self.marks.first().filter(is_below(WINDOW_PERCENT_MIN)));
-        let Some((base, last)) = base
-            .zip(self.marks.last())
-            .filter(|_| usage.has_reached(HOLD_PERCENT))
-        else {
-            return Verdict::Wait;
+    /// Returns the last scan, and asks for a new one if it is outdated. Writes wait only for the first one.
+    fn request_scan(
+        &self,
+        stores: Stores<'_>,
+        may_wait: bool,
+        wake: &dyn Fn(),
+    ) -> Result<Option<Arc<Scan>>, Denial> {
+        let scan = self.scan.lock().clone();
+        self.is_wanted.store(true, Ordering::Release);
+        if !scan.as_ref().is_some_and(|scan| scan.is_current(stores)) {
+            wake();
+        }
+        if scan.is_none() && may_wait {
+            Err(Denial::Undecided)
+        } else {
+            Ok(scan)
+        }
+    }
+
+    /// Brings the scan up to date. Returns a notice if its result has changed.
+    pub(crate) fn maintain(&self, stores: Stores<'_>) -> Option<Notice> {
+        let is_near =
+            self.is_wanted.swap(false, Ordering::AcqRel) || stores.reaches(GUARD_PERCENT, 0);
+        if !is_near || self.mode == GuardMode::Off {
+            return self.scan.lock().take().map(|_| Notice::Released);
+        }
+        let old = self.scan.lock().clone();
+        if old.as_ref().is_some_and(|old| old.is_current(stores)) {
+            return None;
+        }
+        let new = Scan {
+            used_bytes: stores.used_bytes(),
+            index_state: stores.index_state(),
+            dominant: Dominant::scan(stores),
         };
-        let scope = match usage.has_reached(COMMON_PERCENT) {
-            true => Scope::Common,
-            false => Scope::Writer,
+        let notice =
+            old.is_none_or(|old| old.prefix() != new.prefix())
+                .then(|| match &new.dominant {
+                    Some(dominant) => Notice::Reached(self.describe(dominant, true)),
+                    None => Notice::NoDominantPrefix,
+                });
+        *self.scan.lock() = Some(Arc::new(new));
+        notice
+    }
+
+    /// Returns the dominant prefix while the database is near its quota, if it overlaps `prefix`.
+    pub(crate) fn row(&self, prefix: &[u8]) -> Option<Limited> {
+        let scan = self.scan.lock().clone()?;
+        let overlaps =
+            |found: &&Dominant| found.prefix.starts_with(prefix) || found.contains(prefix);
+        Some(self.describe(scan.dominant.as_ref().filter(overlaps)?, true))
+    }
+
+    /// Returns the dominant prefix in the sizes of all keys, also before the database is near its quota.
+    pub(crate) fn predict(&self, stores: Stores<'_>, root: &Node) -> Option<Limited> {
+        stores
+            .quota_bytes()
+            .filter(|_| self.mode != GuardMode::Off)?;
+        Some(self.describe(
+            &Dominant::find(root, stores)?,
+            stores.reaches(GUARD_PERCENT, 0),
+        ))
+    }
+
+    /// Returns `None` unless it names a prefix.
+    pub(crate) fn figures(&self) -> Option<RuleFigures> {
+        let (row, refused) = (self.row(&[])?, self.refused.load(Ordering::Relaxed));
+        Some(RuleFigures {
+            is_enforced: row.is_enforced,
+            reached: 1,
+            prefix: Some(row.prefix),
+            refused,
+            ..RuleFigures::default()
+        })
+    }
+
+    fn describe(&self, dominant: &Dominant, is_near: bool) -> Limited {
+        let used = dominant.row.used;
+        let larger = if used.history_bytes > used.live_bytes {
+            Resource::HistoryBytes
+        } else {
+            Resource::LiveBytes
         };
-        let was_near = std::mem::replace(&mut self.is_near, true);
-        match blame(root, usage.bytes, (base, last), scope) {
-            Some(culprit) => Verdict::Hold(culprit),
-            None if was_near => Verdict::Wait,
-            None => Verdict::NoCulprit,
+        Limited {
+            is_enforced: self.mode == GuardMode::Enforce,
+            reached: is_near.then_some(larger),
+            ..dominant.row.clone()
         }
     }
 }
 
-/// Returns the largest prefixes.
-fn tree(reader: &Reader) -> Node {
-    let (mut tree, first) = (TreeBuilder::new(&[]), "\0".into());
-    let all = KeyRange::from_wire(&first, &first);
-    reader.visit_sizes(&all, 0, reader.current_revision(), |key, sizes| {
-        let sizes = Sizes {
-            keys: (sizes.live > 0).into(),
-            live_bytes: sizes.live,
-            history_bytes: sizes.stored - sizes.live,
-            ..Sizes::default()
-        };
-        tree.add(key, sizes);
-    });
-    tree.finish()
+impl Scan {
+    fn is_current(&self, stores: Stores<'_>) -> bool {
+        let step_bytes = stores.quota_bytes().unwrap_or(0) / RESCAN_DIVISOR;
+        self.index_state == stores.index_state()
+            && self.used_bytes.abs_diff(stores.used_bytes()) <= step_bytes
+    }
+
+    fn prefix(&self) -> Option<&[u8]> {
+        self.dominant.as_ref().map(|dominant| &dominant.prefix[..])
+    }
 }

@@ -205,7 +205,7 @@ impl Ledger {
             return Ok(());
         };
         let rule = self.rule_of(&self.accounts[place]);
-        let (limits, hold, reader) = (rule.limits, rule.hold, &at.stores.handles.reader);
+        let (limits, reader) = (rule.limits, &at.stores.handles.reader);
         if rule.only_warns {
             return Ok(());
         }
@@ -222,11 +222,9 @@ impl Ledger {
         }
         let next = Revision::new(self.revision + 1, 0);
         let put = Put::new(put, reader.key_state(&put.key, next));
-        let guard =
-            hold.and_then(|hold| Some((hold, at.stores.usage()?.plus(pending.history_bytes))));
         let keeps_rates =
             || !(at.is_likely)() || put.take_from(at.now_ms, &mut activity.rate, at.key_rates);
-        if let Some(resource) = put.refusal(limits, used, guard, keeps_rates) {
+        if let Some(resource) = put.refusal(limits, used, keeps_rates) {
             activity.refusal = Some((at.now_ms, resource, account.used.of(resource)));
             return Err(place);
         }
@@ -235,9 +233,8 @@ impl Ledger {
     }
 
     /// Returns the limit that an account has reached, or for which it has just refused a write and not shrunk since.
-    /// One of the guard always has reached one.
     pub(crate) fn reached(&self, account: &Account, now_ms: u64) -> Option<Resource> {
-        let Rule { limits, hold, .. } = self.rule_of(account);
+        let limits = self.rule_of(account).limits;
         let is_reached =
             |resource: &Resource| (1..=account.used.of(*resource)).contains(&limits.of(*resource));
         let refusal = account.activity.refusal.filter(|(ms, resource, used)| {
@@ -246,7 +243,6 @@ impl Ledger {
         refusal
             .map(|(_, resource, _)| resource)
             .or(Resource::ALL.into_iter().find(is_reached))
-            .or(hold.map(|hold| hold.cause))
     }
 
     pub(crate) fn describe(&self, account: &Account, now_ms: u64) -> Limited {

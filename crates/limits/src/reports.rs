@@ -17,10 +17,8 @@ const ROWS_MAX: usize = 200;
 pub enum Notice {
     /// A prefix is at a limit, or the guard has named it.
     Reached(Limited),
-    /// The database is near its quota, and no prefix has grown more than the others so far.
-    NoCulprit,
-    /// The guard refuses nearly all puts.
-    LastStep,
+    /// The database is near its quota, and no prefix stands out.
+    NoDominantPrefix,
     /// It has room again.
     Released,
 }
@@ -61,7 +59,7 @@ impl Ledger {
             .collect()
     }
 
-    /// Adds the figures of its rules by their names. All rules of the guard have one name, and so no common limits.
+    /// Adds the figures of its rules by their names.
     pub(crate) fn add_figures(&self, now_ms: u64, all: &mut BTreeMap<String, RuleFigures>) {
         for rule in self.rules.all() {
             all.entry(rule.name.clone()).or_default().is_enforced = !rule.only_warns;
@@ -71,10 +69,8 @@ impl Ledger {
             let Some(own) = all.get_mut(&rule.name) else {
                 continue;
             };
-            if rule.hold.is_none() {
-                let most = |resource| own.used.of(resource).max(account.used.of(resource));
-                (own.used, own.limits) = (Amounts::from(Resource::ALL.map(most)), rule.limits);
-            }
+            let most = |resource| own.used.of(resource).max(account.used.of(resource));
+            (own.used, own.limits) = (Amounts::from(Resource::ALL.map(most)), rule.limits);
             if self.reached(account, now_ms).is_some() {
                 own.reached += 1;
                 own.prefix

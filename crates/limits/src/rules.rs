@@ -6,7 +6,6 @@ use quorate_insight::limits::{Amounts, GUARD_RULE};
 use quorate_insight::text::unescape;
 
 use crate::amounts;
-use crate::held::Hold;
 
 const NAME_CHARS_MAX: usize = 63;
 /// Characters that a line with a wrong indentation, or a word processor, brings into a prefix.
@@ -25,7 +24,6 @@ pub(crate) struct Rule {
     /// 0 stands for no limit.
     pub(crate) limits: Amounts,
     pub(crate) only_warns: bool,
-    pub(crate) hold: Option<Hold>,
 }
 
 /// Rules with different prefixes.
@@ -157,7 +155,7 @@ impl Rules {
         Ok(Self::of(all))
     }
 
-    pub(crate) fn of(all: Vec<Rule>) -> Self {
+    fn of(all: Vec<Rule>) -> Self {
         let (plain, mut starred): (Vec<_>, Vec<_>) =
             (0..all.len()).partition(|at| all[*at].tails.is_empty());
         let plain = BTreeMap::from_iter(plain.into_iter().map(|at| (all[at].head.clone(), at)));
@@ -177,11 +175,10 @@ impl Rules {
 
     /// Returns the place of the longest rule for a key, and the length of the prefix that it matches. One without a `*` wins a tie.
     pub(crate) fn find(&self, key: &[u8]) -> Option<(usize, usize)> {
-        let plain = self.lengths.iter().find_map(|len| {
-            let at = *self.plain.get(key.get(..*len)?)?;
-            (*len == key.len() || !self.all[at].hold.is_some_and(|hold| hold.is_key))
-                .then_some((at, *len))
-        });
+        let plain = self
+            .lengths
+            .iter()
+            .find_map(|len| Some((*self.plain.get(key.get(..*len)?)?, *len)));
         let starred = self
             .starred
             .iter()
@@ -190,10 +187,6 @@ impl Rules {
             .into_iter()
             .chain(plain)
             .max_by_key(|(at, _)| self.all[*at].len())
-    }
-
-    pub(crate) fn set_limits(&mut self, at: usize, limits: Amounts, hold: Hold) {
-        (self.all[at].limits, self.all[at].hold) = (limits, Some(hold));
     }
 
     /// Returns prefixes that do not overlap, and that have all keys with a rule.

@@ -1,8 +1,6 @@
 //! The stores of a member, as the limits read them.
 use quorate_core::{CurrentStores, StoreHandles};
 
-use crate::usage::Usage;
-
 /// The current stores of a member.
 #[derive(Clone, Copy)]
 pub struct Stores<'a> {
@@ -30,10 +28,18 @@ impl Stores<'_> {
     }
 
     /// Returns `None` if there is no quota.
-    pub(crate) fn usage(self) -> Option<Usage> {
-        Some(Usage {
-            quota_bytes: self.handles.quota.limit_bytes()?.unsigned_abs(),
-            bytes: self.handles.backend.sizes().in_use_bytes,
-        })
+    pub(crate) fn quota_bytes(self) -> Option<u64> {
+        self.handles.quota.limit_bytes().map(i64::unsigned_abs)
+    }
+
+    pub(crate) fn used_bytes(self) -> u64 {
+        self.handles.backend.sizes().in_use_bytes
+    }
+
+    /// Returns true if the size in use, with some further bytes, reaches a percentage of the quota.
+    pub(crate) fn reaches(self, percent: u64, further_bytes: i64) -> bool {
+        let bytes = self.used_bytes().saturating_add_signed(further_bytes);
+        self.quota_bytes()
+            .is_some_and(|quota| bytes >= quota / 100 * percent)
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_core::CurrentStores;
-use quorate_insight::limits::{LAST_STEP_PROBLEM, LAST_STEP_REMEDY, Resource};
+use quorate_insight::limits::Resource;
 use quorate_limits::{GuardMode, Limiter, Notice, Rules, Stores};
 use quorate_metrics::TextEncoder;
 use quorate_net::Clock;
@@ -192,10 +192,9 @@ fn log(notice: &Notice) {
                 "a prefix is at its limit"
             );
         }
-        Notice::NoCulprit => {
+        Notice::NoDominantPrefix => {
             tracing::warn!("the database is near its quota, and no prefix stands out so far")
         }
-        Notice::LastStep => tracing::error!(remedy = LAST_STEP_REMEDY, "{LAST_STEP_PROBLEM}"),
         Notice::Released => tracing::info!("the database is no longer near its quota"),
     }
 }

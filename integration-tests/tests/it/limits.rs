@@ -95,7 +95,7 @@ fn compact(endpoint: &str) {
 }
 
 #[test]
-fn guard_holds_a_runaway_writer_alone_and_releases_it() {
+fn guard_blocks_a_runaway_writer_alone_and_releases_it() {
     for (clients, bytes, keys) in [(8, 900_000, 1), (32, 20_000, usize::MAX)] {
         let setup = setup(&["--quota-backend-bytes=16000000", "--quota-guard=enforce"]);
         let (_server, endpoint) = (setup.start().unwrap(), setup.endpoint());
@@ -104,13 +104,17 @@ fn guard_holds_a_runaway_writer_alone_and_releases_it() {
             format!("/wild/{}", (count * clients + client) % keys)
         });
         assert_eq!(refusal.code(), Code::ResourceExhausted);
-        assert_has(refusal.message(), &["\"/wild/\"", "held at its size"]);
+        assert_has(refusal.message(), &["\"/wild/", "are blocked"]);
+        // The refusals may have counted other writes twice.
+        run_away(&endpoint, 1, bytes, |_, count| {
+            format!("/wild/{}", (count + 9_999) % keys)
+        });
         for line in ["put /calm/b 2", "lease grant 60", "endpoint health"] {
             assert_has(&ctl(&endpoint, line), &["exit 0"]);
         }
         assert_eq!(ctl(&endpoint, "alarm list"), "exit 0");
         assert!(get(&endpoint, "/readyz").starts_with("ok"));
-        assert_has(&ctl(&endpoint, "doctor"), &["\"/wild/\" has grown most"]);
+        assert_has(&ctl(&endpoint, "doctor"), &["\"/wild/", "dominates"]);
         assert_has(
             &get(&endpoint, "/metrics"),
             &[
@@ -130,34 +134,31 @@ fn guard_holds_a_runaway_writer_alone_and_releases_it() {
 }
 
 #[test]
-fn write_that_does_not_fit_is_refused_by_the_guard_without_an_alarm() {
+fn du_predicts_the_blocked_prefix_and_only_others_raise_the_alarm() {
     let setup = setup(&["--quota-backend-bytes=2000000", "--quota-guard=enforce"]);
     let (mut server, endpoint) = (setup.start().unwrap(), setup.endpoint());
-    let (count, refusal) = run_away(&endpoint, 1, 1_200_000, |_, count| count.to_string());
-    assert_eq!((count, refusal.code()), (1, Code::ResourceExhausted));
-    assert_has(refusal.message(), &["nearly all of its quota"]);
-    assert_eq!(ctl(&endpoint, "alarm list"), "exit 0");
-    assert_has(&ctl(&endpoint, "put small 1"), &["exit 0"]);
-
-    run_away(&endpoint, 1, 20_000, |_, count| format!("k{count}"));
-    // After a restart no prefix is held, and only the last step refuses.
+    for key in ["a", "b"] {
+        ctl(
+            &endpoint,
+            &format!("put /wild/{key} {}", "x".repeat(99_999)),
+        );
+    }
+    assert_has(
+        &ctl(&endpoint, "du"),
+        &["blocked at 90 % of quota  quota-guard  /wild/"],
+    );
+    run_away(&endpoint, 1, 20_000, |_, count| format!("/wild/{count}"));
     server.terminate().unwrap();
     let _server = setup.start().unwrap();
-    assert_eq!(
-        run_away(&endpoint, 1, 100_000, |_, _| "large".to_owned()).0,
-        0
-    );
-    wait_for("nearly all of its quota", || setup.log());
-    assert_has(&ctl(&endpoint, "doctor"), &["nearly all of its quota"]);
-    assert_has(
-        &get(&endpoint, "/metrics"),
-        &[r#"prefix="",rule="quota-guard/all"} 1"#],
-    );
-    assert_has(&ctl(&endpoint, "del k --prefix"), &["exit 0"]);
-    compact(&endpoint);
-    wait_for(r#"prefix="",rule="quota-guard/all"} 0"#, || {
-        get(&endpoint, "/metrics")
-    });
+    assert_has(&ctl(&endpoint, "put /wild/small 1"), &["are blocked"]);
+    for (key, error, has_alarm) in [
+        ("/wild/large", "are blocked", false),
+        ("/calm", "database space exceeded", true),
+    ] {
+        let (_, refusal) = run_away(&endpoint, 1, 1_200_000, |_, _| key.to_owned());
+        assert_has(refusal.message(), &[error]);
+        assert_eq!(ctl(&endpoint, "alarm list").contains("NOSPACE"), has_alarm);
+    }
 }
 
 #[test]
@@ -169,7 +170,7 @@ fn by_default_the_guard_only_names_the_prefix() {
     wait_for("\"prefix\":\"/wild/\"", || setup.log());
     assert_has(
         &ctl(&endpoint, "doctor"),
-        &["\"/wild/\" has grown most", "--quota-guard=enforce"],
+        &["\"/wild/\" dominates", "--quota-guard=enforce"],
     );
     assert_has(
         &get(&endpoint, "/metrics"),

@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Examined, Report};
-use crate::limits::{GUARD_RULE, LAST_STEP_PROBLEM, LAST_STEP_REMEDY, LAST_STEP_RULE};
+use crate::limits::GUARD_RULE;
 
 /// Most prefixes that get a finding.
 const PREFIXES_MAX: usize = 5;
@@ -36,7 +36,7 @@ impl Report {
                     "stop its writer, delete its unwanted keys, and compact; delete many small keys in parts, since a deletion takes space until then"
                 }
                 (true, false) => {
-                    "stop its writer, delete its unwanted keys, and compact; --quota-guard=enforce would hold it"
+                    "stop its writer, delete its unwanted keys, and compact; --quota-guard=enforce would block it"
                 }
                 (false, _) => "stop its writer, delete some of its keys, or raise the limit",
             };
@@ -62,16 +62,6 @@ impl Report {
                     "mend the file; the log has the line and the cause",
                 );
             }
-        }
-        if rules.remove(LAST_STEP_RULE) {
-            self.add(
-                "limit",
-                None,
-                LAST_STEP_PROBLEM.to_owned(),
-                LAST_STEP_REMEDY,
-            )
-            .critical()
-            .run("du");
         }
         // Only root is told the prefixes.
         for rule in rules.into_iter().filter(|_| !has_names).take(PREFIXES_MAX) {

@@ -102,17 +102,22 @@ pub(super) fn reject_over_quota(context: &Rc<Context>, call: &Call) -> UnaryResp
     })
 }
 
-/// Returns true if a request of this cost exceeds the quota. A guard that enforces refuses it later instead, unless the database is full.
+/// Rejects a write that exceeds the quota. If its prefix is at a limit, it gets that error, and raises no alarm.
+fn reject_write_over_quota(context: &Rc<Context>, call: &Call, request: Request) -> UnaryResponse {
+    if limits::active(context).is_none() {
+        return reject_over_quota(context, call);
+    }
+    let (context, call) = (context.clone(), call.clone());
+    UnaryResponse::later(async move {
+        if let Ok(identity) = context.identity(&call).await {
+            limits::admit(&context, &request, &identity).await?;
+        }
+        reject_over_quota(&context, &call).wait().await
+    })
+}
+
+/// Returns true if a request of this cost exceeds the quota.
 pub(super) fn exceeds_quota(context: &Context, cost_bytes: i64) -> bool {
-    let is_guarded = context
-        .limiter
-        .get()
-        .is_some_and(|limiter| limiter.is_enforcing());
-    let cost_bytes = if is_guarded {
-        cost_bytes.min(1)
-    } else {
-        cost_bytes
-    };
     !context.stores().quota.check_room(cost_bytes)
 }
 
@@ -173,7 +178,11 @@ pub(super) fn put(
 ) -> Result<UnaryResponse, Status> {
     let request: pb::PutRequest = decode_ref(&body)?;
     if exceeds_quota(context, put_cost(&request)) {
-        return Ok(reject_over_quota(context, call));
+        return Ok(reject_write_over_quota(
+            context,
+            call,
+            Request::Put(request),
+        ));
     }
     validate::put(&request)?;
     let kept_bytes = kept_values::of_put(&context.reader(), &request);
@@ -234,7 +243,11 @@ pub(super) fn txn(
 ) -> Result<UnaryResponse, Status> {
     let request: pb::TxnRequest = decode_ref(&body)?;
     if exceeds_quota(context, txn_cost(&request)) {
-        return Ok(reject_over_quota(context, call));
+        return Ok(reject_write_over_quota(
+            context,
+            call,
+            Request::Txn(request),
+        ));
     }
     validate::txn_unguarded(&request, &context.limits())?;
     if is_read_only(&request) {

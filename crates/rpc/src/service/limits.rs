@@ -4,7 +4,8 @@ use std::time::Duration;
 use quorate_auth::{Identity, Stage};
 use quorate_core::Request;
 use quorate_frontend::{Code, Status};
-use quorate_insight::limits::Limited;
+use quorate_insight::limits::{GUARD_RULE, Limited};
+use quorate_insight::space::Node;
 use quorate_limits::{Denial, Limiter, Stores, Ticket};
 
 use super::context::Context;
@@ -22,6 +23,11 @@ fn with_stores<T>(context: &Context, work: impl FnOnce(Stores<'_>) -> T) -> T {
     })
 }
 
+/// Returns the limiter if it may refuse writes.
+pub(super) fn active(context: &Context) -> Option<&Limiter> {
+    Some(&**context.limiter.get()?).filter(|limiter| limiter.is_active())
+}
+
 /// Decides about a write. Returns `None` if it `may_wait` for the guard, and must. The ticket must be kept until the write has its result.
 pub(super) fn try_admit(
     context: &Context,
@@ -29,7 +35,7 @@ pub(super) fn try_admit(
     identity: &Identity,
     may_wait: bool,
 ) -> Option<Result<Ticket, Status>> {
-    let Some(limiter) = context.limiter.get().filter(|limiter| limiter.is_active()) else {
+    let Some(limiter) = active(context) else {
         return Some(Ok(Ticket::default()));
     };
     let auth = context.auth();
@@ -75,4 +81,21 @@ pub(super) fn report(context: &Context, prefix: &[u8]) -> Vec<Limited> {
         .limiter
         .get()
         .map_or_else(Vec::new, |limiter| report(limiter))
+}
+
+/// Does the same for a prefix with its sizes. For all keys, it includes the prefix that the guard would name.
+pub(super) fn report_with_prediction(
+    context: &Context,
+    prefix: &[u8],
+    sizes: &Node,
+) -> Vec<Limited> {
+    let mut rows = report(context, prefix);
+    if let Some(limiter) = context.limiter.get().filter(|_| prefix.is_empty())
+        && rows.iter().all(|row| row.rule != GUARD_RULE)
+    {
+        rows.extend(with_stores(context, |stores| {
+            limiter.predict(stores, sizes)
+        }));
+    }
+    rows
 }

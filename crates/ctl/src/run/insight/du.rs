@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use quorate_insight::limits::{Limited, Resource};
+use quorate_insight::limits::{GUARD_PERCENT, GUARD_RULE, Limited, Resource};
 use quorate_insight::query::{scan_space, space};
 use quorate_insight::space::{Kind, Node, Sizes, Space};
 use serde_json::json;
@@ -123,6 +123,12 @@ fn limit_table(rows: &[Limited], limit: usize) -> String {
         let state = match (row.reached.is_some(), row.is_enforced) {
             (true, true) => "at its limit",
             (true, false) => "warning",
+            (false, true) if row.rule == GUARD_RULE => {
+                &format!("blocked at {GUARD_PERCENT} % of quota")
+            }
+            (false, false) if row.rule == GUARD_RULE => {
+                &format!("warns at {GUARD_PERCENT} % of quota")
+            }
             (false, _) => "ok",
         };
         let prefix = if row.prefix.is_empty() {

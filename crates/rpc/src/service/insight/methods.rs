@@ -155,10 +155,12 @@ async fn space(
         (mark.revision, now_ms.saturating_sub(mark.time_ms))
     });
     let status = status_of(context);
-    let limits = limits::report(context, &prefix);
-    let walk = move || sum_up(&reader, &prefix, before, revision);
+    let walked = prefix.clone();
+    let walk = move || sum_up(&reader, &walked, before, revision);
+    let root = context.pool(call).hash_store(walk).await?;
+    let limits = limits::report_with_prediction(context, &prefix, &root);
     Ok(Space {
-        root: context.pool(call).hash_store(walk).await?,
+        root,
         has_history: true,
         window_ms: window_ms.min(GROWTH_WINDOW_MS),
         revision,

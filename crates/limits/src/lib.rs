@@ -6,7 +6,7 @@
 //!
 //! | job | file |
 //! |---|---|
-//! | read the rules, and find the one for a key | `rules.rs`, `amounts.rs` |
+//! | read the rules, and find the one for a key | `rules.rs`, `amounts.rs`, `warnings.rs` |
 //! | count each prefix: by a walk over the index, and then by the events | `ledger.rs` |
 //! | count the writes under way | `ticket.rs` |
 //! | read the stores, and the size in use | `stores.rs` |
@@ -26,6 +26,7 @@ mod reports;
 mod rules;
 mod stores;
 mod ticket;
+mod warnings;
 
 pub use guard::GuardMode;
 pub use limiter::{Denial, Limiter};

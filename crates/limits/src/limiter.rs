@@ -1,5 +1,5 @@
 //! The limits of one member, which its threads share.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
@@ -13,6 +13,7 @@ use crate::guard::{Guard, GuardMode};
 use crate::ledger::{Ledger, PutContext};
 use crate::rules::Rules;
 use crate::ticket::Ticket;
+use crate::warnings::WARNINGS_MAX;
 use crate::{Notice, RuleFigures, Stores};
 
 /// Reason why a write is not admitted.
@@ -117,6 +118,24 @@ impl Limiter {
         while !ledger.catch_up(&stores.handles.reader) {}
         rows.extend(ledger.rows(now_ms, prefix));
         rows
+    }
+
+    /// Returns the warnings about the rules in use, including those that match no key.
+    pub fn warnings(&self) -> Vec<String> {
+        let state = self.state.lock();
+        let filled = state
+            .ledger
+            .accounts
+            .iter()
+            .filter(|account| account.used.keys > 0);
+        let (used, rules) = (
+            BTreeSet::from_iter(filled.map(|account| account.rule)),
+            state.ledger.rules.clone(),
+        );
+        drop(state);
+        let unused = (0..).zip(rules.all()).filter(|(at, _)| !used.contains(at));
+        let unused = unused.map(|(_, rule)| format!("{} matches no key", rule.name));
+        unused.take(WARNINGS_MAX).chain(rules.warnings()).collect()
     }
 
     /// Returns the prefix that the guard would name. `root` has the sizes of all keys.

@@ -1,5 +1,4 @@
 //! The rules of a file, and the one that applies to a key.
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_insight::limits::{Amounts, GUARD_RULE};
@@ -33,7 +32,7 @@ pub struct Rules {
     /// Places of the rules without a `*` by their prefixes, and the lengths of these.
     plain: BTreeMap<Vec<u8>, usize>,
     lengths: Vec<usize>,
-    /// Places of the others, the longest first.
+    /// Places of the others.
     starred: Vec<usize>,
 }
 
@@ -115,11 +114,6 @@ impl Rule {
         Some(key.len() - rest.len())
     }
 
-    /// Returns the length of its prefix without the `*`.
-    fn len(&self) -> usize {
-        self.head.len() + self.tails.iter().map(Vec::len).sum::<usize>()
-    }
-
     /// Returns its prefix, with each `*`.
     pub(crate) fn pattern(&self) -> Vec<u8> {
         Vec::from_iter([&self.head].into_iter().chain(&self.tails).cloned()).join(&b'*')
@@ -156,10 +150,9 @@ impl Rules {
     }
 
     fn of(all: Vec<Rule>) -> Self {
-        let (plain, mut starred): (Vec<_>, Vec<_>) =
+        let (plain, starred): (Vec<_>, Vec<_>) =
             (0..all.len()).partition(|at| all[*at].tails.is_empty());
         let plain = BTreeMap::from_iter(plain.into_iter().map(|at| (all[at].head.clone(), at)));
-        starred.sort_by_key(|at| Reverse((all[*at].len(), all[*at].pattern())));
         let lengths = BTreeSet::from_iter(plain.keys().map(Vec::len));
         Self {
             lengths: lengths.into_iter().rev().collect(),
@@ -173,8 +166,14 @@ impl Rules {
         &self.all
     }
 
-    /// Returns the place of the longest rule for a key, and the length of the prefix that it matches. One without a `*` wins a tie.
+    /// Returns the place of the rule that matches the longest prefix of a key, and that length. In a tie, text beats a `*`, from the left.
     pub(crate) fn find(&self, key: &[u8]) -> Option<(usize, usize)> {
+        self.matches(key)
+            .max_by_key(|&(at, len)| (len, &self.all[at].head, &self.all[at].tails))
+    }
+
+    /// Returns the same for each matching rule with a `*`, and for the longest one without.
+    pub(crate) fn matches(&self, key: &[u8]) -> impl Iterator<Item = (usize, usize)> {
         let plain = self
             .lengths
             .iter()
@@ -182,11 +181,8 @@ impl Rules {
         let starred = self
             .starred
             .iter()
-            .find_map(|at| Some((*at, self.all[*at].matched(key)?)));
-        starred
-            .into_iter()
-            .chain(plain)
-            .max_by_key(|(at, _)| self.all[*at].len())
+            .filter_map(move |at| Some((*at, self.all[*at].matched(key)?)));
+        starred.chain(plain)
     }
 
     /// Returns prefixes that do not overlap, and that have all keys with a rule.
@@ -227,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn longest_rule_wins() {
+    fn longest_match_wins() {
         let prefixes = [
             "prefix=/r/*/sys/",
             "prefix=/r/pods/",
@@ -242,7 +238,7 @@ mod tests {
             ("/r/jobs/j", Some((2, 8))),
             ("/r/jobs/ci/j", Some((3, 11))),
             ("/r/jobs/sys/j", Some((0, 12))),
-            ("/r/pods/sys/p", Some((1, 8))),
+            ("/r/pods/sys/p", Some((0, 12))),
             ("/r/jobs", Some((4, 1))),
             ("s:a/b:c", Some((5, 6))),
             ("other", None),
@@ -250,6 +246,22 @@ mod tests {
             assert_eq!(rules.find(key.as_bytes()), found, "{key}");
         }
         assert_eq!(rules.heads(), [&b"/"[..], b"s:"]);
+    }
+
+    #[test]
+    fn changed_and_doubtful_rules_get_a_warning() {
+        let warnings = |lines: &[&str]| parse(lines).unwrap().warnings();
+        assert_eq!(
+            warnings(&["prefix=/*/", "prefix=/platform/", "prefix=/team-b/events/"]),
+            [""; 0]
+        );
+        assert_eq!(
+            warnings(&["prefix=/*/events/", "prefix=/web/", "prefix=/payments/"]),
+            [
+                "keys such as \"/payments/events/\" count for rule-1; up to release 0.1.2 they counted for rule-3"
+            ]
+        );
+        assert_eq!(warnings(&["prefix=/a/,/b/", "prefix=^/a/.*/"]).len(), 2);
     }
 
     #[test]

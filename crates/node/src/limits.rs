@@ -50,15 +50,15 @@ struct Worker {
     parsed: Option<Contents>,
 }
 
-/// Checks the file at the start of the process.
+/// Checks the file at the start of the process, and returns the warnings about its rules.
 ///
 /// # Errors
 /// Its name, with the line and the cause.
-pub fn check_file(config: &Config) -> Result<(), String> {
+pub fn check_file(config: &Config) -> Result<Vec<String>, String> {
     let Some(path) = &config.limits().file else {
-        return Ok(());
+        return Ok(Vec::new());
     };
-    let checked = parse(&read(path)).map(drop);
+    let checked = parse(&read(path)).map(|rules| rules.warnings());
     checked.map_err(|why| format!("cannot use --limits-file {}: {why}", path.display()))
 }
 
@@ -169,6 +169,9 @@ impl Worker {
                     self.shared.limiter.set_rules(stores, rules)
                 });
                 tracing::info!(%file, digest, "read the limits");
+                for warning in self.shared.limiter.warnings() {
+                    tracing::warn!(%file, warning, "a rule of the limits file may not apply as intended");
+                }
                 *self.shared.file.lock() = (digest, false);
             }
             Err(error) => {

@@ -19,6 +19,16 @@ pub(crate) fn run(config: &Config, logger: &Logger) -> ExitCode {
     });
     check.unchecked.push("whether the ports are free");
     let mut lines = check.lines;
+    if let (Some(file), Ok(warnings)) = (
+        &config.limits().file,
+        quorate_node::check_limits_file(config),
+    ) {
+        lines.extend(
+            warnings
+                .iter()
+                .map(|text| format!("Warning: {}: {text}.", file.display())),
+        );
+    }
     lines.push(format!("Not checked: {}.", check.unchecked.join("; ")));
     lines.extend((check.failure.iter()).map(|why| format!("The member would not start: {why}")));
     // There is nowhere to report an error of this write.

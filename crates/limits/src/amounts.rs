@@ -11,6 +11,7 @@ pub(crate) fn parse(text: &str, is_size: bool) -> Result<i64, &'static str> {
         false => "is no count; write it like 100000 or 100k",
     };
     let text = text.trim().to_lowercase();
+    let text = without_exponent(&text).unwrap_or(text);
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
     let factor = factor(unit, is_size).ok_or(form)?;
     let (whole, fraction) = number.trim().split_once('.').unwrap_or((number.trim(), ""));
@@ -40,6 +41,14 @@ pub(crate) fn parse(text: &str, is_size: bool) -> Result<i64, &'static str> {
             .filter(|amount| *amount < 1 << 60)
             .ok_or("is too large"),
     }
+}
+
+/// Returns the digits of a whole number such as `1.5e+06`, which is how Helm prints large numbers.
+fn without_exponent(text: &str) -> Option<String> {
+    let (mantissa, exponent) = text.split_once('e')?;
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let zeros = usize::from(exponent.parse::<u8>().ok()?).checked_sub(fraction.len())?;
+    Some([whole, fraction, &"0".repeat(zeros)].concat())
 }
 
 fn factor(unit: &str, is_size: bool) -> Option<i128> {
@@ -75,6 +84,8 @@ mod tests {
             ("1,000,000", 1_000_000),
             ("1 000 MB", 1_000_000_000),
             ("2_000", 2_000),
+            ("1e+06", 1_000_000),
+            ("1.048576E6", 1 << 20),
         ] {
             assert_eq!(parse(text, true), Ok(bytes), "{text}");
         }
@@ -99,7 +110,9 @@ mod tests {
             "0.0001kB",
             "5i",
             "5 PB",
-            "1e9",
+            "1e-9",
+            "1.25e1",
+            "1e99",
             "50%",
             "1.2.3MB",
             "9999999TiB",

@@ -3,6 +3,9 @@
 use super::document::{Content, Document, Node, NodeId};
 use super::encoding;
 
+/// Most mappings that are merged into one item.
+const MERGES_MAX: usize = 32;
+
 /// The fields of a mapping, each with its line, its name and its value.
 type Record = Vec<(u64, String, String)>;
 
@@ -39,13 +42,13 @@ pub fn read_records(bytes: &[u8], key: &str) -> Result<Vec<Record>, String> {
     match &list.content {
         Content::List(items) => items
             .iter()
-            .map(|item| record(&document, resolved(&document, *item)))
+            .map(|item| record(&document, resolved(&document, *item), &mut { MERGES_MAX }))
             .collect(),
         _ => Err(form(list)),
     }
 }
 
-fn record(document: &Document, node: &Node) -> Result<Record, String> {
+fn record(document: &Document, node: &Node, merges_left: &mut usize) -> Result<Record, String> {
     let field = |(name, value): &(NodeId, NodeId)| {
         let (line, name) = (
             document.node(*name).line,
@@ -55,13 +58,38 @@ fn record(document: &Document, node: &Node) -> Result<Record, String> {
             .ok_or_else(|| format!("line {line}: {name:?} needs one value"))?;
         Ok((line, name.to_owned(), value.to_owned()))
     };
-    match &node.content {
-        Content::Mapping(pairs) if !pairs.is_empty() => pairs.iter().map(field).collect(),
-        _ => Err(format!(
-            "line {}: an item of the list must have lines such as \"name: value\"",
-            node.line
-        )),
+    let pairs = match &node.content {
+        Content::Mapping(pairs) if !pairs.is_empty() => pairs,
+        _ => {
+            return Err(format!(
+                "line {}: an item of the list must have lines such as \"name: value\"",
+                node.line
+            ));
+        }
+    };
+    let (merges, own): (Vec<_>, Vec<_>) = pairs
+        .iter()
+        .partition(|(name, _)| text(document, *name) == Some("<<"));
+    let mut fields = own
+        .into_iter()
+        .map(field)
+        .collect::<Result<Record, String>>()?;
+    let merged =
+        merges
+            .into_iter()
+            .flat_map(|(_, value)| match &resolved(document, *value).content {
+                Content::List(items) => items,
+                _ => std::slice::from_ref(value),
+            });
+    for id in merged {
+        *merges_left = merges_left
+            .checked_sub(1)
+            .ok_or_else(|| format!("line {}: too many merge keys", node.line))?;
+        let mut inherited = record(document, resolved(document, *id), merges_left)?;
+        inherited.retain(|(_, name, _)| fields.iter().all(|(_, own, _)| own != name));
+        fields.append(&mut inherited);
     }
+    Ok(fields)
 }
 
 fn resolved(document: &Document, id: NodeId) -> &Node {
@@ -101,6 +129,8 @@ mod tests {
                 vec![field(3, "a", "1.500"), field(3, "b", "")]
             ]
         );
+        let merged = read_records(b"l:\n- &x {a: 1, b: 2}\n- {<<: *x, a: 3}", "l").unwrap();
+        assert_eq!(merged[1], [field(3, "a", "3"), field(2, "b", "2")]);
         assert_eq!(read_records(b"l: []", "l"), Ok(Vec::new()));
         for (text, line) in [
             ("", 1),
@@ -108,6 +138,7 @@ mod tests {
             ("- a: 1", 1),
             ("l: []\nm: 1", 2),
             ("l:\n- a", 2),
+            ("l:\n- &x {<<: *x}", 2),
             ("l:\n- a: 1\n  b:", 3),
             ("l: []\n---\nl: []", 3),
         ] {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::format::base::Metadata;
+use crate::format::base::{Metadata, STEP_BYTES};
 use crate::format::encryption::{Decryptor, Encryptor, SALT_BYTES, read_header};
 use crate::format::envelope;
 use crate::format::segment::{CONTENT_BYTES_MAX, Segment};
@@ -12,6 +12,12 @@ use crate::{
     BaseName, Error, Fault, Keys, Name, Note, SegmentName, Store, StoreError, Timeline, TimelineId,
     Upload,
 };
+
+/// Largest number of segments that are downloaded together.
+pub(crate) const PREFETCH_SEGMENTS_MAX: usize = 32;
+/// Largest number of segments that one check reads, and their size in bytes from which it adds no further one.
+const CHECKED_SEGMENTS_MAX: usize = 1_000;
+const CHECKED_BYTES: u64 = 16 << 20;
 
 /// An archive in a store. Cheap to clone.
 #[derive(Clone)]
@@ -188,10 +194,47 @@ impl Archive {
 
     /// Reads a whole object, and checks its envelope.
     pub(crate) fn check(&self, timeline: Timeline, name: Name) -> Result<(), Error> {
+        self.check_in_steps(timeline, name, &mut || true)
+    }
+
+    /// Does the same, and calls `pause` after each step. Gives up if that returns false.
+    pub(crate) fn check_in_steps(
+        &self,
+        timeline: Timeline,
+        name: Name,
+        pause: &mut dyn FnMut() -> bool,
+    ) -> Result<(), Error> {
         let (_, mut content) = self.open(timeline, name)?;
-        let read = io::copy(&mut content, &mut io::sink());
-        read.map(drop)
-            .map_err(|error| Error::of_read(&timeline.path(name), error))
+        let failed = |error| Error::of_read(&timeline.path(name), error);
+        while io::copy(&mut (&mut content).take(STEP_BYTES as u64), &mut io::sink())
+            .map_err(failed)?
+            > 0
+        {
+            pause().then_some(()).ok_or(Error::GivenUp)?;
+        }
+        Ok(())
+    }
+
+    /// Reads and checks the first of some segments, each given with its size. Returns those that it has read.
+    pub(crate) fn check_segments<'a>(
+        &self,
+        timeline: Timeline,
+        segments: impl Iterator<Item = &'a (SegmentName, u64)>,
+    ) -> Result<Vec<(SegmentName, u64)>, Error> {
+        let (mut chosen, mut bytes) = (Vec::new(), 0_u64);
+        for segment in segments.take(CHECKED_SEGMENTS_MAX) {
+            chosen.push(*segment);
+            bytes = bytes.saturating_add(segment.1);
+            if bytes >= CHECKED_BYTES {
+                break;
+            }
+        }
+        for batch in chosen.chunks(PREFETCH_SEGMENTS_MAX) {
+            let mut read =
+                self.read_segments(timeline, batch.iter().map(|(name, _)| *name).collect());
+            read.try_for_each(|(_, segment)| segment.map(drop))?;
+        }
+        Ok(chosen)
     }
 
     /// Downloads segments together, and decodes each when the iterator reaches it.

@@ -138,6 +138,15 @@ impl Error {
 }
 
 impl Fault {
+    /// Returns the fault of an object that has another size than it was stored with.
+    pub(crate) fn of_size(found_bytes: u64, stored_bytes: u64) -> Self {
+        if found_bytes < stored_bytes {
+            Self::Cut
+        } else {
+            Self::changed("it is larger than it was stored")
+        }
+    }
+
     pub(crate) fn changed(what: &str) -> Self {
         Self::Changed(what.to_owned())
     }

@@ -80,7 +80,13 @@ impl FaultyStore {
         for _ in 0..count.min(names.len() as u64) {
             let at = self.faults().random.below(names.len() as u64);
             let name = names.swap_remove(usize::try_from(at).unwrap_or(0));
-            self.inner.objects().remove(&name);
+            let lost = self.inner.objects().remove(&name).unwrap_or_default();
+            if lost.len() > 1 && self.faults().random.one_in(3) {
+                // Only its end is lost.
+                self.inner
+                    .objects()
+                    .insert(name.clone(), lost.slice(..lost.len() - 1));
+            }
             self.faults().has_lost_warning |= name.ends_with(".suspect");
         }
     }

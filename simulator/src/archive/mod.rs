@@ -1,6 +1,6 @@
 //! The continuous backup against a faulty store. It has a small world of its own, without raft.
 //!
-//! Members restart, stall, rejoin, are repaired for a wrong state, and get wrong clocks and other keys. The store loses objects.
+//! Members restart, stall, rejoin, are repaired for a wrong state, and get wrong clocks and other keys. The store loses and truncates objects.
 //!
 //! | check | holds if |
 //! |---|---|

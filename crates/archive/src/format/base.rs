@@ -10,7 +10,7 @@ use quorate_core::{ApplySettings, BboltEncoder};
 use quorate_snap::{IMAGE_HASH_BYTES, ImageHash};
 
 /// Number of bytes of an image in one step.
-const STEP_BYTES: usize = 128 << 10;
+pub(crate) const STEP_BYTES: usize = 128 << 10;
 
 /// Values that a replay needs, and that are not in the image.
 #[derive(Clone, Copy)]

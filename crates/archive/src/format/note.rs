@@ -18,6 +18,8 @@ pub enum Note {
     Stopped(u64),
     /// The base with this index and time is from a member that was later found to differ from the others.
     Suspect(u64, u64),
+    /// The base with this index and time was read back whole, and had this size in bytes.
+    Verified(u64, u64, u64),
     /// A rehearsal has succeeded.
     Rehearsed(Rehearsed),
     /// Its writer is a shadow of the cluster with this id, so it has that cluster's revisions.
@@ -70,6 +72,7 @@ impl Note {
             ("written", &[time_ms]) => Self::Written(time_ms),
             ("stopped", &[index]) => Self::Stopped(index),
             ("suspect", &[index, time_ms]) => Self::Suspect(index, time_ms),
+            ("verified", &[index, time_ms, bytes]) => Self::Verified(index, time_ms, bytes),
             ("rehearsed", &[time_ms, took_ms, compared]) => Self::Rehearsed(Rehearsed {
                 time_ms,
                 took_ms,
@@ -99,6 +102,9 @@ impl fmt::Display for Note {
             Self::Written(time_ms) => write!(f, "{time_ms:016x}.written"),
             Self::Stopped(index) => write!(f, "{index:016x}.stopped"),
             Self::Suspect(index, time_ms) => write!(f, "{index:016x}-{time_ms:x}.suspect"),
+            Self::Verified(index, time_ms, bytes) => {
+                write!(f, "{index:016x}-{time_ms:x}-{bytes:x}.verified")
+            }
             Self::Rehearsed(done) => {
                 let (time_ms, took_ms, revision) = (done.time_ms, done.took_ms, done.revision);
                 write!(f, "{time_ms:016x}-{took_ms:x}-{revision:x}.rehearsed")

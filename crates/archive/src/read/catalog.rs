@@ -1,5 +1,7 @@
 //! The content of an archive, as its listings show it.
-use crate::{Archive, BaseName, Error, History, Name, Note, Rehearsed, SegmentName, Timeline};
+use crate::{
+    Archive, BaseName, Error, Fault, History, Name, Note, Rehearsed, SegmentName, Timeline,
+};
 
 /// All timelines of an archive.
 pub struct Catalog {
@@ -15,6 +17,8 @@ pub struct TimelineCatalog {
     pub histories: Vec<History>,
     /// Its bases, the oldest first.
     pub bases: Vec<BaseName>,
+    /// Bases whose size has changed since they were verified. They count as missing.
+    pub(crate) damaged: Vec<(BaseName, Fault)>,
     /// Its segments with their sizes in bytes, ordered by their first index.
     pub segments: Vec<(SegmentName, u64)>,
     /// Its notes, in order.
@@ -67,21 +71,33 @@ impl TimelineCatalog {
             timeline,
             histories: Vec::new(),
             bases: Vec::new(),
+            damaged: Vec::new(),
             segments: Vec::new(),
             notes: Vec::new(),
             size_bytes: 0,
             oldest: marks.max(),
             expired: Vec::new(),
         };
-        let oldest = catalog.oldest_index();
+        let (oldest, mut bases) = (catalog.oldest_index(), Vec::new());
         for (name, size_bytes) in names {
             catalog.size_bytes = catalog.size_bytes.saturating_add(size_bytes);
             match name {
                 name if is_before(&name, oldest) => catalog.expired.push(name),
                 Name::Segment(segment) => catalog.segments.push((segment, size_bytes)),
-                Name::Base(base) => catalog.bases.push(base),
+                Name::Base(base) => bases.push((base, size_bytes)),
                 Name::Note(note) => catalog.notes.push(note),
                 Name::Oldest(..) => {}
+            }
+        }
+        for (base, size_bytes) in bases {
+            match catalog
+                .verified_sizes(base)
+                .min_by_key(|bytes| bytes.abs_diff(size_bytes))
+            {
+                Some(bytes) if bytes != size_bytes => catalog
+                    .damaged
+                    .push((base, Fault::of_size(size_bytes, bytes))),
+                _ => catalog.bases.push(base),
             }
         }
         (catalog.bases).sort_by_key(|base| (base.end.position.index, base.end.time_ms));
@@ -107,6 +123,28 @@ impl TimelineCatalog {
     /// Returns true if the writer of a base was later found to differ from the other members.
     pub fn is_suspect(&self, base: &BaseName) -> bool {
         (self.notes).contains(&Note::Suspect(base.end.position.index, base.end.time_ms))
+    }
+
+    /// Returns true if a base was read back after it was stored. Releases up to 0.1.2 did not do that.
+    pub(crate) fn is_verified(&self, base: BaseName) -> bool {
+        self.verified_sizes(base).next().is_some()
+    }
+
+    fn verified_sizes(&self, BaseName { end, .. }: BaseName) -> impl Iterator<Item = u64> {
+        self.notes.iter().filter_map(move |note| match *note {
+            Note::Verified(index, time_ms, bytes)
+                if (index, time_ms) == (end.position.index, end.time_ms) =>
+            {
+                Some(bytes)
+            }
+            _ => None,
+        })
+    }
+
+    /// Returns an error for each base whose size has changed.
+    pub(crate) fn damage(&self) -> impl Iterator<Item = Error> {
+        (self.damaged.iter())
+            .map(|(base, fault)| fault.clone().of(&self.timeline.path(Name::Base(*base))))
     }
 
     /// Returns the id of the cluster of which its writer is a shadow.
@@ -143,21 +181,29 @@ impl TimelineCatalog {
         Ok(kept)
     }
 
-    /// Returns an error for each object that the names of others show to be missing.
+    /// Returns an error for each object that the names of others show to be missing or damaged.
     pub fn missing(&self) -> Vec<Error> {
         let oldest = self.oldest_index();
-        let has_base = |index: &u64| self.bases.iter().any(|b| b.end.position.index == *index);
+        let listed = || {
+            self.bases
+                .iter()
+                .chain(self.damaged.iter().map(|(base, _)| base))
+        };
+        let has_base = |index: &u64| listed().any(|b| b.end.position.index == *index);
         let named = self.bases.iter().map(|base| base.previous).chain([oldest]);
         let named = named.filter(|index| *index >= oldest.max(1) && !has_base(index));
         let mut patterns: Vec<_> = named.map(|index| format!("{index:016x}-*")).collect();
         patterns.sort_unstable();
         patterns.dedup();
-        if self.bases.is_empty() && patterns.is_empty() {
+        if listed().next().is_none() && patterns.is_empty() {
             patterns.push("*".to_owned());
         }
         let dir = self.timeline.dir();
         let base = |pattern| Error::MissingBase(format!("{dir}/bases/{pattern}"));
-        patterns.into_iter().map(base).chain(self.holes()).collect()
+        self.damage()
+            .chain(patterns.into_iter().map(base))
+            .chain(self.holes())
+            .collect()
     }
 
     /// Returns an error for each range of entries that is neither in a segment nor in a recorded gap.
@@ -180,9 +226,13 @@ impl TimelineCatalog {
         })
     }
 
-    /// Returns an error if segments reach further than any history, because an object before them is missing.
+    /// Returns an error if objects reach further than any history, because one is missing or damaged.
     pub(crate) fn check_end(&self) -> Result<(), Error> {
         let reached = self.histories.last().map_or(0, |h| h.end().position.index);
+        let mut damage = self.damaged.iter().zip(self.damage());
+        if let Some((_, error)) = damage.find(|((base, _), _)| base.end.position.index > reached) {
+            return Err(error);
+        }
         let is_beyond = |(name, _): &&(SegmentName, u64)| name.end.position.index > reached;
         match self.segments.iter().find(is_beyond) {
             Some(_) if self.bases.is_empty() => Err(Error::MissingBase(format!(
@@ -209,7 +259,8 @@ pub(crate) fn is_before(name: &Name, index: u64) -> bool {
     match name {
         Name::Segment(segment) => segment.end.position.index <= index,
         Name::Base(base) => base.end.position.index < index,
-        Name::Oldest(marked, _) | Name::Note(Note::Suspect(marked, _)) => *marked < index,
+        Name::Oldest(marked, _)
+        | Name::Note(Note::Suspect(marked, _) | Note::Verified(marked, ..)) => *marked < index,
         Name::Note(_) => false,
     }
 }

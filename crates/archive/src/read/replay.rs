@@ -11,14 +11,14 @@ use quorate_core::{
 use quorate_disk::{Disk, OpenMode};
 use quorate_snap::ImageReader;
 
+use crate::archive::PREFETCH_SEGMENTS_MAX;
 use crate::format::base::{Metadata, snapshot_bytes, write_snapshot};
 use crate::format::restored_from::{self, RestoredFrom};
 use crate::{
     Archive, BaseName, Error, Fault, History, Name, Plan, SegmentName, Timeline, TimelineId,
 };
 
-/// Largest number of segments that are downloaded together, and their size in bytes from which no further one is added.
-const PREFETCH_SEGMENTS_MAX: usize = 32;
+/// Size in bytes from which no further segment is added to a download.
 const PREFETCH_BYTES: u64 = 16 << 20;
 /// Largest number of entries in one transaction.
 const BATCH_ENTRIES_MAX: usize = 1_024;

@@ -5,7 +5,7 @@ use quorate_core::{ApplySettings, BboltSizer};
 
 use super::retention::{Expiry, Window, expire};
 use crate::format::base::{Metadata, snapshot_bytes, write_snapshot};
-use crate::{Archive, BaseName, Error, Name, Snapshot, SourceError, Timeline};
+use crate::{Archive, BaseName, Error, Name, Note, Snapshot, SourceError, Timeline};
 
 /// A base to store.
 pub struct BaseJob {
@@ -28,7 +28,7 @@ pub struct BaseOutcome {
 }
 
 impl BaseJob {
-    /// Stores the base, and then deletes what has expired. Calls `pause` after each step, and gives up if it returns false.
+    /// Stores the base, reads it back, and then deletes what has expired. Calls `pause` after each step, and gives up if it returns false.
     pub fn run(self, pause: &mut dyn FnMut() -> bool) -> BaseOutcome {
         let (archive, timeline, name) = (self.archive.clone(), self.timeline, self.name);
         let window = self.window;
@@ -66,7 +66,14 @@ impl BaseJob {
                 .ok_or_else(|| io::Error::other(given_up()))
         };
         let mut fill = |output: &mut dyn io::Write| write_snapshot(&mut image, output, &mut step);
-        (self.archive).write(&path, &metadata.encode(), size, &mut fill)?;
-        Ok(())
+        let stored_bytes = (self.archive).write(&path, &metadata.encode(), size, &mut fill)?;
+        self.archive
+            .check_in_steps(self.timeline, Name::Base(self.name), pause)?;
+        let note = Note::Verified(
+            self.name.end.position.index,
+            self.name.end.time_ms,
+            stored_bytes,
+        );
+        Ok(self.archive.put_note(self.timeline, note)?)
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! | finding | remedy |
 //! |---|---|
-//! | the base or a segment after it is missing | a new takeover stores again what the log still has, and a base follows |
-//! | the base or a segment cannot be read, or has another size. Each check reads one segment, in turn | a base; nothing counts as archived until then |
+//! | the base has another size, or it or a segment after it is missing | a new takeover stores again what the log still has, and a base follows |
+//! | a segment has another size, or cannot be read. A check reads those of other writers, and one more in turn | a base; nothing counts as archived until then |
 //! | the base is from a member that was found to differ, or a rehearsal has failed with it | the same. Notes mark all bases of such a member |
-//! | the base has an older key, or other settings | a base |
+//! | the base was not read back, or has an older key or other settings | a base |
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::descent::note_others;
@@ -18,10 +18,7 @@ use crate::{
 
 /// Number of names in one response of a store. Long chains are listed as a whole so rarely that a check takes one response on average.
 const PAGE_NAMES: usize = 1_000;
-/// Largest number of other writers' segments whose keys are tried. Beyond that a base is cheaper.
-const FOREIGN_SEGMENTS_MAX: usize = 64;
-/// Largest number of stored segments whose names, and whose sizes, are remembered.
-const STORED_MAX: usize = 1_024;
+/// Largest number of segments whose sizes are remembered.
 const SIZES_MAX: usize = 32_768;
 /// Largest number of members that are remembered as having differed.
 const DIVERGED_MAX: usize = 64;
@@ -53,9 +50,7 @@ pub(super) struct Checks {
     end: Option<Checkpoint>,
     /// Number of checks that may begin at that end, and not at the base.
     short_checks: usize,
-    /// Segments that the session has stored since.
-    pub(super) stored: Vec<SegmentName>,
-    /// Sizes of the segments that it has stored, in bytes.
+    /// Sizes of the segments that the session has stored or read, in bytes.
     sizes: BTreeMap<SegmentName, u64>,
     /// Last index of the segment that the last check has read.
     read_index: u64,
@@ -76,30 +71,41 @@ pub(super) struct Check<'a> {
 }
 
 impl Checks {
-    pub(super) fn add_stored(&mut self, name: SegmentName, size_bytes: u64) {
-        self.stored.push(name);
-        self.stored
-            .drain(..self.stored.len().saturating_sub(STORED_MAX));
+    /// Returns true if the last check has reached this end.
+    pub(super) fn has_reached(&self, end: Checkpoint) -> bool {
+        self.end == Some(end)
+    }
+
+    pub(super) fn add_size(&mut self, name: SegmentName, size_bytes: u64) {
         self.sizes.insert(name, size_bytes);
         if self.sizes.len() > SIZES_MAX {
             self.sizes.pop_first();
         }
     }
 
-    /// Compares the sizes of a chain's segments, and reads the one whose turn it is.
-    fn examine(&mut self, archive: &Archive, chain: &History) -> Result<(), Error> {
-        let is_changed =
-            |(name, size): &&(SegmentName, u64)| self.sizes.get(name).is_some_and(|s| s != size);
-        if let Some((name, _)) = chain.segments.iter().find(is_changed) {
-            let path = chain.timeline.path(Name::Segment(*name));
-            return Err(Fault::changed("it has another size than it was stored with").of(&path));
+    /// Compares the sizes of a chain's segments. Reads some whose size is unknown, and the one whose turn it is. Returns true if no
+    /// size was unknown.
+    fn examine(&mut self, archive: &Archive, chain: &History) -> Result<bool, Error> {
+        for (name, found) in &chain.segments {
+            if let Some(stored) = self.sizes.get(name).filter(|stored| *stored != found) {
+                return Err(
+                    Fault::of_size(*found, *stored).of(&chain.timeline.path(Name::Segment(*name)))
+                );
+            }
         }
+        let newest = chain.segments.iter().rev().take(SIZES_MAX);
+        let read = archive.check_segments(
+            chain.timeline,
+            newest.filter(|(name, _)| !self.sizes.contains_key(name)),
+        )?;
+        read.iter()
+            .for_each(|(name, size_bytes)| self.add_size(*name, *size_bytes));
         let next = chain.segments_after(self.read_index).first();
         if let Some((name, _)) = next.or(chain.segments.first()) {
             archive.check(chain.timeline, Name::Segment(*name))?;
             self.read_index = name.end.position.index;
         }
-        Ok(())
+        Ok(read.is_empty())
     }
 
     /// Makes the next check look at all other timelines again.
@@ -299,6 +305,9 @@ impl Check<'_> {
         if newest != own {
             archive.metadata(timeline, newest)?;
         }
+        if !catalog.is_verified(own) {
+            return Ok(Some(Finding::Outdated));
+        }
         if !reads_it {
             return Ok(None);
         }
@@ -334,27 +343,13 @@ impl Check<'_> {
                 reached.next_back().unwrap_or(start.end),
             )));
         };
-        checks.examine(self.archive, chain)?;
-        // An earlier writer has checked all but its last segments.
-        let recent_ms = end.time_ms.saturating_sub(2 * self.options.check_ms());
-        let is_unchecked = |name: &SegmentName| match checks.end {
-            Some(checked) => name.end.position.index > checked.position.index,
-            None => name.end.time_ms >= recent_ms,
-        };
-        let names = chain.segments.iter().map(|(name, _)| *name);
-        let foreign =
-            names.filter(|n| n.is_encrypted && is_unchecked(n) && !checks.stored.contains(n));
-        let foreign = Vec::from_iter(foreign);
-        let is_many = foreign.len() > FOREIGN_SEGMENTS_MAX;
-        for name in foreign.into_iter().rev().take(FOREIGN_SEGMENTS_MAX) {
-            self.archive.open(*timeline, Name::Segment(name))?;
-        }
+        let is_known = checks.examine(self.archive, chain)?;
         checks.short_checks = match from {
+            _ if !is_known => 0,
             Some(_) => checks.short_checks - 1,
             None => chain.segments.len() / PAGE_NAMES,
         };
-        checks.stored.clear();
         checks.end = Some(*end);
-        Ok(is_many.then_some(Finding::Outdated))
+        Ok(None)
     }
 }

@@ -108,7 +108,7 @@ impl Session {
         self.is_sealed = true;
         let path = self.timeline.path(Name::Segment(name));
         let size_bytes = archive.put(&path, self.builder.metadata(), self.builder.content())?;
-        self.checks.add_stored(name, size_bytes);
+        self.checks.add_size(name, size_bytes);
         self.log_bytes += self.builder.content().len() as u64;
         (self.end, self.is_sealed) = (name.end, false);
         self.builder = SegmentBuilder::after(name.end);

@@ -377,7 +377,8 @@ impl Writer {
             return Ok(());
         };
         let looks_around = now_ms >= self.due.idle_check;
-        let is_due = looks_around || now_ms >= self.due.check && !session.checks.stored.is_empty();
+        let is_due =
+            looks_around || now_ms >= self.due.check && !session.checks.has_reached(session.end);
         let (timeline, Some(base)) = (session.timeline, session.base.filter(|_| is_due)) else {
             return Ok(());
         };
@@ -402,7 +403,7 @@ impl Writer {
                 (self.session, self.next_base) = (None, None);
                 (
                     *end,
-                    "its newest base, or a segment after it, is missing".to_owned(),
+                    "its newest base, or a segment after it, is missing or cut off".to_owned(),
                 )
             }
             Some(Finding::Unusable(reason)) => (Checkpoint::default(), reason.clone()),

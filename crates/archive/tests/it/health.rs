@@ -42,6 +42,40 @@ fn segment_that_is_cut_or_changed_gets_a_base_after_it() {
 }
 
 #[test]
+fn object_that_is_cut_is_replaced_also_by_a_writer_that_has_not_stored_it() {
+    for (part, at, restarts, has_note) in [
+        (".db", 0, false, true),
+        (".db", 0, true, true),
+        (".db", 0, true, false),
+        ("/log/", 30, true, true),
+    ] {
+        let mut member = Member::start("", "a");
+        (0..60).for_each(|_| _ = member.put());
+        let name = member.names(part).remove(at);
+        member
+            .store
+            .objects()
+            .entry(name)
+            .and_modify(|bytes| bytes.truncate(bytes.len() - 1));
+        member
+            .store
+            .objects()
+            .retain(|name, _| has_note || !name.ends_with(".verified"));
+        assert!(
+            member
+                .restore(Target::Latest)
+                .unwrap_err()
+                .contains("is cut off")
+        );
+        if restarts {
+            member.restart("", OPTIONS);
+        }
+        let revision = (0..11).map(|_| member.put()).last();
+        assert_eq!(member.restore(Target::Latest).ok(), revision);
+    }
+}
+
+#[test]
 fn emptied_store_is_mended_while_nobody_writes() {
     let mut member = Member::start("", "a");
     let revision = member.put();
@@ -54,7 +88,8 @@ fn emptied_store_is_mended_while_nobody_writes() {
 fn nothing_counts_as_archived_while_the_base_cannot_be_read() {
     let mut member = Member::start("", "a");
     let (revision, base) = (member.put(), member.names(".db").remove(0));
-    member.store.objects().insert(base, "damaged".into());
+    let zeros = vec![0; member.store.objects()[&base].len()];
+    member.store.objects().insert(base, zeros.into());
     let is_reported = |_| {
         member.run(1_000);
         member.archived().end.revision == 0

@@ -167,7 +167,7 @@ impl History {
     }
 
     /// Reads the running digest after one of its entries.
-    fn digest_at(&self, archive: &Archive, index: u64) -> Result<Option<u64>, Error> {
+    pub(crate) fn digest_at(&self, archive: &Archive, index: u64) -> Result<Option<u64>, Error> {
         if let Some(base) = self.bases.iter().find(|b| b.end.position.index == index) {
             return Ok(Some(archive.metadata(self.timeline, *base)?.digest));
         }

@@ -2,7 +2,9 @@
 //!
 //! | the last entry of a timeline | the member |
 //! |---|---|
-//! | is in the member's log | appends to the timeline |
+//! | is in the member's log, with the same digest | appends to the timeline |
+//! | is in the log, and a digest is unknown | appends, and stores a base |
+//! | is in the log with another digest, so the state has changed outside the log | records a gap, and stores a base |
 //! | has left the log, and the member knows that the timeline is its cluster's | records a gap, and stores a base |
 //! | differs, lies beyond the log or in the future, has left the log otherwise, or needs a key that the member lacks | tries an older timeline, and in the end begins a new one |
 use crate::format::{is_distinctive, mix};
@@ -21,7 +23,12 @@ pub(crate) const FUTURE_MS_MAX: u64 = 5_000;
 /// Place at which a writer goes on.
 pub(super) enum Start {
     /// After the end of a timeline.
-    Append(Timeline, Tail),
+    Append {
+        timeline: Timeline,
+        tail: Tail,
+        /// True if the member is proven to have had the archive's state there.
+        is_proven: bool,
+    },
     /// With a base: the first one of a timeline, or one after a gap.
     Base(Timeline, Option<Tail>),
 }
@@ -58,9 +65,11 @@ pub(super) fn find_start(
         if !is_known && catalog.source_id() != options.source_id {
             continue;
         }
-        let tail = match read_tail(archive, &catalog)? {
+        let (tail, history) = match read_tail(archive, &catalog)? {
             None if is_known => return Ok(Start::Base(timeline, None)),
-            Some(tail) if tail.base.is_encrypted == archive.is_encrypted() => tail,
+            Some((tail, history)) if tail.base.is_encrypted == archive.is_encrypted() => {
+                (tail, history)
+            }
             _ => continue,
         };
         if tail.end.time_ms > source.time_ms().saturating_add(FUTURE_MS_MAX) {
@@ -78,7 +87,7 @@ pub(super) fn find_start(
             _ => {}
         }
         match is_in_log(source, tail.end) {
-            Ok(true) => return Ok(Start::Append(timeline, tail)),
+            Ok(true) => return start_after(archive, source, tail, &history),
             Err(SourceError::Gone) if is_known => return Ok(Start::Base(timeline, Some(tail))),
             Err(SourceError::Gone) => unproved = unproved.or(Some((timeline, tail.end))),
             Ok(false) => {}
@@ -92,16 +101,48 @@ pub(super) fn find_start(
     Ok(Start::Base(Timeline { cluster_id, id }, None))
 }
 
+/// Returns the start after a tail that ends in the member's log. Equal entries do not prove an equal state.
+fn start_after(
+    archive: &Archive,
+    source: &mut dyn Source,
+    tail: Tail,
+    history: &History,
+) -> Result<Start, Error> {
+    let (timeline, index) = (history.timeline, tail.end.position.index);
+    let own = source
+        .read(index..=index)?
+        .pop()
+        .and_then(|entry| entry.digest);
+    let archived = match history.digest_at(archive, index) {
+        Err(error) if error.is_of_object() => None,
+        digest => digest?.filter(|digest| *digest != 0),
+    };
+    Ok(match own.zip(archived) {
+        Some((own, archived)) if own != archived => Start::Base(timeline, Some(tail)),
+        both => Start::Append {
+            timeline,
+            tail,
+            is_proven: both.is_some(),
+        },
+    })
+}
+
 /// Lists the end of a timeline. Returns `None` if it has no base.
-fn read_tail(archive: &Archive, catalog: &TimelineCatalog) -> Result<Option<Tail>, Error> {
+fn read_tail(
+    archive: &Archive,
+    catalog: &TimelineCatalog,
+) -> Result<Option<(Tail, History)>, Error> {
     let Some(&base) = catalog.bases.last() else {
         return Ok(None);
     };
     let history = chains_from(archive, catalog.timeline, base)?.pop();
-    Ok(history.map(|history| Tail {
-        base,
-        end: history.end(),
-        log_bytes: history.segments.iter().map(|(_, bytes)| bytes).sum(),
+    Ok(history.map(|history| {
+        let tail = Tail {
+            base,
+            end: history.end(),
+            log_bytes: history.segments.iter().map(|(_, bytes)| bytes).sum(),
+        };
+        (tail, history)
     }))
 }
 

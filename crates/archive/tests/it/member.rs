@@ -122,12 +122,27 @@ impl Member {
             kind: 0,
             data: request.encode_to_vec().into(),
         };
-        let entries = [CommittedEntry {
+        let mut entries = [CommittedEntry {
             entry,
             digest: None,
         }];
         self.state.applier.apply(0, &entries).unwrap();
+        entries[0].digest = Some(self.state.applier.applied().digest);
         self.state.log.extend(entries);
+    }
+
+    /// Changes its digest outside the log, as a salvage does, and restarts. It then knows no digest of an earlier entry.
+    pub(crate) fn salvage(&mut self) {
+        let State { applier, log, .. } = &mut self.state;
+        let (backend, applied) = (applier.stores().backend.clone(), applier.applied());
+        backend
+            .begin_apply(applied.index, applied.term)
+            .commit(applied.digest / 2);
+        *applier = Applier::open(backend, OPTIONS.settings).unwrap();
+        for logged in log {
+            logged.digest = (logged.entry.index == applied.index).then_some(applied.digest / 2);
+        }
+        self.restart("", OPTIONS);
     }
 
     /// Puts a key, and runs until it is archived. Returns its revision.

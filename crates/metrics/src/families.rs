@@ -194,6 +194,7 @@ pub(crate) const FAMILIES: &[Family] = &[
     own("quorate_backup_failures_total", Counter, &[], "The total number of failed attempts to reach or write the archive.").note(BACKUP),
     own("quorate_backup_gaps_total", Counter, &[], "The total number of gaps in the archive that this member has closed with a base.").note(BACKUP),
     own("quorate_backup_lag_seconds", Gauge, &[], "Age of the oldest applied entry that cannot be restored from the archive; 0 if there is none.").note(BACKUP),
+    own("quorate_backup_needs_timeline", Gauge, &["timeline"], "1 on the writer while a restore does not choose its timeline without --timeline. Otherwise it is absent.").note(BACKUP),
     own("quorate_backup_newest_entry_age_seconds", Gauge, &[], "Age of the newest entry in the archive. It also grows while nobody writes.").note(BACKUP),
     own("quorate_backup_rehearsal_duration_seconds", Gauge, &[], "Duration of the last rehearsal of a restore that has succeeded.").note(REHEARSAL),
     own("quorate_backup_rehearsal_failing", Gauge, &[], "Whether the last rehearsal of this member has failed, or had no room. 1 if so, 0 otherwise.").note(REHEARSAL),

@@ -40,11 +40,15 @@ impl Run {
         self.green = (self.now_ms, None);
         let one_in = std::mem::take(&mut self.store.faults().one_in);
         let restore = |selector| self.restore(&writer.machine.archive, Target::Latest, selector);
+        // Only the rarer check looks at other timelines.
+        let is_reported = has_stored || writer.timeline_to_name().is_some();
         let restored = match restore(None) {
-            Err(error) if self.needs_name(&error, archived) => restore(Some(Selector {
-                timeline: archived.timeline,
-                branch: None,
-            })),
+            Err(error) if is_reported && self.needs_name(&error, archived) => {
+                restore(Some(Selector {
+                    timeline: archived.timeline,
+                    branch: None,
+                }))
+            }
             restored => restored,
         };
         self.store.faults().one_in = one_in;
@@ -81,6 +85,22 @@ impl Run {
         let mut others =
             (timelines.iter().flatten()).filter(|t| t.timeline.id != archived.timeline);
         self.loses_objects && others.any(explains)
+    }
+
+    /// Checks that the status is green only if a plain restore succeeds.
+    pub(super) fn check_status(&self) -> CheckResult {
+        let one_in = std::mem::take(&mut self.store.faults().one_in);
+        let status = Catalog::load(&self.archive)
+            .and_then(|all| all.check_restorable(&self.archive, Scope::default()));
+        let restored = status.map(|()| self.restore(&self.archive, Target::Latest, None));
+        self.store.faults().one_in = one_in;
+        match restored {
+            Ok(Err(error)) => Err(Violation::new(
+                "green means restorable",
+                format!("the status is green, and {error}"),
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Asks each member for the revision at a recent time.

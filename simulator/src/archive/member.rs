@@ -2,7 +2,8 @@
 use std::ops::RangeInclusive;
 
 use quorate_archive::{
-    Archive, BaseJob, Duty, Election, Report, Snapshot, Source, SourceError, Writer, WriterOptions,
+    Archive, BaseJob, Duty, Election, Report, Snapshot, Source, SourceError, TimelineId, Writer,
+    WriterOptions,
 };
 use quorate_core::{
     AppliedTimes, CommittedEntry, Contact, DatedMark, Observation, TimeMark, Timekeeper,
@@ -99,6 +100,10 @@ impl Member {
         let has_same_clock = self.times.now_ms().abs_diff(now_ms) < 5_000;
         let mark = self.times.revision_at(time_ms).filter(|_| has_same_clock);
         mark.map(|mark| mark.revision)
+    }
+
+    pub(super) fn timeline_to_name(&self) -> Option<TimelineId> {
+        self.writer.timeline_to_name()
     }
 
     /// Hears the reports of the `others`, and takes a step. Its job ends first if `ends_job`.

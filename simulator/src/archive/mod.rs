@@ -4,7 +4,7 @@
 //!
 //! | check | holds if |
 //! |---|---|
-//! | green means restorable | when a cluster has reported no trouble for a whole round of checks, the writer's keys restore its newest moment exactly. Only lost objects of another timeline may make that need a name |
+//! | green means restorable | when a cluster has reported no trouble for a whole round of checks, the writer's keys restore its newest moment exactly. Only lost objects of another timeline may make that need a name, and the writer reports it. A green status is right at any time |
 //! | restores are exact | each restore, at any time and also of a damaged archive, has the state of one history at the requested moment, or is refused |
 //! | a time is the cluster's | each member has the right revision for a time, or refuses |
 //! | the archive catches up | after the faults, one member of each cluster writes, and its newest state can be restored |
@@ -179,6 +179,7 @@ impl Run {
             }
             self.step(true, fault_one_in)?;
             if self.random.one_in(20) {
+                self.check_status()?;
                 self.check_random_restore()?;
                 self.check_window()?;
             }

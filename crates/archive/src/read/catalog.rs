@@ -37,7 +37,29 @@ impl Catalog {
     /// # Errors
     /// [`Error::Store`].
     pub fn load(archive: &Archive) -> Result<Self, Error> {
-        let load = |timeline| TimelineCatalog::load(archive, timeline);
+        Self::load_each(archive, |timeline| TimelineCatalog::load(archive, timeline))
+    }
+
+    /// Lists an archive without the segments before each timeline's last two bases. That suffices to plan the newest moment.
+    pub(crate) fn load_ends(archive: &Archive) -> Result<Self, Error> {
+        Self::load_each(archive, |timeline| {
+            let mut names = archive.list(timeline, "bases", "")?;
+            let last = TimelineCatalog::of_names(timeline, names.clone())
+                .bases
+                .pop();
+            names.extend(archive.list(
+                timeline,
+                "log",
+                &format!("{:016x}", last.map_or(0, |base| base.previous)),
+            )?);
+            Ok(TimelineCatalog::of_names(timeline, names))
+        })
+    }
+
+    fn load_each(
+        archive: &Archive,
+        load: impl Fn(Timeline) -> Result<TimelineCatalog, Error>,
+    ) -> Result<Self, Error> {
         let timelines = archive.timelines()?.into_iter().map(load);
         let mut timelines = timelines.collect::<Result<Vec<_>, _>>()?;
         timelines.retain(|timeline| timeline.size_bytes > 0 || !timeline.bases.is_empty());

@@ -7,6 +7,7 @@ mod lineage;
 mod plan;
 mod rehearsal;
 mod replay;
+mod restorable;
 mod time;
 mod verify;
 

@@ -5,8 +5,8 @@ use std::str::FromStr;
 use super::time::{Found, mark_at, mark_of};
 use crate::write::FUTURE_MS_MAX;
 use crate::{
-    Archive, BaseName, Catalog, Descent, Error, History, Lineage, Position, Standing,
-    TimelineCatalog, TimelineId,
+    Archive, Catalog, Descent, Error, History, Lineage, Position, Standing, TimelineCatalog,
+    TimelineId,
 };
 
 /// A requested moment.
@@ -257,24 +257,6 @@ impl Catalog {
         let counts = |other: &&TimelineCatalog| other.timeline == own.timeline || may_follow(other);
         let mut timelines = self.timelines.iter().filter(counts);
         timelines.try_for_each(TimelineCatalog::check_end)
-    }
-}
-
-impl Plan<'_> {
-    /// Returns the bases from which the moment can be reached, the best first.
-    pub(crate) fn bases(&self) -> Vec<BaseName> {
-        let mut bases = Vec::from_iter(self.history.bases.iter().copied().rev());
-        bases.retain(|base| match self.index {
-            Some(index) => base.end.position.index <= index,
-            None => base.end.revision <= self.revision,
-        });
-        // A base of the requested revision may have later entries, which have changed leases or users.
-        let is_late = |base: &BaseName| self.index.is_none() && base.end.revision == self.revision;
-        bases.sort_by_key(|base| {
-            let late_index = is_late(base).then_some(base.end.position.index);
-            (self.history.suspects.contains(base), late_index)
-        });
-        bases
     }
 }
 

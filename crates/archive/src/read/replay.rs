@@ -78,32 +78,23 @@ impl Replay {
         plan: &Plan<'_>,
         options: ReplayOptions<'_>,
     ) -> Result<Self, Error> {
-        let mut skipped = Vec::new();
-        for base in plan.bases() {
-            let (timeline, is_suspect) =
-                (plan.history.timeline, plan.history.suspects.contains(&base));
-            if is_suspect && options.checks_digests {
-                skipped.push(Fault::Suspect.of(&timeline.path(Name::Base(base))));
-                continue;
-            }
-            let mut replay = match Self::load(archive, timeline, base, options) {
-                Err(error) if error.is_of_object() => {
-                    skipped.push(error);
-                    continue;
-                }
-                loaded => loaded?,
-            };
-            (replay.skipped, replay.is_suspect) = (skipped, is_suspect);
-            replay.source = Some((plan.family, timeline.id));
-            let revision = plan.index.is_none().then_some(plan.revision);
-            let index = plan.index.unwrap_or(u64::MAX);
-            replay.advance(archive, plan.history, index, revision, options)?;
-            return match revision.is_none_or(|revision| revision == replay.revision()) {
-                true => Ok(replay),
-                false => Err(Error::NotCovered),
-            };
+        let (timeline, mut skipped) = (plan.history.timeline, Vec::new());
+        let load = |base| Ok((base, Self::load(archive, timeline, base, options)?));
+        let (base, mut replay) = plan.open_base(options.checks_digests, &mut skipped, load)?;
+        (replay.skipped, replay.is_suspect) = (skipped, plan.history.suspects.contains(&base));
+        replay.source = Some((plan.family, timeline.id));
+        let revision = plan.index.is_none().then_some(plan.revision);
+        replay.advance(
+            archive,
+            plan.history,
+            plan.index.unwrap_or(u64::MAX),
+            revision,
+            options,
+        )?;
+        match revision.is_none_or(|revision| revision == replay.revision()) {
+            true => Ok(replay),
+            false => Err(Error::NotCovered),
         }
-        Err(skipped.into_iter().next().unwrap_or(Error::NotCovered))
     }
 
     /// Returns the state.

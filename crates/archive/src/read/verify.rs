@@ -28,7 +28,7 @@ struct Verifier<'a> {
     replayed: BTreeSet<SegmentName>,
 }
 
-/// Replays all histories of a timeline, and reads the objects that belong to none.
+/// Replays all histories of a timeline, and reads the objects that belong to none. Like a restore, it replays from no suspect base.
 ///
 /// # Errors
 /// Those that say nothing about the archive: [`Error::Store`], [`Error::Local`], [`Error::Image`].
@@ -44,9 +44,6 @@ pub fn verify(
         replayed: BTreeSet::new(),
     };
     verifier.result.problems = catalog.missing();
-    let suspects = catalog.bases.iter().filter(|base| catalog.is_suspect(base));
-    let path = |base: &_| catalog.timeline.path(Name::Base(*base));
-    (verifier.result.problems).extend(suspects.map(|base| Fault::Suspect.of(&path(base))));
     let branches = catalog.branches(archive)?;
     for history in &branches {
         verifier.replay(history)?;
@@ -57,7 +54,7 @@ pub fn verify(
         }
     }
     for base in &catalog.bases {
-        if !branches.iter().any(|h| h.bases.contains(base)) {
+        if catalog.is_suspect(base) || !branches.iter().any(|h| h.bases.contains(base)) {
             verifier.note(archive.check(catalog.timeline, Name::Base(*base)))?;
         }
     }
@@ -82,7 +79,11 @@ pub fn verify(
 impl Verifier<'_> {
     fn replay(&mut self, history: &History) -> Result<(), Error> {
         let mut state: Option<Replay> = None;
-        for base in &history.bases {
+        for base in history
+            .bases
+            .iter()
+            .filter(|base| !history.suspects.contains(base))
+        {
             let replayed = self.advance(state, history, base.end.position.index)?;
             let loaded = Replay::load(self.archive, history.timeline, *base, self.options);
             let loaded = self.note(loaded)?;

@@ -12,8 +12,8 @@ use super::descent::note_others;
 use super::session::Session;
 use super::takeover::{TIMELINES_MAX, chains_from};
 use crate::{
-    Archive, BaseName, Checkpoint, Error, Fault, History, Name, Note, Report, SegmentName, Source,
-    Timeline, TimelineCatalog, WriterOptions,
+    Archive, BaseName, Catalog, Checkpoint, Error, Fault, History, Name, Note, Report, Scope,
+    SegmentName, Source, Target, Timeline, TimelineCatalog, WriterOptions,
 };
 
 /// Number of names in one response of a store. Long chains are listed as a whole so rarely that a check takes one response on average.
@@ -58,6 +58,8 @@ pub(super) struct Checks {
     settled: BTreeSet<Timeline>,
     /// True if these are all.
     are_settled: bool,
+    /// True if a restore does not choose this timeline by itself.
+    pub(super) needs_name: bool,
     /// Bases that are known to be from sound members, as of these findings.
     trusted: (Vec<BaseName>, BTreeMap<u64, u64>),
 }
@@ -155,9 +157,32 @@ impl Check<'_> {
             }
             other => other,
         };
+        if looks_around || self.session.checks.needs_name {
+            self.session.checks.needs_name = self.needs_name()?;
+        }
         match found {
             Err(error) if error.is_of_object() => Ok(Some(Finding::Unusable(error.to_string()))),
             found => found,
+        }
+    }
+
+    /// Returns true if a restore of the newest moment chooses another history, or none, because of other timelines.
+    fn needs_name(&self) -> Result<bool, Error> {
+        let Session {
+            timeline,
+            end,
+            checks,
+            ..
+        } = &*self.session;
+        if checks.are_settled && checks.settled.is_empty() {
+            return Ok(false);
+        }
+        match Catalog::load_ends(self.archive)?.plan(self.archive, Target::Latest, Scope::default())
+        {
+            Ok(plan) => Ok(plan.history.timeline != *timeline
+                && !plan.history.contains(self.archive, end.position)?),
+            Err(error @ Error::Store(_)) => Err(error),
+            Err(_) => Ok(true),
         }
     }
 

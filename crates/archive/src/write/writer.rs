@@ -193,6 +193,12 @@ impl Writer {
         self.cannot_delete
     }
 
+    /// Returns the timeline that this member writes, if a restore does not choose it by itself.
+    pub fn timeline_to_name(&self) -> Option<TimelineId> {
+        let session = self.session.as_ref()?;
+        session.checks.needs_name.then_some(session.timeline.id)
+    }
+
     /// Returns true if a job runs.
     pub fn is_base_running(&self) -> bool {
         self.is_base_running

@@ -89,7 +89,7 @@ pub(super) const BACKUP: Command = command_group(
         subcommand(
             "status",
             "Shows the state of each timeline",
-            with_archive!([]),
+            with_archive!([TIMELINE]),
             Action::BackupStatus,
         ),
         subcommand(

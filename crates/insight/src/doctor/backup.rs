@@ -1,5 +1,6 @@
 //! The doctor's check of the continuous backup. A member's own failures come with its status.
 use super::{Examined, Report, age};
+use crate::Metrics;
 
 const LAG_S_MAX: f64 = 60.0;
 const REMEDY: &str = "read the members' logs, and run: quoratectl backup status";
@@ -17,6 +18,7 @@ impl Report {
             m.value("quorate_backup_breaks_total") > Some(0.0)
                 && m.value("quorate_backup_revision") == Some(0.0)
         });
+        metrics().for_each(|metrics| self.check_timeline(metrics));
         let newest_age_s = least("quorate_backup_newest_entry_age_seconds");
         match (least("quorate_backup_lag_seconds"), newest_age_s) {
             _ if is_broken => {
@@ -62,6 +64,21 @@ impl Report {
                     ),
                 }),
         );
+    }
+
+    fn check_timeline(&mut self, metrics: &Metrics) {
+        if let Some((labels, _)) = metrics.series("quorate_backup_needs_timeline").next() {
+            let problem = format!(
+                "the archive has other timelines, so a restore of this cluster needs --timeline {}",
+                labels.concat()
+            );
+            self.add(
+                "backup",
+                None,
+                problem,
+                "delete or move the timelines that you no longer need; `backup list` shows them",
+            );
+        }
     }
 }
 

@@ -1,5 +1,5 @@
 //! The list of what an archive can restore, for the console.
-use quorate_archive::{Archive, Catalog, Lineage};
+use quorate_archive::{Archive, Catalog, Lineage, Scope, Target};
 use quorate_insight::service::{Backups, Restorable};
 
 /// Lists what an archive can restore. It waits for the store.
@@ -28,6 +28,12 @@ pub(super) fn list_backups(url: &str, archive: &Archive) -> Result<Backups, Stri
                 note: standing.to_string(),
             });
         }
+    }
+    if backups.problems.is_empty() && !all.timelines.is_empty() {
+        let error = all.plan(archive, Target::Latest, Scope::default()).err();
+        backups
+            .problems
+            .extend(error.map(|error| format!("a restore of the newest moment fails: {error}")));
     }
     Ok(backups)
 }

@@ -31,6 +31,9 @@ pub(super) fn render(shared: &Shared, text: &mut TextEncoder) {
     ] {
         text.own_metric(name).sample(&[], value);
     }
+    if let Some(id) = state.timeline_to_name {
+        (text.own_metric("quorate_backup_needs_timeline")).labelled_sample(&[&id.to_string()], 1);
+    }
     let age = |time_ms| Duration::from_millis(shared.clock.now_ms().saturating_sub(time_ms));
     let entry_age = archived.map(|archived| age(archived.end.time_ms));
     let base_age = archived.map(|archived| age(archived.base_time_ms));

@@ -13,7 +13,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
-use quorate_archive::{Archive, Archived, Duty, Rehearsed, Report, Writer, WriterOptions};
+use quorate_archive::{
+    Archive, Archived, Duty, Rehearsed, Report, TimelineId, Writer, WriterOptions,
+};
 use quorate_bucket::{Settings, Usage};
 use quorate_core::{ApplySettings, Handles, MemberStatus};
 use quorate_insight::service::Backups;
@@ -88,6 +90,8 @@ struct State {
     archived: Option<Archived>,
     has_failed: bool,
     cannot_delete: bool,
+    /// The timeline that this member writes, if a restore does not choose it by itself.
+    timeline_to_name: Option<TimelineId>,
     /// True if another member encrypts with a key that this one lacks.
     lacks_key: bool,
     /// True if the key file no longer has the key with which this member encrypts.
@@ -283,6 +287,7 @@ impl Shared {
             archived: None,
             has_failed: false,
             cannot_delete: false,
+            timeline_to_name: None,
             lacks_key: false,
             has_lost_key: false,
             is_base_running: false,

@@ -131,6 +131,7 @@ impl WriterThread {
         state.archived = self.writer.archived();
         state.has_failed = self.writer.has_failed();
         state.cannot_delete = self.writer.cannot_delete();
+        state.timeline_to_name = self.writer.timeline_to_name();
         state.is_base_running = self.writer.is_base_running();
         if !state.has_failed && has_progressed && self.failure_logged.take().is_some() {
             tracing::info!("the backup reaches its archive again");

@@ -56,6 +56,13 @@ pub(super) fn check(
     }
     let last = recording.hashes[0].revision;
     wait_until_current(site, last)?;
+    // `restore` below names a timeline if it has to, and compares the data.
+    let plain = format!("backup restore {}", site.new_path().display());
+    if Ctl::run(site, "backup status").is_ok()
+        && let Err(refusal) = Ctl::run(site, &plain)
+    {
+        site.find("archive", format!("the status is green, and {refusal}"));
+    }
     let mut moments = vec![(String::new(), last..=last, None)];
     for _ in 0..REVISIONS {
         let (revision, call) = site.random.pick(&writes);

@@ -181,3 +181,27 @@ fn one_thread_stores_all_bases() {
     assert_eq!(first.len(), 1);
     assert_eq!(threads_after(3), first);
 }
+
+#[test]
+fn status_verify_and_doctor_say_when_a_restore_needs_a_timeline() {
+    let site = Site::in_directory();
+    let members =
+        ["a", "b"].map(|token| site.member(&[&format!("--initial-cluster-token={token}")]));
+    let mut first = members[0].start().unwrap();
+    site.ctl(&members[0].endpoint(), "put /a b").unwrap();
+    site.wait_archived(2);
+    first.terminate().unwrap();
+    let (_second, endpoint) = (members[1].start().unwrap(), members[1].endpoint());
+    (0..2).for_each(|_| drop(site.ctl(&endpoint, "put /a c").unwrap()));
+    site.wait_archived(3);
+    for line in ["status", "verify", "restore out.db"] {
+        let error = site.backup(line).unwrap_err();
+        assert!(error.contains("several timelines"), "{error}");
+    }
+    let doctor = || site.ctl(&endpoint, "doctor").unwrap_or_else(|text| text);
+    wait_for("needs --timeline ", doctor);
+    let own = doctor().split_once("needs --timeline ").unwrap().1[..16].to_owned();
+    site.backup(&format!("status --timeline {own}")).unwrap();
+    let restored = site.backup(&format!("restore out.db --timeline {own}"));
+    assert!(restored.unwrap().contains("Restored revision 3"));
+}

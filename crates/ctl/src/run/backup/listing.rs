@@ -3,9 +3,7 @@
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_archive::{
-    Checkpoint, Fault, History, Lineage, Name, Standing, TimelineCatalog, selectors,
-};
+use quorate_archive::{Checkpoint, History, Lineage, Name, Standing, TimelineCatalog, selectors};
 use quorate_core::humanized;
 use serde_json::{Value, json};
 
@@ -91,20 +89,6 @@ impl Described<'_> {
                         .push(format!("the key {id:016x} is not in the key file"));
                 }
             }
-        }
-        let is_plain = self
-            .catalog
-            .bases
-            .last()
-            .is_some_and(|base| !base.is_encrypted);
-        if is_plain && !known.is_empty() && self.standing == Standing::Newest {
-            self.problems.push(format!("it {}", Fault::NotEncrypted));
-        }
-        // Nobody stores a new base in a timeline that another one has replaced.
-        let is_suspect = |last: &&History| last.suspects == last.bases;
-        if self.standing == Standing::Newest && self.ranges.last().is_some_and(is_suspect) {
-            self.problems
-                .push("its newest moment has no base that is not suspect".to_owned());
         }
         Ok(())
     }

@@ -58,6 +58,11 @@ pub(super) async fn run(invocation: Invocation, action: Action) -> Outcome {
 /// Prints the state of each timeline. Fails if one has a problem.
 fn status(opened: &Opened, is_json: bool) -> Outcome {
     let mut timelines = listing::describe(opened)?;
+    timelines.retain(|one| {
+        opened
+            .selector
+            .is_none_or(|s| s.timeline == one.catalog.timeline.id)
+    });
     timelines
         .iter_mut()
         .try_for_each(|timeline| timeline.examine(opened))?;
@@ -67,14 +72,12 @@ fn status(opened: &Opened, is_json: bool) -> Outcome {
             .join("\n")
             .into_bytes(),
     });
-    match timelines
-        .iter()
-        .map(|timeline| timeline.problems.len())
-        .sum()
-    {
-        0_usize => Ok(()),
-        count => Err(Failure::error(format!("problems in the archive: {count}"))),
-    }
+    opened.conclude(
+        timelines
+            .iter()
+            .map(|timeline| timeline.problems.len())
+            .sum(),
+    )
 }
 
 /// Asks a question on standard error, unless `--yes` is given. Fails unless the answer is yes.
@@ -203,12 +206,10 @@ async fn verify(location: Location) -> Outcome {
             print(format!("{text}\n").as_bytes());
             problems += verified.problems.len();
         }
-        Ok(problems)
+        opened.conclude(problems)
     };
-    match location.read(verify_all).await? {
-        0 => print(b"The archive is sound\n"),
-        count => return Err(Failure::error(format!("problems in the archive: {count}"))),
-    }
+    location.read(verify_all).await?;
+    print(b"The archive is sound\n");
     Ok(())
 }
 

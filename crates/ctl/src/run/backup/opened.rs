@@ -155,6 +155,31 @@ impl Opened {
         Err(Failure::error(format!("{error}{hint}")))
     }
 
+    /// Fails if `backup restore` would fail with the same flags, or if other problems were found.
+    pub(super) fn conclude(&self, problems: usize) -> Outcome {
+        let scope = Scope {
+            selector: self.selector,
+            ..Scope::default()
+        };
+        let mut texts =
+            Vec::from_iter((problems > 0).then(|| format!("problems in the archive: {problems}")));
+        if let Err(error) = self.catalog.check_restorable(&self.archive, scope) {
+            let hint = match error {
+                Error::Ambiguous(_) => {
+                    "; `quoratectl doctor` names the one that a running cluster writes"
+                }
+                _ => "",
+            };
+            texts.push(format!(
+                "a restore of the newest moment fails: {error}{hint}"
+            ));
+        }
+        texts
+            .is_empty()
+            .then_some(())
+            .ok_or_else(|| Failure::error(texts.join("; ")))
+    }
+
     /// Builds the state of a plan, with temporary files in `dir`.
     pub(in crate::run) fn replay(&self, plan: &Plan<'_>, dir: &Path) -> Outcome<Replay> {
         let progress = progress();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_archive::{Store, StoreError, Upload};
-use quorate_disk::{Disk as _, RealDisk};
+use quorate_disk::{Disk as _, RealDisk, check_spare_space};
 use tempfile::NamedTempFile;
 
 use self::root::Root;
@@ -19,6 +19,9 @@ const UNFINISHED_DIR: &str = "unfinished";
 /// Time without a write after which an unfinished file is taken for the remains of a crash.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3_600);
 
+/// Bytes of an upload between two checks of the free space.
+const CHECK_STEP_BYTES: usize = 1 << 20;
+
 pub(crate) struct Directory {
     root: Arc<Root>,
     usage: Arc<Usage>,
@@ -28,6 +31,8 @@ struct FileUpload<'a> {
     file: BufWriter<NamedTempFile>,
     path: PathBuf,
     store: &'a Directory,
+    /// Bytes that may be written before the free space is checked again.
+    allowed_bytes: usize,
 }
 
 impl Directory {
@@ -72,6 +77,7 @@ impl Store for Directory {
             file: BufWriter::new(file),
             path,
             store: self,
+            allowed_bytes: 0,
         }))
     }
 
@@ -113,6 +119,12 @@ impl Store for Directory {
 
 impl Write for FileUpload<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.allowed_bytes == 0 {
+            check_spare_space(self.file.get_ref().path(), 0)
+                .map_err(failed("write", &self.path))?;
+            self.allowed_bytes = CHECK_STEP_BYTES;
+        }
+        self.allowed_bytes = self.allowed_bytes.saturating_sub(bytes.len());
         Ok(self
             .file
             .write(bytes)
@@ -126,7 +138,9 @@ impl Write for FileUpload<'_> {
 
 impl Upload for FileUpload<'_> {
     fn finish(self: Box<Self>) -> Result<(), StoreError> {
-        let Self { file, path, store } = *self;
+        let Self {
+            file, path, store, ..
+        } = *self;
         let finish = || {
             let file = file.into_inner()?;
             file.as_file().sync_all()?;

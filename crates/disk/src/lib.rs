@@ -60,6 +60,7 @@ mod real;
 pub mod removed_file;
 mod renamed;
 mod sim;
+mod spare;
 mod system;
 mod traits;
 
@@ -75,4 +76,6 @@ pub use renamed::*;
 pub use sim::{
     CrashPolicy, Fault, FaultEvent, Operation, OperationKind, SECTOR_BYTES, SimDisk, Unsynced,
 };
+#[doc(hidden)]
+pub use spare::check_spare_space;
 pub use traits::{Disk, File, FreeSpace, OpenMode, read_exact_at};

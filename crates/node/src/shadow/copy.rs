@@ -1,7 +1,10 @@
 //! The member of a shadow, as its follower writes and reads it.
 use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use quorate_core::{ApplyResult, Handles, Proposal, Request, Submission, SubmitResult, Token};
+use quorate_disk::check_spare_space;
 use quorate_proto::LeaseId;
 use quorate_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 use quorate_shadow::stored_leases;
@@ -15,11 +18,21 @@ const SUBMITTED_MAX: usize = 4_096;
 pub(super) struct OwnMember {
     pub(super) handles: Handles,
     pub(super) client: LocalClient,
+    /// The data directory, and that of the WAL if it is apart.
+    pub(super) dirs: Arc<[PathBuf]>,
 }
 
 impl OwnMember {
     /// Proposes requests as root. Returns their results up to the first failure, at least.
     pub(super) async fn write(&self, mut requests: Vec<Request>) -> Vec<Result<i64, String>> {
+        // The source may be on the same disk.
+        if let Err(error) = self
+            .dirs
+            .iter()
+            .try_for_each(|dir| check_spare_space(dir, 0))
+        {
+            return vec![Err(error.to_string())];
+        }
         let mut results = Vec::new();
         while !requests.is_empty() && results.iter().all(Result::is_ok) {
             let identity = self.handles.auth.root_identity();

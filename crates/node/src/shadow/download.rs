@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use quorate_client::{CallError, with_deadline};
-use quorate_core::humanized;
-use quorate_disk::{Disk as _, RealDisk};
+use quorate_disk::{RealDisk, check_spare_space};
 use quorate_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use quorate_shadow::{Origin, Record};
 use quorate_snap::{HashStatus, ImageReader};
@@ -22,8 +21,6 @@ use crate::data_dir::DataDir;
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Largest part of a snapshot, in bytes.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
-/// Free space that a snapshot must leave, in bytes. The source may be on the same disk.
-const SPARE_BYTES: u64 = 64 << 20;
 /// First and longest pause after a first copy has failed.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
 /// Least pause after a failed download, in multiples of the time for which it has received bytes.
@@ -128,15 +125,8 @@ impl Drop for Download {
 }
 
 fn check_room(path: &Path, bytes: u64) -> Result<(), String> {
-    let needed = bytes.saturating_add(SPARE_BYTES);
-    match RealDisk.free_space(&path.with_file_name("")) {
-        Ok(Some(free)) if free.bytes < needed => Err(format!(
-            "a snapshot of the source needs {}, and the disk has {} free",
-            humanized(needed),
-            humanized(free.bytes)
-        )),
-        _ => Ok(()),
-    }
+    check_spare_space(&path.with_file_name(""), bytes)
+        .map_err(|error| format!("cannot store a snapshot of the source: {error}"))
 }
 
 impl FirstCopy {

@@ -125,6 +125,13 @@ impl Running {
             copy: OwnMember {
                 handles: args.handles.clone(),
                 client: args.monitor.local_client.clone(),
+                dirs: args
+                    .config
+                    .wal_dir
+                    .iter()
+                    .chain([&place.1])
+                    .cloned()
+                    .collect(),
             },
             quota: Quota::new(args.handles.live.backend(), args.config.quota_backend_bytes),
             insight: args.monitor.insight.clone(),

@@ -249,7 +249,7 @@ impl Context {
         Some(identify(auth, self.now_ms(), call, self.certificate(call)))
     }
 
-    /// Identifies the caller. If the token is newer than the applied log, waits for the log, without a time limit of its own.
+    /// Identifies the caller. If the token is newer than the applied log, waits until this member has caught up with its leader.
     pub(crate) async fn identity(&self, call: &Call) -> Result<Identity, Status> {
         Ok(self.resolve_identity(call).await?)
     }
@@ -264,8 +264,11 @@ impl Context {
             if let Some(identity) = self.try_resolve_identity(call) {
                 return identity;
             }
+            // A token beyond the read index is from another log, such as that before a restore or a promotion.
+            if Box::pin(self.own_read_index()).await.is_ok() {
+                return identify(self.auth(), self.now_ms(), call, self.certificate(call));
+            }
             sleep(pause).await;
-            // A forged token can name an index that is never reached. It must not keep the thread busy.
             pause = (pause * 2).min(TOKEN_POLL_INTERVAL_MAX);
         }
     }

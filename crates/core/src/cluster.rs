@@ -102,7 +102,7 @@ pub struct Cluster {
 
 /// Number of rows that are read at once during a restore.
 const RESTORE_ROWS: usize = 1_000;
-const CLUSTER_VERSION_KEY: &[u8] = b"clusterVersion";
+pub(crate) const CLUSTER_VERSION_KEY: &[u8] = b"clusterVersion";
 const DOWNGRADE_KEY: &[u8] = b"downgrade";
 const STORAGE_VERSION_KEY: &[u8] = b"storageVersion";
 /// First version that stores its storage version. Source: etcd v3.7.1 server/storage/schema/schema.go.

@@ -270,3 +270,5 @@ pub use state_summary::{StateCapture, StateSummary};
 pub use status::MemberStatus;
 pub use stores::{Stores, response_limit};
 pub use v2_request::V2Request;
+#[doc(hidden)]
+pub use versions::COPY_VERSION_MAX;

@@ -5,6 +5,10 @@ pub(crate) use quorate_proto::Version;
 /// Cluster version until the versions of all members are known. Source: etcd v3.7.1 MinClusterVersion.
 pub(crate) const MIN_CLUSTER_VERSION: Version = Version { major: 3, minor: 0 };
 
+/// Highest cluster version of a copy of another cluster. Each member starts on it, and a later etcd upgrades it.
+#[doc(hidden)]
+pub const COPY_VERSION_MAX: Version = Version { major: 3, minor: 7 };
+
 /// Returns the next cluster version, or `None` if it does not change.
 ///
 /// `members` has the version of every member. It is `None` for a member that did not respond or sent a malformed

@@ -5,7 +5,7 @@ mod promotion;
 mod writes;
 
 use quorate_mvcc::Reader;
-use quorate_proto::etcdserverpb as pb;
+use quorate_proto::{Version, etcdserverpb as pb};
 
 use self::link::{Link, Phase};
 use self::maintenance::Maintenance;
@@ -86,6 +86,8 @@ pub struct Follower {
     polls: Polls,
     maintenance: Maintenance,
     source: SourceStatus,
+    /// Cluster version that was written since the copy was last settled.
+    version: Option<Version>,
     promotion: Option<Promoting>,
     actions: Vec<Action>,
 }
@@ -137,6 +139,7 @@ impl Follower {
             leases: Leases::default(),
             polls: Polls::default(),
             source: SourceStatus::default(),
+            version: None,
             promotion: None,
             actions: Vec::new(),
         }

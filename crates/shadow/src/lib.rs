@@ -13,6 +13,7 @@
 //! | grant and revoke leases | `leases.rs` |
 //! | find the source's compact revision | `compactions.rs` |
 //! | copy users and roles | `accounts.rs` |
+//! | follow the source's version | `version.rs` |
 //! | know how current the copy is | `polls.rs` |
 //! | compare hashes | `comparison.rs` |
 //! | run these in order, and end as an ordinary member | `follower.rs` |
@@ -30,6 +31,7 @@ mod proof;
 mod queue;
 mod record;
 mod transaction;
+mod version;
 
 pub use accounts::{Accounts, AuthState};
 pub use error::Error;
@@ -40,3 +42,4 @@ pub use messages::{
 };
 pub use proof::{Origin, Verdict, judge};
 pub use record::{Compared, Promotion, Record};
+pub use version::check_version;

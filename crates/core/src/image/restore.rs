@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_backend::{Applied, Backend, Revision, Table};
 use quorate_disk::{CopyOnWriteDisk, Disk, create_dir_durable, is_volume_metadata};
-use quorate_proto::{ClusterId, MemberId, leasepb, raftpb};
+use quorate_proto::{ClusterId, MemberId, Version, leasepb, raftpb};
 use quorate_snap::{HashStatus, ImageReader, Snapshot, SnapshotId, Snapshotter};
 use quorate_wal::{Batch, HardState, SnapshotMark, Wal};
 
@@ -17,9 +17,10 @@ use super::import::import_image_with;
 use super::new_history_marker::mark_new_history;
 use super::row_source::RowSource;
 use super::{ImageError, Import, Sequential, SnapshotInfo, check_image};
+use crate::cluster::CLUSTER_VERSION_KEY;
 use crate::go_json::go_json;
 use crate::raft_conversion::{conf_state_json, conf_state_to_raft};
-use crate::{CONF_STATE_KEY, ClusterMember, cluster_id, member_id};
+use crate::{CONF_STATE_KEY, COPY_VERSION_MAX, ClusterMember, cluster_id, member_id};
 
 /// Name by which the database in `member/snap` is opened. The server makes it a symbolic link to `db`.
 pub const BACKEND_FILE: &str = "quorate.db";
@@ -307,7 +308,7 @@ fn write_backend(
 }
 
 /// Fills a new backend with the keys, leases and users of another cluster's image, for the sole member `own`. Each lease gets its
-/// whole time. Members, alarms and the cluster version are left out.
+/// whole time. Members, alarms and a downgrade are left out. The versions stay, up to `COPY_VERSION_MAX`.
 ///
 /// # Errors
 /// Those of [`import_image`](super::import_image).
@@ -326,14 +327,17 @@ pub fn import_copy(
             rows.push((Table::Lease, key, lease.encode_to_vec().into()));
         }
     }
-    for row in image.table_rows(Table::Meta) {
-        // That of the source may be above the cluster version, which raises this one.
-        if row?.0 == STORAGE_VERSION_KEY {
-            rows.push((
-                Table::Meta,
-                Bytes::from_static(STORAGE_VERSION_KEY),
-                "3.6.0".into(),
-            ));
+    for (table, name) in [
+        (Table::Meta, STORAGE_VERSION_KEY),
+        (Table::Cluster, CLUSTER_VERSION_KEY),
+    ] {
+        for row in image.table_rows(table) {
+            let (key, value) = row?;
+            if key == name
+                && let Some(version) = Version::parse(&String::from_utf8_lossy(&value))
+            {
+                rows.push((table, key, version.min(COPY_VERSION_MAX).to_string().into()));
+            }
         }
     }
     let import = Import {

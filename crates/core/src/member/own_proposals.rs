@@ -12,18 +12,15 @@ impl Member {
     /// this member's attributes.
     pub(super) fn propose_periodic_requests(&mut self) {
         let mut entries = Vec::new();
-        // The leases and the history of a shadow end when those of its source do.
-        let owns_data = !self.shared_status.is_shadow();
-        if self.is_caught_up_leader() {
-            if owns_data {
+        // A shadow has the leases, the history and the version of its source.
+        if !self.shared_status.is_shadow() {
+            if self.is_caught_up_leader() {
                 self.revoke_expired_leases(&mut entries);
+                if self.config.lease_checkpoint {
+                    self.propose_checkpoints();
+                }
+                self.poll_versions(&mut entries);
             }
-            if owns_data && self.config.lease_checkpoint {
-                self.propose_checkpoints();
-            }
-            self.poll_versions(&mut entries);
-        }
-        if owns_data {
             self.propose_auto_compaction(&mut entries);
         }
         self.publish_when_due(&mut entries);

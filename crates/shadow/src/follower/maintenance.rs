@@ -7,7 +7,9 @@ use super::{Follower, Local, Options};
 use crate::compactions::Compactions;
 use crate::comparison::{Comparison, Outcome};
 use crate::pace::{Pace, backoff};
-use crate::{Action, AuthState, Call, Compared, Download, Now, Origin, Purpose, Record};
+use crate::{
+    Action, AuthState, Call, Compared, Download, Now, Origin, Purpose, Record, check_version,
+};
 
 /// Time between two requests for the status, and for the list of leases, in milliseconds.
 const STATUS_INTERVAL_MS: u64 = 5_000;
@@ -146,7 +148,11 @@ impl Follower {
     /// Keeps a status, and returns true, if it is from the history of the copy. Otherwise disconnects.
     pub(super) fn check_status(&mut self, status: &StatusResponse) -> bool {
         let header = status.header.unwrap_or_default();
-        if !self.check_cluster(header) {
+        if !self.check_cluster(header)
+            || check_version(status)
+                .map_err(|reason| self.fail(reason))
+                .is_err()
+        {
             return false;
         }
         let place = Origin {

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use quorate_core::Request;
 use quorate_mvcc::Reader;
 use quorate_proto::etcdserverpb::CompactionRequest;
+use quorate_proto::membershippb::ClusterVersionSetRequest;
 
 use super::{Follower, Phase, Promoting};
 use crate::leases::Leases;
 use crate::proof::other_data;
+use crate::version::cluster_version;
 use crate::{Action, AuthState};
 
 /// Size in bytes from which a batch takes no further revision.
@@ -69,7 +71,11 @@ impl Follower {
             })
         });
         let revisions = self.take_revisions(copy);
-        let others = compaction.into_iter().chain(self.leases.take_grants());
+        let others = self
+            .take_version()
+            .into_iter()
+            .chain(compaction)
+            .chain(self.leases.take_grants());
         let batch = Vec::from_iter(others.map(|request| (request, 0)).chain(revisions));
         if !batch.is_empty() {
             self.write(batch, None);
@@ -77,6 +83,16 @@ impl Follower {
             // They wait for leases, and come again with the next watch.
             self.queue.restart_after(copy.current_revision());
         }
+    }
+
+    /// Returns the request that gives the copy the version of its source, unless it has that.
+    fn take_version(&mut self) -> Option<Request> {
+        let version = cluster_version(&self.source.status).filter(|_| self.link.is_verified())?;
+        (self.version.replace(version) != Some(version)).then(|| {
+            Request::ClusterVersionSet(ClusterVersionSetRequest {
+                ver: version.to_string(),
+            })
+        })
     }
 
     /// Takes the next revisions whose leases are known, each as its transaction.
@@ -136,7 +152,7 @@ impl Follower {
     ) {
         match leases {
             Ok(held) => {
-                (self.local, self.leases) = (Local::Idle, Leases::of(held));
+                (self.local, self.leases, self.version) = (Local::Idle, Leases::of(held), None);
                 self.queue.restart_after(copy.current_revision());
             }
             Err(error) => self.fail_locally(&error),

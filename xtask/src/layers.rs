@@ -51,7 +51,7 @@ const LAYERS: &[Layer] = &[
         uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-core", "quorate-v2"],
         tokio: Tokio::Never },
     Layer { name: "quorate-archive",
-        uses: &["quorate-random", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-mvcc", "quorate-core"],
+        uses: &["quorate-random", "quorate-proto", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-mvcc", "quorate-core"],
         tokio: Tokio::Never },
     Layer { name: "quorate-shadow", uses: &["quorate-random", "quorate-proto", "quorate-disk", "quorate-snap", "quorate-backend", "quorate-mvcc", "quorate-auth", "quorate-core"], tokio: Tokio::Never },
     Layer { name: "quorate-insight", uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-core"], tokio: Tokio::Never },

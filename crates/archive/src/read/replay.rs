@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use quorate_backend::{Applied, Backend, Table, TableRow};
 use quorate_core::{
-    Applier, BatchPipeline, BboltEncoder, CommittedEntry, ImageError, Import, Stores,
+    Applier, BatchPipeline, BboltEncoder, CommittedEntry, ImageError, Import, Request, Stores,
     bump_revision, import_image_through,
 };
 use quorate_disk::{Disk, OpenMode};
+use quorate_proto::Version;
+use quorate_proto::membershippb::ClusterVersionSetRequest;
 use quorate_snap::ImageReader;
 
 use crate::archive::PREFETCH_SEGMENTS_MAX;
@@ -110,6 +112,17 @@ impl Replay {
     /// Returns the index of its last entry.
     pub fn index(&self) -> u64 {
         self.applier.applied().index
+    }
+
+    /// Sets the cluster version, and the storage version that belongs to it.
+    ///
+    /// # Errors
+    /// The temporary database has failed.
+    pub fn set_version(&mut self, version: Version) -> Result<(), quorate_core::ApplyError> {
+        let request = Request::ClusterVersionSet(ClusterVersionSetRequest {
+            ver: version.to_string(),
+        });
+        self.applier.apply_request(&request).map(drop)
     }
 
     /// Writes the state as etcd's snapshot file, and returns the revision of the file. With `bump`, that is so much above

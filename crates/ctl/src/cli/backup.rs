@@ -42,6 +42,10 @@ const BUMP_REVISION: Flag = Flag::new(
     "1000000000",
     "raise the revision by so much above the archive's end, and mark it as compacted; 0 keeps revision and history",
 );
+const TARGET_VERSION: Flag = Flag::text(
+    "target-version",
+    "write the file for this version of etcd: 3.5, 3.6 or 3.7; the default is that of the archived cluster",
+);
 const DRY_RUN: Flag = Flag::boolean("dry-run", "list all changes, and write nothing");
 const FROM_SNAPSHOT: Flag = Flag::text(
     "from-snapshot",
@@ -80,6 +84,7 @@ pub(super) const BACKUP: Command = command_group(
             with_archive!([
                 BUMP_REVISION,
                 SKIP_DIGEST_CHECK,
+                TARGET_VERSION,
                 TIMELINE,
                 TO_REVISION,
                 TO_TIME

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_archive::{Target, TimelineCatalog};
 use quorate_disk::{Disk as _, RealDisk};
+use quorate_proto::Version;
 
 use self::listing::Described;
 use self::opened::{Location, Opened, failure, progress, temp_dir, understood, until_signal};
@@ -103,6 +104,13 @@ async fn restore(location: Location, flags: &Flags, file: PathBuf) -> Outcome {
     let target = moment::target(flags)?;
     let bump = u64::try_from(flags.int("bump-revision"))
         .map_err(|_| Failure::bad_args("--bump-revision must not be negative"))?;
+    let version = flags.is_given("target-version").then(|| {
+        let version = Version::parse_target(&flags.string("target-version"));
+        version
+            .filter(|version| matches!((version.major, version.minor), (3, 5..=7)))
+            .ok_or_else(|| Failure::bad_args("--target-version must be 3.5, 3.6 or 3.7"))
+    });
+    let version = version.transpose()?;
     if file == Path::new("-")
         || file.file_name().is_none()
         || fs::metadata(&file).is_ok_and(|m| !m.is_file())
@@ -118,7 +126,7 @@ async fn restore(location: Location, flags: &Flags, file: PathBuf) -> Outcome {
     let (dir, part) = (temp.path().to_owned(), temp.path().join("snapshot.part"));
     let to = part.clone();
     let summary = location
-        .read(move |opened| write_snapshot(opened, target, bump, &dir, &to))
+        .read(move |opened| write_snapshot(opened, target, bump, version, &dir, &to))
         .await?;
     RealDisk
         .rename(&part, &file)
@@ -134,6 +142,7 @@ fn write_snapshot(
     opened: &Opened,
     target: Target,
     bump: u64,
+    version: Option<Version>,
     dir: &Path,
     to: &Path,
 ) -> Outcome<String> {
@@ -146,7 +155,12 @@ fn write_snapshot(
             );
         }
     }
-    let replay = opened.replay(&plan, dir)?;
+    let mut replay = opened.replay(&plan, dir)?;
+    if let Some(version) = version {
+        replay
+            .set_version(version)
+            .map_err(|error| Failure::error(error.to_string()))?;
+    }
     let revision = replay.revision();
     let (timeline, end) = (plan.history.timeline.id, plan.history.end());
     let failed = |error: io::Error| Failure::error(format!("cannot write the snapshot: {error}"));

@@ -21,6 +21,7 @@
 mod accounts;
 mod compactions;
 mod comparison;
+mod cost;
 mod error;
 mod follower;
 mod leases;
@@ -34,6 +35,7 @@ mod transaction;
 mod version;
 
 pub use accounts::{Accounts, AuthState};
+pub use cost::snapshot_size_limit;
 pub use error::Error;
 pub use follower::{Follower, Options, Progress, SourceStatus, State};
 pub use leases::stored_leases;

@@ -12,6 +12,7 @@ use quorate_shadow::{Origin, Record};
 use quorate_snap::{HashStatus, ImageReader};
 
 use super::files;
+use super::snapshot_guard::SnapshotGuard;
 use super::source::{Source, describe};
 use crate::config::ShadowOptions;
 use crate::crate_options::unix_time_ms;
@@ -59,14 +60,19 @@ impl Download {
         expected: Option<u64>,
         copies: u64,
     ) -> Result<u64, String> {
-        let source = Source::new(options, turn, MESSAGE_BYTES_MAX);
+        let source = Source::new(options, expected, turn, MESSAGE_BYTES_MAX);
         // After this read the member has all that is committed.
-        let cluster_id = source.header().await?.cluster_id;
-        if expected.is_some_and(|id| id != cluster_id) {
-            return Err(format!(
-                "the cluster {cluster_id:x} responds in place of the source"
-            ));
+        let cluster_id = source.own_header().await?.cluster_id;
+        // On the connection of the snapshot, its calls would wait behind the data.
+        let guard = SnapshotGuard::new(source.to_same_member().await?).await?;
+        let path = self.path.clone();
+        tokio::select! {
+            written = self.write(&source, copies) => written.map(|()| cluster_id),
+            Err(reason) = guard.run(|| check_room(&path, 0)) => Err(format!("the snapshot is abandoned: {reason}")),
         }
+    }
+
+    async fn write(&mut self, source: &Source, copies: u64) -> Result<(), String> {
         let failed = |error: CallError| describe("the snapshot", &error);
         let unwritable = |error| format!("cannot write {}: {error}", self.path.display());
         let stall = || Some(tokio::time::Instant::now() + STALL_TIMEOUT);
@@ -100,8 +106,7 @@ impl Download {
             }
             file.write_all(&blob).map_err(unwritable)?;
         }
-        file.flush().map_err(unwritable)?;
-        Ok(cluster_id)
+        file.flush().map_err(unwritable)
     }
 
     /// Opens the snapshot, and checks its hash. It blocks.

@@ -184,6 +184,16 @@ fn now(clock: Clock) -> Now {
 }
 
 impl Parts {
+    fn source(&self, turn: usize) -> Rc<Source> {
+        let cluster_id = Some(self.follower.record().cluster_id);
+        Rc::new(Source::new(
+            &self.options,
+            cluster_id,
+            turn,
+            self.message_bytes,
+        ))
+    }
+
     fn publish_status(&self) {
         let stores = self.copy.handles.live.current();
         *self.shared.status.lock() =
@@ -194,7 +204,7 @@ impl Parts {
 impl Driver {
     fn new(parts: Parts) -> Self {
         Self {
-            source: Rc::new(Source::new(&parts.options, 0, parts.message_bytes)),
+            source: parts.source(0),
             parts,
             turn: 0,
             calls: JoinSet::new(),
@@ -281,11 +291,7 @@ impl Driver {
             Action::CloseWatch => self.watch = None,
             Action::Disconnect => {
                 (self.calls, self.watch, self.turn) = (JoinSet::new(), None, self.turn + 1);
-                self.source = Rc::new(Source::new(
-                    &self.parts.options,
-                    self.turn,
-                    self.parts.message_bytes,
-                ));
+                self.source = self.parts.source(self.turn);
             }
             Action::Download(purpose) => self.download(purpose),
             Action::Settle => spawn(&mut self.work, async move {

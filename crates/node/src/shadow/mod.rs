@@ -7,6 +7,7 @@
 //! | `driver.rs` | passes events to the follower, and performs its actions |
 //! | `source.rs` | calls and watches the source |
 //! | `download.rs` | fetches a snapshot |
+//! | `snapshot_guard.rs` | abandons one that endangers the source |
 //! | `copy.rs` | writes and reads this member |
 //! | `files.rs` | changes the directory between two runs |
 //! | `report.rs` | makes the status and the metrics |
@@ -15,6 +16,7 @@ mod download;
 mod driver;
 pub(crate) mod files;
 mod report;
+mod snapshot_guard;
 mod source;
 
 use std::sync::Arc;

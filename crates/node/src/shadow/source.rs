@@ -2,20 +2,25 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::select_ok;
 use prost::Message;
-use quorate_client::{CallError, Client, Credentials, RetryPolicy, Security, Settings};
+use quorate_client::{CallError, Client, Credentials, RetryPolicy, Security, Settings, http_get};
+use quorate_insight::Metrics;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_shadow::{AuthState, Call, Event, Found, Probe, Reply, WatchMessage};
 use tokio::sync::{OnceCell, mpsc};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::{Password, ShadowOptions};
 use crate::root_user::read_password;
 
 /// Time limit of a call, and of one that makes the source read all its leases or keys.
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 const LONG_TIMEOUT: Duration = Duration::from_secs(900);
+/// Head start of each endpoint over the next one, and of all followers over the leader.
+const ENDPOINT_DELAY: Duration = Duration::from_millis(100);
+const LEADER_DELAY: Duration = Duration::from_secs(1);
 /// Flow-control window of a stream in bytes. It allows 160 MB/s at a round trip of 100 ms.
 const WINDOW_BYTES: u32 = 16 << 20;
 /// No call is repeated: the follower probes the source before it trusts another connection.
@@ -30,6 +35,8 @@ const FIRST_KEY: Bytes = Bytes::from_static(&[0]);
 /// One connection to the source, which the first call opens.
 pub(super) struct Source {
     options: ShadowOptions,
+    /// Id of the source, unless this is the first copy.
+    cluster_id: Option<u64>,
     /// Number of the connections before this one.
     turn: usize,
     message_bytes: usize,
@@ -61,28 +68,89 @@ pub(super) fn settings(options: &ShadowOptions) -> Result<Settings, String> {
 
 impl Source {
     /// Prepares a connection that begins with the endpoint whose `turn` it is.
-    pub(super) fn new(options: &ShadowOptions, turn: usize, message_bytes: usize) -> Self {
+    pub(super) fn new(
+        options: &ShadowOptions,
+        cluster_id: Option<u64>,
+        turn: usize,
+        message_bytes: usize,
+    ) -> Self {
         Self {
             options: options.clone(),
+            cluster_id,
             turn,
             message_bytes,
             client: OnceCell::new(),
         }
     }
 
+    /// Prepares another connection to the same member.
+    pub(super) async fn to_same_member(&self) -> Result<Self, String> {
+        Ok(self.to(&[self.endpoint().await?.to_owned()]))
+    }
+
+    fn to(&self, endpoints: &[String]) -> Self {
+        let mut other = Self::new(
+            &self.options,
+            self.cluster_id,
+            self.turn,
+            self.message_bytes,
+        );
+        other.options.endpoints = endpoints.to_vec();
+        other
+    }
+
     /// Returns the client. Files are read for each connection, so that they can be replaced.
     pub(super) async fn client(&self) -> Result<&Client, String> {
         let connect = || async {
+            if self.options.endpoints.len() > 1 {
+                return Box::pin(self.choose_member()).await;
+            }
             let mut settings = settings(&self.options)?;
-            settings
-                .endpoints
-                .rotate_left(self.turn % self.options.endpoints.len());
             settings.max_response_bytes = self.message_bytes;
             Client::new(settings)
                 .await
                 .map_err(|error| describe("the login", &error))
         };
         self.client.get_or_try_init(connect).await
+    }
+
+    /// Connects to a member that serves linearizable reads, preferably a follower.
+    async fn choose_member(&self) -> Result<Client, String> {
+        let mut endpoints = self.options.endpoints.clone();
+        endpoints.rotate_left(self.turn % self.options.endpoints.len());
+        let attempt = async |position: u32, member: Self| {
+            sleep(ENDPOINT_DELAY * position).await;
+            if member.own_header().await?.member_id == member.status().await?.leader {
+                sleep(LEADER_DELAY).await;
+            }
+            Ok::<_, String>(member.client.into_inner().expect("it has made calls"))
+        };
+        let attempts = (0..)
+            .zip(endpoints.chunks(1))
+            .map(|(position, endpoint)| Box::pin(attempt(position, self.to(endpoint))));
+        Ok(select_ok(attempts).await?.0)
+    }
+
+    async fn endpoint(&self) -> Result<&str, String> {
+        let found = self
+            .client()
+            .await?
+            .endpoint(Some(Instant::now() + TIMEOUT))
+            .await;
+        found.map_err(|error| describe("the connection", &error))
+    }
+
+    /// Returns the quota of the member in bytes, if its metrics have it. The status of etcd 3.5 does not.
+    pub(super) async fn quota_of_metrics(&self) -> Option<i64> {
+        let (settings, endpoint) = (settings(&self.options).ok()?, self.endpoint().await.ok()?);
+        let text = timeout(TIMEOUT, http_get(&settings, endpoint, "/metrics"))
+            .await
+            .ok()?
+            .ok()?;
+        #[expect(clippy::cast_possible_truncation, reason = "it is a whole number")]
+        Metrics::parse(&text)
+            .value("etcd_server_quota_backend_bytes")
+            .map(|bytes| bytes as i64)
     }
 
     pub(super) async fn call(&self, call: Call) -> Result<Reply, String> {
@@ -127,18 +195,46 @@ impl Source {
                     is_enabled: auth.enabled,
                 })
             }
-            Call::Hash => {
-                let newest = pb::HashKvRequest::default();
-                Reply::Hash(
-                    self.unary("Maintenance/HashKV", newest, LONG_TIMEOUT)
-                        .await?,
-                )
-            }
+            Call::Hash if self.options.endpoints.len() == 1 => Reply::Hash(self.hash().await?),
+            // The member of this connection may have become the leader.
+            Call::Hash => Reply::Hash(self.to(&self.options.endpoints).hash().await?),
         })
     }
 
+    async fn hash(&self) -> Result<pb::HashKvResponse, String> {
+        self.unary(
+            "Maintenance/HashKV",
+            pb::HashKvRequest::default(),
+            LONG_TIMEOUT,
+        )
+        .await
+    }
+
+    /// Returns the header of a linearizable read, and fails if it is from another cluster.
+    pub(super) async fn own_header(&self) -> Result<pb::ResponseHeader, String> {
+        let header = self.header().await?;
+        match self.cluster_id.is_none_or(|id| id == header.cluster_id) {
+            true => Ok(header),
+            false => Err(format!(
+                "the cluster {:x} responds in place of the source",
+                header.cluster_id
+            )),
+        }
+    }
+
+    /// Succeeds if the member can read its database, whether it has a leader or not.
+    pub(super) async fn read_locally(&self) -> Result<(), String> {
+        let request = pb::RangeRequest {
+            key: FIRST_KEY,
+            serializable: true,
+            count_only: true,
+            ..Default::default()
+        };
+        self.unary("KV/Range", request, TIMEOUT).await
+    }
+
     /// Returns the header of a linearizable read.
-    pub(super) async fn header(&self) -> Result<pb::ResponseHeader, String> {
+    async fn header(&self) -> Result<pb::ResponseHeader, String> {
         let request = pb::RangeRequest {
             key: FIRST_KEY,
             count_only: true,
@@ -149,7 +245,7 @@ impl Source {
             .ok_or_else(|| "the source has responded without a header".to_owned())
     }
 
-    async fn status(&self) -> Result<pb::StatusResponse, String> {
+    pub(super) async fn status(&self) -> Result<pb::StatusResponse, String> {
         self.unary("Maintenance/Status", pb::StatusRequest {}, TIMEOUT)
             .await
     }
@@ -170,7 +266,12 @@ impl Source {
         }
     }
 
-    async fn unary<Q, A>(&self, method: &str, request: Q, timeout: Duration) -> Result<A, String>
+    pub(super) async fn unary<Q, A>(
+        &self,
+        method: &str,
+        request: Q,
+        timeout: Duration,
+    ) -> Result<A, String>
     where
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,

@@ -23,8 +23,8 @@ pub(crate) const FLAGS: &[Flag] = &[
         "User of that cluster with the role root, as NAME or NAME:PASSWORD."),
     flag("shadow-password-file", Kind::Text, "", FlagSupport::Supported,
         "File with the password of that user."),
-    flag("shadow-compare-interval", Kind::Period, "1h", FlagSupport::Supported,
-        "Time between two comparisons of hashes, each of which makes a member of that cluster read all its data; may be none."),
+    flag("shadow-compare-interval", Kind::Period, "24h", FlagSupport::Supported,
+        "Time between two comparisons of hashes, each of which blocks the writes of one member of that cluster while it reads all data; may be none."),
 ];
 
 /// Flags that would give a shadow other data, members or users than those of its source.

@@ -20,7 +20,7 @@ mod status;
 mod verdict;
 
 pub use self::examined::Examined;
-pub use self::shadow::SHADOW_PROVES;
+pub use self::shadow::{SHADOW_LACKS_PASSWORDS, SHADOW_PROVES};
 pub use self::verdict::{Severity, Verdict};
 
 const DAY_S: f64 = 86_400.0;

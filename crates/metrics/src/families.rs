@@ -224,6 +224,7 @@ pub(crate) const FAMILIES: &[Family] = &[
     own("quorate_shadow_comparison_overdue", Gauge, &[], "Whether the hashes of shadow and source were not found equal for three times --shadow-compare-interval, and for ten minutes. 1 if so, 0 otherwise.").note(SHADOW),
     own("quorate_shadow_comparisons_total", Counter, &[], "The total number of comparisons that have found equal hashes.").note(SHADOW),
     own("quorate_shadow_copies_total", Counter, &[], "The total number of times that the shadow was filled from a snapshot of its source.").note(SHADOW),
+    own("quorate_shadow_lacks_passwords", Gauge, &[], "Whether the source may have new users or passwords that the shadow has not copied yet.").note(SHADOW),
     own("quorate_shadow_lag_revisions", Gauge, &[], "Number of revisions that the source was last seen to have, and that the shadow lacks.").note(SHADOW),
     own("quorate_shadow_lag_seconds", Gauge, &[], "Time since the shadow was last proven to have all writes of its source. The source is asked every 0.4 seconds.").note(SHADOW),
     own("quorate_shadow_quota_usage_ratio", Gauge, &[], "Size in use, divided by the quota that applies after a promotion; 0 if there is none. From 1 on a promotion is refused.").note(SHADOW),

@@ -13,7 +13,10 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_snap::ImageReader;
 use serde::{Deserialize, Serialize};
 
+pub use self::listing::Listing;
 use crate::Error;
+
+mod listing;
 
 const ROOT: &str = "root";
 const TABLES: [Table; 3] = [Table::Auth, Table::AuthRoles, Table::AuthUsers];
@@ -28,7 +31,7 @@ pub struct AuthState {
 }
 
 /// Users and roles of a store, by name.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Accounts {
     /// Its state.
     pub state: AuthState,

@@ -1,5 +1,8 @@
 //! The limits that keep a snapshot and an old watch from harming etcd.
+use crate::Record;
 
+/// Growth of the source in bytes beyond which its history is not replayed.
+const REPLAY_BYTES_MAX: i64 = 128 << 20;
 /// etcd's default quota, and its largest recommended one, in bytes.
 const USUAL_QUOTAS: [i64; 2] = [2 << 30, 8 << 30];
 /// Growth in bytes that a snapshot always allows, so that a full source can still be copied.
@@ -18,9 +21,47 @@ pub fn snapshot_size_limit(used_bytes: i64, quota_bytes: Option<i64>) -> i64 {
         .max(used_bytes.saturating_add(GROWTH_BYTES_MIN))
 }
 
+/// Returns true if a snapshot costs the source less than the replay of `gap` revisions. It now has `source_bytes` in use.
+///
+/// For each 1,000 revisions that etcd sends, it decodes all later ones, and blocks writes meanwhile. A snapshot leaves a gap too, so
+/// it helps only if that was much smaller last time.
+///
+/// Source: etcd v3.7.1 `server/storage/mvcc/watchable_store.go` `syncWatchers`.
+pub(crate) fn is_snapshot_cheaper(
+    record: &Record,
+    gap: i64,
+    gap_max: i64,
+    source_bytes: i64,
+) -> bool {
+    let has_grown = record.source_bytes > 0
+        && source_bytes.saturating_sub(record.source_bytes) > REPLAY_BYTES_MAX;
+    (gap > gap_max || has_grown) && gap / 2 > record.copy_gap.unwrap_or(0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn snapshot_is_cheaper_far_behind_unless_it_leaves_a_similar_gap() {
+        for (gap, source_mib, copy_gap, is_cheaper) in [
+            (5_000, 20, 0, false),
+            (6_000, 20, 0, true),
+            (400, 400, 0, true),
+            (60_000, 400, 40_000, false),
+        ] {
+            let record = Record {
+                copy_gap: Some(copy_gap),
+                source_bytes: 1 << 20,
+                ..Record::default()
+            };
+            assert_eq!(
+                is_snapshot_cheaper(&record, gap, 5_000, source_mib << 20),
+                is_cheaper,
+                "{gap}"
+            );
+        }
+    }
 
     #[test]
     fn snapshot_may_use_half_of_the_remaining_quota() {

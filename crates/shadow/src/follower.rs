@@ -1,4 +1,5 @@
 //! The follower: its state, and the order of its work. Each file in `follower/` adds one job.
+mod auth;
 mod link;
 mod maintenance;
 mod promotion;
@@ -7,6 +8,7 @@ mod writes;
 use quorate_mvcc::Reader;
 use quorate_proto::{Version, etcdserverpb as pb};
 
+use self::auth::Auth;
 use self::link::{Link, Phase};
 use self::maintenance::Maintenance;
 use self::promotion::Promoting;
@@ -14,6 +16,7 @@ use self::writes::Local;
 use crate::leases::Leases;
 use crate::polls::Polls;
 use crate::queue::Queue;
+use crate::scheduler::{CostlyRead, Scheduler};
 use crate::{Action, Event, Now, Record, Reply};
 
 /// Longest time for which the stored record is not current, in milliseconds.
@@ -24,6 +27,8 @@ const STORE_INTERVAL_MS: u64 = 60_000;
 pub struct Options {
     /// Largest size of the revisions that wait to be written, in bytes. A larger revision comes by a new snapshot.
     pub queue_bytes: usize,
+    /// Number of missing revisions beyond which a snapshot takes the place of a replay.
+    pub replay_revisions_max: i64,
     /// Time between two comparisons of hashes, in milliseconds; `None` to compare only for a promotion.
     pub compare_interval_ms: Option<u64>,
     /// True if the shadow has a user for the source.
@@ -85,6 +90,8 @@ pub struct Follower {
     leases: Leases,
     polls: Polls,
     maintenance: Maintenance,
+    auth: Auth,
+    scheduler: Scheduler,
     source: SourceStatus,
     /// Cluster version that was written since the copy was last settled.
     version: Option<Version>,
@@ -129,6 +136,8 @@ impl Follower {
     pub fn new(options: Options, record: Record, now: Now) -> Self {
         Self {
             maintenance: Maintenance::new(&options, &record, now),
+            auth: Auth::new(&options, &record, now),
+            scheduler: Scheduler::default(),
             queue: Queue::new(options.queue_bytes),
             link: Link::new(&record),
             stored: (record.clone(), now.ms),
@@ -161,12 +170,14 @@ impl Follower {
             Event::Watched(message) => self.handle_watched(message),
             Event::Oversized => self.handle_oversized(),
             Event::Failed(error) => self.fail(error),
+            Event::Listed(listing, own) => self.handle_listing(listing, own),
             Event::Downloaded(purpose, result) => self.handle_download(purpose, result),
             Event::Settled(result) => self.handle_settled(result, copy),
             Event::Written(results) => self.handle_written(results),
             Event::Unused(ids) => self.handle_unused(ids),
             Event::Hashed(hash) => self.handle_own_hash(hash),
         }
+        self.scheduler.is_hurried = self.promotion.is_some();
         self.advance_writes(copy);
         self.advance_link(copy);
         self.advance_promotion(copy);
@@ -233,7 +244,10 @@ impl Follower {
             }
             Reply::Leases(ids) => self.handle_lease_list(ids),
             Reply::Auth(state) => self.handle_auth(state),
-            Reply::Hash(hash) => self.maintenance.comparison.handle_reply(now_ms, hash),
+            Reply::Hash(hash) => {
+                self.scheduler.end(now_ms, CostlyRead::Hash);
+                self.maintenance.comparison.handle_reply(now_ms, hash);
+            }
         }
     }
 

@@ -16,6 +16,7 @@
 //! | follow the source's version | `version.rs` |
 //! | know how current the copy is | `polls.rs` |
 //! | compare hashes | `comparison.rs` |
+//! | choose and pace the reads that are costly for the source | `cost.rs`, `scheduler.rs` |
 //! | run these in order, and end as an ordinary member | `follower.rs` |
 
 mod accounts;
@@ -31,10 +32,11 @@ mod polls;
 mod proof;
 mod queue;
 mod record;
+mod scheduler;
 mod transaction;
 mod version;
 
-pub use accounts::{Accounts, AuthState};
+pub use accounts::{Accounts, AuthState, Listing};
 pub use cost::snapshot_size_limit;
 pub use error::Error;
 pub use follower::{Follower, Options, Progress, SourceStatus, State};

@@ -7,7 +7,7 @@ use quorate_mvcc::HashKv;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::KeyValue;
 
-use crate::{Accounts, AuthState, Promotion, Record, Verdict};
+use crate::{Accounts, AuthState, Listing, Promotion, Record, Verdict};
 
 /// The time of an event, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,8 +34,10 @@ pub enum Action {
     CloseWatch,
     /// The same for the connection with all its calls. The next one goes to another endpoint.
     Disconnect,
-    /// Fetch a snapshot on a connection of its own. It ends with [`Event::Downloaded`].
+    /// Fetch a snapshot on a connection of its own. It ends with [`Event::Downloaded`], or silently at [`Action::Disconnect`].
     Download(Purpose),
+    /// List the users and roles of the source, on the connection of the calls. It ends with [`Event::Listed`] or [`Event::Failed`].
+    ListAccounts,
     /// Wait until no earlier write of the copy can take effect any more. It ends with [`Event::Settled`].
     Settle,
     /// Propose these requests in order, as root. It ends with [`Event::Written`].
@@ -139,7 +141,7 @@ pub enum Found {
 pub enum Purpose {
     /// It replaces the copy.
     Data,
-    /// Its users and roles are copied.
+    /// Its passwords are copied.
     Accounts,
 }
 
@@ -148,13 +150,8 @@ pub enum Purpose {
 pub enum Download {
     /// One for the data, with the result of [`judge`](crate::judge).
     Data(Verdict),
-    /// One for the accounts.
-    Accounts {
-        /// Those of the copy.
-        own: Accounts,
-        /// Those of the snapshot.
-        source: Accounts,
-    },
+    /// One for the passwords, with its accounts.
+    Accounts(Accounts),
 }
 
 /// Input of a follower.
@@ -179,6 +176,8 @@ pub enum Event {
     Oversized,
     /// A call or the watch has failed.
     Failed(String),
+    /// The accounts of the source are listed. Those of the copy follow.
+    Listed(Listing, Accounts),
     /// A download has ended.
     Downloaded(Purpose, Result<Download, String>),
     /// The copy is settled, and has these [leases](crate::stored_leases).

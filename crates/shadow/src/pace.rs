@@ -31,10 +31,6 @@ impl Pace {
         begins
     }
 
-    pub(crate) fn is_running(&self) -> bool {
-        self.is_running
-    }
-
     /// Ends a round that has succeeded.
     pub(crate) fn finish(&mut self, now_ms: u64, pause_ms: u64) {
         if self.is_running {

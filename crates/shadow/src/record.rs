@@ -1,7 +1,10 @@
 //! All that a shadow remembers beside its data.
 use serde::{Deserialize, Serialize};
 
-use crate::{AuthState, Origin};
+use crate::{AuthState, Now, Origin};
+
+/// Time in which a member starts on a new copy and reaches its source, in milliseconds.
+const FRESH_MS: u64 = 300_000;
 
 /// The file `member/shadow.json`. Times are in milliseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,6 +16,14 @@ pub struct Record {
     pub origin: Origin,
     /// State of the source from which the copy has its users.
     pub auth: AuthState,
+    /// True if the source may have users or passwords that the copy lacks.
+    pub lacks_passwords: bool,
+    /// Time at which the last snapshot was installed.
+    pub copied_unix_ms: u64,
+    /// Number of revisions that the source wrote while that snapshot was fetched and installed, once it is known.
+    pub copy_gap: Option<i64>,
+    /// Size in use of the source when the copy was last current, in bytes; 0 if it is unknown.
+    pub source_bytes: i64,
     /// Time of the first copy.
     pub since_unix_ms: u64,
     /// Time up to which the copy has all writes of the source, at least.
@@ -50,8 +61,15 @@ pub struct Promotion {
 }
 
 impl Record {
+    /// Returns true if a snapshot has just been installed, and the source has not been probed since.
+    pub(crate) fn is_fresh(&self, now: Now) -> bool {
+        self.copy_gap.is_none() && now.unix_ms.abs_diff(self.copied_unix_ms) < FRESH_MS
+    }
+
     /// Takes in that the copy was filled from a snapshot.
-    pub fn note_copy(&mut self, origin: Origin, auth: AuthState) {
+    pub fn note_copy(&mut self, origin: Origin, auth: AuthState, unix_ms: u64) {
+        (self.lacks_passwords, self.source_bytes) = (false, 0);
+        (self.copied_unix_ms, self.copy_gap) = (unix_ms, None);
         (self.origin, self.auth) = (origin, auth);
         self.copies += 1;
         self.compared = Compared {

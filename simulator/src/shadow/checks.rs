@@ -1,6 +1,7 @@
 //! The checks that the module lists.
-use quorate_shadow::{Action, Promotion, Purpose, State};
+use quorate_shadow::{Action, Call, Promotion, Purpose, State};
 
+use super::driver::Work;
 use super::{CheckResult, Run};
 use crate::check::Violation;
 
@@ -59,6 +60,12 @@ impl Run {
     }
 
     pub(super) fn check_action(&mut self, action: &Action) -> CheckResult {
+        let is_costly = |work: &Work| matches!(work, Work::Fetch(at, _) | Work::Judge(at, ..) | Work::Call(at, Call::Hash) if *at == self.connection);
+        let overlaps = matches!(action, Action::Download(_) | Action::Call(Call::Hash))
+            && self.work.values().any(is_costly);
+        check(!overlaps, "costly reads take turns", || {
+            format!("{action:?}")
+        })?;
         match action {
             Action::Store(record) => {
                 let compared = record.compared;

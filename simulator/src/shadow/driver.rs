@@ -19,8 +19,9 @@ const TIMEOUT_MS: u64 = 5_000;
 pub(super) enum Work {
     Call(u64, Call),
     Reply(u64, Event),
-    Fetch(Purpose),
-    Judge(Purpose, ImageReader),
+    List(u64),
+    Fetch(u64, Purpose),
+    Judge(u64, Purpose, ImageReader),
     Settle,
     /// The results so far of the requests in `Run::log`.
     Write(Vec<Result<i64, String>>),
@@ -60,6 +61,7 @@ impl Run {
         (self.stored).note_copy(
             origin.expect("it is sound"),
             accounts.expect("it is sound").state,
+            self.now_ms,
         );
         (self.copy, self.log) = (Store::new(Some((image, 1))), VecDeque::new());
         self.note_copy();
@@ -109,7 +111,8 @@ impl Run {
                 self.watch = None;
             }
             Action::Disconnect => (self.watch, self.connection) = (None, self.connection + 1),
-            Action::Download(purpose) => self.schedule(Work::Fetch(purpose)),
+            Action::Download(purpose) => self.schedule(Work::Fetch(self.connection, purpose)),
+            Action::ListAccounts => self.schedule(Work::List(self.connection)),
             Action::Settle => self.schedule(Work::Settle),
             Action::Write(requests) => {
                 self.log.extend(requests);
@@ -177,7 +180,7 @@ impl Run {
         let is_cut = self.now_ms < self.cut_until_ms;
         let lost = || "the link is cut".to_owned();
         match work {
-            Work::Call(connection, _) if is_cut => {
+            Work::Call(connection, _) | Work::List(connection) if is_cut => {
                 let delay_ms = self.random.choose(&[0, TIMEOUT_MS]);
                 self.schedule_in(delay_ms, Work::Reply(connection, Event::Failed(lost())));
             }
@@ -188,13 +191,25 @@ impl Run {
             Work::Reply(connection, event) => {
                 return (connection == self.connection).then_some(event);
             }
-            Work::Fetch(purpose) | Work::Judge(purpose, _) if is_cut => {
+            Work::List(connection) => {
+                let mut listing = self.source.store.accounts().into_listing();
+                listing.state = self.source.auth_state();
+                self.schedule(Work::Reply(
+                    connection,
+                    Event::Listed(listing, self.copy.accounts()),
+                ));
+            }
+            Work::Fetch(connection, _) | Work::Judge(connection, ..)
+                if connection != self.connection => {}
+            Work::Fetch(_, purpose) | Work::Judge(_, purpose, _) if is_cut => {
                 return Some(Event::Downloaded(purpose, Err(lost())));
             }
-            Work::Fetch(purpose) => {
-                self.schedule(Work::Judge(purpose, self.source.store.snapshot()))
-            }
-            Work::Judge(purpose, image) => {
+            Work::Fetch(connection, purpose) => self.schedule(Work::Judge(
+                connection,
+                purpose,
+                self.source.store.snapshot(),
+            )),
+            Work::Judge(_, purpose, image) => {
                 return Some(Event::Downloaded(
                     purpose,
                     self.read_snapshot(purpose, image),
@@ -227,11 +242,9 @@ impl Run {
     fn read_snapshot(&mut self, purpose: Purpose, image: ImageReader) -> Result<Download, String> {
         if purpose == Purpose::Accounts {
             self.coverage.hit("shadow copied users");
-            let own = Accounts::of_backend(&self.copy.stores().backend).expect("it is sound");
-            return Ok(Download::Accounts {
-                own,
-                source: Accounts::of_image(&image).expect("it is sound"),
-            });
+            return Ok(Download::Accounts(
+                Accounts::of_image(&image).expect("it is sound"),
+            ));
         }
         let verdict = judge(&image, self.stored.origin, &self.copy.reader())
             .map_err(|error| error.to_string())?;

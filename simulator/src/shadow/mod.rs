@@ -10,6 +10,7 @@
 //! | it stops only for a reason | the source was restored, or has dropped an event |
 //! | a stopped shadow keeps its data | it writes and fetches nothing more, also after a restart |
 //! | snapshots are paced | a copy that does not become complete waits before its next snapshot |
+//! | costly reads take turns | no snapshot or hash begins while another one runs |
 //! | a planned promotion loses nothing | keys, leases and users are those of the source |
 //! | it follows again | after the faults these and the history are equal, and are compared, or it has stopped |
 mod checks;
@@ -127,6 +128,7 @@ impl Run {
         let options = Options {
             queue_bytes: random.pick(&[4 << 10, 48 << 10, 1 << 20]).unwrap_or(0),
             compare_interval_ms: Some(random.choose(&[1_000, 10_000, 60_000])),
+            replay_revisions_max: random.choose(&[10, 5_000, 5_000]).cast_signed(),
             logs_in: true,
             min_ttl_s: 0,
         };

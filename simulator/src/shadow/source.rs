@@ -91,8 +91,15 @@ impl Source {
         }
     }
 
+    pub(super) fn auth_state(&self) -> AuthState {
+        let auth = &self.store.stores().auth;
+        AuthState {
+            revision: auth.revision().max(1),
+            is_enabled: auth.is_enabled(),
+        }
+    }
+
     pub(super) fn reply(&self, call: Call) -> Reply {
-        let stores = self.store.stores();
         match call {
             Call::Probe {
                 key,
@@ -112,10 +119,7 @@ impl Source {
             }
             Call::Lease(id) => Reply::Lease(id, self.store.leases().remove(&id).unwrap_or(0)),
             Call::Leases => Reply::Leases(self.store.leases().into_keys().collect()),
-            Call::Auth => Reply::Auth(AuthState {
-                revision: stores.auth.revision(),
-                is_enabled: stores.auth.is_enabled(),
-            }),
+            Call::Auth => Reply::Auth(self.auth_state()),
             Call::Hash => {
                 let hash = self.store.reader().hash_kv(0).expect("it is sound");
                 Reply::Hash(pb::HashKvResponse {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_client::{CallError, Deadline, RetryPolicy};
 use quorate_core::humanized;
-use quorate_insight::doctor::SHADOW_PROVES;
+use quorate_insight::doctor::{SHADOW_LACKS_PASSWORDS, SHADOW_PROVES};
 use quorate_insight::operator::{
     ShadowPromoteRequest, ShadowPromoteResponse, ShadowStatusRequest, ShadowStatusResponse,
 };
@@ -19,7 +19,7 @@ use super::insight::print_either;
 use super::invocation::{Connected, to_failure};
 use crate::failure::{Failure, Outcome};
 use crate::go::duration;
-use crate::terminal::escape_name_text;
+use crate::terminal::{escape_name_text, print_error};
 
 /// Time limit of a promotion unless `--command-timeout` is given. Both sides hash all their data.
 const PROMOTE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -41,7 +41,7 @@ pub(super) async fn status(invocation: Invocation) -> Outcome {
 pub(super) async fn promote(invocation: Invocation) -> Outcome {
     let s = connect(invocation).await?;
     // A member that is out of reach is reported as early as by any command.
-    ask_status(&s, s.deadline()).await.map_err(failure)?;
+    let status = ask_status(&s, s.deadline()).await.map_err(failure)?;
     let deadline = match s.flags.is_given("command-timeout") {
         true => s.deadline(),
         false => Instant::now().checked_add(PROMOTE_TIMEOUT),
@@ -56,6 +56,9 @@ pub(super) async fn promote(invocation: Invocation) -> Outcome {
     let promoted: ShadowPromoteResponse = call.await.map_err(failure)?;
     wait_for_restart(&s, deadline).await?;
     print_either(&s, promoted, || describe_promotion(promoted));
+    if request.force && status.lacks_passwords {
+        print_error(&format!("Warning: {SHADOW_LACKS_PASSWORDS}"));
+    }
     Ok(())
 }
 
@@ -140,6 +143,11 @@ fn describe(status: &ShadowStatusResponse) -> String {
         );
         lines.push(("problem:", problem));
     }
+    lines.extend(
+        status
+            .lacks_passwords
+            .then(|| ("problem:", SHADOW_LACKS_PASSWORDS.to_owned())),
+    );
     let errors = status.source_errors.iter();
     lines.extend(errors.map(|error| ("source error:", error.clone())));
     let mut text = String::new();

@@ -10,6 +10,10 @@ const STATUS: &str = "shadow status";
 pub const SHADOW_PROVES: &str = "A shadow shows that Quorate holds the same data, at which size, and that it keeps up with the writes. \
     It gets none of the source's reads and has no consensus, so it shows nothing about latency or CPU time.";
 
+/// The problem of a shadow that waits for a snapshot with passwords.
+pub const SHADOW_LACKS_PASSWORDS: &str =
+    "the source may have new users or passwords that the shadow has not copied";
+
 impl Examined {
     /// Returns its state if it is a shadow.
     pub(super) fn shadow_state(&self) -> Option<String> {
@@ -45,6 +49,15 @@ impl Report {
                 let problem = format!("the shadow is {state}, and its data is {old} old");
                 self.add("shadow", who, problem, "see the cause").run(STATUS);
             }
+        }
+        if value("quorate_shadow_lacks_passwords") > 0.0 {
+            self.add(
+                "shadow",
+                who,
+                SHADOW_LACKS_PASSWORDS.to_owned(),
+                "wait for its next snapshot",
+            )
+            .run(STATUS);
         }
         let ratio = value("quorate_shadow_quota_usage_ratio");
         if ratio > QUOTA_RATIO_MAX {

@@ -221,6 +221,9 @@ pub struct ShadowStatusResponse {
     /// Highest rate of the source's revisions over some seconds, since the shadow's start.
     #[prost(uint64, tag = "19")]
     pub peak_revisions_per_second: u64,
+    /// True if the source may have new users or passwords that the shadow has not copied yet.
+    #[prost(bool, tag = "20")]
+    pub lacks_passwords: bool,
 }
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(default)]

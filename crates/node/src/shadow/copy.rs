@@ -7,7 +7,7 @@ use quorate_core::{ApplyResult, Handles, Proposal, Request, Submission, SubmitRe
 use quorate_disk::check_spare_space;
 use quorate_proto::LeaseId;
 use quorate_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
-use quorate_shadow::stored_leases;
+use quorate_shadow::{Accounts, stored_leases};
 
 use crate::local_client::LocalClient;
 
@@ -81,6 +81,10 @@ impl OwnMember {
             .into_iter()
             .try_for_each(|result| result.map(drop))?;
         stored_leases(&self.handles.live.backend()).map_err(|error| error.to_string())
+    }
+
+    pub(super) fn accounts(&self) -> Result<Accounts, String> {
+        Accounts::of_backend(&self.handles.live.backend()).map_err(|error| error.to_string())
     }
 
     /// Returns those of the leases that are known to have no keys.

@@ -22,7 +22,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::copy::OwnMember;
 use super::source::Source;
-use super::{PromoteRequest, Shadow, Shared, download, files, report};
+use super::{PromoteRequest, Shadow, Shared, accounts, download, files, report};
 use crate::config::{Config, MemoryBudgets, ShadowOptions};
 use crate::crate_options::{min_ttl_s, ms, unix_time_ms};
 use crate::insight::SharedInsight;
@@ -33,6 +33,8 @@ use crate::start::plain_disk;
 const TICK: Duration = Duration::from_millis(100);
 /// Largest size of the revisions that wait, in bytes. The log takes an entry of that size.
 const QUEUE_BYTES_MAX: usize = 256 << 20;
+/// Most revisions that are replayed. etcd then decodes each of them up to five times.
+const REPLAY_REVISIONS_MAX: i64 = 5_000;
 
 /// Parts of the node that the follower needs.
 pub(crate) struct StartArgs<'a> {
@@ -77,14 +79,14 @@ struct Driver {
     source: Rc<Source>,
     /// Number of the connections so far.
     turn: usize,
-    /// Calls of the source, which end with their connection.
+    /// Calls and downloads, which end with their connection.
     calls: JoinSet<Event>,
     /// The task of the watch, and its responses.
     watch: Option<(JoinSet<()>, mpsc::Receiver<Event>)>,
-    /// Work on the copy, and downloads.
+    /// Work on the copy.
     work: JoinSet<Event>,
     /// Held by the download that uses the temporary file. One that may replace the copy keeps it.
-    download: Rc<tokio::sync::Mutex<Option<download::Download>>>,
+    download: Arc<tokio::sync::Mutex<Option<download::Download>>>,
     promotion: Option<oneshot::Sender<Result<ShadowPromoteResponse, String>>>,
     /// The state and the reason that were logged last.
     logged: (State, String),
@@ -100,6 +102,7 @@ impl Running {
     ) -> std::io::Result<Self> {
         let follower_options = Options {
             queue_bytes: args.budgets.log.min(QUEUE_BYTES_MAX),
+            replay_revisions_max: REPLAY_REVISIONS_MAX,
             compare_interval_ms: options.compare_interval.map(ms),
             logs_in: options.user.is_some(),
             min_ttl_s: min_ttl_s(
@@ -115,6 +118,7 @@ impl Running {
             promotions,
             status: Mutex::default(),
             compare_interval: options.compare_interval,
+            copied_unix_ms: record.copied_unix_ms,
         });
         let place: (Arc<dyn Disk>, _) = (plain_disk(args.config), args.config.data_dir.clone());
         let parts = Parts {
@@ -210,7 +214,7 @@ impl Driver {
             calls: JoinSet::new(),
             watch: None,
             work: JoinSet::new(),
-            download: Rc::default(),
+            download: Arc::default(),
             promotion: None,
             logged: (State::Disconnected, String::new()),
             end: None,
@@ -293,6 +297,12 @@ impl Driver {
                 (self.calls, self.watch, self.turn) = (JoinSet::new(), None, self.turn + 1);
                 self.source = self.parts.source(self.turn);
             }
+            Action::ListAccounts => spawn(&mut self.calls, async move {
+                let listed = accounts::list(&source)
+                    .await
+                    .and_then(|listing| Ok(Event::Listed(listing, copy.accounts()?)));
+                listed.unwrap_or_else(Event::Failed)
+            }),
             Action::Download(purpose) => self.download(purpose),
             Action::Settle => spawn(&mut self.work, async move {
                 Event::Settled(copy.settle().await)
@@ -331,7 +341,7 @@ impl Driver {
             },
         ) = (parts.place.1.clone(), parts.follower.record().clone());
         let fetch = async move {
-            let mut slot = slot.lock().await;
+            let mut slot = slot.lock_owned().await;
             let mut file = download::Download::new(&dir);
             let copies = if purpose == Purpose::Data { 2 } else { 1 };
             file.receive(&options, turn, Some(cluster_id), copies)
@@ -340,20 +350,14 @@ impl Driver {
                 let image = file.open()?;
                 let read = match purpose {
                     Purpose::Data => judge(&image, origin, &stores.reader).map(Download::Data),
-                    Purpose::Accounts => Accounts::of_backend(&stores.backend).and_then(|own| {
-                        Ok(Download::Accounts {
-                            own,
-                            source: Accounts::of_image(&image)?,
-                        })
-                    }),
+                    Purpose::Accounts => Accounts::of_image(&image).map(Download::Accounts),
                 };
-                Ok::<_, String>((read.map_err(|error| error.to_string())?, file))
+                *slot = matches!(read, Ok(Download::Data(Verdict::Continues))).then_some(file);
+                read.map_err(|error| error.to_string())
             };
-            let (read, file) = unwrap_task(spawn_blocking(read).await)?;
-            *slot = matches!(read, Download::Data(Verdict::Continues)).then_some(file);
-            Ok(read)
+            unwrap_task(spawn_blocking(read).await)
         };
-        spawn(&mut self.work, async move {
+        spawn(&mut self.calls, async move {
             Event::Downloaded(purpose, fetch.await)
         });
     }
@@ -431,6 +435,10 @@ impl Driver {
             return;
         }
         match state {
+            State::Following if self.logged.0 == state => tracing::warn!(
+                reason,
+                "the shadow follows its source, but a step has failed"
+            ),
             State::Following | State::Promoting => tracing::info!("the shadow follows its source"),
             State::Disconnected => tracing::warn!(
                 reason,

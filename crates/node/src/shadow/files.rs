@@ -21,6 +21,7 @@ use quorate_wal::{Batch, HardState, Identity, SnapshotMark, Wal};
 
 use crate::bootstrap::{Error, INITIAL_TERM, disk_error};
 use crate::config::Config;
+use crate::crate_options::unix_time_ms;
 use crate::data_dir::{DataDir, notes};
 use crate::restore::REVISION_BUMP;
 use crate::startup_log::url_texts;
@@ -144,9 +145,9 @@ fn load(
 ) -> Result<SnapshotMark, Failure> {
     let disk = dir.disk();
     let image = ImageReader::open(&**disk, &snapshot(dir.path()))?;
-    record.note_copy(Origin::of(&image)?, Accounts::of_image(&image)?.state);
+    let (origin, auth) = (Origin::of(&image)?, Accounts::of_image(&image)?.state);
     // A shadow of this one takes a log with fewer entries than revisions for that of a restored cluster.
-    let index = after.index + record.origin.revision.unsigned_abs();
+    let index = after.index + origin.revision.unsigned_abs();
     let (mark, path) = (
         SnapshotMark { index, ..after },
         dir.snap_dir().join(rows_file(index)),
@@ -181,6 +182,7 @@ fn load(
     );
     imported.inspect_err(|_| drop(disk.remove_file(&path)))?;
     disk.sync_dir(&dir.snap_dir())?;
+    record.note_copy(origin, auth, unix_time_ms());
     Ok(mark)
 }
 

@@ -6,11 +6,13 @@
 //! |---|---|
 //! | `driver.rs` | passes events to the follower, and performs its actions |
 //! | `source.rs` | calls and watches the source |
+//! | `accounts.rs` | lists its users and roles |
 //! | `download.rs` | fetches a snapshot |
 //! | `snapshot_guard.rs` | abandons one that endangers the source |
 //! | `copy.rs` | writes and reads this member |
 //! | `files.rs` | changes the directory between two runs |
 //! | `report.rs` | makes the status and the metrics |
+mod accounts;
 mod copy;
 mod download;
 mod driver;
@@ -50,6 +52,8 @@ struct Shared {
     /// The status, without its present time.
     status: Mutex<ShadowStatusResponse>,
     compare_interval: Option<Duration>,
+    /// Time at which the copy was installed.
+    copied_unix_ms: u64,
 }
 
 impl Shadow {

@@ -47,6 +47,7 @@ pub(super) fn status(
         source_database_bytes: source.status.db_size_in_use.unsigned_abs(),
         source_errors: source.status.errors.clone(),
         peak_revisions_per_second: source.peak_revisions_per_second,
+        lacks_passwords: record.lacks_passwords,
     }
 }
 
@@ -64,7 +65,10 @@ impl Shadow {
     pub fn render_metrics(&self, text: &mut TextEncoder) {
         let status = self.status();
         let age = |unix_ms| Duration::from_millis(status.now_unix_ms.saturating_sub(unix_ms));
-        let uncompared = age(status.compared_unix_ms.max(status.since_unix_ms));
+        let uncompared = age(status
+            .compared_unix_ms
+            .max(status.since_unix_ms)
+            .max(self.0.copied_unix_ms));
         let limit = self
             .0
             .compare_interval
@@ -84,6 +88,10 @@ impl Shadow {
             ),
             ("quorate_shadow_comparisons_total", status.comparisons),
             ("quorate_shadow_copies_total", status.copies),
+            (
+                "quorate_shadow_lacks_passwords",
+                status.lacks_passwords.into(),
+            ),
             ("quorate_shadow_lag_revisions", lag.unsigned_abs()),
         ] {
             text.own_metric(name).sample(&[], value);

@@ -186,18 +186,18 @@ impl Source {
                     .await?;
                 Reply::Leases(all.leases.iter().map(|lease| lease.id).collect())
             }
-            Call::Auth => {
-                let auth: pb::AuthStatusResponse = self
-                    .unary("Auth/AuthStatus", pb::AuthStatusRequest {}, TIMEOUT)
-                    .await?;
-                Reply::Auth(AuthState {
-                    revision: auth.auth_revision,
-                    is_enabled: auth.enabled,
-                })
-            }
+            Call::Auth => Reply::Auth(self.auth_state().await?),
             Call::Hash if self.options.endpoints.len() == 1 => Reply::Hash(self.hash().await?),
             // The member of this connection may have become the leader.
             Call::Hash => Reply::Hash(self.to(&self.options.endpoints).hash().await?),
+        })
+    }
+
+    pub(super) async fn auth_state(&self) -> Result<AuthState, String> {
+        let auth: pb::AuthStatusResponse = self.unary("Auth/AuthStatus", (), TIMEOUT).await?;
+        Ok(AuthState {
+            revision: auth.auth_revision.max(1),
+            is_enabled: auth.enabled,
         })
     }
 

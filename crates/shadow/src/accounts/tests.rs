@@ -112,3 +112,42 @@ fn changes_lead_from_any_accounts_to_any_others() {
     }
     assert!(reopened > 0, "no run has replaced root");
 }
+
+/// Draws a request that may also take something away, or change a password.
+fn draw_any_request(random: &mut SplitMix64) -> Request {
+    let mut name = || [ROOT, "a", "b"][random.index(3)].to_owned();
+    let (name, role) = (name(), name());
+    match random.below(10) {
+        0 => Request::AuthUserDelete(pb::AuthUserDeleteRequest { name }),
+        1 => Request::AuthRoleDelete(pb::AuthRoleDeleteRequest { role }),
+        2 => Request::AuthUserRevokeRole(pb::AuthUserRevokeRoleRequest { name, role }),
+        3 => Request::AuthRoleRevokePermission(pb::AuthRoleRevokePermissionRequest {
+            role,
+            key: name.into(),
+            ..Default::default()
+        }),
+        4 => Request::AuthUserChangePassword(pb::AuthUserChangePasswordRequest {
+            name,
+            hashed_password: STANDARD.encode(role),
+            ..Default::default()
+        }),
+        _ => draw_request(random),
+    }
+}
+
+#[test]
+fn listing_counts_as_complete_only_if_no_password_has_changed() {
+    let (mut random, mut explained) = (SplitMix64::new(1), 0);
+    for _ in 0..200 {
+        let mut source = Store::draw(&mut random);
+        for _ in 0..20 {
+            let before = Accounts::of_backend(&source.0).unwrap();
+            (0..random.below(6)).for_each(|_| drop(source.apply(&draw_any_request(&mut random))));
+            let after = Accounts::of_backend(&source.0).unwrap();
+            let (updated, is_complete) = before.clone().updated(after.clone().into_listing());
+            assert!(!is_complete || updated == after, "{before:?} {after:?}");
+            explained += usize::from(is_complete && before != after);
+        }
+    }
+    assert!(explained > 500, "{explained}");
+}

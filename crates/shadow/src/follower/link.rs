@@ -5,9 +5,11 @@ use quorate_proto::etcdserverpb::ResponseHeader;
 use quorate_proto::mvccpb::KeyValue;
 
 use super::{Follower, Local};
+use crate::cost::is_snapshot_cheaper;
 use crate::pace::backoff;
 use crate::proof::{newest_key, other_data};
 use crate::queue::Break;
+use crate::scheduler::CostlyRead;
 use crate::{Action, Call, End, Found, Probe, Purpose, Record, Verdict, WatchMessage};
 
 /// First and longest pause after a failure, in milliseconds.
@@ -16,8 +18,6 @@ const RETRY_MS: (u64, u64) = (100, 5_000);
 const COPY_PAUSE_MS: (u64, u64) = (5_000, 3_600_000);
 /// First and longest time for which a watch may send nothing while the source has later revisions, in milliseconds.
 const SILENCE_MS: (u64, u64) = (30_000, 1_800_000);
-/// Most watches in a row that follow a full queue. For each, etcd reads all later revisions again, so a snapshot costs it less.
-const OVERFLOWS_MAX: u32 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
@@ -27,6 +27,8 @@ pub(super) enum Phase {
     },
     /// The source is asked for the newest key of the copy.
     Probing,
+    /// The watch waits for the scheduler.
+    Probed,
     Watching,
     /// A watch cannot bring the next revision.
     Behind,
@@ -51,10 +53,12 @@ pub(super) struct Link {
     silent_since_ms: Option<u64>,
     /// Number of watches in a row that were given up for that.
     silences: u32,
-    /// Number of watches that were closed for a full queue since the copy was last complete.
-    overflows: u32,
+    /// Revision that the source had at the start of the watch.
+    replay_end: i64,
     /// Time of the next snapshot while the copy is behind; `None` while one is downloaded.
     copy_due_ms: Option<u64>,
+    /// Failure of the last such snapshot, which the next reason repeats.
+    copy_failure: Option<String>,
 }
 
 impl Link {
@@ -72,8 +76,9 @@ impl Link {
             has_fragments: false,
             silent_since_ms: None,
             silences: 0,
-            overflows: 0,
+            replay_end: 0,
             copy_due_ms: None,
+            copy_failure: None,
         }
     }
 
@@ -90,11 +95,7 @@ impl Follower {
     pub(super) fn advance_link(&mut self, copy: &Reader) {
         if self.polls.reach(copy.current_revision()) {
             self.record.complete_unix_ms = self.polls.reached.sent.unix_ms;
-            (
-                self.record.attempts,
-                self.link.failures,
-                self.link.overflows,
-            ) = (0, 0, 0);
+            (self.record.attempts, self.link.failures) = (0, 0);
             if std::mem::take(&mut self.link.has_fragments) && self.link.phase == Phase::Watching {
                 self.close_watch();
             }
@@ -104,6 +105,7 @@ impl Follower {
         let silence_ms = backoff(SILENCE_MS.0, link.silences, SILENCE_MS.1);
         match link.phase {
             Phase::Closed { due_ms } if is_written && now_ms >= due_ms => self.probe(copy),
+            Phase::Probed => self.begin_watch(),
             Phase::Watching
                 if link
                     .silent_since_ms
@@ -113,7 +115,10 @@ impl Follower {
                 self.fail("the watch of the source does not send its newest revisions".to_owned());
             }
             Phase::Behind
-                if is_written && link.copy_due_ms.take_if(|ms| now_ms >= *ms).is_some() =>
+                if is_written
+                    && self.scheduler.begin(now_ms, CostlyRead::Copy, || {
+                        link.copy_due_ms.take_if(|ms| now_ms >= *ms).is_some()
+                    }) =>
             {
                 self.record.attempts += 1;
                 self.actions.push(Action::Download(Purpose::Data));
@@ -154,19 +159,52 @@ impl Follower {
                 );
             }
             Found::Key(found) if found == self.link.newest.1 => {
-                let link = &mut self.link;
-                (link.phase, link.is_verified, link.silent_since_ms) =
-                    (Phase::Watching, true, None);
-                let (revision, has_fragments) = (revision.saturating_add(1), link.has_fragments);
-                self.actions.push(Action::Watch {
-                    revision,
-                    has_fragments,
-                });
+                if self.record.is_fresh(self.now) {
+                    self.record.copy_gap = Some(self.gap());
+                }
+                (self.link.phase, self.link.is_verified) = (Phase::Probed, true);
+                self.copy_if_cheaper(probe.status.db_size_in_use);
             }
             Found::Key(_) | Found::Future => self.halt(other_data(revision)),
             Found::Compacted => self.fall_behind(format!(
                 "the source has compacted revision {revision}, at which the shadow ends"
             )),
+        }
+    }
+
+    /// Returns the number of revisions that the source is known to have, and has not sent.
+    fn gap(&self) -> i64 {
+        self.source.revision.saturating_sub(self.queue.received())
+    }
+
+    /// Gives the history up for a new snapshot, if that costs a source of this size less.
+    fn copy_if_cheaper(&mut self, source_bytes: i64) {
+        let gap = self.gap();
+        if is_snapshot_cheaper(
+            &self.record,
+            gap,
+            self.options.replay_revisions_max,
+            source_bytes,
+        ) {
+            self.fall_behind(format!("the shadow is {gap} revisions behind, and replaying them would block the source; an archive will have a gap"));
+        }
+    }
+
+    fn begin_watch(&mut self) {
+        if self.gap() <= 0
+            || self
+                .scheduler
+                .begin(self.now.ms, CostlyRead::Replay, || true)
+        {
+            let link = &mut self.link;
+            (link.phase, link.silent_since_ms, link.replay_end) =
+                (Phase::Watching, None, self.source.revision);
+            let (revision, has_fragments) =
+                (self.queue.received().saturating_add(1), link.has_fragments);
+            self.actions.push(Action::Watch {
+                revision,
+                has_fragments,
+            });
         }
     }
 
@@ -193,6 +231,8 @@ impl Follower {
     }
 
     pub(super) fn handle_revision(&mut self, header: ResponseHeader) {
+        // An open watch falls behind too, when the link or this process stalls. It has had a whole poll to reach the known revision.
+        self.copy_if_cheaper(self.record.source_bytes);
         if let Some(poll) = self.polls.running()
             && self.check_header(header, poll.revision)
         {
@@ -222,14 +262,9 @@ impl Follower {
         }
         (self.link.silent_since_ms, self.link.silences) = (None, 0);
         match self.queue.push(message, |id| _ = self.leases.want(id)) {
-            Ok(()) => {}
-            Err(Break::Full) if self.link.overflows < OVERFLOWS_MAX => {
-                self.link.overflows += 1;
-                self.close_watch();
-            }
-            Err(Break::Full) => {
-                self.fall_behind("the shadow is too far behind for its memory".to_owned())
-            }
+            Ok(()) if self.queue.received() < self.link.replay_end => {}
+            Ok(()) => self.scheduler.end(self.now.ms, CostlyRead::Replay),
+            Err(Break::Full) => self.close_watch(),
             Err(Break::TooLarge) => self.give_up_revision(),
             Err(Break::Malformed) => {
                 self.fail("the watch of the source has sent a malformed event".to_owned())
@@ -259,11 +294,17 @@ impl Follower {
     /// Closes the watch, so that the source keeps nothing for it. It is opened again when all is written.
     fn close_watch(&mut self) {
         self.link.phase = Phase::Closed { due_ms: 0 };
+        self.scheduler.end(self.now.ms, CostlyRead::Replay);
         self.actions.push(Action::CloseWatch);
     }
 
     pub(super) fn fall_behind(&mut self, reason: String) {
-        self.disconnect(Phase::Behind, reason);
+        let failure = self
+            .link
+            .copy_failure
+            .take()
+            .map(|error| format!("; the last attempt has failed: {error}"));
+        self.disconnect(Phase::Behind, reason + &failure.unwrap_or_default());
         let pause_ms = self.record.attempts.checked_sub(1).map_or(0, |failures| {
             backoff(COPY_PAUSE_MS.0, failures, COPY_PAUSE_MS.1)
         });
@@ -276,17 +317,20 @@ impl Follower {
             Ok(Verdict::Continues) => self.end(End::Replace),
             Ok(Verdict::Differs(reason)) => self.halt(reason),
             // The next probe finds out whether the source is still the same.
-            Err(error) => self.disconnect(Phase::Closed { due_ms: 0 }, error),
+            Err(error) => {
+                self.link.copy_failure = Some(error.clone());
+                self.disconnect(Phase::Closed { due_ms: 0 }, error);
+            }
         }
     }
 
     /// Ends the connection, and tries another one after a pause.
     pub(super) fn fail(&mut self, error: String) {
         let phase = match self.link.phase {
-            Phase::Closed { .. } | Phase::Probing | Phase::Watching => Phase::Closed {
+            phase @ (Phase::Halted | Phase::Ended) => phase,
+            _ => Phase::Closed {
                 due_ms: self.now.ms + self.link.retry_pause_ms(),
             },
-            phase => phase,
         };
         self.link.failures = self.link.failures.saturating_add(1);
         self.disconnect(phase, error);
@@ -310,6 +354,8 @@ impl Follower {
         self.polls.abort();
         self.leases.abort();
         self.maintenance.abort(self.now.ms);
+        self.auth.abort(self.now.ms);
+        self.scheduler.abort(self.now.ms);
         self.actions.push(Action::Disconnect);
     }
 

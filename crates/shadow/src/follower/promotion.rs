@@ -109,7 +109,10 @@ impl Follower {
                 self.leases.doubt_all();
                 Step::Comparing(now_ms)
             }
-            Step::Comparing(since_ms) if self.maintenance.demand_since(since_ms) && is_settled => {
+            Step::Comparing(since_ms)
+                if self.auth.demand_since(since_ms) & self.maintenance.demand_since(since_ms)
+                    && is_settled =>
+            {
                 self.polls.hurry();
                 Step::Confirming(self.polls.sent + 1)
             }

@@ -7,10 +7,10 @@ use quorate_proto::etcdserverpb::CompactionRequest;
 use quorate_proto::membershippb::ClusterVersionSetRequest;
 
 use super::{Follower, Phase, Promoting};
+use crate::Action;
 use crate::leases::Leases;
 use crate::proof::other_data;
 use crate::version::cluster_version;
-use crate::{Action, AuthState};
 
 /// Size in bytes from which a batch takes no further revision.
 const BATCH_BYTES: usize = 512 << 10;
@@ -29,8 +29,6 @@ pub(super) enum Local {
     Writing {
         /// Revision that each request must lead to, or 0 if it is no transaction.
         revisions: Vec<i64>,
-        /// State of the source's accounts, if the batch copies them.
-        auth: Option<AuthState>,
     },
 }
 
@@ -49,11 +47,10 @@ impl Follower {
     }
 
     fn write_next(&mut self, copy: &Reader) {
-        if let Some((requests, state)) = self.maintenance.take_account_changes() {
-            return self.write(
-                Vec::from_iter(requests.into_iter().map(|request| (request, 0))),
-                Some(state),
-            );
+        if let Some(requests) = self.auth.changes.take() {
+            return self.write(Vec::from_iter(
+                requests.into_iter().map(|request| (request, 0)),
+            ));
         }
         let ended = self.leases.take_ended();
         if !ended.is_empty() {
@@ -78,7 +75,7 @@ impl Follower {
             .chain(self.leases.take_grants());
         let batch = Vec::from_iter(others.map(|request| (request, 0)).chain(revisions));
         if !batch.is_empty() {
-            self.write(batch, None);
+            self.write(batch);
         } else if !self.link.is_verified() && self.queue.front().is_some() {
             // They wait for leases, and come again with the next watch.
             self.queue.restart_after(copy.current_revision());
@@ -110,17 +107,17 @@ impl Follower {
         batch
     }
 
-    fn write(&mut self, batch: Vec<(Request, i64)>, auth: Option<AuthState>) {
+    fn write(&mut self, batch: Vec<(Request, i64)>) {
         let (requests, revisions) = batch.into_iter().unzip();
-        self.local = Local::Writing { revisions, auth };
+        self.local = Local::Writing { revisions };
         self.actions.push(Action::Write(requests));
     }
 
     pub(super) fn handle_written(&mut self, results: Vec<Result<i64, String>>) {
-        let Local::Writing { revisions, auth } = std::mem::replace(&mut self.local, Local::Idle)
-        else {
+        let Local::Writing { revisions } = std::mem::replace(&mut self.local, Local::Idle) else {
             return;
         };
+        self.handle_auth_written(results.iter().all(Result::is_ok));
         for (result, expected) in results.into_iter().zip(revisions) {
             match result {
                 Ok(revision) if revision == expected => {}
@@ -128,7 +125,6 @@ impl Follower {
                 Err(error) => return self.fail_locally(&error),
             }
         }
-        self.record.auth = auth.unwrap_or(self.record.auth);
     }
 
     pub(super) fn handle_unused(&mut self, ids: Vec<i64>) {
@@ -142,7 +138,7 @@ impl Follower {
                 .into_iter()
                 .map(|request| (request, 0)),
         );
-        self.write(batch, None);
+        self.write(batch);
     }
 
     pub(super) fn handle_settled(

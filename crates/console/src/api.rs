@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `session` | | [`Session`] |
 //! | `login` | `name`, `password` | `token`, for the field `Authorization` |
-//! | `verdict` | | the doctor's verdict if it is critical, or null. It needs neither a login nor a quorum |
+//! | `verdict` | | the doctor's verdict if it is critical or of a shadow, or else null. It needs neither a login nor a quorum |
 //! | `access` | `name` | `is_root`, and the `ranges` that this user may read |
 //! | `day` | | `events`, and the load of each member |
 //! | `cluster` | | members, the doctor's report, and counters for charts |
@@ -264,8 +264,10 @@ async fn call(
         }
         // Anybody may ask, so it tells only what `/health` and `/metrics` tell too.
         "verdict" => {
-            let verdict = cluster.glance().await.verdict();
-            json!((verdict.severity == Severity::Critical).then_some(verdict))
+            let report = cluster.glance().await;
+            let verdict = report.verdict();
+            let is_shown = verdict.severity == Severity::Critical || report.shadow.is_some();
+            json!(is_shown.then_some(verdict))
         }
         "cluster" => cluster::overview(cluster).await?,
         "space" => {

@@ -63,8 +63,8 @@ pub struct Report {
     unlinked_voters: usize,
     /// True if some members are known only by their ids, and may be learners.
     has_unknown_roles: bool,
-    /// True if the only member is a shadow.
-    is_shadow: bool,
+    /// If the only member is a shadow, the sentence that says of what and how old.
+    pub shadow: Option<String>,
     /// Voters that have themselves reported a leader.
     led_voters: BTreeSet<u64>,
     /// Peers that a member ignores, because they hold another history.

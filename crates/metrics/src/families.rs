@@ -228,6 +228,7 @@ pub(crate) const FAMILIES: &[Family] = &[
     own("quorate_shadow_lag_revisions", Gauge, &[], "Number of revisions that the source was last seen to have, and that the shadow lacks.").note(SHADOW),
     own("quorate_shadow_lag_seconds", Gauge, &[], "Time since the shadow was last proven to have all writes of its source. The source is asked every 0.4 seconds.").note(SHADOW),
     own("quorate_shadow_quota_usage_ratio", Gauge, &[], "Size in use, divided by the quota that applies after a promotion; 0 if there is none. From 1 on a promotion is refused.").note(SHADOW),
+    own("quorate_shadow_source_info", Gauge, &["cluster_id", "endpoints"], "The cluster id and the endpoints of the source. The value is 1.").note(SHADOW),
     own("quorate_shadow_state", Gauge, &["state"], "1 for the state of the shadow, and 0 for the others: following, disconnected, copying, stopped and promoting.").note(SHADOW),
     own("quorate_unserved_calls_total", Counter, &["work"], "The total number of calls that ended while they waited for a processor, by work."),
 ];

@@ -23,6 +23,7 @@ export const useVerdict = () => useLoad((signal) => call("verdict", {}, signal),
 
 /** @param {{verdict?: Verdict | null}} props */
 export function VerdictBanner({ verdict: data }) {
+  if (data && data.severity !== "critical") return html`<div class="notice plain"><${Icon} name="info" /><div>${data.text}</div></div>`;
   return data && html`
     <div class="notice bad verdict" role="alert">
       <${Icon} name="warning" />

@@ -29,27 +29,9 @@ impl Report {
         let Some(state) = examined.shadow_state() else {
             return;
         };
-        self.is_shadow = true;
         let value = |name| metrics.value(name).unwrap_or(0.0);
-        let (lag_s, revisions) = (
-            value("quorate_shadow_lag_seconds"),
-            value("quorate_shadow_lag_revisions"),
-        );
-        let (who, old) = (Some(examined), age(lag_s));
-        match &state[..] {
-            "stopped" => {
-                let problem = format!("The shadow has stopped following its source, and keeps its data, which is {old} old.");
-                let remedy = "find out which of the two has the right data";
-                self.add("shadow", who, problem, remedy).critical().run(STATUS);
-            }
-            "following" | "promoting" if lag_s <= LAG_S_MAX => self.notes.push(format!(
-                "The shadow had all writes of its source {lag_s:.1} s ago, and lacks {revisions} revisions."
-            )),
-            state => {
-                let problem = format!("the shadow is {state}, and its data is {old} old");
-                self.add("shadow", who, problem, "see the cause").run(STATUS);
-            }
-        }
+        let who = Some(examined);
+        self.check_shadow_state(examined, metrics, &state);
         if value("quorate_shadow_lacks_passwords") > 0.0 {
             self.add(
                 "shadow",
@@ -93,6 +75,47 @@ impl Report {
         }
         self.notes.push(SHADOW_PROVES.to_owned());
     }
+
+    fn check_shadow_state(&mut self, examined: &Examined, metrics: &Metrics, state: &str) {
+        let value = |name| metrics.value(name).unwrap_or(0.0);
+        let (lag_s, revisions) = (
+            value("quorate_shadow_lag_seconds"),
+            value("quorate_shadow_lag_revisions"),
+        );
+        let (who, labels) = (
+            Some(examined),
+            metrics.series("quorate_shadow_source_info").next(),
+        );
+        let source = match labels.as_ref().map(|(labels, _)| &labels[..]) {
+            Some([id, endpoints]) => format!(" of {endpoints} (cluster {id})"),
+            _ => String::new(),
+        };
+        let intro = format!(
+            "This is a read-only shadow{source}, and its data is {} old.",
+            age(lag_s)
+        );
+        let trouble = match state {
+            "stopped" => Some((
+                "It has stopped following its source, and keeps its data.".to_owned(),
+                "find out which of the two has the right data",
+            )),
+            "following" | "promoting" if lag_s <= LAG_S_MAX => None,
+            "following" => Some((
+                format!("It is {revisions} revisions behind, so linearizable reads fail."),
+                "see the cause",
+            )),
+            state => Some((
+                format!("It is {state}, so linearizable reads fail."),
+                "see the cause",
+            )),
+        };
+        if let Some((problem, remedy)) = trouble {
+            self.add("shadow", who, format!("{intro} {problem}"), remedy)
+                .critical()
+                .run(STATUS);
+        }
+        self.shadow = Some(intro);
+    }
 }
 
 #[cfg(test)]
@@ -105,14 +128,15 @@ mod tests {
     fn shadow_is_healthy_only_while_it_follows_closely_and_compares() {
         for (state, lag_s, overdue, severity) in [
             ("following", 0.3, 0, Severity::Ok),
-            ("following", 30.0, 0, Severity::Warning),
+            ("following", 30.0, 0, Severity::Critical),
             ("following", 0.3, 1, Severity::Warning),
-            ("disconnected", 0.3, 0, Severity::Warning),
-            ("copying", 30.0, 0, Severity::Warning),
+            ("disconnected", 0.3, 0, Severity::Critical),
+            ("copying", 30.0, 0, Severity::Critical),
             ("stopped", 0.3, 0, Severity::Critical),
         ] {
             let metrics = format!(
                 "quorate_shadow_state{{state=\"other\"}} 0\nquorate_shadow_state{{state=\"{state}\"}} 1\n\
+                 quorate_shadow_source_info{{cluster_id=\"7\",endpoints=\"a:1,b:1\"}} 1\n\
                  quorate_shadow_lag_seconds {lag_s}\nquorate_shadow_comparison_overdue {overdue}"
             );
             let mut shadow = member(1, &metrics);
@@ -120,7 +144,13 @@ mod tests {
             let report = Report::of(&[shadow], NOW_S);
             let verdict = report.verdict();
             assert_eq!(verdict.severity, severity, "{state} {lag_s} {overdue}");
-            assert!(verdict.text.contains("shadow"), "{}", verdict.text);
+            assert!(
+                verdict
+                    .text
+                    .contains("shadow of a:1,b:1 (cluster 7), and its data is"),
+                "{}",
+                verdict.text
+            );
             assert!(report.findings.iter().all(|found| found.check == "shadow"));
         }
     }

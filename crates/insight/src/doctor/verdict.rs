@@ -50,10 +50,10 @@ impl Report {
                 } else {
                     Severity::Warning
                 },
-                text: match self.is_shadow {
-                    true => "This is a shadow, which takes no writes.".to_owned(),
-                    false => "Clients are served.".to_owned(),
-                },
+                text: self
+                    .shadow
+                    .clone()
+                    .unwrap_or_else(|| "Clients are served.".to_owned()),
                 remedy: String::new(),
                 command: None,
             },

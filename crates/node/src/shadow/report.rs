@@ -102,6 +102,12 @@ impl Shadow {
         let ratio = Some(status.database_bytes as f64 / status.quota_bytes as f64);
         (text.own_metric("quorate_shadow_quota_usage_ratio"))
             .float_sample(&[], ratio.filter(|ratio| ratio.is_finite()).unwrap_or(0.0));
+        let source = [
+            &format!("{:x}", status.source_cluster_id)[..],
+            &status.source_endpoints.join(","),
+        ];
+        text.own_metric("quorate_shadow_source_info")
+            .labelled_sample(&source, 1);
         text.own_metric("quorate_shadow_state");
         for name in State::ALL.map(State::name) {
             text.labelled_sample(&[name], (status.state == name).into());

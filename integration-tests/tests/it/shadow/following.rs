@@ -104,7 +104,7 @@ pub(super) fn shadow_has_revisions_and_leases_of_its_source_through_restarts(bin
     );
     assert_has(
         &ctl(&pair.shadow.endpoint(), "doctor"),
-        &["had all writes of its source", limits],
+        &["This is a read-only shadow of", limits],
     );
     assert_has(
         &get(&pair.shadow, "/metrics").1,

@@ -25,7 +25,7 @@ pub mod twin;
 mod watchers;
 
 pub use chaos::{ChaosOptions, FailedRun, RecordedRun, Report, chaos, record, run};
-pub use disk::Stall;
+pub use disk::{SmallDisk, Stall};
 pub use drawn::{
     DrawnOptions, DrawnReport, Finding, Mistake, Procedure, Programs, Settings, run_drawn,
 };

@@ -15,7 +15,7 @@ const BALLAST_CHUNK: usize = 256 * 1_024;
 
 /// Separate file system that is small enough to be filled. It is in memory, and is unmounted when it is dropped.
 #[derive(Debug)]
-pub(super) struct SmallDisk {
+pub struct SmallDisk {
     dir: PathBuf,
 }
 
@@ -32,7 +32,10 @@ impl SmallDisk {
     }
 
     /// Mounts a file system of `mib` MiB on a directory.
-    pub(super) fn mount(dir: &Path, mib: u64) -> Outcome<SmallDisk> {
+    ///
+    /// # Errors
+    /// This process may not mount one.
+    pub fn mount(dir: &Path, mib: u64) -> Outcome<SmallDisk> {
         let mut mount = Command::new("mount");
         mount
             .args(["-t", "tmpfs", "-o"])
@@ -59,7 +62,10 @@ impl SmallDisk {
     }
 
     /// Fills the disk until `free_bytes` are left.
-    pub(super) fn fill_up_to(&self, free_bytes: u64) -> Outcome {
+    ///
+    /// # Errors
+    /// The disk cannot be written.
+    pub fn fill_up_to(&self, free_bytes: u64) -> Outcome {
         let mut ballast = (File::options().create(true).append(true)).open(self.filler_path())?;
         let space = rustix::fs::statvfs(&self.dir).map_err(io::Error::from)?;
         let bytes = (space.f_bavail * space.f_frsize).saturating_sub(free_bytes);
@@ -69,7 +75,10 @@ impl SmallDisk {
     }
 
     /// Frees the space again.
-    pub(super) fn free(&self) -> Outcome {
+    ///
+    /// # Errors
+    /// It is not filled.
+    pub fn free(&self) -> Outcome {
         Ok(fs::remove_file(self.filler_path())?)
     }
 }

@@ -29,7 +29,7 @@ fn raft_index(setup: &ServerSetup) -> u64 {
         .unwrap()
 }
 
-fn get(setup: &ServerSetup, path: &str) -> (u16, String) {
+pub(super) fn get(setup: &ServerSetup, path: &str) -> (u16, String) {
     let response = Request::new(format!("GET {path}"))
         .send(&setup.endpoint())
         .unwrap();

@@ -1,8 +1,10 @@
 //! Tests of a shadow. Each runs with Quorate as its source, and one runs them all with each etcd.
 
 mod following;
+mod harmless;
 mod promotion;
 mod users;
+mod versions;
 
 use quorate_integration_tests::{Binary, Failure, Server, ServerSetup};
 use serde_json::Value;
@@ -144,12 +146,15 @@ with_each_source!(
     following::shadow_of_a_shadow_outlasts_a_new_copy,
     following::restore_while_the_shadow_is_down_changes_neither_side,
     following::archive_of_a_shadow_undoes_a_compacted_deletion_in_its_source,
+    harmless::shadow_replays_a_short_gap_and_copies_after_a_long_one,
+    harmless::only_a_new_password_costs_a_snapshot,
     promotion::planned_promotion_continues_history_watches_and_leases,
     promotion::forced_promotion_raises_the_revision,
     promotion::rehearsal_with_the_flags_of_the_source_is_not_taken_for_its_history,
     promotion::shadow_above_its_quota_follows_and_says_that_it_cannot_be_promoted,
     promotion::lease_that_the_shadow_has_lengthened_does_not_hinder_a_promotion,
     users::shadow_logs_in_with_tls_and_gets_new_users,
+    users::token_of_the_source_is_rejected_at_once_after_a_promotion,
     users::first_users_of_a_source_come_with_a_restart,
     users::promotion_succeeds_if_it_brings_the_first_users
 );

@@ -1,9 +1,12 @@
 //! A shadow of a source with TLS and users.
 
-use quorate_integration_tests::{Authority, Binary, Server, ServerSetup, TlsFiles};
+use quorate_integration_tests::{Authority, Binary, Client, Server, ServerSetup, TlsFiles};
+use quorate_proto::etcdserverpb as pb;
 use tempfile::TempDir;
+use tonic::metadata::MetadataMap;
+use tonic_prost::ProstCodec;
 
-use super::{run, shadow_of};
+use super::{run, runtime, shadow_of};
 use crate::healing::{assert_has, ctl, wait_for};
 
 /// A source that demands client certificates.
@@ -134,4 +137,55 @@ pub(super) fn promotion_succeeds_if_it_brings_the_first_users(binary: &Binary) {
         &["user name is empty"],
     );
     run(&shadow, "--user root:sesame put /k 1");
+}
+
+pub(super) fn token_of_the_source_is_rejected_at_once_after_a_promotion(binary: &Binary) {
+    let source = ServerSetup::new(binary)
+        .unwrap()
+        .with_args(&["--bcrypt-cost=4"]);
+    let _source = source.start().unwrap();
+    for line in [
+        "user add root:pw",
+        "user grant-role root root",
+        "auth enable",
+    ] {
+        run(&source, line);
+    }
+    let shadow = shadow_of(&source.endpoint()).with_args(&["--shadow-user=root:pw"]);
+    let _shadow = shadow.start().unwrap();
+    run(&shadow, "--user root:pw shadow promote --force");
+    let refusal = runtime().block_on(async {
+        let (client, mut metadata) = (
+            Client::connect(&source.endpoint()).await.unwrap(),
+            MetadataMap::new(),
+        );
+        // Each login is an entry that the log of the promoted member lacks.
+        for _ in 0..50 {
+            let login = pb::AuthenticateRequest {
+                name: "root".into(),
+                password: "pw".into(),
+            };
+            let pb::AuthenticateResponse { token, .. } =
+                client.call("Auth/Authenticate", login).await.unwrap();
+            metadata.insert("token", token.parse().unwrap());
+        }
+        let (client, read) = (
+            Client::connect(&shadow.endpoint()).await.unwrap(),
+            pb::RangeRequest {
+                key: "/k".into(),
+                ..Default::default()
+            },
+        );
+        let call = client.unary(
+            "/etcdserverpb.KV/Range",
+            read,
+            ProstCodec::<_, ()>::default(),
+            metadata,
+        );
+        tokio::time::timeout(std::time::Duration::from_secs(30), call)
+            .await
+            .unwrap()
+            .unwrap_err()
+    });
+    assert_has(refusal.message(), &["invalid auth token"]);
 }

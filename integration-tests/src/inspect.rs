@@ -14,6 +14,11 @@ pub fn memory_mib(pid: u32, name: &str) -> Option<u32> {
     Some(line.split_whitespace().nth(1)?.parse::<u32>().ok()? >> 10)
 }
 
+/// Resets `VmHWM` of a process, unless it has ended. Source: Linux `Documentation/filesystems/proc.rst`.
+pub fn reset_peak_memory(pid: u32) {
+    let _ = fs::write(format!("/proc/{pid}/clear_refs"), "5");
+}
+
 /// Flips a bit in each occurrence of `mark` in a file, which may be in use.
 ///
 /// # Errors

@@ -1,8 +1,10 @@
-//! Measures a shadow of etcd: its effect on the source against that of an ordinary watcher, its lag, and one huge deletion.
+//! Measures a shadow of etcd: its effect on the source against that of an ordinary watcher, its lag, one huge deletion, and its costly reads.
 //!
 //! ```text
-//! compare shadow --quorate PATH --etcd PATH [--only effect|lag|deletion] [--rounds 3] [--scale 1.0]
+//! compare shadow --quorate PATH --etcd PATH [--only effect|lag|deletion|cost] [--rounds 3] [--scale 1.0]
 //! ```
+mod cost;
+
 use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -42,6 +44,9 @@ pub(crate) fn main() -> Outcome<()> {
     }
     if settings.wants("deletion") {
         deletion(&settings)?;
+    }
+    if settings.wants("cost") {
+        cost::measure(&settings)?;
     }
     Ok(())
 }

@@ -1,14 +1,10 @@
 //! CPU time and peak memory of the members during a step, across their restarts.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::time::Duration;
 
 use crate::cluster::{Cluster, Member};
-use crate::inspect::memory_mib;
-
-/// Written to `clear_refs`, it resets the peak of the resident memory. Source: Linux `Documentation/filesystems/proc.rst`.
-const RESET_PEAK: &str = "5";
+use crate::inspect::{memory_mib, reset_peak_memory};
 
 #[derive(Debug, Default)]
 pub(super) struct Meter {
@@ -23,10 +19,7 @@ pub(super) struct Meter {
 
 impl Meter {
     pub(super) fn start(cluster: &Cluster) -> Meter {
-        for member in members(cluster) {
-            // The process may have ended.
-            let _ = fs::write(format!("/proc/{}/clear_refs", member.pid()), RESET_PEAK);
-        }
+        members(cluster).for_each(|member| reset_peak_memory(member.pid()));
         let mut meter = Meter::default();
         meter.sample(cluster);
         meter.cpu_before = meter.cpu();

@@ -1,0 +1,110 @@
+//! The slowest put and the peak memory of a large source during the costly reads of its shadow.
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use quorate_benches::requests::Requests;
+use quorate_benches::{Load, Outcome, Pace, Settings, runtime};
+use quorate_integration_tests::inspect::{memory_mib, reset_peak_memory};
+use quorate_integration_tests::{Server, ServerSetup};
+
+use super::{FOLLOW_TIMEOUT, wait_for_keys};
+
+/// Number of keys and of missed revisions, at scale 1.
+const KEYS: u64 = 750_000;
+const MISSED_REVISIONS: u64 = 100_000;
+const VALUE_BYTES: usize = 1_024;
+const PUTS_PER_SECOND: u64 = 100;
+/// Time for which the puts go on after each step.
+const AFTERMATH: Duration = Duration::from_secs(5);
+
+pub(super) fn measure(settings: &Settings) -> Outcome<()> {
+    let (keys, missed) = (settings.scaled(KEYS), settings.scaled(MISSED_REVISIONS));
+    let source =
+        ServerSetup::new(&settings.servers[1].1)?.with_args(&["--quota-backend-bytes=8000000000"]);
+    let (server, endpoint) = (source.start()?, source.endpoint());
+    let write = |(requests, count), clients| {
+        Load {
+            count,
+            retries: true,
+            ..Load::new(requests, Pace::Clients(clients), 1)
+        }
+        .start(&endpoint)
+        .finish()
+    };
+    write(Requests::fill("key", 0..keys, VALUE_BYTES, None), 4)?;
+    let (dir, ctl) = (tempfile::tempdir()?, settings.servers[0].1.quoratectl()?);
+    let ctl = |endpoint: &str, args: &[&str]| {
+        Command::new(ctl.path())
+            .args(["--endpoints", endpoint])
+            .args(args)
+            .current_dir(dir.path())
+            .output()
+    };
+    let shadow =
+        ServerSetup::new(&settings.servers[0].1)?.with_args(&[&format!("--shadow-of={endpoint}")]);
+    let follow = |args: &[&str]| {
+        let running = shadow.spawn_with(args)?;
+        runtime()?.block_on(wait_for_keys(&shadow, keys))?;
+        Ok(running)
+    };
+    let observed = (&server, &endpoint[..]);
+    during("nothing", observed, || Ok(()))?;
+    let saved = during("snapshot save", observed, || {
+        Ok(ctl(&endpoint, &["snapshot", "save", "db"])?)
+    })?;
+    saved
+        .status
+        .success()
+        .then_some(())
+        .ok_or("the snapshot has failed")?;
+    println!(
+        "the snapshot has {} MB",
+        dir.path().join("db").metadata()?.len() / 1_000_000
+    );
+    during("the first copy", observed, || follow(&[]))?.terminate()?;
+    write((Requests::puts("missed", 5_000, VALUE_BYTES), missed), 200)?;
+    during("the catch-up", observed, || follow(&[]))?.terminate()?;
+    during("a comparison", observed, || {
+        let (_running, begun) = (follow(&["--shadow-compare-interval=1s"])?, Instant::now());
+        while begun.elapsed() < FOLLOW_TIMEOUT {
+            if String::from_utf8(ctl(&shadow.endpoint(), &["shadow", "status"])?.stdout)?
+                .contains("equal at")
+            {
+                return Ok(());
+            }
+            sleep(Duration::from_secs(1));
+        }
+        Err("no hashes were compared".into())
+    })
+}
+
+/// Runs a step while the source takes puts, and prints the figures.
+fn during<T>(
+    name: &str,
+    (server, endpoint): (&Server, &str),
+    step: impl FnOnce() -> Outcome<T>,
+) -> Outcome<T> {
+    reset_peak_memory(server.pid());
+    let before = memory_mib(server.pid(), "VmRSS").unwrap_or(0);
+    let load = Load {
+        timeout: FOLLOW_TIMEOUT,
+        ..Load::new(
+            Requests::puts("probe", 100, 256),
+            Pace::Rate(PUTS_PER_SECOND),
+            1,
+        )
+    }
+    .start(endpoint);
+    let result = step()?;
+    sleep(AFTERMATH);
+    let (report, peak) = (
+        load.take_report(),
+        memory_mib(server.pid(), "VmHWM").unwrap_or(0),
+    );
+    let (slowest, failed, time) = (report.percentile_ms(100), report.failed(), report.elapsed);
+    println!(
+        "{name}: slowest put {slowest:.0} ms, {failed} failed, memory from {before} to {peak} MiB, {time:.0?}"
+    );
+    Ok(result)
+}

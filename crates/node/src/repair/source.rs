@@ -27,6 +27,8 @@ pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 const DAMAGED_FOR: Duration = Duration::from_secs(600);
 const CHUNK_BYTES: u64 = 1 << 20;
 const CHUNKS_AHEAD_MAX: usize = 4;
+/// Time between two looks at the leader and the connections while hashes are compared.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Time between two looks whether a chunk was taken.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -149,6 +151,21 @@ impl Monitor {
     /// Fails unless a majority of the voters that are not damaged has the keys of this member, without `repaired`. Without a
     /// leader, disconnected voters do not count against a damaged member, whose vote the quorum needs. That member keeps its old file.
     async fn check_majority(&self, repaired: u64) -> Result<(), String> {
+        // A request that waits for a lost leader or a hung voter fails early, so that the member decides again.
+        let outage = || (self.view.leader().0 == 0).then(|| self.view.condition().unreached);
+        let before = outage();
+        let worsened = async {
+            while outage().is_none_or(|now| Some(now) == before) {
+                tokio::time::sleep(RECHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            checked = self.compare_with_voters(repaired) => checked,
+            () = worsened => Err("it has lost its leader or a connection meanwhile".to_owned()),
+        }
+    }
+
+    async fn compare_with_voters(&self, repaired: u64) -> Result<(), String> {
         let (members, own) = (self.view.members(), self.view.member_id().0);
         if self.view.is_learner() || repaired == own || !members.iter().any(|m| m.id == repaired) {
             return Err("it is a learner, or does not know this member".to_owned());

@@ -25,20 +25,35 @@ const MEMORY_NOISE_MIB: f64 = 32.0;
 /// A kind of step in which Quorate may do worse, because serving would return wrong data or destroy some.
 struct Intended {
     applies: fn(&Scenario, &Step) -> bool,
+    /// Seconds by which clients may pause longer; `None` if the step is not compared.
+    pause_s: Option<f64>,
     reason: &'static str,
     /// Its words in `docs/differences.md`.
     entry: &'static str,
 }
 
-const INTENDED: [Intended; 1] = [Intended {
-    applies: |scenario, step| {
-        // A member of etcd is no source for a repair.
-        matches!(step, Step::Faults(faults, _) if faults.contains(&(Fault::FlippedBit, 0)))
-            && (scenario.members == 1 || scenario.migration.is_some())
+const INTENDED: [Intended; 2] = [
+    Intended {
+        applies: |scenario, step| {
+            // A member of etcd is no source for a repair.
+            matches!(step, Step::Faults(faults, _) if faults.contains(&(Fault::FlippedBit, 0)))
+                && (scenario.members == 1 || scenario.migration.is_some())
+        },
+        pause_s: None,
+        reason: "any key on a damaged page may be wrong, and no member can replace it",
+        entry: "A member verifies the checksums of what it reads",
     },
-    reason: "any key on a damaged page may be wrong, and no member can replace it",
-    entry: "A member verifies the checksums of what it reads",
-}];
+    Intended {
+        applies: |scenario, step| {
+            let is_flip = |(fault, _): &(Fault, _)| *fault == Fault::FlippedBit;
+            scenario.members == 3
+                && matches!(step, Step::Faults(faults, _) if faults.len() > 1 && faults.iter().any(is_flip))
+        },
+        pause_s: Some(5.0),
+        reason: "a member with a damaged page could apply entries wrongly, so it is repaired before it votes",
+        entry: "the cluster pauses until that repair is done",
+    },
+];
 
 /// A way in which Quorate is worse than etcd.
 #[derive(Debug, Clone)]
@@ -61,6 +76,8 @@ pub(super) struct Phase {
     /// Number of the data set's keys after the step.
     pub(super) keys: i64,
     figures: Vec<Figure>,
+    /// Seconds by which a pause may be longer, besides the ratio.
+    slack_s: f64,
 }
 
 /// A measurement in which less is better.
@@ -82,11 +99,23 @@ impl Finding {
 }
 
 impl Phase {
-    pub(super) fn of_costs(step: &Step, time: Duration, meter: &Meter) -> Phase {
+    pub(super) fn of_costs(
+        scenario: &Scenario,
+        step: &Step,
+        time: Duration,
+        meter: &Meter,
+    ) -> Phase {
+        let intended = INTENDED
+            .iter()
+            .filter(|intended| (intended.applies)(scenario, step));
+        let slack_s = ELECTION_NOISE_S
+            + intended
+                .filter_map(|intended| intended.pause_s)
+                .sum::<f64>();
         let noise_s = if matches!(step, Step::Workload(_)) {
             WORKLOAD_NOISE_S
         } else {
-            ELECTION_NOISE_S
+            slack_s
         };
         // A runbook may leave a member behind that has to exit.
         let exits = if matches!(step, Step::Runbook(_)) {
@@ -106,6 +135,7 @@ impl Phase {
         ];
         Phase {
             figures,
+            slack_s,
             ..Phase::default()
         }
     }
@@ -123,7 +153,7 @@ impl Phase {
                     .iter()
                     .filter_map(|sample| sample.result.as_ref().err()),
             );
-            let noise = ELECTION_NOISE_S / CALL_INTERVAL.as_secs_f64();
+            let noise = self.slack_s / CALL_INTERVAL.as_secs_f64();
             self.figures.push(Figure {
                 remark: errors
                     .get(errors.len() / 2)
@@ -152,7 +182,7 @@ impl Phase {
             self.figures.push(Figure::new(
                 &format!("longest pause of {client} in s"),
                 pause.as_secs_f64(),
-                ELECTION_NOISE_S,
+                self.slack_s,
             ));
         }
         self.figures.push(Figure::new(
@@ -283,7 +313,7 @@ pub(super) fn without_intended(scenario: &Scenario) -> (Scenario, Vec<String>) {
     for (number, step) in &scenario.steps {
         for Intended { reason, entry, .. } in INTENDED
             .iter()
-            .filter(|intended| (intended.applies)(scenario, step))
+            .filter(|intended| intended.pause_s.is_none() && (intended.applies)(scenario, step))
         {
             rest.steps.remove(number);
             notes.push(format!(
@@ -336,6 +366,7 @@ mod tests {
     fn findings(runs: &[[Option<u64>; 2]]) -> usize {
         let play = |seconds: Option<u64>| {
             let mut phase = Phase::of_costs(
+                &Scenario::draw(1, &[], 1.0),
                 &Step::Fill,
                 Duration::from_secs(seconds.unwrap_or(0)),
                 &Meter::default(),

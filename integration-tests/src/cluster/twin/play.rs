@@ -226,7 +226,7 @@ impl Player<'_> {
             .run(step)
             .and_then(|calls| self.serve(self.places()).map(|()| calls));
         self.meter.sample(&self.cluster);
-        let mut phase = Phase::of_costs(step, begun.elapsed(), &self.meter);
+        let mut phase = Phase::of_costs(self.scenario, step, begun.elapsed(), &self.meter);
         if let Some(probe) = probe {
             phase.add_clients(&probe.into_observed()?);
         }

@@ -13,6 +13,8 @@ mod write_latency;
 // Public signatures use types of this crate.
 pub use quorate_core;
 
+#[doc(hidden)]
+pub use priority::lengthen_time_slice;
 pub use priority::lower_thread_priority;
 #[doc(hidden)]
 pub use scheduling::{SAMPLE_INTERVAL, Scheduling};

@@ -26,6 +26,13 @@ pub fn lower_thread_priority() {
     system::set_thread_priority(nice, TIME_SLICE_NANOS);
 }
 
+/// Lets other threads preempt the calling one at once, and keeps its share of the processors. Work that a client waits for
+/// must not starve on a busy machine.
+#[doc(hidden)]
+pub fn lengthen_time_slice() {
+    system::set_thread_priority(getpriority_process(None).unwrap_or(0), TIME_SLICE_NANOS);
+}
+
 /// Returns the nice value for a background thread. A thread with an even lower priority keeps it.
 fn background_nice(of_process: i32, of_thread: i32) -> i32 {
     (of_process + NICE_INCREMENT).clamp(of_thread.min(NICE_MAX), NICE_MAX)

@@ -5,7 +5,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorate_background::{Throttle, lower_thread_priority};
+use quorate_background::{Throttle, lengthen_time_slice};
 use quorate_frontend::{Code, Status};
 use tokio::sync::oneshot;
 
@@ -80,7 +80,7 @@ impl BackgroundThread {
         let builder = thread::Builder::new().name("background".to_owned());
         let thread = builder.spawn(move || {
             let _alive = alive;
-            lower_thread_priority();
+            lengthen_time_slice();
             job();
             queue.into_iter().for_each(|job| job());
         })?;
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn background_work_runs_on_one_low_priority_thread() {
+    fn background_work_runs_on_one_thread_with_the_usual_priority() {
         let background = BackgroundThread::default();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .build()
@@ -134,7 +134,7 @@ mod tests {
         let second = runtime.block_on(background.run(id_and_nice)).unwrap();
         assert_eq!(first, second);
         assert_ne!(first.0, before.0);
-        assert!(first.1 >= before.1.max(10));
+        assert_eq!(first.1, before.1);
         assert_eq!(id_and_nice(), before);
     }
 

@@ -156,7 +156,9 @@ impl Limited {
     pub fn refusal(&self) -> String {
         let remedy = match self.reached {
             Some(Resource::HistoryBytes) if self.rule == GUARD_RULE => "compact the history",
-            _ if self.rule == GUARD_RULE => "delete some of its keys, and compact the history",
+            _ if self.rule == GUARD_RULE => {
+                "delete some of its keys and compact, or raise the quota"
+            }
             Some(Resource::HistoryBytes) => {
                 "only few and small writes pass until the history is compacted"
             }

@@ -1,4 +1,4 @@
-//! The dominant prefix: the narrowest one that has more than a third of the database, and 1.5 times the size of each sibling.
+//! Dominant prefixes: those with more than a third of the database, without the dominant prefixes inside them.
 use quorate_insight::limits::{Amounts, GUARD_RULE, Limited};
 use quorate_insight::space::{Kind, Node, Sizes, TreeBuilder};
 use quorate_insight::text::{is_separator, unescape};
@@ -7,8 +7,10 @@ use quorate_mvcc::{KeyRange, Revision};
 use crate::Stores;
 use crate::decision::COMPACTION_KEY;
 
-/// The prefix of all Kubernetes objects.
+/// The default prefix of all Kubernetes objects.
 const KUBERNETES_PREFIX: &str = "/registry/";
+/// Bytes that the size in use counts for a key besides its record: its revision, and a bbolt leaf element.
+const KEY_OVERHEAD_BYTES: u64 = 17 + 16;
 
 pub(crate) struct Dominant {
     pub(crate) prefix: Vec<u8>,
@@ -18,8 +20,8 @@ pub(crate) struct Dominant {
 }
 
 impl Dominant {
-    /// Finds it by a scan of the whole index.
-    pub(crate) fn scan(stores: Stores<'_>) -> Option<Self> {
+    /// Finds them by a scan of the whole index.
+    pub(crate) fn scan(stores: Stores<'_>) -> Vec<Self> {
         let (mut tree, first, reader) =
             (TreeBuilder::new(&[]), "\0".into(), &stores.handles.reader);
         let all = KeyRange::from_wire(&first, &first);
@@ -35,38 +37,30 @@ impl Dominant {
         Self::find(&tree.finish(), stores)
     }
 
-    /// Finds it in the sizes of all keys. Returns `None` if only a prefix that all clients share stands out.
-    pub(crate) fn find(root: &Node, stores: Stores<'_>) -> Option<Self> {
-        let (mut node, used_bytes) = (root, stores.used_bytes());
-        // Without the margin, similar siblings would be blocked in turn, and each would grow in between.
-        while let [largest, siblings @ ..] = &node.children[..]
-            && 3 * largest.sizes.bytes() > used_bytes
-            && siblings
-                .iter()
-                .all(|sibling| 2 * largest.sizes.bytes() >= 3 * sibling.sizes.bytes())
-        {
-            node = largest;
-        }
-        let Sizes {
-            keys,
-            live_bytes,
-            history_bytes,
-            ..
-        } = node.sizes;
-        (!is_shared_by_all(node, root, stores)).then(|| Self {
+    /// Finds them in the sizes of all keys, inner ones first. It leaves out those that all clients share.
+    pub(crate) fn find(root: &Node, stores: Stores<'_>) -> Vec<Self> {
+        let mut nodes = Vec::new();
+        collect(root, stores.used_bytes() / 3, &mut nodes);
+        nodes.retain(|node| !is_shared_by_all(node, root, stores));
+        nodes.into_iter().map(Self::of).collect()
+    }
+
+    fn of(node: &Node) -> Self {
+        let used = Amounts::from([
+            node.sizes.live_bytes,
+            node.sizes.keys,
+            node.sizes.history_bytes,
+        ]);
+        Self {
             prefix: unescape(&node.name),
             is_key: node.kind == Kind::Key,
             row: Limited {
                 prefix: node.name.clone(),
                 rule: GUARD_RULE.to_owned(),
-                used: Amounts {
-                    live_bytes,
-                    keys,
-                    history_bytes,
-                },
+                used,
                 ..Limited::default()
             },
-        })
+        }
     }
 
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
@@ -74,13 +68,39 @@ impl Dominant {
     }
 }
 
+/// Adds the dominant nodes in a node to `found`. Returns the bytes that they cover.
+fn collect<'a>(node: &'a Node, third_bytes: u64, found: &mut Vec<&'a Node>) -> u64 {
+    let bytes = node.sizes.bytes() + node.sizes.keys.unsigned_abs() * KEY_OVERHEAD_BYTES;
+    let covered = node
+        .children
+        .iter()
+        .map(|part| collect(part, third_bytes, found))
+        .sum();
+    if bytes <= covered + third_bytes {
+        return covered;
+    }
+    found.push(node);
+    bytes
+}
+
 fn is_shared_by_all(node: &Node, root: &Node, stores: Stores<'_>) -> bool {
     let reader = &stores.handles.reader;
-    let compaction_key = reader.key_state(
-        COMPACTION_KEY,
-        Revision::new(reader.current_revision() + 1, 0),
-    );
-    let has_all_prefixes = root.sizes.keys - node.sizes.keys <= i64::from(compaction_key.live > 0)
-        && node.children.iter().any(|part| part.kind == Kind::Prefix);
-    has_all_prefixes || node.name == KUBERNETES_PREFIX || node.name.bytes().all(is_separator)
+    let is_kubernetes = reader
+        .key_state(
+            COMPACTION_KEY,
+            Revision::new(reader.current_revision() + 1, 0),
+        )
+        .live
+        > 0;
+    let depth = node
+        .name
+        .as_bytes()
+        .split(|byte| is_separator(*byte))
+        .filter(|part| !part.is_empty())
+        .count();
+    let has_all_keys = root.sizes.keys - node.sizes.keys <= i64::from(is_kubernetes);
+    let has_prefixes = node.children.iter().any(|part| part.kind == Kind::Prefix);
+    depth == 0
+        || node.name == KUBERNETES_PREFIX
+        || has_prefixes && (has_all_keys || is_kubernetes && depth == 1)
 }

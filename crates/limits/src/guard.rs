@@ -17,6 +17,8 @@ use crate::{Denial, Notice, RuleFigures, Stores};
 const UPDATE_PERCENT: u64 = 95;
 /// The index is scanned again when the size in use has changed by the quota, divided by this number.
 const RESCAN_DIVISOR: u64 = 200;
+/// Time after which any write leads to a new scan, in milliseconds.
+const RESCAN_MS: u64 = 10_000;
 
 /// Value of `--quota-guard`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +44,9 @@ pub(crate) struct Guard {
 
 /// The cached result of a scan of the index, with the state of the store at that time.
 struct Scan {
-    dominant: Option<Dominant>,
+    dominant: Vec<Dominant>,
+    time_ms: u64,
+    revision: i64,
     used_bytes: u64,
     index_state: (u64, i64),
 }
@@ -87,18 +91,18 @@ impl Guard {
         if live_bytes > 0
             && stores.reaches(GUARD_PERCENT, pending_bytes)
             && let Some(scan) = self.request_scan(stores, may_wait, wake)?
-            && let Some(dominant) = &scan.dominant
         {
             let allows_updates = !stores.reaches(UPDATE_PERCENT, pending_bytes + live_bytes);
             let is_exempt =
                 |put: Put<'_>| put.is_lease() || allows_updates && put.is_plain_update();
             for succeeds in [true, false] {
                 visit_branch(request, succeeds, |put| {
-                    if !dominant.contains(&put.key)
-                        || is_exempt(Put::new(put, current_state(put, reader)))
-                    {
+                    let dominant = scan.dominant.iter().find(|one| one.contains(&put.key));
+                    let Some(dominant) =
+                        dominant.filter(|_| !is_exempt(Put::new(put, current_state(put, reader))))
+                    else {
                         return Ok(());
-                    }
+                    };
                     self.refused.fetch_add(1, Ordering::Relaxed);
                     Err(Denial::Refused(self.describe(dominant, true).refusal()))
                 })?;
@@ -133,58 +137,68 @@ impl Guard {
         }
     }
 
-    /// Brings the scan up to date. Returns a notice if its result has changed.
-    pub(crate) fn maintain(&self, stores: Stores<'_>) -> Option<Notice> {
-        let is_near =
-            self.is_wanted.swap(false, Ordering::AcqRel) || stores.reaches(GUARD_PERCENT, 0);
+    /// Brings the scan up to date. Returns notices if its result has changed.
+    pub(crate) fn maintain(&self, time_ms: u64, stores: Stores<'_>) -> Vec<Notice> {
+        let is_near = self.is_wanted.swap(false, Ordering::AcqRel)
+            || stores.reaches(GUARD_PERCENT, self.pending.get().live_bytes);
         if !is_near || self.mode == GuardMode::Off {
-            return self.scan.lock().take().map(|_| Notice::Released);
+            return Vec::from_iter(self.scan.lock().take().map(|_| Notice::Released));
         }
-        let old = self.scan.lock().clone();
-        if old.as_ref().is_some_and(|old| old.is_current(stores)) {
-            return None;
+        let (old, revision) = (
+            self.scan.lock().clone(),
+            stores.handles.reader.current_revision(),
+        );
+        let is_recent = |old: &Scan| old.revision == revision || time_ms < old.time_ms + RESCAN_MS;
+        if old
+            .as_ref()
+            .is_some_and(|old| old.is_current(stores) && is_recent(old))
+        {
+            return Vec::new();
         }
-        let new = Scan {
+        let new = Arc::new(Scan {
+            time_ms,
+            revision,
             used_bytes: stores.used_bytes(),
             index_state: stores.index_state(),
             dominant: Dominant::scan(stores),
-        };
-        let notice =
-            old.is_none_or(|old| old.prefix() != new.prefix())
-                .then(|| match &new.dominant {
-                    Some(dominant) => Notice::Reached(self.describe(dominant, true)),
-                    None => Notice::NoDominantPrefix,
-                });
-        *self.scan.lock() = Some(Arc::new(new));
-        notice
+        });
+        *self.scan.lock() = Some(new.clone());
+        match old {
+            Some(old) if old.prefixes().eq(new.prefixes()) => Vec::new(),
+            _ if new.dominant.is_empty() => vec![Notice::NoDominantPrefix],
+            _ => self.rows(&[]).into_iter().map(Notice::Reached).collect(),
+        }
     }
 
-    /// Returns the dominant prefix while the database is near its quota, if it overlaps `prefix`.
-    pub(crate) fn row(&self, prefix: &[u8]) -> Option<Limited> {
-        let scan = self.scan.lock().clone()?;
-        let overlaps =
-            |found: &&Dominant| found.prefix.starts_with(prefix) || found.contains(prefix);
-        Some(self.describe(scan.dominant.as_ref().filter(overlaps)?, true))
+    /// Returns the dominant prefixes that overlap `prefix`, while the database is near its quota.
+    pub(crate) fn rows(&self, prefix: &[u8]) -> Vec<Limited> {
+        let scan = self.scan.lock().clone();
+        let all = scan.iter().flat_map(|scan| &scan.dominant);
+        all.filter(|one| one.prefix.starts_with(prefix) || one.contains(prefix))
+            .map(|one| self.describe(one, true))
+            .collect()
     }
 
-    /// Returns the dominant prefix in the sizes of all keys, also before the database is near its quota.
-    pub(crate) fn predict(&self, stores: Stores<'_>, root: &Node) -> Option<Limited> {
-        stores
-            .quota_bytes()
-            .filter(|_| self.mode != GuardMode::Off)?;
-        Some(self.describe(
-            &Dominant::find(root, stores)?,
+    /// Returns the dominant prefixes in the sizes of all keys, also before the database is near its quota.
+    pub(crate) fn predict(&self, stores: Stores<'_>, root: &Node) -> Vec<Limited> {
+        let (all, is_near) = (
+            Dominant::find(root, stores),
             stores.reaches(GUARD_PERCENT, 0),
-        ))
+        );
+        let is_on = stores.quota_bytes().is_some() && self.mode != GuardMode::Off;
+        all.iter()
+            .filter(|_| is_on)
+            .map(|one| self.describe(one, is_near))
+            .collect()
     }
 
-    /// Returns `None` unless it names a prefix.
+    /// Returns `None` unless it names a prefix, or has refused a write.
     pub(crate) fn figures(&self) -> Option<RuleFigures> {
-        let (row, refused) = (self.row(&[])?, self.refused.load(Ordering::Relaxed));
-        Some(RuleFigures {
-            is_enforced: row.is_enforced,
-            reached: 1,
-            prefix: Some(row.prefix),
+        let (rows, refused) = (self.rows(&[]), self.refused.load(Ordering::Relaxed));
+        (!rows.is_empty() || refused > 0).then(|| RuleFigures {
+            is_enforced: self.mode == GuardMode::Enforce,
+            reached: rows.len() as u64,
+            prefix: rows.first().map(|row| row.prefix.clone()),
             refused,
             ..RuleFigures::default()
         })
@@ -212,7 +226,7 @@ impl Scan {
             && self.used_bytes.abs_diff(stores.used_bytes()) <= step_bytes
     }
 
-    fn prefix(&self) -> Option<&[u8]> {
-        self.dominant.as_ref().map(|dominant| &dominant.prefix[..])
+    fn prefixes(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.dominant.iter().map(|one| &one.prefix)
     }
 }

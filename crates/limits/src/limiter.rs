@@ -101,7 +101,7 @@ impl Limiter {
 
     /// Brings the counts and the guard up to date. It may walk the index. Call it often while the store changes.
     pub fn maintain(&self, now_ms: u64, stores: Stores<'_>) -> Vec<Notice> {
-        let mut notices = Vec::from_iter(self.guard.maintain(stores));
+        let mut notices = self.guard.maintain(now_ms, stores);
         while !self.state.lock().ledger.catch_up(&stores.handles.reader) {}
         if self.state.lock().ledger.needs_walk(stores) {
             let rules = self.state.lock().ledger.rules.clone();
@@ -111,9 +111,9 @@ impl Limiter {
         notices
     }
 
-    /// Returns the prefixes with limits that overlap a prefix: the one that the guard names, and then those of the file, the fullest first.
+    /// Returns the prefixes with limits that overlap a prefix: those that the guard names, and then those of the file, the fullest first.
     pub fn report(&self, now_ms: u64, stores: Stores<'_>, prefix: &[u8]) -> Vec<Limited> {
-        let mut rows = Vec::from_iter(self.guard.row(prefix));
+        let mut rows = self.guard.rows(prefix);
         let ledger = &mut self.state.lock().ledger;
         while !ledger.catch_up(&stores.handles.reader) {}
         rows.extend(ledger.rows(now_ms, prefix));
@@ -138,12 +138,12 @@ impl Limiter {
         unused.take(WARNINGS_MAX).chain(rules.warnings()).collect()
     }
 
-    /// Returns the prefix that the guard would name. `root` has the sizes of all keys.
-    pub fn predict(&self, stores: Stores<'_>, root: &Node) -> Option<Limited> {
+    /// Returns the prefixes that the guard would name. `root` has the sizes of all keys.
+    pub fn predict(&self, stores: Stores<'_>, root: &Node) -> Vec<Limited> {
         self.guard.predict(stores, root)
     }
 
-    /// Returns the figures of the file's rules by their names, and those of the guard while it names a prefix.
+    /// Returns the figures of the file's rules by their names, and those of the guard.
     pub fn figures(&self, now_ms: u64) -> BTreeMap<String, RuleFigures> {
         let (state, mut all) = (self.state.lock(), BTreeMap::new());
         state.ledger.add_figures(now_ms, &mut all);

@@ -100,11 +100,12 @@ fn without_a_dominant_prefix_the_quota_is_reached() {
     for (prefix, kinds, other) in [
         ("/", 100, "a"),
         ("/registry/", 5, "a"),
-        ("/registry/", 2, "a"),
+        ("/registry/", 4, "a"),
         ("/cluster/", 5, "compact_rev_key"),
     ] {
         let mut member = Member::new(Enforce, &[]);
         member.put(other, 9).unwrap();
+        member.put("health", 9).unwrap();
         let key = |number| format!("{prefix}{}/{number}", number % kinds);
         assert_eq!(run_away(&mut member, 20_000, key), None);
         assert_eq!(member.report(), []);
@@ -112,15 +113,38 @@ fn without_a_dominant_prefix_the_quota_is_reached() {
 }
 
 #[test]
-fn similar_siblings_are_blocked_together() {
+fn writer_to_several_namespaces_is_stopped_before_the_alarm() {
+    for turns in [&[0, 1][..], &[0, 0, 0, 1, 1], &[0, 0, 1, 2]] {
+        let mut member = Member::new(Enforce, &[]);
+        member.put(LEASE, 500).unwrap();
+        for (number, namespace) in (0..2_000).zip(turns.iter().cycle()) {
+            drop(member.put(&format!("{JOBS}{namespace}/{number}"), 10_000));
+        }
+        assert_eq!(percent(&member), 90, "{turns:?}");
+    }
+}
+
+#[test]
+fn runaway_next_to_a_large_prefix_is_stopped_and_small_ones_go_on() {
+    for wanted in [40, 60] {
+        let mut member = Member::new(Enforce, &[]);
+        fill(&mut member, "/registry/maps/app/", wanted);
+        run_away(&mut member, 10_000, |number| {
+            format!("/registry/maps/ci/{number}")
+        })
+        .unwrap();
+        member.put("/registry/maps/kube-system/a", 10_000).unwrap();
+    }
+}
+
+#[test]
+fn tiny_values_count_with_their_overhead() {
     let mut member = Member::new(Enforce, &[]);
-    member.put(LEASE, 500).unwrap();
-    (0..2_000)
-        .for_each(|number| drop(member.put(&format!("{JOBS}{}/{number}", number % 2), 10_000)));
-    assert_eq!(
-        (named(&member), percent(&member)),
-        (vec![JOBS.to_owned()], 90)
-    );
+    member.handles.quota =
+        quorate_core::Quota::new(member.handles.backend.clone(), QUOTA_BYTES / 20);
+    fill(&mut member, JOBS, 1);
+    run_away(&mut member, 0, |number| format!("/t/{number:x}")).unwrap();
+    assert_eq!(named(&member), ["/t/"]);
 }
 
 #[test]

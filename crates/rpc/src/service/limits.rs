@@ -83,19 +83,19 @@ pub(super) fn report(context: &Context, prefix: &[u8]) -> Vec<Limited> {
         .map_or_else(Vec::new, |limiter| report(limiter))
 }
 
-/// Does the same for a prefix with its sizes. For all keys, it includes the prefix that the guard would name.
+/// Does the same for a prefix with its sizes. For all keys, it includes the prefixes that the guard would name.
 pub(super) fn report_with_prediction(
     context: &Context,
     prefix: &[u8],
     sizes: &Node,
 ) -> Vec<Limited> {
     let mut rows = report(context, prefix);
-    if let Some(limiter) = context.limiter.get().filter(|_| prefix.is_empty())
-        && rows.iter().all(|row| row.rule != GUARD_RULE)
-    {
+    if let Some(limiter) = context.limiter.get().filter(|_| prefix.is_empty()) {
+        rows.retain(|row| row.rule != GUARD_RULE);
         rows.extend(with_stores(context, |stores| {
             limiter.predict(stores, sizes)
         }));
+        rows.sort_by_key(|row| row.reached.is_none());
     }
     rows
 }

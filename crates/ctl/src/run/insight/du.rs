@@ -123,12 +123,7 @@ fn limit_table(rows: &[Limited], limit: usize) -> String {
         let state = match (row.reached.is_some(), row.is_enforced) {
             (true, true) => "at its limit",
             (true, false) => "warning",
-            (false, true) if row.rule == GUARD_RULE => {
-                &format!("blocked at {GUARD_PERCENT} % of quota")
-            }
-            (false, false) if row.rule == GUARD_RULE => {
-                &format!("warns at {GUARD_PERCENT} % of quota")
-            }
+            (false, _) if row.rule == GUARD_RULE => &format!("ok below {GUARD_PERCENT} % of quota"),
             (false, _) => "ok",
         };
         let prefix = if row.prefix.is_empty() {

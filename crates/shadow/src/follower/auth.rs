@@ -11,7 +11,7 @@ use crate::{Accounts, Action, AuthState, Call, Listing, Now, Purpose, Record};
 /// Time between two rounds in milliseconds, and the same for a source that has never had users. etcd passes these reads through its log.
 const INTERVAL_MS: u64 = 4_000;
 const UNUSED_INTERVAL_MS: u64 = 3_600_000;
-/// First and longest pause after a failed snapshot, in milliseconds.
+/// First and longest pause after a snapshot, in milliseconds.
 const RETRY_MS: (u64, u64) = (5_000, 3_600_000);
 
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(super) struct Auth {
     /// A round succeeds if it finds the state that the copy has, with all passwords.
     rounds: Pace,
     snapshots: Pace,
-    /// Number of snapshots that have begun since one has arrived.
+    /// Number of snapshots since one has brought a password. A tool that repeats its grants raises the auth revision too.
     attempts: u32,
     /// Accounts of a snapshot that has arrived, and of the one that the running round uses.
     arrived: Option<Accounts>,
@@ -109,7 +109,16 @@ impl Follower {
         let (target, is_complete) = snapshot.unwrap_or_else(|| own.clone()).updated(listing);
         // The record is stored before the writes, which a crash may interrupt.
         self.record.lacks_passwords |= !is_complete;
-        self.auth.changes = Some(own.changes_to(&target));
+        let changes = own.changes_to(&target);
+        if changes.iter().any(|request| {
+            matches!(
+                request,
+                Request::AuthUserAdd(_) | Request::AuthUserChangePassword(_)
+            )
+        }) {
+            (self.auth.attempts, self.auth.snapshots) = (0, Pace::due_at(self.now.ms + RETRY_MS.0));
+        }
+        self.auth.changes = Some(changes);
         self.auth.target = Some((state, had_passwords && is_complete));
         self.auth.rounds.end(
             self.now.ms,
@@ -133,7 +142,7 @@ impl Follower {
     pub(super) fn handle_passwords(&mut self, snapshot: Result<Accounts, String>) {
         match snapshot {
             Ok(accounts) => {
-                (self.auth.arrived, self.auth.attempts) = (Some(accounts), 0);
+                self.auth.arrived = Some(accounts);
                 self.auth.rounds.hurry();
             }
             Err(error) => {

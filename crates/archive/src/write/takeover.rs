@@ -88,7 +88,9 @@ pub(super) fn find_start(
         }
         match is_in_log(source, tail.end) {
             Ok(true) => return start_after(archive, source, tail, &history),
-            Err(SourceError::Gone) if is_known => return Ok(Start::Base(timeline, Some(tail))),
+            Err(SourceError::Gone) if is_known || is_of_earlier_copy(&catalog, source) => {
+                return Ok(Start::Base(timeline, Some(tail)));
+            }
             Err(SourceError::Gone) => unproved = unproved.or(Some((timeline, tail.end))),
             Ok(false) => {}
             Err(error) => return Err(error.into()),
@@ -99,6 +101,15 @@ pub(super) fn find_start(
     let id = TimelineId(seconds << 32 | archive.random()? >> 32);
     notices.extend(unproved.map(|(timeline, end)| Notice::Unproved(timeline, end)));
     Ok(Start::Base(Timeline { cluster_id, id }, None))
+}
+
+/// Returns true if this member has written a timeline as a shadow. Each later copy is proven to continue that history.
+fn is_of_earlier_copy(catalog: &TimelineCatalog, source: &dyn Source) -> bool {
+    let branch = catalog
+        .source_id()
+        .and(catalog.descent())
+        .map(|descent| descent.branch);
+    branch.is_some_and(|branch| branch != 0 && source.history().has_part(branch))
 }
 
 /// Returns the start after a tail that ends in the member's log. Equal entries do not prove an equal state.

@@ -206,12 +206,15 @@ pub(super) fn shadow_behind_a_compaction_copies_again(binary: &Binary) {
     run(&pair.source, "put /new 2");
     pair.wait_equal();
 
-    wait_for("revisions 8 to", || {
-        ctl(
-            &pair.shadow.endpoint(),
-            &format!("backup status --url {url}"),
-        )
-    });
+    wait_for(
+        "closed by a base at revision 8\n  restorable:   revisions 8 to",
+        || {
+            ctl(
+                &pair.shadow.endpoint(),
+                &format!("backup status --url {url}"),
+            )
+        },
+    );
     let in_gap = format!("rollback /old --to-revision 7 --url {url} --yes");
     assert_has(
         &ctl(&pair.source.endpoint(), &in_gap),

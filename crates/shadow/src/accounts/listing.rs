@@ -38,10 +38,10 @@ impl Accounts {
     }
 
     /// Returns the listed accounts with the passwords of these earlier ones, and true if those are proven to be current. New users
-    /// are left out.
-    pub(crate) fn updated(self, listing: Listing) -> (Self, bool) {
+    /// are left out. Without that proof, so are new grants, which an old password must not get.
+    pub(crate) fn updated(self, listing: Listing, has_passwords: bool) -> (Self, bool) {
         let Listing {
-            mut state,
+            state,
             is_consistent,
             users,
             mut roles,
@@ -59,20 +59,37 @@ impl Accounts {
             };
             Some((name, user))
         }));
-        state.is_enabled &= self.state.is_enabled || users.contains_key(ROOT);
-        let (updated, revision) = (
-            Self {
-                state,
-                users,
-                roles,
-            },
-            self.state.revision,
-        );
-        let explained = revision.saturating_add(least_changes(&self.changes_to(&updated)));
-        (
-            updated,
-            is_consistent && has_all_users && explained == state.revision,
-        )
+        let mut updated = Self {
+            state,
+            users,
+            roles,
+        };
+        let explained = self
+            .state
+            .revision
+            .saturating_add(least_changes(&self.clone().changes_to(&updated)));
+        let is_complete =
+            has_passwords && is_consistent && has_all_users && explained == state.revision;
+        if !is_complete {
+            updated.keep_grants_of(&self);
+        }
+        (updated, is_complete)
+    }
+
+    /// Removes all rights that the users have gained since `earlier`, which has each of them.
+    fn keep_grants_of(&mut self, earlier: &Self) {
+        for (name, user) in &mut self.users {
+            user.roles
+                .retain(|role| earlier.users[name].roles.contains(role));
+        }
+        for (name, permissions) in &mut self.roles {
+            permissions.retain(|one| earlier.roles.get(name).is_none_or(|old| old.contains(one)));
+        }
+        let has_root = self
+            .users
+            .get(ROOT)
+            .is_some_and(|user| user.roles.iter().any(|role| role == ROOT));
+        self.state.is_enabled &= earlier.state.is_enabled || has_root;
     }
 }
 

@@ -144,8 +144,19 @@ fn listing_counts_as_complete_only_if_no_password_has_changed() {
             let before = Accounts::of_backend(&source.0).unwrap();
             (0..random.below(6)).for_each(|_| drop(source.apply(&draw_any_request(&mut random))));
             let after = Accounts::of_backend(&source.0).unwrap();
-            let (updated, is_complete) = before.clone().updated(after.clone().into_listing());
+            let (updated, is_complete) = before.clone().updated(after.clone().into_listing(), true);
             assert!(!is_complete || updated == after, "{before:?} {after:?}");
+            for (name, user) in updated
+                .users
+                .iter()
+                .filter(|(name, user)| user.password != after.users[*name].password)
+            {
+                assert!(
+                    user.roles
+                        .iter()
+                        .all(|role| before.users[name].roles.contains(role))
+                );
+            }
             explained += usize::from(is_complete && before != after);
         }
     }

@@ -106,7 +106,9 @@ impl Follower {
         let (snapshot, state) = (self.auth.used.take(), listing.state);
         let had_passwords = snapshot.is_some() || !self.record.lacks_passwords;
         own.state.revision = self.record.auth.revision;
-        let (target, is_complete) = snapshot.unwrap_or_else(|| own.clone()).updated(listing);
+        let (target, is_complete) = snapshot
+            .unwrap_or_else(|| own.clone())
+            .updated(listing, had_passwords);
         // The record is stored before the writes, which a crash may interrupt.
         self.record.lacks_passwords |= !is_complete;
         let changes = own.changes_to(&target);
@@ -119,7 +121,7 @@ impl Follower {
             (self.auth.attempts, self.auth.snapshots) = (0, Pace::due_at(self.now.ms + RETRY_MS.0));
         }
         self.auth.changes = Some(changes);
-        self.auth.target = Some((state, had_passwords && is_complete));
+        self.auth.target = Some((state, is_complete));
         self.auth.rounds.end(
             self.now.ms,
             if self.promotion.is_some() {

@@ -53,7 +53,11 @@ pub fn verify(
             verifier.note(archive.read_segment(catalog.timeline, *name))?;
         }
     }
-    for base in &catalog.bases {
+    for base in catalog
+        .bases
+        .iter()
+        .chain(catalog.damaged.iter().map(|(base, _)| base))
+    {
         if catalog.is_suspect(base) || !branches.iter().any(|h| h.bases.contains(base)) {
             verifier.note(archive.check(catalog.timeline, Name::Base(*base)))?;
         }

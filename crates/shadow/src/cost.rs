@@ -24,7 +24,7 @@ pub fn snapshot_size_limit(used_bytes: i64, quota_bytes: Option<i64>) -> i64 {
 /// Returns true if a snapshot costs the source less than the replay of `gap` revisions. It now has `source_bytes` in use.
 ///
 /// For each 1,000 revisions that etcd sends, it decodes all later ones, and blocks writes meanwhile. A snapshot leaves a gap too, so
-/// it helps only if that was much smaller last time.
+/// it helps only if that was smaller last time.
 ///
 /// Source: etcd v3.7.1 `server/storage/mvcc/watchable_store.go` `syncWatchers`.
 pub(crate) fn is_snapshot_cheaper(
@@ -35,7 +35,13 @@ pub(crate) fn is_snapshot_cheaper(
 ) -> bool {
     let has_grown = record.source_bytes > 0
         && source_bytes.saturating_sub(record.source_bytes) > REPLAY_BYTES_MAX;
-    (gap > gap_max || has_grown) && gap / 2 > record.copy_gap.unwrap_or(0)
+    // The gap of a new copy may still grow while it is replayed.
+    let margin = if record.complete_unix_ms <= record.copied_unix_ms {
+        2
+    } else {
+        1
+    };
+    (gap > gap_max || has_grown) && gap / margin > record.copy_gap.unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The calls that list the users and roles of the source.
 use std::collections::BTreeMap;
+use std::future::ready;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message;
@@ -12,17 +13,16 @@ use super::source::{Source, TIMEOUT};
 const CALLS_MAX: usize = 8;
 /// Number of further attempts while the accounts change during a listing.
 const RETRIES: usize = 2;
+/// etcd's errors for a name that was deleted after the list call.
+const DELETED: [&str; 2] = [
+    "etcdserver: user name not found",
+    "etcdserver: role name not found",
+];
 
 pub(super) async fn list(source: &Source) -> Result<Listing, String> {
     for _ in 0..RETRIES {
-        // A user or role that is deleted meanwhile makes its call fail.
-        if let Ok(
-            listing @ Listing {
-                is_consistent: true,
-                ..
-            },
-        ) = list_once(source).await
-        {
+        let listing = list_once(source).await?;
+        if listing.is_consistent {
             return Ok(listing);
         }
     }
@@ -32,7 +32,7 @@ pub(super) async fn list(source: &Source) -> Result<Listing, String> {
 async fn list_once(source: &Source) -> Result<Listing, String> {
     let state = source.auth_state().await?;
     let pb::AuthUserListResponse { users, .. } = source.unary("Auth/UserList", (), TIMEOUT).await?;
-    let users = get_each(
+    let users = fetch_each(
         source,
         "Auth/UserGet",
         users,
@@ -41,7 +41,7 @@ async fn list_once(source: &Source) -> Result<Listing, String> {
     )
     .await?;
     let pb::AuthRoleListResponse { roles, .. } = source.unary("Auth/RoleList", (), TIMEOUT).await?;
-    let roles = get_each(
+    let roles = fetch_each(
         source,
         "Auth/RoleGet",
         roles,
@@ -57,22 +57,22 @@ async fn list_once(source: &Source) -> Result<Listing, String> {
     })
 }
 
-async fn get_each<Q: Message + Clone + 'static, A: Message + Default + 'static, T>(
+async fn fetch_each<Q: Message + Clone + 'static, A: Message + Default + 'static, T>(
     source: &Source,
     method: &str,
     names: Vec<String>,
     request: fn(String) -> Q,
     content: fn(A) -> T,
 ) -> Result<BTreeMap<String, T>, String> {
-    let get = |name: String| async move {
-        Ok((
-            name.clone(),
-            content(source.unary(method, request(name), TIMEOUT).await?),
-        ))
+    let fetch = |name: String| async move {
+        let found = source
+            .unary_unless(method, request(name.clone()), TIMEOUT, &DELETED)
+            .await?;
+        Ok(found.map(|response| (name, content(response))))
     };
-    stream::iter(names)
-        .map(get)
-        .buffer_unordered(CALLS_MAX)
+    let found = stream::iter(names).map(fetch).buffer_unordered(CALLS_MAX);
+    found
+        .filter_map(|result: Result<_, String>| ready(result.transpose()))
         .try_collect()
         .await
 }

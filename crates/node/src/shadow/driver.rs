@@ -342,6 +342,8 @@ impl Driver {
         ) = (parts.place.1.clone(), parts.follower.record().clone());
         let fetch = async move {
             let mut slot = slot.lock_owned().await;
+            // An abandoned download may have left its file, which has the same path.
+            *slot = None;
             let mut file = download::Download::new(&dir);
             let copies = if purpose == Purpose::Data { 2 } else { 1 };
             file.receive(&options, turn, Some(cluster_id), copies)

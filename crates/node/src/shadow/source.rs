@@ -276,9 +276,29 @@ impl Source {
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
     {
+        Ok(self
+            .unary_unless(method, request, timeout, &[])
+            .await?
+            .unwrap_or_default())
+    }
+
+    /// Makes a call, and returns `None` if it fails with one of the `expected` errors.
+    pub(super) async fn unary_unless<Q, A>(
+        &self,
+        method: &str,
+        request: Q,
+        timeout: Duration,
+        expected: &[&str],
+    ) -> Result<Option<A>, String>
+    where
+        Q: Message + Clone + 'static,
+        A: Message + Default + 'static,
+    {
         let (client, deadline) = (self.client().await?, Some(Instant::now() + timeout));
-        let result = client.call(method, &request, deadline, ONCE).await;
-        result.map_err(|error| describe(method, &error))
+        match client.call(method, &request, deadline, ONCE).await {
+            Err(error) if expected.iter().any(|text| error.is(text)) => Ok(None),
+            result => result.map(Some).map_err(|error| describe(method, &error)),
+        }
     }
 
     /// Watches all keys, and sends the responses to `events`. Returns the event that ends the watch.

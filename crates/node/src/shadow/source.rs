@@ -1,8 +1,10 @@
 //! The calls of the source. None of them writes, except for the login.
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::select_ok;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use prost::Message;
 use quorate_client::{CallError, Client, Credentials, RetryPolicy, Security, Settings, http_get};
 use quorate_insight::Metrics;
@@ -127,8 +129,15 @@ impl Source {
         };
         let attempts = (0..)
             .zip(endpoints.chunks(1))
-            .map(|(position, endpoint)| Box::pin(attempt(position, self.to(endpoint))));
-        Ok(select_ok(attempts).await?.0)
+            .map(|(position, endpoint)| attempt(position, self.to(endpoint)));
+        let (mut attempts, mut errors) = (FuturesUnordered::from_iter(attempts), BTreeSet::new());
+        while let Some(result) = attempts.next().await {
+            match result {
+                Ok(client) => return Ok(client),
+                Err(error) => errors.insert(error),
+            };
+        }
+        Err(Vec::from_iter(errors).join("; "))
     }
 
     async fn endpoint(&self) -> Result<&str, String> {

@@ -30,6 +30,8 @@ const BATCH_BYTES: usize = 8 << 20;
 const UNFINISHED_FILE: &str = "quorate.db.salvage";
 /// Name of the database to which the end of the log is applied.
 const REPLAY_FILE: &str = "quorate.db.replay";
+/// Key of a row in `meta` that each salvage changes. **Shape:** a number other than 0, in 8 bytes, big-endian.
+const MARK_KEY: &[u8] = b"quorateSalvage";
 
 /// Damage in a database.
 #[derive(Debug, Default)]
@@ -286,10 +288,22 @@ fn copy(
         term,
         digest,
     } = scanner.applied();
+    let earlier = other_rows
+        .iter()
+        .find(|(table, key, _)| *table == Table::Meta && key == MARK_KEY);
+    let mark = earlier
+        .map_or(0, |(_, _, value)| decode_mark(value))
+        .max(index)
+        .saturating_add(1);
     let mut txn = backend.begin_apply(index, term);
     for (table, key, value) in other_rows {
         txn.put(table, &key, value);
     }
+    txn.put(
+        Table::Meta,
+        MARK_KEY,
+        Bytes::copy_from_slice(&mark.to_be_bytes()),
+    );
     for key in COMPACTION_KEYS {
         txn.put(
             Table::Meta,
@@ -301,6 +315,22 @@ fn copy(
     txn.commit(digest / 2);
     backend.freeze().map(|job| job.run()).transpose()?;
     Ok(salvaged)
+}
+
+/// Returns a number that changes whenever a salvage has changed the state outside the log; 0 if none has.
+///
+/// # Errors
+/// The database cannot be read.
+#[doc(hidden)]
+pub fn salvage_mark(backend: &Backend) -> Result<u64, quorate_backend::Error> {
+    Ok(backend
+        .read()?
+        .get(Table::Meta, MARK_KEY)?
+        .map_or(0, |value| decode_mark(&value)))
+}
+
+fn decode_mark(value: &[u8]) -> u64 {
+    value.try_into().map_or(0, u64::from_be_bytes)
 }
 
 /// Copies the keys as they were at revision `end` to an empty database.

@@ -2,7 +2,7 @@
 //!
 //! The content is etcd's snapshot file: the image, and its SHA-256. **Shape** of the metadata, in little-endian order: term,
 //! running digest, shortest TTL of a lease and largest number of learners, 8 bytes each; then 1 byte, which is 1 if checkpoints of
-//! leases are stored; then the id of its writer in 8 bytes, which earlier releases leave out. Further bytes are ignored.
+//! leases are stored; then the id of its writer and the salvage mark in 8 bytes each, which earlier releases leave out. Further bytes are ignored.
 use std::io::{self, Read as _, Write};
 
 use bytes::{Buf as _, BufMut as _};
@@ -20,6 +20,7 @@ pub(crate) struct Metadata {
     pub(crate) settings: ApplySettings,
     /// Id of the member whose state it has; 0 if that is unknown.
     pub(crate) member_id: u64,
+    pub(crate) salvage_mark: u64,
 }
 
 impl Metadata {
@@ -31,6 +32,7 @@ impl Metadata {
         bytes.put_u64_le(self.settings.max_learners as u64);
         bytes.put_u8(self.settings.lease_checkpoint.into());
         bytes.put_u64_le(self.member_id);
+        bytes.put_u64_le(self.salvage_mark);
         bytes
     }
 
@@ -44,6 +46,7 @@ impl Metadata {
                 lease_checkpoint: bytes.try_get_u8().ok()? == 1,
             },
             member_id: bytes.try_get_u64_le().unwrap_or(0),
+            salvage_mark: bytes.try_get_u64_le().unwrap_or(0),
         })
     }
 }

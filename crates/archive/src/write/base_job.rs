@@ -50,6 +50,7 @@ impl BaseJob {
             digest: applied.digest,
             settings: self.settings,
             member_id: self.member_id,
+            salvage_mark: self.snapshot.salvage_mark,
         };
         let mut sizer = BboltSizer::new(self.snapshot.txn);
         while sizer.step()? {

@@ -55,6 +55,8 @@ pub enum SourceError {
 pub struct Snapshot {
     pub(crate) txn: ReadTxn,
     pub(crate) revision: i64,
+    /// A number that changes whenever a salvage changes the state outside the log. [`Self::of`] leaves it 0.
+    pub salvage_mark: u64,
 }
 
 impl Snapshot {
@@ -72,7 +74,11 @@ impl Snapshot {
             ControlFlow::Continue(())
         });
         visited.map_err(failed)?;
-        Ok(Self { txn, revision })
+        Ok(Self {
+            txn,
+            revision,
+            salvage_mark: 0,
+        })
     }
 
     /// Returns true if it has a put after a revision.

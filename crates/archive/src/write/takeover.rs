@@ -2,9 +2,8 @@
 //!
 //! | the last entry of a timeline | the member |
 //! |---|---|
-//! | is in the member's log, with the same digest | appends to the timeline |
-//! | is in the log, and a digest is unknown | appends, and stores a base |
-//! | is in the log with another digest, so the state has changed outside the log | records a gap, and stores a base |
+//! | is in the member's log | appends to the timeline |
+//! | is in the log, and a salvage or another digest shows that the state has changed outside it | records a gap, and stores a base |
 //! | has left the log, and the member knows that the timeline is its cluster's | records a gap, and stores a base |
 //! | differs, lies beyond the log or in the future, has left the log otherwise, or needs a key that the member lacks | tries an older timeline, and in the end begins a new one |
 use crate::format::{is_distinctive, mix};
@@ -23,12 +22,7 @@ pub(crate) const FUTURE_MS_MAX: u64 = 5_000;
 /// Place at which a writer goes on.
 pub(super) enum Start {
     /// After the end of a timeline.
-    Append {
-        timeline: Timeline,
-        tail: Tail,
-        /// True if the member is proven to have had the archive's state there.
-        is_proven: bool,
-    },
+    Append(Timeline, Tail),
     /// With a base: the first one of a timeline, or one after a gap.
     Base(Timeline, Option<Tail>),
 }
@@ -75,7 +69,7 @@ pub(super) fn find_start(
         if tail.end.time_ms > source.time_ms().saturating_add(FUTURE_MS_MAX) {
             continue;
         }
-        match archive.metadata(timeline, tail.base) {
+        let salvage_mark = match archive.metadata(timeline, tail.base) {
             Err(Error::Object {
                 fault: Fault::UnknownKey(_),
                 ..
@@ -84,10 +78,13 @@ pub(super) fn find_start(
                 continue;
             }
             Err(error) if !error.is_of_object() => return Err(error),
-            _ => {}
-        }
+            read => read.ok().map(|metadata| metadata.salvage_mark),
+        };
         match is_in_log(source, tail.end) {
-            Ok(true) => return start_after(archive, source, tail, &history),
+            Ok(true) if has_other_state(archive, source, &history, salvage_mark)? => {
+                return Ok(Start::Base(timeline, Some(tail)));
+            }
+            Ok(true) => return Ok(Start::Append(timeline, tail)),
             Err(SourceError::Gone) if is_known || is_of_earlier_copy(&catalog, source) => {
                 return Ok(Start::Base(timeline, Some(tail)));
             }
@@ -112,14 +109,15 @@ fn is_of_earlier_copy(catalog: &TimelineCatalog, source: &dyn Source) -> bool {
     branch.is_some_and(|branch| branch != 0 && source.history().has_part(branch))
 }
 
-/// Returns the start after a tail that ends in the member's log. Equal entries do not prove an equal state.
-fn start_after(
+/// Returns true if the member had another state at the end of a history, whose base has `salvage_mark`. Digests alone would miss
+/// that: they may be unknown, and begin anew in each epoch.
+fn has_other_state(
     archive: &Archive,
     source: &mut dyn Source,
-    tail: Tail,
     history: &History,
-) -> Result<Start, Error> {
-    let (timeline, index) = (history.timeline, tail.end.position.index);
+    salvage_mark: Option<u64>,
+) -> Result<bool, Error> {
+    let index = history.end().position.index;
     let own = source
         .read(index..=index)?
         .pop()
@@ -128,14 +126,14 @@ fn start_after(
         Err(error) if error.is_of_object() => None,
         digest => digest?.filter(|digest| *digest != 0),
     };
-    Ok(match own.zip(archived) {
-        Some((own, archived)) if own != archived => Start::Base(timeline, Some(tail)),
-        both => Start::Append {
-            timeline,
-            tail,
-            is_proven: both.is_some(),
-        },
-    })
+    let pairs = [
+        own.zip(archived),
+        Some(source.snapshot()?.salvage_mark).zip(salvage_mark),
+    ];
+    Ok(pairs
+        .into_iter()
+        .flatten()
+        .any(|(own, archived)| own != archived))
 }
 
 /// Lists the end of a timeline. Returns `None` if it has no base.

@@ -282,14 +282,7 @@ impl Writer {
         self.due.idle_check = 0;
         let (timeline, tail) = match start {
             Start::Base(timeline, tail) => (timeline, tail),
-            Start::Append {
-                timeline,
-                tail,
-                is_proven,
-            } => {
-                if !is_proven {
-                    self.finding.get_or_insert((Finding::Outdated, false));
-                }
+            Start::Append(timeline, tail) => {
                 self.known = Some(timeline.id);
                 self.session = Some(Session::new(timeline, tail.end, Some(tail)));
                 self.notices.push(Notice::Continued(timeline, tail.end));

@@ -77,10 +77,11 @@ fn object_that_is_cut_is_replaced_also_by_a_writer_that_has_not_stored_it() {
 
 #[test]
 fn state_that_has_changed_outside_the_log_gets_a_base_at_once() {
-    for unarchived in [0, 3] {
+    for (unarchived, mark) in [(0, 0), (3, 1)] {
         let mut member = Member::start("", "a");
         let before = member.put();
         (0..unarchived).for_each(|_| member.put_value("late"));
+        member.state.salvage_mark = mark;
         member.salvage();
         let revision = member.put();
         assert_eq!(member.restore(Target::Latest), Ok(revision));

@@ -52,6 +52,7 @@ pub(crate) struct State {
     applier: Applier,
     log: Vec<CommittedEntry>,
     times: AppliedTimes,
+    pub(crate) salvage_mark: u64,
 }
 
 /// Returns the archive with one key for each digit.
@@ -89,6 +90,7 @@ impl Member {
                 applier: Applier::open(backend.unwrap(), OPTIONS.settings).unwrap(),
                 log: Vec::new(),
                 times: AppliedTimes::default(),
+                salvage_mark: 0,
             },
             now_ms: 1_000 * DAY_MS,
             ahead_ms: 0,
@@ -246,7 +248,9 @@ impl Source for State {
     fn keep_from(&mut self, _: u64) {}
 
     fn snapshot(&mut self) -> Result<Snapshot, SourceError> {
-        Snapshot::of(&self.handles())
+        let mut snapshot = Snapshot::of(&self.handles())?;
+        snapshot.salvage_mark = self.salvage_mark;
+        Ok(snapshot)
     }
 
     fn database_bytes(&self) -> u64 {

@@ -7,6 +7,7 @@ use quorate_archive::{Snapshot, Source, SourceError};
 use quorate_core::{
     CommittedEntry, DatedMark, FeedError, Handles, History, Submission, SubmitResult,
 };
+use quorate_etcd_data::salvage_mark;
 
 use super::StartArgs;
 use crate::feed::{Feed, Feeds};
@@ -113,7 +114,11 @@ impl Source for MemberSource {
     }
 
     fn snapshot(&mut self) -> Result<Snapshot, SourceError> {
-        Snapshot::of(&self.handles.live.current())
+        let stores = self.handles.live.current();
+        let mut snapshot = Snapshot::of(&stores)?;
+        snapshot.salvage_mark =
+            salvage_mark(&stores.backend).map_err(|error| failed(&error.to_string()))?;
+        Ok(snapshot)
     }
 
     fn database_bytes(&self) -> u64 {

@@ -5,7 +5,7 @@
 //!
 //! | the peer | its messages | this member |
 //! |---|---|---|
-//! | is not introduced | are dropped | asks it, connected or not |
+//! | is not introduced | are dropped, except writes for this leader's term | asks it, connected or not |
 //! | is in line, or too little is known | pass | takes no votes while its own log ends before the commit index of such a voter |
 //! | tells no story, or cannot be asked for [`PATIENCE_MS`] although it is connected | pass | |
 //! | has another history, and this member has no client's data, and lists the peer or is the only voter | are dropped | stops |
@@ -286,7 +286,7 @@ impl Member {
 
     /// Returns true if a message may go to raft. Asks its sender if that is not introduced.
     pub(super) fn admit_by_history(&mut self, message: &Message) -> bool {
-        use MessageType::{MsgPreVoteResp, MsgVoteResp};
+        use MessageType::{MsgPreVoteResp, MsgProp, MsgVoteResp};
         let (from, now_ms) = (message.from(), self.now_ms);
         if self.is_introduced(from) {
             let is_vote = matches!(message.r#type(), MsgPreVoteResp | MsgVoteResp);
@@ -296,11 +296,14 @@ impl Member {
         if let Some(state) = &mut self.introductions
             && let Some(peer) = state.peer(from, members)
         {
-            let pause_ms = match peer.acquaintance {
-                Acquaintance::Foreign(_) => self.config.election_timeout_ms(),
-                _ => self.config.tick_ms,
+            let is_foreign = matches!(peer.acquaintance, Acquaintance::Foreign(_));
+            let pause_ms = match is_foreign {
+                true => self.config.election_timeout_ms(),
+                false => self.config.tick_ms,
             };
             state.ask(from, now_ms, pause_ms);
+            // Nobody repeats a client's write, and it is not part of any history yet.
+            return !is_foreign && message.r#type() == MsgProp && self.leads_in(message.term());
         }
         false
     }

@@ -1,7 +1,7 @@
 //! Tests of a leader whose process or machine is paused for some time.
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_core::{Proposal, Request, Submission, SubmitResult, Token};
+use quorate_core::{History, Proposal, Request, Submission, SubmitResult, Token};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{Entry, Message, MessageType};
 
@@ -73,6 +73,23 @@ fn requests_to_leader_after_pause_are_forwarded_to_new_leader() {
     let next = message_of_next_term(&leading);
     let sent = leading.exchange(MessageType::MsgHeartbeat, next);
     assert_eq!(count_marked_entries(&sent, MessageType::MsgProp), 2);
+}
+
+/// The paused member follows the first message of the new leader, before that one has asked for its history.
+#[test]
+fn new_leader_takes_the_writes_of_a_member_that_was_paused() {
+    let mut leading = LeaderHarness::elected();
+    let term = leading.member.status().term();
+    leading.member.expect_introductions(History::default(), &[]);
+    for bound_term in [0, term + 1, term] {
+        let write = Message {
+            term: Some(bound_term),
+            ..peer_proposal()
+        };
+        leading.deliver(MessageType::MsgProp, write);
+        let is_appended = !leading.member.take_actions().persist.is_empty();
+        assert_eq!(is_appended, bound_term == term);
+    }
 }
 
 #[test]

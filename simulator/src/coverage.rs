@@ -67,7 +67,7 @@ pub const NAMES: &[&str] = &[
     "several members stood still at once", "message found no room at a member that stood still",
     // Clients.
     "request timed out", "request timed out near the loss of a leader", "request timed out while cut off",
-    "read failed as the leader changed", "proposal dropped", "request failed as its member stopped",
+    "proposal dropped", "request failed as its member stopped",
     "request refused for corrupt data", "request refused for lack of space", "quota used up",
     "history compacted to make space", "alarm ended by itself",
     "change of members refused when applied",

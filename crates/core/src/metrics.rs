@@ -256,7 +256,7 @@ pub struct MemberMetrics {
     pub lease_ttls: ExponentialHistogram<TTL_BOUNDS>,
     /// Heartbeats that were sent too late.
     pub late_heartbeats: Counter,
-    /// Batches of linearizable reads that failed because the leader changed.
+    /// ReadIndex requests that got no response before the leader changed.
     pub read_indexes_failed: Counter,
     /// Linearizable reads that timed out before their commit index was known.
     pub read_indexes_slow: Counter,

@@ -166,12 +166,9 @@ impl ReadIndexQueue {
         all
     }
 
-    /// Removes and returns the callers of the current batch, because the leader changed.
-    pub(crate) fn fail_current(&mut self) -> Vec<WaitingRead> {
-        match self.current.take() {
-            Some(batch) => self.take_active(batch.waiting),
-            None => Vec::new(),
-        }
+    /// Returns true if a batch waits for the response to its ReadIndex request.
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        self.current.is_some()
     }
 
     /// Removes and returns the callers whose deadline is over.
@@ -268,7 +265,7 @@ mod tests {
         let mut queue = ReadIndexQueue::default();
         queue.enqueue(Token(1), AfterRead::Reply, 1_000);
         queue.begin_or_retry(0, false, || 1);
-        assert_eq!(tokens(queue.fail_current()), [1]);
+        assert_eq!(tokens(queue.expire(1_000)), [1]);
         queue.enqueue(Token(2), AfterRead::Reply, 1_000);
         queue.begin_or_retry(0, false, || 2);
         queue.confirm(1, 0);

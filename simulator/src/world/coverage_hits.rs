@@ -139,7 +139,6 @@ impl World {
             Error::Timeout | Error::DeadlineExceeded => "request timed out",
             Error::TimeoutLeaderFail => "request timed out near the loss of a leader",
             Error::TimeoutConnectionLost => "request timed out while cut off",
-            Error::LeaderChanged => "read failed as the leader changed",
             Error::ProposalDropped => "proposal dropped",
             Error::Stopped => "request failed as its member stopped",
             Error::Corrupt => "request refused for corrupt data",

@@ -164,11 +164,6 @@ impl Member {
         true
     }
 
-    /// Returns true if the last leader is taken for gone, and no entry of a later one is applied yet.
-    pub(super) fn has_lost_leader(&self) -> bool {
-        self.failover.lost_calls.is_some()
-    }
-
     /// Returns the time by which a new leader extends all leases, in milliseconds. A former one of etcd that is cut off renews them
     /// for up to two election timeouts, of which an ordinary election has used one.
     pub(super) fn lease_extension_ms(&self) -> u64 {

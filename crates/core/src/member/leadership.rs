@@ -99,7 +99,7 @@ impl Member {
     }
 
     /// Handles a change of the leader, or of this member's role in raft, and logs it. A member that does not lead
-    /// demotes its lessor and fails waiting renewals. A different leader fails the current batch of reads.
+    /// demotes its lessor and fails waiting renewals.
     pub(super) fn handle_role_change(&mut self, leader: u64, role: StateRole) {
         let term = self.node.raft.term;
         // Followers repeat requests that they sent to another leader, or to this one in another term.
@@ -126,22 +126,13 @@ impl Member {
                 self.reply(token, SubmitResult::Failed(Error::NotLeader { leader }));
             }
         }
-        // If the leader is lost, it may still come back and answer the current reads. Only another leader fails them.
         let is_new = self.leadership.set_leader(leader, self.now_ms);
         if before != leader {
             self.note_leader(leader);
         }
-        // After a failover they are repeated with the first entry of the new leader.
-        if is_new && !self.has_lost_leader() {
-            let failed = self.callers.reads.fail_current();
-            let is_failed = u64::from(!failed.is_empty());
-            self.shared_status
-                .metrics()
-                .read_indexes_failed
-                .add(is_failed);
-            for waiting in failed {
-                self.fail_read(waiting, Error::LeaderChanged);
-            }
+        // The first entry of the new leader makes this member repeat the request. Differs from etcd, which fails the reads.
+        if is_new && self.callers.reads.is_unconfirmed() {
+            self.shared_status.metrics().read_indexes_failed.add(1);
         }
     }
 }

@@ -93,6 +93,20 @@ fn new_leader_takes_the_writes_of_a_member_that_was_paused() {
 }
 
 #[test]
+fn read_after_pause_is_repeated_with_new_leader() {
+    let mut leading = LeaderHarness::elected();
+    leading.advance_time(PAUSE_MS);
+    leading
+        .member
+        .handle_submissions(vec![Submission::ReadIndex { token: TOKEN }]);
+    let next = message_of_next_term(&leading);
+    leading.exchange(MessageType::MsgHeartbeat, next);
+    let sent = Vec::from_iter((0..6).flat_map(|_| leading.tick()));
+    assert!(sent.iter().any(|m| m.r#type() == MessageType::MsgReadIndex));
+    assert!(leading.replies.is_empty());
+}
+
+#[test]
 fn leader_continues_after_pause_when_peers_confirm_it() {
     let mut leading = LeaderHarness::elected();
     leading.advance_time(PAUSE_MS);

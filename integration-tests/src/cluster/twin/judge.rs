@@ -75,6 +75,8 @@ pub(super) struct Phase {
     pub(super) hashes: Vec<u64>,
     /// Number of the data set's keys after the step.
     pub(super) keys: i64,
+    /// Hash of their names and values, if the scenario has no workloads.
+    pub(super) values: Option<u64>,
     figures: Vec<Figure>,
     /// Seconds by which a pause may be longer, besides the ratio.
     slack_s: f64,
@@ -117,8 +119,7 @@ impl Phase {
         } else {
             slack_s
         };
-        // A runbook may leave a member behind that has to exit.
-        let exits = if matches!(step, Step::Runbook(_)) {
+        let exits = if matches!(step, Step::Runbook(runbook) if runbook.ends_a_member()) {
             0
         } else {
             meter.exits
@@ -215,10 +216,10 @@ impl Phase {
         if let Some(failure) = &self.failure {
             return vec![finding("only Quorate fails", first_line(failure))];
         }
-        if self.fault().is_some() || self.keys != etcd.keys {
+        if self.fault().is_some() || (self.keys, self.values) != (etcd.keys, etcd.values) {
             let detail = format!(
-                "{} keys, and {} with etcd; the members have the hashes {:x?}",
-                self.keys, etcd.keys, self.hashes
+                "{} keys with the hash {:x?}, and {} with {:x?} in etcd; the members have {:x?}",
+                self.keys, self.values, etcd.keys, etcd.values, self.hashes
             );
             return vec![Finding {
                 is_certain: true,

@@ -70,6 +70,7 @@ impl Twin {
     /// # Errors
     /// The run is interrupted, or this machine cannot set up the cluster.
     pub fn examine(&self, scenario: &Scenario) -> Outcome<Verdict> {
+        std::fs::create_dir_all(&self.logs)?;
         let (mut shrunk, mut notes) = without_intended(scenario);
         let mut runs = vec![self.play_both(&shrunk)?];
         let (compared, early_end) = compared_steps(&runs[0]);
@@ -79,13 +80,16 @@ impl Twin {
             shrunk.steps.retain(|number, _| *number <= last.step);
             runs.push(self.play_both(&shrunk)?);
             let repeated = judge(&runs);
+            let mut certain = judge(&runs[runs.len() - 1..]);
+            certain.retain(|finding| finding.is_certain && !finding.is_among(&findings));
+            findings.append(&mut certain);
+            findings.sort_by_key(|finding| finding.step);
             let passing = findings.extract_if(.., |finding| {
                 !finding.is_certain && !finding.is_among(&repeated)
             });
             notes.extend(passing.map(|finding| format!("not confirmed: {finding}")));
         }
         if runs.len() > 1 || compared + 1 < shrunk.steps.len() {
-            std::fs::create_dir_all(&self.logs)?;
             for (name, play) in ["etcd", "quorate"].iter().zip(&runs[0]) {
                 std::fs::write(
                     self.logs.join(format!("{}-{name}.log", scenario.seed)),

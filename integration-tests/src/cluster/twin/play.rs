@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::hash::{DefaultHasher, Hasher as _};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -297,10 +297,10 @@ impl Player<'_> {
 
     /// Adds to a phase which data the members have after a further write.
     fn read_data(&mut self, phase: &mut Phase) -> Outcome {
-        let count = pb::RangeRequest {
+        let read = pb::RangeRequest {
             key: DATA_KEYS.start.into(),
             range_end: DATA_KEYS.end.into(),
-            count_only: true,
+            count_only: self.scenario.has_workloads(),
             ..Default::default()
         };
         self.retry(|player| {
@@ -310,9 +310,12 @@ impl Player<'_> {
             phase.hashes = compared
                 .map(|place| player.hash_keys(place, revision))
                 .collect::<Outcome<_>>()?;
-            phase.keys = player
-                .call::<_, pb::RangeResponse>(0, "KV/Range", count.clone())?
-                .count;
+            let data: pb::RangeResponse = player.call(0, "KV/Range", read.clone())?;
+            let mut hasher = DefaultHasher::new();
+            data.kvs
+                .iter()
+                .for_each(|kv| (&kv.key, &kv.value).hash(&mut hasher));
+            (phase.keys, phase.values) = (data.count, (!read.count_only).then(|| hasher.finish()));
             Ok(())
         })
     }

@@ -72,6 +72,12 @@ impl Runbook {
         all
     }
 
+    /// Returns true if a member may have to exit, because it is removed or left behind.
+    pub(super) fn ends_a_member(self) -> bool {
+        use Runbook::*;
+        !matches!(self, RollingRestart | Restore | Rollback)
+    }
+
     /// Follows the procedure. Fails if a write that it was meant to discard is back.
     pub(super) fn run(self, player: &mut Player<'_>) -> Outcome {
         self.follow(player)?;

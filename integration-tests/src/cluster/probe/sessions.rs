@@ -45,19 +45,20 @@ pub(super) async fn hold_lease(clients: Vec<Client>, recorder: Recorder) {
         ttl: LEASE_TTL_S,
         id: 0,
     };
-    if let Ok(pb::LeaseGrantResponse { id, .. }) =
-        clients[0].call("Lease/LeaseGrant", request).await
-    {
-        for client in clients.iter().cycle() {
-            let begun = Instant::now();
-            let (renewed, ()) = tokio::join!(timeout(INTERVAL, renew(client, id)), sleep(INTERVAL));
-            let result = match renewed {
-                Ok(Some(response)) if response.ttl <= 0 => break,
-                Ok(Some(_)) => Ok(()),
-                _ => Err(Failure::new("no renewal")),
-            };
-            recorder.add("Lease".to_owned(), begun, result);
-        }
+    let begun = Instant::now();
+    let id = match clients[0].call("Lease/LeaseGrant", request).await {
+        Ok(pb::LeaseGrantResponse { id, .. }) => id,
+        Err(status) => return recorder.add("Lease".to_owned(), begun, Err(status.into())),
+    };
+    for client in clients.iter().cycle() {
+        let begun = Instant::now();
+        let (renewed, ()) = tokio::join!(timeout(INTERVAL, renew(client, id)), sleep(INTERVAL));
+        let result = match renewed {
+            Ok(Some(response)) if response.ttl <= 0 => break,
+            Ok(Some(_)) => Ok(()),
+            _ => Err(Failure::new("no renewal")),
+        };
+        recorder.add("Lease".to_owned(), begun, result);
     }
     recorder.lock().lost_leases += 1;
 }

@@ -61,17 +61,18 @@ pub fn raise_open_file_limit() -> Outcome<()> {
     Ok(setrlimit(Resource::Nofile, limit)?)
 }
 
-/// Makes SIGINT and SIGTERM end the running server instead of this process, so that the process can remove the server's data.
+/// Makes SIGINT, SIGTERM and SIGHUP end the running server instead of this process, so that the process can remove the server's data.
 ///
 /// # Errors
 /// Returns an error if the handlers cannot be installed.
 pub fn catch_interrupts() -> Outcome<()> {
     let runtime = runtime()?;
-    let (mut interrupt, mut terminate) = {
+    let (mut interrupt, mut terminate, mut hangup) = {
         let _entered = runtime.enter();
         (
             signal(SignalKind::interrupt())?,
             signal(SignalKind::terminate())?,
+            signal(SignalKind::hangup())?,
         )
     };
     thread::spawn(move || {
@@ -79,6 +80,7 @@ pub fn catch_interrupts() -> Outcome<()> {
             tokio::select! {
                 _ = interrupt.recv() => {}
                 _ = terminate.recv() => {}
+                _ = hangup.recv() => {}
             }
         });
         IS_INTERRUPTED.store(true, Ordering::Relaxed);

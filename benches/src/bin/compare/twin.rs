@@ -6,6 +6,7 @@
 //!
 //! It begins further seeds until the minutes have passed. `--only` selects the scenarios whose description has a text.
 use std::path::Path;
+use std::str::FromStr;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use quorate_benches::{Outcome, Settings, machine, runtime};
@@ -20,19 +21,17 @@ const SEEDS_MAX: usize = 100_000;
 
 pub(crate) fn main() -> Outcome<()> {
     let settings = Settings::parse(&["--seed", "--minutes", "--steps", "--logs"])?;
-    let first = settings
-        .text("--seed")
-        .map_or(Ok(UNIX_EPOCH.elapsed()?.as_secs()), str::parse)?;
-    let time = Duration::from_mins(
-        settings
-            .text("--minutes")
-            .unwrap_or("0")
-            .parse::<u32>()?
-            .into(),
-    );
-    let steps = settings
-        .text("--steps")
-        .map(|list| list.split(',').map(str::parse).collect());
+    let first = match settings.text("--seed") {
+        Some(text) => number("--seed", text)?,
+        None => UNIX_EPOCH.elapsed()?.as_secs(),
+    };
+    let minutes: u32 = number("--minutes", settings.text("--minutes").unwrap_or("0"))?;
+    let time = Duration::from_mins(minutes.into());
+    let steps = (settings.text("--steps")).map(|list| {
+        list.split(',')
+            .map(|text| number("--steps", text))
+            .collect()
+    });
     let steps: Option<Vec<usize>> = steps.transpose()?;
     machine::raise_open_file_limit()?;
     machine::catch_interrupts()?;
@@ -78,6 +77,12 @@ pub(crate) fn main() -> Outcome<()> {
         }
     }
     summarize(&twin, &verdicts, begun.elapsed())
+}
+
+fn number<T: FromStr>(flag: &str, text: &str) -> Outcome<T> {
+    Ok(text
+        .parse()
+        .map_err(|_| format!("{flag}: {text:?} is not a whole number"))?)
 }
 
 fn summarize(twin: &Twin, verdicts: &[Verdict], time: Duration) -> Outcome<()> {

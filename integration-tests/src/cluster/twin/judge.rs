@@ -290,12 +290,11 @@ pub(super) fn judge(runs: &[[Play; 2]]) -> Vec<Finding> {
     common.unwrap_or_default()
 }
 
-/// Returns the number of steps after the first that a run compares, and the reason if it has ended early.
+/// Returns the number of steps that a run compares, and the reason if it has ended early.
 pub(super) fn compared_steps([etcd, quorate]: &[Play; 2]) -> (usize, Option<String>) {
     let mut played = etcd.phases.iter().zip(quorate.phases.values());
     let compared = played
         .clone()
-        .skip(1)
         .filter(|((_, etcd), _)| etcd.fault().is_none())
         .count();
     let note = played.find_map(|((number, etcd), quorate)| {

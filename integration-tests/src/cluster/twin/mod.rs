@@ -44,7 +44,7 @@ pub type Connect<'a> = dyn Fn() -> Outcome<Client> + 'a;
 /// Result of a scenario.
 #[derive(Debug)]
 pub struct Verdict {
-    /// Number of steps that were compared, without the start of the cluster.
+    /// Number of steps that were compared.
     pub compared: usize,
     /// Reasons why steps were not compared, and differences that were intended or not confirmed.
     pub notes: Vec<String>,
@@ -89,7 +89,7 @@ impl Twin {
             });
             notes.extend(passing.map(|finding| format!("not confirmed: {finding}")));
         }
-        if runs.len() > 1 || compared + 1 < shrunk.steps.len() {
+        if runs.len() > 1 || compared < shrunk.steps.len() {
             for (name, play) in ["etcd", "quorate"].iter().zip(&runs[0]) {
                 std::fs::write(
                     self.logs.join(format!("{}-{name}.log", scenario.seed)),

@@ -104,7 +104,10 @@ pub(super) fn run(player: &mut Player<'_>, faults: &[(Fault, Place)], seconds: u
     compact(player, player.put("marked", MARK)?)?;
     player.put("marked", "intact")?;
     player.serve(player.places())?;
-    faults
+    // The shutdown before a flip takes etcd much longer while a peer is paused, which would prolong the other fault.
+    let mut ordered = faults.to_vec();
+    ordered.sort_by_key(|(fault, _)| *fault != Fault::FlippedBit);
+    ordered
         .iter()
         .try_for_each(|(fault, place)| fault.begin(player, *place))?;
     for _ in 0..seconds {

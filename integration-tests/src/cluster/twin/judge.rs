@@ -298,11 +298,12 @@ pub(super) fn compared_steps([etcd, quorate]: &[Play; 2]) -> (usize, Option<Stri
         .filter(|((_, etcd), _)| etcd.fault().is_none())
         .count();
     let note = played.find_map(|((number, etcd), quorate)| {
-        let (name, fault) = (etcd.fault().map(|fault| ("etcd", fault)))
-            .or(quorate.fault().map(|fault| ("Quorate", fault)))?;
-        Some(format!(
-            "the comparison ends at step {number}, because {name} fails: {fault}"
-        ))
+        let faults = [("etcd", etcd), ("Quorate", quorate)]
+            .into_iter()
+            .filter_map(|(name, phase)| Some(format!("{name} fails: {}", phase.fault()?)));
+        let faults = Vec::from_iter(faults).join("; ");
+        (!faults.is_empty())
+            .then(|| format!("the comparison ends at step {number}, because {faults}"))
     });
     (compared, note)
 }

@@ -26,12 +26,12 @@ use crate::digest::INITIAL_TERM;
 use crate::internal_raft_request::{self, Content};
 
 mod origin;
-mod story;
+mod summary;
 #[cfg(test)]
 mod tests;
 
 pub use origin::Origin;
-pub use story::Story;
+pub use summary::HistorySummary;
 
 /// Number of branches that are kept.
 const BRANCHES_MAX: usize = 256;

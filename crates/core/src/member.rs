@@ -131,7 +131,7 @@ pub struct Member {
     last_rejection: LastRejection,
     last_acknowledgement: outgoing_messages::LastAcknowledgement,
     data_loss: DataLossDetector,
-    /// `None` if the driver exchanges no stories.
+    /// `None` if the driver exchanges no history summaries.
     introductions: Option<Introductions>,
     /// Time at which the member stops unless it has had a leader.
     leader_due_ms: Option<u64>,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use quorate_core::{DIVERGED_MESSAGE, FailureKind, ImageError};
 use quorate_proto::MemberId;
 
-use crate::found_or_join::JoinError;
+use crate::initial_cluster::JoinError;
 use crate::{bootstrap, config, recovery};
 
 /// Reason why a node did not start.

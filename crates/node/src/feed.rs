@@ -184,7 +184,7 @@ mod tests {
 
     use super::*;
     use crate::config::{self, Loaded, MemoryBudgets};
-    use crate::start::{Host, Means, Plan, Starter};
+    use crate::start::{Host, Plan, StartContext, Starter};
     use crate::{ExitReason, Node, Options, recovery};
 
     const TIMEOUT: Duration = Duration::from_secs(60);
@@ -223,14 +223,14 @@ mod tests {
         let ((results, taken), (events, event)) = (mpsc::channel(), mpsc::channel());
         let budgets = MemoryBudgets::new(64 << 20, 1 << 20);
         let peer_tls = ClientTls::new(&TlsOptions::default(), &[]).unwrap();
-        let means = Means {
+        let ctx = StartContext {
             config: &config,
             budgets: &budgets,
             peer_tls: &peer_tls,
             restore: recovery::restore,
             waits_for_data_dir: false,
         };
-        let opened = Starter::default().open(means, &mut Portless).unwrap();
+        let opened = Starter::default().open(ctx, &mut Portless).unwrap();
         let node = Node::start(
             opened,
             Options {

@@ -40,7 +40,7 @@ mod disk_threads;
 mod error;
 mod feed;
 mod force_new_cluster;
-pub mod found_or_join;
+pub mod initial_cluster;
 mod insight;
 mod limits;
 mod local_client;

@@ -89,9 +89,9 @@ pub(crate) enum Event {
         /// True if a linearizable read of this member has succeeded since.
         is_read_since: bool,
     },
-    /// Another member asks for the story of this one.
-    StoryRequest(Box<crate::peers::StoryRequest>),
-    /// The request for the story of another member has ended.
+    /// Another member asks for the history summary of this one.
+    HandshakeRequest(Box<crate::peers::HandshakeRequest>),
+    /// The request for the history summary of another member has ended.
     Introduced(MemberId, Box<quorate_core::Introduction>),
     /// The database of a received snapshot is installed and restored.
     SnapshotInstalled(Box<Stores>),

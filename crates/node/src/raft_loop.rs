@@ -291,7 +291,10 @@ impl<O: ReplySink> RaftLoop<O> {
             } => self
                 .member
                 .handle_member_list(from, &members, is_read_since),
-            Event::StoryRequest(ask) => self.peers.monitor.tell_story(&mut self.member, *ask),
+            Event::HandshakeRequest(ask) => self
+                .peers
+                .monitor
+                .respond_to_handshake(&mut self.member, *ask),
             Event::Introduced(id, told) => self.member.handle_introduction(id, *told),
             Event::SnapshotInstalled(stores) => {
                 let old = self.member.handle_installed(*stores);
@@ -381,7 +384,7 @@ impl<O: ReplySink> RaftLoop<O> {
                 let run = move || queue.push(Event::Listed(Box::new(job.run())));
                 self.peers.monitor.runtime.spawn_blocking(run);
             }
-            self.peers.monitor.ask_for_stories(&mut self.member);
+            self.peers.monitor.begin_handshakes(&mut self.member);
             let mut actions = self.member.take_actions();
             (self.revision_log).record(&mut self.member, actions.flush.is_some());
             if let Some(why) = actions.fatal.take() {

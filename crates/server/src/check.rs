@@ -2,7 +2,7 @@
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use quorate_node::start::{Check, Means};
+use quorate_node::start::{Check, StartContext};
 
 use crate::certificate_reload::Credentials;
 use crate::config::{Config, Resources};
@@ -61,7 +61,7 @@ fn check(mut config: Config, logger: &Logger) -> Result<Check, StartError> {
             ..Check::default()
         });
     }
-    Ok(quorate_node::start::check(Means {
+    Ok(quorate_node::start::check(StartContext {
         config: &config,
         budgets: &Resources::detect(&config).budgets,
         peer_tls: &credentials.peer_client,

@@ -2,7 +2,7 @@
 use std::cell::Cell;
 use std::sync::mpsc::{Receiver, Sender};
 
-use quorate_node::start::{Means, OpenedDir, Starter, Stop};
+use quorate_node::start::{OpenedDir, StartContext, Starter, Stop};
 use quorate_node::{ExitReason, RootUser};
 
 use crate::certificate_reload::Credentials;
@@ -114,7 +114,7 @@ fn open(
         credentials: Credentials::open(config, &ports.acceptors).map_err(StartError::Setup)?,
         audit_file: insight::open_audit_log(config).map_err(StartError::Setup)?,
     };
-    let means = Means {
+    let ctx = StartContext {
         config,
         budgets: &resources.budgets,
         peer_tls: &prepared.credentials.peer_client,
@@ -128,6 +128,6 @@ fn open(
         has_stop.set(has_stop.get() || events.any(|event| matches!(event, MainEvent::Stop)));
         has_stop.get()
     };
-    let opened = starter.open(means, &mut Starting(ports, &is_stopping));
+    let opened = starter.open(ctx, &mut Starting(ports, &is_stopping));
     Ok(opened.map(|dir| (dir, prepared)))
 }

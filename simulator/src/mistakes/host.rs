@@ -2,7 +2,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use quorate_core::{Member, Story, backend_path};
+use quorate_core::{HistorySummary, Member, backend_path};
 use quorate_disk::{Disk as _, OpenMode};
 use quorate_node::bootstrap::Start;
 use quorate_node::data_dir::Facts;
@@ -139,11 +139,11 @@ impl Host {
         Some(&mut self.machine.running.as_mut()?.member)
     }
 
-    /// Returns the story of its running member.
-    pub(super) fn story(&self) -> Option<Story> {
-        Some(Story {
+    /// Returns the history summary of its running member.
+    pub(super) fn history_summary(&self) -> Option<HistorySummary> {
+        Some(HistorySummary {
             token: Some(Flags::token_checksum(&self.flags.token)),
-            ..self.member()?.story()
+            ..self.member()?.history_summary()
         })
     }
 

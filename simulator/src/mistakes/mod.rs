@@ -42,8 +42,8 @@ struct Run {
     /// Hosts that reach no other one.
     isolated: BTreeSet<u64>,
     shelf: Shelf,
-    /// False if all members are like those of an earlier release, which tell no story.
-    has_stories: bool,
+    /// False if all members are like those of an earlier release, which tell no history summary.
+    has_handshakes: bool,
     /// True if the cluster gets its identity only while it runs.
     is_upgraded: bool,
     /// True once two histories may be unknown to each other.
@@ -101,7 +101,7 @@ impl Run {
         };
         Self {
             hosts: (1..=count).map(host).collect(),
-            has_stories: !random.one_in(5),
+            has_handshakes: !random.one_in(5),
             is_upgraded: random.one_in(4),
             random,
             now_ms: 0,
@@ -177,11 +177,11 @@ mod tests {
         }
     }
 
-    /// Without stories, only the state of a source shows that it has another history. Asking for it again cannot help.
+    /// Without history summaries, only the state of a source shows that it has another history. Asking for it again cannot help.
     #[test]
     fn member_whose_log_fits_no_state_of_the_cluster_rejoins() {
         let mut run = Run::new(MISTAKE_SEEDS_FROM, Trace::Off);
-        (run.has_stories, run.mistakes) = (false, 1);
+        (run.has_handshakes, run.mistakes) = (false, 1);
         for host in run.hosts.values_mut() {
             (host.settings.rejoins, host.room_percent) = (true, None);
             host.machine.limits.snapshot_count = 6;

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_core::{InitialMember, RestoreConfig, Story, backend_path, restore_backup};
+use quorate_core::{HistorySummary, InitialMember, RestoreConfig, backend_path, restore_backup};
 use quorate_disk::{CrashPolicy, Disk, SimDisk};
 use quorate_node::data_dir::{Content, REPLACED_FILE};
 use quorate_node::start::{Plan, Refusal};
@@ -388,18 +388,18 @@ impl Run {
             let stopped = host
                 .facts
                 .as_ref()
-                .and_then(|facts| host.planner.story(facts));
-            let is_apart = |story: Story| match self.leader_of(number) {
-                _ if ![0, cluster_id].contains(&story.cluster_id) => true,
+                .and_then(|facts| host.planner.summary(facts));
+            let is_apart = |summary: HistorySummary| match self.leader_of(number) {
+                _ if ![0, cluster_id].contains(&summary.cluster_id) => true,
                 None => replaces,
                 Some(own) => own != leader,
             };
-            // A member that has only the note of a rejoin tells no story.
+            // A member that has only the note of a rejoin sends no history summary.
             let awaits_rejoin = host
                 .facts
                 .as_ref()
                 .is_some_and(|facts| facts.note.is_some());
-            if (host.story().or(stopped)).map_or(awaits_rejoin && replaces, is_apart) {
+            if (host.history_summary().or(stopped)).map_or(awaits_rejoin && replaces, is_apart) {
                 self.note(&format!("the operator empties m{number}"));
                 self.stop(number, None);
                 self.swap_volume(number, SimDisk::new(self.now_ms));
@@ -426,7 +426,7 @@ impl Run {
     fn choose_survivor(&mut self) -> bool {
         let is_whole = |number: &u64| self.hosts[number].has_log_and_database();
         let whole = Vec::from_iter(self.numbers().into_iter().filter(is_whole));
-        let survivor = self.random.pick(&whole).filter(|_| self.has_stories);
+        let survivor = self.random.pick(&whole).filter(|_| self.has_handshakes);
         survivor
             .inspect(|survivor| self.name_survivor(*survivor))
             .is_some()

@@ -7,7 +7,7 @@ use quorate_core::{
 };
 use quorate_node::Failure;
 use quorate_node::data_dir::{store_history, store_loss, store_sources};
-use quorate_node::start::Last;
+use quorate_node::start::LastFailure;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_proto::raftpb::{Message, MessageType};
@@ -290,10 +290,10 @@ impl Run {
     fn introduce(&mut self, number: u64, id: MemberId) {
         let told = self
             .peer(number, id)
-            .zip(self.hosts[&number].story())
+            .zip(self.hosts[&number].history_summary())
             .and_then(|(to, own)| {
-                self.host(to).member_mut()?.handle_story(&own);
-                self.hosts[&to].story()
+                self.host(to).member_mut()?.handle_history_summary(&own);
+                self.hosts[&to].history_summary()
             });
         if let Some(member) = self.host(number).member_mut() {
             member.handle_introduction(id, told.map_or(Introduction::Failed, Introduction::Told));
@@ -315,7 +315,7 @@ impl Run {
         let failure = kind.map_or(Failure::Read(why.clone()), |kind| {
             Failure::Member(kind, why.clone())
         });
-        self.fail(number, Last::of_failure(&failure, false, true), &why)
+        self.fail(number, LastFailure::of_failure(&failure, false, true), &why)
     }
 
     fn handle_removal(&mut self, number: u64) -> CheckResult {
@@ -327,9 +327,9 @@ impl Run {
         self.fail(
             number,
             if has_served {
-                Last::Dismissed
+                LastFailure::Dismissed
             } else {
-                Last::Removed
+                LastFailure::Removed
             },
             "it was removed",
         )
@@ -368,9 +368,9 @@ impl Run {
         for number in self.numbers() {
             let history = self.hosts[&number]
                 .member()
-                .map(|member| member.story().history);
+                .map(|member| member.history_summary().history);
             self.may_mix |=
-                history.is_some_and(|h| !h.has_identity() && h.index > 0) || !self.has_stories;
+                history.is_some_and(|h| !h.has_identity() && h.index > 0) || !self.has_handshakes;
             let leader = self
                 .leader_of(number)
                 .filter(|_| self.now_ms.is_multiple_of(1_000));
@@ -381,7 +381,7 @@ impl Run {
                 let text = format!("m{number} follows m{leader}, and has other keys");
                 return Err(Violation::new("histories do not mix", text));
             }
-            self.fail(number, Last::Divergence, "its state differs")?;
+            self.fail(number, LastFailure::Divergence, "its state differs")?;
         }
         Ok(())
     }

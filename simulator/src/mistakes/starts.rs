@@ -3,14 +3,14 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_core::{HasStarted as _, LOSS_ADVICE, RowEncoder, Story};
+use quorate_core::{HasStarted as _, HistorySummary, LOSS_ADVICE, RowEncoder};
 use quorate_disk::Disk;
 use quorate_node::bootstrap::{Error, InstallError, Repair, Start};
 use quorate_node::data_dir::{DataDir, Facts, store_history, store_loss};
-use quorate_node::found_or_join::RunningCluster;
+use quorate_node::initial_cluster::RunningCluster;
 
 use quorate_node::rejoin::Reply;
-use quorate_node::start::{Answer, Decision, Last, Now, Plan, Planner, VoterReply};
+use quorate_node::start::{Answer, Decision, LastFailure, Now, Plan, Planner, VoterReply};
 use quorate_server::recovery;
 
 use super::holdings::Entries;
@@ -77,7 +77,7 @@ impl Run {
         let plan = decision.plan;
         if !matches!(
             plan,
-            Plan::Ask | Plan::Wait | Plan::Found | Plan::Restart | Plan::Rejoin(_)
+            Plan::Ask | Plan::Wait | Plan::Bootstrap | Plan::Restart | Plan::Rejoin(_)
         ) {
             self.expect_mistake(number, decision.reason)?;
         }
@@ -90,10 +90,14 @@ impl Run {
                 self.host(number).end(None, until_ms);
                 self.host(number).refusal = Some(decision);
             }
-            Plan::Found if self.is_bootstrapped(number, &decision.start) => {
-                self.fail(number, Last::LostLog, "it has already been bootstrapped")?;
+            Plan::Bootstrap if self.is_bootstrapped(number, &decision.start) => {
+                self.fail(
+                    number,
+                    LastFailure::LostLog,
+                    "it has already been bootstrapped",
+                )?;
             }
-            Plan::Found | Plan::Restart | Plan::Force | Plan::TakeState => {
+            Plan::Bootstrap | Plan::Restart | Plan::Force | Plan::TakeState => {
                 self.open(number, plan, decision.start, facts)?;
                 if let Some(member) = self.host(number).member_mut() {
                     member.expect_leader(decision.leader_within_ms);
@@ -115,7 +119,7 @@ impl Run {
                             copy.identity(),
                             LOSS_ADVICE,
                         ),
-                        None => host.data_dir().set_aside(facts, plan.fate()),
+                        None => host.data_dir().set_aside(facts, plan.old_files()),
                     };
                 if self.change_files(number, &decision, change)?.is_some() {
                     self.host(number).planner.begin_again();
@@ -139,7 +143,7 @@ impl Run {
     }
 
     /// Ends a member, or a plan. Its process decides again.
-    pub(super) fn fail(&mut self, number: u64, last: Last, why: &str) -> CheckResult {
+    pub(super) fn fail(&mut self, number: u64, last: LastFailure, why: &str) -> CheckResult {
         self.note(&format!("m{number} fails with {last:?}: {why}"));
         self.expect_mistake(number, why)?;
         let host = self.host(number);
@@ -147,7 +151,9 @@ impl Run {
             .member()
             .map(|m| m.status().members())
             .unwrap_or_default();
-        if let Some(Story { history, .. }) = host.story().filter(|s| s.history.index > 0) {
+        if let Some(HistorySummary { history, .. }) =
+            host.history_summary().filter(|s| s.history.index > 0)
+        {
             let _ = store_history(
                 &host.machine.disk,
                 Path::new(DATA_DIR),
@@ -191,7 +197,7 @@ impl Run {
             self.coverage
                 .hit("member without writes saw a source of another history");
         }
-        self.host(number).planner.hear(answers);
+        self.host(number).planner.handle_answers(answers);
     }
 
     fn answer(&self, number: u64, urls: Vec<String>, is_caller: bool) -> Answer {
@@ -199,26 +205,26 @@ impl Run {
         let host = to
             .filter(|to| self.reaches(number, *to))
             .and_then(|to| self.hosts.get(&to));
-        let (reply, story) = match host.map(|host| (host, host.member(), &host.facts)) {
+        let (reply, summary) = match host.map(|host| (host, host.member(), &host.facts)) {
             Some((host, Some(member), _)) => {
                 let list = RunningCluster {
                     cluster_id: member.status().cluster_id(),
                     members: member.status().members().to_vec(),
                 };
-                (Reply::Members(list), host.story())
+                (Reply::Members(list), host.history_summary())
             }
             Some((host, None, Some(facts))) if host.planner.is_new(facts) => {
                 (Reply::NotStarted, None)
             }
-            Some((host, None, Some(facts))) => (Reply::Silent, host.planner.story(facts)),
+            Some((host, None, Some(facts))) => (Reply::Silent, host.planner.summary(facts)),
             _ => (Reply::Silent, None),
         };
-        let story = story.filter(|_| self.has_stories);
+        let summary = summary.filter(|_| self.has_handshakes);
         Answer {
             urls,
             is_caller,
             reply,
-            story,
+            summary,
         }
     }
 
@@ -273,9 +279,10 @@ impl Run {
         );
         match self.ask_voters(number, &decision.voters, &request)? {
             None => return Ok(false),
-            Some(Response::NotListed) => {
-                self.host(number).planner.hear_voters(VoterReply::NotListed)
-            }
+            Some(Response::NotListed) => self
+                .host(number)
+                .planner
+                .handle_voter_reply(VoterReply::NotListed),
             Some(Response::Lost(note)) => {
                 self.expect_mistake(number, "it is told that it has lost data")?;
                 self.change_files(number, decision, |host| host.data_dir().note_rejoin(&note))?;
@@ -284,8 +291,12 @@ impl Run {
             Some(Response::Join(start)) => {
                 let leave = |host: &Host| {
                     note.map_or(Ok(()), |note| {
-                        host.data_dir()
-                            .leave_old_id(facts, note, decision.plan.fate(), unix_ms)
+                        host.data_dir().leave_old_id(
+                            facts,
+                            note,
+                            decision.plan.old_files(),
+                            unix_ms,
+                        )
                     })
                 };
                 if self.change_files(number, decision, leave)?.is_some() {
@@ -330,7 +341,7 @@ impl Run {
                 self.coverage.hit("member was repaired after a mistake");
             }
             Some(Err(InstallError::Directory(error))) if error.is_of_log() => {
-                planner.fail(Last::LostLog, [])
+                planner.fail(LastFailure::LostLog, [])
             }
             Some(Err(error)) => {
                 planner.fail_repair(&decision.source, error.may_recover());
@@ -343,7 +354,7 @@ impl Run {
     }
 
     fn open(&mut self, number: u64, plan: Plan, start: Start, facts: &Facts) -> CheckResult {
-        let (now_ms, has_stories) = (self.now_ms, self.has_stories);
+        let (now_ms, has_handshakes) = (self.now_ms, self.has_handshakes);
         let host = self.host(number);
         host.machine.disk.set_capacity(None);
         let (mut dir, disk) = (
@@ -360,7 +371,7 @@ impl Run {
             Err(error) => {
                 return self.fail(
                     number,
-                    Last::of_opening(&error, &facts.repairs),
+                    LastFailure::of_opening(&error, &facts.repairs),
                     &error.to_string(),
                 );
             }
@@ -373,9 +384,9 @@ impl Run {
             Start::Restart | Start::Found { .. } => Vec::new(),
         };
         if let Err(why) = host.machine.run_opened(opened, remotes, now_ms) {
-            return self.fail(number, Last::Fatal, &why);
+            return self.fail(number, LastFailure::Fatal, &why);
         }
-        if let Some(running) = host.machine.running.as_mut().filter(|_| has_stories) {
+        if let Some(running) = host.machine.running.as_mut().filter(|_| has_handshakes) {
             running
                 .member
                 .expect_introductions(history, &running.remotes);
@@ -416,14 +427,14 @@ impl Run {
 
 /// Returns true if a running source has committed other entries than a copy into which no client has written.
 fn is_foreign_to_blank(answer: &Answer, facts: &Facts) -> bool {
-    let (Some(copy), Some(story)) = (&facts.copy, &answer.story) else {
+    let (Some(copy), Some(summary)) = (&facts.copy, &answer.summary) else {
         return false;
     };
-    let own = &copy.story.history;
+    let own = &copy.summary.history;
     own.is_blank
-        && story.is_running
+        && summary.is_running
         && facts.sources.contains(&answer.urls)
-        && own.is_in_line_with(&story.history) == Some(false)
+        && own.is_in_line_with(&summary.history) == Some(false)
 }
 
 impl Host {

@@ -8,7 +8,7 @@ use quorate_mvcc::WatchHub;
 use quorate_node::CacheTrimmer;
 use quorate_node::data_dir::DataDir;
 use quorate_node::repair::Repairs;
-use quorate_node::start::Last;
+use quorate_node::start::LastFailure;
 use quorate_proto::etcdserverpb as pb;
 use quorate_server::bootstrap::{self, Opened, Start};
 use quorate_server::recovery;
@@ -59,8 +59,8 @@ impl Machine {
         &mut self,
         now_ms: u64,
         repairs: &Repairs,
-        tells_story: bool,
-    ) -> Result<StartReport, (Last, String)> {
+        has_handshakes: bool,
+    ) -> Result<StartReport, (LastFailure, String)> {
         self.epoch += 1;
         (self.is_disk_new, self.shown) = (false, None);
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
@@ -72,7 +72,7 @@ impl Machine {
             (options.start.clone(), false),
             recovery::restore_with_index,
         ))
-        .map_err(|error| (Last::of_opening(&error, repairs), error.to_string()))?;
+        .map_err(|error| (LastFailure::of_opening(&error, repairs), error.to_string()))?;
         let received = find_leftover_snapshots(&names, &opened);
         if self.damage == Some(STATE_DIVERGED) && !corrupt_digest(&opened.stores) {
             self.damage = None;
@@ -85,9 +85,9 @@ impl Machine {
             Start::Restart | Start::Found { .. } => Vec::new(),
         };
         let mut report =
-            (self.run_opened(opened, remotes, now_ms)).map_err(|why| (Last::Fatal, why))?;
+            (self.run_opened(opened, remotes, now_ms)).map_err(|why| (LastFailure::Fatal, why))?;
         report.received = received;
-        if let Some(running) = self.running.as_mut().filter(|_| tells_story) {
+        if let Some(running) = self.running.as_mut().filter(|_| has_handshakes) {
             running
                 .member
                 .expect_introductions(history, &running.remotes);

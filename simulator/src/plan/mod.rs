@@ -78,7 +78,7 @@ pub struct Plan {
     /// True if all members have `--rejoin`.
     pub has_rejoins: bool,
     /// True if the members tell each other their histories. Otherwise they know as little as beside etcd.
-    pub has_stories: bool,
+    pub has_handshakes: bool,
 }
 
 impl Plan {
@@ -120,7 +120,7 @@ impl Plan {
             has_unbound_writes: Random::for_purpose(seed, "unbound writes").one_in(3),
             has_repairs: !Random::for_purpose(seed, "repairs").one_in(3),
             has_rejoins: false,
-            has_stories: !Random::for_purpose(seed, "stories").one_in(3),
+            has_handshakes: !Random::for_purpose(seed, "stories").one_in(3),
         };
         if let Some(focus) = plan.focus {
             plan.focus_on(focus);
@@ -161,7 +161,7 @@ impl Plan {
             has_unbound_writes: false,
             has_repairs: false,
             has_rejoins: false,
-            has_stories: true,
+            has_handshakes: true,
         }
     }
 

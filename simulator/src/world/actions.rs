@@ -23,7 +23,7 @@ impl World {
                 && fatal.is_none();
             let writes_here = writes_here && self.random.one_in(2);
             self.run_actions_once(number, actions, writes_here);
-            self.ask_for_stories(number);
+            self.begin_handshakes(number);
             if self.machines.get(&number).is_some_and(|m| !m.has_power()) {
                 return self.lose_power(number);
             }

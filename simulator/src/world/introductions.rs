@@ -1,4 +1,4 @@
-//! The exchange of stories between running members, and the notes that they store, as in `node/src/peers/stories.rs`.
+//! The exchange of history summaries between running members, and the notes that they store, as in `node/src/peers/stories.rs`.
 use std::path::Path;
 
 use quorate_core::{FailureKind, Introduction};
@@ -14,26 +14,26 @@ const EXCHANGE_MS: u64 = 1;
 
 impl World {
     /// Sends the requests that a member wants.
-    pub(super) fn ask_for_stories(&mut self, number: u64) {
+    pub(super) fn begin_handshakes(&mut self, number: u64) {
         let due = self.running(number).map(|r| r.member.take_introductions());
         for id in due.into_iter().flatten() {
             self.after(EXCHANGE_MS, number, Event::Introduce(id));
         }
     }
 
-    /// Exchanges the stories of the member on machine `number` and of its peer `id`.
+    /// Exchanges the history summaries of the member on machine `number` and of its peer `id`.
     pub(super) fn introduce(&mut self, number: u64, id: MemberId) {
         let Some((own, to)) = self
             .running(number)
-            .map(|r| (r.member.story(), r.machine_of(id)))
+            .map(|r| (r.member.history_summary(), r.machine_of(id)))
         else {
             return;
         };
         let to = to.filter(|to| *to != number && self.responds(number, *to));
         let peer = to.and_then(|to| self.running(to));
         let told = peer.map(|peer| {
-            peer.member.handle_story(&own);
-            Introduction::Told(peer.member.story())
+            peer.member.handle_history_summary(&own);
+            Introduction::Told(peer.member.history_summary())
         });
         if let Some(running) = self.running(number) {
             running

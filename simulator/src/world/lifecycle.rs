@@ -2,7 +2,7 @@
 use quorate_core::DIVERGED_MESSAGE;
 use quorate_node::Failure;
 use quorate_node::repair::Repairs;
-use quorate_node::start::Last;
+use quorate_node::start::LastFailure;
 
 use super::corruption_check::STOPPED_BY_OPERATOR;
 use super::starts::Cause;
@@ -32,7 +32,7 @@ impl World {
         let Some(machine) = self.machines.get_mut(&number) else {
             return;
         };
-        let opened = machine.start_from_disk(now_ms, repairs, self.plan.has_stories);
+        let opened = machine.start_from_disk(now_ms, repairs, self.plan.has_handshakes);
         if !machine.has_power() {
             self.write_trace(|| format!("m{number} loses power while it starts"));
             self.hit("power lost while starting");
@@ -82,7 +82,7 @@ impl World {
     }
 
     /// Handles a start that failed with the error `why`. That is a violation without a disk fault.
-    fn handle_failed_start(&mut self, number: u64, last: Last, why: String) {
+    fn handle_failed_start(&mut self, number: u64, last: LastFailure, why: String) {
         let may_fail = self.may_fail(number);
         let damage = self.machines.get(&number).and_then(|m| m.damage);
         let is_final = damage.is_some();
@@ -122,7 +122,7 @@ impl World {
         let damage = machine.and_then(|m| m.damage);
         let may_differ = machine.is_some_and(|m| self.may_diverge(m));
         let is_too_old = machine.is_some_and(|m| is_too_old(m, &why));
-        let last = machine.map_or(Last::Fatal, |m| classify(m, &why));
+        let last = machine.map_or(LastFailure::Fatal, |m| classify(m, &why));
         machine.inspect(|m| m.store_loss(&why));
         self.write_trace(|| format!("m{number} cannot go on: {why}"));
         self.end_process(number, None);
@@ -152,8 +152,10 @@ impl World {
         } else {
             self.hit("member stopped at a failed disk");
         }
-        let is_final = matches!(last, Last::LostLog | Last::OtherHistory | Last::Divergence)
-            || why == STOPPED_BY_OPERATOR
+        let is_final = matches!(
+            last,
+            LastFailure::LostLog | LastFailure::OtherHistory | LastFailure::Divergence
+        ) || why == STOPPED_BY_OPERATOR
             || damage.is_some() && self.random.one_in(2);
         self.go_on_after(number, last, Cause { why, is_final });
     }
@@ -331,7 +333,7 @@ impl World {
     pub(super) fn handle_removal_notice(&mut self, number: u64, why: &str) {
         if self.plan.has_rejoins && self.running(number).is_some_and(|r| !r.is_ready) {
             self.end_process(number, None);
-            return self.go_on_after(number, Last::Removed, Cause::default());
+            return self.go_on_after(number, LastFailure::Removed, Cause::default());
         }
         self.remove_for_good(number, why);
     }
@@ -348,9 +350,9 @@ impl World {
 }
 
 /// Classifies the failure of a running member.
-fn classify(machine: &Machine, why: &str) -> Last {
+fn classify(machine: &Machine, why: &str) -> LastFailure {
     let Some(member) = machine.member() else {
-        return Last::Fatal;
+        return LastFailure::Fatal;
     };
     let (backend, text) = (&member.stores().backend, why.to_owned());
     let failure = match member.failure_kind() {
@@ -358,7 +360,7 @@ fn classify(machine: &Machine, why: &str) -> Last {
         None if why == DIVERGED_MESSAGE => Failure::Diverged(text),
         None => Failure::Read(text),
     };
-    Last::of_failure(
+    LastFailure::of_failure(
         &failure,
         backend.read_failure().is_some() || backend.has_damage(),
         true,

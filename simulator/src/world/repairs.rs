@@ -2,7 +2,7 @@
 use quorate_core::{Member, RowEncoder};
 use quorate_node::bootstrap::{InstallError, Repair};
 use quorate_node::repair::{can_be_spared, may_be_source};
-use quorate_node::start::{Decision, Last};
+use quorate_node::start::{Decision, LastFailure};
 use quorate_proto::MemberId;
 
 use super::starts::Starting;
@@ -60,7 +60,7 @@ impl World {
                 starting.planner.begin_again();
             }
             Err(InstallError::Directory(error)) if error.is_of_log() => {
-                starting.planner.fail(Last::LostLog, [])
+                starting.planner.fail(LastFailure::LostLog, [])
             }
             Err(error) => {
                 if error.to_string().contains("never had a leader") {

@@ -4,9 +4,11 @@ use std::path::Path;
 use quorate_core::LOSS_ADVICE;
 use quorate_disk::CrashPolicy;
 use quorate_node::data_dir::{Facts, store_loss};
-use quorate_node::found_or_join::RunningCluster;
+use quorate_node::initial_cluster::RunningCluster;
 use quorate_node::rejoin::Reply;
-use quorate_node::start::{Answer, Decision, Flags, Initial, Last, Now, Plan, Planner, Refusal};
+use quorate_node::start::{
+    Answer, Decision, Flags, Initial, LastFailure, Now, Plan, Planner, Refusal,
+};
 use quorate_server::bootstrap::Start;
 
 use super::operator::PORTS;
@@ -97,13 +99,14 @@ impl World {
     }
 
     /// Lets the process of a member that has just ended go on, unless the failure is fatal.
-    pub(super) fn go_on_after(&mut self, number: u64, last: Last, cause: Cause) {
+    pub(super) fn go_on_after(&mut self, number: u64, last: LastFailure, cause: Cause) {
         // Such a member has stored a term without its data, and only the note of its loss makes a start safe.
-        let has_noted = |m: &&mut Machine| m.damage == Some(EMPTY_DISK) && last != Last::Fatal;
+        let has_noted =
+            |m: &&mut Machine| m.damage == Some(EMPTY_DISK) && last != LastFailure::Fatal;
         if let Some(machine) = self.machines.get_mut(&number).filter(has_noted) {
             machine.status = Status::Down;
         }
-        if last == Last::Fatal || self.machines[&number].status != Status::Down {
+        if last == LastFailure::Fatal || self.machines[&number].status != Status::Down {
             return self.exit(number, cause);
         }
         let mut starting = self.starting(number);
@@ -153,18 +156,18 @@ impl World {
         let is_forgotten = self.nemesis.is_over() && self.is_removal_known(number);
         match decision.plan {
             Plan::Ask => self.ask_others(starting),
-            Plan::Rejoin(fate) => self.ask_voters(starting, decision.voters, fate),
+            Plan::Rejoin(old_files) => self.ask_voters(starting, decision.voters, old_files),
             Plan::Wait if is_forgotten && starting.twin.is_none() => {
                 self.remove_for_good(number, "is let go: it finds nobody");
             }
             Plan::Wait => self.wait_and_ask_again(starting),
             _ if starting.twin.is_some() => {}
-            Plan::Found | Plan::Join
+            Plan::Bootstrap | Plan::Join
                 if self.plan.asks_before_start && self.machines[&number].is_disk_new =>
             {
                 self.begin_inquiry(number);
             }
-            Plan::Found | Plan::Join | Plan::Restart => {
+            Plan::Bootstrap | Plan::Join | Plan::Restart => {
                 self.open_and_run(number, &starting.facts.repairs)
             }
             Plan::Repair(_) => self.repair(starting, &decision),
@@ -224,8 +227,8 @@ impl World {
         } = &mut *starting;
         let shown = Shown {
             is_new: planner.is_new(facts),
-            is_damaged: planner.last().needs_repair() && planner.last() != Last::Divergence,
-            story: planner.story(facts),
+            is_damaged: planner.last().needs_repair() && planner.last() != LastFailure::Divergence,
+            summary: planner.summary(facts),
         };
         if let Some(machine) = self.machines.get_mut(number).filter(|_| twin.is_none()) {
             machine.shown = Some(shown);
@@ -250,7 +253,7 @@ impl World {
             .iter()
             .map(|urls| (urls.clone(), false))
             .chain(callers);
-        planner.hear(
+        planner.handle_answers(
             asked
                 .map(|(urls, is_caller)| self.answer(*number, urls, is_caller))
                 .collect(),
@@ -270,23 +273,23 @@ impl World {
         let machine = to
             .filter(|to| self.responds(number, *to))
             .and_then(|to| self.machine(to));
-        let (reply, story) = match machine.map(|m| (m.member(), &m.shown)) {
+        let (reply, summary) = match machine.map(|m| (m.member(), &m.shown)) {
             Some((Some(member), _)) => {
                 let list = RunningCluster {
                     cluster_id: member.status().cluster_id(),
                     members: member.status().members().to_vec(),
                 };
-                (Reply::Members(list), Some(member.story()))
+                (Reply::Members(list), Some(member.history_summary()))
             }
             Some((None, Some(shown))) if shown.is_new => (Reply::NotStarted, None),
-            Some((None, Some(shown))) => (Reply::Silent, shown.story.clone()),
+            Some((None, Some(shown))) => (Reply::Silent, shown.summary.clone()),
             _ => (Reply::Silent, None),
         };
         Answer {
             urls,
             is_caller,
             reply,
-            story: story.filter(|_| self.plan.has_stories),
+            summary: summary.filter(|_| self.plan.has_handshakes),
         }
     }
 
@@ -299,7 +302,7 @@ impl World {
             }
             _ => self.machines[&number]
                 .data_dir(disk)
-                .set_aside(facts, plan.fate()),
+                .set_aside(facts, plan.old_files()),
         };
         if self.survives_change(number, changed) {
             starting.planner.begin_again();
@@ -315,7 +318,7 @@ impl World {
             Plan::Leave | Plan::Refuse(Refusal::NotListed)
         );
         if is_not_listed && self.is_removal_known(number)
-            || starting.planner.last() == Last::Removed
+            || starting.planner.last() == LastFailure::Removed
         {
             return self.remove_for_good(number, "is told that it was removed, and exits");
         }

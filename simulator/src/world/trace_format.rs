@@ -101,7 +101,7 @@ pub(super) fn format_event(event: &Event) -> String {
         Event::MemberQuotas(_) => "hears the quotas of others",
         Event::Inquire(_) => "waits for its first start",
         Event::Decide(_) => "decides how to start",
-        Event::Introduce(id) => return format!("exchanges stories with {id}"),
+        Event::Introduce(id) => return format!("exchanges summaries with {id}"),
         Event::Rejoin(_) => "goes on with a rejoin",
         Event::Tick => "hears its clock tick",
         Event::Inbox => "reads what it is asked",

@@ -7,11 +7,13 @@ use super::tree::Tree;
 const COINED_WORDS: &[(&str, &str)] = &[
     ("beside", "on another thread"),
     ("desk", "driver"),
+    ("hasty", "skipped"),
     ("kindred", "Quorate peer"),
     ("lane", "stream writer"),
     ("liar", "faulty client"),
     ("misfortune", "fault"),
     ("nudge", "schedule"),
+    ("story", "history summary"),
     ("tally", "metrics"),
     ("teller", "log"),
     ("upkeep", "maintenance"),

@@ -103,7 +103,7 @@ impl Member {
     }
 
     /// Notes an append of the leader, before raft gets it. A follower that keeps up has each entry before it is committed.
-    pub(super) fn hear_append(&mut self, commit: u64) {
+    pub(super) fn handle_leader_append(&mut self, commit: u64) {
         self.shared_status.set_leader_committed(commit);
         let before_ms = std::mem::replace(&mut self.failover.append_ms, self.now_ms);
         if commit > self.node.raft.raft_log.last_index() {
@@ -112,7 +112,7 @@ impl Member {
     }
 
     /// Notes a message that may be from the leader, before raft gets it. A leader that is heard again was not gone.
-    pub(super) fn hear_leader(&mut self, term: u64) {
+    pub(super) fn handle_leader_contact(&mut self, term: u64) {
         if term > self.node.raft.term {
             self.give_up_silent_leader();
         }

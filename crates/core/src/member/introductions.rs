@@ -1,4 +1,4 @@
-//! Members tell each other their [`Story`] before they exchange messages, so that raft never joins two histories.
+//! Members tell each other their [`HistorySummary`] before they exchange messages, so that raft never joins two histories.
 //!
 //! A process begins with no peer introduced, and one introduction serves both sides. Two histories can part only where one of them
 //! gets a branch. So a new branch ends the introductions of all peers but those that follow the same leader's log.
@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | is not introduced | are dropped, except writes for this leader's term | asks it, connected or not |
 //! | is in line, or too little is known | pass | takes no votes while its own log ends before the commit index of such a voter |
-//! | tells no story, or cannot be asked for [`PATIENCE_MS`] although it is connected | pass | |
+//! | sends no history summary, or cannot be asked for [`PATIENCE_MS`] although it is connected | pass | |
 //! | has another history, and this member has no client's data, and lists the peer or is the only voter | are dropped | stops |
 //! | has another history and a leader for [`OUTVOTED_MS`], and this member has none | are dropped | stops, unless the peer has bootstrapped alone |
 //! | has another history otherwise | are dropped | reports it, and asks again |
@@ -20,7 +20,7 @@ use raft::eraftpb::Entry;
 
 use super::Member;
 use crate::actions::{FailureKind, LogEvent};
-use crate::history::{History, Moment, Step, Story};
+use crate::history::{History, HistorySummary, Moment, Step};
 
 mod outsiders;
 
@@ -31,11 +31,11 @@ const OUTVOTED_MS: u64 = 10_000;
 /// Largest number of peers beside the members. They may have been added while this member was away.
 const STRANGERS_MAX: usize = 64;
 
-/// Result of a request for a peer's story.
+/// Result of a request for a peer's history summary.
 #[derive(Clone, Debug)]
 pub enum Introduction {
     /// The peer has told it.
-    Told(Story),
+    Told(HistorySummary),
     /// The peer is etcd, or an earlier release.
     Untold,
     /// The peer has not responded.
@@ -69,7 +69,7 @@ struct Peer {
     url: String,
     /// True if it was not running at the last exchange.
     is_down: bool,
-    /// True if its last story had a leader.
+    /// True if its last history summary had a leader.
     has_leader: bool,
 }
 
@@ -115,7 +115,7 @@ impl Introductions {
 
 #[doc(hidden)]
 impl Member {
-    /// Announces that the caller asks the peers of [`Self::take_introductions`] for their stories. `history` reaches at least as far
+    /// Announces that the caller asks the peers of [`Self::take_introductions`] for their history summaries. `history` reaches at least as far
     /// as the entries that are applied. `remotes` are the members of a cluster that this one joins. Call it before the first message.
     pub fn expect_introductions(&mut self, mut history: History, remotes: &[pb::Member]) {
         let others = remotes.iter().filter(|m| m.id != self.config.member_id.0);
@@ -130,7 +130,7 @@ impl Member {
         self.ask_peers();
     }
 
-    /// Returns the peers to which the caller must send [`Self::story`]. It reports each result with [`Self::handle_introduction`].
+    /// Returns the peers to which the caller must send [`Self::history_summary`]. It reports each result with [`Self::handle_introduction`].
     pub fn take_introductions(&mut self) -> Vec<MemberId> {
         let state = self.introductions.as_mut();
         state.map_or_else(Vec::new, |state| std::mem::take(&mut state.due))
@@ -143,10 +143,10 @@ impl Member {
     }
 
     /// Returns what this member tells the others.
-    pub fn story(&self) -> Story {
+    pub fn history_summary(&self) -> HistorySummary {
         let history = self.introductions.as_ref().map(|state| &state.history);
         let own = self.stores.cluster.member(self.config.member_id.0);
-        Story {
+        HistorySummary {
             peer_url: own
                 .and_then(|own| own.peer_urls.first().cloned())
                 .unwrap_or_default(),
@@ -172,8 +172,8 @@ impl Member {
         (peer.is_asked, peer.is_down) = (false, !matches!(introduction, Introduction::Untold));
         match introduction {
             // The address may lead to another member by now.
-            Introduction::Told(story) if story.member_id == id.0 && story.is_running => {
-                self.handle_story(&story);
+            Introduction::Told(summary) if summary.member_id == id.0 && summary.is_running => {
+                self.handle_history_summary(&summary);
             }
             Introduction::Untold => peer.acquaintance = Acquaintance::Untold,
             Introduction::Told(_) | Introduction::Failed => match peer.acquaintance {
@@ -183,50 +183,50 @@ impl Member {
         }
     }
 
-    /// Takes the story of a peer, from its request or its response.
-    pub fn handle_story(&mut self, story: &Story) {
-        let (id, now_ms, raft) = (story.member_id, self.now_ms, &self.node.raft);
+    /// Takes the history summary of a peer, from its request or its response.
+    pub fn handle_history_summary(&mut self, summary: &HistorySummary) {
+        let (id, now_ms, raft) = (summary.member_id, self.now_ms, &self.node.raft);
         let (members, is_blank) = (self.stores.cluster.members().count(), self.is_blank());
         let (counts, may_yield) = (
             !self.stores.cluster.is_removed(id),
-            self.may_be_outvoted_by(story),
+            self.may_be_outvoted_by(summary),
         );
         let Some(state) = self.introductions.as_mut().filter(|_| counts) else {
             return;
         };
-        if story.cluster_id != self.config.cluster_id.0 || id == raft.id {
+        if summary.cluster_id != self.config.cluster_id.0 || id == raft.id {
             return;
         }
-        if !story.is_running {
-            return self.note_starting_peer(story);
+        if !summary.is_running {
+            return self.note_starting_peer(summary);
         }
         let history = &mut state.history;
         if id == raft.leader_id && history.term == raft.term {
-            state.is_unstored |= history.adopt(&story.history);
+            state.is_unstored |= history.adopt(&summary.history);
         }
-        state.is_unstored |= history.complete_from(&story.history);
-        state.is_unstored |= history.add_witness(&story.history);
-        let is_in_line = history.is_in_line_with(&story.history);
+        state.is_unstored |= history.complete_from(&summary.history);
+        state.is_unstored |= history.add_witness(&summary.history);
+        let is_in_line = history.is_in_line_with(&summary.history);
         let Some(peer) = state.peer(id, members) else {
             return;
         };
         let before = peer.acquaintance;
-        let is_led = story.has_leader && (is_blank || !story.history.is_blank) && may_yield;
+        let is_led = summary.has_leader && (is_blank || !summary.history.is_blank) && may_yield;
         let led_since_ms = match before {
             Acquaintance::Foreign(since_ms) => since_ms,
             _ => None,
         };
-        (peer.waiting_since_ms, peer.is_down, peer.has_leader) = (None, false, story.has_leader);
-        peer.set_url(&story.peer_url);
+        (peer.waiting_since_ms, peer.is_down, peer.has_leader) = (None, false, summary.has_leader);
+        peer.set_url(&summary.peer_url);
         peer.acquaintance = match is_in_line {
-            Some(true) => Acquaintance::Admitted(Some(story.history.index)),
+            Some(true) => Acquaintance::Admitted(Some(summary.history.index)),
             None => Acquaintance::Admitted(None),
             Some(false) => Acquaintance::Foreign(is_led.then(|| led_since_ms.unwrap_or(now_ms))),
         };
         if let Acquaintance::Foreign(led_since_ms) = peer.acquaintance {
             let is_outvoted = led_since_ms.is_some_and(|ms| now_ms >= ms + OUTVOTED_MS);
             self.meet_other_history(
-                story,
+                summary,
                 is_outvoted,
                 !matches!(before, Acquaintance::Foreign(_)),
             );
@@ -243,19 +243,20 @@ impl Member {
         raft.leader_id != 0 && (raft.promotable() || is_heard)
     }
 
-    fn meet_other_history(&mut self, story: &Story, is_outvoted: bool, is_first: bool) {
-        let id = MemberId(story.member_id);
+    fn meet_other_history(&mut self, summary: &HistorySummary, is_outvoted: bool, is_first: bool) {
+        let id = MemberId(summary.member_id);
         if is_first {
             self.report_ignored_peers();
             self.actions.notices.push(LogEvent::ForeignPeer {
                 id: id.0,
-                revision: story.revision,
+                revision: summary.revision,
             });
         }
         if self.has_failed() {
             return;
         }
-        if is_outvoted || self.is_blank() && !story.history.is_blank && self.may_be_stopped_by(id.0)
+        if is_outvoted
+            || self.is_blank() && !summary.history.is_blank && self.may_be_stopped_by(id.0)
         {
             let why = format!("member {id} holds another history than this one");
             self.fail_member(FailureKind::OtherHistory, why);

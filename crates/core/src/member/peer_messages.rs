@@ -74,7 +74,7 @@ impl Member {
         let message = message_to_raft(message).ok_or(RejectReason::UnknownType)?;
         match message.get_msg_type() {
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot => {
-                self.hear_leader(message.term);
+                self.handle_leader_contact(message.term);
             }
             MessageType::MsgRequestVote => self.give_up_silent_leader(),
             MessageType::MsgTimeoutNow => self.note_transfer(message.from),
@@ -82,7 +82,7 @@ impl Member {
             _ => {}
         }
         if kind == raftpb::MessageType::MsgApp && message.term == self.node.raft.term {
-            self.hear_append(message.commit);
+            self.handle_leader_append(message.commit);
         }
         match message.get_msg_type() {
             MessageType::MsgPropose => self.handle_forwarded(Forwarded {

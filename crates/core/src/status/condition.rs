@@ -73,7 +73,7 @@ impl MemberStatus {
     }
 
     /// Takes in the report of a leader, unless it is of another term.
-    pub fn hear_leader_report(&self, report: LeaderReport) {
+    pub fn handle_leader_report(&self, report: LeaderReport) {
         if report.term == self.term() {
             self.set_leader_committed(report.committed);
         }

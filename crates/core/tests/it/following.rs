@@ -100,7 +100,10 @@ fn learner_forgets_a_silent_leader_and_follows_it_again() {
             now_ms += tick_ms;
             member.handle_tick(now_ms);
         }
-        (member.status().leader().0, member.story().has_leader)
+        (
+            member.status().leader().0,
+            member.history_summary().has_leader,
+        )
     };
     member.handle_messages(vec![from_leader(MessageType::MsgHeartbeat)]);
     assert_eq!(

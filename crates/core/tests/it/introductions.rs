@@ -1,6 +1,8 @@
-//! Tests of the stories that members exchange before their messages.
+//! Tests of the history summaries that members exchange before their messages.
 use prost::Message as _;
-use quorate_core::{Cluster, ClusterMember, FailureKind, History, Introduction, Member, Story};
+use quorate_core::{
+    Cluster, ClusterMember, FailureKind, History, HistorySummary, Introduction, Member,
+};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{ConfChange, EntryType, Message, MessageType};
@@ -15,7 +17,7 @@ fn history(branch: u64, is_blank: bool) -> History {
     serde_json::from_str(&text).unwrap()
 }
 
-/// Returns a follower that is connected to the leader, and has not heard its story.
+/// Returns a follower that is connected to the leader, and has not heard its history summary.
 fn stranger(history: History) -> Member {
     let (mut member, _) = follower();
     member.expect_introductions(history, &[]);
@@ -57,19 +59,19 @@ fn responds(member: &mut Member) -> bool {
 }
 
 fn hear(member: &mut Member, history: History) {
-    let story = Story {
+    let summary = HistorySummary {
         cluster_id: config().cluster_id.0,
         member_id: LEADER,
         history,
         is_running: true,
         has_leader: true,
-        ..Story::default()
+        ..HistorySummary::default()
     };
-    member.handle_introduction(MemberId(LEADER), Introduction::Told(story));
+    member.handle_introduction(MemberId(LEADER), Introduction::Told(summary));
 }
 
 #[test]
-fn messages_pass_after_a_story_that_is_in_line_or_untold() {
+fn messages_pass_after_a_handshake_that_matches_or_is_unsupported() {
     let mut member = stranger(history(1, false));
     hear(&mut member, history(1, false));
     assert!(responds(&mut member));

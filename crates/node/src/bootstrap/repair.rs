@@ -149,10 +149,11 @@ impl<'a> Repair<'a> {
             let _ = self.place.disk.remove_file(&path);
             return Err(InstallError::Unfit(why));
         }
-        let fate = decision.plan.fate();
-        self.dir.prepare_repair(facts, fate, decision.keeps_log)?;
+        let old_files = decision.plan.old_files();
+        self.dir
+            .prepare_repair(facts, old_files, decision.keeps_log)?;
         self.mark(applied)?;
-        self.dir.move_database(facts, fate)?;
+        self.dir.move_database(facts, old_files)?;
         Ok(applied.index)
     }
 

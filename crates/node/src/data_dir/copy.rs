@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use quorate_backend::Backend;
-use quorate_core::{Cluster, History, Origin, Story, backend_path};
+use quorate_core::{Cluster, History, HistorySummary, Origin, backend_path};
 use quorate_disk::{CopyOnWriteDisk, Disk, OpenMode};
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
 use quorate_wal::{Entry, Identity, Recovered, SnapshotMark, Wal};
@@ -16,7 +16,7 @@ use crate::bootstrap::{CONF_CHANGE, Error, INITIAL_TERM, Opened, disk_error};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DataCopy {
     /// Its ids, and the history that it knows as committed. The ids are 0 if no file can be read.
-    pub story: Story,
+    pub summary: HistorySummary,
     /// The history with all entries of the log. It is missing if a file cannot be read, or if the files do not belong together.
     pub whole: Option<History>,
     /// The members of its cluster, by id.
@@ -35,7 +35,7 @@ pub struct Peer {
 impl DataCopy {
     /// Returns the longest history that the files show. A person who gives the copy up gives up all of it.
     pub(crate) fn longest(&self) -> &History {
-        self.whole.as_ref().unwrap_or(&self.story.history)
+        self.whole.as_ref().unwrap_or(&self.summary.history)
     }
 
     /// Returns the id by which a person gives this copy up for an `other` history: that of the first part which the other lacks, or
@@ -50,15 +50,20 @@ impl DataCopy {
     #[must_use]
     pub fn identity(&self) -> Identity {
         Identity {
-            cluster_id: self.story.cluster_id,
-            member_id: self.story.member_id,
+            cluster_id: self.summary.cluster_id,
+            member_id: self.summary.member_id,
         }
     }
 }
 
 impl DataDir {
     /// Adds the copy, its loss and its room to the facts, and returns its kind.
-    pub(super) fn read_copy(&self, facts: &mut Facts, has_log: bool, in_haste: bool) -> Content {
+    pub(super) fn read_copy(
+        &self,
+        facts: &mut Facts,
+        has_log: bool,
+        may_skip_wal: bool,
+    ) -> Content {
         let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(self.disk.clone()));
         let path = backend_path(self.path());
         let has_database = self.disk.exists(&path).unwrap_or(true);
@@ -69,19 +74,23 @@ impl DataDir {
         if !has_log && backend.is_some() && applied.index == 0 {
             return Content::Empty;
         }
-        if has_log && in_haste && members.len() == 1 && facts.sources.is_empty() {
+        if has_log && may_skip_wal && members.len() == 1 && facts.sources.is_empty() {
             return Content::Data;
         }
         facts.has_room = self.has_room(backend.as_ref());
         let owner = backend.as_ref().and_then(owner_of);
-        let hasty = owner.zip(backend.as_ref()).filter(|_| has_log && in_haste);
-        if let Some(story) = hasty.and_then(|(owner, backend)| self.stored_story(owner, backend)) {
+        let hasty = owner
+            .zip(backend.as_ref())
+            .filter(|_| has_log && may_skip_wal);
+        if let Some(summary) =
+            hasty.and_then(|(owner, backend)| self.stored_summary(owner, backend))
+        {
             facts.copy = Some(DataCopy {
-                story,
+                summary,
                 whole: None,
                 members,
             });
-            facts.is_hasty = true;
+            facts.has_skipped_wal = true;
             return Content::Data;
         }
         let log = Wal::open(view, &self.options.wal_dir(), self.options.wal.clone());
@@ -103,7 +112,7 @@ impl DataDir {
             change(&mut members, entry, entry.index <= history.index);
         }
         let whole = whole.filter(|_| backend.is_some() || !has_database);
-        let later_writes = Story::count_writes(entries, applied.index);
+        let later_writes = HistorySummary::count_writes(entries, applied.index);
         let has_led = log.is_some_and(|log| log.hard_state.term > INITIAL_TERM);
         let is_unused = |whole: &History| whole.is_blank && (!has_led || whole.index == 0);
         let content = match &whole {
@@ -112,25 +121,25 @@ impl DataDir {
             _ => Content::Data,
         };
         facts.loss = notes::read_loss(&*self.disk, self.path(), identity);
-        let story = Story {
+        let summary = HistorySummary {
             later_writes,
             may_vote: facts.loss.is_none() && whole.is_some(),
-            ..story_of(identity, history, backend.as_ref())
+            ..summary_of(identity, history, backend.as_ref())
         };
         facts.copy = Some(DataCopy {
-            story,
+            summary,
             whole,
             members,
         });
         content
     }
 
-    /// Returns the story of a member with data, if its stored history ends where its database does.
-    fn stored_story(&self, owner: Identity, backend: &Backend) -> Option<Story> {
+    /// Returns the history summary of a member with data, if its stored history ends where its database does.
+    fn stored_summary(&self, owner: Identity, backend: &Backend) -> Option<HistorySummary> {
         let history = self.stored_history(owner)?;
-        (history.index == backend.durable().index && !history.is_blank).then(|| Story {
+        (history.index == backend.durable().index && !history.is_blank).then(|| HistorySummary {
             may_vote: true,
-            ..story_of(owner, history, Some(backend))
+            ..summary_of(owner, history, Some(backend))
         })
     }
 
@@ -222,13 +231,13 @@ fn owner_of(backend: &Backend) -> Option<Identity> {
     })
 }
 
-fn story_of(owner: Identity, history: History, backend: Option<&Backend>) -> Story {
-    Story {
+fn summary_of(owner: Identity, history: History, backend: Option<&Backend>) -> HistorySummary {
+    HistorySummary {
         cluster_id: owner.cluster_id,
         member_id: owner.member_id,
         history,
         revision: backend.map_or(0, |b| b.flushed_revision().map_or(1, |newest| newest.main)),
-        ..Story::default()
+        ..HistorySummary::default()
     }
 }
 

@@ -17,7 +17,7 @@ use quorate_wal::Wal;
 pub(crate) use self::copy::is_one_history;
 pub use self::copy::{DataCopy, Peer};
 pub use self::notes::{Forced, store_history, store_loss, store_sources};
-pub use self::set_aside::{Fate, Note, REPLACED_FILE};
+pub use self::set_aside::{Note, OldFiles, REPLACED_FILE};
 use crate::bootstrap::{
     self, Error, LOCK_FILE, Opened, Options, Start, disk_error, etcd_files, exists, lock_directory,
 };
@@ -60,7 +60,7 @@ pub enum Content {
 pub struct Facts {
     /// Kind of the files.
     pub content: Content,
-    /// Their history. It is missing if there are none, and for a member without peers that was read in haste.
+    /// Their history. It is missing if there are none, and for a member without peers whose WAL was skipped.
     pub copy: Option<DataCopy>,
     /// Evidence that the member has lost data under its current id.
     pub loss: Option<String>,
@@ -77,7 +77,7 @@ pub struct Facts {
     /// True if the disk has room for a second database.
     pub has_room: bool,
     /// True if the log was left unread, because the stored history covers the database. Only a restart may go by such facts.
-    pub is_hasty: bool,
+    pub has_skipped_wal: bool,
 }
 
 /// Files of a member that is or was a shadow.
@@ -128,12 +128,12 @@ impl DataDir {
         self.lock = None;
     }
 
-    /// Reads what is there, and changes nothing. `in_haste` leaves the log unread if the member has no peers, or
+    /// Reads what is there, and changes nothing. `may_skip_wal` leaves the log unread if the member has no peers, or
     /// has ended in order.
     ///
     /// # Errors
     /// The directories cannot be listed. Damaged files are no error.
-    pub fn read(&self, in_haste: bool) -> Result<Facts, Error> {
+    pub fn read(&self, may_skip_wal: bool) -> Result<Facts, Error> {
         let (disk, path) = (&*self.disk, self.path());
         let mut facts = Facts {
             note: notes::read(disk, path, notes::REJOIN),
@@ -160,7 +160,7 @@ impl DataDir {
             Content::Restoring
         } else if has_log || has_database {
             let has_lost = exists(&self.disk, &self.member_dir().join(notes::LOST))?;
-            self.read_copy(&mut facts, has_log, in_haste && !has_lost)
+            self.read_copy(&mut facts, has_log, may_skip_wal && !has_lost)
         } else {
             Content::Empty
         };

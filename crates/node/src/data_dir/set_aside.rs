@@ -31,9 +31,9 @@ const MARK: &str = "history";
 /// Size of the pieces in which a log is copied, in bytes.
 const COPY_BYTES: u64 = 1 << 20;
 
-/// Fate of the files of a copy that is given up.
+/// Policy for the files that a member replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum OldFiles {
     /// They stay until a person removes them.
     Kept,
     /// The cluster has all their data. They stay as evidence until the next such event, and the database only if there is room for two more.
@@ -84,7 +84,7 @@ impl DataDir {
         notes::write(&*self.disk, self.path(), notes::REJOIN, note)
     }
 
-    /// Empties the directories of a member. `facts` are those that `fate` was decided by. If they have the note of an interrupted
+    /// Empties the directories of a member. `facts` are those that `old_files` was decided by. If they have the note of an interrupted
     /// call, this finishes its work.
     ///
     /// # Errors
@@ -92,15 +92,18 @@ impl DataDir {
     ///
     /// # Durability
     /// All of it is durable when this returns. After a crash in it, the note says so.
-    pub fn set_aside(&mut self, facts: &Facts, fate: Fate) -> Result<(), Error> {
+    pub fn set_aside(&mut self, facts: &Facts, old_files: OldFiles) -> Result<(), Error> {
         let interrupted = facts.note.clone().filter(|note| note.is_replaced);
-        self.empty(facts, interrupted.unwrap_or_default(), fate)
+        self.empty(facts, interrupted.unwrap_or_default(), old_files)
     }
 
-    fn empty(&mut self, facts: &Facts, mut note: Note, fate: Fate) -> Result<(), Error> {
+    fn empty(&mut self, facts: &Facts, mut note: Note, old_files: OldFiles) -> Result<(), Error> {
         self.lock_for_change()?;
-        let (wal_dir, snap_dir, proof) =
-            (self.options.wal_dir(), self.snap_dir(), proof(facts, fate));
+        let (wal_dir, snap_dir, proof) = (
+            self.options.wal_dir(),
+            self.snap_dir(),
+            proof(facts, old_files),
+        );
         if !note.is_replaced {
             let has_log = Wal::exists(&*self.disk, &wal_dir).unwrap_or(true);
             if has_log || (self.disk.exists(&backend_path(self.path()))).unwrap_or(true) {
@@ -111,7 +114,7 @@ impl DataDir {
         }
         let (disk, path) = (&*self.disk, self.path());
         move_log(disk, &wal_dir, proof).map_err(disk_error("move the log in", &wal_dir))?;
-        self.move_database(facts, fate)?;
+        self.move_database(facts, old_files)?;
         remove_snapshots(disk, &snap_dir).map_err(disk_error("empty", &snap_dir))?;
         unmark_new_history(disk, path).map_err(disk_error("write into", path))?;
         notes::remove(disk, path, notes::HISTORY)?;
@@ -131,13 +134,21 @@ impl DataDir {
         &mut self,
         facts: &Facts,
         note: Note,
-        fate: Fate,
+        old_files: OldFiles,
         unix_ms: u64,
     ) -> Result<(), Error> {
         // The member may have waited for long, and somebody may have put other files here.
         let is_unchanged = self.read(false).is_ok_and(|now| now.copy == facts.copy);
         let (old_id, was_removed) = (note.old_id, note.was_removed);
-        self.empty(facts, note, if is_unchanged { fate } else { Fate::Kept })?;
+        self.empty(
+            facts,
+            note,
+            if is_unchanged {
+                old_files
+            } else {
+                OldFiles::Kept
+            },
+        )?;
         if !was_removed {
             let mut repairs = facts.repairs.clone();
             repairs.add_rejoin(old_id, unix_ms);
@@ -150,10 +161,10 @@ impl DataDir {
     pub(crate) fn prepare_repair(
         &self,
         facts: &Facts,
-        fate: Fate,
+        old_files: OldFiles,
         copies_log: bool,
     ) -> Result<(), Error> {
-        self.make_way(proof(facts, fate))?;
+        self.make_way(proof(facts, old_files))?;
         let wal_dir = self.options.wal_dir();
         if copies_log && let Err(error) = copy_log(&*self.disk, &wal_dir) {
             // The original is still there.
@@ -189,7 +200,7 @@ impl DataDir {
     }
 
     /// Moves the database to its free place, or removes it.
-    pub(crate) fn move_database(&self, facts: &Facts, fate: Fate) -> Result<(), Error> {
+    pub(crate) fn move_database(&self, facts: &Facts, old_files: OldFiles) -> Result<(), Error> {
         let (disk, old) = (&*self.disk, backend_path(self.path()));
         let moved = || {
             let old = disk.resolve(&old)?;
@@ -199,12 +210,12 @@ impl DataDir {
             let bytes = disk.open(&old, OpenMode::Read).and_then(|file| file.len());
             let free = disk.free_space(&self.snap_dir()).ok().flatten();
             let has_room = free.is_none_or(|free| bytes.is_ok_and(|bytes| free.bytes / 2 >= bytes));
-            if fate == Fate::Evidence && !has_room {
+            if old_files == OldFiles::Evidence && !has_room {
                 disk.remove_file(&old)?;
             } else {
                 disk.rename(&old, &self.replaced_database())?;
                 disk.sync_dir(&self.member_dir())?;
-                mark(disk, &self.replaced_database(), proof(facts, fate))?;
+                mark(disk, &self.replaced_database(), proof(facts, old_files))?;
             }
             disk.sync_dir(&self.snap_dir())
         };
@@ -213,8 +224,8 @@ impl DataDir {
 }
 
 /// Returns the history of the files if the cluster has all of it.
-fn proof(facts: &Facts, fate: Fate) -> Option<&History> {
-    (facts.copy.as_ref()?.whole.as_ref()).filter(|_| fate == Fate::Evidence)
+fn proof(facts: &Facts, old_files: OldFiles) -> Option<&History> {
+    (facts.copy.as_ref()?.whole.as_ref()).filter(|_| old_files == OldFiles::Evidence)
 }
 
 fn mark(disk: &dyn Disk, place: &Path, proof: Option<&History>) -> io::Result<()> {

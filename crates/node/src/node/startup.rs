@@ -58,7 +58,7 @@ pub(super) fn start_without_backup<R: ReplySink + Send + 'static>(
     let (insight, activity_calls) = SharedInsight::new(config, data_dir.is_forced);
     let peers = peers::start(peers::StartArgs {
         config,
-        history: member.story().history,
+        history: member.history_summary().history,
         handles: &handles,
         local_client: &LocalClient::new(queue.clone()),
         snapshot_receiver: &snapshot_receiver,

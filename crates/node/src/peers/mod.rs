@@ -4,6 +4,7 @@ mod capabilities;
 mod clock;
 mod comparison;
 mod digests;
+mod handshakes;
 mod lag;
 mod learners;
 mod member_list_probe;
@@ -14,7 +15,6 @@ mod quotas;
 mod service;
 mod start;
 mod states;
-mod stories;
 mod version_and_hash_checks;
 
 use std::collections::BTreeMap;
@@ -32,15 +32,15 @@ pub(crate) use backup_report::BACKUP_TOPIC;
 pub use capabilities::Capabilities;
 pub(crate) use capabilities::PeerCapabilities;
 pub(crate) use clock::ClusterClock;
+pub(crate) use handshakes::{
+    HANDSHAKE_TOPIC, HandshakeRequest, decode_summary, encode_summary, render_foreign_peers,
+};
 pub use learners::CatchUp;
 pub(crate) use learners::JOIN_TOPIC;
 pub(crate) use metrics::source as metrics_source;
 pub(crate) use monitor::Monitor;
 pub(crate) use quotas::{Report, pass_reports};
 pub(crate) use start::{StartArgs, start};
-pub(crate) use stories::{
-    STORY_TOPIC, StoryRequest, decode_story, encode_story, render_foreign_peers,
-};
 
 /// Parts of the peer connections that the raft loop uses.
 pub(crate) struct PeerConnections {

@@ -45,7 +45,7 @@ pub(crate) struct Monitor {
     /// Time of this member's last rejoin, in milliseconds since 1970.
     pub(crate) rejoined_ms: Option<u64>,
     pub(crate) clock: super::ClusterClock,
-    pub(crate) stories: super::stories::Stories,
+    pub(crate) handshakes: super::handshakes::Handshakes,
 }
 
 impl Monitor {

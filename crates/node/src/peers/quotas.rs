@@ -26,7 +26,7 @@ pub(crate) type Report = (QuotaUsage, Condition);
 /// Takes in the leader's report, and returns this member's. The response is empty before the first tick.
 pub(super) fn handle_quota_request(status: &MemberStatus, body: Bytes) -> Bytes {
     if let Some(report) = decode_request(body) {
-        status.hear_leader_report(report);
+        status.handle_leader_report(report);
     }
     let report = status
         .quota_usage()

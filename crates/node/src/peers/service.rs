@@ -13,7 +13,7 @@ use quorate_transport::{BoxFuture, HashKv, RejectReason, Service, TimeToLive, Ve
 use tokio::time::Instant;
 
 use super::learners::{JOIN_TOPIC, PROMOTE_TOPIC};
-use super::{Monitor, STORY_TOPIC, capabilities, comparison, digests, quotas, states};
+use super::{HANDSHAKE_TOPIC, Monitor, capabilities, comparison, digests, quotas, states};
 use crate::local_client::LocalClient;
 use crate::rejoin::voter::{ABSENT_TOPIC, REJOIN_TOPIC};
 use crate::repair::source::REPAIR_TOPIC;
@@ -309,7 +309,7 @@ impl Service for PeerService {
                 ),
                 (super::BACKUP_TOPIC, Some(monitor)) => Ok(monitor.backup_report.bytes()),
                 (REPAIR_TOPIC, Some(monitor)) => monitor.handle_repair_request(&body).await,
-                (STORY_TOPIC, Some(monitor)) => monitor.handle_story_request(&body).await,
+                (HANDSHAKE_TOPIC, Some(monitor)) => monitor.handle_handshake_request(&body).await,
                 (JOIN_TOPIC, Some(monitor)) => monitor.handle_join_request(&body).await,
                 (PROMOTE_TOPIC, Some(monitor)) => monitor.handle_promote_request(&body).await,
                 (REJOIN_TOPIC, Some(monitor)) => monitor.handle_rejoin_request(&body).await,
@@ -319,7 +319,7 @@ impl Service for PeerService {
                     monitor.insight.handle_activity_request(body).await
                 }
                 (
-                    REPAIR_TOPIC | STORY_TOPIC | JOIN_TOPIC | PROMOTE_TOPIC | REJOIN_TOPIC
+                    REPAIR_TOPIC | HANDSHAKE_TOPIC | JOIN_TOPIC | PROMOTE_TOPIC | REJOIN_TOPIC
                     | ACTIVITY_TOPIC | RECORDS_TOPIC,
                     None,
                 ) => Err(RejectReason::NotCaughtUp),

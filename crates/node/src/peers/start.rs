@@ -102,7 +102,7 @@ pub(crate) fn start(args: StartArgs<'_>) -> Result<PeerConnections, StartError> 
         rejoin_turn: Arc::default(),
         rejoined_ms: crate::repair::last_rejoin_ms(args.config),
         clock: super::ClusterClock::default(),
-        stories: super::stories::Stories::new(args.config, args.history.clone()),
+        handshakes: super::handshakes::Handshakes::new(args.config, args.history.clone()),
     };
     // This cannot fail, because nothing else sets the cell.
     let _ = shared_monitor.set(monitor.clone());

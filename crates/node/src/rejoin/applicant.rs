@@ -4,7 +4,7 @@ use quorate_proto::{ClusterId, MemberId};
 
 use super::Request;
 use crate::data_dir::Note;
-use crate::found_or_join::RunningCluster;
+use crate::initial_cluster::RunningCluster;
 
 /// Election timeouts in which the members of a running cluster contact one that they miss.
 pub(crate) const LISTEN_ELECTIONS: u64 = 2;

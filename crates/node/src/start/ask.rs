@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::Story;
+use quorate_core::HistorySummary;
 use quorate_net::Listener;
 use quorate_proto::{ClusterId, MemberId};
 use quorate_tls::ClientTls;
@@ -18,13 +18,13 @@ use super::Answer;
 use crate::RuntimeThread;
 use crate::config::Config;
 use crate::crate_options::unix_time_ms;
-use crate::found_or_join::RunningCluster;
-use crate::peers::{STORY_TOPIC, decode_story, encode_story};
+use crate::initial_cluster::RunningCluster;
+use crate::peers::{HANDSHAKE_TOPIC, decode_summary, encode_summary};
 use crate::rejoin::Reply;
 
 /// Longest time for an answer, and the time that a member with data gives the others before it starts anyway.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-pub(super) const HASTY_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The connections of a member that starts.
 pub(crate) struct Asker<'a> {
@@ -33,8 +33,8 @@ pub(crate) struct Asker<'a> {
     /// Number that this process shows at its peer URLs.
     pub(crate) token: u64,
     newcomer: Arc<Newcomer>,
-    /// Encoded story for the requests, from which the others learn why this member may exit.
-    story: Bytes,
+    /// Encoded history summary for the requests, from which the others learn why this member may exit.
+    summary: Bytes,
     /// Thread that responds on the listeners, also while this one works on files.
     responder: Option<RuntimeThread>,
     runtime: Option<Runtime>,
@@ -51,7 +51,7 @@ impl<'a> Asker<'a> {
             tls,
             token,
             newcomer: Arc::new(Newcomer::new(token)),
-            story: Bytes::new(),
+            summary: Bytes::new(),
             responder: None,
             runtime: Some(runtime),
         })
@@ -102,9 +102,9 @@ impl<'a> Asker<'a> {
     }
 
     /// Sets the responses.
-    pub(super) fn show(&mut self, is_empty: bool, story: Option<&Story>) {
-        self.story = story.map(encode_story).unwrap_or_default();
-        let told = story.map(|_| (STORY_TOPIC, self.story.clone()));
+    pub(super) fn show(&mut self, is_empty: bool, summary: Option<&HistorySummary>) {
+        self.summary = summary.map(encode_summary).unwrap_or_default();
+        let told = summary.map(|_| (HANDSHAKE_TOPIC, self.summary.clone()));
         self.newcomer.show(is_empty, told);
     }
 
@@ -124,16 +124,16 @@ impl<'a> Asker<'a> {
         let mut answers = self.block_on(async {
             let (mut requests, mut answers) = (JoinSet::new(), Vec::new());
             for (urls, is_caller) in members {
-                let (client, sender, own) = (client.clone(), sender.clone(), self.story.clone());
+                let (client, sender, own) = (client.clone(), sender.clone(), self.summary.clone());
                 requests.spawn(async move {
                     let asked =
                         tokio::time::timeout(timeout, ask(&client, sender, own, &urls, timeout));
-                    let (reply, story) = asked.await.unwrap_or((Reply::Silent, None));
+                    let (reply, summary) = asked.await.unwrap_or((Reply::Silent, None));
                     Answer {
                         urls,
                         is_caller,
                         reply,
-                        story,
+                        summary,
                     }
                 });
             }
@@ -158,14 +158,14 @@ impl Drop for Asker<'_> {
     }
 }
 
-/// Asks for the list, which has the cluster id that a running member demands, and then for the story.
+/// Asks for the list, which has the cluster id that a running member demands, and then for the history summary.
 async fn ask(
     client: &PeerClient,
     mut sender: quorate_transport::Config,
-    own_story: Bytes,
+    own_summary: Bytes,
     urls: &[String],
     timeout: Duration,
-) -> (Reply, Option<Story>) {
+) -> (Reply, Option<HistorySummary>) {
     let reply = match client.members(urls, timeout).await {
         Ok((cluster_id, members)) => {
             sender.cluster_id = cluster_id;
@@ -178,11 +178,11 @@ async fn ask(
         Err(error) if Newcomer::token_in(&error).is_some() => Reply::Silent,
         Err(_) => return (Reply::Silent, None),
     };
-    let told = client.exchange(urls, &sender, STORY_TOPIC, own_story, timeout);
+    let told = client.exchange(urls, &sender, HANDSHAKE_TOPIC, own_summary, timeout);
     match told.await {
-        Ok(body) => (reply, decode_story(&body)),
+        Ok(body) => (reply, decode_summary(&body)),
         Err(error) if error.is_unknown_topic() => (reply, None),
-        // It must not count as a member that tells no story.
+        // It must not count as a member that sends no history summary.
         Err(_) => (Reply::Silent, None),
     }
 }

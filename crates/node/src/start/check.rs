@@ -7,13 +7,13 @@ use quorate_proto::{ClusterId, MemberId};
 
 use super::ask::ANSWER_TIMEOUT;
 use super::starter::lookup_time;
-use super::{Asker, Decision, Flags, Last, Means, Now, Plan, Planner, Refusal};
+use super::{Asker, Decision, Flags, LastFailure, Now, Plan, Planner, Refusal, StartContext};
 use crate::backup::OpenArchive;
 use crate::bootstrap::{self, Start, etcd_files};
 use crate::crate_options::{bootstrap_options, unix_time_ms};
 use crate::data_dir::{Content, DataDir, Facts, checks};
 use crate::rejoin::LISTEN_ELECTIONS;
-use crate::{StartError, found_or_join};
+use crate::{StartError, initial_cluster};
 
 /// Number of times that the files of a running etcd are read, since they may change meanwhile.
 const LIVE_READS: usize = 3;
@@ -31,19 +31,19 @@ pub struct Check {
 
 /// Finds out how a member would start. It changes no file and opens no port.
 #[must_use]
-pub fn check(means: Means<'_>) -> Check {
+pub fn check(ctx: StartContext<'_>) -> Check {
     let mut check = Check::default();
-    if let Err(error) = check.run(means) {
+    if let Err(error) = check.run(ctx) {
         check.failure = Some(error.to_string());
     }
     check
 }
 
 impl Check {
-    fn run(&mut self, means: Means<'_>) -> Result<(), StartError> {
-        let config = means.config;
+    fn run(&mut self, ctx: StartContext<'_>) -> Result<(), StartError> {
+        let config = ctx.config;
         OpenArchive::open(config)?;
-        let options = bootstrap_options(config, means.budgets, Start::Restart);
+        let options = bootstrap_options(config, ctx.budgets, Start::Restart);
         let is_in_use = quorate_etcd_data::is_in_use(&RealDisk, &etcd_files::directories(&options));
         let mut dir = DataDir::new(Arc::new(RealDisk), options);
         checks::check_writable([&config.wal_dir(), &dir.snap_dir()])?;
@@ -62,7 +62,7 @@ impl Check {
         }
         let facts = dir.read(false).map_err(StartError::Open)?;
         let (flags, initial) = Flags::of(config, lookup_time(config, &facts).min(ANSWER_TIMEOUT));
-        let asker = Asker::new(config, means.peer_tls).map_err(StartError::Runtime)?;
+        let asker = Asker::new(config, ctx.peer_tls).map_err(StartError::Runtime)?;
         let (mut planner, mut cause) = (Planner::default(), None);
         loop {
             let decision = decide(&mut planner, &asker, &flags, &facts);
@@ -77,11 +77,11 @@ impl Check {
                     return initial.map(drop).map_err(StartError::InitialCluster);
                 }
                 Plan::Refuse(_) => return Err(StartError::Refused(decision.detail)),
-                Plan::TakeOver => return self.take_over(means, decision.start, is_in_use),
-                Plan::Restart | Plan::Force => self.open(&dir, means, &decision, &facts).err(),
-                Plan::Found | Plan::Join => {
+                Plan::TakeOver => return self.take_over(ctx, decision.start, is_in_use),
+                Plan::Restart | Plan::Force => self.open(&dir, ctx, &decision, &facts).err(),
+                Plan::Bootstrap | Plan::Join => {
                     let initial = initial.clone().map_err(StartError::InitialCluster)?;
-                    found_or_join::ask_others(&asker, &initial).err()
+                    initial_cluster::ask_others(&asker, &initial).err()
                 }
                 _ => None,
             };
@@ -89,8 +89,8 @@ impl Check {
                 self.finish(&decision, &facts);
                 return Ok(());
             };
-            planner.fail(Last::of_start(&failure, &facts.repairs, false), []);
-            if planner.last() == Last::Fatal {
+            planner.fail(LastFailure::of_start(&failure, &facts.repairs, false), []);
+            if planner.last() == LastFailure::Fatal {
                 return Err(failure);
             }
             self.lines.push(format!("That fails: {failure}"));
@@ -124,7 +124,7 @@ impl Check {
     fn open(
         &mut self,
         dir: &DataDir,
-        means: Means<'_>,
+        ctx: StartContext<'_>,
         decision: &Decision,
         facts: &Facts,
     ) -> Result<(), StartError> {
@@ -145,13 +145,13 @@ impl Check {
         let later = match facts
             .copy
             .as_ref()
-            .map_or(0, |copy| copy.story.later_writes)
+            .map_or(0, |copy| copy.summary.later_writes)
         {
             0 => String::new(),
             writes => format!(", and {writes} later writes in the log"),
         };
         let read_only = std::io::Error::from(std::io::ErrorKind::ReadOnlyFilesystem).to_string();
-        match bootstrap::open_with_lock(&view, &options, means.restore, lock) {
+        match bootstrap::open_with_lock(&view, &options, ctx.restore, lock) {
             Ok(opened) => {
                 self.lines.push(format!(
                     "The files open: member {} of cluster {}, revision {}{later}.",
@@ -175,12 +175,12 @@ impl Check {
 
     fn take_over(
         &mut self,
-        means: Means<'_>,
+        ctx: StartContext<'_>,
         start: Start,
         is_in_use: bool,
     ) -> Result<(), StartError> {
-        let options = bootstrap_options(means.config, means.budgets, start);
-        let check = || etcd_files::check(&options, means.config);
+        let options = bootstrap_options(ctx.config, ctx.budgets, start);
+        let check = || etcd_files::check(&options, ctx.config);
         let reads = if is_in_use { LIVE_READS } else { 1 };
         let checked = (1..reads).fold(check(), |checked, _| checked.or_else(|_| check()));
         if is_in_use {
@@ -217,7 +217,7 @@ fn decide(planner: &mut Planner, asker: &Asker<'_>, flags: &Flags, facts: &Facts
         .targets(flags, facts)
         .into_iter()
         .map(|urls| (urls, false));
-    planner.hear(asker.ask(members, ANSWER_TIMEOUT, |_| false));
+    planner.handle_answers(asker.ask(members, ANSWER_TIMEOUT, |_| false));
     let listened_ms = (LISTEN_ELECTIONS * flags.election_ms).min(flags.repair_patience_ms - 1);
     planner.decide(flags, facts, now(listened_ms))
 }

@@ -7,7 +7,7 @@ use super::{Initial, mounts};
 use crate::bootstrap::Start;
 use crate::config::{self, Config, InitialClusterConfig};
 use crate::crate_options::ms;
-use crate::found_or_join::new_cluster;
+use crate::initial_cluster::new_cluster;
 use crate::startup_log::url_texts;
 
 /// Time for which a member looks for the source of a repair.

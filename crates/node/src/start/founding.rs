@@ -69,28 +69,28 @@ mod tests {
             ..Flags::default()
         };
         let mut planner = Planner::default();
-        planner.hear(vec![Answer {
+        planner.handle_answers(vec![Answer {
             urls: urls(if name == "a" { "b" } else { "a" }),
             is_caller: false,
             reply: Reply::NotStarted,
-            story: None,
+            summary: None,
         }]);
-        has_archive.inspect(|has_data| planner.hear_archive(*has_data));
+        has_archive.inspect(|has_data| planner.handle_archive(*has_data));
         let now = Now { ms: 0, unix_ms: 0 };
         planner.decide(&flags, &Facts::default(), now).plan
     }
 
     #[test]
     fn only_the_first_member_restores_and_none_founds_a_cluster_near_data() {
-        use Plan::{Found, ReadArchive, Restore, Wait};
+        use Plan::{Bootstrap, ReadArchive, Restore, Wait};
         for (first_state, has_archive, plans) in [
-            (FirstState::Empty, None, [Found, Found]),
+            (FirstState::Empty, None, [Bootstrap, Bootstrap]),
             (FirstState::Guarded, None, [ReadArchive, ReadArchive]),
             (FirstState::Guarded, Some(true), [Wait, Wait]),
-            (FirstState::Guarded, Some(false), [Found, Found]),
+            (FirstState::Guarded, Some(false), [Bootstrap, Bootstrap]),
             (FirstState::Archive, None, [Restore, ReadArchive]),
             (FirstState::Archive, Some(true), [Restore, Wait]),
-            (FirstState::Archive, Some(false), [Found, Found]),
+            (FirstState::Archive, Some(false), [Bootstrap, Bootstrap]),
             (FirstState::Named, None, [Restore, Wait]),
         ] {
             let found = ["a", "b"].map(|name| plan(first_state, name, has_archive));

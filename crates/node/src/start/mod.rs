@@ -7,10 +7,10 @@
 //! | step | code |
 //! |---|---|
 //! | lock the directory, and read it | `data_dir/mod.rs` |
-//! | ask the other members for their lists and stories | `ask.rs` |
+//! | ask the other members for their lists and history summaries | `ask.rs` |
 //! | sum that up | `survey.rs`, with `rejoin/applicant.rs` |
 //! | decide | `table.rs`; `planner.rs` keeps the state between two decisions |
-//! | carry the plan out, and decide again | `starter.rs` and `starter/plans.rs`, with `repair/`, `rejoin/` and `found_or_join.rs` |
+//! | carry the plan out, and decide again | `starter.rs` and `starter/plans.rs`, with `repair/`, `rejoin/` and `initial_cluster.rs` |
 //!
 //! Reading, summing up and deciding use no clock and no socket, and run in the simulator too.
 mod ask;
@@ -30,9 +30,9 @@ pub use check::{Check, check};
 pub use flags::{FirstState, Flags};
 pub use planner::{Decision, Now, Planner, VoterReply};
 pub use situation::{
-    Force, Initial, Last, Others, Place, Rejoin, Repair, Shadowing, Situation, Standing,
+    Force, HistoryMatch, Initial, LastFailure, Others, Place, Rejoin, Repair, Shadowing, Situation,
 };
 pub(crate) use starter::plain_disk;
-pub use starter::{Host, Means, OpenedDir, Starter, Stop};
+pub use starter::{Host, OpenedDir, StartContext, Starter, Stop};
 pub use survey::Answer;
 pub use table::{Plan, Refusal, Row, decide};

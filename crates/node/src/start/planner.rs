@@ -1,13 +1,13 @@
 //! The state of a start between two decisions: the last failure, the answers, and what has been tried.
 use std::collections::BTreeSet;
 
-use quorate_core::Story;
+use quorate_core::HistorySummary;
 use quorate_proto::{ClusterId, MemberId};
 
 use super::survey::Survey;
 use super::{
-    Answer, Flags, Force, Initial, Last, Others, Place, Plan, Rejoin, Repair, Shadowing, Situation,
-    decide, founding, refusal,
+    Answer, Flags, Force, Initial, LastFailure, Others, Place, Plan, Rejoin, Repair, Shadowing,
+    Situation, decide, founding, refusal,
 };
 use crate::bootstrap::Start;
 use crate::data_dir::{Content, Facts, Forced, Note};
@@ -55,7 +55,7 @@ pub struct Decision {
     pub keeps_log: bool,
     /// The start for [`Plan::TakeState`], and for a directory whose first start has ended before it had written anything.
     pub start: Start,
-    /// Time in which the member must find a leader once it runs, in milliseconds. Otherwise it ends with [`Last::NoLeader`].
+    /// Time in which the member must find a leader once it runs, in milliseconds. Otherwise it ends with [`LastFailure::NoLeader`].
     pub leader_within_ms: Option<u64>,
 }
 
@@ -71,7 +71,7 @@ pub enum VoterReply {
 /// The deciding side of all starts of one process.
 #[derive(Clone, Debug, Default)]
 pub struct Planner {
-    last: Last,
+    last: LastFailure,
     has_run: bool,
     is_forcing: bool,
     /// True if the archive has data, once that is known.
@@ -101,7 +101,7 @@ struct Attempt {
 impl Planner {
     /// Returns the last failure.
     #[must_use]
-    pub fn last(&self) -> Last {
+    pub fn last(&self) -> LastFailure {
         self.last
     }
 
@@ -113,15 +113,19 @@ impl Planner {
 
     /// Takes in a failure, with the peer URLs of the members if it is that of a run. A forced start is not mended, because the
     /// others may have gone on with the history that it leaves.
-    pub fn fail(&mut self, last: Last, peers: impl IntoIterator<Item = Vec<String>>) {
-        self.last = if self.is_forcing { Last::Fatal } else { last };
+    pub fn fail(&mut self, last: LastFailure, peers: impl IntoIterator<Item = Vec<String>>) {
+        self.last = if self.is_forcing {
+            LastFailure::Fatal
+        } else {
+            last
+        };
         self.peers.extend(peers);
         self.attempt = Attempt::default();
     }
 
     /// Takes in that the last failure is mended, or that the files have changed in another way.
     pub fn begin_again(&mut self) {
-        (self.last, self.attempt) = (Last::Nothing, Attempt::default());
+        (self.last, self.attempt) = (LastFailure::Nothing, Attempt::default());
     }
 
     /// Returns the flags that have had their effect once the directory with these `facts` is open. `is_new` is true if it has got a
@@ -152,7 +156,7 @@ impl Planner {
     }
 
     /// Takes in the answers to a [`Plan::Ask`].
-    pub fn hear(&mut self, answers: Vec<Answer>) {
+    pub fn handle_answers(&mut self, answers: Vec<Answer>) {
         (self.attempt.answers, self.attempt.voter_reply) = (Some(answers), None);
     }
 
@@ -162,12 +166,12 @@ impl Planner {
     }
 
     /// Takes in the reply of the voters to a [`Plan::Rejoin`].
-    pub fn hear_voters(&mut self, reply: VoterReply) {
+    pub fn handle_voter_reply(&mut self, reply: VoterReply) {
         self.attempt.voter_reply = Some(reply);
     }
 
     /// Takes in whether a [`Plan::ReadArchive`] or a [`Plan::Restore`] has found data.
-    pub fn hear_archive(&mut self, has_data: bool) {
+    pub fn handle_archive(&mut self, has_data: bool) {
         self.has_archive = Some(has_data);
     }
 
@@ -183,8 +187,8 @@ impl Planner {
     /// Carries out a [`Plan::GiveUpRepair`].
     pub fn give_up_repair(&mut self) {
         match self.last {
-            Last::BearableDamage => self.begin_again(),
-            _ => self.fail(Last::Fatal, []),
+            LastFailure::BearableDamage => self.begin_again(),
+            _ => self.fail(LastFailure::Fatal, []),
         }
     }
 
@@ -192,7 +196,7 @@ impl Planner {
     #[must_use]
     pub fn fault(&self) -> Fault {
         match self.last {
-            Last::Divergence => Fault::Divergence,
+            LastFailure::Divergence => Fault::Divergence,
             _ => Fault::Damage,
         }
     }
@@ -213,22 +217,22 @@ impl Planner {
     pub fn is_plain_restart(&self, flags: &Flags, facts: &Facts) -> bool {
         let has_log = matches!(facts.content, Content::Data | Content::Unused);
         has_log
-            && self.last == Last::Nothing
+            && self.last == LastFailure::Nothing
             && facts.loss.is_none()
             && !Self::has_new_survivor(flags, facts)
     }
 
-    /// Returns the story that the member tells while it starts.
+    /// Returns the history summary that the member tells while it starts.
     #[must_use]
-    pub fn story(&self, facts: &Facts) -> Option<Story> {
+    pub fn summary(&self, facts: &Facts) -> Option<HistorySummary> {
         let copy = facts.copy.as_ref()?;
-        let mut story = copy.story.clone();
-        let own = copy.members.get(&story.member_id);
-        story.peer_url = own
+        let mut summary = copy.summary.clone();
+        let own = copy.members.get(&summary.member_id);
+        summary.peer_url = own
             .and_then(|own| own.urls.first().cloned())
             .unwrap_or_default();
-        story.may_vote &= !self.has_lost_id(facts);
-        Some(story)
+        summary.may_vote &= !self.has_lost_id(facts);
+        Some(summary)
     }
 
     /// Returns the peer URLs of each other member that the files or the flags name. A member that restarts ignores the flags.
@@ -238,7 +242,7 @@ impl Planner {
             let others = copy
                 .members
                 .iter()
-                .filter(|(id, _)| **id != copy.story.member_id);
+                .filter(|(id, _)| **id != copy.summary.member_id);
             others.map(|(_, peer)| peer.urls.clone())
         });
         let mut known = BTreeSet::from_iter(listed.chain(facts.sources.iter().cloned()));
@@ -257,7 +261,7 @@ impl Planner {
     pub fn note(&self, facts: &Facts, voters: &[Voter]) -> Option<Note> {
         let removed = facts.copy.as_ref().filter(|_| self.attempt.is_wanted);
         let removed = removed.map(|copy| {
-            let (cluster, id) = (copy.story.cluster_id, copy.story.member_id);
+            let (cluster, id) = (copy.summary.cluster_id, copy.summary.member_id);
             let mut note = Note::new(ClusterId(cluster), Some(MemberId(id)), voters);
             note.was_removed = true;
             note
@@ -285,7 +289,7 @@ impl Planner {
             answers: answers.unwrap_or_default(),
         };
         let is_named = self.is_named(flags, facts);
-        let is_first = self.last == Last::Nothing
+        let is_first = self.last == LastFailure::Nothing
             && facts.loss.is_none()
             && !is_named
             && flags.set_aside.is_none();
@@ -308,7 +312,7 @@ impl Planner {
                 (true, true) => Rejoin::Barred,
             },
             others: answers.map_or(Others::Unasked, |_| survey.others()),
-            standing: survey.standing_with(source, is_first),
+            history_match: survey.history_match_with(source, is_first),
             place,
             shadow: Shadowing::of(flags, facts),
         };
@@ -354,7 +358,7 @@ impl Planner {
     /// Returns true if `--survivor` names this member, and may still make it go on alone.
     fn is_named(&self, flags: &Flags, facts: &Facts) -> bool {
         let is_unused = Self::has_new_survivor(flags, facts) && !self.has_run;
-        flags.is_survivor() && (is_unused || self.last == Last::NoLeader)
+        flags.is_survivor() && (is_unused || self.last == LastFailure::NoLeader)
     }
 
     fn force(&self, survey: Survey<'_>, waited_ms: u64) -> Force {
@@ -362,7 +366,7 @@ impl Planner {
         if flags.forces && !self.has_run && !facts.forced.has_joined_with_flag {
             return Force::Flag;
         }
-        let may_elect = survey.has_majority() && self.last != Last::NoLeader;
+        let may_elect = survey.has_majority() && self.last != LastFailure::NoLeader;
         let is_needed = self.is_named(flags, facts) && !survey.has_leader() && !may_elect;
         let named = facts.copy.as_ref().zip(flags.set_aside);
         let is_yielding = named.is_some_and(|(copy, id)| copy.longest().has_part(id))

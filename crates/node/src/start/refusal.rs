@@ -1,5 +1,5 @@
 //! The words with which a start is refused.
-use quorate_core::Story;
+use quorate_core::HistorySummary;
 
 use super::Refusal;
 use super::survey::Survey;
@@ -9,7 +9,7 @@ use crate::data_dir::{Content, REPLACED_FILE, notes};
 pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> String {
     let Survey { flags, facts, .. } = survey;
     match refusal {
-        Refusal::AnotherHistory => both_stories(survey, is_first).unwrap_or_default(),
+        Refusal::AnotherHistory => describe_both_histories(survey, is_first).unwrap_or_default(),
         Refusal::Behind => {
             let ahead = survey.ahead();
             let (urls, index) = ahead.map_or_else(Default::default, |(a, s)| (a.urls.join(","), s.history.index));
@@ -59,11 +59,11 @@ pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> 
     }
 }
 
-fn both_stories(survey: Survey<'_>, is_first: bool) -> Option<String> {
+fn describe_both_histories(survey: Survey<'_>, is_first: bool) -> Option<String> {
     let (copy, (answer, rival)) = (survey.facts.copy.as_ref()?, survey.rival(is_first)?);
-    let own = &Story {
+    let own = &HistorySummary {
         history: copy.longest().clone(),
-        ..copy.story.clone()
+        ..copy.summary.clone()
     };
     let own_id = format!("{:016x}", copy.id_against(&rival.history));
     let (name, others) = (&survey.flags.name, rival.history.parting_from(&own.history));

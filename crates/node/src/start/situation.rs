@@ -3,7 +3,7 @@ use quorate_core::FailureKind;
 
 use super::Flags;
 use crate::data_dir::{Content, Facts};
-use crate::found_or_join::JoinError;
+use crate::initial_cluster::JoinError;
 use crate::repair::Repairs;
 use crate::{Failure, StartError, bootstrap};
 
@@ -11,7 +11,7 @@ use crate::{Failure, StartError, bootstrap};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Situation {
     /// The last failure in this process.
-    pub last: Last,
+    pub last: LastFailure,
     /// The files.
     pub content: Content,
     /// True if they have the note that the member has lost data.
@@ -31,7 +31,7 @@ pub struct Situation {
     /// The other members.
     pub others: Others,
     /// The copy, beside the history of the cluster or of the source of a repair.
-    pub standing: Standing,
+    pub history_match: HistoryMatch,
     /// The place that the cluster has for a member without usable data.
     pub place: Place,
     /// The state of `--shadow-of`.
@@ -40,7 +40,7 @@ pub struct Situation {
 
 /// Failure that has ended the last start or run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Last {
+pub enum LastFailure {
     /// None.
     #[default]
     Nothing,
@@ -134,15 +134,15 @@ pub enum Others {
     Unasked,
     /// None has a leader.
     Leaderless,
-    /// One has a leader, or runs and tells no story.
+    /// One has a leader, or runs and sends no history summary.
     Led,
     /// One was restored from a backup, and awaits this member, which has no client's data.
     Restored,
 }
 
-/// Standing of a copy beside the history of its cluster.
+/// Result of comparing a member's history with that of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum HistoryMatch {
     /// The cluster has all that it has, or there is no copy.
     Contained,
     /// Too little is known.
@@ -206,7 +206,7 @@ impl Shadowing {
     }
 }
 
-impl Last {
+impl LastFailure {
     /// Classifies the error of a start. A full disk ends the first one, so that the operator sees it.
     #[must_use]
     pub fn of_start(error: &StartError, repairs: &Repairs, has_run: bool) -> Self {
@@ -262,7 +262,7 @@ impl Last {
     /// Returns true if a new database would mend it.
     #[must_use]
     pub fn needs_repair(self) -> bool {
-        use Last::{BearableDamage, Damage, Divergence, Unopenable};
+        use LastFailure::{BearableDamage, Damage, Divergence, Unopenable};
         matches!(self, Unopenable | Damage | BearableDamage | Divergence)
     }
 }

@@ -13,7 +13,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_shadow::Record;
 use quorate_tls::ClientTls;
 
-use super::{Asker, Decision, Flags, Last, Now, Plan, Planner};
+use super::{Asker, Decision, Flags, LastFailure, Now, Plan, Planner};
 use crate::backup::OpenArchive;
 use crate::bootstrap::{Opened, Start};
 use crate::config::{self, Config, InitialClusterConfig, LOOKUP_TIMEOUT, MemoryBudgets};
@@ -45,7 +45,7 @@ pub trait Host {
 
 /// Settings and parts with which a [`Starter`] works.
 #[derive(Clone, Copy)]
-pub struct Means<'a> {
+pub struct StartContext<'a> {
     /// Settings of the member.
     pub config: &'a Config,
     /// Its shares of the memory.
@@ -96,7 +96,7 @@ pub struct Starter {
 struct Round<'a> {
     starter: &'a mut Starter,
     host: &'a mut dyn Host,
-    means: Means<'a>,
+    ctx: StartContext<'a>,
     asker: Asker<'a>,
     dir: DataDir,
     /// Reason why the last repair has failed.
@@ -141,16 +141,16 @@ impl Starter {
     ///
     /// # Errors
     /// The reason why the member ends.
-    pub fn open(&mut self, means: Means<'_>, host: &mut dyn Host) -> Result<OpenedDir, Stop> {
-        let config = means.config;
+    pub fn open(&mut self, ctx: StartContext<'_>, host: &mut dyn Host) -> Result<OpenedDir, Stop> {
+        let config = ctx.config;
         OpenArchive::open(config).map_err(Stop::Start)?;
         let asker =
-            Asker::new(config, means.peer_tls).map_err(|e| Stop::Start(StartError::Runtime(e)))?;
-        let options = bootstrap_options(config, means.budgets, Start::Restart);
+            Asker::new(config, ctx.peer_tls).map_err(|e| Stop::Start(StartError::Runtime(e)))?;
+        let options = bootstrap_options(config, ctx.budgets, Start::Restart);
         let round = Round {
             starter: self,
             host,
-            means,
+            ctx,
             asker,
             dir: DataDir::new(plain_disk(config), options),
             repair_error: String::new(),
@@ -170,12 +170,12 @@ impl Starter {
                 let backend = handles.live.backend();
                 let is_damaged =
                     backend.read_failure().is_some() || backend.known_damage().is_some();
-                Last::of_failure(failure, is_damaged, handles.view.disk_room() > 0)
+                LastFailure::of_failure(failure, is_damaged, handles.view.disk_room() > 0)
             }
             // Its files may be those of an earlier id.
-            ExitReason::Removed if !has_served => Last::Removed,
-            ExitReason::Removed => Last::Dismissed,
-            ExitReason::Stopped => Last::Fatal,
+            ExitReason::Removed if !has_served => LastFailure::Removed,
+            ExitReason::Removed => LastFailure::Dismissed,
+            ExitReason::Stopped => LastFailure::Fatal,
         };
         let members = handles.view.members();
         self.fail(
@@ -187,19 +187,20 @@ impl Starter {
 
     /// Does the same for a member whose directory was open, and that did not start all the same.
     pub fn handle_failed_start(&mut self, error: StartError, has_run: bool) -> Option<Stop> {
-        let last = Last::of_start(&error, &Default::default(), has_run);
+        let last = LastFailure::of_start(&error, &Default::default(), has_run);
         self.fail(last, Stop::Start(error), [])
     }
 
     fn fail(
         &mut self,
-        last: Last,
+        last: LastFailure,
         cause: Stop,
         peers: impl IntoIterator<Item = Vec<String>>,
     ) -> Option<Stop> {
         self.planner.fail(last, peers);
         self.cause = Some(cause);
-        self.cause.take_if(|_| self.planner.last() == Last::Fatal)
+        self.cause
+            .take_if(|_| self.planner.last() == LastFailure::Fatal)
     }
 
     fn cause_text(&self) -> String {
@@ -231,14 +232,15 @@ impl Round<'_> {
                 unix_ms: unix_time_ms(),
             };
             let decision = (self.starter.planner).decide(&reading.flags, &reading.facts, now);
-            if reading.facts.is_hasty && !matches!(decision.plan, Plan::Ask | Plan::Restart) {
+            if reading.facts.has_skipped_wal && !matches!(decision.plan, Plan::Ask | Plan::Restart)
+            {
                 reading = self.read(false)?;
                 self.starter.planner.ask_again();
                 continue;
             }
             self.log(&decision, &reading.facts);
             // A member that was removed ends at once, and says why.
-            let is_ending = self.starter.planner.last() == Last::Dismissed;
+            let is_ending = self.starter.planner.last() == LastFailure::Dismissed;
             if !self.host.announce(decision.plan, decision.reason) && !is_ending {
                 return Err(Stop::Exit(ExitReason::Stopped));
             }
@@ -247,7 +249,7 @@ impl Round<'_> {
                 .unwrap_or_else(|error| {
                     tracing::error!(%error, "bootstrap failed");
                     let has_run = self.starter.planner.has_run();
-                    let last = Last::of_start(&error, &reading.facts.repairs, has_run);
+                    let last = LastFailure::of_start(&error, &reading.facts.repairs, has_run);
                     (self.starter.fail(last, Stop::Start(error), [])).map_or(Next::Read, Next::Stop)
                 });
             match next {
@@ -266,14 +268,14 @@ impl Round<'_> {
         }
     }
 
-    fn read(&mut self, may_hasten: bool) -> Result<Reading, Stop> {
-        let (config, planner) = (self.means.config, &self.starter.planner);
+    fn read(&mut self, allows_shortcut: bool) -> Result<Reading, Stop> {
+        let (config, planner) = (self.ctx.config, &self.starter.planner);
         let is_forced = config.force_new_cluster || config.healing().survivor.is_some();
-        let in_haste = may_hasten && planner.last() == Last::Nothing && !is_forced;
-        let read = |dir: &mut DataDir| dir.lock().and_then(|()| dir.read(in_haste));
+        let may_skip_wal = allows_shortcut && planner.last() == LastFailure::Nothing && !is_forced;
+        let read = |dir: &mut DataDir| dir.lock().and_then(|()| dir.read(may_skip_wal));
         let facts = checks::check_writable([&config.wal_dir(), &self.dir.snap_dir()])
             .and_then(|()| {
-                when_unused(&mut self.dir, self.means.waits_for_data_dir, read)
+                when_unused(&mut self.dir, self.ctx.waits_for_data_dir, read)
                     .map_err(StartError::Open)
             })
             .inspect_err(|error| tracing::error!(%error, "bootstrap failed"))

@@ -1,12 +1,12 @@
 //! Conclusions from the answers of the other members.
-use quorate_core::{HasStarted as _, History, Relation, Story};
+use quorate_core::{HasStarted as _, History, HistorySummary, Relation};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::{ClusterId, MemberId};
 
-use super::{Flags, Others, Standing};
+use super::{Flags, HistoryMatch, Others};
 use crate::bootstrap::{INITIAL_TERM, Start};
 use crate::data_dir::{DataCopy, Facts};
-use crate::found_or_join::RunningCluster;
+use crate::initial_cluster::RunningCluster;
 use crate::rejoin::Reply;
 
 /// Answer of another member to one that starts.
@@ -18,8 +18,8 @@ pub struct Answer {
     pub is_caller: bool,
     /// Its list of members.
     pub reply: Reply,
-    /// Its story, unless it is etcd, an earlier release, or has no copy.
-    pub story: Option<Story>,
+    /// Its history summary, unless it is etcd, an earlier release, or has no copy.
+    pub summary: Option<HistorySummary>,
 }
 
 /// The answers, beside the flags and the facts.
@@ -44,7 +44,7 @@ impl Answer {
 
     /// Returns true if it is etcd or an earlier release, in a cluster that has had a leader.
     fn is_untold(&self) -> bool {
-        self.story.is_none() && self.has_had_leader()
+        self.summary.is_none() && self.has_had_leader()
     }
 
     pub(super) fn has_had_leader(&self) -> bool {
@@ -54,7 +54,7 @@ impl Answer {
 
     /// Returns true if it is known to have nothing that a client has written.
     pub(super) fn is_blank(&self) -> bool {
-        (self.story.as_ref()).is_some_and(|story| story.history.is_blank)
+        (self.summary.as_ref()).is_some_and(|summary| summary.history.is_blank)
     }
 }
 
@@ -72,7 +72,7 @@ impl<'a> Survey<'a> {
     /// Returns the id of the cluster that the files name.
     fn stored_cluster(self) -> Option<u64> {
         let noted = self.facts.note.as_ref().map(|note| note.cluster_id);
-        let own = self.copy().map(|copy| copy.story.cluster_id);
+        let own = self.copy().map(|copy| copy.summary.cluster_id);
         own.into_iter().chain(noted).find(|id| *id != 0)
     }
 
@@ -101,7 +101,7 @@ impl<'a> Survey<'a> {
         if answer.is_caller {
             return id == self.founded_cluster() && self.has_own_name(list);
         }
-        let told = answer.story.as_ref().and_then(|story| story.token);
+        let told = answer.summary.as_ref().and_then(|summary| summary.token);
         let has_token = told.is_none_or(|told| told == Flags::token_checksum(token))
             || list.has_initial_member_of(token);
         self.founded_cluster().is_none()
@@ -158,27 +158,29 @@ impl<'a> Survey<'a> {
         (replies, reason)
     }
 
-    /// Returns the stories of all members with the cluster id of the copy, also of those that do not run.
-    fn stories(self) -> impl Iterator<Item = (&'a Answer, &'a Story)> {
+    /// Returns the history summaries of all members with the cluster id of the copy, also of those that do not run.
+    fn summaries(self) -> impl Iterator<Item = (&'a Answer, &'a HistorySummary)> {
         let told = self
             .answers
             .iter()
-            .filter_map(|a| Some((a, a.story.as_ref()?)));
+            .filter_map(|a| Some((a, a.summary.as_ref()?)));
         let cluster = self.stored_cluster().or(self.founded_cluster());
-        told.filter(move |(_, story)| Some(story.cluster_id) == cluster)
+        told.filter(move |(_, summary)| Some(summary.cluster_id) == cluster)
     }
 
-    /// Returns the stories of the members that have a leader. Leaves out those that will give way when this member calls them.
-    fn led(self) -> impl Iterator<Item = (&'a Answer, &'a Story)> {
-        let gives_way = move |answer: &Answer, story: &Story| {
-            let calls_apart = |DataCopy { story: own, .. }: &DataCopy| {
+    /// Returns the history summaries of the members that have a leader. Leaves out those that will give way when this member calls them.
+    fn led(self) -> impl Iterator<Item = (&'a Answer, &'a HistorySummary)> {
+        let gives_way = move |answer: &Answer, summary: &HistorySummary| {
+            let calls_apart = |DataCopy { summary: own, .. }: &DataCopy| {
                 answer.member(own.member_id).is_some()
-                    && own.history.is_in_line_with(&story.history) == Some(false)
+                    && own.history.is_in_line_with(&summary.history) == Some(false)
             };
-            story.history.is_blank && !self.is_blank() && self.copy().is_some_and(calls_apart)
+            summary.history.is_blank && !self.is_blank() && self.copy().is_some_and(calls_apart)
         };
-        let told = self.running().filter_map(|a| Some((a, a.story.as_ref()?)));
-        told.filter(move |(answer, story)| story.has_leader && !gives_way(answer, story))
+        let told = self
+            .running()
+            .filter_map(|a| Some((a, a.summary.as_ref()?)));
+        told.filter(move |(answer, summary)| summary.has_leader && !gives_way(answer, summary))
     }
 
     pub(super) fn others(self) -> Others {
@@ -203,7 +205,7 @@ impl<'a> Survey<'a> {
 
     /// Returns true if the members that have a leader no longer list the id of the copy.
     pub(super) fn is_removed(self) -> bool {
-        let own = self.copy().map_or(0, |copy| copy.story.member_id);
+        let own = self.copy().map_or(0, |copy| copy.summary.member_id);
         self.has_leader() && self.led().all(|(answer, _)| answer.member(own).is_none())
     }
 
@@ -214,27 +216,28 @@ impl<'a> Survey<'a> {
         };
         // A member that has joined already must not forget its vote.
         let is_founder = |copy: &DataCopy| {
-            copy.story.member_id == member_id.0
-                && copy.story.history.origin.is_some_and(|o| o.is_empty())
-                && copy.story.history.index > 0
+            copy.summary.member_id == member_id.0
+                && copy.summary.history.origin.is_some_and(|o| o.is_empty())
+                && copy.summary.history.index > 0
         };
-        let has_other_data =
-            |(_, story): (_, &Story)| !story.history.is_blank && !story.history.is_restored();
+        let has_other_data = |(_, summary): (_, &HistorySummary)| {
+            !summary.history.is_blank && !summary.history.is_restored()
+        };
         if !self.is_blank() || !self.copy().is_none_or(is_founder) || self.facts.note.is_some() {
             return None;
         }
         if self.led().any(has_other_data) {
             return None;
         }
-        let restored = Vec::from_iter(self.stories().filter(|(_, s)| s.history.is_restored()));
-        let awaits = |(answer, story): &(&Answer, &Story)| match answer.list() {
+        let restored = Vec::from_iter(self.summaries().filter(|(_, s)| s.history.is_restored()));
+        let awaits = |(answer, summary): &(&Answer, &HistorySummary)| match answer.list() {
             Some(list) => list
                 .members
                 .iter()
                 .any(|m| m.id == member_id.0 && !m.has_started()),
-            None => story.history.term <= INITIAL_TERM,
+            None => summary.history.term <= INITIAL_TERM,
         };
-        let (answer, story) = restored.first().filter(|_| restored.iter().all(awaits))?;
+        let (answer, summary) = restored.first().filter(|_| restored.iter().all(awaits))?;
         let initial = members.iter().map(|member| pb::Member {
             id: member.id,
             peer_ur_ls: member.peer_urls.clone(),
@@ -242,7 +245,7 @@ impl<'a> Survey<'a> {
         });
         Some(Start::Join {
             member_id: MemberId(member_id.0),
-            cluster_id: ClusterId(story.cluster_id),
+            cluster_id: ClusterId(summary.cluster_id),
             members: answer
                 .list()
                 .map_or_else(|| initial.collect(), |list| list.members.clone()),
@@ -253,8 +256,8 @@ impl<'a> Survey<'a> {
     ///
     /// At the `first` start this leaves out a sole member that has bootstrapped again without its data. This member may still find
     /// a quorum of its own.
-    pub(super) fn rival(self, is_first: bool) -> Option<(&'a Answer, &'a Story)> {
-        let (own, history) = self.copy().map(|copy| (&copy.story, copy.longest()))?;
+    pub(super) fn rival(self, is_first: bool) -> Option<(&'a Answer, &'a HistorySummary)> {
+        let (own, history) = self.copy().map(|copy| (&copy.summary, copy.longest()))?;
         // The first write of a history may not be known as committed yet.
         let is_another = |other: &History| {
             own.history.is_in_line_with(other) == Some(false)
@@ -268,19 +271,19 @@ impl<'a> Survey<'a> {
         if self.has_own_leader() {
             return None;
         }
-        self.led().find(|(answer, story)| {
-            is_another(&story.history) && !(is_first && has_begun_alone(answer, &story.history))
+        self.led().find(|(answer, summary)| {
+            is_another(&summary.history) && !(is_first && has_begun_alone(answer, &summary.history))
         })
     }
 
     /// Returns the relation of all that the files have to the copy of another member.
     pub(super) fn relation_to(self, answer: &Answer) -> Relation {
-        let Some((copy, story)) = self.copy().zip(answer.story.as_ref()) else {
+        let Some((copy, summary)) = self.copy().zip(answer.summary.as_ref()) else {
             return Relation::Unknown;
         };
-        let relation = |history: &History| history.relation_to(&story.history);
+        let relation = |history: &History| history.relation_to(&summary.history);
         match (
-            relation(&copy.story.history),
+            relation(&copy.summary.history),
             copy.whole.as_ref().map(relation),
         ) {
             (Relation::Another, _) => Relation::Another,
@@ -292,50 +295,59 @@ impl<'a> Survey<'a> {
 
     /// Returns true if the committed entries are known to be the beginning of another member's, or the other way round.
     pub(super) fn is_in_line_with(self, answer: &Answer) -> bool {
-        let stories = self.copy().zip(answer.story.as_ref());
-        stories
-            .is_some_and(|(own, its)| own.story.history.is_in_line_with(&its.history) == Some(true))
+        let summaries = self.copy().zip(answer.summary.as_ref());
+        summaries.is_some_and(|(own, its)| {
+            own.summary.history.is_in_line_with(&its.history) == Some(true)
+        })
     }
 
     /// Returns true if a member is known to have committed other entries than this one, even if no client has written them.
     pub(super) fn is_apart_from(self, answer: &Answer) -> bool {
-        let stories = self.copy().zip(answer.story.as_ref());
-        stories.is_some_and(|(own, its)| {
-            own.story.history.is_in_line_with(&its.history) == Some(false)
+        let summaries = self.copy().zip(answer.summary.as_ref());
+        summaries.is_some_and(|(own, its)| {
+            own.summary.history.is_in_line_with(&its.history) == Some(false)
         })
     }
 
-    /// Returns the standing beside the cluster, or beside the `source` of a repair if there is one.
-    pub(super) fn standing_with(self, source: Option<&Answer>, is_first: bool) -> Standing {
-        match (self.standing(is_first), source.map(|s| self.relation_to(s))) {
-            (standing @ (Standing::Another | Standing::Disowned), _) | (standing, None) => standing,
+    /// Compares the history with that of the cluster, or of the `source` of a repair if there is one.
+    pub(super) fn history_match_with(
+        self,
+        source: Option<&Answer>,
+        is_first: bool,
+    ) -> HistoryMatch {
+        match (
+            self.history_match(is_first),
+            source.map(|s| self.relation_to(s)),
+        ) {
+            (history_match @ (HistoryMatch::Another | HistoryMatch::Disowned), _)
+            | (history_match, None) => history_match,
             // The log keeps the entries that the source lacks. Without a leader, nobody may confirm the source's state.
             (_, Some(Relation::Contained | Relation::Ahead)) if self.has_leader() => {
-                Standing::Contained
+                HistoryMatch::Contained
             }
-            (_, Some(_)) => Standing::Unknown,
+            (_, Some(_)) => HistoryMatch::Unknown,
         }
     }
 
-    fn standing(self, is_first: bool) -> Standing {
+    fn history_match(self, is_first: bool) -> HistoryMatch {
         if let Some((copy, (_, rival))) = self.copy().zip(self.rival(is_first)) {
             return match Some(copy.id_against(&rival.history)) == self.flags.set_aside {
-                true => Standing::Disowned,
-                false => Standing::Another,
+                true => HistoryMatch::Disowned,
+                false => HistoryMatch::Another,
             };
         }
         let contains = |(answer, _): (&Answer, _)| self.relation_to(answer) == Relation::Contained;
         let is_split = self.led().any(|(answer, _)| self.is_apart_from(answer));
         match self.is_blank() || self.led().any(contains) && !is_split {
-            true => Standing::Contained,
-            false => Standing::Unknown,
+            true => HistoryMatch::Contained,
+            false => HistoryMatch::Unknown,
         }
     }
 
     /// Returns a member that has committed all that this one has in its log, and more.
-    pub(super) fn ahead(self) -> Option<(&'a Answer, &'a Story)> {
+    pub(super) fn ahead(self) -> Option<(&'a Answer, &'a HistorySummary)> {
         let own = self.copy()?.longest();
-        (self.stories()).find(|(_, story)| story.history.relation_to(own) == Relation::Ahead)
+        (self.summaries()).find(|(_, summary)| summary.history.relation_to(own) == Relation::Ahead)
     }
 
     /// Returns true if the voters that respond with this member's history are a majority with it.
@@ -343,16 +355,16 @@ impl<'a> Survey<'a> {
         let Some(copy) = self.copy() else {
             return false;
         };
-        let own = &copy.story;
-        let votes = |answer: &Answer, id: u64| match &answer.story {
+        let own = &copy.summary;
+        let votes = |answer: &Answer, id: u64| match &answer.summary {
             None => answer.is_untold(),
-            Some(story) => {
-                let has_log = story.history.term > INITIAL_TERM || story.history.is_restored();
-                (story.cluster_id, story.member_id) == (own.cluster_id, id)
-                    && story.may_vote
+            Some(summary) => {
+                let has_log = summary.history.term > INITIAL_TERM || summary.history.is_restored();
+                (summary.cluster_id, summary.member_id) == (own.cluster_id, id)
+                    && summary.may_vote
                     && has_log
                     && (answer.list().is_none() || answer.member(own.member_id).is_some())
-                    && own.history.is_in_line_with(&story.history) != Some(false)
+                    && own.history.is_in_line_with(&summary.history) != Some(false)
             }
         };
         let voters = Vec::from_iter(copy.members.iter().filter(|(_, peer)| !peer.is_learner));
@@ -370,17 +382,17 @@ impl<'a> Survey<'a> {
 mod tests {
     use super::*;
 
-    /// Returns the story of a member with one entry, in a branch with this id.
-    fn story(member_id: u64, branch: u64) -> Story {
+    /// Returns the history summary of a member with one entry, in a branch with this id.
+    fn summary(member_id: u64, branch: u64) -> HistorySummary {
         let branches = format!(r#"[{{"id":{branch},"term":1,"first":1,"last":1}}]"#);
         let text = format!(r#"{{"branches":{branches},"is_blank":false,"index":1,"term":1}}"#);
         let history = serde_json::from_str(&text).unwrap();
-        Story {
+        HistorySummary {
             cluster_id: 7,
             member_id,
             history,
             has_leader: true,
-            ..Story::default()
+            ..HistorySummary::default()
         }
     }
 
@@ -397,16 +409,16 @@ mod tests {
                 cluster_id: ClusterId(7),
                 members,
             }),
-            story: Some(story(id, branch)),
+            summary: Some(summary(id, branch)),
         }
     }
 
     #[test]
     fn member_between_two_leaders_asks_only_the_one_with_its_history_and_keeps_its_files() {
-        let own = story(1, 10);
+        let own = summary(1, 10);
         let whole = Some(own.history.clone());
         let copy = Some(DataCopy {
-            story: own,
+            summary: own,
             whole,
             ..DataCopy::default()
         });
@@ -425,7 +437,10 @@ mod tests {
         let answers = [forced(2, 20), forced(3, 10)];
         let (replies, _) = survey(&answers).replies();
         assert!(matches!(replies[..], [Reply::Silent, Reply::Members(_)]));
-        assert_eq!(survey(&answers).standing(false), Standing::Unknown);
-        assert_eq!(survey(&answers[1..]).standing(false), Standing::Contained);
+        assert_eq!(survey(&answers).history_match(false), HistoryMatch::Unknown);
+        assert_eq!(
+            survey(&answers[1..]).history_match(false),
+            HistoryMatch::Contained
+        );
     }
 }

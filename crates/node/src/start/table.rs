@@ -1,6 +1,8 @@
 //! The decision of a start. The first row that applies has the plan.
-use super::{Force, Initial, Last, Others, Place, Rejoin, Repair, Shadowing, Situation, Standing};
-use crate::data_dir::{Content, Fate};
+use super::{
+    Force, HistoryMatch, Initial, LastFailure, Others, Place, Rejoin, Repair, Shadowing, Situation,
+};
+use crate::data_dir::{Content, OldFiles};
 
 #[cfg(test)]
 mod tests;
@@ -14,7 +16,7 @@ pub enum Plan {
     Leave,
     /// End with an error of its own, and change nothing.
     Refuse(Refusal),
-    /// Ask the other members for their lists and stories.
+    /// Ask the other members for their lists and history summaries.
     Ask,
     /// Ask again after a pause.
     Wait,
@@ -35,13 +37,13 @@ pub enum Plan {
     /// Store that the member has lost data.
     NoteLoss,
     /// Move the files away, and go on without any.
-    SetAside(Fate),
+    SetAside(OldFiles),
     /// Replace the database with that of a source.
-    Repair(Fate),
+    Repair(OldFiles),
     /// Go on as if there were no repairs.
     GiveUpRepair,
     /// Ask the voters for an id, move the files away, and join.
-    Rejoin(Fate),
+    Rejoin(OldFiles),
     /// Have a voter add this member as a learner, and join.
     AddItself,
     /// Open the files, and go on as the only member.
@@ -52,14 +54,14 @@ pub enum Plan {
     TakeState,
     /// Join the running cluster of the flags.
     Join,
-    /// Found the cluster of the flags.
-    Found,
+    /// Bootstrap the cluster of the flags.
+    Bootstrap,
 }
 
 /// Reason of a [`Plan::Refuse`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// See [`Standing::Another`].
+    /// See [`HistoryMatch::Another`].
     AnotherHistory,
     /// See [`Force::Behind`].
     Behind,
@@ -106,14 +108,14 @@ pub fn decide(situation: &Situation) -> &'static Row {
 }
 
 fn is_contained(situation: &Situation) -> bool {
-    situation.standing == Standing::Contained
+    situation.history_match == HistoryMatch::Contained
 }
 
 #[rustfmt::skip]
 static ROWS: &[Row] = &[
-    row(|s| s.last == Last::Fatal, Plan::Exit,
+    row(|s| s.last == LastFailure::Fatal, Plan::Exit,
         "the last failure has no remedy"),
-    row(|s| s.last == Last::FullDisk, Plan::WaitForRoom,
+    row(|s| s.last == LastFailure::FullDisk, Plan::WaitForRoom,
         "a write has failed on a full disk"),
     row(|s| s.shadow == Shadowing::Misplaced, Plan::Refuse(Refusal::NoShadow),
         "--shadow-of is set, and the member has data or peers of its own"),
@@ -125,7 +127,7 @@ static ROWS: &[Row] = &[
         "the member is empty, and --shadow-of is set"),
     row(|s| s.shadow == Shadowing::Forced, Plan::RaiseRevision,
         "the shadow was promoted by force"),
-    row(|s| s.content == Content::Moving, Plan::SetAside(Fate::Kept),
+    row(|s| s.content == Content::Moving, Plan::SetAside(OldFiles::Kept),
         "a crash has interrupted the move of old files"),
     row(|s| s.content == Content::Etcd, Plan::TakeOver,
         "the directory has files of etcd"),
@@ -135,9 +137,9 @@ static ROWS: &[Row] = &[
         "--force-new-cluster is set, and the member has data"),
     row(|s| s.others == Others::Unasked, Plan::Ask,
         "the other members have not been asked yet"),
-    row(|s| s.last == Last::Dismissed && matches!(s.standing, Standing::Another | Standing::Disowned), Plan::Refuse(Refusal::AnotherHistory),
+    row(|s| s.last == LastFailure::Dismissed && matches!(s.history_match, HistoryMatch::Another | HistoryMatch::Disowned), Plan::Refuse(Refusal::AnotherHistory),
         "the member was removed while it served, by a cluster with another history"),
-    row(|s| s.last == Last::Dismissed, Plan::Leave,
+    row(|s| s.last == LastFailure::Dismissed, Plan::Leave,
         "the member was removed while it served"),
 
     row(|s| s.force == Force::Behind && s.has_data(), Plan::Refuse(Refusal::Behind),
@@ -149,31 +151,31 @@ static ROWS: &[Row] = &[
 
     row(|s| s.others == Others::Restored && s.is_empty(), Plan::TakeState,
         "another initial member was restored from a backup, and this one is empty"),
-    row(|s| s.others == Others::Restored && is_contained(s), Plan::SetAside(Fate::Evidence),
+    row(|s| s.others == Others::Restored && is_contained(s), Plan::SetAside(OldFiles::Evidence),
         "another initial member was restored from a backup, and no client has written to this one"),
-    row(|s| s.standing == Standing::Disowned && s.has_room, Plan::SetAside(Fate::Kept),
+    row(|s| s.history_match == HistoryMatch::Disowned && s.has_room, Plan::SetAside(OldFiles::Kept),
         "the cluster has another history, and --set-aside names this member's"),
-    row(|s| s.standing == Standing::Disowned, Plan::Refuse(Refusal::NoRoom),
+    row(|s| s.history_match == HistoryMatch::Disowned, Plan::Refuse(Refusal::NoRoom),
         "--set-aside names this member's history, and the disk has no room to keep it"),
     row(|s| s.force == Force::Yielding && s.others != Others::Led, Plan::Wait,
         "--set-aside names this member's history, and the member of --survivor has no leader yet"),
-    row(|s| s.standing == Standing::Another, Plan::Refuse(Refusal::AnotherHistory),
+    row(|s| s.history_match == HistoryMatch::Another, Plan::Refuse(Refusal::AnotherHistory),
         "the cluster has a leader, and another history"),
-    row(|s| s.last == Last::OtherHistory && !s.is_lost && !s.is_empty() && (is_contained(s) || s.others == Others::Led), Plan::NoteLoss,
+    row(|s| s.last == LastFailure::OtherHistory && !s.is_lost && !s.is_empty() && (is_contained(s) || s.others == Others::Led), Plan::NoteLoss,
         "the member has stopped for another history, and is not known to have writes that the cluster lacks"),
 
-    row(|s| s.needs_repair() && s.repair == Repair::Source && is_contained(s) && s.last != Last::Divergence, Plan::Repair(Fate::Evidence),
+    row(|s| s.needs_repair() && s.repair == Repair::Source && is_contained(s) && s.last != LastFailure::Divergence, Plan::Repair(OldFiles::Evidence),
         "the database is damaged, and a source has its history and a leader"),
-    row(|s| s.needs_repair() && s.repair == Repair::Source && s.has_room, Plan::Repair(Fate::Kept),
+    row(|s| s.needs_repair() && s.repair == Repair::Source && s.has_room, Plan::Repair(OldFiles::Kept),
         "the database differs from a majority, or is damaged and no leader confirms its history"),
-    row(|s| s.needs_repair() && s.repair == Repair::Source && s.last != Last::BearableDamage, Plan::Refuse(Refusal::NoRoom),
+    row(|s| s.needs_repair() && s.repair == Repair::Source && s.last != LastFailure::BearableDamage, Plan::Refuse(Refusal::NoRoom),
         "the database must be replaced and kept, and the disk has no room for that"),
     row(|s| s.needs_repair() && s.repair == Repair::Waiting, Plan::Wait,
         "the database must be replaced, and no source responds yet"),
-    row(|s| s.needs_repair() && (s.repair != Repair::Off || s.last != Last::Unopenable), Plan::GiveUpRepair,
+    row(|s| s.needs_repair() && (s.repair != Repair::Off || s.last != LastFailure::Unopenable), Plan::GiveUpRepair,
         "the database should be replaced, and no repair comes"),
 
-    row(|s| s.last == Last::Removed && (s.rejoin == Rejoin::Off || s.place == Place::NotListed), Plan::Leave,
+    row(|s| s.last == LastFailure::Removed && (s.rejoin == Rejoin::Off || s.place == Place::NotListed), Plan::Leave,
         "the member was removed, and has no place under another id"),
     row(|s| s.is_lost && (s.rejoin == Rejoin::Off || s.place == Place::Nobody), Plan::Refuse(Refusal::Lost),
         "the member has noted that it has lost data, and cannot rejoin"),
@@ -187,13 +189,13 @@ static ROWS: &[Row] = &[
         "the member has no usable data, and its place is not clear yet"),
     row(|s| s.is_empty() && s.seeks_place() && s.place == Place::Wanted, Plan::AddItself,
         "the member is empty and not listed, and its flags let it add itself"),
-    row(|s| s.is_empty() && s.seeks_place() && s.place == Place::Voters, Plan::Rejoin(Fate::Kept),
+    row(|s| s.is_empty() && s.seeks_place() && s.place == Place::Voters, Plan::Rejoin(OldFiles::Kept),
         "the member is empty, and its cluster runs"),
     row(|s| s.needs_id() && s.others != Others::Led, Plan::Wait,
         "the member cannot go on under its id, and the others have no majority without it"),
-    row(|s| s.needs_id() && is_contained(s), Plan::Rejoin(Fate::Evidence),
+    row(|s| s.needs_id() && is_contained(s), Plan::Rejoin(OldFiles::Evidence),
         "the member cannot go on under its id, and the cluster has all its data"),
-    row(|s| s.needs_id() && s.has_room, Plan::Rejoin(Fate::Kept),
+    row(|s| s.needs_id() && s.has_room, Plan::Rejoin(OldFiles::Kept),
         "the member cannot go on under its id, and it is unknown whether the cluster has all its data"),
     row(|s| s.needs_id(), Plan::Refuse(Refusal::NoRoom),
         "the member must give up its copy and keep it, and the disk has no room for that"),
@@ -216,17 +218,19 @@ static ROWS: &[Row] = &[
 
 static LAST_ROW: Row = row(
     |_| true,
-    Plan::Found,
+    Plan::Bootstrap,
     "the member is empty, and the initial cluster is new",
 );
 
 impl Plan {
-    /// Returns the fate of the files that the plan replaces.
+    /// Returns what happens to the files that the plan replaces.
     #[must_use]
-    pub fn fate(self) -> Fate {
+    pub fn old_files(self) -> OldFiles {
         match self {
-            Self::SetAside(fate) | Self::Repair(fate) | Self::Rejoin(fate) => fate,
-            _ => Fate::Kept,
+            Self::SetAside(old_files) | Self::Repair(old_files) | Self::Rejoin(old_files) => {
+                old_files
+            }
+            _ => OldFiles::Kept,
         }
     }
 
@@ -247,19 +251,19 @@ impl Plan {
             Self::InstallCopy => "install it, and keep the copy before it",
             Self::RaiseRevision => "raise the revision, and compact the history",
             Self::NoteLoss => "note the loss",
-            Self::SetAside(Fate::Kept) => "move the files aside, and keep them",
-            Self::SetAside(Fate::Evidence) => "move the files aside",
-            Self::Repair(Fate::Kept) => "repair, and keep the old database",
-            Self::Repair(Fate::Evidence) => "repair",
+            Self::SetAside(OldFiles::Kept) => "move the files aside, and keep them",
+            Self::SetAside(OldFiles::Evidence) => "move the files aside",
+            Self::Repair(OldFiles::Kept) => "repair, and keep the old database",
+            Self::Repair(OldFiles::Evidence) => "repair",
             Self::GiveUpRepair => "restart if the damage is bearable, and otherwise exit",
-            Self::Rejoin(Fate::Kept) => "rejoin, and keep any old files",
-            Self::Rejoin(Fate::Evidence) => "rejoin",
+            Self::Rejoin(OldFiles::Kept) => "rejoin, and keep any old files",
+            Self::Rejoin(OldFiles::Evidence) => "rejoin",
             Self::AddItself => "add itself as a learner, and join",
             Self::Force => "go on as the only member",
             Self::Restart => "restart",
             Self::TakeState => "join, and take the restored state",
             Self::Join => "join",
-            Self::Found => "found the cluster",
+            Self::Bootstrap => "found the cluster",
         }
     }
 }

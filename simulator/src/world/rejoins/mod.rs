@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 
 use quorate_disk::SimDisk;
 use quorate_node::bootstrap::Error;
-use quorate_node::data_dir::{Fate, Note};
+use quorate_node::data_dir::{Note, OldFiles};
 use quorate_node::rejoin::{Request, Voter};
 use quorate_node::start::VoterReply;
 use quorate_proto::MemberId;
@@ -54,7 +54,7 @@ pub(super) struct Application {
     starting: Box<Starting>,
     request: Request,
     /// Fate of its old files.
-    fate: Fate,
+    old_files: OldFiles,
 }
 
 impl World {
@@ -70,7 +70,12 @@ impl World {
     }
 
     /// Carries out a plan to rejoin.
-    pub(super) fn ask_voters(&mut self, starting: Box<Starting>, voters: Vec<Voter>, fate: Fate) {
+    pub(super) fn ask_voters(
+        &mut self,
+        starting: Box<Starting>,
+        voters: Vec<Voter>,
+        old_files: OldFiles,
+    ) {
         let request = starting
             .planner
             .request(&starting.flags, &starting.facts, 0);
@@ -78,7 +83,7 @@ impl World {
             Application {
                 starting,
                 request,
-                fate,
+                old_files,
             },
             voters,
         );
@@ -87,7 +92,9 @@ impl World {
     /// Passes the response of a voter to the applicant. `voters` are the others that it would ask.
     fn handle_response(&mut self, application: Application, response: Response, voters: &[Voter]) {
         let Application {
-            mut starting, fate, ..
+            mut starting,
+            old_files,
+            ..
         } = application;
         if !self.goes_on(&starting) {
             return;
@@ -97,7 +104,7 @@ impl World {
         let mut dir = self.machines[&number].data_dir(disk);
         match response {
             Response::NotListed => {
-                starting.planner.hear_voters(VoterReply::NotListed);
+                starting.planner.handle_voter_reply(VoterReply::NotListed);
                 self.decide(starting);
             }
             Response::Lost(old_id) => {
@@ -112,8 +119,9 @@ impl World {
             Response::Join(start) => {
                 let (facts, unix_ms) = (&starting.facts, WALL_CLOCK_START_MS + self.now_ms);
                 let note = starting.planner.note(facts, voters);
-                let emptied =
-                    note.map_or(Ok(()), |note| dir.leave_old_id(facts, note, fate, unix_ms));
+                let emptied = note.map_or(Ok(()), |note| {
+                    dir.leave_old_id(facts, note, old_files, unix_ms)
+                });
                 drop(dir);
                 if self.survives_change(number, emptied) {
                     self.take_place(&starting, start);

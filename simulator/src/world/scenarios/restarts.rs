@@ -87,7 +87,10 @@ fn older_member_stops_if_a_higher_version_comes_in_one_batch_with_a_change_of_me
 #[test]
 fn member_whose_first_start_on_an_empty_disk_fails_is_not_repaired() {
     let (mut world, leader) = Scenario::serving(3, Limits::default());
-    (world.world.plan.has_repairs, world.world.plan.has_stories) = (true, false);
+    (
+        world.world.plan.has_repairs,
+        world.world.plan.has_handshakes,
+    ) = (true, false);
     let emptied = 1 + leader % 3;
     world.isolate(emptied, true, true);
     world

@@ -4,27 +4,27 @@ use quorate_proto::MemberId;
 use super::{Acquaintance, HistoryCheck, Member};
 use crate::actions::LogEvent;
 use crate::condition::IgnoredPeer;
-use crate::history::Story;
+use crate::history::HistorySummary;
 
 impl Member {
     /// Records that a peer which is starting has another history, so that the reason of its exit can be reported.
-    pub(super) fn note_starting_peer(&mut self, story: &Story) {
+    pub(super) fn note_starting_peer(&mut self, summary: &HistorySummary) {
         let members = self.stores.cluster.members().count();
         if let Some(state) = &mut self.introductions
-            && !story.history.is_blank
-            && state.history.is_in_line_with(&story.history) == Some(false)
+            && !summary.history.is_blank
+            && state.history.is_in_line_with(&summary.history) == Some(false)
             && let Some(peer) = state
-                .peer(story.member_id, members)
+                .peer(summary.member_id, members)
                 .filter(|peer| peer.link_ms.is_none())
         {
             if !matches!(peer.acquaintance, Acquaintance::Foreign(_)) {
                 self.actions.notices.push(LogEvent::ForeignPeer {
-                    id: story.member_id,
-                    revision: story.revision,
+                    id: summary.member_id,
+                    revision: summary.revision,
                 });
             }
             (peer.acquaintance, peer.is_down) = (Acquaintance::Foreign(None), true);
-            peer.set_url(&story.peer_url);
+            peer.set_url(&summary.peer_url);
         }
     }
 
@@ -38,11 +38,14 @@ impl Member {
 
     /// Returns true if this member must yield to a peer that has another history and a leader. The first member of a grown
     /// cluster bootstraps alone when it loses its disk, and must not stop the voters that can still form a quorum.
-    pub(super) fn may_be_outvoted_by(&self, story: &Story) -> bool {
+    pub(super) fn may_be_outvoted_by(&self, summary: &HistorySummary) -> bool {
         let own = self.introductions.as_ref().map(|state| &state.history);
-        let has_begun_alone = story.is_sole_voter
-            && story.history.origin.is_some_and(|origin| origin.is_empty())
-            && own.is_some_and(|own| !story.history.shares_a_branch(own));
+        let has_begun_alone = summary.is_sole_voter
+            && summary
+                .history
+                .origin
+                .is_some_and(|origin| origin.is_empty())
+            && own.is_some_and(|own| !summary.history.shares_a_branch(own));
         let can_do_without_it = self.stores.cluster.voters().count() >= 3;
         !(self.has_live_leader() || has_begun_alone && can_do_without_it)
     }
@@ -71,7 +74,7 @@ impl Member {
         peer.is_some_and(|peer| peer.has_leader || peer.acquaintance == Acquaintance::Untold)
     }
 
-    /// Asks a peer that has made contact for its story, even if it is not listed and sends no messages, like a learner.
+    /// Asks a peer that has made contact for its history summary, even if it is not listed and sends no messages, like a learner.
     pub(in crate::member) fn introduce(&mut self, id: u64, url: &str) {
         let members = self.stores.cluster.members().count();
         if let Some(state) = &mut self.introductions

@@ -60,14 +60,16 @@ fn copies(disk: &SimDisk, dir: &str) -> BTreeSet<String> {
 #[test]
 fn only_evidence_of_the_same_history_makes_way_by_its_removal() {
     let disk = SimDisk::new(1);
-    for (text, branch, fate) in [
-        ("a", 1, Fate::Kept),
-        ("b", 1, Fate::Evidence),
-        ("c", 1, Fate::Evidence),
-        ("d", 2, Fate::Evidence),
+    for (text, branch, old_files) in [
+        ("a", 1, OldFiles::Kept),
+        ("b", 1, OldFiles::Evidence),
+        ("c", 1, OldFiles::Evidence),
+        ("d", 2, OldFiles::Evidence),
     ] {
         fill(&disk, text);
-        data_dir(&disk).set_aside(&facts(branch), fate).unwrap();
+        data_dir(&disk)
+            .set_aside(&facts(branch), old_files)
+            .unwrap();
     }
     for (dir, name) in [
         ("/data/member", REPLACED_FILE),
@@ -84,11 +86,11 @@ fn only_evidence_of_the_same_history_makes_way_by_its_removal() {
 
 #[test]
 fn full_disk_costs_only_evidence() {
-    for (fate, count) in [(Fate::Kept, 1), (Fate::Evidence, 0)] {
+    for (old_files, count) in [(OldFiles::Kept, 1), (OldFiles::Evidence, 0)] {
         let disk = SimDisk::new(1);
         fill(&disk, &"a".repeat(100_000));
         disk.set_capacity(Some(300_000));
-        data_dir(&disk).move_database(&facts(1), fate).unwrap();
+        data_dir(&disk).move_database(&facts(1), old_files).unwrap();
         let is_database = |text: &&String| text.ends_with(REPLACED_FILE);
         assert_eq!(
             copies(&disk, "/data/member")
@@ -105,10 +107,12 @@ fn kept_files_outlast_a_power_loss_at_any_step() {
     for operations in 0.. {
         let disk = SimDisk::new(operations);
         fill(&disk, "a");
-        data_dir(&disk).set_aside(&facts(1), Fate::Kept).unwrap();
+        data_dir(&disk)
+            .set_aside(&facts(1), OldFiles::Kept)
+            .unwrap();
         fill(&disk, "c");
         disk.power_off_at(disk.operations() + operations);
-        if data_dir(&disk).set_aside(&facts(1), Fate::Kept).is_ok() {
+        if data_dir(&disk).set_aside(&facts(1), OldFiles::Kept).is_ok() {
             return assert!(operations > 20);
         }
         let disk = disk.crash(&CrashPolicy::Seeded(operations));
@@ -116,10 +120,12 @@ fn kept_files_outlast_a_power_loss_at_any_step() {
             note: notes::read(&disk, Path::new("/data"), notes::REJOIN),
             ..Facts::default()
         };
-        data_dir(&disk).set_aside(&interrupted, Fate::Kept).unwrap();
+        data_dir(&disk)
+            .set_aside(&interrupted, OldFiles::Kept)
+            .unwrap();
         fill(&disk, "d");
         data_dir(&disk)
-            .set_aside(&facts(1), Fate::Evidence)
+            .set_aside(&facts(1), OldFiles::Evidence)
             .unwrap();
         for dir in ["/data/member", "/data/member/wal"] {
             let texts = String::from_iter(copies(&disk, dir).iter().map(|text| &text[..1]));

@@ -5,21 +5,21 @@ use std::time::{Duration, Instant};
 use quorate_core::backend_path;
 use quorate_disk::{Disk, RealDisk};
 
-use super::{Means, Next, OpenedDir, Reading, Round, Stop, plain_disk};
+use super::{Next, OpenedDir, Reading, Round, StartContext, Stop, plain_disk};
 use crate::bootstrap::{self, Start, etcd_files};
 use crate::config::GoDuration;
 use crate::crate_options::{bootstrap_options, unix_time_ms};
 use crate::data_dir::in_use::when_unused;
-use crate::data_dir::{Content, DataDir, Facts, Fate, checks, store_loss};
+use crate::data_dir::{Content, DataDir, Facts, OldFiles, checks, store_loss};
 use crate::disk_threads::free_space::has_room_to_start;
 use crate::force_new_cluster::{PLACEHOLDER_PEER_URL, update_peer_urls};
 use crate::metrics::{MeteredDisk, Metrics};
 use crate::rejoin::{Reply, Voter};
 use crate::restore::Restore;
-use crate::start::ask::{ANSWER_TIMEOUT, HASTY_TIMEOUT};
-use crate::start::{Answer, Decision, FirstState, Last, Plan, Planner, Refusal};
+use crate::start::ask::{ANSWER_TIMEOUT, SHORT_TIMEOUT};
+use crate::start::{Answer, Decision, FirstState, LastFailure, Plan, Planner, Refusal};
 use crate::startup_log::url_texts;
-use crate::{ExitReason, Failure, StartError, backup, defragment, found_or_join, rejoin, repair};
+use crate::{ExitReason, Failure, StartError, backup, defragment, initial_cluster, rejoin, repair};
 
 /// Shortest time between two starts after a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ impl Round<'_> {
         decision: Decision,
         reading: &mut Reading,
     ) -> Result<Next, StartError> {
-        let (config, planner) = (self.means.config, &mut self.starter.planner);
+        let (config, planner) = (self.ctx.config, &mut self.starter.planner);
         let Decision { plan, detail, .. } = &decision;
         match *plan {
             Plan::Exit | Plan::Leave => Ok(self.exit(detail)),
@@ -53,7 +53,7 @@ impl Round<'_> {
             Plan::TakeOver => self.take_over(decision.start),
             Plan::ReadArchive => Ok(match backup::has_data(config) {
                 Ok(has_data) => {
-                    planner.hear_archive(has_data);
+                    planner.handle_archive(has_data);
                     planner.ask_again();
                     Next::Decide
                 }
@@ -64,7 +64,7 @@ impl Round<'_> {
             Plan::InstallCopy => self.install_copy(reading),
             Plan::RaiseRevision => self.raise_revision(reading),
             Plan::NoteLoss => self.note_loss(&reading.facts),
-            Plan::SetAside(fate) => self.set_aside(fate, &reading.facts),
+            Plan::SetAside(old_files) => self.set_aside(old_files, &reading.facts),
             Plan::Repair(_) => Ok(self.repair(&decision, &reading.facts)),
             Plan::GiveUpRepair => {
                 repair::give_up(
@@ -76,12 +76,12 @@ impl Round<'_> {
                 planner.give_up_repair();
                 Ok(Next::Decide)
             }
-            Plan::Rejoin(fate) => self.rejoin(&decision, fate, reading),
+            Plan::Rejoin(old_files) => self.rejoin(&decision, old_files, reading),
             Plan::AddItself => self.add_itself(&decision, reading),
             Plan::Force | Plan::Restart | Plan::TakeState => {
                 self.open(decision.start.clone(), &decision, reading)
             }
-            Plan::Join | Plan::Found => {
+            Plan::Join | Plan::Bootstrap => {
                 let restores = config.backup().is_some_and(|backup| backup.restores);
                 if restores && reading.flags.first_state == FirstState::Empty {
                     tracing::warn!(
@@ -91,7 +91,7 @@ impl Round<'_> {
                 let Ok(initial) = reading.initial.clone() else {
                     return Err(invalid_flags(reading));
                 };
-                let start = found_or_join::ask_others(&self.asker, &initial)?;
+                let start = initial_cluster::ask_others(&self.asker, &initial)?;
                 self.open(start, &decision, reading)
             }
         }
@@ -116,7 +116,7 @@ impl Round<'_> {
             planner.is_plain_restart(flags, facts),
         );
         self.asker
-            .show(planner.is_new(facts), planner.story(facts).as_ref());
+            .show(planner.is_new(facts), planner.summary(facts).as_ref());
         if !self.asker.is_listening() && (!is_plain || !targets.is_empty()) {
             let listeners = self.host.peer_listeners().map_err(StartError::Refused)?;
             self.asker.listen(listeners).map_err(StartError::Thread)?;
@@ -127,34 +127,34 @@ impl Round<'_> {
         let callers = self.asker.callers().into_iter().filter(is_unknown);
         let members = targets.iter().map(|urls| (urls.clone(), false));
         let members = members.chain(callers.map(|urls| (urls, true)));
-        let is_hasty = is_plain || facts.content == Content::Empty && !flags.rejoins;
-        let timeout = if is_hasty {
-            HASTY_TIMEOUT
+        let is_short = is_plain || facts.content == Content::Empty && !flags.rejoins;
+        let timeout = if is_short {
+            SHORT_TIMEOUT
         } else {
             ANSWER_TIMEOUT
         };
         let own = facts.copy.as_ref().filter(|_| is_plain);
         let leads_own_history = |answer: &Answer| {
-            let stories = own.zip(answer.story.as_ref().filter(|story| story.has_leader));
-            stories.is_some_and(|(own, its)| {
-                own.story.history.is_in_line_with(&its.history) == Some(true)
+            let summaries = own.zip(answer.summary.as_ref().filter(|summary| summary.has_leader));
+            summaries.is_some_and(|(own, its)| {
+                own.summary.history.is_in_line_with(&its.history) == Some(true)
             })
         };
-        planner.hear(self.asker.ask(members, timeout, leads_own_history));
+        planner.handle_answers(self.asker.ask(members, timeout, leads_own_history));
         Ok(Next::Decide)
     }
 
     fn take_over(&mut self, start: Start) -> Result<Next, StartError> {
-        let config = self.means.config;
-        let options = bootstrap_options(config, self.means.budgets, start);
+        let config = self.ctx.config;
+        let options = bootstrap_options(config, self.ctx.budgets, start);
         self.dir.unlock();
         let convert = |_: &mut DataDir| etcd_files::take_over(&options, config);
-        when_unused(&mut self.dir, self.means.waits_for_data_dir, convert)
+        when_unused(&mut self.dir, self.ctx.waits_for_data_dir, convert)
             .map_err(StartError::Open)?;
         if quorate_etcd_data::needs_take_over(&RealDisk, &etcd_files::directories(&options)) {
             return Err(StartError::Open(bootstrap::Error::Etcd(options.data_dir)));
         }
-        when_unused(&mut self.dir, self.means.waits_for_data_dir, DataDir::lock)
+        when_unused(&mut self.dir, self.ctx.waits_for_data_dir, DataDir::lock)
             .and_then(|()| etcd_files::link_database(&options))
             .map_err(StartError::Open)?;
         Ok(Next::Read)
@@ -174,7 +174,7 @@ impl Round<'_> {
                 .iter()
                 .any(is_in)
         };
-        let config = self.means.config;
+        let config = self.ctx.config;
         let initial = reading
             .initial
             .clone()
@@ -184,7 +184,7 @@ impl Round<'_> {
             _ if reading.facts.content == Content::Restoring => restore.finish()?,
             Some(file) => restore.of_file(file)?,
             None if backup::restore(config, &restore, &is_running)? => {}
-            None => self.starter.planner.hear_archive(false),
+            None => self.starter.planner.handle_archive(false),
         }
         self.starter.planner.ask_again();
         Ok(Next::Read)
@@ -209,8 +209,10 @@ impl Round<'_> {
         Ok(Next::Read)
     }
 
-    fn set_aside(&mut self, fate: Fate, facts: &Facts) -> Result<Next, StartError> {
-        self.dir.set_aside(facts, fate).map_err(StartError::Open)?;
+    fn set_aside(&mut self, old_files: OldFiles, facts: &Facts) -> Result<Next, StartError> {
+        self.dir
+            .set_aside(facts, old_files)
+            .map_err(StartError::Open)?;
         let path = self.dir.replaced_database();
         tracing::warn!("old-database" = %path.display(), "moved the files of this member aside");
         self.starter.planner.begin_again();
@@ -226,7 +228,7 @@ impl Round<'_> {
         };
         if error.is_of_log() {
             tracing::error!(%error, "cannot repair this member");
-            planner.fail(Last::LostLog, []);
+            planner.fail(LastFailure::LostLog, []);
             return Next::Read;
         }
         planner.fail_repair(source, error.may_recover());
@@ -244,7 +246,7 @@ impl Round<'_> {
     fn rejoin(
         &mut self,
         decision: &Decision,
-        fate: Fate,
+        old_files: OldFiles,
         reading: &mut Reading,
     ) -> Result<Next, StartError> {
         let voters = &decision.voters;
@@ -259,7 +261,7 @@ impl Round<'_> {
         match outcome {
             rejoin::Outcome::Refused(reason) => Ok(Next::Wait(reason)),
             rejoin::Outcome::Replied(reply) => {
-                planner.hear_voters(reply);
+                planner.handle_voter_reply(reply);
                 Ok(Next::Decide)
             }
             rejoin::Outcome::Lost(note) => {
@@ -274,7 +276,7 @@ impl Round<'_> {
                     let was_removed = note.was_removed;
                     (self
                         .dir
-                        .leave_old_id(&reading.facts, note, fate, unix_time_ms()))
+                        .leave_old_id(&reading.facts, note, old_files, unix_time_ms()))
                     .map_err(StartError::Open)?;
                     rejoin::log_new_id(&start, was_removed);
                 }
@@ -292,10 +294,10 @@ impl Round<'_> {
 
     /// Returns the start of this member as a learner once the cluster lists it, and otherwise the reason to try again.
     fn enrol(&self, voters: &[Voter]) -> Result<Result<Start, String>, StartError> {
-        let mut urls = url_texts(&self.means.config.healing().join);
+        let mut urls = url_texts(&self.ctx.config.healing().join);
         urls.extend(voters.iter().flat_map(|voter| voter.peer_urls.clone()));
-        match found_or_join::enrol(&self.asker, &urls)? {
-            Ok(initial) => found_or_join::ask_others(&self.asker, &initial).map(Ok),
+        match initial_cluster::enrol(&self.asker, &urls)? {
+            Ok(initial) => initial_cluster::ask_others(&self.asker, &initial).map(Ok),
             Err(reason) => Ok(Err(reason)),
         }
     }
@@ -307,9 +309,9 @@ impl Round<'_> {
         decision: &Decision,
         reading: &Reading,
     ) -> Result<Next, StartError> {
-        let Means {
+        let StartContext {
             config, restore, ..
-        } = self.means;
+        } = self.ctx;
         let is_forced = decision.plan == Plan::Force;
         self.asker.stop_listening();
         self.starter.opened_at = Instant::now();
@@ -321,7 +323,7 @@ impl Round<'_> {
         ));
         let open = |dir: &mut DataDir| dir.open(&disk, (start.clone(), is_forced), restore);
         let (mut opened, mut history) =
-            when_unused(&mut self.dir, self.means.waits_for_data_dir, open)
+            when_unused(&mut self.dir, self.ctx.waits_for_data_dir, open)
                 .map_err(StartError::Open)?;
         etcd_files::link_database(self.dir.options()).map_err(StartError::Open)?;
         // A restart needs no peer URL in its flags, so the default says nothing about the address.
@@ -332,7 +334,7 @@ impl Round<'_> {
         }
         let has_begun_empty = match decision.plan {
             Plan::Restart => history.origin.is_some_and(|origin| origin.is_empty()),
-            plan => plan == Plan::Found,
+            plan => plan == Plan::Bootstrap,
         };
         if reading.flags.first_state == FirstState::Named && has_begun_empty {
             tracing::warn!(

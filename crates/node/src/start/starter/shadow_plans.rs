@@ -9,7 +9,7 @@ use crate::start::Plan;
 impl Round<'_> {
     pub(super) fn copy_source(&mut self) -> Result<Next, StartError> {
         let options = self
-            .means
+            .ctx
             .config
             .shadow()
             .ok_or(StartError::Open(bootstrap::Error::NothingToStart))?;
@@ -29,7 +29,7 @@ impl Round<'_> {
         );
         match files::install(
             &mut self.dir,
-            self.means.config,
+            self.ctx.config,
             founder,
             record.unwrap_or_default(),
         ) {

@@ -9,7 +9,7 @@ const SHADOW_ROWS: usize = 5;
 /// Calls `visit` with every combination of the other inputs.
 #[rustfmt::skip]
 fn for_all(mut visit: impl FnMut(&Situation)) {
-    use {Content as C, Force as F, Initial as I, Last as L, Place as P};
+    use {Content as C, Force as F, Initial as I, LastFailure as L, Place as P};
     let lasts = [L::Nothing, L::Fatal, L::FullDisk, L::Unopenable, L::Damage, L::BearableDamage, L::Divergence, L::LostLog, L::OtherHistory, L::Removed, L::Dismissed, L::NoLeader];
     let contents = [C::Empty, C::Etcd, C::Moving, C::Restoring, C::Unused, C::Data, C::Database];
     let initials = [I::Alone, I::New, I::Existing, I::Join, I::Invalid];
@@ -17,7 +17,7 @@ fn for_all(mut visit: impl FnMut(&Situation)) {
     let repairs = [Repair::Off, Repair::Waiting, Repair::Source, Repair::Failed];
     let rejoins = [Rejoin::Off, Rejoin::On, Rejoin::Barred];
     let others = [Others::Unasked, Others::Leaderless, Others::Led, Others::Restored];
-    let standings = [Standing::Contained, Standing::Unknown, Standing::Another, Standing::Disowned];
+    let standings = [HistoryMatch::Contained, HistoryMatch::Unknown, HistoryMatch::Another, HistoryMatch::Disowned];
     let places = [P::Free, P::NearArchive, P::Unclear, P::Voters, P::Wanted, P::NotListed, P::Nobody];
     fn take<T: Copy>(number: &mut usize, values: &[T]) -> T {
         let value = values[*number % values.len()];
@@ -29,7 +29,7 @@ fn for_all(mut visit: impl FnMut(&Situation)) {
         let situation = Situation {
             last: take(n, &lasts), content: take(n, &contents), is_lost: take(n, &flag), has_room: take(n, &flag),
             initial: take(n, &initials), restores: take(n, &flag), force: take(n, &forces), repair: take(n, &repairs),
-            rejoin: take(n, &rejoins), others: take(n, &others), standing: take(n, &standings), place: take(n, &places),
+            rejoin: take(n, &rejoins), others: take(n, &others), history_match: take(n, &standings), place: take(n, &places),
             shadow: Shadowing::Settled,
         };
         if number > 0 {
@@ -43,16 +43,16 @@ fn for_all(mut visit: impl FnMut(&Situation)) {
 fn check_safety(s: &Situation, plan: Plan) {
     let is_finishing = s.content == Content::Moving;
     let is_allowed = match plan {
-        Plan::SetAside(Fate::Evidence) | Plan::Rejoin(Fate::Evidence) => is_contained(s),
-        Plan::Repair(Fate::Evidence) => is_contained(s) && s.last != Last::Divergence,
-        Plan::SetAside(Fate::Kept) => {
-            is_finishing || s.standing == Standing::Disowned && s.has_room
+        Plan::SetAside(OldFiles::Evidence) | Plan::Rejoin(OldFiles::Evidence) => is_contained(s),
+        Plan::Repair(OldFiles::Evidence) => is_contained(s) && s.last != LastFailure::Divergence,
+        Plan::SetAside(OldFiles::Kept) => {
+            is_finishing || s.history_match == HistoryMatch::Disowned && s.has_room
         }
-        Plan::Repair(Fate::Kept) => s.has_room,
-        Plan::Rejoin(Fate::Kept) => s.has_room || s.is_empty(),
+        Plan::Repair(OldFiles::Kept) => s.has_room,
+        Plan::Rejoin(OldFiles::Kept) => s.has_room || s.is_empty(),
         Plan::Force => s.has_data() && matches!(s.force, Force::Flag | Force::Due),
         Plan::Restart => !s.is_lost && !s.is_empty(),
-        Plan::Found => {
+        Plan::Bootstrap => {
             s.is_empty()
                 && !s.needs_id()
                 && s.others != Others::Restored
@@ -75,8 +75,10 @@ fn check_safety(s: &Situation, plan: Plan) {
         s.content,
         Content::Moving | Content::Etcd | Content::Restoring
     );
-    let keeps_other_history =
-        s.standing != Standing::Another || s.is_empty() || is_own_work || plan == Plan::Force;
+    let keeps_other_history = s.history_match != HistoryMatch::Another
+        || s.is_empty()
+        || is_own_work
+        || plan == Plan::Force;
     let is_wanted = !matches!(plan, Plan::Rejoin(_)) || s.rejoin == Rejoin::On;
     assert!(
         is_allowed && is_wanted && (keeps_other_history || !changes_files),
@@ -89,16 +91,16 @@ fn released_outcome(s: &Situation) -> Option<Plan> {
     let is_new = s.is_lost
         || matches!(
             s.last,
-            Last::OtherHistory | Last::Dismissed | Last::NoLeader
+            LastFailure::OtherHistory | LastFailure::Dismissed | LastFailure::NoLeader
         )
         || !matches!(s.force, Force::No | Force::Flag)
         || s.others != Others::Led
         || !is_contained(s)
         || !s.has_room
         || s.place == Place::NearArchive;
-    let is_odd = s.is_empty() && !matches!(s.last, Last::Nothing | Last::LostLog)
-        || !s.is_empty() && s.place == Place::Free && s.last != Last::Nothing
-        || s.force == Force::Flag && s.last != Last::Nothing;
+    let is_odd = s.is_empty() && !matches!(s.last, LastFailure::Nothing | LastFailure::LostLog)
+        || !s.is_empty() && s.place == Place::Free && s.last != LastFailure::Nothing
+        || s.force == Force::Flag && s.last != LastFailure::Nothing;
     let has_copy = matches!(
         s.content,
         Content::Data | Content::Database | Content::Unused
@@ -107,30 +109,31 @@ fn released_outcome(s: &Situation) -> Option<Plan> {
         return None;
     }
     let rejoin = match (s.rejoin, s.place) {
-        (Rejoin::Off, _) | (_, Place::NotListed) if s.last == Last::Removed => Plan::Leave,
-        (Rejoin::Off, _) | (_, Place::Nobody) if s.last != Last::Nothing => Plan::Exit,
+        (Rejoin::Off, _) | (_, Place::NotListed) if s.last == LastFailure::Removed => Plan::Leave,
+        (Rejoin::Off, _) | (_, Place::Nobody) if s.last != LastFailure::Nothing => Plan::Exit,
         (Rejoin::Barred, _) => Plan::Refuse(Refusal::Barred),
         (_, Place::NotListed) => Plan::Refuse(Refusal::NotListed),
         (_, Place::Unclear | Place::Free) => Plan::Wait,
         (_, Place::Wanted) if s.is_empty() => Plan::AddItself,
-        _ if s.is_empty() => Plan::Rejoin(Fate::Kept),
-        _ => Plan::Rejoin(Fate::Evidence),
+        _ if s.is_empty() => Plan::Rejoin(OldFiles::Kept),
+        _ => Plan::Rejoin(OldFiles::Evidence),
     };
     let is_usual = s.rejoin == Rejoin::Off
         || s.rejoin == Rejoin::On && matches!(s.place, Place::Free | Place::Nobody);
     Some(match (s.last, s.repair, s.initial) {
-        (Last::Fatal, ..) => Plan::Exit,
-        (Last::FullDisk, ..) => Plan::WaitForRoom,
-        (Last::LostLog | Last::Removed, ..) | (Last::Unopenable, Repair::Off, _) => rejoin,
-        (Last::Nothing, ..) if has_copy && s.force == Force::Flag => Plan::Force,
-        (Last::Nothing, ..) if has_copy => Plan::Restart,
-        (Last::Nothing, _, Initial::Alone) if s.restores => Plan::Restore,
-        (Last::Nothing, ..) if !is_usual && s.force == Force::No => rejoin,
-        (Last::Nothing, _, Initial::Join) => Plan::AddItself,
-        (Last::Nothing, _, Initial::Existing) => Plan::Join,
-        (Last::Nothing, _, Initial::Invalid) => Plan::Refuse(Refusal::InvalidFlags),
-        (Last::Nothing, ..) => Plan::Found,
-        (_, Repair::Source, _) => Plan::Repair(Fate::Evidence),
+        (LastFailure::Fatal, ..) => Plan::Exit,
+        (LastFailure::FullDisk, ..) => Plan::WaitForRoom,
+        (LastFailure::LostLog | LastFailure::Removed, ..)
+        | (LastFailure::Unopenable, Repair::Off, _) => rejoin,
+        (LastFailure::Nothing, ..) if has_copy && s.force == Force::Flag => Plan::Force,
+        (LastFailure::Nothing, ..) if has_copy => Plan::Restart,
+        (LastFailure::Nothing, _, Initial::Alone) if s.restores => Plan::Restore,
+        (LastFailure::Nothing, ..) if !is_usual && s.force == Force::No => rejoin,
+        (LastFailure::Nothing, _, Initial::Join) => Plan::AddItself,
+        (LastFailure::Nothing, _, Initial::Existing) => Plan::Join,
+        (LastFailure::Nothing, _, Initial::Invalid) => Plan::Refuse(Refusal::InvalidFlags),
+        (LastFailure::Nothing, ..) => Plan::Bootstrap,
+        (_, Repair::Source, _) => Plan::Repair(OldFiles::Evidence),
         (_, Repair::Waiting, _) => Plan::Wait,
         _ => Plan::GiveUpRepair,
     })
@@ -139,7 +142,9 @@ fn released_outcome(s: &Situation) -> Option<Plan> {
 /// Returns why the plan differs from the released one, if that is meant.
 fn purpose_of_change(s: &Situation, released: Plan) -> Option<&'static str> {
     match released {
-        Plan::Repair(_) if s.last == Last::Divergence => Some("a database that differs is kept"),
+        Plan::Repair(_) if s.last == LastFailure::Divergence => {
+            Some("a database that differs is kept")
+        }
         Plan::Force if s.content == Content::Unused => {
             Some("a member that never had data does not force itself")
         }
@@ -147,7 +152,7 @@ fn purpose_of_change(s: &Situation, released: Plan) -> Option<&'static str> {
             Some("--force-new-cluster leaves --rejoin on for an empty member")
         }
         Plan::Restore if s.seeks_place() => Some("--rejoin comes before --backup-restore"),
-        Plan::Found if s.restores => Some("the first of several initial members restores too"),
+        Plan::Bootstrap if s.restores => Some("the first of several initial members restores too"),
         _ => None,
     }
 }

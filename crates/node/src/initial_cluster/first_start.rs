@@ -293,7 +293,7 @@ mod tests {
 
     use super::*;
     use crate::config::Url;
-    use crate::found_or_join::new_cluster;
+    use crate::initial_cluster::new_cluster;
 
     fn url(name: char) -> String {
         format!("http://{name}:1")

@@ -8,7 +8,7 @@ use super::{Branch, History, Step};
 /// **Shape** on the wire: JSON. Unknown fields are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Story {
+pub struct HistorySummary {
     /// Id of its cluster.
     pub cluster_id: u64,
     /// Its own id.
@@ -33,7 +33,7 @@ pub struct Story {
     pub token: Option<u32>,
 }
 
-impl Story {
+impl HistorySummary {
     /// Counts the requests of clients among the entries after the index `applied`.
     #[must_use]
     pub fn count_writes(entries: &[quorate_wal::Entry], applied: u64) -> usize {

@@ -1,10 +1,10 @@
-//! Members tell each other their stories, and each stores its own history. `core/src/member/introductions.rs` has the rules.
+//! Members tell each other their history summaries, and each stores its own history. `core/src/member/introductions.rs` has the rules.
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{History, Introduction, Member, MemberStatus, Story};
+use quorate_core::{History, HistorySummary, Introduction, Member, MemberStatus};
 use quorate_disk::Disk;
 use quorate_metrics::TextEncoder;
 use quorate_transport::{RejectReason, Transport};
@@ -17,17 +17,17 @@ use crate::data_dir::{store_history, store_loss};
 use crate::queue::Event;
 use crate::start::{Flags, plain_disk};
 
-/// Topic of the request for a [`Story`]. Its body is the story of the sender, or is empty.
-pub(crate) const STORY_TOPIC: &str = "story";
-const STORY_BYTES_MAX: usize = 256 << 10;
+/// Topic of the request for a [`HistorySummary`]. Its body is the history summary of the sender, or is empty.
+pub(crate) const HANDSHAKE_TOPIC: &str = "story";
+const SUMMARY_BYTES_MAX: usize = 256 << 10;
 /// Largest number of requests that wait for the raft loop.
 const REQUESTS_MAX: usize = 64;
 /// Time for which a member of another cluster is reported after its last contact.
 const REPORTED_FOR: Duration = Duration::from_secs(10);
 
-/// The parts of a [`Monitor`] that concern stories. Cheap to clone.
+/// The parts of a [`Monitor`] that concern history summaries. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Stories {
+pub(crate) struct Handshakes {
     disk: Arc<dyn Disk>,
     data_dir: PathBuf,
     token: u32,
@@ -38,21 +38,21 @@ pub(crate) struct Stories {
 }
 
 /// Request of another member, on its way to the raft loop.
-pub(crate) struct StoryRequest {
-    story: Option<Story>,
+pub(crate) struct HandshakeRequest {
+    summary: Option<HistorySummary>,
     response: oneshot::Sender<Bytes>,
     _permit: OwnedSemaphorePermit,
 }
 
-pub(crate) fn encode_story(story: &Story) -> Bytes {
-    serde_json::to_vec(story).unwrap_or_default().into()
+pub(crate) fn encode_summary(summary: &HistorySummary) -> Bytes {
+    serde_json::to_vec(summary).unwrap_or_default().into()
 }
 
-pub(crate) fn decode_story(body: &[u8]) -> Option<Story> {
-    (body.len() <= STORY_BYTES_MAX).then(|| serde_json::from_slice(body).ok())?
+pub(crate) fn decode_summary(body: &[u8]) -> Option<HistorySummary> {
+    (body.len() <= SUMMARY_BYTES_MAX).then(|| serde_json::from_slice(body).ok())?
 }
 
-impl Stories {
+impl Handshakes {
     pub(super) fn new(config: &Config, history: History) -> Self {
         Self {
             disk: plain_disk(config),
@@ -77,22 +77,26 @@ impl Stories {
     }
 
     fn encode(&self, member: &Member) -> Bytes {
-        encode_story(&Story {
+        encode_summary(&HistorySummary {
             token: Some(self.token),
-            ..member.story()
+            ..member.history_summary()
         })
     }
 }
 
 impl Monitor {
-    pub(super) async fn handle_story_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
-        let permit = self.stories.permits.clone().try_acquire_owned();
+    pub(super) async fn handle_handshake_request(
+        &self,
+        body: &[u8],
+    ) -> Result<Bytes, RejectReason> {
+        let permit = self.handshakes.permits.clone().try_acquire_owned();
         let (response, responded) = oneshot::channel();
-        self.queue.push(Event::StoryRequest(Box::new(StoryRequest {
-            story: decode_story(body),
-            response,
-            _permit: permit.map_err(|_| RejectReason::NotCaughtUp)?,
-        })));
+        self.queue
+            .push(Event::HandshakeRequest(Box::new(HandshakeRequest {
+                summary: decode_summary(body),
+                response,
+                _permit: permit.map_err(|_| RejectReason::NotCaughtUp)?,
+            })));
         let responded = tokio::time::timeout(self.timeout, responded).await;
         responded
             .ok()
@@ -101,25 +105,25 @@ impl Monitor {
     }
 
     /// Passes a request to the member, and responds.
-    pub(crate) fn tell_story(&self, member: &mut Member, request: StoryRequest) {
-        if let Some(story) = &request.story {
-            member.handle_story(story);
+    pub(crate) fn respond_to_handshake(&self, member: &mut Member, request: HandshakeRequest) {
+        if let Some(summary) = &request.summary {
+            member.handle_history_summary(summary);
         }
         // The other member may have stopped waiting.
-        let _ = request.response.send(self.stories.encode(member));
+        let _ = request.response.send(self.handshakes.encode(member));
     }
 
     /// Sends the requests that the member wants, and has its history stored.
-    pub(crate) fn ask_for_stories(&self, member: &mut Member) {
+    pub(crate) fn begin_handshakes(&self, member: &mut Member) {
         for id in member.take_introductions() {
-            let (this, body) = (self.clone(), self.stories.encode(member));
+            let (this, body) = (self.clone(), self.handshakes.encode(member));
             self.spawn(async move {
                 let response =
                     this.transport
-                        .exchange_with_any(id, STORY_TOPIC, body, this.timeout);
+                        .exchange_with_any(id, HANDSHAKE_TOPIC, body, this.timeout);
                 let introduction = match response.await {
                     Ok(body) => {
-                        decode_story(&body).map_or(Introduction::Untold, Introduction::Told)
+                        decode_summary(&body).map_or(Introduction::Untold, Introduction::Told)
                     }
                     Err(error) if error.is_unknown_topic() => Introduction::Untold,
                     Err(_) => Introduction::Failed,
@@ -129,23 +133,24 @@ impl Monitor {
             });
         }
         if let Some(history) = member.take_unstored_history() {
-            self.stories.unstored.send_replace(history);
+            self.handshakes.unstored.send_replace(history);
         }
     }
 
     /// Returns the member's history, as of its newest branch.
     pub(crate) fn history(&self) -> History {
-        self.stories.unstored.borrow().clone()
+        self.handshakes.unstored.borrow().clone()
     }
 
     /// Starts the task that stores the newest history whenever there is one.
     pub(super) fn store_histories(&self) {
-        let (stories, owner) = (self.stories.clone(), self.identity());
-        let mut unstored = stories.unstored.subscribe();
+        let (handshakes, owner) = (self.handshakes.clone(), self.identity());
+        let mut unstored = handshakes.unstored.subscribe();
         self.spawn(async move {
             while unstored.changed().await.is_ok() {
-                let (stories, history) = (stories.clone(), unstored.borrow_and_update().clone());
-                let store = move || stories.store(owner, &history, false);
+                let (handshakes, history) =
+                    (handshakes.clone(), unstored.borrow_and_update().clone());
+                let store = move || handshakes.store(owner, &history, false);
                 drop(tokio::task::spawn_blocking(store).await);
             }
         });
@@ -153,12 +158,12 @@ impl Monitor {
 
     /// Stores the history of a member that ends. Its log may not show that the last entries are committed.
     pub(crate) fn store_last_history(&self, member: &Member) {
-        (self.stories).store(self.identity(), &member.story().history, true);
+        (self.handshakes).store(self.identity(), &member.history_summary().history, true);
     }
 
     /// Stores that this member has lost data.
     pub(crate) fn store_loss(&self, evidence: &str) {
-        let Stories { disk, data_dir, .. } = &self.stories;
+        let Handshakes { disk, data_dir, .. } = &self.handshakes;
         if let Err(error) = store_loss(&**disk, data_dir, self.identity(), evidence) {
             tracing::error!(%error, "cannot note that this member has lost data; do not start it again as it is");
         }

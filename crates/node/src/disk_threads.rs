@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
+use cache_trimmer::EVENT_BYTES_MIN;
 use quorate_backend::FlushJob;
 use quorate_background::Throttle;
 use quorate_core::{Handles, LongWriteJob, SnapshotToSave};
@@ -17,13 +18,13 @@ use crate::defragment::run_defragment_thread;
 use crate::error::Failure;
 use crate::metrics::{CompactionTimer, Metrics};
 use crate::queue::{Event, Queue};
+use crate::tasks;
 use crate::wal_thread::{WalCommand, WalHandle, WalWriter, run_wal_thread};
 use crate::workers::Workers;
 
 mod cache_trimmer;
 
 pub use cache_trimmer::CacheTrimmer;
-use cache_trimmer::{EVENT_BYTES_MIN, TRIM_INTERVAL};
 pub(crate) mod free_space;
 pub(crate) mod removed_segments;
 
@@ -105,7 +106,7 @@ impl DiskThreads {
         };
         if options.extras.guards_disk {
             let member = handles.clone();
-            threads.spawn("free-space", move || {
+            threads.spawn(tasks::FREE_SPACE, move || {
                 free_space::watch(&disk, &member, &stop)
             })?;
         } else {
@@ -114,13 +115,13 @@ impl DiskThreads {
         let writer = WalWriter::new(wal, background_jobs.clone(), options.insight.clone());
         let (wal_handle, wal_commands, writer) = WalHandle::new(writer);
         let events = queue.clone();
-        threads.spawn("wal", move || {
+        threads.spawn(tasks::WAL, move || {
             run_wal_thread(&writer, &wal_commands, &events)
         })?;
         let (events, settings, meters) = (queue.clone(), options.clone(), metrics.clone());
         let member = handles.clone();
         let (compacted, compactions) = sync_channel(1);
-        threads.spawn("backend", move || {
+        threads.spawn(tasks::BACKEND, move || {
             run_backend(
                 &backend_commands,
                 &member,
@@ -132,7 +133,7 @@ impl DiskThreads {
         })?;
         let (path, member) = (options.database.clone(), handles.clone());
         if options.extras.defragments {
-            threads.spawn("defragment", move || {
+            threads.spawn(tasks::DEFRAGMENT, move || {
                 run_defragment_thread(path, &member, &compactions);
             })?;
         }
@@ -141,7 +142,7 @@ impl DiskThreads {
             wal_handle.command_sender(),
             options.keep_snapshots,
         );
-        threads.spawn("chores", move || {
+        threads.spawn(tasks::CHORES, move || {
             run_background_jobs(snapshotter, &jobs, &events, &wal_sender, keep)
         })?;
         Ok(Self {
@@ -173,7 +174,7 @@ fn start_long_writes(
     insight: std::sync::Arc<quorate_insight::Insight>,
 ) -> std::io::Result<SyncSender<LongWriteJob>> {
     let (sender, jobs) = sync_channel::<LongWriteJob>(1);
-    threads.spawn("long-write", move || {
+    threads.spawn(tasks::LONG_WRITE, move || {
         for job in jobs {
             let started = Instant::now();
             let result = job.run();
@@ -206,7 +207,7 @@ fn run_backend(
                 .free_bytes()
                 .max(options.budgets.cache as u64);
             caches.trim(&handles.live, free_bytes);
-            next_trim = Instant::now() + TRIM_INTERVAL;
+            next_trim = Instant::now() + tasks::BACKEND.period;
         }
         let due = if compaction.is_some() {
             next_step

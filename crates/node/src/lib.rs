@@ -5,25 +5,7 @@
 //! A [`start::Starter`] decides how the member starts, and opens its data directory. [`Node::start`] starts the threads. [`Node::stop`] ends them, and the node can then be
 //! started again. A node handles no signal, ends no process, and changes no setting of the process.
 //!
-//! | thread | work |
-//! |---|---|
-//! | `engine` | the raft loop: raft, proposals, applying entries |
-//! | `wal` | appends to the log and syncs it, batch after batch; the raft loop itself does a small append if nothing else waits |
-//! | `long-write` | requests that read or delete many keys, while the raft loop continues |
-//! | `backend` | flushes to the database, and steps of compactions |
-//! | `chores` | snapshot files, and preparing the next log segment |
-//! | `defragment` | copies the database when much of its space is free, or when it has an older format |
-//! | `free-space` | measures the free space of the disks, and keeps the reserve |
-//! | `peers` | connections to other members, and their requests |
-//! | `image`, `fill`, `install`, `close`, `forget` | send, receive, install and remove snapshots; they exist only while needed |
-//! | `backup`, `backup-base` | write segments and bases to the archive, if there is one |
-//! | `shadow` | follows the source, if the member is a shadow |
-//! | `limits` | counts the prefixes with limits, reads their file, and guards the quota |
-//! | `starting` | responds to other members while this one decides how to start |
-//! | `scrub` | reads all files once a day |
-//! | `repair` | encodes the state for a member that repairs itself; it exists only while needed |
-//! | `summary` | reads all keys for a comparison of states; it exists only while needed |
-
+//! `tasks/mod.rs` lists all threads and background tasks.
 #![cfg_attr(
     not(feature = "backup"),
     expect(dead_code, reason = "some parts serve only the backup")
@@ -38,6 +20,7 @@ pub mod data_dir;
 mod defragment;
 mod disk_threads;
 mod error;
+mod extras;
 mod feed;
 mod force_new_cluster;
 pub mod initial_cluster;
@@ -63,6 +46,7 @@ mod shadow;
 mod snapshot;
 pub mod start;
 mod startup_log;
+mod tasks;
 mod wal_thread;
 mod workers;
 
@@ -81,14 +65,14 @@ pub use defragment::{
 pub use disk_threads::CacheTrimmer;
 pub(crate) use disk_threads::free_space::is_of_full_disk;
 pub use error::{ExitReason, Failure, StartError};
+pub use extras::{MetricsSource, RunningExtras, check as check_extras};
 #[doc(hidden)]
 pub use feed::{Feed, Feeds};
 #[doc(hidden)]
 pub use insight::ActivityCall;
-pub use limits::check_file as check_limits_file;
 pub use node::{Node, NodeEvent, Options};
 pub use peers::{Capabilities, CatchUp};
 pub use root_user::RootUser;
 pub use runtime_thread::RuntimeThread;
-pub use shadow::{Shadow, check_settings as check_shadow_settings};
+pub use shadow::Shadow;
 pub use startup_log::url_texts;

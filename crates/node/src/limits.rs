@@ -14,11 +14,11 @@ use quorate_metrics::TextEncoder;
 use quorate_net::Clock;
 
 use crate::config::{Config, QuotaGuard, read_records};
+use crate::tasks;
 use crate::workers::Workers;
 
-/// Time between two rounds while the store changes, and otherwise. The second is also that between two looks at the file.
+/// Time between two rounds while the store changes.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
-const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Contents of the file, or the reason why it cannot be read.
@@ -54,7 +54,7 @@ struct Worker {
 ///
 /// # Errors
 /// Its name, with the line and the cause.
-pub fn check_file(config: &Config) -> Result<Vec<String>, String> {
+pub(crate) fn check_file(config: &Config) -> Result<Vec<String>, String> {
     let Some(path) = &config.limits().file else {
         return Ok(Vec::new());
     };
@@ -109,7 +109,7 @@ impl Limits {
         };
         worker.use_file();
         if mode != GuardMode::Off || worker.path.is_some() {
-            workers.spawn("limits", move || worker.run(&woken))?;
+            workers.spawn(tasks::LIMITS, move || worker.run(&woken))?;
         }
         Ok(Self { shared, wake })
     }
@@ -127,7 +127,7 @@ impl Worker {
     fn run(&mut self, woken: &Receiver<()>) {
         let (mut looked, mut revision) = (Instant::now(), 0);
         while !self.shared.is_stopped.load(Ordering::Acquire) {
-            if looked.elapsed() >= IDLE_INTERVAL {
+            if looked.elapsed() >= tasks::LIMITS.period {
                 looked = Instant::now();
                 // A file that is being written can be valid, and still lack its end.
                 let contents = self.path.as_deref().map(read);
@@ -144,7 +144,7 @@ impl Worker {
             let current = self.live.reader().current_revision();
             let is_idle = std::mem::replace(&mut revision, current) == current;
             let _ = woken.recv_timeout(if is_idle {
-                IDLE_INTERVAL
+                tasks::LIMITS.period
             } else {
                 BUSY_INTERVAL
             });

@@ -1,27 +1,15 @@
 //! Takes the place of the module `backup` in a build without that feature. No value of its types exists.
-use quorate_core::Handles;
 use quorate_insight::service::Backups;
 use quorate_metrics::TextEncoder;
 
-use crate::config::{Config, MemoryBudgets};
+use crate::config::Config;
 use crate::error::StartError;
-use crate::feed::Feeds;
-use crate::peers::Monitor;
+use crate::extras::StartArgs;
 use crate::restore::Restore;
 
 pub(crate) enum OpenArchive {}
 
 pub(crate) enum Backup {}
-
-pub(crate) struct StartArgs<'a> {
-    pub(crate) config: &'a Config,
-    pub(crate) budgets: &'a MemoryBudgets,
-    pub(crate) handles: &'a Handles,
-    pub(crate) feeds: &'a Feeds,
-    pub(crate) monitor: Monitor,
-    pub(crate) is_forced: bool,
-    pub(crate) shadow: Option<&'a quorate_shadow::Record>,
-}
 
 impl OpenArchive {
     pub(crate) fn open(config: &Config) -> Result<Option<Self>, StartError> {
@@ -31,7 +19,7 @@ impl OpenArchive {
         }
     }
 
-    pub(crate) fn start(self, _: StartArgs<'_>) -> Result<Backup, StartError> {
+    pub(crate) fn start(self, _: &StartArgs<'_>) -> Result<Backup, StartError> {
         match self {}
     }
 }

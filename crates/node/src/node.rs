@@ -1,15 +1,16 @@
 //! A running node: its start, its handles, and its stop.
+mod peer_service;
+mod peer_startup;
 mod startup;
+mod topics;
 
-use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 use quorate_core::{Handles, ReplySink};
 use quorate_disk::File;
 use quorate_insight::Insight;
-use quorate_insight::service::Backups;
-use quorate_limits::Limiter;
 use quorate_metrics::TextEncoder;
 use quorate_net::{Clock, Listener};
 use quorate_proto::MemberId;
@@ -17,13 +18,11 @@ use quorate_tls::ClientTls;
 use quorate_transport::Transport;
 use tokio::sync::mpsc;
 
-use self::startup::start_without_backup;
-use crate::backup::{self, Backup, OpenArchive};
 use crate::config::{Config, MemoryBudgets};
 use crate::error::{ExitReason, Failure, StartError};
+use crate::extras::RunningExtras;
 use crate::feed::Feeds;
 use crate::insight::ActivityCall;
-use crate::limits::Limits;
 use crate::local_client::LocalClient;
 use crate::log::Logger;
 use crate::metrics::Metrics;
@@ -33,7 +32,7 @@ use crate::recovery::Restore;
 use crate::runtime_thread::RuntimeThread;
 use crate::start::OpenedDir;
 use crate::workers::Workers;
-use crate::{repair, scrub, shadow};
+use crate::{repair, scrub};
 
 /// Options for [`Node::start`].
 pub struct Options<'a, R> {
@@ -79,9 +78,9 @@ pub struct Node {
     transfers: repair::source::Transfers,
     local_client: LocalClient,
     feeds: Feeds,
-    backup: Option<Backup>,
-    shadow: Option<shadow::Running>,
-    limits: Option<Limits>,
+    extras: RunningExtras,
+    /// Handlers of the requests of other members, to which the transport has only a weak reference.
+    _topics: Arc<OnceLock<topics::Topics>>,
     insight: Arc<Insight>,
     activity_calls: Option<mpsc::Receiver<ActivityCall>>,
     /// Dropping it ends the thread `scrub`.
@@ -108,25 +107,15 @@ impl Node {
         dir: OpenedDir,
         options: Options<'_, R>,
     ) -> Result<Self, StartError> {
-        let (config, budgets, is_forced) = (options.config, options.budgets, dir.is_forced);
-        let archive = OpenArchive::open(config)?;
-        let (mut node, monitor) = start_without_backup(dir, options)?;
-        if let Some(archive) = archive {
-            node.backup = Some(archive.start(backup::StartArgs {
-                config,
-                budgets: &budgets,
-                handles: &node.handles,
-                feeds: &node.feeds,
-                monitor,
-                is_forced,
-                shadow: node.shadow.as_ref().map(|shadow| &shadow.record),
-            })?);
-        }
-        Ok(node)
+        startup::start(dir, options)
     }
-}
 
-impl Node {
+    /// Returns the extras.
+    #[must_use]
+    pub fn extras(&self) -> &RunningExtras {
+        &self.extras
+    }
+
     /// Turns authentication on if that is due, and waits for it. Returns false if it has to be tried again.
     #[must_use]
     pub fn set_up_root(&self, root: &crate::RootUser) -> bool {
@@ -174,36 +163,6 @@ impl Node {
         self.activity_calls.take()
     }
 
-    /// Returns a function that lists what the continuous backup can restore, if there is one. It waits for the store.
-    #[doc(hidden)]
-    pub fn backup_listing(
-        &self,
-    ) -> impl Fn() -> Result<Option<Backups>, String> + Send + Sync + use<> {
-        let listing = self.backup.as_ref().map(Backup::listing);
-        move || listing.as_ref().map(|list| list()).transpose()
-    }
-
-    /// Returns the handle of the follower, if the member is a shadow.
-    #[must_use]
-    pub fn shadow(&self) -> Option<shadow::Shadow> {
-        self.shadow.as_ref().map(|running| running.handle.clone())
-    }
-
-    /// Returns the limits by prefix, and the source of their metrics.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn limits(
-        &self,
-    ) -> Option<(
-        Arc<Limiter>,
-        impl Fn(&mut TextEncoder) + Send + Sync + use<>,
-    )> {
-        let shared = self.limits.as_ref()?.shared.clone();
-        Some((shared.limiter.clone(), move |text: &mut TextEncoder| {
-            shared.render_metrics(text)
-        }))
-    }
-
     /// Returns the clock of the raft loop.
     #[must_use]
     pub fn clock(&self) -> Clock {
@@ -235,11 +194,6 @@ impl Node {
         }
     }
 
-    /// Returns the source of the metrics of the continuous backup, if there is one.
-    pub fn backup_metrics(&self) -> Option<impl Fn(&mut TextEncoder) + Send + Sync + use<>> {
-        self.backup.as_ref().map(Backup::metrics)
-    }
-
     /// Makes batches of linearizable reads start at least this many milliseconds apart.
     pub fn set_read_interval(&self, interval_ms: u64) {
         self.queue.push(Event::ReadInterval(interval_ms));
@@ -263,17 +217,17 @@ impl Node {
     /// Stops the raft loop and the threads that write log and database, and returns why the loop has ended. Other threads
     /// may still work, and all files stay open until the node is dropped. That is enough for a process that will exit.
     pub fn stop_raft_loop(&mut self) -> ExitReason {
+        // `tasks/mod.rs` lists what ends in each step.
+        self.scrubber = None;
+        let extras = std::mem::take(&mut self.extras);
         let Some(engine) = self.engine.take() else {
             return ExitReason::Stopped;
         };
-        let store_record = self.shadow.take().map(shadow::Running::stop);
-        if let Some(backup) = self.backup.take() {
-            backup.finish();
-        }
+        let after_flush = extras.stop();
         self.queue.push(Event::Stop);
         let reason = engine.join().unwrap_or(ExitReason::Fatal(Failure::Panic));
-        if let (Some(store_record), ExitReason::Stopped) = (store_record, &reason) {
-            store_record();
+        if let (Some(after_flush), ExitReason::Stopped) = (after_flush, &reason) {
+            after_flush();
         }
         reason
     }
@@ -281,9 +235,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        drop((self.scrubber.take(), self.limits.take()));
         self.stop_raft_loop();
-        drop(self.shadow.take());
         drop(self.peers_runtime.take());
         self.workers.join();
     }

@@ -14,13 +14,14 @@ use parking_lot::Mutex;
 use quorate_core::{Actions, Member, ReplySink, SubmitResult, Token};
 use quorate_net::Clock;
 use quorate_wal::Synced;
+use stopping::Stopping;
 
 use crate::disk_threads::{BackendCommand, BackgroundJob, DiskThreads};
 use crate::error::{ExitReason, Failure};
 use crate::feed::FeedChannels;
-use crate::insight::RevisionLog;
+use crate::insight::{RevisionLog, SharedInsight};
 use crate::operator_log::OperatorLog;
-use crate::peers::{PeerConnections, pass_reports};
+use crate::peers::{PeerConnections, pass_reports, quotas};
 use crate::queue::{Event, InboxBatch, InlineRunner, Queue};
 use crate::snapshot::SnapshotReceiver;
 use crate::wal_thread::{InlineAppend, WalCommand};
@@ -28,8 +29,6 @@ use crate::wal_thread::{InlineAppend, WalCommand};
 mod shutdown;
 mod stopping;
 pub(crate) mod times;
-
-use stopping::Stopping;
 
 /// Largest number of ticks that are made up after a pause. More would start elections before the messages of that time are read.
 const MAX_LATE_TICKS: u32 = 2;
@@ -67,6 +66,7 @@ pub(crate) struct RaftLoop<O> {
     pub(crate) snapshot_receiver: SnapshotReceiver,
     pub(crate) feeds: FeedChannels,
     pub(crate) operator_log: OperatorLog,
+    pub(crate) insight: SharedInsight,
     pub(crate) revision_log: RevisionLog,
     /// Time since when this member, which has applied its own removal, reaches others and is not rejected, without a pause.
     pub(crate) removed_ms: Option<u64>,
@@ -279,7 +279,6 @@ impl<O: ReplySink> RaftLoop<O> {
             Event::SnapshotRejected(index) => self.member.handle_snapshot_rejected(index),
             Event::SnapshotSent { id, ok } => self.member.handle_snapshot_sent(id, ok),
             Event::Unreachable(id) => self.member.handle_unreachable(id),
-            Event::Gone(_) if !self.peers.monitor.extras.elects_early => {}
             Event::Gone(id) => self.member.handle_peer_gone(id),
             Event::MemberVersions(versions) => self.member.handle_member_versions(&versions),
             Event::MemberReports(reports) => pass_reports(&mut self.member, reports),
@@ -291,10 +290,7 @@ impl<O: ReplySink> RaftLoop<O> {
             } => self
                 .member
                 .handle_member_list(from, &members, is_read_since),
-            Event::HandshakeRequest(ask) => self
-                .peers
-                .monitor
-                .respond_to_handshake(&mut self.member, *ask),
+            Event::HandshakeRequest(ask) => self.peers.handshakes.respond(&mut self.member, *ask),
             Event::Introduced(id, told) => self.member.handle_introduction(id, *told),
             Event::SnapshotInstalled(stores) => {
                 let old = self.member.handle_installed(*stores);
@@ -333,7 +329,7 @@ impl<O: ReplySink> RaftLoop<O> {
     }
 
     fn stalls(&self) -> &quorate_insight::stalls::Stalls {
-        &self.peers.monitor.insight.statistics.stalls
+        &self.insight.statistics.stalls
     }
 
     /// Returns true if this member was removed from the cluster and should stop now, because its grace period is over.
@@ -359,7 +355,7 @@ impl<O: ReplySink> RaftLoop<O> {
                     self.removed_ms = Some(self.clock.now_ms());
                 }
                 self.member.set_active_peers(active_since_ms);
-                self.peers.monitor.pass_capabilities(&mut self.member);
+                self.peers.pass_capabilities(&mut self.member);
             }
             self.member.handle_tick(self.clock.now_ms());
             *next_tick += self.tick;
@@ -370,7 +366,7 @@ impl<O: ReplySink> RaftLoop<O> {
         }
         if ticks > 0 {
             self.log_damage();
-            self.peers.monitor.ask_quotas_when_due(&mut self.member);
+            quotas::ask_quotas_when_due(&self.peers.cluster, &mut self.member);
         }
         ticks > 0
     }
@@ -382,9 +378,9 @@ impl<O: ReplySink> RaftLoop<O> {
             if let Some(job) = self.member.take_list_job() {
                 let queue = self.queue.clone();
                 let run = move || queue.push(Event::Listed(Box::new(job.run())));
-                self.peers.monitor.runtime.spawn_blocking(run);
+                self.peers.cluster.runtime.spawn_blocking(run);
             }
-            self.peers.monitor.begin_handshakes(&mut self.member);
+            self.peers.handshakes.send_due(&mut self.member);
             let mut actions = self.member.take_actions();
             (self.revision_log).record(&mut self.member, actions.flush.is_some());
             if let Some(why) = actions.fatal.take() {
@@ -398,7 +394,7 @@ impl<O: ReplySink> RaftLoop<O> {
                 Ok(None) => {
                     // Until it is ready, the member applies entries from before its start.
                     if self.on_ready.is_none() {
-                        (self.times).record(&mut self.member, &self.peers.monitor, &self.clock);
+                        (self.times).record(&mut self.member, &self.peers.cluster, &self.clock);
                     }
                     self.feeds.deliver_replies(&mut self.member);
                     return None;
@@ -482,7 +478,8 @@ impl<O: ReplySink> RaftLoop<O> {
         for notice in &actions.notices {
             self.operator_log
                 .log(notice, &self.member.status().ignored_peers());
-            (self.peers.monitor.insight).note(&self.member, notice, self.on_ready.is_none());
+            self.insight
+                .note(&self.member, notice, self.on_ready.is_none());
         }
         if actions.removed {
             self.removed_ms = self.removed_ms.or(Some(self.clock.now_ms()));

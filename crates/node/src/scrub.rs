@@ -20,10 +20,11 @@ use quorate_wal::LogReader;
 use crate::config::Config;
 use crate::crate_options::{ms, unix_time_ms};
 use crate::data_dir::notes;
-use crate::peers::Monitor;
+use crate::peers::ClusterClient;
 use crate::queue::Event;
+use crate::tasks;
+use crate::workers::Workers;
 
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Shortest time from the start to a round that is due. Members add up to as much again, so that they do not read together.
 const START_DELAY: Duration = Duration::from_secs(600);
 /// Bytes of the log after which a pause may follow.
@@ -32,7 +33,8 @@ const LOG_STEP_BYTES: usize = 256 << 10;
 const REMEDY: &str = "save a backup; a defragmentation finds out, and a member that has a source then repairs itself";
 
 struct Scrubber {
-    monitor: Monitor,
+    cluster: ClusterClient,
+    interval: Option<Duration>,
     data_dir: PathBuf,
     wal_dir: PathBuf,
     stop: Receiver<()>,
@@ -44,18 +46,23 @@ struct Scrubber {
 struct Stopped;
 
 /// Starts the thread. It ends when the result is dropped.
-pub(crate) fn start(config: &Config, monitor: &Monitor) -> io::Result<SyncSender<()>> {
+pub(crate) fn start(
+    config: &Config,
+    cluster: &ClusterClient,
+    workers: &Workers,
+) -> io::Result<SyncSender<()>> {
     let (guard, stop) = sync_channel(0);
-    monitor.view.scrub().ended_ms = notes::read(&RealDisk, &config.data_dir, notes::SCRUBBED);
+    cluster.view.scrub().ended_ms = notes::read(&RealDisk, &config.data_dir, notes::SCRUBBED);
     let mut scrubber = Scrubber {
-        monitor: monitor.clone(),
+        cluster: cluster.clone(),
+        interval: config.healing().scrub_interval,
         data_dir: config.data_dir.clone(),
         wal_dir: config.wal_dir(),
         stop,
-        throttle: Throttle::new(monitor.view.clone()),
+        throttle: Throttle::new(cluster.view.clone()),
         step_begun: Instant::now(),
     };
-    monitor.workers.spawn("scrub", move || {
+    workers.spawn(tasks::SCRUB, move || {
         lower_thread_priority();
         let _ = scrubber.run();
     })?;
@@ -64,16 +71,13 @@ pub(crate) fn start(config: &Config, monitor: &Monitor) -> io::Result<SyncSender
 
 impl Scrubber {
     fn run(&mut self) -> Result<(), Stopped> {
-        let (view, interval) = (
-            self.monitor.view.clone(),
-            self.monitor.healing.scrub_interval,
-        );
+        let (view, interval) = (self.cluster.view.clone(), self.interval);
         let delay_ms =
             ms(interval.map_or(START_DELAY, |interval| interval.min(START_DELAY))).max(1);
         let first =
             Instant::now() + Duration::from_millis(delay_ms + view.member_id().0 % delay_ms);
         loop {
-            self.sleep(POLL_INTERVAL)?;
+            self.sleep(tasks::SCRUB.period)?;
             let mut status = view.scrub();
             let is_due = |interval| unix_time_ms().abs_diff(status.ended_ms) >= ms(interval);
             status.is_busy |= Instant::now() >= first && interval.is_some_and(is_due);
@@ -85,7 +89,7 @@ impl Scrubber {
             let ended_ms = unix_time_ms();
             // Without the note, the next start only scrubs earlier.
             let _ = notes::write(&RealDisk, &self.data_dir, notes::SCRUBBED, &ended_ms);
-            if self.monitor.leads() {
+            if self.cluster.leads() {
                 view.request_comparison();
             }
             let mut status = view.scrub();
@@ -110,13 +114,13 @@ impl Scrubber {
         let total_bytes = paths
             .filter_map(|path| Some(path.metadata().ok()?.len()))
             .sum();
-        let mut status = self.monitor.view.scrub();
+        let mut status = self.cluster.view.scrub();
         (status.read_bytes, status.total_bytes) = (0, total_bytes);
         drop(status);
         self.step_begun = Instant::now();
         let mut findings = self.scrub_log();
         if !findings.is_empty() {
-            self.monitor.queue.push(Event::LogDamaged);
+            self.cluster.queue.push(Event::LogDamaged);
         }
         findings.extend(self.scrub_database()?);
         for finding in &findings {
@@ -127,7 +131,7 @@ impl Scrubber {
 
     fn scrub_log(&mut self) -> Vec<String> {
         let (reader, mut step_bytes) = (LogReader::new(Arc::new(RealDisk), &self.wal_dir), 0);
-        let synced = self.monitor.view.applied();
+        let synced = self.cluster.view.applied();
         let damage = reader.scrub(synced, &mut |bytes| {
             step_bytes += bytes;
             step_bytes < LOG_STEP_BYTES
@@ -141,7 +145,7 @@ impl Scrubber {
     fn scrub_database(&mut self) -> Result<Option<String>, Stopped> {
         let (mut position, mut first, mut count) = (Some(0), None, 0);
         while let Some(from) = position {
-            let step = match self.monitor.live.backend().scrub_step(&RealDisk, from) {
+            let step = match self.cluster.live.backend().scrub_step(&RealDisk, from) {
                 Ok(step) => step,
                 Err(error) => return Ok(Some(error.to_string())),
             };
@@ -153,7 +157,7 @@ impl Scrubber {
         let Some(first) = first else {
             return Ok(None);
         };
-        self.monitor.live.backend().suspect_damage();
+        self.cluster.live.backend().suspect_damage();
         Ok(Some(format!(
             "pages of {} that differ from their checksums: {count}, the first at byte {first}; they may be unused; {REMEDY}",
             backend_path(&self.data_dir).display()
@@ -162,7 +166,7 @@ impl Scrubber {
 
     /// Counts a step, and leaves the disk to others for at least as long as it took.
     fn pause(&mut self, read_bytes: u64) -> Result<(), Stopped> {
-        self.monitor.view.scrub().read_bytes += read_bytes;
+        self.cluster.view.scrub().read_bytes += read_bytes;
         let worked = self.step_begun.elapsed();
         let pause = self.throttle.delay_after(worked).max(worked);
         self.sleep(pause)?;

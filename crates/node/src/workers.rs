@@ -9,6 +9,7 @@ use quorate_proto::TXN_STACK_BYTES;
 
 use crate::error::Failure;
 use crate::queue::{Event, Queue};
+use crate::tasks::Task;
 
 /// Threads that are waited for together. Cheap to clone.
 #[derive(Clone, Default)]
@@ -27,8 +28,12 @@ impl Workers {
     }
 
     /// Runs `work` on a new thread.
-    pub(crate) fn spawn(&self, name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
-        self.spawn_boxed(name, Box::new(work))
+    pub(crate) fn spawn<P>(
+        &self,
+        task: Task<P>,
+        work: impl FnOnce() + Send + 'static,
+    ) -> io::Result<()> {
+        self.spawn_boxed(task.name(), Box::new(work))
     }
 
     fn spawn_boxed(&self, name: &str, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
@@ -68,8 +73,10 @@ mod tests {
     fn panic_of_a_thread_is_a_failure_of_the_node() {
         let queue = Queue::default();
         let workers = Workers::new(&queue);
-        workers.spawn("sound", || {}).unwrap();
-        workers.spawn("broken", || panic!("on purpose")).unwrap();
+        workers.spawn(crate::tasks::CHORES, || {}).unwrap();
+        workers
+            .spawn(crate::tasks::SCRUB, || panic!("on purpose"))
+            .unwrap();
         workers.join();
         let mut batch = InboxBatch::default();
         queue.wait_and_take(Instant::now(), None, false, &mut batch);

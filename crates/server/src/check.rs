@@ -19,10 +19,8 @@ pub(crate) fn run(config: &Config, logger: &Logger) -> ExitCode {
     });
     check.unchecked.push("whether the ports are free");
     let mut lines = check.lines;
-    if let (Some(file), Ok(warnings)) = (
-        &config.limits().file,
-        quorate_node::check_limits_file(config),
-    ) {
+    if let (Some(file), Ok(warnings)) = (&config.limits().file, quorate_node::check_extras(config))
+    {
         lines.extend(
             warnings
                 .iter()

@@ -34,7 +34,7 @@ pub(crate) fn options(config: &Config, node: &mut Node) -> InsightOptions {
         insight: node.insight().clone(),
         link: Arc::new(Link {
             transport: node.transport().clone(),
-            list_backups: node.backup_listing(),
+            list_backups: node.extras().backup_listing(),
         }),
         activity_calls: Arc::new(node.take_activity_calls().into()),
         keeps_statistics: config.extras().keeps_statistics,

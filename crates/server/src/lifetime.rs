@@ -95,8 +95,7 @@ pub(crate) fn check_settings(config: &Config) -> Result<(), StartError> {
         let why = format!("--max-request-bytes may be at most {REQUEST_BYTES_MAX}");
         return Err(StartError::Setup(why));
     }
-    quorate_node::check_limits_file(config).map_err(StartError::Setup)?;
-    quorate_node::check_shadow_settings(config).map_err(StartError::Setup)?;
+    quorate_node::check_extras(config).map_err(StartError::Setup)?;
     RootUser::of(config).map(drop).map_err(StartError::Setup)
 }
 

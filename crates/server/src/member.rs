@@ -131,9 +131,10 @@ impl RunningMember {
                 view: node.handles().view.clone(),
             }),
             shadow: node
+                .extras()
                 .shadow()
                 .map(|shadow| Arc::new(shadow::Link(shadow)) as _),
-            limiter: node.limits().map(|(limiter, _)| limiter),
+            limiter: node.extras().limiter(),
             v2: v2_options::options(&config, node.transport()),
         };
         let metrics_server =

@@ -17,18 +17,19 @@ use quorate_archive::{
     Archive, Archived, Duty, Rehearsed, Report, TimelineId, Writer, WriterOptions,
 };
 use quorate_bucket::{Settings, Usage};
-use quorate_core::{ApplySettings, Handles, MemberStatus};
+use quorate_core::{ApplySettings, MemberStatus};
 use quorate_insight::service::Backups;
 use quorate_metrics::TextEncoder;
+use source::MemberSource;
 
-use crate::config::{BackupOptions, Config, Gate, GoDuration, MemoryBudgets, Resources};
+use crate::config::{BackupOptions, Config, Gate, GoDuration, Resources};
 use crate::crate_options::{min_ttl_s, ms};
 use crate::error::StartError;
-use crate::feed::Feeds;
-use crate::peers::{ClusterClock, Monitor};
+use crate::extras::StartArgs;
+use crate::peers::ClusterClock;
+use crate::tasks;
 
 pub(crate) use first_start::{has_data, restore};
-use source::MemberSource;
 
 /// Longest time for which a stop waits until the last entries are archived.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,19 +54,6 @@ pub(crate) struct OpenArchive {
 
 /// The running backup. Dropping it ends its threads.
 pub(crate) struct Backup(Arc<Shared>);
-
-/// Parts of the node that the backup needs.
-pub(crate) struct StartArgs<'a> {
-    pub(crate) config: &'a Config,
-    pub(crate) budgets: &'a MemoryBudgets,
-    pub(crate) handles: &'a Handles,
-    pub(crate) feeds: &'a Feeds,
-    pub(crate) monitor: Monitor,
-    /// True if the member has just begun to go on alone.
-    pub(crate) is_forced: bool,
-    /// The record of a shadow.
-    pub(crate) shadow: Option<&'a quorate_shadow::Record>,
-}
 
 struct Shared {
     archive: Archive,
@@ -161,12 +149,15 @@ impl OpenArchive {
     }
 
     /// Starts the backup. The raft loop must be running.
-    pub(crate) fn start(self, args: StartArgs<'_>) -> Result<Backup, StartError> {
+    pub(crate) fn start(self, args: &StartArgs<'_>) -> Result<Backup, StartError> {
         let (config, view) = (args.config, &args.handles.view);
         let writer_options = WriterOptions {
             cluster_id: view.cluster_id().0,
-            source_id: args.shadow.map(|record| record.cluster_id),
-            has_parted: args.shadow.is_some_and(|record| record.halt.is_some()),
+            source_id: args.shadow.as_ref().map(|record| record.cluster_id),
+            has_parted: args
+                .shadow
+                .as_ref()
+                .is_some_and(|record| record.halt.is_some()),
             member_id: view.member_id().0,
             interval_ms: ms(self.options.interval),
             retention_ms: self.options.retention.map(ms),
@@ -204,18 +195,23 @@ impl OpenArchive {
             .rehearsal_interval
             .map(|_| self.patient())
             .transpose()?;
-        let shared = Arc::new(Shared::new(&args, &self, reader.as_ref()));
+        let shared = Arc::new(Shared::new(args, &self, reader.as_ref()));
         if let Some(reader) = reader {
-            rehearsals::spawn(&args, Arc::clone(&shared), reader.archive)
+            rehearsals::spawn(args, Arc::clone(&shared), reader.archive)
                 .map_err(StartError::Thread)?;
         }
         let diverged = crate::repair::diverged_index(config);
-        let source = MemberSource::new(&args, kept_bytes);
+        let source = MemberSource::new(args, kept_bytes);
         let writer = Writer::new(self.archive, writer_options);
-        writer_thread::spawn(&args.monitor.workers, Arc::clone(&shared), writer, source)
+        writer_thread::spawn(&args.workers, Arc::clone(&shared), writer, source)
             .map_err(StartError::Thread)?;
-        let runtime = args.monitor.runtime.clone();
-        runtime.spawn(rounds::run(Arc::clone(&shared), args.monitor, diverged));
+        let rounds = rounds::run(
+            Arc::clone(&shared),
+            args.cluster.clone(),
+            args.backup_report.clone(),
+            diverged,
+        );
+        args.cluster.start(tasks::BACKUP_ELECTION, rounds);
         Ok(Backup(shared))
     }
 }
@@ -300,7 +296,7 @@ impl Shared {
         Self {
             archive: opened.archive.clone(),
             view: Arc::clone(&args.handles.view),
-            clock: args.monitor.clock.clone(),
+            clock: args.cluster_clock.clone(),
             usages: [opened]
                 .into_iter()
                 .chain(reader)

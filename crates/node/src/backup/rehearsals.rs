@@ -16,9 +16,8 @@ use quorate_disk::{Disk, NoSyncDisk, RealDisk, create_dir_durable};
 use super::{Phase, Shared, StartArgs};
 use crate::config::{GoDuration, Resources};
 use crate::crate_options::ms;
+use crate::tasks;
 
-/// Time between two looks at the turn.
-const PAUSE: Duration = Duration::from_secs(1);
 /// Longest time until a rehearsal is tried again that has failed, and one that could compare nothing.
 const RETRY: Duration = Duration::from_secs(600);
 const REPEAT: Duration = Duration::from_secs(60);
@@ -56,9 +55,8 @@ pub(super) fn spawn(args: &StartArgs<'_>, shared: Arc<Shared>, archive: Archive)
         live: args.handles.live.clone(),
         memory_bytes: Resources::detect(args.config).memory_bytes,
     };
-    args.monitor
-        .workers
-        .spawn("backup-rehearsal", move || rehearser.run())
+    args.workers
+        .spawn(tasks::BACKUP_REHEARSAL, move || rehearser.run())
 }
 
 impl Rehearser {
@@ -86,7 +84,11 @@ impl Rehearser {
     fn sleep(&self) -> bool {
         let mut state = self.shared.state.lock();
         let is_running = |state: &mut super::State| state.phase == Phase::Running;
-        (self.shared.changed).wait_while_for(&mut state, is_running, PAUSE);
+        (self.shared.changed).wait_while_for(
+            &mut state,
+            is_running,
+            tasks::BACKUP_REHEARSAL.period,
+        );
         is_running(&mut state)
     }
 

@@ -9,10 +9,9 @@ use quorate_proto::etcdserverpb::AlarmType;
 use tokio::task::JoinSet;
 
 use super::{Phase, Shared};
-use crate::peers::{BACKUP_TOPIC, Monitor};
+use crate::peers::{BACKUP_TOPIC, ClusterClient, OwnReport};
+use crate::tasks;
 
-/// Time between two rounds, and longest time for a response.
-const INTERVAL: Duration = Duration::from_secs(1);
 /// Time after which a step of the writer counts as failed.
 const HANG_TIME: Duration = Duration::from_secs(60);
 /// Number of committed entries that a member may lack and still write.
@@ -29,14 +28,19 @@ const LACKS_KEY: &str =
     "warning: another member encrypts the backup with a key that is not in this member's key file";
 
 /// Runs the rounds. `diverged` is the index up to which this member's state has differed before a repair.
-pub(super) async fn run(shared: Arc<Shared>, monitor: Monitor, diverged: Option<u64>) {
-    let (mut election, report) = (Election::default(), &monitor.backup_report);
+pub(super) async fn run(
+    shared: Arc<Shared>,
+    cluster: ClusterClient,
+    report: OwnReport,
+    diverged: Option<u64>,
+) {
+    let mut election = Election::default();
     if let Some(index) = diverged {
         report.note_divergence(shared.view.member_id(), index);
     }
     let mut accused = None;
     while shared.state().phase == Phase::Running {
-        for report in reports_of_others(&monitor).await {
+        for report in reports_of_others(&cluster).await {
             election.handle_report(shared.now_ms(), report);
         }
         let before = std::mem::replace(&mut accused, accused_by_alarm(&shared));
@@ -45,7 +49,7 @@ pub(super) async fn run(shared: Arc<Shared>, monitor: Monitor, diverged: Option<
         }
         let mut own = own_report(&shared, *report.diverged.lock());
         own.has_failed |= accused == Some(shared.view.member_id());
-        let is_alone = monitor.view.members().len() == 1;
+        let is_alone = cluster.view.members().len() == 1;
         let duty = election.decide(shared.now_ms(), &own, is_alone);
         if own.is_writing != (duty == Duty::Write) {
             own.is_writing = !own.is_writing;
@@ -57,7 +61,7 @@ pub(super) async fn run(shared: Arc<Shared>, monitor: Monitor, diverged: Option<
         *report.encoded.lock() = serde_json::to_vec(&own).unwrap_or_default().into();
         publish(&shared, &election, &own, duty);
         update_warning(&shared, own.has_failed);
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(tasks::BACKUP_ELECTION.period).await;
     }
     *report.encoded.lock() = Bytes::new();
 }
@@ -83,13 +87,18 @@ fn publish(shared: &Shared, election: &Election, own: &Report, duty: Duty) {
     }
 }
 
-async fn reports_of_others(monitor: &Monitor) -> Vec<Report> {
+async fn reports_of_others(cluster: &ClusterClient) -> Vec<Report> {
     let mut requests = JoinSet::new();
-    for (id, _) in monitor.other_members() {
-        let transport = monitor.transport.clone();
+    for (id, _) in cluster.other_members() {
+        let transport = cluster.transport.clone();
         if transport.is_quorate(id) && transport.active_since(id).is_some() {
             requests.spawn(async move {
-                let response = transport.exchange(id, BACKUP_TOPIC, Bytes::new(), INTERVAL);
+                let response = transport.exchange(
+                    id,
+                    BACKUP_TOPIC,
+                    Bytes::new(),
+                    tasks::BACKUP_ELECTION.period,
+                );
                 let report: Report = serde_json::from_slice(&response.await.ok()?).ok()?;
                 Some(report).filter(|report| report.member_id == id.0)
             });

@@ -11,7 +11,7 @@ use quorate_etcd_data::salvage_mark;
 
 use super::StartArgs;
 use crate::feed::{Feed, Feeds};
-use crate::peers::Monitor;
+use crate::peers::{ClusterClient, ClusterClock, Handshakes};
 
 /// Longest time for a response of the raft loop.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -19,7 +19,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct MemberSource {
     handles: Handles,
     feeds: Feeds,
-    monitor: Monitor,
+    cluster: ClusterClient,
+    cluster_clock: ClusterClock,
+    handshakes: Handshakes,
     kept_bytes_max: u64,
     /// Feed that nobody reads. It keeps the log; `None` if the member has stopped already.
     kept: Option<Feed>,
@@ -35,7 +37,9 @@ impl MemberSource {
         Self {
             handles: args.handles.clone(),
             feeds: args.feeds.clone(),
-            monitor: args.monitor.clone(),
+            cluster: args.cluster.clone(),
+            cluster_clock: args.cluster_clock.clone(),
+            handshakes: args.handshakes.clone(),
             kept_bytes_max,
             kept: args.feeds.open(1, kept_bytes_max).ok(),
             reader: None,
@@ -57,7 +61,7 @@ impl MemberSource {
 impl Source for MemberSource {
     fn catch_up(&mut self) -> Result<u64, SourceError> {
         let (sender, result) = std::sync::mpsc::sync_channel(1);
-        let client = self.monitor.local_client.clone();
+        let client = self.cluster.local_client.clone();
         let read = async move {
             sender.send(
                 client
@@ -65,7 +69,7 @@ impl Source for MemberSource {
                     .await,
             )
         };
-        let task = self.monitor.runtime.spawn(read);
+        let task = self.cluster.runtime.spawn(read);
         let result = result.recv_timeout(TIMEOUT);
         task.abort();
         match result {
@@ -100,7 +104,7 @@ impl Source for MemberSource {
     }
 
     fn history(&self) -> History {
-        self.monitor.history()
+        self.handshakes.history()
     }
 
     fn keep_from(&mut self, index: u64) {
@@ -126,7 +130,7 @@ impl Source for MemberSource {
     }
 
     fn time_ms(&self) -> u64 {
-        self.monitor.clock.now_ms()
+        self.cluster_clock.now_ms()
     }
 }
 

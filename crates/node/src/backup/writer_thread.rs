@@ -1,20 +1,18 @@
 //! The threads `backup`, which runs the writer, and `backup-base`, which stores the bases.
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::thread;
 use std::time::{Duration, Instant};
-use std::{fs, io};
+use std::{fs, io, thread};
 
 use quorate_archive::{BaseJob, BaseOutcome, Duty, Keys, Notice, Writer};
 use quorate_background::{Throttle, lower_thread_priority};
 
 use super::{MemberSource, Phase, Shared};
+use crate::tasks;
 use crate::workers::Workers;
 
 /// Time between two steps while entries wait for the archive. They are then still in memory.
 const BUSY_PAUSE: Duration = Duration::from_millis(200);
-/// Time between two steps otherwise.
-const IDLE_PAUSE: Duration = Duration::from_secs(1);
 /// Time between two readings of the key file.
 const KEY_FILE_INTERVAL: Duration = Duration::from_secs(5);
 /// Time after which a lasting failure is logged again.
@@ -48,14 +46,14 @@ pub(super) fn spawn(
         keys_read: Instant::now(),
     };
     // One thread for all bases uses its memory again, which the allocators would keep for each new one.
-    workers.spawn("backup-base", move || {
+    workers.spawn(tasks::BACKUP_BASE, move || {
         lower_thread_priority();
         for job in waiting {
             let _ = done.try_send(store_base(&shared, job));
             shared.changed.notify_all();
         }
     })?;
-    workers.spawn("backup", || thread.run())
+    workers.spawn(tasks::BACKUP, || thread.run())
 }
 
 fn store_base(shared: &Shared, job: BaseJob) -> BaseOutcome {
@@ -96,7 +94,11 @@ impl WriterThread {
                 }
                 return self.shared.stop();
             }
-            let pause = if is_behind { BUSY_PAUSE } else { IDLE_PAUSE };
+            let pause = if is_behind {
+                BUSY_PAUSE
+            } else {
+                tasks::BACKUP.period
+            };
             let mut state = self.shared.state.lock();
             if (state.phase, state.duty) == (before.phase, before.duty) {
                 self.shared.changed.wait_for(&mut state, pause);

@@ -14,6 +14,7 @@ use quorate_core::{Handles, StoreHandles};
 use quorate_disk::{Disk, RealDisk};
 
 use super::{log_finished, log_started};
+use crate::tasks;
 
 /// Smallest gain that is worth a copy, and smallest database that is converted, in bytes.
 const GAIN_BYTES_MIN: u64 = 64 << 20;
@@ -22,23 +23,21 @@ const RESERVE_BYTES_MIN: u64 = 32 << 20;
 const RESERVE_BYTES_MAX: u64 = 256 << 20;
 /// Bytes that a step copies while no entry is applied. Larger steps need fewer syncs.
 const IDLE_STEP_BYTES: usize = 8 << 20;
-/// Time between two checks if no compaction ends.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Time before the next attempt after a failure. It doubles with each further failure, up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_secs(60);
 const RETRY_MAX: Duration = Duration::from_secs(3_600);
 
 /// Defragments the database whenever that is due. Checks after each compaction, which `compacted` reports, and every
-/// `CHECK_INTERVAL`. Returns when the sender of `compacted` is dropped.
+/// period. Returns when the sender of `compacted` is dropped.
 pub(crate) fn run_defragment_thread(path: PathBuf, handles: &Handles, compacted: &Receiver<()>) {
     lower_thread_priority();
     let mut defragmenter = Defragmenter::new(Arc::new(RealDisk), path);
     let (mut retry, mut not_before) = (RETRY_MIN, Instant::now());
-    let mut wait = CHECK_INTERVAL;
+    let mut wait = tasks::DEFRAGMENT.period;
     let in_use_bytes = || handles.live.backend().sizes().in_use_bytes;
     let mut failed_bytes = 0;
     loop {
-        let woken = compacted.recv_timeout(std::mem::replace(&mut wait, CHECK_INTERVAL));
+        let woken = compacted.recv_timeout(std::mem::replace(&mut wait, tasks::DEFRAGMENT.period));
         if woken != Err(RecvTimeoutError::Disconnected) {
             lower_reported_size(&handles.live.current());
         }

@@ -1,10 +1,6 @@
 //! Lets the caches follow the load: frees the events and values that nobody has needed lately.
-use std::time::Duration;
-
 use quorate_core::CurrentStores;
 
-/// Time between two rounds of a server.
-pub(super) const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 /// Size of the newest events that a server keeps however old they are, in bytes.
 pub(super) const EVENT_BYTES_MIN: usize = 1 << 20;
 

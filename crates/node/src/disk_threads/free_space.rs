@@ -2,19 +2,18 @@
 //! member stops as in a crash, and starts again when there is free space.
 use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::time::Duration;
 
 use quorate_core::{DEFAULT_QUOTA_BYTES, Handles, humanized};
 use quorate_disk::Disk as _;
 
 use crate::data_dir::reserve::ReserveDisk;
+use crate::tasks;
 
 /// Free space below which a disk counts as full, in bytes.
 const FULL_BYTES: u64 = 4 << 20;
 /// Bounds of the free space below which the member warns, in bytes. Between them it is a quarter of the quota.
 const WARN_BYTES_MIN: u64 = 32 << 20;
 const WARN_BYTES_MAX: u64 = 512 << 20;
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Codes of Linux for a full disk and for an exceeded quota.
 const FULL_DISK_CODES: [i32; 2] = [28, 122];
@@ -53,7 +52,7 @@ pub(super) fn watch(disk: &ReserveDisk, handles: &Handles, stop: &Receiver<()>) 
         if std::mem::replace(&mut logged, fullness) != fullness {
             log(fullness, dir, free_bytes);
         }
-        if stop.recv_timeout(CHECK_INTERVAL) != Err(RecvTimeoutError::Timeout) {
+        if stop.recv_timeout(tasks::FREE_SPACE.period) != Err(RecvTimeoutError::Timeout) {
             return;
         }
     }

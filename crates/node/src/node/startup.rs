@@ -14,17 +14,17 @@ use quorate_shadow::Record;
 use quorate_snap::Snapshotter;
 use quorate_wal::Wal;
 
+use super::peer_startup::{self, Peers};
 use super::{Node, NodeEvent, Options};
 use crate::config::{COMPACTION_SLEEP_INTERVAL, Config, Gate};
 use crate::crate_options::member_config;
 use crate::disk_threads::{DiskThreadOptions, DiskThreads};
 use crate::error::{ExitReason, Failure, StartError};
+use crate::extras::{self, RunningExtras};
 use crate::feed::{FeedChannels, Feeds};
 use crate::insight::{RevisionLog, SharedInsight};
-use crate::limits::Limits;
 use crate::local_client::{LocalClient, ReplyRouter};
 use crate::operator_log::OperatorLog;
-use crate::peers::{self, Monitor, PeerConnections};
 use crate::queue::Queue;
 use crate::raft_logger::RaftLogger;
 use crate::raft_loop::{RaftLoop, SharedRaftLoop};
@@ -32,31 +32,32 @@ use crate::runtime_thread::RuntimeThread;
 use crate::snapshot::SnapshotReceiver;
 use crate::start::OpenedDir;
 use crate::workers::Workers;
-use crate::{metrics, scrub, shadow, startup_log};
+use crate::{metrics, scrub, startup_log, tasks};
 
-pub(super) fn start_without_backup<R: ReplySink + Send + 'static>(
-    data_dir: OpenedDir,
+pub(super) fn start<R: ReplySink + Send + 'static>(
+    dir: OpenedDir,
     mut options: Options<'_, R>,
-) -> Result<(Node, Monitor), StartError> {
+) -> Result<Node, StartError> {
     let (config, logger) = (options.config, options.logger);
-    let (opened, metrics) = (data_dir.opened, data_dir.metrics);
+    let (opened, metrics) = (dir.opened, dir.metrics);
     startup_log::log_data_dir(config, logger, &opened);
     startup_log::log_serving(config, logger, &opened);
     let operator_log = startup_log::operator_log(config, logger, &opened);
-    let (is_shadow, clock) = (data_dir.shadow.is_some(), Clock::start());
+    let (is_shadow, clock) = (dir.shadow.is_some(), Clock::start());
     let member_config = member_config(config, &options.budgets, &opened, is_shadow);
     let mut member = start_member(&options, member_config, opened.log, opened.stores, clock)?;
-    member.expect_introductions(data_dir.history, &data_dir.remotes);
-    member.expect_leader(data_dir.leader_within_ms);
+    member.expect_introductions(dir.history, &dir.remotes);
+    member.expect_leader(dir.leader_within_ms);
     let queue = Queue::with_message_bytes_max(options.budgets.uncommitted);
     let (handles, workers) = (handles_of(&member, &queue), Workers::new(&queue));
-    let (place, recovery, restore) = (opened.place, data_dir.recovery, options.restore);
+    let (place, recovery, restore) = (opened.place, dir.recovery, options.restore);
     let (events, threads) = (queue.clone(), workers.clone());
     let snapshot_receiver =
         SnapshotReceiver::new(place, recovery, restore, events, threads, metrics.clone());
-    let peers_runtime = RuntimeThread::start("peers".to_owned()).map_err(StartError::Thread)?;
-    let (insight, activity_calls) = SharedInsight::new(config, data_dir.is_forced);
-    let peers = peers::start(peers::StartArgs {
+    let peers_runtime =
+        RuntimeThread::start(tasks::PEERS.name().to_owned()).map_err(StartError::Thread)?;
+    let (insight, activity_calls) = SharedInsight::new(config, dir.is_forced);
+    let peers = peer_startup::start(peer_startup::StartArgs {
         config,
         history: member.history_summary().history,
         handles: &handles,
@@ -69,22 +70,21 @@ pub(super) fn start_without_backup<R: ReplySink + Send + 'static>(
         connections_max: options.peer_connections_max,
         listeners: std::mem::take(&mut options.peer_listeners),
         tls: &options.peer_tls,
-        remotes: &data_dir.remotes,
+        remotes: &dir.remotes,
         is_new: opened.is_new,
         insight: &insight,
     })?;
     let (feeds, feed_channels) = Feeds::new(queue.clone(), config.wal_dir());
     let mut node = Node {
         handles,
-        transport: peers.transport.clone(),
-        capabilities: peers.monitor.capabilities.clone(),
-        transfers: peers.monitor.transfers.clone(),
-        local_client: peers.monitor.local_client.clone(),
+        transport: peers.connections.cluster.transport.clone(),
+        capabilities: peers.connections.capabilities.clone(),
+        transfers: peers.transfers.clone(),
+        local_client: peers.connections.cluster.local_client.clone(),
         feeds,
-        backup: None,
-        shadow: None,
-        limits: None,
-        insight: insight.statistics,
+        extras: RunningExtras::default(),
+        _topics: peers.topics.clone(),
+        insight: insight.statistics.clone(),
         activity_calls: Some(activity_calls),
         scrubber: None,
         metrics,
@@ -95,8 +95,7 @@ pub(super) fn start_without_backup<R: ReplySink + Send + 'static>(
         workers,
         _lock: opened.lock,
     };
-    let monitor = peers.monitor.clone();
-    start_tasks(&mut node, &options, &monitor, data_dir.shadow).map_err(StartError::Thread)?;
+
     let parts = LoopParts {
         member,
         wal: opened.wal,
@@ -104,43 +103,45 @@ pub(super) fn start_without_backup<R: ReplySink + Send + 'static>(
         peers,
         snapshot_receiver,
         feeds: feed_channels,
+        insight,
         operator_log,
     };
-    node.engine = Some(start_raft_loop(&node, options, parts)?);
-    Ok((node, monitor))
+    start_threads(&mut node, options, parts, dir.is_forced, dir.shadow)?;
+    Ok(node)
 }
 
-/// Starts the background work, with the follower if the directory has the `record` of a shadow. The raft loop must not run yet.
-fn start_tasks<R>(
+/// Starts the scrub, the extras and the raft loop.
+fn start_threads<R: ReplySink + Send + 'static>(
     node: &mut Node,
-    options: &Options<'_, R>,
-    monitor: &Monitor,
-    record: Option<Record>,
-) -> std::io::Result<()> {
-    monitor
-        .runtime
-        .spawn(monitor.insight.recorder.clone().keep());
-    node.scrubber = Some(scrub::start(options.config, monitor)?);
-    node.limits = Some(Limits::start(
-        options.config,
-        &node.handles.live,
-        node.clock,
-        &node.workers,
-    )?);
-    if record.is_some() {
-        node.handles.view.set_shadow();
-    }
-    let on_event = Arc::clone(&options.on_event);
-    let args = shadow::StartArgs {
+    options: Options<'_, R>,
+    parts: LoopParts,
+    is_forced: bool,
+    shadow: Option<Record>,
+) -> Result<(), StartError> {
+    let (peers, on_event) = (&parts.peers, Arc::clone(&options.on_event));
+    let args = extras::StartArgs {
         config: options.config,
-        budgets: &options.budgets,
-        handles: &node.handles,
-        monitor,
+        budgets: options.budgets,
+        handles: node.handles.clone(),
+        cluster: peers.connections.cluster.clone(),
+        workers: node.workers.clone(),
         clock: node.clock,
-        on_end: Box::new(move || on_event(NodeEvent::NeedsRestart)),
+        cluster_clock: peers.cluster_clock.clone(),
+        feeds: node.feeds.clone(),
+        handshakes: peers.connections.handshakes.clone(),
+        backup_report: peers.backup_report.clone(),
+        insight: parts.insight.clone(),
+        is_forced,
+        shadow,
+        restart: Arc::new(move || on_event(NodeEvent::NeedsRestart)),
     };
-    node.shadow = shadow::start(record, args)?;
-    Ok(())
+    node.scrubber =
+        Some(scrub::start(args.config, &args.cluster, &args.workers).map_err(StartError::Thread)?);
+    node.extras
+        .start_before_raft(&args)
+        .map_err(StartError::Thread)?;
+    node.engine = Some(start_raft_loop(node, options, parts)?);
+    node.extras.start_after_raft(&args)
 }
 
 /// Parts that go to the raft loop and to its disk threads.
@@ -148,7 +149,8 @@ struct LoopParts {
     member: Member,
     wal: Wal,
     snapshotter: Snapshotter,
-    peers: PeerConnections,
+    peers: Peers,
+    insight: SharedInsight,
     snapshot_receiver: SnapshotReceiver,
     feeds: FeedChannels,
     operator_log: OperatorLog,
@@ -174,18 +176,23 @@ fn start_raft_loop<R: ReplySink + Send + 'static>(
     .map_err(StartError::Thread)?;
     let on_event = Arc::clone(&options.on_event);
     let raft_loop = SharedRaftLoop::new(RaftLoop {
-        revision_log: RevisionLog::new(options.config, parts.peers.monitor.insight.clone()),
+        revision_log: RevisionLog::new(options.config, parts.insight.clone()),
+        insight: parts.insight,
         member: parts.member,
         queue: node.queue.clone(),
         disk_threads,
         reply_sink: ReplyRouter {
             api_sink: options.replies,
-            local_client: parts.peers.monitor.local_client.clone(),
+            local_client: node.local_client.clone(),
         },
         tick: options.config.heartbeat_interval,
         clock: node.clock,
-        times: crate::raft_loop::times::Times::new(options.config, node.shadow.as_ref()),
-        peers: parts.peers,
+        times: crate::raft_loop::times::Times::new(
+            options.config,
+            parts.peers.cluster_clock,
+            node.extras.shadow.as_ref(),
+        ),
+        peers: parts.peers.connections,
         snapshot_receiver: parts.snapshot_receiver,
         feeds: parts.feeds,
         operator_log: parts.operator_log,
@@ -284,7 +291,7 @@ fn spawn_engine<R: ReplySink + Send + 'static>(
         exit_reason.unwrap_or(ExitReason::Fatal(Failure::Panic))
     };
     thread::Builder::new()
-        .name("engine".to_owned())
+        .name(tasks::ENGINE.name().to_owned())
         .stack_size(TXN_STACK_BYTES)
         .spawn(run)
         .map_err(StartError::Thread)

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_core::Member;
 use quorate_proto::MemberId;
-use quorate_transport::Error;
+use quorate_transport::{Error, Transport};
 use serde::{Deserialize, Serialize};
 
-use super::Monitor;
-use crate::version;
+use crate::peers::ClusterClient;
+use crate::{tasks, version};
 
 /// Topic of the request. It has no body.
-pub(super) const CAPABILITIES_TOPIC: &str = "capabilities";
+pub(crate) const CAPABILITIES_TOPIC: &str = "capabilities";
 
 /// Capabilities of this release. A later one may add names, but keeps the meaning of each.
 const OWN: [&str; 8] = [
@@ -29,8 +29,6 @@ const OWN: [&str; 8] = [
 ];
 /// A leader appends a proposal with a term in that term, or drops it.
 const BOUND_PROPOSALS: &str = "bound-proposals";
-/// Time between two looks for new connections.
-const INTERVAL: Duration = Duration::from_secs(1);
 /// Longest time for a response.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Largest response, in bytes.
@@ -73,7 +71,7 @@ impl Capabilities {
 }
 
 /// Returns this member's response.
-pub(super) fn handle_capabilities_request(leader_priority: i64) -> Bytes {
+pub(crate) fn handle_capabilities_request(leader_priority: i64) -> Bytes {
     serde_json::to_vec(&Capabilities::own(leader_priority))
         .unwrap_or_default()
         .into()
@@ -100,51 +98,44 @@ impl PeerCapabilities {
             .insert(id, (active_since, capabilities.clone()));
         before.is_none_or(|(_, before)| before != *capabilities)
     }
-}
 
-impl Monitor {
-    /// Starts a task that asks each other Quorate member for its capabilities, once for each connection.
-    pub(super) fn collect_capabilities(&self) {
-        let this = self.clone();
-        self.spawn(async move {
-            loop {
-                tokio::time::sleep(INTERVAL).await;
-                let others = this.other_members();
-                let is_member = |id: &MemberId| others.iter().any(|(other, _)| other == id);
-                this.capabilities.0.lock().retain(|id, _| is_member(id));
-                for (id, _) in others {
-                    this.ask_capabilities(id).await;
-                }
+    /// Asks each other Quorate member for its capabilities, once for each connection.
+    pub(crate) async fn collect(self, cluster: ClusterClient) {
+        loop {
+            tokio::time::sleep(tasks::CAPABILITIES.period).await;
+            let others = cluster.other_members();
+            let is_member = |id: &MemberId| others.iter().any(|(other, _)| other == id);
+            self.0.lock().retain(|id, _| is_member(id));
+            for (id, _) in others {
+                self.ask(&cluster.transport, id).await;
             }
-        });
+        }
     }
 
     /// Tells the member its own priority, and the priorities and capabilities of the members that are connected.
-    pub(crate) fn pass_capabilities(&self, member: &mut Member) {
-        let known = self.capabilities.0.lock();
+    pub(super) fn pass_to(&self, member: &mut Member, transport: &Transport, own_priority: i64) {
+        let known = self.0.lock();
         let (mut priorities, mut binding) = (BTreeMap::new(), BTreeSet::new());
         for (id, (since, told)) in known.iter() {
-            if self.transport.active_since(*id) == Some(*since) {
+            if transport.active_since(*id) == Some(*since) {
                 priorities.extend(told.leader_priority.map(|priority| (*id, priority)));
                 binding.extend(told.capabilities.contains(BOUND_PROPOSALS).then_some(*id));
             }
         }
-        member.set_leader_priorities(self.healing.leader_priority, priorities);
+        member.set_leader_priorities(own_priority, priorities);
         member.set_binding_peers(binding);
     }
 
-    async fn ask_capabilities(&self, id: MemberId) {
-        let Some(since) = self.transport.active_since(id) else {
+    async fn ask(&self, transport: &Transport, id: MemberId) {
+        let Some(since) = transport.active_since(id) else {
             return;
         };
-        if !self.transport.is_quorate(id) || self.capabilities.get(id, since).is_some() {
+        if !transport.is_quorate(id) || self.get(id, since).is_some() {
             return;
         }
-        let response = self
-            .transport
-            .exchange(id, CAPABILITIES_TOPIC, Bytes::new(), TIMEOUT);
+        let response = transport.exchange(id, CAPABILITIES_TOPIC, Bytes::new(), TIMEOUT);
         if let Some(told) = Capabilities::from_response(response.await)
-            && self.capabilities.insert(id, since, &told)
+            && self.insert(id, since, &told)
         {
             let names = Vec::from_iter(told.capabilities).join(",");
             tracing::info!("remote-peer-id" = %id, release = told.release, capabilities = names, "peer runs Quorate");
@@ -177,7 +168,7 @@ mod tests {
     fn capabilities_hold_only_for_the_connection_on_which_they_were_told() {
         let (known, own) = (PeerCapabilities::default(), Capabilities::own(1));
         let (id, first) = (MemberId(2), Instant::now());
-        let second = first + INTERVAL;
+        let second = first + tasks::CAPABILITIES.period;
         assert!(known.insert(id, first, &own));
         assert_eq!(known.get(id, first), Some(own.clone()));
         assert_eq!(known.get(id, second), None);

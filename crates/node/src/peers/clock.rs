@@ -1,15 +1,12 @@
 //! The cluster's clock: this member's own, unless those of most members differ from it.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
 
 use quorate_core::clock_correction;
+use quorate_transport::Transport;
 
-use super::Monitor;
 use crate::crate_options::unix_time_ms;
-
-/// Time between two looks at the results of the probes.
-const INTERVAL: Duration = Duration::from_secs(1);
+use crate::tasks;
 
 /// The clock. Cheap to clone.
 #[derive(Clone, Default)]
@@ -22,27 +19,23 @@ impl ClusterClock {
     pub(crate) fn now_ms(&self) -> u64 {
         unix_time_ms().saturating_add_signed(self.correction_ms.load(Ordering::Relaxed))
     }
-}
 
-impl Monitor {
-    /// Starts the task that corrects the clock.
-    pub(super) fn follow_clocks(&self) {
-        let (transport, correction) = (self.transport.clone(), self.clock.correction_ms.clone());
-        self.spawn(async move {
-            loop {
-                tokio::time::sleep(INTERVAL).await;
-                let peers = transport.metrics().into_iter().filter(|peer| peer.known);
-                let differences = peers.filter_map(|p| Some(p.clock_difference_ns? / 1_000_000));
-                let present = correction.load(Ordering::Relaxed);
-                let wanted = clock_correction(present, differences);
-                if wanted != present {
-                    correction.store(wanted, Ordering::Relaxed);
-                    tracing::info!(
-                        "correction-ms" = wanted,
-                        "dating entries by the clock of most members"
-                    );
-                }
+    /// Corrects the clock by the results of the probes.
+    pub(crate) async fn follow(self, transport: Transport) {
+        let correction = self.correction_ms;
+        loop {
+            tokio::time::sleep(tasks::CLOCK.period).await;
+            let peers = transport.metrics().into_iter().filter(|peer| peer.known);
+            let differences = peers.filter_map(|p| Some(p.clock_difference_ns? / 1_000_000));
+            let present = correction.load(Ordering::Relaxed);
+            let wanted = clock_correction(present, differences);
+            if wanted != present {
+                correction.store(wanted, Ordering::Relaxed);
+                tracing::info!(
+                    "correction-ms" = wanted,
+                    "dating entries by the clock of most members"
+                );
             }
-        });
+        }
     }
 }

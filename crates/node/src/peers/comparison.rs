@@ -6,26 +6,36 @@ use quorate_core::{ComparisonReport, ComparisonTask, MemberComparison, TaskResul
 use quorate_proto::MemberId;
 use tokio::time::{Instant, sleep};
 
-use super::Monitor;
+use super::digests::digest_responses;
+use super::states::StateSummaries;
 use crate::crate_options::ms;
 use crate::error::Failure;
+use crate::peers::{ClusterClient, OwnReport};
 use crate::queue::Event;
 
 /// Topic of the message that tells a member that its state differs from that of a majority. The body is the index of the
 /// capture, 8 bytes, big endian.
-pub(super) const DIVERGED_TOPIC: &str = "state-diverged";
+pub(crate) const DIVERGED_TOPIC: &str = "state-diverged";
 /// Longest time that the leader waits until another member has checked itself.
 const SELF_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl Monitor {
-    /// Starts a task that compares this member with the others while it leads.
-    pub(super) fn compare_members(&self) {
-        let (this, comparison) = (self.clone(), MemberComparison::new(&self.view));
-        self.spawn(async move { this.run_comparison(comparison).await });
+/// Compares this member with the others. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Comparer {
+    pub(crate) cluster: ClusterClient,
+    pub(crate) summaries: StateSummaries,
+    pub(crate) backup_report: OwnReport,
+}
+
+impl Comparer {
+    /// Runs the comparisons while this member leads.
+    pub(crate) async fn run(self) {
+        self.run_comparison(MemberComparison::new(&self.cluster.view))
+            .await;
     }
 
     /// Stops this member if its state at the index in `body` differs.
-    pub(super) async fn handle_diverged(&self, body: &[u8]) {
+    pub(crate) async fn handle_diverged(&self, body: &[u8]) {
         if let Ok(index) = body.try_into().map(u64::from_be_bytes) {
             self.run_comparison(MemberComparison::self_check(index))
                 .await;
@@ -33,10 +43,13 @@ impl Monitor {
     }
 
     async fn run_comparison(&self, mut comparison: MemberComparison) {
-        let is_connected =
-            |id| self.transport.is_quorate(id) && self.transport.active_since(id).is_some();
+        let is_connected = |id| {
+            self.cluster.transport.is_quorate(id)
+                && self.cluster.transport.active_since(id).is_some()
+        };
         let (zero, mut result) = (Instant::now(), TaskResult::Done);
-        while let Some(task) = comparison.next(ms(zero.elapsed()), result, &self.view, is_connected)
+        while let Some(task) =
+            comparison.next(ms(zero.elapsed()), result, &self.cluster.view, is_connected)
         {
             result = self.perform(task).await;
         }
@@ -46,22 +59,22 @@ impl Monitor {
         match task {
             ComparisonTask::Wait(ms) => sleep(Duration::from_millis(ms)).await,
             ComparisonTask::AskDigests(ids) => {
-                return TaskResult::Digests(self.digest_responses(ids).await);
+                return TaskResult::Digests(digest_responses(&self.cluster, ids).await);
             }
             ComparisonTask::Propose(request) => {
-                if let Err(error) = self.propose_as_root(*request).await {
+                if let Err(error) = self.cluster.propose_as_root(*request).await {
                     tracing::warn!(error = %error, "cannot propose an entry for the comparison of members");
                     return TaskResult::Failed;
                 }
             }
             ComparisonTask::AskSummaries(index, ids) => {
-                return TaskResult::Summaries(self.summaries(index, ids).await);
+                return TaskResult::Summaries(self.summaries.collect(index, ids).await);
             }
             ComparisonTask::Report(report) => log_report(&report),
             ComparisonTask::TellDiverged(index, ids) => self.tell_diverged(&ids, index).await,
             ComparisonTask::Stop(differences) => {
                 let failure = Failure::Diverged(differences);
-                self.queue.push(Event::Fatal(failure));
+                self.cluster.queue.push(Event::Fatal(failure));
             }
         }
         TaskResult::Done
@@ -70,11 +83,13 @@ impl Monitor {
     async fn tell_diverged(&self, ids: &[MemberId], index: u64) {
         for id in ids {
             tracing::error!("member-id" = %id, "a member's state differs from that of a majority; it is told to stop");
-            self.backup_report.note_divergence(*id, self.view.applied());
+            self.backup_report
+                .note_divergence(*id, self.cluster.view.applied());
             let body = Bytes::copy_from_slice(&index.to_be_bytes());
-            let response = self
-                .transport
-                .exchange(*id, DIVERGED_TOPIC, body, SELF_CHECK_TIMEOUT);
+            let response =
+                self.cluster
+                    .transport
+                    .exchange(*id, DIVERGED_TOPIC, body, SELF_CHECK_TIMEOUT);
             if let Err(e) = response.await {
                 tracing::error!("member-id" = %id, error = %e, "cannot tell it");
             }

@@ -6,14 +6,14 @@ use quorate_core::{DigestResponse, Submission, SubmitResult};
 use quorate_proto::MemberId;
 use tokio::task::JoinSet;
 
-use super::Monitor;
 use crate::local_client::LocalClient;
+use crate::peers::ClusterClient;
 
 /// Topic of a request for the newest digest. It has no body.
-pub(super) const DIGEST_TOPIC: &str = "running-digest";
+pub(crate) const DIGEST_TOPIC: &str = "running-digest";
 /// Topics of earlier releases, which stop members and raise alarms on different digests alone. The response is empty: for them,
 /// this member's digest is unknown.
-pub(super) const EARLIER_TOPICS: [&str; 2] = ["digest", "diverged"];
+pub(crate) const EARLIER_TOPICS: [&str; 2] = ["digest", "diverged"];
 
 /// Longest time for a response.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -56,40 +56,41 @@ async fn own_digest_at(client: &LocalClient, index: u64) -> Option<DigestAt> {
 }
 
 /// Returns this member's newest digest, encoded. The response is empty if the digest is not known.
-pub(super) async fn handle_digest_request(client: &LocalClient) -> Bytes {
+pub(crate) async fn handle_digest_request(client: &LocalClient) -> Bytes {
     let digest = own_digest_at(client, 0).await;
     digest.map_or_else(Bytes::new, DigestAt::encode)
 }
 
-impl Monitor {
-    /// Requests the digests of these members in parallel, and compares each with its own at the same index. Leaves out
-    /// members that do not respond.
-    pub(super) async fn digest_responses(&self, ids: Vec<MemberId>) -> Vec<DigestResponse> {
-        let mut requests = JoinSet::new();
-        for id in ids {
-            let this = self.clone();
-            requests.spawn(async move { this.digest_response(id).await });
-        }
-        let mut responses: Vec<_> = requests.join_all().await.into_iter().flatten().collect();
-        responses.sort_by_key(|response| response.id);
-        responses
+/// Requests the digests of these members in parallel, and compares each with its own at the same index. Leaves out
+/// members that do not respond.
+pub(crate) async fn digest_responses(
+    cluster: &ClusterClient,
+    ids: Vec<MemberId>,
+) -> Vec<DigestResponse> {
+    let mut requests = JoinSet::new();
+    for id in ids {
+        let cluster = cluster.clone();
+        requests.spawn(async move { digest_response(&cluster, id).await });
     }
+    let mut responses: Vec<_> = requests.join_all().await.into_iter().flatten().collect();
+    responses.sort_by_key(|response| response.id);
+    responses
+}
 
-    async fn digest_response(&self, id: MemberId) -> Option<DigestResponse> {
-        let response = self
-            .transport
-            .exchange(id, DIGEST_TOPIC, Bytes::new(), TIMEOUT);
-        let theirs = DigestAt::decode(&response.await.ok()?);
-        let applied = self.view.applied();
-        let differs_at = match theirs.zip(own_digest_at(&self.local_client, 0).await) {
-            Some((theirs, _)) => own_digest_at(&self.local_client, theirs.index)
-                .await
-                .and_then(|own| (own != theirs).then_some(theirs.index)),
-            // A digest is unknown after a restore or a take-over, and only the states can show that the two are alike.
-            None => Some(applied),
-        };
-        Some(DigestResponse { id, differs_at })
-    }
+async fn digest_response(cluster: &ClusterClient, id: MemberId) -> Option<DigestResponse> {
+    let response = cluster
+        .transport
+        .exchange(id, DIGEST_TOPIC, Bytes::new(), TIMEOUT);
+    let theirs = DigestAt::decode(&response.await.ok()?);
+    let applied = cluster.view.applied();
+    let differs_at = match theirs.zip(own_digest_at(&cluster.local_client, 0).await) {
+        Some((theirs, _)) => own_digest_at(&cluster.local_client, theirs.index)
+            .await
+            .and_then(|own| (own != theirs).then_some(theirs.index)),
+        // A digest is unknown after a restore or a take-over, and only the states can show that the two are alike.
+        None => Some(applied),
+    };
+    Some(DigestResponse { id, differs_at })
 }
 
 #[cfg(test)]

@@ -11,9 +11,9 @@ use quorate_transport::{RejectReason, Transport};
 use quorate_wal::Identity;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
-use super::Monitor;
 use crate::config::Config;
 use crate::data_dir::{store_history, store_loss};
+use crate::peers::ClusterClient;
 use crate::queue::Event;
 use crate::start::{Flags, plain_disk};
 
@@ -25,9 +25,10 @@ const REQUESTS_MAX: usize = 64;
 /// Time for which a member of another cluster is reported after its last contact.
 const REPORTED_FOR: Duration = Duration::from_secs(10);
 
-/// The parts of a [`Monitor`] that concern history summaries. Cheap to clone.
+/// Exchanges history summaries with the other members, and stores the own history. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Handshakes {
+    cluster: ClusterClient,
     disk: Arc<dyn Disk>,
     data_dir: PathBuf,
     token: u32,
@@ -53,8 +54,9 @@ pub(crate) fn decode_summary(body: &[u8]) -> Option<HistorySummary> {
 }
 
 impl Handshakes {
-    pub(super) fn new(config: &Config, history: History) -> Self {
+    pub(crate) fn new(config: &Config, cluster: ClusterClient, history: History) -> Self {
         Self {
+            cluster,
             disk: plain_disk(config),
             data_dir: config.data_dir.clone(),
             token: Flags::token_checksum(&config.initial_cluster_token),
@@ -65,13 +67,13 @@ impl Handshakes {
     }
 
     /// Stores a history, unless the last one of this run is stored already.
-    fn store(&self, owner: Identity, history: &History, is_last: bool) {
+    fn store(&self, history: &History, is_last: bool) {
         let mut has_ended = (self.has_ended.lock()).unwrap_or_else(PoisonError::into_inner);
         if *has_ended {
             return;
         }
         *has_ended = is_last;
-        if let Err(error) = store_history(&*self.disk, &self.data_dir, owner, history) {
+        if let Err(error) = store_history(&*self.disk, &self.data_dir, self.identity(), history) {
             tracing::warn!(%error, "cannot note the history of this member");
         }
     }
@@ -82,22 +84,18 @@ impl Handshakes {
             ..member.history_summary()
         })
     }
-}
 
-impl Monitor {
-    pub(super) async fn handle_handshake_request(
-        &self,
-        body: &[u8],
-    ) -> Result<Bytes, RejectReason> {
-        let permit = self.handshakes.permits.clone().try_acquire_owned();
+    pub(crate) async fn handle_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
+        let permit = self.permits.clone().try_acquire_owned();
         let (response, responded) = oneshot::channel();
-        self.queue
+        self.cluster
+            .queue
             .push(Event::HandshakeRequest(Box::new(HandshakeRequest {
                 summary: decode_summary(body),
                 response,
                 _permit: permit.map_err(|_| RejectReason::NotCaughtUp)?,
             })));
-        let responded = tokio::time::timeout(self.timeout, responded).await;
+        let responded = tokio::time::timeout(self.cluster.timeout, responded).await;
         responded
             .ok()
             .and_then(Result::ok)
@@ -105,22 +103,25 @@ impl Monitor {
     }
 
     /// Passes a request to the member, and responds.
-    pub(crate) fn respond_to_handshake(&self, member: &mut Member, request: HandshakeRequest) {
+    pub(crate) fn respond(&self, member: &mut Member, request: HandshakeRequest) {
         if let Some(summary) = &request.summary {
             member.handle_history_summary(summary);
         }
         // The other member may have stopped waiting.
-        let _ = request.response.send(self.handshakes.encode(member));
+        let _ = request.response.send(self.encode(member));
     }
 
     /// Sends the requests that the member wants, and has its history stored.
-    pub(crate) fn begin_handshakes(&self, member: &mut Member) {
+    pub(crate) fn send_due(&self, member: &mut Member) {
         for id in member.take_introductions() {
-            let (this, body) = (self.clone(), self.handshakes.encode(member));
-            self.spawn(async move {
-                let response =
-                    this.transport
-                        .exchange_with_any(id, HANDSHAKE_TOPIC, body, this.timeout);
+            let (this, body) = (self.clone(), self.encode(member));
+            self.cluster.spawn(async move {
+                let response = this.cluster.transport.exchange_with_any(
+                    id,
+                    HANDSHAKE_TOPIC,
+                    body,
+                    this.cluster.timeout,
+                );
                 let introduction = match response.await {
                     Ok(body) => {
                         decode_summary(&body).map_or(Introduction::Untold, Introduction::Told)
@@ -128,51 +129,48 @@ impl Monitor {
                     Err(error) if error.is_unknown_topic() => Introduction::Untold,
                     Err(_) => Introduction::Failed,
                 };
-                this.queue
+                this.cluster
+                    .queue
                     .push(Event::Introduced(id, Box::new(introduction)));
             });
         }
         if let Some(history) = member.take_unstored_history() {
-            self.handshakes.unstored.send_replace(history);
+            self.unstored.send_replace(history);
         }
     }
 
     /// Returns the member's history, as of its newest branch.
     pub(crate) fn history(&self) -> History {
-        self.handshakes.unstored.borrow().clone()
+        self.unstored.borrow().clone()
     }
 
-    /// Starts the task that stores the newest history whenever there is one.
-    pub(super) fn store_histories(&self) {
-        let (handshakes, owner) = (self.handshakes.clone(), self.identity());
-        let mut unstored = handshakes.unstored.subscribe();
-        self.spawn(async move {
+    /// Returns the task that stores each later history.
+    pub(crate) fn store_histories(self) -> impl Future<Output = ()> {
+        let mut unstored = self.unstored.subscribe();
+        async move {
             while unstored.changed().await.is_ok() {
-                let (handshakes, history) =
-                    (handshakes.clone(), unstored.borrow_and_update().clone());
-                let store = move || handshakes.store(owner, &history, false);
-                drop(tokio::task::spawn_blocking(store).await);
+                let (this, history) = (self.clone(), unstored.borrow_and_update().clone());
+                drop(tokio::task::spawn_blocking(move || this.store(&history, false)).await);
             }
-        });
+        }
     }
 
     /// Stores the history of a member that ends. Its log may not show that the last entries are committed.
     pub(crate) fn store_last_history(&self, member: &Member) {
-        (self.handshakes).store(self.identity(), &member.history_summary().history, true);
+        self.store(&member.history_summary().history, true);
     }
 
     /// Stores that this member has lost data.
     pub(crate) fn store_loss(&self, evidence: &str) {
-        let Handshakes { disk, data_dir, .. } = &self.handshakes;
-        if let Err(error) = store_loss(&**disk, data_dir, self.identity(), evidence) {
+        if let Err(error) = store_loss(&*self.disk, &self.data_dir, self.identity(), evidence) {
             tracing::error!(%error, "cannot note that this member has lost data; do not start it again as it is");
         }
     }
 
     fn identity(&self) -> Identity {
         Identity {
-            cluster_id: self.view.cluster_id().0,
-            member_id: self.view.member_id().0,
+            cluster_id: self.cluster.view.cluster_id().0,
+            member_id: self.cluster.view.member_id().0,
         }
     }
 }

@@ -4,22 +4,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{MemberChange, Submission, SubmitResult};
 use quorate_proto::MemberId;
-use quorate_proto::etcdserverpb::Member;
 use quorate_transport::RejectReason;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-use super::Monitor;
 use crate::client_api::ClientApi;
 use crate::config::Url;
+use crate::peers::ClusterClient;
+use crate::tasks;
 
 /// Topic of the request to be added. Its body is a JSON list of peer URLs.
 pub(crate) const JOIN_TOPIC: &str = "join";
 /// Topic of the request to the leader to be promoted. Its body is the learner's id: 8 bytes, big endian.
-pub(super) const PROMOTE_TOPIC: &str = "promote";
+pub(crate) const PROMOTE_TOPIC: &str = "promote";
 /// End of the error for a voter, at both ports.
 const NOT_LEARNER: &str = "can only promote a learner member";
-const LAG_MAX: Duration = Duration::from_secs(1);
+const LAG_MAX: Duration = tasks::PROMOTION.period;
 
 /// Progress of a learner, which makes one linearizable read in each period of the longest lag that is allowed.
 #[derive(Debug, Default)]
@@ -41,133 +41,124 @@ impl CatchUp {
     }
 }
 
-impl Monitor {
-    pub(super) async fn handle_join_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
-        let is_valid =
-            |urls: &Vec<String>| !urls.is_empty() && urls.iter().all(|url| Url::parse(url).is_ok());
-        let peer_urls = serde_json::from_slice(body).ok().filter(is_valid);
-        let peer_urls = peer_urls.ok_or(RejectReason::Other("malformed peer URLs".to_owned()))?;
-        // A learner at the address of a member would get that member's messages.
-        if let Some(id) = self.member_at(peer_urls.clone(), LAG_MAX).await {
-            return Err(RejectReason::Other(format!(
-                "member {id} is at these peer URLs; set --initial-advertise-peer-urls"
-            )));
-        }
-        let urls = peer_urls.join(",");
-        self.change_members(MemberChange::Add {
+pub(crate) async fn handle_join_request(
+    cluster: &ClusterClient,
+    body: &[u8],
+) -> Result<Bytes, RejectReason> {
+    let is_valid =
+        |urls: &Vec<String>| !urls.is_empty() && urls.iter().all(|url| Url::parse(url).is_ok());
+    let peer_urls = serde_json::from_slice(body).ok().filter(is_valid);
+    let peer_urls = peer_urls.ok_or(RejectReason::Other("malformed peer URLs".to_owned()))?;
+    // A learner at the address of a member would get that member's messages.
+    if let Some(id) = member_at(cluster, peer_urls.clone(), LAG_MAX).await {
+        return Err(RejectReason::Other(format!(
+            "member {id} is at these peer URLs; set --initial-advertise-peer-urls"
+        )));
+    }
+    let urls = peer_urls.join(",");
+    cluster
+        .change_members(MemberChange::Add {
             peer_urls,
             is_learner: true,
         })
         .await?;
-        tracing::info!("peer-urls" = urls, "added a learner that has asked to join");
-        Ok(Bytes::new())
-    }
+    tracing::info!("peer-urls" = urls, "added a learner that has asked to join");
+    Ok(Bytes::new())
+}
 
-    pub(super) async fn handle_promote_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
-        let id = body.try_into().map_err(|_| RejectReason::MemberNotFound)?;
-        let id = MemberId(u64::from_be_bytes(id));
-        let members = self.view.members();
-        let learner = members.iter().find(|member| member.id == id.0);
-        let urls = learner
-            .ok_or(RejectReason::MemberNotFound)?
-            .peer_ur_ls
-            .clone();
-        // Entries reach it over its own connections, but a snapshot would not.
-        if self.member_at(urls, self.timeout / 2).await != Some(id) {
-            return Err(RejectReason::Other(
-                "the leader does not reach it at its peer URLs; see `member update`".to_owned(),
-            ));
-        }
-        self.change_members(MemberChange::Promote { id }).await?;
-        Ok(Bytes::new())
+pub(crate) async fn handle_promote_request(
+    cluster: &ClusterClient,
+    body: &[u8],
+) -> Result<Bytes, RejectReason> {
+    let id = body.try_into().map_err(|_| RejectReason::MemberNotFound)?;
+    let id = MemberId(u64::from_be_bytes(id));
+    let members = cluster.view.members();
+    let learner = members.iter().find(|member| member.id == id.0);
+    let urls = learner
+        .ok_or(RejectReason::MemberNotFound)?
+        .peer_ur_ls
+        .clone();
+    // Entries reach it over its own connections, but a snapshot would not.
+    if member_at(cluster, urls, cluster.timeout / 2).await != Some(id) {
+        return Err(RejectReason::Other(
+            "the leader does not reach it at its peer URLs; see `member update`".to_owned(),
+        ));
     }
+    cluster.change_members(MemberChange::Promote { id }).await?;
+    Ok(Bytes::new())
+}
 
-    async fn member_at(&self, urls: Vec<String>, timeout: Duration) -> Option<MemberId> {
-        let members = self.view.members();
-        let ids = members.iter().map(|member| MemberId(member.id)).collect();
-        self.transport.member_at(urls, ids, timeout).await.ok()?
-    }
+async fn member_at(
+    cluster: &ClusterClient,
+    urls: Vec<String>,
+    timeout: Duration,
+) -> Option<MemberId> {
+    let members = cluster.view.members();
+    let ids = members.iter().map(|member| MemberId(member.id)).collect();
+    cluster.transport.member_at(urls, ids, timeout).await.ok()?
+}
 
-    /// Returns the id of the changed member, and all members after the change.
-    pub(crate) async fn change_members(
-        &self,
-        change: MemberChange,
-    ) -> Result<(MemberId, Vec<Member>), RejectReason> {
-        let request = self
+/// Has this member promoted whenever it is a learner that has caught up. Ends once it is a voter.
+pub(crate) async fn promote_when_caught_up(cluster: ClusterClient, api: ClientApi) {
+    let own = cluster.view.member_id().0;
+    let (mut catch_up, mut logged) = (CatchUp::default(), String::new());
+    while !cluster
+        .view
+        .members()
+        .iter()
+        .any(|m| m.id == own && !m.is_learner)
+    {
+        let read = cluster
             .local_client
-            .request(|token| Submission::ChangeMembers { token, change });
-        match timeout(self.timeout, request).await {
-            Ok(SubmitResult::Failed(error)) => Err(RejectReason::Other(error.to_string())),
-            Ok(SubmitResult::Members { id, members }) => Ok((id, members)),
-            _ => Err(RejectReason::Other(
-                quorate_core::Error::Timeout.to_string(),
-            )),
+            .request(|token| Submission::ReadIndex { token });
+        let (read, ()) = tokio::join!(timeout(LAG_MAX, read), sleep(LAG_MAX));
+        if catch_up.record_read(matches!(read, Ok(SubmitResult::ReadReady)))
+            && let Err(error) = ask_for_promotion(&cluster, &api).await
+            && std::mem::replace(&mut logged, error.clone()) != error
+        {
+            tracing::warn!(
+                error,
+                "this learner has caught up, and is not promoted; trying again"
+            );
         }
     }
+}
 
-    /// Starts a task that has this member promoted whenever it is a learner that has caught up. It ends once this is a voter.
-    pub(super) fn promote_when_caught_up(&self, api: ClientApi) {
-        let this = self.clone();
-        self.spawn(async move {
-            let own = this.view.member_id().0;
-            let (mut catch_up, mut logged) = (CatchUp::default(), String::new());
-            while !this
-                .view
-                .members()
-                .iter()
-                .any(|m| m.id == own && !m.is_learner)
-            {
-                let read = this
-                    .local_client
-                    .request(|token| Submission::ReadIndex { token });
-                let (read, ()) = tokio::join!(timeout(LAG_MAX, read), sleep(LAG_MAX));
-                if catch_up.record_read(matches!(read, Ok(SubmitResult::ReadReady)))
-                    && let Err(error) = this.ask_for_promotion(&api).await
-                    && std::mem::replace(&mut logged, error.clone()) != error
-                {
-                    tracing::warn!(
-                        error,
-                        "this learner has caught up, and is not promoted; trying again"
-                    );
-                }
-            }
-        });
-    }
-
-    async fn ask_for_promotion(&self, api: &ClientApi) -> Result<(), String> {
-        let (own, leader) = (self.view.member_id(), self.view.leader());
-        let body = Bytes::copy_from_slice(&own.0.to_be_bytes());
-        let asked = (self.transport).exchange(leader, PROMOTE_TOPIC, body, self.timeout);
-        let result = match asked.await {
-            Err(error) if !self.transport.is_quorate(leader) || error.is_unknown_topic() => {
-                self.ask_etcd_for_promotion(api, leader).await
-            }
-            result => result.map(drop).map_err(|error| error.to_string()),
-        };
-        match result {
-            // This member has not applied its promotion yet.
-            Err(error) if error.ends_with(NOT_LEARNER) => Ok(()),
-            result => result,
+async fn ask_for_promotion(cluster: &ClusterClient, api: &ClientApi) -> Result<(), String> {
+    let (own, leader) = (cluster.view.member_id(), cluster.view.leader());
+    let body = Bytes::copy_from_slice(&own.0.to_be_bytes());
+    let asked = (cluster.transport).exchange(leader, PROMOTE_TOPIC, body, cluster.timeout);
+    let result = match asked.await {
+        Err(error) if !cluster.transport.is_quorate(leader) || error.is_unknown_topic() => {
+            ask_etcd_for_promotion(cluster, api, leader).await
         }
+        result => result.map(drop).map_err(|error| error.to_string()),
+    };
+    match result {
+        // This member has not applied its promotion yet.
+        Err(error) if error.ends_with(NOT_LEARNER) => Ok(()),
+        result => result,
     }
+}
 
-    /// With authentication, etcd promotes only for `root`, who must log in at a client port.
-    async fn ask_etcd_for_promotion(
-        &self,
-        api: &ClientApi,
-        leader: MemberId,
-    ) -> Result<(), String> {
-        let (own, cluster_id) = (self.view.member_id(), self.view.cluster_id());
-        let mut members = self.view.members().to_vec();
-        // A follower would pass its token on, and the leader may have another kind.
-        members.retain(|member| member.id == leader.0);
-        if self.auth.is_enabled() {
-            let api = api.clone();
-            let promoted = spawn_blocking(move || api.promote(cluster_id, &members, own));
-            return promoted.await.map_err(|error| error.to_string())?;
-        }
-        let urls = Vec::from_iter(members.into_iter().flat_map(|member| member.peer_ur_ls));
-        let promoted = self.transport.promote_on(urls, own, None, self.timeout);
-        promoted.await.map(drop).map_err(|error| error.to_string())
+/// With authentication, etcd promotes only for `root`, who must log in at a client port.
+async fn ask_etcd_for_promotion(
+    cluster: &ClusterClient,
+    api: &ClientApi,
+    leader: MemberId,
+) -> Result<(), String> {
+    let (own, cluster_id) = (cluster.view.member_id(), cluster.view.cluster_id());
+    let mut members = cluster.view.members().to_vec();
+    // A follower would pass its token on, and the leader may have another kind.
+    members.retain(|member| member.id == leader.0);
+    if cluster.auth.is_enabled() {
+        let api = api.clone();
+        let promoted = spawn_blocking(move || api.promote(cluster_id, &members, own));
+        return promoted.await.map_err(|error| error.to_string())?;
     }
+    let urls = Vec::from_iter(members.into_iter().flat_map(|member| member.peer_ur_ls));
+    let promoted = cluster
+        .transport
+        .promote_on(urls, own, None, cluster.timeout);
+    promoted.await.map(drop).map_err(|error| error.to_string())
 }

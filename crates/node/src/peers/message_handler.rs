@@ -14,6 +14,8 @@ pub(crate) struct PeerMessageHandler {
     pub(crate) queue: Queue,
     pub(crate) snapshot_receiver: SnapshotReceiver,
     pub(crate) member_list_probe: MemberListProbe,
+    /// True if the end of the leader's process starts an election.
+    pub(crate) elects_early: bool,
 }
 
 impl Receiver for PeerMessageHandler {
@@ -32,7 +34,9 @@ impl Receiver for PeerMessageHandler {
     }
 
     fn gone(&self, id: MemberId) {
-        self.queue.push_gone(id);
+        if self.elects_early {
+            self.queue.push_gone(id);
+        }
     }
 
     fn snapshot_sent(&self, id: MemberId, ok: bool) {

@@ -1,55 +1,55 @@
 //! Connects the raft loop with the other members.
 mod backup_report;
-mod capabilities;
+pub(crate) mod capabilities;
+mod client;
 mod clock;
-mod comparison;
-mod digests;
+pub(crate) mod comparison;
+pub(crate) mod digests;
 mod handshakes;
-mod lag;
-mod learners;
-mod member_list_probe;
-mod message_handler;
+pub(crate) mod hash_checks;
+pub(crate) mod lag;
+pub(crate) mod learners;
+pub(crate) mod member_list_probe;
+pub(crate) mod message_handler;
 mod metrics;
-mod monitor;
-mod quotas;
-mod service;
-mod start;
-mod states;
-mod version_and_hash_checks;
+pub(crate) mod quotas;
+pub(crate) mod states;
+mod unanswered;
+mod versions;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use quorate_core::{Actions, PeerChange};
+use quorate_core::{Actions, Member, PeerChange};
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::{Message, MessageType};
-use quorate_transport::Transport;
 
+use crate::crate_options::ms;
 use crate::snapshot::SnapshotEncoder;
 
-pub(crate) use backup_report::BACKUP_TOPIC;
+pub(crate) use backup_report::{BACKUP_TOPIC, OwnReport};
 pub use capabilities::Capabilities;
 pub(crate) use capabilities::PeerCapabilities;
+pub(crate) use client::ClusterClient;
 pub(crate) use clock::ClusterClock;
 pub(crate) use handshakes::{
-    HANDSHAKE_TOPIC, HandshakeRequest, decode_summary, encode_summary, render_foreign_peers,
+    HANDSHAKE_TOPIC, HandshakeRequest, Handshakes, decode_summary, encode_summary,
+    render_foreign_peers,
 };
 pub use learners::CatchUp;
 pub(crate) use learners::JOIN_TOPIC;
 pub(crate) use metrics::source as metrics_source;
-pub(crate) use monitor::Monitor;
-pub(crate) use quotas::{Report, pass_reports};
-pub(crate) use start::{StartArgs, start};
+pub(crate) use quotas::{Report, pass_reports, reports_of};
+pub(crate) use unanswered::UnansweredRequests;
 
 /// Parts of the peer connections that the raft loop uses.
 pub(crate) struct PeerConnections {
-    pub(crate) transport: Transport,
+    pub(crate) cluster: ClusterClient,
     pub(crate) snapshot_encoder: SnapshotEncoder,
-    pub(crate) monitor: Monitor,
-    /// Keeps the monitor for the requests of other members. Their service has only a weak reference, since the monitor
-    /// refers to it through the transport.
-    _service_monitor: Arc<OnceLock<Monitor>>,
+    pub(crate) handshakes: Handshakes,
+    pub(crate) capabilities: PeerCapabilities,
+    pub(crate) leader_priority: i64,
+    pub(crate) unanswered: UnansweredRequests,
     /// Start of the raft loop's clock.
     pub(crate) clock_zero: Instant,
 }
@@ -67,30 +67,33 @@ impl PeerConnections {
             let messages = actions.send.extract_if(.., is_snapshot);
             for (message, source) in messages.zip(actions.images.drain(..)) {
                 let open = self.snapshot_encoder.opener(source.state);
-                self.transport.send_snapshot(message, open);
+                self.cluster.transport.send_snapshot(message, open);
             }
         }
         if !actions.send.is_empty() {
-            self.transport.send(std::mem::take(&mut actions.send));
+            self.cluster
+                .transport
+                .send(std::mem::take(&mut actions.send));
         }
         for change in removed {
             self.apply_peer_change(change);
         }
         if actions.ask_versions {
-            self.monitor.ask_versions();
+            self.cluster
+                .spawn(versions::ask(self.cluster.clone(), self.unanswered.clone()));
         }
     }
 
     fn apply_peer_change(&self, change: PeerChange) {
         let changed = match &change {
-            PeerChange::Add { id, urls } => self.transport.add_peer(*id, urls),
-            PeerChange::Update { id, urls } => self.transport.update_peer(*id, urls),
+            PeerChange::Add { id, urls } => self.cluster.transport.add_peer(*id, urls),
+            PeerChange::Update { id, urls } => self.cluster.transport.update_peer(*id, urls),
             PeerChange::Remove { id } => {
-                self.transport.remove_peer(*id);
+                self.cluster.transport.remove_peer(*id);
                 Ok(())
             }
             PeerChange::Clear => {
-                self.transport.clear_peers();
+                self.cluster.transport.clear_peers();
                 Ok(())
             }
         };
@@ -103,6 +106,20 @@ impl PeerConnections {
     /// Returns the connected peers, each with the time at which it became connected, in milliseconds of the raft loop's
     /// clock.
     pub(crate) fn active_since_ms(&self) -> BTreeMap<MemberId, u64> {
-        self.monitor.active_since_ms(self.clock_zero)
+        let since = |(id, _)| {
+            let active = self.cluster.transport.active_since(id)?;
+            Some((id, ms(active.saturating_duration_since(self.clock_zero))))
+        };
+        self.cluster
+            .other_members()
+            .into_iter()
+            .filter_map(since)
+            .collect()
+    }
+
+    /// Tells the member the leader priorities, and the capabilities of the connected peers.
+    pub(crate) fn pass_capabilities(&self, member: &mut Member) {
+        self.capabilities
+            .pass_to(member, &self.cluster.transport, self.leader_priority);
     }
 }

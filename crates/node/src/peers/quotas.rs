@@ -7,12 +7,12 @@ use quorate_core::{Condition, LeaderReport, Member, MemberStatus, QuotaUsage, Sp
 use quorate_proto::MemberId;
 use tokio::task::JoinSet;
 
-use super::Monitor;
+use crate::peers::ClusterClient;
 use crate::queue::Event;
 
 /// Topic of the request. Its body is a [`LeaderReport`], or empty. The response is a [`QuotaUsage`] and then a [`Condition`].
 /// Earlier releases ignore the body, and neither send nor read a condition.
-pub(super) const QUOTA_TOPIC: &str = "quota";
+pub(crate) const QUOTA_TOPIC: &str = "quota";
 
 /// Longest time for a response.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -24,7 +24,7 @@ const ABSENT: i64 = i64::MIN;
 pub(crate) type Report = (QuotaUsage, Condition);
 
 /// Takes in the leader's report, and returns this member's. The response is empty before the first tick.
-pub(super) fn handle_quota_request(status: &MemberStatus, body: Bytes) -> Bytes {
+pub(crate) fn handle_quota_request(status: &MemberStatus, body: Bytes) -> Bytes {
     if let Some(report) = decode_request(body) {
         status.handle_leader_report(report);
     }
@@ -34,40 +34,41 @@ pub(super) fn handle_quota_request(status: &MemberStatus, body: Bytes) -> Bytes 
     report.as_ref().map(encode).unwrap_or_default()
 }
 
-impl Monitor {
-    /// Starts a task that requests the reports of other members and passes them to the raft loop, if `member` needs them.
-    pub(crate) fn ask_quotas_when_due(&self, member: &mut Member) {
-        if let Some(ids) = member.take_quota_request(|id| self.transport.is_quorate(id)) {
-            let this = self.clone();
-            self.spawn(async move {
-                let reports = this.reports_of(ids).await;
-                this.queue.push(Event::MemberReports(reports));
-            });
-        }
+/// Starts a task that requests the reports of other members and passes them to the raft loop, if `member` needs them.
+pub(crate) fn ask_quotas_when_due(cluster: &ClusterClient, member: &mut Member) {
+    if let Some(ids) = member.take_quota_request(|id| cluster.transport.is_quorate(id)) {
+        let client = cluster.clone();
+        cluster.spawn(async move {
+            let reports = reports_of(&client, ids).await;
+            client.queue.push(Event::MemberReports(reports));
+        });
     }
+}
 
-    /// Requests the reports of these members in parallel. It is `None` for a member that is not connected or gives no valid
-    /// response.
-    pub(crate) async fn reports_of(&self, ids: Vec<MemberId>) -> Vec<(MemberId, Option<Report>)> {
-        let body = self
-            .view
-            .leader_report()
-            .map(encode_request)
-            .unwrap_or_default();
-        let mut requests = JoinSet::new();
-        for id in ids {
-            let (transport, body) = (self.transport.clone(), body.clone());
-            requests.spawn(async move {
-                // A request to an unreachable member would delay the reports of the others.
-                if transport.active_since(id).is_none() {
-                    return (id, None);
-                }
-                let response = transport.exchange(id, QUOTA_TOPIC, body, TIMEOUT);
-                (id, response.await.ok().and_then(decode))
-            });
-        }
-        requests.join_all().await
+/// Requests the reports of these members in parallel. It is `None` for a member that is not connected or gives no valid
+/// response.
+pub(crate) async fn reports_of(
+    cluster: &ClusterClient,
+    ids: Vec<MemberId>,
+) -> Vec<(MemberId, Option<Report>)> {
+    let body = cluster
+        .view
+        .leader_report()
+        .map(encode_request)
+        .unwrap_or_default();
+    let mut requests = JoinSet::new();
+    for id in ids {
+        let (transport, body) = (cluster.transport.clone(), body.clone());
+        requests.spawn(async move {
+            // A request to an unreachable member would delay the reports of the others.
+            if transport.active_since(id).is_none() {
+                return (id, None);
+            }
+            let response = transport.exchange(id, QUOTA_TOPIC, body, TIMEOUT);
+            (id, response.await.ok().and_then(decode))
+        });
     }
+    requests.join_all().await
 }
 
 /// Passes the reports of the other members to this one.

@@ -11,11 +11,13 @@ use quorate_proto::MemberId;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::Monitor;
+use crate::peers::ClusterClient;
+use crate::tasks;
+use crate::workers::Workers;
 
 /// Topic of a request for a summary. The body is the index of the capture, 8 bytes, big endian. The response is the summary,
 /// [`PENDING`], or empty if there is none.
-pub(super) const STATE_TOPIC: &str = "state";
+pub(crate) const STATE_TOPIC: &str = "state";
 /// Response of a member that is still reading its keys.
 const PENDING: &[u8] = b"pending";
 
@@ -26,13 +28,26 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Time between two looks whether this member has applied that entry.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Index and progress of this member's newest summary. Only one is made at a time.
-#[derive(Clone, Default)]
-pub(crate) struct LastSummary(Arc<Mutex<Option<(u64, Progress)>>>);
+/// Makes and collects summaries. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct StateSummaries {
+    cluster: ClusterClient,
+    workers: Workers,
+    /// Index and progress of this member's newest summary. Only one is made at a time.
+    last: Arc<Mutex<Option<(u64, Progress)>>>,
+}
 
-impl Monitor {
+impl StateSummaries {
+    pub(crate) fn new(cluster: ClusterClient, workers: Workers) -> Self {
+        Self {
+            cluster,
+            workers,
+            last: Arc::default(),
+        }
+    }
+
     /// Returns this member's response to a request for a summary.
-    pub(super) async fn handle_state_request(&self, body: &[u8]) -> Bytes {
+    pub(crate) async fn handle_request(&self, body: &[u8]) -> Bytes {
         let Ok(index) = body.try_into().map(u64::from_be_bytes) else {
             return Bytes::new();
         };
@@ -43,7 +58,7 @@ impl Monitor {
     }
 
     /// Requests the summaries of these members for the capture at `index`, in parallel.
-    pub(super) async fn summaries(
+    pub(crate) async fn collect(
         &self,
         index: u64,
         ids: Vec<MemberId>,
@@ -57,11 +72,12 @@ impl Monitor {
     }
 
     async fn progress_of(&self, id: MemberId, index: u64) -> Progress {
-        if id == self.view.member_id() {
+        if id == self.cluster.view.member_id() {
             return self.own_progress(index).await;
         }
         let body = Bytes::copy_from_slice(&index.to_be_bytes());
         let response = self
+            .cluster
             .transport
             .exchange(id, STATE_TOPIC, body, RESPONSE_TIMEOUT);
         match response.await.unwrap_or_default() {
@@ -73,17 +89,17 @@ impl Monitor {
     /// Returns the progress of this member's summary of the capture at `index`, and begins it if necessary.
     async fn own_progress(&self, index: u64) -> Progress {
         let deadline = Instant::now() + APPLY_TIMEOUT;
-        while self.view.applied() < index && Instant::now() < deadline {
+        while self.cluster.view.applied() < index && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
         }
-        let mut last = self.last_summary.0.lock();
-        match (*last, self.view.state_capture()) {
+        let mut last = self.last.lock();
+        match (*last, self.cluster.view.state_capture()) {
             (Some((of, progress)), _) if of == index => progress,
             (Some((_, Progress::Pending)), _) => Progress::Pending,
             (_, Some(capture)) if capture.index() == index => {
                 let this = self.clone();
                 let summarize = move || this.summarize(capture);
-                let progress = match self.workers.spawn("summary", summarize) {
+                let progress = match self.workers.spawn(tasks::SUMMARY, summarize) {
                     Ok(()) => Progress::Pending,
                     Err(_) => Progress::Done(None),
                 };
@@ -96,14 +112,14 @@ impl Monitor {
     /// Reads the keys of a capture as background work, and stores the summary.
     fn summarize(&self, capture: StateCapture) {
         lower_thread_priority();
-        let mut throttle = Throttle::new(self.view.clone());
+        let mut throttle = Throttle::new(self.cluster.view.clone());
         let mut step_start = Instant::now();
-        let summary = capture.summarize(&self.live.reader(), || {
+        let summary = capture.summarize(&self.cluster.live.reader(), || {
             thread::sleep(throttle.delay_after(step_start.elapsed()));
             step_start = Instant::now();
         });
         let summary = summary
             .inspect_err(|e| tracing::warn!(error = %e, "cannot summarize this member's state"));
-        *self.last_summary.0.lock() = Some((capture.index(), Progress::Done(summary.ok())));
+        *self.last.lock() = Some((capture.index(), Progress::Done(summary.ok())));
     }
 }

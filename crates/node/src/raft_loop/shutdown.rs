@@ -10,10 +10,7 @@ impl<O: ReplySink> RaftLoop<O> {
     /// Stops the member, the transport and the disk threads, and flushes the backend after a requested stop. Returns
     /// `exit_reason`, with the failed read of the database if there was one, or a fatal one if that flush fails.
     pub(super) fn shut_down(self, exit_reason: ExitReason) -> ExitReason {
-        let (recorder, view) = (
-            self.peers.monitor.insight.recorder.clone(),
-            self.member.status(),
-        );
+        let (recorder, view) = (self.insight.recorder.clone(), self.member.status());
         let exit_reason = self.stop_all(exit_reason);
         recorder.close(&view, &exit_reason);
         exit_reason
@@ -29,19 +26,19 @@ impl<O: ReplySink> RaftLoop<O> {
     fn stop_all(mut self, exit_reason: ExitReason) -> ExitReason {
         if let ExitReason::Fatal(Failure::Panic) = exit_reason {
             // The member may be half changed, so nothing more of it is sent or stored.
-            self.peers.transport.stop();
+            self.peers.cluster.transport.stop();
             self.disk_threads.join();
             return exit_reason;
         }
         if let ExitReason::Fatal(Failure::Member(FailureKind::DataLost, evidence)) = &exit_reason {
-            self.peers.monitor.store_loss(evidence);
+            self.peers.handshakes.store_loss(evidence);
         }
         self.member.stop();
         self.perform_all(true);
-        self.peers.transport.stop();
+        self.peers.cluster.transport.stop();
         let backend = self.member.stores().backend.clone();
         self.log_damage();
-        self.peers.monitor.store_last_history(&self.member);
+        self.peers.handshakes.store_last_history(&self.member);
         self.disk_threads.join();
         if let ExitReason::Fatal(why) = exit_reason {
             // After a salvage, acknowledged entries that depend on a lost key would have another result if they were applied again.

@@ -1,15 +1,17 @@
 //! Records when the cluster has committed entries, so that a time can be turned into a revision. [`Timekeeper`] has the rules.
 use quorate_core::{Contact, Member, Observation, Submission, SubmitResult, TimeMark, Timekeeper};
 use quorate_net::Clock;
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::config::Config;
 use crate::crate_options::ms;
-use crate::peers::Monitor;
+use crate::peers::{ClusterClient, ClusterClock};
 use crate::shadow::{Running, Shadow};
 
 pub(crate) struct Times {
     keeper: Timekeeper,
+    cluster_clock: ClusterClock,
     /// Result of the read that the keeper has requested.
     read: Option<oneshot::Receiver<bool>>,
     /// The follower of a shadow, whose entries are in time only while it keeps up with its source.
@@ -17,7 +19,11 @@ pub(crate) struct Times {
 }
 
 impl Times {
-    pub(crate) fn new(config: &Config, shadow: Option<&Running>) -> Self {
+    pub(crate) fn new(
+        config: &Config,
+        cluster_clock: ClusterClock,
+        shadow: Option<&Running>,
+    ) -> Self {
         let tick_ms = ms(config.heartbeat_interval);
         let mut keeper = Timekeeper::new(tick_ms, tick_ms * u64::from(config.election_ticks));
         if let Some(shadow) = shadow {
@@ -25,13 +31,14 @@ impl Times {
         }
         Self {
             keeper,
+            cluster_clock,
             read: None,
             shadow: shadow.map(|running| running.handle.clone()),
         }
     }
 
     /// Records the time of the member's applied index.
-    pub(super) fn record(&mut self, member: &mut Member, monitor: &Monitor, clock: &Clock) {
+    pub(super) fn record(&mut self, member: &mut Member, cluster: &ClusterClient, clock: &Clock) {
         if let Some(since_ms) = member.take_missed_since_ms() {
             self.keeper.handle_missed_entries(since_ms);
         }
@@ -41,7 +48,7 @@ impl Times {
             applied: TimeMark {
                 index: status.applied(),
                 revision: member.stores().kv.current_revision(),
-                time_ms: monitor.clock.now_ms(),
+                time_ms: self.cluster_clock.now_ms(),
             },
             contact: match &self.shadow {
                 Some(shadow) => Contact::Follows(0, shadow.progress().complete_ms),
@@ -49,10 +56,10 @@ impl Times {
             },
         };
         if self.keeper.observe(&mut status.applied_times(), seen) {
-            let (client, (sender, receiver)) = (monitor.local_client.clone(), oneshot::channel());
+            let (client, (sender, receiver)) = (cluster.local_client.clone(), oneshot::channel());
             self.read = Some(receiver);
             let shadow = self.shadow.clone();
-            monitor.runtime.spawn(async move {
+            cluster.runtime.spawn(async move {
                 let own = client.request(|token| Submission::ReadIndex { token });
                 sender.send(match shadow {
                     Some(shadow) => shadow.catch_up().await.is_ok(),

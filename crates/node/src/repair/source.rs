@@ -15,8 +15,10 @@ use tokio::task::JoinSet;
 
 use super::may_be_source;
 use crate::bootstrap::INITIAL_TERM;
-use crate::peers::{Monitor, Report};
+use crate::peers::{ClusterClient, Report, reports_of};
 use crate::snapshot::SnapshotEncoder;
+use crate::tasks;
+use crate::workers::Workers;
 
 pub(crate) const REPAIR_TOPIC: &str = "repair";
 /// Longest time for the hashes of the voters, for the response that needs them, and for a chunk.
@@ -91,8 +93,15 @@ impl Request {
     }
 }
 
-impl Monitor {
-    pub(crate) async fn handle_repair_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
+/// Serves the requests of members that repair themselves.
+pub(crate) struct RepairSource {
+    pub(crate) cluster: ClusterClient,
+    pub(crate) workers: Workers,
+    pub(crate) transfers: Transfers,
+}
+
+impl RepairSource {
+    pub(crate) async fn handle_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
         let response = match serde_json::from_slice(body) {
             Ok(Request::Probe(id)) => self.check_majority(id).await.map(|()| Bytes::new()),
             Ok(Request::Damaged(id)) => {
@@ -107,15 +116,15 @@ impl Monitor {
     }
 
     fn note_damaged(&self, id: u64) {
-        let (members, mut damaged) = (self.view.members(), self.transfers.damaged.lock());
+        let (members, mut damaged) = (self.cluster.view.members(), self.transfers.damaged.lock());
         damaged.insert(id, Instant::now());
         damaged.retain(|id, _| members.iter().any(|m| m.id == *id));
     }
 
     /// Returns the members that say that their database is damaged: those that run now, and those that have stopped for it.
     async fn damaged_members(&self) -> BTreeSet<u64> {
-        let ids = self.other_members().into_iter().map(|(id, _)| id);
-        let reports = self.reports_of(ids.collect()).await;
+        let ids = self.cluster.other_members().into_iter().map(|(id, _)| id);
+        let reports = reports_of(&self.cluster, ids.collect()).await;
         let mut stopped = self.transfers.damaged.lock();
         let is_damaged = |(id, report): &(MemberId, Option<Report>)| match report {
             Some((_, condition)) => {
@@ -136,10 +145,13 @@ impl Monitor {
     /// Fails unless this member has applied all that is committed, or the cluster commits nothing because it has no leader.
     /// The member that is repaired keeps its log, and applies the later entries from there.
     async fn check_current(&self) -> Result<(), String> {
-        if self.view.leader().0 == 0 && self.live.backend().applied().term > INITIAL_TERM {
+        if self.cluster.view.leader().0 == 0
+            && self.cluster.live.backend().applied().term > INITIAL_TERM
+        {
             return Ok(());
         }
         let read = self
+            .cluster
             .local_client
             .request(|token| Submission::ReadIndex { token });
         match read.await {
@@ -152,7 +164,8 @@ impl Monitor {
     /// leader, disconnected voters do not count against a damaged member, whose vote the quorum needs. That member keeps its old file.
     async fn check_majority(&self, repaired: u64) -> Result<(), String> {
         // A request that waits for a lost leader or a hung voter fails early, so that the member decides again.
-        let outage = || (self.view.leader().0 == 0).then(|| self.view.condition().unreached);
+        let outage =
+            || (self.cluster.view.leader().0 == 0).then(|| self.cluster.view.condition().unreached);
         let before = outage();
         let worsened = async {
             while outage().is_none_or(|now| Some(now) == before) {
@@ -166,11 +179,14 @@ impl Monitor {
     }
 
     async fn compare_with_voters(&self, repaired: u64) -> Result<(), String> {
-        let (members, own) = (self.view.members(), self.view.member_id().0);
-        if self.view.is_learner() || repaired == own || !members.iter().any(|m| m.id == repaired) {
+        let (members, own) = (self.cluster.view.members(), self.cluster.view.member_id().0);
+        if self.cluster.view.is_learner()
+            || repaired == own
+            || !members.iter().any(|m| m.id == repaired)
+        {
             return Err("it is a learner, or does not know this member".to_owned());
         }
-        if self.view.condition().is_damaged {
+        if self.cluster.view.condition().is_damaged {
             return Err("it is damaged too".to_owned());
         }
         let _permit = self
@@ -180,9 +196,13 @@ impl Monitor {
             .map_err(|_| "it is busy")?;
         self.check_current().await?;
         let damaged = self.damaged_members().await;
-        let hash = self.own_hash().await.ok_or("it cannot read its own keys")?;
-        let absent = match self.view.leader().0 == 0 && damaged.contains(&repaired) {
-            true => self.view.condition().unreached,
+        let hash = self
+            .cluster
+            .own_hash()
+            .await
+            .ok_or("it cannot read its own keys")?;
+        let absent = match self.cluster.view.leader().0 == 0 && damaged.contains(&repaired) {
+            true => self.cluster.view.condition().unreached,
             false => Vec::new(),
         };
         let is_counted = |m: &&Member| {
@@ -194,7 +214,7 @@ impl Monitor {
         let revision = if is_compacted { 0 } else { hash.hash_revision };
         let mut requests = JoinSet::new();
         for voter in voters.iter().filter(|m| m.id != own && m.id != repaired) {
-            let (transport, urls) = (self.transport.clone(), voter.peer_ur_ls.clone());
+            let (transport, urls) = (self.cluster.transport.clone(), voter.peer_ur_ls.clone());
             requests.spawn(async move { transport.hash_kv_of(urls, revision, HASH_TIMEOUT).await });
         }
         let (hash, mut others) = ((hash.compact_revision, hash.hash), Vec::new());
@@ -219,14 +239,16 @@ impl Monitor {
             return Err("it repairs another member".to_owned());
         }
         let txn = self
+            .cluster
             .live
             .backend()
             .read()
             .map_err(|error| error.to_string())?;
         tracing::warn!("remote-peer-id" = %MemberId(to), index = txn.applied().index, "sending the state to a member that repairs itself");
-        let open = SnapshotEncoder::new(self.view.clone(), self.queue.clone()).opener(txn);
+        let open =
+            SnapshotEncoder::new(self.cluster.view.clone(), self.cluster.queue.clone()).opener(txn);
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD_MAX);
-        let view = self.view.clone();
+        let view = self.cluster.view.clone();
         let send = move || {
             let is_stopping = || view.is_stopping();
             let sent = open(WantedData::Rows)
@@ -235,7 +257,7 @@ impl Monitor {
             let _ = sent.map_err(|error| sender.try_send(Err(error)));
         };
         self.workers
-            .spawn("repair", send)
+            .spawn(tasks::REPAIR, send)
             .map_err(|error| error.to_string())?;
         let number = current.as_ref().map_or(0, |last| last.number + 1);
         *current = Some(Transfer {

@@ -1,9 +1,10 @@
 //! Prepares a running member for a repair: notes whom it can ask, and ends it if it is damaged and the cluster can spare it: when
 //! it can be repaired, or before its database fills the quota.
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::Condition;
+use quorate_core::{Condition, MemberStatus};
 use quorate_disk::{Disk as _, RealDisk};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
@@ -13,35 +14,46 @@ use tokio::time::{Instant, sleep};
 use super::rules::is_dispensable;
 use super::source::{OPEN_TIMEOUT, REPAIR_TOPIC, Request};
 use super::{Fault, Repairs, can_be_spared};
+use crate::config::Config;
 use crate::crate_options::unix_time_ms;
 use crate::data_dir::{notes, store_sources};
 use crate::error::Failure;
-use crate::peers::{Monitor, Report};
+use crate::peers::{ClusterClient, Report, reports_of};
 use crate::queue::Event;
+use crate::tasks;
 
-const INTERVAL: Duration = Duration::from_secs(1);
 /// First and longest time between two attempts to find a source. Each one makes the others read all keys.
 const PROBE_PAUSE_MIN: Duration = Duration::from_secs(2);
 const PROBE_PAUSE_MAX: Duration = Duration::from_secs(600);
 /// Time after a failed repair in which a member that can serve does not stop for another one.
 const PAUSE_AFTER_FAILURE_MS: u64 = 3_600_000;
 
-impl Monitor {
-    /// Starts the task that notes the peers, and the one that looks for damage.
-    pub(crate) fn prepare_repairs(&self, data_dir: PathBuf) {
-        let (this, dir) = (self.clone(), data_dir.clone());
-        self.spawn(async move { this.note_peers(dir).await });
-        let this = self.clone();
-        self.spawn(async move { this.watch_damage(data_dir).await });
+/// Stops this member if it is damaged, and the cluster can spare it.
+pub(crate) struct DamageWatch {
+    cluster: ClusterClient,
+    data_dir: PathBuf,
+    repairs: bool,
+    hands_over_leadership: bool,
+}
+
+impl DamageWatch {
+    pub(crate) fn new(config: &Config, cluster: ClusterClient) -> Self {
+        Self {
+            cluster,
+            data_dir: config.data_dir.clone(),
+            repairs: config.healing().repairs,
+            hands_over_leadership: config.extras().hands_over_leadership,
+        }
     }
 
     /// Returns true if nothing on this member speaks against a repair: its setting, its earlier repairs, and its disk.
-    fn may_be_repaired(&self, data_dir: &Path) -> bool {
+    fn may_be_repaired(&self) -> bool {
+        let data_dir = &self.data_dir;
         let repairs: Repairs = notes::read(&RealDisk, data_dir, notes::REPAIRS);
         let failed_ms: u64 = notes::read(&RealDisk, data_dir, notes::REPAIR_FAILED);
         let free = RealDisk.free_space(data_dir).ok().flatten();
-        let needed_bytes = self.live.backend().sizes().in_use_bytes;
-        self.healing.repairs
+        let needed_bytes = self.cluster.live.backend().sizes().in_use_bytes;
+        self.repairs
             && repairs.allows(Fault::Damage, unix_time_ms())
             && unix_time_ms().abs_diff(failed_ms) >= PAUSE_AFTER_FAILURE_MS
             && free.is_none_or(|free| free.bytes >= needed_bytes + needed_bytes / 4)
@@ -50,7 +62,7 @@ impl Monitor {
     /// Returns true if a damaged page keeps compactions from freeing space, and three quarters of the quota are in use. This
     /// member would then raise the alarm NOSPACE for all.
     fn is_outgrowing_quota(&self) -> bool {
-        let stores = self.live.current();
+        let stores = self.cluster.live.current();
         let in_use_bytes = stores.backend.sizes().in_use_bytes;
         let is_near = |limit: i64| in_use_bytes >= limit.unsigned_abs() / 4 * 3;
         stores.quota.limit_bytes().is_some_and(is_near) && stores.backend.damaged_page().is_some()
@@ -58,15 +70,15 @@ impl Monitor {
 
     /// Returns the conditions of the other voters that run, and the number of all voters.
     async fn running_voters(&self) -> (Vec<(MemberId, Condition)>, usize) {
-        let (members, own) = (self.view.members(), self.view.member_id());
+        let (members, own) = (self.cluster.view.members(), self.cluster.view.member_id());
         let ids = sources(&members, own).into_iter().map(|m| MemberId(m.id));
         let running = |(id, report): (MemberId, Option<Report>)| {
-            let is_etcd =
-                !self.transport.is_quorate(id) && self.transport.active_since(id).is_some();
+            let is_etcd = !self.cluster.transport.is_quorate(id)
+                && self.cluster.transport.active_since(id).is_some();
             let told = report.map(|(_, condition)| condition);
             Some((id, told.or(is_etcd.then_some(Condition::UNTOLD))?))
         };
-        let reports = self.reports_of(ids.collect()).await;
+        let reports = reports_of(&self.cluster, ids.collect()).await;
         let others = Vec::from_iter(reports.into_iter().filter_map(running));
         (others, members.iter().filter(|m| !m.is_learner).count())
     }
@@ -75,18 +87,21 @@ impl Monitor {
     async fn can_be_spared(&self) -> bool {
         let (others, voters) = self.running_voters().await;
         // A leader hands over first, unless it has been told to keep its leadership.
-        let hands_over = self.leads() && self.extras.hands_over_leadership;
-        !hands_over && can_be_spared(self.view.member_id(), &others, voters)
+        let hands_over = self.cluster.leads() && self.hands_over_leadership;
+        !hands_over && can_be_spared(self.cluster.view.member_id(), &others, voters)
     }
 
     /// Returns true if another voter would send its state now.
     async fn has_source(&self) -> bool {
-        let (members, own) = (self.view.members(), self.view.member_id());
+        let (members, own) = (self.cluster.view.members(), self.cluster.view.member_id());
         for voter in sources(&members, own) {
             let probe = Request::Probe(own.0).encode();
-            let response =
-                self.transport
-                    .exchange(MemberId(voter.id), REPAIR_TOPIC, probe, OPEN_TIMEOUT);
+            let response = self.cluster.transport.exchange(
+                MemberId(voter.id),
+                REPAIR_TOPIC,
+                probe,
+                OPEN_TIMEOUT,
+            );
             if response.await.is_ok() {
                 return true;
             }
@@ -94,29 +109,11 @@ impl Monitor {
         false
     }
 
-    /// Keeps the addresses of the sources outside the database, which may be unreadable when they are needed.
-    async fn note_peers(&self, data_dir: PathBuf) {
-        let mut noted: Vec<Vec<String>> = notes::read(&RealDisk, &data_dir, notes::PEERS);
-        loop {
-            let members = self.view.members();
-            let voters = sources(&members, self.view.member_id());
-            let urls = Vec::from_iter(voters.iter().map(|voter| voter.peer_ur_ls.clone()));
-            if urls != noted {
-                let (dir, list) = (data_dir.clone(), urls.clone());
-                let written = spawn_blocking(move || store_sources(&RealDisk, &dir, &list));
-                if let Ok(Ok(())) = written.await {
-                    noted = urls;
-                }
-            }
-            sleep(INTERVAL).await;
-        }
-    }
-
-    async fn watch_damage(&self, data_dir: PathBuf) {
+    pub(crate) async fn run(self) {
         let (mut pause, mut next_probe) = (PROBE_PAUSE_MIN, Instant::now() + PROBE_PAUSE_MIN);
         loop {
-            sleep(INTERVAL).await;
-            let backend = self.live.backend();
+            sleep(tasks::DAMAGE.period).await;
+            let backend = self.cluster.live.backend();
             let damage = match backend.has_damage() {
                 true => spawn_blocking(move || backend.known_damage()).await.ok(),
                 false => None,
@@ -126,12 +123,15 @@ impl Monitor {
                 Some(_) => self.running_voters().await,
                 None => (Vec::new(), 0),
             };
-            self.view.set_dispensable(is_dispensable(&others, voters));
+            self.cluster
+                .view
+                .set_dispensable(is_dispensable(&others, voters));
             let must_leave = damage.is_some() && self.is_outgrowing_quota();
-            let damage = damage.filter(|_| must_leave || self.may_be_repaired(&data_dir));
+            let damage = damage.filter(|_| must_leave || self.may_be_repaired());
             // The others must see this before it is asked whether they stay, or two members could stop together.
-            self.view
-                .set_awaits_repair(damage.is_some() && !self.view.is_learner());
+            self.cluster
+                .view
+                .set_awaits_repair(damage.is_some() && !self.cluster.view.is_learner());
             let Some(damage) = damage else {
                 continue;
             };
@@ -140,11 +140,14 @@ impl Monitor {
             }
             if must_leave {
                 let why = format!("compactions free no space, and the quota is near: {damage}");
-                return self.queue.push(Event::Fatal(Failure::Read(why)));
+                return self.cluster.queue.push(Event::Fatal(Failure::Read(why)));
             }
             // The search for a source may take minutes.
             if self.has_source().await && self.can_be_spared().await {
-                return self.queue.push(Event::Fatal(Failure::AwaitsRepair(damage)));
+                return self
+                    .cluster
+                    .queue
+                    .push(Event::Fatal(Failure::AwaitsRepair(damage)));
             }
             next_probe = Instant::now() + pause;
             pause = PROBE_PAUSE_MAX.min(2 * pause);
@@ -160,5 +163,23 @@ fn sources(members: &[Member], own: MemberId) -> Vec<&Member> {
         others
     } else {
         Vec::new()
+    }
+}
+
+/// Keeps the addresses of the sources outside the database, which may be unreadable when they are needed.
+pub(crate) async fn store_source_urls(view: Arc<MemberStatus>, data_dir: PathBuf) {
+    let mut noted: Vec<Vec<String>> = notes::read(&RealDisk, &data_dir, notes::PEERS);
+    loop {
+        let members = view.members();
+        let voters = sources(&members, view.member_id());
+        let urls = Vec::from_iter(voters.iter().map(|voter| voter.peer_ur_ls.clone()));
+        if urls != noted {
+            let (dir, list) = (data_dir.clone(), urls.clone());
+            let written = spawn_blocking(move || store_sources(&RealDisk, &dir, &list));
+            if let Ok(Ok(())) = written.await {
+                noted = urls;
+            }
+        }
+        sleep(tasks::REPAIR_SOURCES.period).await;
     }
 }

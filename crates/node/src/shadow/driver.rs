@@ -3,10 +3,9 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_core::{Handles, Quota, humanized};
+use quorate_core::{Quota, humanized};
 use quorate_disk::{Disk, RealDisk};
 use quorate_insight::events::Kind;
 use quorate_insight::operator::ShadowPromoteResponse;
@@ -23,29 +22,18 @@ use tokio::time::MissedTickBehavior;
 use super::copy::OwnMember;
 use super::source::Source;
 use super::{PromoteRequest, Shadow, Shared, accounts, download, files, report};
-use crate::config::{Config, MemoryBudgets, ShadowOptions};
+use crate::config::ShadowOptions;
 use crate::crate_options::{min_ttl_s, ms, unix_time_ms};
+use crate::extras::StartArgs;
 use crate::insight::SharedInsight;
-use crate::peers::Monitor;
 use crate::restore::REVISION_BUMP;
 use crate::start::plain_disk;
+use crate::tasks;
 
-const TICK: Duration = Duration::from_millis(100);
 /// Largest size of the revisions that wait, in bytes. The log takes an entry of that size.
 const QUEUE_BYTES_MAX: usize = 256 << 20;
 /// Most revisions that are replayed. etcd then decodes each of them up to five times.
 const REPLAY_REVISIONS_MAX: i64 = 5_000;
-
-/// Parts of the node that the follower needs.
-pub(crate) struct StartArgs<'a> {
-    pub(crate) config: &'a Config,
-    pub(crate) budgets: &'a MemoryBudgets,
-    pub(crate) handles: &'a Handles,
-    pub(crate) monitor: &'a Monitor,
-    pub(crate) clock: Clock,
-    /// Called when the member must stop in order, and start again.
-    pub(crate) on_end: Box<dyn Fn() + Send>,
-}
 
 /// The running follower. Dropping it ends its thread.
 pub(crate) struct Running {
@@ -69,7 +57,7 @@ struct Parts {
     insight: SharedInsight,
     clock: Clock,
     place: (Arc<dyn Disk>, PathBuf),
-    on_end: Box<dyn Fn() + Send>,
+    on_end: Arc<dyn Fn() + Send + Sync>,
     /// True if the archive takes the copy for the source's history. Its writer learns the opposite at a start.
     is_archived: bool,
 }
@@ -98,7 +86,7 @@ impl Running {
     pub(super) fn start(
         options: &ShadowOptions,
         record: Record,
-        args: StartArgs<'_>,
+        args: &StartArgs<'_>,
     ) -> std::io::Result<Self> {
         let follower_options = Options {
             queue_bytes: args.budgets.log.min(QUEUE_BYTES_MAX),
@@ -128,7 +116,7 @@ impl Running {
             message_bytes: follower_options.message_bytes(),
             copy: OwnMember {
                 handles: args.handles.clone(),
-                client: args.monitor.local_client.clone(),
+                client: args.cluster.local_client.clone(),
                 dirs: args
                     .config
                     .wal_dir
@@ -138,10 +126,10 @@ impl Running {
                     .collect(),
             },
             quota: Quota::new(args.handles.live.backend(), args.config.quota_backend_bytes),
-            insight: args.monitor.insight.clone(),
+            insight: args.insight.clone(),
             clock: args.clock,
             place: place.clone(),
-            on_end: args.on_end,
+            on_end: args.restart.clone(),
             is_archived: record.halt.is_none() && args.config.backup().is_some(),
         };
         parts.publish_status();
@@ -152,7 +140,7 @@ impl Running {
             .build()?;
         let ((stop, stopped), (record_sender, last)) =
             (oneshot::channel(), std::sync::mpsc::channel());
-        args.monitor.workers.spawn("shadow", move || {
+        args.workers.spawn(tasks::SHADOW, move || {
             let record = LocalSet::new().block_on(&runtime, async {
                 Driver::new(parts).run(requests, stopped).await
             });
@@ -227,7 +215,7 @@ impl Driver {
         mut requests: mpsc::Receiver<PromoteRequest>,
         mut stopped: oneshot::Receiver<()>,
     ) -> Record {
-        let mut ticks = tokio::time::interval(TICK);
+        let mut ticks = tokio::time::interval(tasks::SHADOW.period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let watched = async { self.watch.as_mut()?.1.recv().await };

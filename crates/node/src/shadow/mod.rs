@@ -26,12 +26,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_insight::operator::{ShadowPromoteResponse, ShadowStatusResponse};
-use quorate_shadow::{Progress, Record};
+use quorate_shadow::Progress;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-pub(crate) use self::download::FirstCopy;
-pub(crate) use self::driver::{Running, StartArgs};
 use crate::config::Config;
+use crate::extras::StartArgs;
+
+pub(crate) use self::download::FirstCopy;
+pub(crate) use self::driver::Running;
 
 /// Longest time for which a linearizable read waits for the source and the copy.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -101,16 +103,13 @@ impl Shadow {
     }
 }
 
-/// Starts the follower of a member whose directory has the `record` of a shadow.
-pub(crate) fn start(
-    record: Option<Record>,
-    args: StartArgs<'_>,
-) -> std::io::Result<Option<Running>> {
+/// Starts the follower of a member whose directory has the record of a shadow.
+pub(crate) fn start(args: &StartArgs<'_>) -> std::io::Result<Option<Running>> {
     let config = args.config;
     let Some(options) = config.shadow() else {
         return Ok(None);
     };
-    let Some(record) = record else {
+    let Some(record) = args.shadow.clone() else {
         tracing::warn!(
             "this member was promoted; remove --shadow-of, or it becomes a shadow again if it loses its disk"
         );
@@ -124,6 +123,7 @@ pub(crate) fn start(
             "the shadow shows its source a certificate, and demands none from its own clients; all who reach it can read all keys"
         );
     }
+    args.handles.view.set_shadow();
     Running::start(options, record, args).map(Some)
 }
 
@@ -131,7 +131,7 @@ pub(crate) fn start(
 ///
 /// # Errors
 /// The reason why one cannot be used.
-pub fn check_settings(config: &Config) -> Result<(), String> {
+pub(crate) fn check_settings(config: &Config) -> Result<(), String> {
     config
         .shadow()
         .map_or(Ok(()), |options| source::settings(options).map(drop))

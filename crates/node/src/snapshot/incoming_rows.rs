@@ -13,6 +13,7 @@ use quorate_mvcc::KeyIndexBuilder;
 use super::SnapshotReceiver;
 use super::parallel_load::bulk_load;
 use super::receiver::LoadedKeys;
+use crate::tasks;
 
 /// Largest number of batches of rows that wait to be loaded.
 const QUEUED_BATCHES_MAX: usize = 8;
@@ -37,7 +38,7 @@ impl IncomingRows {
         let (row_sender, batches) = sync_channel(QUEUED_BATCHES_MAX);
         let this = receiver.clone();
         let load_thread = thread::Builder::new()
-            .name("fill".to_owned())
+            .name(tasks::FILL.name().to_owned())
             .spawn(move || load_rows(&this, number, &batches))?;
         Ok(Self {
             reader: RowDecoder::default(),

@@ -25,6 +25,7 @@ use crate::error::Failure;
 use crate::metrics::Metrics;
 use crate::queue::{Event, Queue};
 use crate::recovery::{self, Restore};
+use crate::tasks::{self, Task};
 use crate::workers::Workers;
 
 /// Receives and installs snapshots, in parallel with the raft loop. Cheap to clone.
@@ -118,7 +119,7 @@ impl SnapshotReceiver {
     /// A failure stops the member.
     pub(crate) fn install(&self, index: u64, key_index: Option<KeyIndexBuilder>) {
         self.metrics.set_installing(true);
-        self.spawn("install", move |this| {
+        self.spawn(tasks::INSTALL, move |this| {
             let _span = tracing::info_span!("install_snapshot", index).entered();
             let form = this
                 .snapshot_dir
@@ -163,7 +164,7 @@ impl SnapshotReceiver {
         };
         match self.snapshot_dir.rename_for_removal(index) {
             Ok(aside) if aside.is_empty() => {}
-            Ok(aside) => self.spawn("forget", move |this| {
+            Ok(aside) => self.spawn(tasks::FORGET, move |this| {
                 for path in aside {
                     this.snapshot_dir
                         .disk
@@ -195,13 +196,13 @@ impl SnapshotReceiver {
     /// Ends an installation and closes the stores that were replaced. They stay open as long as readers use them.
     pub(crate) fn finish_install(&self, old: Stores) {
         self.metrics.set_installing(false);
-        self.spawn("close", move |_| drop(old));
+        self.spawn(tasks::CLOSE, move |_| drop(old));
     }
 
     /// Runs `work` on a new thread. Stops the member if the thread cannot be started.
-    fn spawn(&self, name: &str, work: impl FnOnce(&Self) + Send + 'static) {
+    fn spawn(&self, task: Task, work: impl FnOnce(&Self) + Send + 'static) {
         let this = self.clone();
-        if let Err(e) = self.workers.spawn(name, move || work(&this)) {
+        if let Err(e) = self.workers.spawn(task, move || work(&this)) {
             self.queue.push(Event::Fatal(Failure::Thread(e)));
         }
     }

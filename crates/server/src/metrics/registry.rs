@@ -65,14 +65,8 @@ pub(crate) fn registry(config: &Config, logger: &Logger, node: &Node, threads: u
             .sample(&[], count);
     });
     registry.add_source(node.peer_metrics());
-    if let Some(source) = node.backup_metrics() {
+    for source in node.extras().metrics() {
         registry.add_source(source);
-    }
-    if let Some((_, source)) = node.limits() {
-        registry.add_source(source);
-    }
-    if let Some(shadow) = node.shadow() {
-        registry.add_source(move |text| shadow.render_metrics(text));
     }
     add_debug_vars(&mut registry, handles.clone());
     registry

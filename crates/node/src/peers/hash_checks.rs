@@ -1,54 +1,16 @@
-//! Periodic requests to other members: for their versions, and for hashes of their data.
+//! etcd's corruption checks, which compare the key-value hashes of the members.
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
-use quorate_auth::Identity;
-use quorate_core::{Proposal, Request, Submission, SubmitResult};
+use quorate_core::{Request, Submission, SubmitResult};
 use quorate_mvcc::CompactionHash;
-use quorate_proto::MemberId;
-use quorate_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
-use quorate_transport::{Error, HashKv};
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_proto::{MemberId, etcdserverpb as pb};
+use quorate_transport::HashKv;
 
-use super::Monitor;
 use crate::config::GoDuration;
 use crate::error::StartError;
-use crate::queue::Event;
-
-/// Longest time for a member to respond with its version. Source: etcd v3.7.1 monitorVersionInterval, less a second.
-const VERSIONS_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Time between two warnings about a member that does not respond.
-const REPEAT_WARNING_INTERVAL: Duration = Duration::from_secs(600);
-
-/// Requests without a response, by kind and member, with the time of the last warning.
-#[derive(Clone, Default)]
-pub(crate) struct UnansweredRequests(Arc<Mutex<BTreeMap<(&'static str, MemberId), Instant>>>);
-
-impl UnansweredRequests {
-    /// Records whether a member has responded. Returns true if a warning is due: for the first missing response, and
-    /// then once per `REPEAT_WARNING_INTERVAL`.
-    fn record_answer(
-        &self,
-        request_kind: &'static str,
-        id: MemberId,
-        answered: bool,
-        now: Instant,
-    ) -> bool {
-        let mut last_warnings = self.0.lock();
-        let before = last_warnings.get(&(request_kind, id));
-        if answered {
-            last_warnings.remove(&(request_kind, id));
-            return false;
-        }
-        let is_warning_due = before.is_none_or(|before| now >= *before + REPEAT_WARNING_INTERVAL);
-        if is_warning_due {
-            last_warnings.insert((request_kind, id), now);
-        }
-        is_warning_due
-    }
-}
+use crate::peers::{ClusterClient, UnansweredRequests};
 
 /// A peer and its hash; `None` if it did not respond.
 type PeerHash = (MemberId, Option<HashKv>);
@@ -61,74 +23,33 @@ struct HashComparison {
     all_agree: bool,
 }
 
-impl Monitor {
-    /// Returns the id and the peer URLs of each member but this one.
-    pub(crate) fn other_members(&self) -> Vec<(MemberId, Vec<String>)> {
-        let own = self.view.member_id().0;
-        let members = self.view.members();
-        let others = members.iter().filter(|m| m.id != own);
-        others
-            .map(|m| (MemberId(m.id), m.peer_ur_ls.clone()))
-            .collect()
-    }
+/// Runs the checks. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct HashChecker {
+    cluster: ClusterClient,
+    unanswered: UnansweredRequests,
+}
 
-    /// Starts a task that requests the versions of all other members, and passes them to the raft loop.
-    pub(crate) fn ask_versions(&self) {
-        let this = self.clone();
-        self.spawn(async move {
-            let requests: Vec<_> = this
-                .other_members()
-                .into_iter()
-                .map(|(id, urls)| {
-                    let transport = this.transport.clone();
-                    let request = async move { transport.versions_of(urls, VERSIONS_TIMEOUT).await };
-                    (id, tokio::spawn(request))
-                })
-                .collect();
-            let mut versions = Vec::new();
-            for (id, answer) in requests {
-                let answer = answer.await.unwrap_or(Err(Error::Stopped));
-                let is_warning_due = this.record_answer("version", id, answer.is_ok());
-                if let Some(error) = answer.as_ref().err().filter(|_| is_warning_due) {
-                    tracing::warn!("remote-member-id" = %id, error = %error, "failed to get version");
-                }
-                versions.push((id, answer.ok().map(|versions| versions.server)));
-            }
-            this.queue.push(Event::MemberVersions(versions));
-        });
-    }
-
-    /// Records whether a member has responded to a request of this kind. Returns true if a warning is due.
-    fn record_answer(&self, request_kind: &'static str, id: MemberId, answered: bool) -> bool {
-        let now = Instant::now();
-        self.unanswered
-            .record_answer(request_kind, id, answered, now)
-    }
-
-    /// Returns the connected peers, each with the time at which it became connected, in milliseconds since `zero`.
-    pub(crate) fn active_since_ms(&self, zero: Instant) -> BTreeMap<MemberId, u64> {
-        let since = |id: MemberId| {
-            let active = self.transport.active_since(id)?;
-            let ms = active.saturating_duration_since(zero).as_millis();
-            Some((id, u64::try_from(ms).unwrap_or(u64::MAX)))
-        };
-        self.other_members()
-            .into_iter()
-            .filter_map(|(id, _)| since(id))
-            .collect()
-    }
-
-    pub(crate) fn leads(&self) -> bool {
-        self.view.leader() == self.view.member_id()
+impl HashChecker {
+    pub(crate) fn new(cluster: ClusterClient) -> Self {
+        Self {
+            cluster,
+            unanswered: UnansweredRequests::default(),
+        }
     }
 
     /// Requests the key-value hash at `revision` from each other member. The hash is `None` if the request failed.
     async fn hashes_of_others(&self, revision: i64) -> Vec<PeerHash> {
         let mut hashes = Vec::new();
-        for (id, urls) in self.other_members() {
-            let request = self.transport.hash_kv_of(urls, revision, self.timeout);
+        for (id, urls) in self.cluster.other_members() {
+            let request = self
+                .cluster
+                .transport
+                .hash_kv_of(urls, revision, self.cluster.timeout);
             let answer = request.await;
-            let is_warning_due = self.record_answer("hash", id, answer.is_ok());
+            let is_warning_due =
+                self.unanswered
+                    .record_answer("hash", id, answer.is_ok(), Instant::now());
             if let Some(error) = answer.as_ref().err().filter(|_| is_warning_due) {
                 tracing::warn!("remote-peer-id" = %id, "requested-revision" = revision, error = %error, "failed hash kv request");
             }
@@ -137,49 +58,39 @@ impl Monitor {
         hashes
     }
 
-    /// Computes this member's key-value hash at its newest revision, on the blocking pool. Returns `None` if that
-    /// fails.
-    pub(crate) async fn own_hash(&self) -> Option<quorate_mvcc::HashKv> {
-        let reader = self.live.reader();
-        tokio::task::spawn_blocking(move || reader.hash_kv(0))
-            .await
-            .ok()?
-            .ok()
-    }
-
-    /// Starts a task that compares the key-value hashes of all members at the interval `every`, while this member
-    /// leads. Source: etcd v3.7.1 server/etcdserver/corrupt.go PeriodicCheck.
-    pub(crate) fn check_periodically(&self, every: Duration) {
-        let this = self.clone();
+    /// Compares the key-value hashes of all members at the interval `every`, while this member leads.
+    /// Source: etcd v3.7.1 server/etcdserver/corrupt.go PeriodicCheck.
+    pub(crate) async fn check_periodically(self, every: Duration) {
         let interval = GoDuration::from(every);
-        tracing::info!("local-member-id" = %self.view.member_id(), %interval, "enabled corruption checking");
-        self.spawn(async move {
-            loop {
-                tokio::time::sleep(every).await;
-                if this.leads() {
-                    this.check_now().await;
-                }
+        tracing::info!("local-member-id" = %self.cluster.view.member_id(), %interval, "enabled corruption checking");
+        loop {
+            tokio::time::sleep(every).await;
+            if self.cluster.leads() {
+                self.check_now().await;
             }
-        });
+        }
     }
 
     /// Compares this member's key-value hash with those of the others once, and raises a CORRUPT alarm on a mismatch.
     async fn check_now(&self) {
-        let Some(before) = self.own_hash().await else {
+        let Some(before) = self.cluster.own_hash().await else {
             return;
         };
         let others = self.hashes_of_others(before.hash_revision).await;
         let read = self
+            .cluster
             .local_client
             .request(|token| Submission::ReadIndex { token })
             .await;
         if !matches!(read, SubmitResult::ReadReady) {
             return;
         }
-        let Some(after) = self.own_hash().await else {
+        let Some(after) = self.cluster.own_hash().await else {
             return;
         };
-        if let Some(id) = find_corrupt_member(self.view.member_id(), &before, &after, &others) {
+        if let Some(id) =
+            find_corrupt_member(self.cluster.view.member_id(), &before, &after, &others)
+        {
             tracing::warn!("corrupt-peer-id" = %id, revision = before.hash_revision, "hashes of members must match");
             self.raise_corrupt_alarm(id).await;
         }
@@ -189,29 +100,26 @@ impl Monitor {
         );
     }
 
-    /// Starts a task that compares the members' hashes of compactions at the interval `every`, while this member leads.
+    /// Compares the members' hashes of compactions at the interval `every`, while this member leads.
     /// Source: etcd v3.7.1 server/etcdserver/corrupt.go CompactHashCheck.
-    pub(crate) fn check_compactions(&self, every: Duration) {
-        let this = self.clone();
-        self.spawn(async move {
-            let mut checked = 0;
-            loop {
-                tokio::time::sleep(every).await;
-                if this.leads() {
-                    this.check_compactions_now(&mut checked).await;
-                }
+    pub(crate) async fn check_compactions(self, every: Duration) {
+        let mut checked = 0;
+        loop {
+            tokio::time::sleep(every).await;
+            if self.cluster.leads() {
+                self.check_compactions_now(&mut checked).await;
             }
-        });
+        }
     }
 
     /// Compares the hashes of compactions after revision `checked` with the other members, newest first. Stops at the
     /// first mismatch, for which it raises CORRUPT alarms, or at the first revision on which all agree, which it stores
     /// in `checked`.
     async fn check_compactions_now(&self, checked: &mut i64) {
-        let own = self.view.member_id();
-        let timeout = GoDuration::from(self.timeout);
+        let own = self.cluster.view.member_id();
+        let timeout = GoDuration::from(self.cluster.timeout);
         tracing::info!("local-member-id" = %own, %timeout, "starting compact hash check");
-        let hashes = self.live.reader().compaction_hashes();
+        let hashes = self.cluster.live.reader().compaction_hashes();
         let known = *checked;
         let mut count = 0;
         for hash in hashes.iter().rev().take_while(|h| h.revision > known) {
@@ -254,35 +162,8 @@ impl Monitor {
             member_id: id.0,
             alarm: pb::AlarmType::Corrupt.into(),
         });
-        if let Err(error) = self.propose_as_root(request).await {
+        if let Err(error) = self.cluster.propose_as_root(request).await {
             tracing::error!(error = %error, "cannot raise the alarm of corrupt data");
-        }
-    }
-
-    /// Proposes a request of this member itself, and waits until it is applied.
-    pub(super) async fn propose_as_root(
-        &self,
-        request: Request,
-    ) -> Result<(), quorate_core::Error> {
-        let identity = if self.auth.is_enabled() {
-            Identity {
-                username: "root".to_owned(),
-                revision: self.auth.revision(),
-            }
-        } else {
-            Identity::NONE
-        };
-        let propose = |token| {
-            Submission::Propose(Proposal {
-                token,
-                request,
-                raw: None,
-                identity,
-            })
-        };
-        match self.local_client.request(propose).await {
-            SubmitResult::Failed(error) => Err(error),
-            _ => Ok(()),
         }
     }
 }
@@ -356,14 +237,14 @@ fn compare_compaction_hashes(
 /// # Errors
 /// Returns an error if another member has a different hash at the same revision.
 /// Source: etcd v3.7.1 server/etcdserver/corrupt.go InitialCheck.
-pub(crate) async fn check_at_start(monitor: &Monitor) -> Result<(), StartError> {
-    let own = monitor.view.member_id();
-    let timeout = GoDuration::from(monitor.timeout);
+pub(crate) async fn check_at_start(checker: &HashChecker) -> Result<(), StartError> {
+    let own = checker.cluster.view.member_id();
+    let timeout = GoDuration::from(checker.cluster.timeout);
     tracing::info!("local-member-id" = %own, %timeout, "starting initial corruption check");
-    let Some(hash) = monitor.own_hash().await else {
+    let Some(hash) = checker.cluster.own_hash().await else {
         return Err(StartError::NoHash(own));
     };
-    let others = monitor.hashes_of_others(hash.hash_revision).await;
+    let others = checker.hashes_of_others(hash.hash_revision).await;
     let differs = |(_, other): &PeerHash| {
         other
             .as_ref()
@@ -424,19 +305,6 @@ mod tests {
             [MemberId(0)]
         );
         assert_eq!(compare(&[peer(2, 8, 5)]).corrupt, [MemberId(0)]);
-    }
-
-    #[test]
-    fn unanswered_requests_are_logged_once_and_then_rarely() {
-        let (unanswered, start) = (UnansweredRequests::default(), Instant::now());
-        let is_news = |question, answered, second| {
-            let now = start + Duration::from_secs(second);
-            unanswered.record_answer(question, MemberId(4), answered, now)
-        };
-        let hour = (0..3_600).step_by(4);
-        assert_eq!(hour.filter(|s| is_news("version", false, *s)).count(), 6);
-        assert!(is_news("hash", false, 3_599) && !is_news("version", false, 3_599));
-        assert!(!is_news("version", true, 3_599) && is_news("version", false, 3_599));
     }
 
     #[test]

@@ -5,18 +5,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_auth::{AuthReader, Operation, Stage};
 use quorate_core::{CurrentStores, Error, MemberChange, MemberStatus, Submission, SubmitResult};
-use quorate_insight::service::{ACTIVITY_TOPIC, RECORDS_TOPIC};
 use quorate_net::Clock;
 use quorate_proto::etcdserverpb::Member;
 use quorate_proto::{LeaseId, MemberId};
-use quorate_transport::{BoxFuture, HashKv, RejectReason, Service, TimeToLive, Versions};
+use quorate_transport::{
+    BoxFuture, HashKv, RejectReason, Service, TimeToLive, Transport, Versions,
+};
 use tokio::time::Instant;
 
-use super::learners::{JOIN_TOPIC, PROMOTE_TOPIC};
-use super::{HANDSHAKE_TOPIC, Monitor, capabilities, comparison, digests, quotas, states};
+use super::topics::Topics;
 use crate::local_client::LocalClient;
-use crate::rejoin::voter::{ABSENT_TOPIC, REJOIN_TOPIC};
-use crate::repair::source::REPAIR_TOPIC;
 
 /// Longest time that a request waits until all committed entries are applied. Source: etcd v3.7.1
 /// server/etcdserver/api/etcdhttp/peer.go, applyTimeout.
@@ -28,25 +26,24 @@ const FORWARD_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Handles requests of other members with the stores and the raft loop. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct PeerService {
-    pub(crate) local_client: LocalClient,
-    pub(crate) view: Arc<MemberStatus>,
-    pub(crate) live: CurrentStores,
-    pub(crate) auth: AuthReader,
-    pub(crate) clock: Clock,
-    /// Sender of requests to other members. Set once the connections exist.
-    pub(crate) monitor: Weak<OnceLock<Monitor>>,
+pub(super) struct PeerService {
+    pub(super) local_client: LocalClient,
+    pub(super) view: Arc<MemberStatus>,
+    pub(super) live: CurrentStores,
+    pub(super) auth: AuthReader,
+    pub(super) clock: Clock,
+    /// Set once the transport exists. The reference is weak, because the topics refer to this service through the transport.
+    pub(super) topics: Weak<OnceLock<Topics>>,
     /// Longest time for a request.
-    pub(crate) timeout: Duration,
+    pub(super) timeout: Duration,
     /// Member list that this member received when it joined.
-    pub(crate) members_at_join: Arc<[Member]>,
-    pub(crate) leader_priority: i64,
+    pub(super) members_at_join: Arc<[Member]>,
 }
 
 impl PeerService {
-    /// Returns the monitor; `None` before the connections exist, and after the raft loop has ended.
-    fn monitor(&self) -> Option<Monitor> {
-        self.monitor.upgrade()?.get().cloned()
+    /// Returns the transport; `None` after the node has stopped.
+    fn transport(&self) -> Option<Transport> {
+        Some(self.topics.upgrade()?.get()?.cluster.transport.clone())
     }
 
     /// Waits until all entries are applied that were committed when it was called. Fails with `NotCaughtUp` after
@@ -91,7 +88,7 @@ impl PeerService {
             if remaining.is_zero() {
                 return Err(reject_reason(SubmitResult::Failed(Error::Timeout)));
             }
-            if let Some(Monitor { transport, .. }) = self.monitor()
+            if let Some(transport) = self.transport()
                 && leader.0 != 0
                 && leader != self.view.member_id()
             {
@@ -286,46 +283,13 @@ impl Service for PeerService {
     }
 
     fn exchange(&self, topic: String, body: Bytes) -> BoxFuture<Result<Bytes, RejectReason>> {
-        let this = self.clone();
+        let topics = self.topics.upgrade();
         Box::pin(async move {
-            match (&topic[..], this.monitor()) {
-                (
-                    digests::DIGEST_TOPIC | states::STATE_TOPIC | comparison::DIVERGED_TOPIC,
-                    Some(monitor),
-                ) if !monitor.extras.compares_members => Ok(Bytes::new()),
-                (digests::DIGEST_TOPIC, _) => {
-                    Ok(digests::handle_digest_request(&this.local_client).await)
-                }
-                (states::STATE_TOPIC, Some(monitor)) => {
-                    Ok(monitor.handle_state_request(&body).await)
-                }
-                (comparison::DIVERGED_TOPIC, Some(monitor)) => {
-                    monitor.handle_diverged(&body).await;
-                    Ok(Bytes::new())
-                }
-                (topic, _) if digests::EARLIER_TOPICS.contains(&topic) => Ok(Bytes::new()),
-                (capabilities::CAPABILITIES_TOPIC, _) => Ok(
-                    capabilities::handle_capabilities_request(this.leader_priority),
-                ),
-                (super::BACKUP_TOPIC, Some(monitor)) => Ok(monitor.backup_report.bytes()),
-                (REPAIR_TOPIC, Some(monitor)) => monitor.handle_repair_request(&body).await,
-                (HANDSHAKE_TOPIC, Some(monitor)) => monitor.handle_handshake_request(&body).await,
-                (JOIN_TOPIC, Some(monitor)) => monitor.handle_join_request(&body).await,
-                (PROMOTE_TOPIC, Some(monitor)) => monitor.handle_promote_request(&body).await,
-                (REJOIN_TOPIC, Some(monitor)) => monitor.handle_rejoin_request(&body).await,
-                (ABSENT_TOPIC, Some(monitor)) => Ok(monitor.handle_absent_request(&body)),
-                (RECORDS_TOPIC, Some(monitor)) => monitor.insight.handle_records_request(&body),
-                (ACTIVITY_TOPIC, Some(monitor)) => {
-                    monitor.insight.handle_activity_request(body).await
-                }
-                (
-                    REPAIR_TOPIC | HANDSHAKE_TOPIC | JOIN_TOPIC | PROMOTE_TOPIC | REJOIN_TOPIC
-                    | ACTIVITY_TOPIC | RECORDS_TOPIC,
-                    None,
-                ) => Err(RejectReason::NotCaughtUp),
-                (quotas::QUOTA_TOPIC, _) => Ok(quotas::handle_quota_request(&this.view, body)),
-                _ => Err(RejectReason::unknown_topic(&topic)),
-            }
+            let topics = topics.as_deref().and_then(OnceLock::get);
+            topics
+                .ok_or(RejectReason::NotCaughtUp)?
+                .handle(&topic, body)
+                .await
         })
     }
 

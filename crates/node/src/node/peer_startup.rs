@@ -1,0 +1,277 @@
+//! Starts the connections to other members, and the tasks on their runtime.
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use quorate_core::Handles;
+use quorate_net::{Clock, Listener};
+use quorate_proto::{MemberId, etcdserverpb as pb};
+use quorate_tls::ClientTls;
+use quorate_transport::{Parts, Transport};
+use tokio::runtime::Handle;
+
+use super::peer_service::PeerService;
+use super::topics::Topics;
+use crate::client_api::ClientApi;
+use crate::config::{Config, Gate, Url};
+use crate::crate_options::ms;
+use crate::error::StartError;
+use crate::insight::SharedInsight;
+use crate::local_client::LocalClient;
+use crate::peers::comparison::Comparer;
+use crate::peers::hash_checks::{self, HashChecker};
+use crate::peers::member_list_probe::MemberListProbe;
+use crate::peers::message_handler::PeerMessageHandler;
+use crate::peers::states::StateSummaries;
+use crate::peers::{
+    ClusterClient, ClusterClock, Handshakes, OwnReport, PeerCapabilities, PeerConnections,
+    UnansweredRequests, lag, learners,
+};
+use crate::queue::Queue;
+use crate::rejoin::voter::{RejoinService, watch_learner_limit};
+use crate::repair::source::{RepairSource, Transfers};
+use crate::repair::watch::{DamageWatch, store_source_urls};
+use crate::snapshot::{NoSource, SnapshotEncoder, SnapshotReceiver};
+use crate::tasks;
+use crate::workers::Workers;
+
+/// Parts of the node that the peer connections need.
+pub(super) struct StartArgs<'a> {
+    pub(super) config: &'a Config,
+    pub(super) handles: &'a Handles,
+    pub(super) local_client: &'a LocalClient,
+    pub(super) snapshot_receiver: &'a SnapshotReceiver,
+    pub(super) queue: &'a Queue,
+    pub(super) clock: Clock,
+    pub(super) runtime: &'a Handle,
+    pub(super) workers: &'a Workers,
+    pub(super) connections_max: usize,
+    pub(super) listeners: Vec<Listener>,
+    pub(super) tls: &'a ClientTls,
+    /// Members of the cluster that this one joins. They are known before the log has arrived.
+    pub(super) remotes: &'a [pb::Member],
+    /// True if this is the first start of the member.
+    pub(super) is_new: bool,
+    pub(super) history: quorate_core::History,
+    pub(super) insight: &'a SharedInsight,
+}
+
+/// The started connections, and the state that their tasks share with other parts of the node.
+pub(super) struct Peers {
+    pub(super) connections: PeerConnections,
+    pub(super) topics: Arc<OnceLock<Topics>>,
+    pub(super) cluster_clock: ClusterClock,
+    pub(super) backup_report: OwnReport,
+    pub(super) transfers: Transfers,
+}
+
+/// Starts the connections to other members: the listeners and the periodic checks.
+///
+/// # Errors
+/// Returns an error if they cannot be started, or if the initial corruption check fails.
+pub(super) fn start(args: StartArgs<'_>) -> Result<Peers, StartError> {
+    let (config, slot) = (args.config, Arc::default());
+    let cluster = start_transport(&args, &slot)?;
+    let peers = Peers {
+        connections: PeerConnections {
+            cluster: cluster.clone(),
+            snapshot_encoder: SnapshotEncoder::new(cluster.view.clone(), args.queue.clone()),
+            handshakes: Handshakes::new(config, cluster.clone(), args.history.clone()),
+            capabilities: PeerCapabilities::default(),
+            leader_priority: config.healing().leader_priority,
+            unanswered: UnansweredRequests::default(),
+            clock_zero: args.clock.instant_of(0),
+        },
+        topics: slot,
+        cluster_clock: ClusterClock::default(),
+        backup_report: OwnReport::default(),
+        transfers: Transfers::default(),
+    };
+    let topics = peers.topics.get_or_init(|| topics(&args, &peers));
+    serve(&cluster.transport, args.listeners)?;
+    // If this member was removed before it received anything, one of these connections reports the removal.
+    add_remotes(&cluster.transport, args.remotes, cluster.view.member_id());
+    let checker = HashChecker::new(cluster.clone());
+    if config.feature_gates.is_enabled(Gate::InitialCorruptCheck) && !args.is_new {
+        let checked = args.runtime.block_on(hash_checks::check_at_start(&checker));
+        checked.inspect_err(|_| cluster.transport.stop())?;
+    }
+    start_tasks(config, &peers, topics, checker);
+    Ok(peers)
+}
+
+fn start_tasks(config: &Config, peers: &Peers, topics: &Topics, checker: HashChecker) {
+    let PeerConnections {
+        cluster,
+        capabilities,
+        handshakes,
+        ..
+    } = &peers.connections;
+    let (extras, healing) = (config.extras(), config.healing());
+    let (client, view) = (|| cluster.clone(), || cluster.view.clone());
+    cluster.start(tasks::CAPABILITIES, capabilities.clone().collect(client()));
+    cluster.start(
+        tasks::CLOCK,
+        peers
+            .cluster_clock
+            .clone()
+            .follow(cluster.transport.clone()),
+    );
+    if extras.refuses_when_behind {
+        cluster.start(
+            tasks::LAG,
+            lag::watch(view(), ms(config.election_timeout())),
+        );
+    }
+    if healing.rejoins {
+        cluster.start(
+            tasks::LEARNER_LIMIT,
+            watch_learner_limit(view(), config.max_learners),
+        );
+    }
+    if healing.promotes_itself {
+        cluster.start(
+            tasks::PROMOTION,
+            learners::promote_when_caught_up(client(), ClientApi::of(config)),
+        );
+    }
+    cluster.start(
+        tasks::REPAIR_SOURCES,
+        store_source_urls(view(), config.data_dir.clone()),
+    );
+    cluster.start(tasks::DAMAGE, DamageWatch::new(config, client()).run());
+    if extras.compares_members {
+        cluster.start(tasks::COMPARISON, topics.comparer.clone().run());
+    }
+    if !config.corrupt_check_time.is_zero() {
+        cluster.start(
+            tasks::HASH_CHECK,
+            checker
+                .clone()
+                .check_periodically(config.corrupt_check_time),
+        );
+    }
+    if config.feature_gates.is_enabled(Gate::CompactHashCheck) {
+        cluster.start(
+            tasks::COMPACT_HASH_CHECK,
+            checker.check_compactions(config.compact_hash_check_time),
+        );
+    }
+    cluster.start(tasks::HISTORY_FILE, handshakes.clone().store_histories());
+    cluster.start(tasks::EVENTS_FILE, topics.insight.recorder.clone().keep());
+}
+
+fn topics(args: &StartArgs<'_>, peers: &Peers) -> Topics {
+    let client = || peers.connections.cluster.clone();
+    Topics {
+        cluster: client(),
+        leader_priority: peers.connections.leader_priority,
+        handshakes: peers.connections.handshakes.clone(),
+        compares_members: args.config.extras().compares_members,
+        comparer: Comparer {
+            cluster: client(),
+            summaries: StateSummaries::new(client(), args.workers.clone()),
+            backup_report: peers.backup_report.clone(),
+        },
+        repairs: RepairSource {
+            cluster: client(),
+            workers: args.workers.clone(),
+            transfers: peers.transfers.clone(),
+        },
+        rejoins: RejoinService::new(args.config, client()),
+        backup_report: peers.backup_report.clone(),
+        insight: args.insight.clone(),
+    }
+}
+
+fn start_transport(
+    args: &StartArgs<'_>,
+    topics: &Arc<OnceLock<Topics>>,
+) -> Result<ClusterClient, StartError> {
+    let view = args.handles.view.clone();
+    let election_ms = ms(args.config.election_timeout());
+    let timeout = Duration::from_millis(quorate_core::request_timeout_ms(election_ms));
+    let parts = Parts {
+        receiver: Arc::new(message_handler(args)),
+        service: Arc::new(PeerService {
+            local_client: args.local_client.clone(),
+            view: view.clone(),
+            live: args.handles.live.clone(),
+            auth: args.handles.auth.clone(),
+            clock: args.clock,
+            topics: Arc::downgrade(topics),
+            timeout,
+            members_at_join: args.remotes.into(),
+        }),
+        images: Arc::new(NoSource),
+        store: Arc::new(args.snapshot_receiver.clone()),
+    };
+    let transport = Transport::start_with_tls(
+        transport_config(args),
+        parts,
+        args.runtime.clone(),
+        Some(args.tls.clone()),
+    )
+    .map_err(StartError::Transport)?;
+    transport.set_connections_max(args.connections_max);
+    Ok(ClusterClient {
+        transport,
+        runtime: args.runtime.clone(),
+        view,
+        live: args.handles.live.clone(),
+        auth: args.handles.auth.clone(),
+        local_client: args.local_client.clone(),
+        queue: args.queue.clone(),
+        timeout,
+    })
+}
+
+fn message_handler(args: &StartArgs<'_>) -> PeerMessageHandler {
+    PeerMessageHandler {
+        queue: args.queue.clone(),
+        snapshot_receiver: args.snapshot_receiver.clone(),
+        elects_early: args.config.extras().elects_early,
+        member_list_probe: MemberListProbe::new(
+            args.handles.view.clone(),
+            args.local_client.clone(),
+            args.queue.clone(),
+            args.config.links.local_address,
+            args.tls.clone(),
+        ),
+    }
+}
+
+fn add_remotes(transport: &Transport, remotes: &[pb::Member], own: MemberId) {
+    for member in remotes {
+        let id = MemberId(member.id);
+        if id != own && transport.add_peer(id, &member.peer_ur_ls).is_err() {
+            tracing::warn!("remote-peer-id" = %id, urls = ?member.peer_ur_ls, "cannot reach a member of the cluster");
+        }
+    }
+}
+
+fn serve(transport: &Transport, listeners: Vec<Listener>) -> Result<(), StartError> {
+    for listener in listeners {
+        let address = listener.address();
+        let served = transport.serve(listener);
+        served.map_err(StartError::ServePeers)?;
+        tracing::info!(address, "serving peer traffic");
+    }
+    Ok(())
+}
+
+fn transport_config(args: &StartArgs<'_>) -> quorate_transport::Config {
+    let view = &args.handles.view;
+    let urls = &args.config.initial_advertise_peer_urls;
+    quorate_transport::Config {
+        server_version: args.config.platform().version.server.to_owned(),
+        peer_urls: urls
+            .iter()
+            .map(|url: &Url| url.as_str().to_owned())
+            .collect(),
+        election_timeout: args.config.election_timeout(),
+        read_timeout: args.config.links.read_timeout,
+        write_timeout: args.config.links.write_timeout,
+        local_address: args.config.links.local_address,
+        ..quorate_transport::Config::new(view.member_id(), view.cluster_id())
+    }
+}

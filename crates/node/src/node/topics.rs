@@ -1,0 +1,62 @@
+//! The table of peer topics: the requests under `/quorate/`, which only Quorate members send each other.
+//!
+//! The constant of each topic describes its request and its response. Members of two releases share a cluster, so neither may change.
+use bytes::Bytes;
+use quorate_insight::service::{ACTIVITY_TOPIC, RECORDS_TOPIC};
+use quorate_transport::RejectReason;
+
+use crate::insight::SharedInsight;
+use crate::peers::capabilities::{CAPABILITIES_TOPIC, handle_capabilities_request};
+use crate::peers::comparison::{Comparer, DIVERGED_TOPIC};
+use crate::peers::digests::{DIGEST_TOPIC, EARLIER_TOPICS, handle_digest_request};
+use crate::peers::learners::{
+    JOIN_TOPIC, PROMOTE_TOPIC, handle_join_request, handle_promote_request,
+};
+use crate::peers::quotas::{QUOTA_TOPIC, handle_quota_request};
+use crate::peers::states::STATE_TOPIC;
+use crate::peers::{BACKUP_TOPIC, ClusterClient, HANDSHAKE_TOPIC, Handshakes, OwnReport};
+use crate::rejoin::voter::{ABSENT_TOPIC, REJOIN_TOPIC, RejoinService};
+use crate::repair::source::{REPAIR_TOPIC, RepairSource};
+
+/// The handlers of all topics.
+pub(super) struct Topics {
+    pub(super) cluster: ClusterClient,
+    pub(super) leader_priority: i64,
+    pub(super) handshakes: Handshakes,
+    pub(super) compares_members: bool,
+    pub(super) comparer: Comparer,
+    pub(super) repairs: RepairSource,
+    pub(super) rejoins: RejoinService,
+    pub(super) backup_report: OwnReport,
+    pub(super) insight: SharedInsight,
+}
+
+impl Topics {
+    pub(super) async fn handle(&self, topic: &str, body: Bytes) -> Result<Bytes, RejectReason> {
+        let cluster = &self.cluster;
+        match topic {
+            CAPABILITIES_TOPIC => Ok(handle_capabilities_request(self.leader_priority)),
+            HANDSHAKE_TOPIC => self.handshakes.handle_request(&body).await,
+            QUOTA_TOPIC => Ok(handle_quota_request(&cluster.view, body)),
+            DIGEST_TOPIC | STATE_TOPIC | DIVERGED_TOPIC if !self.compares_members => {
+                Ok(Bytes::new())
+            }
+            DIGEST_TOPIC => Ok(handle_digest_request(&cluster.local_client).await),
+            STATE_TOPIC => Ok(self.comparer.summaries.handle_request(&body).await),
+            DIVERGED_TOPIC => {
+                self.comparer.handle_diverged(&body).await;
+                Ok(Bytes::new())
+            }
+            REPAIR_TOPIC => self.repairs.handle_request(&body).await,
+            JOIN_TOPIC => handle_join_request(cluster, &body).await,
+            PROMOTE_TOPIC => handle_promote_request(cluster, &body).await,
+            REJOIN_TOPIC => self.rejoins.handle_rejoin_request(&body).await,
+            ABSENT_TOPIC => Ok(self.rejoins.handle_absent_request(&body)),
+            BACKUP_TOPIC => Ok(self.backup_report.bytes()),
+            RECORDS_TOPIC => self.insight.handle_records_request(&body),
+            ACTIVITY_TOPIC => self.insight.handle_activity_request(body).await,
+            _ if EARLIER_TOPICS.contains(&topic) => Ok(Bytes::new()),
+            _ => Err(RejectReason::unknown_topic(topic)),
+        }
+    }
+}

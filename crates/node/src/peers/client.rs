@@ -1,0 +1,114 @@
+//! The handles with which a background task reaches this member and its peers.
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_auth::{AuthReader, Identity};
+use quorate_core::{
+    CurrentStores, MemberChange, MemberStatus, Proposal, Request, Submission, SubmitResult,
+};
+use quorate_proto::MemberId;
+use quorate_proto::etcdserverpb::Member;
+use quorate_transport::{RejectReason, Transport};
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+
+use crate::local_client::LocalClient;
+use crate::queue::Queue;
+use crate::tasks::Task;
+
+/// Client of the raft loop and of the other members. It has no state of its own, and is cheap to clone.
+#[derive(Clone)]
+pub(crate) struct ClusterClient {
+    pub(crate) transport: Transport,
+    pub(crate) runtime: Handle,
+    pub(crate) view: Arc<MemberStatus>,
+    pub(crate) live: CurrentStores,
+    pub(crate) auth: AuthReader,
+    pub(crate) local_client: LocalClient,
+    pub(crate) queue: Queue,
+    /// Longest time for a request.
+    pub(crate) timeout: Duration,
+}
+
+impl ClusterClient {
+    /// Runs a background task on the runtime of the peers.
+    pub(crate) fn start<P>(&self, task: Task<P>, work: impl Future<Output = ()> + Send + 'static) {
+        tracing::debug!(task = task.name(), "starting a background task");
+        self.spawn(work);
+    }
+
+    /// Runs one request on that runtime. It is boxed, so that tokio's code is compiled once for all of them.
+    pub(super) fn spawn(&self, request: impl Future<Output = ()> + Send + 'static) {
+        let request: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(request);
+        self.runtime.spawn(request);
+    }
+
+    /// Returns the id and the peer URLs of each member but this one.
+    pub(crate) fn other_members(&self) -> Vec<(MemberId, Vec<String>)> {
+        let own = self.view.member_id().0;
+        let members = self.view.members();
+        let others = members.iter().filter(|m| m.id != own);
+        others
+            .map(|m| (MemberId(m.id), m.peer_ur_ls.clone()))
+            .collect()
+    }
+
+    pub(crate) fn leads(&self) -> bool {
+        self.view.leader() == self.view.member_id()
+    }
+
+    /// Computes this member's key-value hash at its newest revision, on the blocking pool. Returns `None` if that
+    /// fails.
+    pub(crate) async fn own_hash(&self) -> Option<quorate_mvcc::HashKv> {
+        let reader = self.live.reader();
+        tokio::task::spawn_blocking(move || reader.hash_kv(0))
+            .await
+            .ok()?
+            .ok()
+    }
+
+    /// Proposes a request of this member itself, and waits until it is applied.
+    pub(crate) async fn propose_as_root(
+        &self,
+        request: Request,
+    ) -> Result<(), quorate_core::Error> {
+        let identity = if self.auth.is_enabled() {
+            Identity {
+                username: "root".to_owned(),
+                revision: self.auth.revision(),
+            }
+        } else {
+            Identity::NONE
+        };
+        let propose = |token| {
+            Submission::Propose(Proposal {
+                token,
+                request,
+                raw: None,
+                identity,
+            })
+        };
+        match self.local_client.request(propose).await {
+            SubmitResult::Failed(error) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the id of the changed member, and all members after the change.
+    pub(crate) async fn change_members(
+        &self,
+        change: MemberChange,
+    ) -> Result<(MemberId, Vec<Member>), RejectReason> {
+        let request = self
+            .local_client
+            .request(|token| Submission::ChangeMembers { token, change });
+        match timeout(self.timeout, request).await {
+            Ok(SubmitResult::Failed(error)) => Err(RejectReason::Other(error.to_string())),
+            Ok(SubmitResult::Members { id, members }) => Ok((id, members)),
+            _ => Err(RejectReason::Other(
+                quorate_core::Error::Timeout.to_string(),
+            )),
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! Requests for the versions of the other members.
+use std::time::{Duration, Instant};
+
+use quorate_transport::Error;
+
+use crate::peers::{ClusterClient, UnansweredRequests};
+use crate::queue::Event;
+
+/// Longest time for a member to respond with its version. Source: etcd v3.7.1 monitorVersionInterval, less a second.
+const VERSIONS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Requests the versions of all other members, and passes them to the raft loop.
+pub(super) async fn ask(cluster: ClusterClient, unanswered: UnansweredRequests) {
+    let requests = Vec::from_iter(cluster.other_members().into_iter().map(|(id, urls)| {
+        let transport = cluster.transport.clone();
+        let request = async move { transport.versions_of(urls, VERSIONS_TIMEOUT).await };
+        (id, tokio::spawn(request))
+    }));
+    let mut versions = Vec::new();
+    for (id, answer) in requests {
+        let answer = answer.await.unwrap_or(Err(Error::Stopped));
+        let is_warning_due =
+            unanswered.record_answer("version", id, answer.is_ok(), Instant::now());
+        if let Some(error) = answer.as_ref().err().filter(|_| is_warning_due) {
+            tracing::warn!("remote-member-id" = %id, error = %error, "failed to get version");
+        }
+        versions.push((id, answer.ok().map(|versions| versions.server)));
+    }
+    cluster.queue.push(Event::MemberVersions(versions));
+}

@@ -150,7 +150,7 @@ impl Config {
     /// Returns the options of the continuous backup; `None` if there is none.
     #[doc(hidden)]
     pub fn backup(&self) -> Option<&BackupOptions> {
-        self.observability.backup.as_ref()
+        self.observability.own.backup.as_ref()
     }
 }
 

@@ -65,6 +65,6 @@ impl Config {
     /// Returns the switches for what the member does by default and etcd does not.
     #[doc(hidden)]
     pub fn extras(&self) -> Extras {
-        self.observability.extras
+        self.observability.own.extras
     }
 }

@@ -86,6 +86,6 @@ impl Config {
     /// Returns the options of the audit log and of the console.
     #[doc(hidden)]
     pub fn insight(&self) -> &InsightOptions {
-        &self.observability.insight
+        &self.observability.own.insight
     }
 }

@@ -41,6 +41,7 @@ mod migration;
 mod moment;
 mod observability;
 mod old_flags;
+mod own_options;
 mod peer_connections;
 mod platform;
 mod redact;

@@ -60,6 +60,6 @@ impl Config {
     /// Returns the options of the limits by prefix.
     #[doc(hidden)]
     pub fn limits(&self) -> &LimitOptions {
-        &self.observability.limits
+        &self.observability.own.limits
     }
 }

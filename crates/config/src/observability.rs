@@ -2,17 +2,10 @@
 
 use quorate_log::OutputOptions;
 
-use crate::backup::BackupOptions;
 use crate::error::Error;
-use crate::extras::Extras;
 use crate::flag_set::FlagSet;
-use crate::healing::HealingOptions;
-use crate::insight::InsightOptions;
-use crate::limits::LimitOptions;
 use crate::log_options;
-use crate::platform::PlatformOptions;
-use crate::resource_limits::ResourceLimits;
-use crate::shadow::ShadowOptions;
+use crate::own_options::OwnOptions;
 
 /// Options for traces, profiles and the outputs of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,16 +20,8 @@ pub struct Observability {
     pub asks_for_profiles: bool,
     /// The journal, and the treatment of rotated files.
     pub log_outputs: OutputOptions,
-    /// Limits of the process. They are here because `Config` can be built by a literal, and so takes no new field.
-    pub(crate) resource_limits: ResourceLimits,
-    /// Options of the continuous backup, for the same reason.
-    pub(crate) backup: Option<BackupOptions>,
-    pub(crate) healing: HealingOptions,
-    pub(crate) extras: Extras,
-    pub(crate) insight: InsightOptions,
-    pub(crate) platform: PlatformOptions,
-    pub(crate) limits: LimitOptions,
-    pub(crate) shadow: Option<ShadowOptions>,
+    /// It is here because `Config` can be built by a literal, and so takes no new field.
+    pub(crate) own: OwnOptions,
 }
 
 /// Options of the traces.
@@ -71,14 +56,7 @@ impl Observability {
             has_profiles: flags.bool("enable-pprof") || flags.text("log-level") == "debug",
             asks_for_profiles: flags.bool("enable-pprof"),
             log_outputs: log_options::read_output_options(flags)?,
-            resource_limits: ResourceLimits::from_flags(flags),
-            backup: BackupOptions::from_flags(flags)?,
-            healing: HealingOptions::from_flags(flags),
-            extras: Extras::from_flags(flags),
-            platform: PlatformOptions::from_flags(flags),
-            insight: InsightOptions::from_flags(flags)?,
-            limits: LimitOptions::from_flags(flags)?,
-            shadow: ShadowOptions::from_flags(flags)?,
+            own: OwnOptions::from_flags(flags)?,
         })
     }
 }

@@ -71,6 +71,6 @@ impl Config {
     /// Returns the options for the platform that runs the member.
     #[doc(hidden)]
     pub fn platform(&self) -> &PlatformOptions {
-        &self.observability.platform
+        &self.observability.own.platform
     }
 }

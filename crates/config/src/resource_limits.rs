@@ -34,12 +34,12 @@ impl ResourceLimits {
 impl Config {
     /// Returns the bytes of `memory-limit`; `None` if it is not set.
     pub fn memory_limit(&self) -> Option<NonZeroU64> {
-        self.observability.resource_limits.memory_bytes
+        self.observability.own.resource_limits.memory_bytes
     }
 
     /// Returns the number of processors of `max-procs`; `None` if it is not set.
     pub fn max_procs(&self) -> Option<NonZeroUsize> {
-        self.observability.resource_limits.processors
+        self.observability.own.resource_limits.processors
     }
 }
 

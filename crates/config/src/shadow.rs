@@ -124,7 +124,7 @@ impl Config {
     /// Returns the options of `--shadow-of`, if that is set.
     #[doc(hidden)]
     pub fn shadow(&self) -> Option<&ShadowOptions> {
-        self.observability.shadow.as_ref()
+        self.observability.own.shadow.as_ref()
     }
 }
 

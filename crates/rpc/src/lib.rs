@@ -128,7 +128,7 @@ pub use quorate_frontend::{
 pub use raft_client::Mailboxes;
 pub use renamed::*;
 #[doc(hidden)]
-pub use service::{ConsoleOptions, InsightLink, InsightOptions, MemberError, ShadowLink};
+pub use service::{ConsoleOptions, Extras, InsightLink, InsightOptions, MemberError, ShadowLink};
 pub use service::{
     DefragmentEvent, DefragmentLog, FollowerStats, ServiceOptions, Services, V2Options,
 };

@@ -2,7 +2,7 @@
 //!
 //! 1. [`RaftClient::propose`] gives a write a token. It joins the outgoing submissions when admission allows, which is at once
 //!    unless the member is busy. Other requests need no admission.
-//! 2. The task [`RaftClient::run`] appends them to the queue of the raft loop (`node/src/raft_loop.rs`).
+//! 2. The task [`RaftClient::run`] appends them to the queue of the raft loop (`node/src/raft_loop/mod.rs`).
 //! 3. The raft loop delivers each result with its token to the thread's inbox ([`Mailboxes`]), which wakes that task again.
 //! 4. The task completes the future that waits under the token.
 //!

@@ -4,12 +4,11 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use quorate_core::Handles;
-use quorate_limits::Limiter;
 use quorate_net::Listener;
 use quorate_proto::TXN_STACK_BYTES;
 use quorate_rpc::{
-    ApiServer, Clock, InsightOptions, LeaderClient, LeaderLink, Mailboxes, Registry,
-    ServiceOptions, Services, ShadowLink, Stop, Traffic, V2Options,
+    ApiServer, Clock, Extras, LeaderClient, LeaderLink, Mailboxes, Registry, ServiceOptions,
+    Services, Stop, Traffic, V2Options,
 };
 
 use crate::api_options::{api_server_options, http_options, service_options};
@@ -36,9 +35,7 @@ pub(crate) struct ServiceParts {
     pub(crate) registry: Arc<Registry>,
     pub(crate) clock: Clock,
     pub(crate) leader: Arc<dyn LeaderClient>,
-    pub(crate) insight: InsightOptions,
-    pub(crate) limiter: Option<Arc<Limiter>>,
-    pub(crate) shadow: Option<Arc<dyn ShadowLink>>,
+    pub(crate) extras: Extras,
     /// `None` if the v2 API is not served.
     pub(crate) v2: Option<V2Options>,
 }
@@ -46,16 +43,15 @@ pub(crate) struct ServiceParts {
 impl ServiceParts {
     /// Creates the services of the thread with index `thread`. Must be called on that thread.
     pub(crate) fn services(self, thread: usize, options: ServiceOptions) -> Services {
-        Services::new(
+        Services::with_extras(
             thread,
             self.handles,
             self.mailboxes,
             self.registry,
             self.clock,
             options,
+            &self.extras,
         )
-        .with_limiter(self.limiter)
-        .with_shadow(self.shadow)
     }
 }
 
@@ -148,11 +144,10 @@ pub(crate) fn start_connection_threads(
         let instrumentation = bound_server.instrumentation.clone();
         let serve = move || {
             let services = || {
-                let (v2, insight) = (parts.v2.clone(), parts.insight.clone());
+                let v2 = parts.v2.clone();
                 let services = parts
                     .services(index, options)
-                    .with_client_cert_auth(client_cert_auth)
-                    .with_insight(index, &insight);
+                    .with_client_cert_auth(client_cert_auth);
                 match &v2 {
                     Some(v2) => services.with_v2(v2),
                     None => services,

@@ -119,7 +119,11 @@ impl RunningMember {
         let credential_thread = credentials.follow(node.handles().auth.clone(), node.clock())?;
         let audit_writer = audit_file.map(|file| AuditWriter::start(file, node.insight()));
         let parts = ServiceParts {
-            insight: insight::options(&config, &mut node),
+            extras: quorate_rpc::Extras {
+                insight: Some(insight::options(&config, &mut node)),
+                limiter: node.extras().limiter(),
+                shadow: (node.extras().shadow()).map(|shadow| Arc::new(shadow::Link(shadow)) as _),
+            },
             threads,
             budgets,
             handles: node.handles().clone(),
@@ -130,11 +134,7 @@ impl RunningMember {
                 transport: node.transport().clone(),
                 view: node.handles().view.clone(),
             }),
-            shadow: node
-                .extras()
-                .shadow()
-                .map(|shadow| Arc::new(shadow::Link(shadow)) as _),
-            limiter: node.extras().limiter(),
+
             v2: v2_options::options(&config, node.transport()),
         };
         let metrics_server =

@@ -1,5 +1,5 @@
 //! State that the services of one thread share: raft client, readers of the stores, watch hub.
-use std::cell::{Cell, OnceCell, Ref, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +19,7 @@ use quorate_proto::etcdserverpb::ResponseHeader;
 use quorate_proto::{Decodable, LeaseId};
 use tokio::time::sleep;
 
+use super::Extras;
 use super::credentials::identify;
 use super::defragment::DefragmentLog;
 use super::insight::{Observer, TimedWait};
@@ -101,11 +102,11 @@ pub(crate) struct Context {
     /// This thread's share of the values that proposed puts with `ignore_value` write again, in thousandths.
     pub(crate) kept_values: tokio::sync::Semaphore,
     /// Statistics and audit log, if the member has them.
-    pub(super) observer: OnceCell<Observer>,
+    pub(super) observer: Option<Observer>,
     /// Limits by prefix, if the member has them.
-    pub(super) limiter: OnceCell<Arc<quorate_limits::Limiter>>,
+    pub(super) limiter: Option<Arc<quorate_limits::Limiter>>,
     /// The follower, if the member is a shadow.
-    pub(super) shadow: OnceCell<Arc<dyn ShadowLink>>,
+    pub(super) shadow: Option<Arc<dyn ShadowLink>>,
     /// Stores, with the generation at which they were read.
     cached_stores: RefCell<(u64, StoreHandles)>,
     clock: Clock,
@@ -124,7 +125,10 @@ impl Context {
         registry: Arc<Registry>,
         clock: Clock,
         options: ServiceOptions,
+        extras: &Extras,
     ) -> Rc<Self> {
+        let observer =
+            (extras.insight.as_ref()).map(|insight| Observer::new(thread, options.seed, insight));
         let watch_options = WatchOptions {
             fragment_bytes: options.max_request_bytes + quorate_frontend::GRPC_OVERHEAD_BYTES,
             progress_interval_ms: options
@@ -154,9 +158,9 @@ impl Context {
             registry,
             watch_driver: watch,
             kept_values: tokio::sync::Semaphore::new(1000),
-            observer: OnceCell::new(),
-            limiter: OnceCell::new(),
-            shadow: OnceCell::new(),
+            observer,
+            limiter: extras.limiter.clone(),
+            shadow: extras.shadow.clone(),
             cached_stores: RefCell::new((generation, current)),
             clock,
             leader_watchdog: LeaderWatchdog::default(),
@@ -316,7 +320,7 @@ impl Context {
     /// Returns true if the member knows a leader. That of a shadow's data is the leader of its source.
     pub(crate) fn has_leader(&self) -> bool {
         self.handles.view.leader().0 != 0
-            && !self.shadow.get().is_some_and(|link| link.is_cut_off())
+            && !self.shadow.as_ref().is_some_and(|link| link.is_cut_off())
     }
 
     /// Returns true if a linearizable read of keys need not call [`Self::read_index`].
@@ -327,7 +331,7 @@ impl Context {
 
     /// Waits until reads of the keys are linearizable with respect to this call.
     pub(crate) async fn read_index(&self) -> Result<(), Status> {
-        let Some(link) = self.shadow.get() else {
+        let Some(link) = self.shadow.as_ref() else {
             return self.own_read_index().await;
         };
         let _wait = TimedWait::begin(self, |notes| &mut notes.read_index);
@@ -403,7 +407,7 @@ impl Context {
                 tasks: tasks as u64,
             });
             self.auth().sweep_tokens(now_ms);
-            if let Some(observer) = self.observer.get() {
+            if let Some(observer) = self.observer.as_ref() {
                 observer.publish_lagging_watchers(self, stats.slow_watchers > 0);
             }
             // Otherwise an idle thread would keep the stores that a snapshot has replaced: their memory, and their file.

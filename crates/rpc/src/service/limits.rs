@@ -25,7 +25,7 @@ fn with_stores<T>(context: &Context, work: impl FnOnce(Stores<'_>) -> T) -> T {
 
 /// Returns the limiter if it may refuse writes.
 pub(super) fn active(context: &Context) -> Option<&Limiter> {
-    Some(&**context.limiter.get()?).filter(|limiter| limiter.is_active())
+    Some(&**context.limiter.as_ref()?).filter(|limiter| limiter.is_active())
 }
 
 /// Decides about a write. Returns `None` if it `may_wait` for the guard, and must. The ticket must be kept until the write has its result.
@@ -79,7 +79,7 @@ pub(super) fn report(context: &Context, prefix: &[u8]) -> Vec<Limited> {
     };
     context
         .limiter
-        .get()
+        .as_ref()
         .map_or_else(Vec::new, |limiter| report(limiter))
 }
 
@@ -90,7 +90,7 @@ pub(super) fn report_with_prediction(
     sizes: &Node,
 ) -> Vec<Limited> {
     let mut rows = report(context, prefix);
-    if let Some(limiter) = context.limiter.get().filter(|_| prefix.is_empty()) {
+    if let Some(limiter) = context.limiter.as_ref().filter(|_| prefix.is_empty()) {
         rows.retain(|row| row.rule != GUARD_RULE);
         rows.extend(with_stores(context, |stores| {
             limiter.predict(stores, sizes)

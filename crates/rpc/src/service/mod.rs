@@ -56,6 +56,18 @@ pub struct Services {
     v2: Option<V2Api>,
 }
 
+/// The features of the services that etcd lacks. Each is off if it is `None`.
+#[doc(hidden)]
+#[derive(Clone, Default)]
+pub struct Extras {
+    /// Statistics, the audit log, the operator's methods and the console.
+    pub insight: Option<InsightOptions>,
+    /// Limits by prefix.
+    pub limiter: Option<std::sync::Arc<quorate_limits::Limiter>>,
+    /// The follower of a shadow, for which reads wait.
+    pub shadow: Option<std::sync::Arc<dyn ShadowLink>>,
+}
+
 impl std::fmt::Debug for Services {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Services").finish_non_exhaustive()
@@ -76,13 +88,39 @@ impl Services {
         clock: Clock,
         options: ServiceOptions,
     ) -> Self {
-        let context = Context::new(thread, handles, mailboxes, registry, clock, options);
+        Self::with_extras(
+            thread,
+            handles,
+            mailboxes,
+            registry,
+            clock,
+            options,
+            &Extras::default(),
+        )
+    }
+
+    /// Does the same as [`Services::new`], and serves the extras too.
+    #[doc(hidden)]
+    pub fn with_extras(
+        thread: usize,
+        handles: Handles,
+        mailboxes: Mailboxes,
+        registry: std::sync::Arc<Registry>,
+        clock: Clock,
+        options: ServiceOptions,
+        extras: &Extras,
+    ) -> Self {
+        let context = Context::new(thread, handles, mailboxes, registry, clock, options, extras);
         tokio::task::spawn_local(context.raft_client.clone().run());
         let shared = context.clone();
         tokio::task::spawn_local(async move { shared.watch_driver.run(&shared.raft_client).await });
+        let console = extras
+            .insight
+            .as_ref()
+            .and_then(|options| insight::start(&context, options));
         Self {
             context,
-            routes: Vec::new(),
+            routes: Vec::from_iter(console),
             v2: None,
         }
     }
@@ -104,36 +142,6 @@ impl Services {
         let route = v2::start(&self.context, options);
         self.routes.push(route.clone());
         self.v2 = Some(V2Api(route));
-        self
-    }
-
-    /// Keeps statistics, writes the audit log, and serves `quorate.Insight` and the console. Must be called where
-    /// [`Services::new`] is.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_insight(mut self, thread: usize, options: &InsightOptions) -> Self {
-        self.routes
-            .extend(insight::start(&self.context, thread, options));
-        self
-    }
-
-    /// Checks writes against limits by prefix.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_limiter(self, limiter: Option<std::sync::Arc<quorate_limits::Limiter>>) -> Self {
-        if let Some(limiter) = limiter {
-            self.context.limiter.get_or_init(|| limiter);
-        }
-        self
-    }
-
-    /// Makes reads wait for the source of a shadow, and serves the calls about it.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_shadow(self, link: Option<std::sync::Arc<dyn ShadowLink>>) -> Self {
-        if let Some(link) = link {
-            self.context.shadow.get_or_init(|| link);
-        }
         self
     }
 

@@ -63,7 +63,7 @@ pub(super) fn is_served(method: Method, body: &Bytes) -> bool {
 }
 
 fn link(context: &Context) -> Result<&dyn ShadowLink, Status> {
-    let link = context.shadow.get().map(|link| &**link);
+    let link = context.shadow.as_deref();
     link.ok_or_else(|| {
         Status::new(
             Code::FailedPrecondition,

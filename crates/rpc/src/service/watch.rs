@@ -52,7 +52,7 @@ struct Stream {
 impl Drop for Stream {
     fn drop(&mut self) {
         self.context.watch_driver.close(self.id);
-        if let Some(observer) = self.context.observer.get() {
+        if let Some(observer) = self.context.observer.as_ref() {
             observer.watch_streams.borrow_mut().remove(&self.id);
         }
     }
@@ -71,7 +71,7 @@ pub(super) async fn serve(
         .borrow_mut()
         .open_stream(context.now_ms());
     let call = Rc::new(call);
-    if let Some(observer) = context.observer.get() {
+    if let Some(observer) = context.observer.as_ref() {
         observer.watch_streams.borrow_mut().insert(id, call.clone());
     }
     let stream = Stream {

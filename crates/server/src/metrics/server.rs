@@ -33,7 +33,9 @@ impl MetricsServer {
         }
         let (mut listener_server, stop) = MetricsListener::with_listeners(listeners, parts.clock);
         listener_server.set_connections_max(ConnectionLimits::of_process(parts.threads).metrics);
-        let (thread, parts) = (parts.threads, parts.clone());
+        let (thread, mut parts) = (parts.threads, parts.clone());
+        // These listeners keep no statistics, and serve no console.
+        parts.extras.insight = None;
         let serve = move || {
             let services = || parts.services(thread, options);
             if let Err(e) = listener_server.run(services) {

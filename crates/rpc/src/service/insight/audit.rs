@@ -1,15 +1,14 @@
 //! Lines of the audit log for calls. A call that makes a revision has the line of that revision, which the raft loop writes.
-use bytes::Bytes;
 use quorate_core::Author;
-use quorate_frontend::{Call, InsightMethod, Method};
+use quorate_frontend::{Call, Method};
 use quorate_insight::audit::{AuditLog, KEY_BYTES_MAX, KEYS_MAX, Level, Line};
-use quorate_insight::operator::{DeletedKeysRequest, ShadowPromoteRequest};
 use quorate_insight::text::{escape_start, range_text};
 use quorate_insight::traffic::address_text;
 use quorate_proto::etcdserverpb as pb;
 
 use super::call::ObservedCall;
 use super::request::{Described, ResponseHead, target_of};
+use super::table::rules;
 use crate::service::context::{Context, decode_ref};
 use crate::service::credentials::{name_of_caller, verified_user};
 
@@ -18,7 +17,7 @@ const NAMED_BYTES_MAX: usize = 256;
 
 /// Returns the author of a call's writes, if the member keeps authors. `user` is verified, or else empty.
 pub(in crate::service) fn author_of(context: &Context, call: &Call, user: &str) -> Option<Author> {
-    let observer = context.observer.get()?;
+    let observer = context.observer.as_ref()?;
     if !observer.keeps_statistics && observer.insight.audit.is_none() {
         return None;
     }
@@ -91,20 +90,9 @@ pub(super) fn write_line(
         observed.call.insight.map(|own| format!("Insight{own:?}")),
     );
     let target = match (method, head) {
-        _ if observed.call.insight == Some(InsightMethod::DeletedKeys) => {
-            let request = prost::Message::decode(observed.body.clone());
-            let request: DeletedKeysRequest = request.unwrap_or_default();
-            escape_start(&request.prefix, KEY_BYTES_MAX)
+        _ if let Some(own) = observed.call.insight => {
+            (rules(own).audit_target)(observed.body.clone())
         }
-        _ if observed.call.insight == Some(InsightMethod::ShadowPromote) => {
-            let request = prost::Message::decode(observed.body.clone());
-            let request: ShadowPromoteRequest = request.unwrap_or_default();
-            format!("force={}", request.force)
-        }
-        _ if own.is_some() => prost::Message::decode(observed.body.clone()).map_or_else(
-            |_| String::new(),
-            |json: Bytes| escape_start(&json, KEY_BYTES_MAX),
-        ),
         (Method::KvTxn | Method::WatchWatch, _) => String::new(),
         _ if !request.ranges.is_empty() => String::new(),
         (Method::LeaseGrant, Some(head)) => format!("ID={:016x}", head.number),

@@ -112,7 +112,7 @@ impl ObservedCall {
         call.method_name = method.name();
         let audit = context
             .observer
-            .get()
+            .as_ref()
             .and_then(|observer| observer.insight.audit.as_ref());
         let is_audited = audit.is_some_and(|log| level_of(method, call.insight) <= log.level);
         Self {
@@ -183,7 +183,7 @@ impl ObservedCall {
     }
 
     fn end(&self, result: Result<Option<&Message>, &Status>) {
-        let Some(observer) = self.context.observer.get() else {
+        let Some(observer) = self.context.observer.as_ref() else {
             return;
         };
         let (now, response) = (Instant::now(), result.ok().flatten());

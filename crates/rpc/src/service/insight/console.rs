@@ -222,7 +222,7 @@ impl Source for Caller<'_> {
     fn unix_time_ms(&self) -> u64 {
         self.context
             .observer
-            .get()
+            .as_ref()
             .map_or(0, |observer| (observer.insight.unix_time_ms)())
     }
 }
@@ -294,7 +294,7 @@ impl Cluster for Caller<'_> {
         let (context, view) = (self.context, &self.context.handles.view);
         let read = tokio::time::timeout(READ_TIMEOUT, context.own_read_index());
         let fails_reads = view.leader().0 != 0 && read.await.is_err();
-        let insight = context.observer.get().map(|observer| &observer.insight);
+        let insight = context.observer.as_ref().map(|observer| &observer.insight);
         let own = insight.map(|insight| own_activity(context, insight, ActivityRequest::Health));
         let examine = |member: &pb::Member| match &own {
             Some(own) if member.id == view.member_id().0 => Examined {

@@ -1,4 +1,4 @@
-//! The service `quorate.Insight`. With authentication, `History` needs the permission to read its key, and all else the role `root`.
+//! Dispatches the methods of `table.rs`, and serves those of `quorate.Insight`.
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -24,6 +24,7 @@ use quorate_proto::{MemberId, etcdserverpb as pb};
 use serde::de::DeserializeOwned;
 use serde_json::to_string;
 
+use super::table::{Access, rules};
 use super::{ActivityCalls, MemberError, Observer, operator, reserve};
 use crate::service::context::Context;
 use crate::service::maintenance::status_of;
@@ -34,9 +35,6 @@ const GROWTH_WINDOW_MS: u64 = 3_600_000;
 /// Most versions in a response, and the size from which it gets no further value.
 const VERSIONS_MAX: usize = 1_000;
 const VERSIONS_BYTES_MAX: usize = 1 << 20;
-/// Memory that a call reserves, in multiples of the largest value: for versions, and for any other report.
-const HISTORY_VALUES: usize = 8;
-const REPORT_VALUES: usize = 3;
 /// Longest wait for a read index. A member without a quorum then tells what it has.
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -63,55 +61,46 @@ pub(in crate::service) fn serve(
     UnaryResponse::later(async move {
         let observer = context
             .observer
-            .get()
+            .as_ref()
             .ok_or_else(|| Status::new(Code::Unimplemented, "unknown service quorate.Insight"))?;
-        let authorize =
-            async || context.authorize(&context.identity(&call).await?, &Operation::Maintenance);
-        let admit = async || {
-            authorize().await?;
-            reserve(&context, &call, REPORT_VALUES).await
-        };
-        let (permit, json) = match method {
-            InsightMethod::Space => (
-                admit().await?,
-                to_string(&space(&context, observer, &call, parse(body)?).await?),
-            ),
-            InsightMethod::Activity => (
-                admit().await?,
-                to_string(&activities(&context, observer, parse(body)?).await),
-            ),
-            InsightMethod::Backups => (
-                admit().await?,
-                to_string(&backups(&context, observer, &call).await?),
-            ),
-            InsightMethod::History => {
-                return history(&context, observer, &call, parse(body)?).await;
+        let (rules, mut permit) = (rules(method), None);
+        if rules.access == Access::Root {
+            context.authorize(&context.identity(&call).await?, &Operation::Maintenance)?;
+            if rules.reserved_values > 0 {
+                permit = Some(reserve(&context, &call, rules.reserved_values).await?);
             }
-            InsightMethod::Events => {
-                let (permit, request) = (admit().await?, decode(body)?);
-                return Ok(operator::events(&context, observer, request)
-                    .await
-                    .with_permit(permit));
-            }
-            InsightMethod::LastDay => {
-                let permit = admit().await?;
-                return Ok(operator::last_day(&context, observer)
-                    .await
-                    .with_permit(permit));
-            }
-            InsightMethod::DeletedKeys => {
-                return operator::deleted_keys(&context, &call, decode(body)?).await;
-            }
-            InsightMethod::ShadowStatus => {
-                return authorize().await.and_then(|()| shadow::status(&context));
-            }
-            InsightMethod::ShadowPromote => {
-                authorize().await?;
-                return shadow::promote(&context, decode(body)?).await;
-            }
-        };
-        Ok(Message::encode(&json.unwrap_or_default()).with_permit(permit))
+        }
+        let response = dispatch(&context, observer, &call, method, body).await?;
+        Ok(match permit {
+            Some(permit) => response.with_permit(permit),
+            None => response,
+        })
     })
+}
+
+async fn dispatch(
+    context: &Context,
+    observer: &Observer,
+    call: &Call,
+    method: InsightMethod,
+    body: Bytes,
+) -> Result<Message, Status> {
+    use InsightMethod as M;
+    Ok(match method {
+        M::Space => json(&space(context, observer, call, parse(body)?).await?),
+        M::Activity => json(&activities(context, observer, parse(body)?).await),
+        M::Backups => json(&backups(context, observer, call).await?),
+        M::History => history(context, observer, call, parse(body)?).await?,
+        M::Events => operator::events(context, observer, decode(body)?).await,
+        M::LastDay => operator::last_day(context, observer).await,
+        M::DeletedKeys => operator::deleted_keys(context, call, decode(body)?).await?,
+        M::ShadowStatus => shadow::status(context)?,
+        M::ShadowPromote => shadow::promote(context, decode(body)?).await?,
+    })
+}
+
+fn json(value: &impl serde::Serialize) -> Message {
+    Message::encode(&to_string(value).unwrap_or_default())
 }
 
 /// Waits until the member has all that is committed. Returns true if it has no leader that could confirm this.
@@ -207,7 +196,7 @@ async fn history(
     let is_stale = catch_up(context).await;
     let identity = context.identity(call).await?;
     context.authorize(&identity, &Operation::Range(&read))?;
-    let permit = reserve(context, call, HISTORY_VALUES).await?;
+    let permit = reserve(context, call, rules(InsightMethod::History).reserved_values).await?;
     let (reader, view) = (context.reader().clone(), context.handles.view.clone());
     let list = move || {
         Ok((
@@ -229,8 +218,7 @@ async fn history(
             version.author = authors.remove(&version.revision);
         }
     }
-    let encode =
-        move || Ok(Message::encode(&to_string(&history).unwrap_or_default()).with_permit(permit));
+    let encode = move || Ok(json(&history).with_permit(permit));
     context.pool(call).step(encode).await
 }
 

@@ -8,6 +8,7 @@
 //! | `audit.rs` | writes its line |
 //! | `v2.rs` | does all that for the v2 API |
 //! | `methods.rs` | serves `quorate.Insight` |
+//! | `table.rs` | has the permission, memory and audit line of each method of both services |
 //! | `operator.rs` | serves `quorate.v1.Operator`, and samples the day |
 //! | `console.rs` | serves the console |
 mod audit;
@@ -18,6 +19,7 @@ mod methods;
 mod observer;
 mod operator;
 mod request;
+mod table;
 mod v2;
 
 use std::pin::Pin;
@@ -47,7 +49,7 @@ const VALUE_BYTES_MIN: usize = 1536 << 10;
 /// Requests of other members for this one's statistics, each with the place for its response.
 type ActivityCalls = mpsc::Receiver<(Bytes, oneshot::Sender<Bytes>)>;
 
-/// Options of [`Services::with_insight`](crate::Services::with_insight).
+/// Options of the statistics, the audit log and the console.
 #[derive(Clone)]
 pub struct InsightOptions {
     /// Statistics of the member.
@@ -109,14 +111,7 @@ async fn reserve(context: &Context, call: &Call, count: usize) -> Result<MemoryP
 }
 
 /// Starts the statistics of one thread. Returns the route of the console, if there is one.
-pub(super) fn start(
-    context: &Rc<Context>,
-    thread: usize,
-    options: &InsightOptions,
-) -> Option<HttpRoute> {
-    context
-        .observer
-        .get_or_init(|| Observer::new(thread, context.options.seed, options));
+pub(super) fn start(context: &Rc<Context>, options: &InsightOptions) -> Option<HttpRoute> {
     if let Some(calls) = options.activity_calls.lock().take() {
         tokio::task::spawn_local(methods::serve_members(
             context.clone(),

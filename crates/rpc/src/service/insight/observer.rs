@@ -46,7 +46,7 @@ pub(super) fn client_of(context: &Context, call: &Call) -> Client {
 }
 
 impl Observer {
-    pub(super) fn new(thread: usize, seed: u64, options: &InsightOptions) -> Self {
+    pub(in crate::service) fn new(thread: usize, seed: u64, options: &InsightOptions) -> Self {
         Self {
             insight: options.insight.clone(),
             link: options.link.clone(),
@@ -118,7 +118,7 @@ pub(in crate::service) fn count_traffic(
     ranges: &[(&[u8], &[u8])],
     counts: Counts,
 ) {
-    if let Some(observer) = context.observer.get()
+    if let Some(observer) = context.observer.as_ref()
         && let Some(weight) = observer.weigh(Instant::now(), &counts)
     {
         let shares = Share::equal(ranges, &counts);
@@ -139,7 +139,7 @@ pub(in crate::service) fn count_events(
         bytes: amount(bytes),
         ..Counts::default()
     };
-    if let Some(observer) = context.observer.get().filter(|_| events > 0)
+    if let Some(observer) = context.observer.as_ref().filter(|_| events > 0)
         && let Some(weight) = observer.weigh(Instant::now(), &counts)
     {
         let responses = match part {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_auth::Operation;
-use quorate_frontend::{Call, Message, Status};
+use quorate_frontend::{Call, InsightMethod, Message, Status};
 use quorate_insight::day::{Reading, SAMPLE_MS};
 use quorate_insight::operator::{
     DeletedKey, DeletedKeysRequest, DeletedKeysResponse, EventsRequest, EventsResponse,
@@ -19,6 +19,7 @@ use quorate_insight::{Insight, events, select_metrics};
 use quorate_mvcc::{KeyRange, Reader};
 use quorate_proto::{MemberId, etcdserverpb as pb};
 
+use super::table::rules;
 use super::{MemberError, Observer, reserve};
 use crate::service::context::Context;
 
@@ -87,7 +88,11 @@ pub(super) async fn deleted_keys(
 ) -> Result<Message, Status> {
     let all = prefix_request(&request.prefix);
     context.authorize(&context.identity(call).await?, &Operation::Range(&all))?;
-    let (permit, reader) = (reserve(context, call, 4).await?, context.reader().clone());
+    let values = rules(InsightMethod::DeletedKeys).reserved_values;
+    let (permit, reader) = (
+        reserve(context, call, values).await?,
+        context.reader().clone(),
+    );
     let range = KeyRange::from_wire(&all.key.max(request.from.into()), &all.range_end);
     let list = move || Ok(Message::encode(&find_deleted(&reader, range)).with_permit(permit));
     context.pool(call).step(list).await

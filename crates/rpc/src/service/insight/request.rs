@@ -9,11 +9,11 @@ use quorate_insight::audit::{KEY_BYTES_MAX, Level};
 use quorate_insight::text::escape_start;
 use quorate_insight::traffic::{Counts, Share};
 use quorate_mvcc::is_read_only;
-use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request;
-use quorate_proto::{FieldType, MessageDescriptor, MethodDescriptor, decode};
+use quorate_proto::{FieldType, MessageDescriptor, MethodDescriptor, decode, etcdserverpb as pb};
 
 use super::observer::amount;
+use super::table::rules;
 use crate::raft_client::Outcome;
 use crate::service::context::Context;
 
@@ -82,7 +82,7 @@ pub(super) struct Operation {
 pub(super) fn level_of(method: Method, own: Option<InsightMethod>) -> Level {
     use Method as M;
     match method {
-        _ if own == Some(InsightMethod::ShadowPromote) => Level::Admin,
+        _ if let Some(own) = own => rules(own).audit_level,
         M::KvPut | M::KvDeleteRange | M::KvTxn | M::LeaseGrant | M::LeaseRevoke => Level::Writes,
         M::LockLock
         | M::LockUnlock

@@ -82,7 +82,7 @@ impl<'a> ObservedV2<'a> {
 
 impl Drop for ObservedV2<'_> {
     fn drop(&mut self) {
-        let Some(observer) = self.context.observer.get() else {
+        let Some(observer) = self.context.observer.as_ref() else {
             return;
         };
         let (verified, call) = (self.user.take(), &self.call);

@@ -92,7 +92,7 @@ pub use resources::Resources;
 #[doc(hidden)]
 pub use shadow::ShadowOptions;
 pub use tls_options::TlsConfig;
-pub use url::{Scheme, Url};
+pub use url::{Scheme, Url, url_texts};
 #[doc(hidden)]
 pub use yaml::check_yaml;
 #[doc(hidden)]

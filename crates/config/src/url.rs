@@ -156,6 +156,12 @@ pub(crate) fn join(urls: &[Url]) -> String {
     urls.iter().map(Url::as_str).collect::<Vec<_>>().join(",")
 }
 
+/// Returns the texts of URLs.
+#[doc(hidden)]
+pub fn url_texts(urls: &[Url]) -> Vec<String> {
+    urls.iter().map(Url::to_string).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,5 +1,5 @@
-//! Monotonic clock that all threads of the process share.
-use std::time::{Duration, Instant};
+//! The monotonic clock that all threads of the process share, and the wall clock.
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Clock that counts milliseconds from a fixed start. Copies have the same start.
 #[derive(Clone, Copy, Debug)]
@@ -28,4 +28,26 @@ impl Clock {
     pub fn instant_of(&self, ms: u64) -> Instant {
         self.base + Duration::from_millis(ms)
     }
+}
+
+/// Returns a duration in whole milliseconds.
+pub fn ms(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Returns the wall clock in milliseconds since 1970.
+pub fn unix_time_ms() -> u64 {
+    unix_time_ns().unsigned_abs() / 1_000_000
+}
+
+/// Returns the wall clock in nanoseconds since 1970.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "others get this time as an argument"
+)]
+pub fn unix_time_ns() -> i64 {
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    i64::try_from(now.as_nanos()).unwrap_or(i64::MAX)
 }

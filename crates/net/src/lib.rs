@@ -26,6 +26,7 @@ mod dial;
 mod incoming;
 mod listener;
 mod read_ahead;
+mod runtime_thread;
 mod socket;
 mod stream;
 mod system;
@@ -35,11 +36,12 @@ mod tls_acceptor;
 pub use quorate_tls;
 
 #[doc(hidden)]
-pub use clock::Clock;
+pub use clock::{Clock, ms, unix_time_ms, unix_time_ns};
 #[doc(hidden)]
 pub use dial::dial;
 pub use incoming::Incoming;
 pub use listener::{ActiveListener, Listener, SocketOptions};
+pub use runtime_thread::RuntimeThread;
 pub use socket::Socket;
 pub use stream::Stream;
 pub use tls_acceptor::TlsAcceptor;

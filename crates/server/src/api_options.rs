@@ -5,7 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_auth::AuthReader;
 use quorate_core::backend_path;
-use quorate_node::{log_defragment_finished, log_defragment_started, ms};
+use quorate_net::ms;
+use quorate_node::{log_defragment_finished, log_defragment_started};
 use quorate_rpc::{DefragmentEvent, DefragmentLog, HttpOptions, ServiceOptions};
 
 use crate::config::{Config, Gate, MemoryBudgets};

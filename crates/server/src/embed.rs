@@ -5,7 +5,8 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use quorate_node::{ExitReason, Failure, url_texts};
+use quorate_config::url_texts;
+use quorate_node::{ExitReason, Failure};
 use quorate_proto::TXN_STACK_BYTES;
 use tempfile::TempDir;
 

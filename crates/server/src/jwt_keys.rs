@@ -5,9 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_auth::{AuthReader, JwtKeys, JwtOptions};
 use quorate_go_std::pem;
+use quorate_net::ms;
 use quorate_tls::{Files, Watched};
-
-use quorate_node::ms;
 
 use crate::config::JwtConfig;
 

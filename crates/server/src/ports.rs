@@ -2,8 +2,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_net::Listener;
-use quorate_node::RuntimeThread;
+use quorate_net::{Listener, RuntimeThread};
 use quorate_node::start::{self, Plan};
 use quorate_rpc::Traffic;
 use quorate_transport::serve_probes;

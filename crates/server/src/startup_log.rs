@@ -3,7 +3,7 @@
 //! Source: etcd v3.7.1 server/embed/etcd.go.
 use std::io;
 
-use quorate_node::url_texts;
+use quorate_config::url_texts;
 
 use crate::config::Config;
 use crate::log::{Level, Logger, Record};

@@ -2,8 +2,7 @@
 use std::path::Path;
 
 use quorate_disk::{RealDisk, create_dir_durable};
-use quorate_net::TlsAcceptor;
-use quorate_node::RuntimeThread;
+use quorate_net::{RuntimeThread, TlsAcceptor};
 use quorate_tls::{ServerTls, TlsOptions, check_cipher_suites, self_signed};
 
 use crate::config::{Config, TlsConfig, Url};

@@ -1,7 +1,7 @@
 //! Options of the v2 API.
 use std::time::Duration;
 
-use quorate_node::unix_time_ns;
+use quorate_net::unix_time_ns;
 use quorate_rpc::{FollowerStats, V2Options};
 use quorate_transport::{PeerMetrics, Transport};
 

@@ -142,7 +142,7 @@ impl Host {
     /// Returns the history summary of its running member.
     pub(super) fn history_summary(&self) -> Option<HistorySummary> {
         Some(HistorySummary {
-            token: Some(Flags::token_checksum(&self.flags.token)),
+            token: Some(quorate_node::token_checksum(&self.flags.token)),
             ..self.member()?.history_summary()
         })
     }

@@ -7,10 +7,8 @@ use quorate_core::{HasStarted as _, HistorySummary, LOSS_ADVICE, RowEncoder};
 use quorate_disk::Disk;
 use quorate_node::bootstrap::{Error, InstallError, Repair, Start};
 use quorate_node::data_dir::{DataDir, Facts, store_history, store_loss};
-use quorate_node::initial_cluster::RunningCluster;
-
-use quorate_node::rejoin::Reply;
-use quorate_node::start::{Answer, Decision, LastFailure, Now, Plan, Planner, VoterReply};
+use quorate_node::start::initial_cluster::RunningCluster;
+use quorate_node::start::{Answer, Decision, LastFailure, Now, Plan, Planner, Reply, VoterReply};
 use quorate_server::recovery;
 
 use super::holdings::Entries;
@@ -329,7 +327,12 @@ impl Run {
                 repair.check_log().map_err(InstallError::Unfit)?;
                 let refusal = || InstallError::Receive(io::Error::other("no majority agrees"));
                 let state = state.ok_or_else(refusal)?;
-                repair.install(&mut RowEncoder::new(state), facts, decision)
+                repair.install(
+                    &mut RowEncoder::new(state),
+                    facts,
+                    decision.plan.old_files(),
+                    decision.keeps_log,
+                )
             }))
         };
         let installed = self.change_files(number, decision, install)?;

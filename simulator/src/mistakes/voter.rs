@@ -2,7 +2,8 @@
 use quorate_core::{HasStarted as _, MemberChange, Submission, SubmitResult};
 use quorate_node::bootstrap::Start;
 use quorate_node::data_dir::Note;
-use quorate_node::rejoin::{Findings, Request, Verdict, Voter, judge};
+use quorate_node::healing::rejoin::{Findings, Request, Verdict, judge};
+use quorate_node::start::Voter;
 use quorate_proto::MemberId;
 
 use super::{CheckResult, Run};
@@ -45,7 +46,7 @@ impl Run {
                 Verdict::Lost => Some(Response::Lost(Note::new(
                     self.hosts[&to].machine.cluster_id,
                     old,
-                    voters,
+                    Voter::urls_of(voters),
                 ))),
                 Verdict::Take(id) => self.join(to, id).map(Response::Join),
                 Verdict::Replace(Some(id), _)

@@ -6,8 +6,7 @@ use quorate_core::{Config, Member, ROWS_SUFFIX, RecoveredLog, Stores, has_new_hi
 use quorate_disk::{Disk, SimDisk};
 use quorate_mvcc::WatchHub;
 use quorate_node::CacheTrimmer;
-use quorate_node::data_dir::DataDir;
-use quorate_node::repair::Repairs;
+use quorate_node::data_dir::{DataDir, Repairs};
 use quorate_node::start::LastFailure;
 use quorate_proto::etcdserverpb as pb;
 use quorate_server::bootstrap::{self, Opened, Start};

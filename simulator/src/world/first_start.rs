@@ -1,11 +1,11 @@
 //! Runs the [`FirstStart`] of a member without data, which asks the others whether it may found or join their cluster.
 use quorate_config::{InitialClusterConfig, Url};
 use quorate_core::request_timeout_ms;
-use quorate_node::initial_cluster::{
+use quorate_node::data_dir::Repairs;
+use quorate_node::start::LastFailure;
+use quorate_node::start::initial_cluster::{
     FirstStart, JoinError, Question, Response, RunningCluster, Settings, Step,
 };
-use quorate_node::repair::Repairs;
-use quorate_node::start::LastFailure;
 use quorate_server::bootstrap::Start;
 
 use super::starts::Cause;

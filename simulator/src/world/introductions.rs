@@ -1,4 +1,4 @@
-//! The exchange of history summaries between running members, and the notes that they store, as in `node/src/peers/stories.rs`.
+//! The exchange of history summaries between running members, and the notes that they store, as in `node/src/peers/handshakes.rs`.
 use std::path::Path;
 
 use quorate_core::{FailureKind, Introduction};

@@ -1,7 +1,7 @@
 //! Starts and stops of members. `starts.rs` decides about a start.
 use quorate_core::DIVERGED_MESSAGE;
 use quorate_node::Failure;
-use quorate_node::repair::Repairs;
+use quorate_node::data_dir::Repairs;
 use quorate_node::start::LastFailure;
 
 use super::corruption_check::STOPPED_BY_OPERATOR;

@@ -1,7 +1,7 @@
 //! Repairs of members whose database is damaged or diverged, as the server makes them between two starts.
 use quorate_core::{Member, RowEncoder};
 use quorate_node::bootstrap::{InstallError, Repair};
-use quorate_node::repair::{can_be_spared, may_be_source};
+use quorate_node::healing::repair::{can_be_spared, may_be_source};
 use quorate_node::start::{Decision, LastFailure};
 use quorate_proto::MemberId;
 
@@ -16,7 +16,7 @@ const TORN_OPERATIONS: u64 = 120;
 const OF_THE_DATABASE: [&str; 2] = [STATE_DIVERGED, "bit rotted in the database"];
 
 impl World {
-    /// Ends a member whose database is damaged, once it has a source and the cluster can spare it, as `node/src/repair/watch.rs` does.
+    /// Ends a member whose database is damaged, once it has a source and the cluster can spare it, as `node/src/healing/repair/watch.rs` does.
     pub(super) fn end_for_repair_when_due(&mut self, number: u64) {
         let member = self.machine(number).and_then(Machine::member);
         let Some(member) = member.filter(|_| self.plan.has_repairs) else {
@@ -113,7 +113,12 @@ impl World {
             .ok_or_else(|| refusal("it is gone"))?;
         machine.durable.allow_mark(state.index, state.term);
         let mut dir = machine.data_dir(machine.disk.clone());
-        Repair::begin(&mut dir)?.install(&mut RowEncoder::new(txn), &starting.facts, decision)?;
+        Repair::begin(&mut dir)?.install(
+            &mut RowEncoder::new(txn),
+            &starting.facts,
+            decision.plan.old_files(),
+            decision.keeps_log,
+        )?;
         Ok(())
     }
 

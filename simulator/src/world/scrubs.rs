@@ -1,4 +1,4 @@
-//! Scrubs of a member's log and database, with the reactions of `node/src/scrub.rs`. A round is one event.
+//! Scrubs of a member's log and database, with the reactions of `node/src/healing/scrub.rs`. A round is one event.
 use std::sync::Arc;
 
 use quorate_wal::LogReader;

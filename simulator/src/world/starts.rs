@@ -4,10 +4,9 @@ use std::path::Path;
 use quorate_core::LOSS_ADVICE;
 use quorate_disk::CrashPolicy;
 use quorate_node::data_dir::{Facts, store_loss};
-use quorate_node::initial_cluster::RunningCluster;
-use quorate_node::rejoin::Reply;
+use quorate_node::start::initial_cluster::RunningCluster;
 use quorate_node::start::{
-    Answer, Decision, Flags, Initial, LastFailure, Now, Plan, Planner, Refusal,
+    Answer, Decision, Flags, Initial, LastFailure, Now, Plan, Planner, Refusal, Reply,
 };
 use quorate_server::bootstrap::Start;
 

@@ -2,7 +2,7 @@
 //!
 //! If a follower needs entries that are no longer in memory, raft creates a `MsgSnap` at the applied index. The member passes
 //! each such message of a `Ready` to `send_snapshot`, which puts it into `Actions::send`, and a read transaction into
-//! `Actions::images`. The server encodes and sends that state (`node/src/snapshot/sender.rs`), and reports the result to
+//! `Actions::images`. The server encodes and sends that state (`node/src/storage/snapshot/sender.rs`), and reports the result to
 //! [`Member::handle_snapshot_sent`].
 use std::collections::BTreeMap;
 

@@ -3,7 +3,7 @@
 //! 1. [`Member::handle_submissions`] encodes each write as an entry, registers a waiter under the request's id, and proposes the
 //!    batch. Raft appends it to the leader's log; a follower forwards it to the leader.
 //! 2. `process_next_ready` puts raft's new entries into `Actions::persist`, and its messages into `Actions::send`. The server
-//!    performs both (`node/src/raft_loop.rs`).
+//!    performs both (`node/src/raft_loop/mod.rs`).
 //! 3. [`Member::handle_synced`] tells raft that the entries are durable here. Other members acknowledge theirs in messages.
 //! 4. Once an entry is durable on a majority and here, raft hands it out as committed in the next `Ready`. `apply_committed`
 //!    (`apply.rs`) applies it, and replies to the waiter.

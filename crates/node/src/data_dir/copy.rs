@@ -10,7 +10,7 @@ use quorate_proto::raftpb::{ConfChange, ConfChangeType};
 use quorate_wal::{Entry, Identity, Recovered, SnapshotMark, Wal};
 
 use super::{Content, DataDir, Facts, notes, store_history};
-use crate::bootstrap::{CONF_CHANGE, Error, INITIAL_TERM, Opened, disk_error};
+use crate::data_dir::bootstrap::{CONF_CHANGE, Error, INITIAL_TERM, Opened, disk_error};
 
 /// A stopped member's copy of the cluster's data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

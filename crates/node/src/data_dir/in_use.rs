@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use quorate_core::backend_path;
 
 use super::DataDir;
-use crate::bootstrap::{self, Error};
 use crate::config::GoDuration;
+use crate::data_dir::bootstrap::{self, Error};
 
 /// Time between two checks of the directory's lock.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -1,10 +1,16 @@
 //! The data directory of a stopped member: its lock, the [`Facts`] that a start decides by, and all changes that a start makes.
-pub(crate) mod checks;
+pub mod bootstrap;
 mod copy;
+pub(crate) mod force_new_cluster;
 pub(crate) mod in_use;
 pub(crate) mod notes;
+pub(crate) mod options;
+pub mod recovery;
+mod renamed;
+mod repairs;
 pub(crate) mod reserve;
 mod set_aside;
+pub(crate) mod snapshot_dir;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,15 +20,16 @@ use quorate_disk::{Disk, File, create_dir_durable};
 use quorate_shadow::Record;
 use quorate_wal::Wal;
 
+use crate::data_dir::bootstrap::{
+    Error, LOCK_FILE, Opened, Options, Start, disk_error, etcd_files, exists, lock_directory,
+};
+use crate::data_dir::recovery::Restore;
+
 pub(crate) use self::copy::is_one_history;
 pub use self::copy::{DataCopy, Peer};
 pub use self::notes::{Forced, store_history, store_loss, store_sources};
+pub use self::repairs::{Fault, Repairs};
 pub use self::set_aside::{Note, OldFiles, REPLACED_FILE};
-use crate::bootstrap::{
-    self, Error, LOCK_FILE, Opened, Options, Start, disk_error, etcd_files, exists, lock_directory,
-};
-use crate::recovery::Restore;
-use crate::repair::Repairs;
 
 /// Directory of the temporary files of a restore, in the data directory.
 pub(crate) const RESTORING_DIR: &str = "restoring";

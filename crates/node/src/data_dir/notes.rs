@@ -8,7 +8,7 @@ use quorate_wal::Identity;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::bootstrap::{Error, disk_error};
+use crate::data_dir::bootstrap::{Error, disk_error};
 
 /// The events that the member has seen.
 pub(crate) const EVENTS: &str = "events.json";
@@ -22,7 +22,7 @@ pub(crate) const LOST: &str = "lost.json";
 pub(crate) const PEERS: &str = "peers.json";
 /// The [`Note`](super::Note) of a rejoin.
 pub(crate) const REJOIN: &str = "rejoin.json";
-/// The [`Repairs`](crate::repair::Repairs).
+/// The [`Repairs`](crate::data_dir::Repairs).
 pub(crate) const REPAIRS: &str = "repairs.json";
 /// End of the last repair that has failed, in milliseconds since 1970.
 pub(crate) const REPAIR_FAILED: &str = "repair-failed.json";

@@ -7,7 +7,9 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_disk::{Disk, File, FreeSpace, Mapped, OpenMode};
+use quorate_disk::{Disk, File, FreeSpace, Mapped, NoSyncDisk, OpenMode, RealDisk};
+
+use crate::config::Config;
 
 /// Full size of a reserve. Source: etcd v3.7.1 server/storage/wal/wal.go `SegmentSizeBytes`.
 const RESERVE_BYTES: u64 = 64_000_000;
@@ -183,6 +185,18 @@ impl File for ReserveFile {
         map() -> io::Result<Mapped>;
         try_lock() -> io::Result<bool>;
     }
+}
+
+/// Returns the real disk with the member's reserves, without syncs if `--unsafe-no-fsync` is set.
+pub(crate) fn plain_disk(config: &Config) -> Arc<ReserveDisk> {
+    Arc::new(ReserveDisk {
+        disk: match config.unsafe_no_fsync {
+            true => Arc::new(NoSyncDisk),
+            false => Arc::new(RealDisk),
+        },
+        member_dir: config.data_dir.join("member"),
+        wal_dir: config.wal_dir(),
+    })
 }
 
 #[cfg(test)]

@@ -17,8 +17,7 @@ use quorate_wal::Wal;
 use serde::{Deserialize, Serialize};
 
 use super::{DataDir, Facts, notes};
-use crate::bootstrap::{Error, disk_error};
-use crate::rejoin::Voter;
+use crate::data_dir::bootstrap::{Error, disk_error};
 
 /// Name in `member` of the last replaced database.
 pub const REPLACED_FILE: &str = "quorate.db.replaced";
@@ -57,13 +56,13 @@ pub struct Note {
 }
 
 impl Note {
-    /// Creates the note of a member that is about to be replaced in a cluster with these voters.
+    /// Creates the note of a member that is about to be replaced in a cluster whose voters have these peer URLs.
     #[must_use]
-    pub fn new(cluster_id: ClusterId, old_id: Option<MemberId>, voters: &[Voter]) -> Self {
+    pub fn new(cluster_id: ClusterId, old_id: Option<MemberId>, voters: Vec<Vec<String>>) -> Self {
         Self {
             cluster_id: cluster_id.0,
             old_id: old_id.map(|id| id.0),
-            voters: voters.iter().map(|voter| voter.peer_urls.clone()).collect(),
+            voters,
             ..Self::default()
         }
     }

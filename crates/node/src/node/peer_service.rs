@@ -14,7 +14,7 @@ use quorate_transport::{
 use tokio::time::Instant;
 
 use super::topics::Topics;
-use crate::local_client::LocalClient;
+use crate::queue::LocalClient;
 
 /// Longest time that a request waits until all committed entries are applied. Source: etcd v3.7.1
 /// server/etcdserver/api/etcdhttp/peer.go, applyTimeout.

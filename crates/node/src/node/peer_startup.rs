@@ -3,7 +3,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quorate_core::Handles;
-use quorate_net::{Clock, Listener};
+use quorate_net::{Clock, Listener, ms};
 use quorate_proto::{MemberId, etcdserverpb as pb};
 use quorate_tls::ClientTls;
 use quorate_transport::{Parts, Transport};
@@ -11,28 +11,26 @@ use tokio::runtime::Handle;
 
 use super::peer_service::PeerService;
 use super::topics::Topics;
-use crate::client_api::ClientApi;
 use crate::config::{Config, Gate, Url};
-use crate::crate_options::ms;
 use crate::error::StartError;
-use crate::insight::SharedInsight;
-use crate::local_client::LocalClient;
-use crate::peers::comparison::Comparer;
-use crate::peers::hash_checks::{self, HashChecker};
+use crate::extras::insight::SharedInsight;
+use crate::extras::root_user::RootUser;
+use crate::healing::comparison::Comparer;
+use crate::healing::hash_checks::{self, HashChecker};
+use crate::healing::rejoin::voter::{RejoinService, watch_learner_limit};
+use crate::healing::repair::source::{RepairSource, Transfers};
+use crate::healing::repair::watch::{DamageWatch, store_source_urls};
+use crate::healing::states::StateSummaries;
+use crate::healing::{lag, learners};
 use crate::peers::member_list_probe::MemberListProbe;
 use crate::peers::message_handler::PeerMessageHandler;
-use crate::peers::states::StateSummaries;
 use crate::peers::{
-    ClusterClient, ClusterClock, Handshakes, OwnReport, PeerCapabilities, PeerConnections,
-    UnansweredRequests, lag, learners,
+    ClientApi, ClusterClient, ClusterClock, Handshakes, OwnReport, PeerCapabilities,
+    PeerConnections, UnansweredRequests,
 };
-use crate::queue::Queue;
-use crate::rejoin::voter::{RejoinService, watch_learner_limit};
-use crate::repair::source::{RepairSource, Transfers};
-use crate::repair::watch::{DamageWatch, store_source_urls};
-use crate::snapshot::{NoSource, SnapshotEncoder, SnapshotReceiver};
-use crate::tasks;
-use crate::workers::Workers;
+use crate::queue::{LocalClient, Queue};
+use crate::storage::snapshot::{NoSource, SnapshotEncoder, SnapshotReceiver};
+use crate::tasks::{self, Workers};
 
 /// Parts of the node that the peer connections need.
 pub(super) struct StartArgs<'a> {
@@ -131,7 +129,10 @@ fn start_tasks(config: &Config, peers: &Peers, topics: &Topics, checker: HashChe
     if healing.promotes_itself {
         cluster.start(
             tasks::PROMOTION,
-            learners::promote_when_caught_up(client(), ClientApi::of(config)),
+            learners::promote_when_caught_up(
+                client(),
+                ClientApi::new(config, RootUser::password(config)),
+            ),
         );
     }
     cluster.start(

@@ -8,7 +8,7 @@ use quorate_core::{
 };
 use quorate_disk::RealDisk;
 use quorate_insight::Insight;
-use quorate_net::Clock;
+use quorate_net::{Clock, RuntimeThread};
 use quorate_proto::TXN_STACK_BYTES;
 use quorate_shadow::Record;
 use quorate_snap::Snapshotter;
@@ -17,22 +17,21 @@ use quorate_wal::Wal;
 use super::peer_startup::{self, Peers};
 use super::{Node, NodeEvent, Options};
 use crate::config::{COMPACTION_SLEEP_INTERVAL, Config, Gate};
-use crate::crate_options::member_config;
-use crate::disk_threads::{DiskThreadOptions, DiskThreads};
 use crate::error::{ExitReason, Failure, StartError};
+use crate::extras::insight::{RevisionLog, SharedInsight};
 use crate::extras::{self, RunningExtras};
-use crate::feed::{FeedChannels, Feeds};
-use crate::insight::{RevisionLog, SharedInsight};
-use crate::local_client::{LocalClient, ReplyRouter};
-use crate::operator_log::OperatorLog;
-use crate::queue::Queue;
-use crate::raft_logger::RaftLogger;
+use crate::healing::scrub;
+use crate::node::member_config::member_config;
+use crate::queue::{LocalClient, Queue, ReplyRouter};
 use crate::raft_loop::{RaftLoop, SharedRaftLoop};
-use crate::runtime_thread::RuntimeThread;
-use crate::snapshot::SnapshotReceiver;
+use crate::report::operator_log::OperatorLog;
+use crate::report::raft_logger::RaftLogger;
+use crate::report::{metrics, startup_log};
 use crate::start::OpenedDir;
-use crate::workers::Workers;
-use crate::{metrics, scrub, startup_log, tasks};
+use crate::storage::disk_threads::{DiskThreadOptions, DiskThreads};
+use crate::storage::feed::{FeedChannels, Feeds};
+use crate::storage::snapshot::SnapshotReceiver;
+use crate::tasks::{self, Workers};
 
 pub(super) fn start<R: ReplySink + Send + 'static>(
     dir: OpenedDir,
@@ -230,9 +229,9 @@ fn start_member<R>(
     if config.feature_gates.is_enabled(Gate::PriorityRequest) {
         member.enable_priority_requests();
     }
-    member.set_small_flush_interval(crate::crate_options::small_flush_interval_ms(config));
+    member.set_small_flush_interval(crate::node::member_config::small_flush_interval_ms(config));
     member.expect_member_lists();
-    member.enable_long_writes(crate::crate_options::LONG_WRITE_KEYS);
+    member.enable_long_writes(crate::node::member_config::LONG_WRITE_KEYS);
     if !config.platform().version.server.starts_with("3.7.") {
         member.status().enable_leader_in_headers();
     }

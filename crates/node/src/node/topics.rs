@@ -5,18 +5,18 @@ use bytes::Bytes;
 use quorate_insight::service::{ACTIVITY_TOPIC, RECORDS_TOPIC};
 use quorate_transport::RejectReason;
 
-use crate::insight::SharedInsight;
-use crate::peers::capabilities::{CAPABILITIES_TOPIC, handle_capabilities_request};
-use crate::peers::comparison::{Comparer, DIVERGED_TOPIC};
-use crate::peers::digests::{DIGEST_TOPIC, EARLIER_TOPICS, handle_digest_request};
-use crate::peers::learners::{
+use crate::extras::insight::SharedInsight;
+use crate::healing::comparison::{Comparer, DIVERGED_TOPIC};
+use crate::healing::digests::{DIGEST_TOPIC, EARLIER_TOPICS, handle_digest_request};
+use crate::healing::learners::{
     JOIN_TOPIC, PROMOTE_TOPIC, handle_join_request, handle_promote_request,
 };
+use crate::healing::rejoin::voter::{ABSENT_TOPIC, REJOIN_TOPIC, RejoinService};
+use crate::healing::repair::source::{REPAIR_TOPIC, RepairSource};
+use crate::healing::states::STATE_TOPIC;
+use crate::peers::capabilities::{CAPABILITIES_TOPIC, handle_capabilities_request};
 use crate::peers::quotas::{QUOTA_TOPIC, handle_quota_request};
-use crate::peers::states::STATE_TOPIC;
 use crate::peers::{BACKUP_TOPIC, ClusterClient, HANDSHAKE_TOPIC, Handshakes, OwnReport};
-use crate::rejoin::voter::{ABSENT_TOPIC, REJOIN_TOPIC, RejoinService};
-use crate::repair::source::{REPAIR_TOPIC, RepairSource};
 
 /// The handlers of all topics.
 pub(super) struct Topics {

@@ -13,8 +13,7 @@ use quorate_transport::{RejectReason, Transport};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use crate::local_client::LocalClient;
-use crate::queue::Queue;
+use crate::queue::{LocalClient, Queue};
 use crate::tasks::Task;
 
 /// Client of the raft loop and of the other members. It has no state of its own, and is cheap to clone.

@@ -3,9 +3,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use quorate_core::clock_correction;
+use quorate_net::unix_time_ms;
 use quorate_transport::Transport;
 
-use crate::crate_options::unix_time_ms;
 use crate::tasks;
 
 /// The clock. Cheap to clone.

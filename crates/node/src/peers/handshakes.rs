@@ -9,13 +9,13 @@ use quorate_disk::Disk;
 use quorate_metrics::TextEncoder;
 use quorate_transport::{RejectReason, Transport};
 use quorate_wal::Identity;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::config::Config;
+use crate::data_dir::reserve::plain_disk;
 use crate::data_dir::{store_history, store_loss};
 use crate::peers::ClusterClient;
-use crate::queue::Event;
-use crate::start::{Flags, plain_disk};
+use crate::queue::{Event, HandshakeRequest};
 
 /// Topic of the request for a [`HistorySummary`]. Its body is the history summary of the sender, or is empty.
 pub(crate) const HANDSHAKE_TOPIC: &str = "story";
@@ -38,13 +38,6 @@ pub(crate) struct Handshakes {
     has_ended: Arc<Mutex<bool>>,
 }
 
-/// Request of another member, on its way to the raft loop.
-pub(crate) struct HandshakeRequest {
-    summary: Option<HistorySummary>,
-    response: oneshot::Sender<Bytes>,
-    _permit: OwnedSemaphorePermit,
-}
-
 pub(crate) fn encode_summary(summary: &HistorySummary) -> Bytes {
     serde_json::to_vec(summary).unwrap_or_default().into()
 }
@@ -59,7 +52,7 @@ impl Handshakes {
             cluster,
             disk: plain_disk(config),
             data_dir: config.data_dir.clone(),
-            token: Flags::token_checksum(&config.initial_cluster_token),
+            token: token_checksum(&config.initial_cluster_token),
             permits: Arc::new(Semaphore::new(REQUESTS_MAX)),
             unstored: watch::Sender::new(history),
             has_ended: Arc::default(),
@@ -199,4 +192,10 @@ pub(crate) fn render_foreign_peers(
             u64::from(peer.is_running),
         );
     }
+}
+
+/// Returns the checksum by which members compare their tokens.
+#[must_use]
+pub fn token_checksum(token: &str) -> u32 {
+    crc32c::crc32c(token.as_bytes())
 }

@@ -11,8 +11,7 @@ use quorate_proto::raftpb::{Message, MessageType};
 use quorate_transport::PeerClient;
 use tokio::time::timeout;
 
-use crate::local_client::LocalClient;
-use crate::queue::{Event, Queue};
+use crate::queue::{Event, LocalClient, Queue};
 
 /// Longest time for a response.
 const TIMEOUT: Duration = Duration::from_secs(1);

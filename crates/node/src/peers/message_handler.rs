@@ -7,7 +7,7 @@ use quorate_transport::Receiver;
 
 use super::member_list_probe::MemberListProbe;
 use crate::queue::{Event, Queue};
-use crate::snapshot::SnapshotReceiver;
+use crate::storage::snapshot::SnapshotReceiver;
 
 /// Puts received messages into the raft loop's queue.
 pub(crate) struct PeerMessageHandler {

@@ -2,18 +2,13 @@
 mod backup_report;
 pub(crate) mod capabilities;
 mod client;
+mod client_api;
 mod clock;
-pub(crate) mod comparison;
-pub(crate) mod digests;
 mod handshakes;
-pub(crate) mod hash_checks;
-pub(crate) mod lag;
-pub(crate) mod learners;
 pub(crate) mod member_list_probe;
 pub(crate) mod message_handler;
 mod metrics;
 pub(crate) mod quotas;
-pub(crate) mod states;
 mod unanswered;
 mod versions;
 
@@ -21,25 +16,24 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use quorate_core::{Actions, Member, PeerChange};
+use quorate_net::ms;
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::{Message, MessageType};
 
-use crate::crate_options::ms;
-use crate::snapshot::SnapshotEncoder;
+use crate::storage::snapshot::SnapshotEncoder;
 
 pub(crate) use backup_report::{BACKUP_TOPIC, OwnReport};
 pub use capabilities::Capabilities;
 pub(crate) use capabilities::PeerCapabilities;
 pub(crate) use client::ClusterClient;
+pub(crate) use client_api::{ClientApi, ROOT};
 pub(crate) use clock::ClusterClock;
+pub use handshakes::token_checksum;
 pub(crate) use handshakes::{
-    HANDSHAKE_TOPIC, HandshakeRequest, Handshakes, decode_summary, encode_summary,
-    render_foreign_peers,
+    HANDSHAKE_TOPIC, Handshakes, decode_summary, encode_summary, render_foreign_peers,
 };
-pub use learners::CatchUp;
-pub(crate) use learners::JOIN_TOPIC;
 pub(crate) use metrics::source as metrics_source;
-pub(crate) use quotas::{Report, pass_reports, reports_of};
+pub(crate) use quotas::{pass_reports, reports_of};
 pub(crate) use unanswered::UnansweredRequests;
 
 /// Parts of the peer connections that the raft loop uses.

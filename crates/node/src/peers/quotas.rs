@@ -8,7 +8,7 @@ use quorate_proto::MemberId;
 use tokio::task::JoinSet;
 
 use crate::peers::ClusterClient;
-use crate::queue::Event;
+use crate::queue::{Event, Report};
 
 /// Topic of the request. Its body is a [`LeaderReport`], or empty. The response is a [`QuotaUsage`] and then a [`Condition`].
 /// Earlier releases ignore the body, and neither send nor read a condition.
@@ -19,9 +19,6 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Encoding of a number that is absent.
 const ABSENT: i64 = i64::MIN;
-
-/// Response of a member.
-pub(crate) type Report = (QuotaUsage, Condition);
 
 /// Takes in the leader's report, and returns this member's. The response is empty before the first tick.
 pub(crate) fn handle_quota_request(status: &MemberStatus, body: Bytes) -> Bytes {

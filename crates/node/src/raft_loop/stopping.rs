@@ -5,7 +5,7 @@ use quorate_core::Member;
 use quorate_proto::MemberId;
 
 use super::{ExitReason, SHUTDOWN_GRACE_MS};
-use crate::operator_log::OperatorLog;
+use crate::report::operator_log::OperatorLog;
 
 /// Longest time that a stopping member waits for another leader.
 const TRANSFER_TIMEOUT_MS: u64 = 2_000;

@@ -1,13 +1,12 @@
 //! Records when the cluster has committed entries, so that a time can be turned into a revision. [`Timekeeper`] has the rules.
 use quorate_core::{Contact, Member, Observation, Submission, SubmitResult, TimeMark, Timekeeper};
-use quorate_net::Clock;
+use quorate_net::{Clock, ms};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::config::Config;
-use crate::crate_options::ms;
+use crate::extras::shadow::{Running, Shadow};
 use crate::peers::{ClusterClient, ClusterClock};
-use crate::shadow::{Running, Shadow};
 
 pub(crate) struct Times {
     keeper: Timekeeper,

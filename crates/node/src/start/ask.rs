@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::HistorySummary;
-use quorate_net::Listener;
+use quorate_net::{Listener, RuntimeThread, unix_time_ms};
 use quorate_proto::{ClusterId, MemberId};
 use quorate_tls::ClientTls;
 use quorate_transport::{Newcomer, PeerClient, serve_as_newcomer};
@@ -15,12 +15,10 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use super::Answer;
-use crate::RuntimeThread;
 use crate::config::Config;
-use crate::crate_options::unix_time_ms;
-use crate::initial_cluster::RunningCluster;
 use crate::peers::{HANDSHAKE_TOPIC, decode_summary, encode_summary};
-use crate::rejoin::Reply;
+use crate::start::Reply;
+use crate::start::initial_cluster::RunningCluster;
 
 /// Longest time for an answer, and the time that a member with data gives the others before it starts anyway.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);

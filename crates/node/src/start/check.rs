@@ -3,17 +3,19 @@ use std::sync::Arc;
 
 use quorate_core::{backend_path, humanized};
 use quorate_disk::{CopyOnWriteDisk, Disk, OpenMode, RealDisk};
+use quorate_net::unix_time_ms;
 use quorate_proto::{ClusterId, MemberId};
 
 use super::ask::ANSWER_TIMEOUT;
 use super::starter::lookup_time;
 use super::{Asker, Decision, Flags, LastFailure, Now, Plan, Planner, Refusal, StartContext};
-use crate::backup::OpenArchive;
-use crate::bootstrap::{self, Start, etcd_files};
-use crate::crate_options::{bootstrap_options, unix_time_ms};
-use crate::data_dir::{Content, DataDir, Facts, checks};
-use crate::rejoin::LISTEN_ELECTIONS;
-use crate::{StartError, initial_cluster};
+use crate::data_dir::bootstrap::{self, Start, etcd_files};
+use crate::data_dir::options::bootstrap_options;
+use crate::data_dir::{Content, DataDir, Facts};
+use crate::error::StartError;
+use crate::extras::backup::OpenArchive;
+use crate::start::applicant::LISTEN_ELECTIONS;
+use crate::start::{checks, initial_cluster};
 
 /// Number of times that the files of a running etcd are read, since they may change meanwhile.
 const LIVE_READS: usize = 3;

@@ -3,12 +3,12 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use quorate_net::ms;
+
 use super::{Initial, mounts};
-use crate::bootstrap::Start;
-use crate::config::{self, Config, InitialClusterConfig};
-use crate::crate_options::ms;
-use crate::initial_cluster::new_cluster;
-use crate::startup_log::url_texts;
+use crate::config::{self, Config, InitialClusterConfig, url_texts};
+use crate::data_dir::bootstrap::Start;
+use crate::start::initial_cluster::new_cluster;
 
 /// Time for which a member looks for the source of a repair.
 const REPAIR_PATIENCE: Duration = Duration::from_secs(20);
@@ -153,11 +153,5 @@ impl Flags {
     pub(super) fn names_survivor(&self, name: &str) -> bool {
         let rest = (self.survivor.as_ref()).and_then(|value| value.strip_prefix(name));
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
-    }
-
-    /// Returns the checksum by which members compare their tokens.
-    #[must_use]
-    pub fn token_checksum(token: &str) -> u32 {
-        crc32c::crc32c(token.as_bytes())
     }
 }

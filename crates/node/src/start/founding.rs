@@ -47,9 +47,9 @@ fn is_founded(survey: Survey<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bootstrap::Start;
     use crate::data_dir::Facts;
-    use crate::rejoin::Reply;
+    use crate::data_dir::bootstrap::Start;
+    use crate::start::Reply;
     use crate::start::{Answer, Flags, Now, Plan, Planner};
 
     /// Returns the plan of one of two empty members, after they have listened for a running cluster.

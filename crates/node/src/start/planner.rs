@@ -9,10 +9,11 @@ use super::{
     Answer, Flags, Force, Initial, LastFailure, Others, Place, Plan, Rejoin, Repair, Shadowing,
     Situation, decide, founding, refusal,
 };
-use crate::bootstrap::Start;
-use crate::data_dir::{Content, Facts, Forced, Note};
-use crate::rejoin::{Applicant, LISTEN_ELECTIONS, Request, Step, Voter};
-use crate::repair::Fault;
+use crate::data_dir::bootstrap::Start;
+use crate::data_dir::{Content, Facts, Fault, Forced, Note};
+use crate::healing::rejoin::Request;
+use crate::start::applicant::{LISTEN_ELECTIONS, Step};
+use crate::start::{Applicant, Voter};
 
 /// Advice for a member that waits for a majority.
 const WITHOUT_MAJORITY: &str = "the others have no majority without it. If it has run on another directory meanwhile, start it on \
@@ -262,7 +263,11 @@ impl Planner {
         let removed = facts.copy.as_ref().filter(|_| self.attempt.is_wanted);
         let removed = removed.map(|copy| {
             let (cluster, id) = (copy.summary.cluster_id, copy.summary.member_id);
-            let mut note = Note::new(ClusterId(cluster), Some(MemberId(id)), voters);
+            let mut note = Note::new(
+                ClusterId(cluster),
+                Some(MemberId(id)),
+                Voter::urls_of(voters),
+            );
             note.was_removed = true;
             note
         });

@@ -2,10 +2,8 @@
 use quorate_core::FailureKind;
 
 use super::Flags;
-use crate::data_dir::{Content, Facts};
-use crate::initial_cluster::JoinError;
-use crate::repair::Repairs;
-use crate::{Failure, StartError, bootstrap};
+use crate::data_dir::{Content, Facts, Repairs, bootstrap};
+use crate::error::{Failure, JoinError, StartError};
 
 /// All that the table decides by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -211,8 +209,14 @@ impl LastFailure {
     #[must_use]
     pub fn of_start(error: &StartError, repairs: &Repairs, has_run: bool) -> Self {
         match error {
-            error if crate::is_of_full_disk(error) && has_run => Self::FullDisk,
-            error if crate::is_of_full_disk(error) => Self::Fatal,
+            error
+                if crate::storage::disk_threads::free_space::is_of_full_disk(error) && has_run =>
+            {
+                Self::FullDisk
+            }
+            error if crate::storage::disk_threads::free_space::is_of_full_disk(error) => {
+                Self::Fatal
+            }
             StartError::Open(error) => Self::of_opening(error, repairs),
             StartError::Join(JoinError::AlreadyBootstrapped { .. }) => Self::LostLog,
             _ => Self::Fatal,
@@ -242,7 +246,11 @@ impl LastFailure {
         // After a write without space, the database refuses all others without that reason, and all reads fail too.
         let is_of_database = matches!(failure, Failure::Flush(_) | Failure::Unreadable(..));
         match failure {
-            _ if crate::is_of_full_disk(failure) || is_of_database && !has_room => Self::FullDisk,
+            _ if crate::storage::disk_threads::free_space::is_of_full_disk(failure)
+                || is_of_database && !has_room =>
+            {
+                Self::FullDisk
+            }
             Failure::Member(FailureKind::DataLost, _) => Self::LostLog,
             Failure::Member(FailureKind::OtherHistory, _) => Self::OtherHistory,
             Failure::Member(FailureKind::NoLeader, _) => Self::NoLeader,

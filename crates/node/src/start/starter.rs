@@ -3,28 +3,28 @@ mod plans;
 mod shadow_plans;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_core::{Handles, History};
-use quorate_disk::{NoSyncDisk, RealDisk};
-use quorate_net::Listener;
+use quorate_disk::RealDisk;
+use quorate_net::{Listener, ms, unix_time_ms};
 use quorate_proto::etcdserverpb as pb;
 use quorate_shadow::Record;
 use quorate_tls::ClientTls;
 
 use super::{Asker, Decision, Flags, LastFailure, Now, Plan, Planner};
-use crate::backup::OpenArchive;
-use crate::bootstrap::{Opened, Start};
 use crate::config::{self, Config, InitialClusterConfig, LOOKUP_TIMEOUT, MemoryBudgets};
-use crate::crate_options::{bootstrap_options, ms, unix_time_ms};
+use crate::data_dir::bootstrap::{Opened, Start};
 use crate::data_dir::in_use::when_unused;
-use crate::data_dir::reserve::ReserveDisk;
-use crate::data_dir::{Content, DataDir, Facts, checks};
-use crate::metrics::Metrics;
-use crate::recovery::{self, Restore};
-use crate::shadow::FirstCopy;
-use crate::{ExitReason, StartError};
+use crate::data_dir::options::bootstrap_options;
+use crate::data_dir::recovery::{self, Restore};
+use crate::data_dir::reserve::plain_disk;
+use crate::data_dir::{Content, DataDir, Facts};
+use crate::error::{ExitReason, StartError};
+use crate::extras::backup::OpenArchive;
+use crate::extras::shadow::FirstCopy;
+use crate::report::metrics::Metrics;
+use crate::start::checks;
 
 /// Time between two rounds of a start that waits.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -332,16 +332,4 @@ pub(super) fn lookup_time(config: &Config, facts: &Facts) -> Duration {
         Content::Etcd if !has_log() => LOOKUP_TIMEOUT,
         _ => Duration::ZERO,
     }
-}
-
-/// Returns the real disk with the member's reserves, without syncs if `--unsafe-no-fsync` is set.
-pub(crate) fn plain_disk(config: &Config) -> Arc<ReserveDisk> {
-    Arc::new(ReserveDisk {
-        disk: match config.unsafe_no_fsync {
-            true => Arc::new(NoSyncDisk),
-            false => Arc::new(RealDisk),
-        },
-        member_dir: config.data_dir.join("member"),
-        wal_dir: config.wal_dir(),
-    })
 }

@@ -1,13 +1,13 @@
 //! Conclusions from the answers of the other members.
 use quorate_core::{HasStarted as _, History, HistorySummary, Relation};
-use quorate_proto::etcdserverpb as pb;
-use quorate_proto::{ClusterId, MemberId};
+use quorate_proto::{ClusterId, MemberId, etcdserverpb as pb};
 
 use super::{Flags, HistoryMatch, Others};
-use crate::bootstrap::{INITIAL_TERM, Start};
+use crate::data_dir::bootstrap::{INITIAL_TERM, Start};
 use crate::data_dir::{DataCopy, Facts};
-use crate::initial_cluster::RunningCluster;
-use crate::rejoin::Reply;
+use crate::peers::token_checksum;
+use crate::start::Reply;
+use crate::start::initial_cluster::RunningCluster;
 
 /// Answer of another member to one that starts.
 #[derive(Clone, Debug)]
@@ -102,7 +102,7 @@ impl<'a> Survey<'a> {
             return id == self.founded_cluster() && self.has_own_name(list);
         }
         let told = answer.summary.as_ref().and_then(|summary| summary.token);
-        let has_token = told.is_none_or(|told| told == Flags::token_checksum(token))
+        let has_token = told.is_none_or(|told| told == token_checksum(token))
             || list.has_initial_member_of(token);
         self.founded_cluster().is_none()
             || id == self.founded_cluster()

@@ -104,7 +104,7 @@ fn add_debug_vars(registry: &mut Registry, handles: Handles) {
 
 /// Returns the source of the settings that should be equal on all members.
 fn shared_settings(config: &Config) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
-    let ms = |time| quorate_node::ms(time).to_string();
+    let ms = |time| quorate_net::ms(time).to_string();
     let settings = [
         ("election-timeout", ms(config.election_timeout())),
         ("heartbeat-interval", ms(config.heartbeat_interval)),

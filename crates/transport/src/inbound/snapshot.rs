@@ -2,7 +2,7 @@
 //!
 //! [`receive`] handles the leader's request. It writes the bytes to a new file of the store, makes it durable, and passes the
 //! message and the file to [`Receiver::snapshot`](crate::Receiver::snapshot). Only then does the leader get its response. In the
-//! server, all these calls end in `node/src/snapshot/receiver.rs`.
+//! server, all these calls end in `node/src/storage/snapshot/receiver.rs`.
 use std::io;
 use std::sync::Arc;
 use std::time::Instant;

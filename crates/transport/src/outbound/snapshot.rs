@@ -1,7 +1,7 @@
 //! Sends snapshots: a raft message, followed by the database image or its replacement, which is read while it is sent.
 //!
 //! The transport passes each `MsgSnap` to [`SnapshotSender::send`], with the function that opens its data
-//! (`node/src/snapshot/sender.rs`). Its task chooses the format, opens the data, and posts both to `/raft/snapshot`. The
+//! (`node/src/storage/snapshot/sender.rs`). Its task chooses the format, opens the data, and posts both to `/raft/snapshot`. The
 //! follower's transport receives that request (`inbound/snapshot.rs`).
 use std::io::{self, Read};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,13 +1,15 @@
-//! Members with `--rejoin`: their requests to the voters, as in `node/src/rejoin/mod.rs`.
+//! Members with `--rejoin`: their requests to the voters, as in `node/src/healing/rejoin/mod.rs`.
 use std::collections::BTreeSet;
 
+use promotion::Promotion;
 use quorate_disk::SimDisk;
 use quorate_node::bootstrap::Error;
 use quorate_node::data_dir::{Note, OldFiles};
-use quorate_node::rejoin::{Request, Voter};
-use quorate_node::start::VoterReply;
+use quorate_node::healing::rejoin::Request;
+use quorate_node::start::{Voter, VoterReply};
 use quorate_proto::MemberId;
 use quorate_server::bootstrap::Start;
+use voter::{Response, Turn};
 
 use super::starts::Starting;
 use super::{Event, World};
@@ -18,9 +20,7 @@ mod promotion;
 mod twins;
 mod voter;
 
-use promotion::Promotion;
 pub(super) use twins::Twin;
-use voter::{Response, Turn};
 
 /// Number of disk operations of a step within which a machine may lose power.
 const TORN_OPERATIONS: u64 = 40;
@@ -108,7 +108,11 @@ impl World {
                 self.decide(starting);
             }
             Response::Lost(old_id) => {
-                let note = Note::new(self.machines[&number].cluster_id, old_id, voters);
+                let note = Note::new(
+                    self.machines[&number].cluster_id,
+                    old_id,
+                    Voter::urls_of(voters),
+                );
                 let written = dir.note_rejoin(&note);
                 starting.facts.note = Some(note);
                 drop(dir);

@@ -1,4 +1,4 @@
-//! Learners that ask for their own promotion, as in `node/src/peers/learners.rs`.
+//! Learners that ask for their own promotion, as in `node/src/healing/learners.rs`.
 use quorate_core::{MemberChange, Submission, SubmitResult, Token};
 use quorate_node::CatchUp;
 

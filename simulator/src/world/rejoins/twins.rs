@@ -1,5 +1,5 @@
 //! Twins: a second process with the flags of a member and an empty disk. It must not evict that member.
-use quorate_node::rejoin::{Refusal, Verdict};
+use quorate_node::healing::rejoin::{Refusal, Verdict};
 
 use super::World;
 use crate::Random;

@@ -1,8 +1,8 @@
-//! The voter's side of a rejoin, as in `node/src/rejoin/voter.rs`: a read, the verdict, a removal and an addition.
+//! The voter's side of a rejoin, as in `node/src/healing/rejoin/voter.rs`: a read, the verdict, a removal and an addition.
 use quorate_core::{MemberChange, Submission, SubmitResult, Token, request_timeout_ms};
-use quorate_node::rejoin::{Findings, Refusal, Verdict, Voter, judge};
-use quorate_proto::MemberId;
-use quorate_proto::etcdserverpb as pb;
+use quorate_node::healing::rejoin::{Findings, Refusal, Verdict, judge};
+use quorate_node::start::Voter;
+use quorate_proto::{MemberId, etcdserverpb as pb};
 use quorate_server::bootstrap::Start;
 
 use super::{Application, RejoinStep, World};

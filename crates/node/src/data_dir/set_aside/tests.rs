@@ -4,9 +4,9 @@ use std::sync::Arc;
 use quorate_disk::{CrashPolicy, SimDisk, replace_atomic};
 
 use super::*;
-use crate::bootstrap::Start;
 use crate::config::{Loaded, MemoryBudgets, load};
-use crate::crate_options::bootstrap_options;
+use crate::data_dir::bootstrap::Start;
+use crate::data_dir::options::bootstrap_options;
 
 fn data_dir(disk: &SimDisk) -> DataDir {
     let Loaded::Start { config, .. } = load(["quorate", "--data-dir=/data"].map(Into::into), [])

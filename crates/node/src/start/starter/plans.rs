@@ -4,22 +4,27 @@ use std::time::{Duration, Instant};
 
 use quorate_core::backend_path;
 use quorate_disk::{Disk, RealDisk};
+use quorate_net::unix_time_ms;
 
-use super::{Next, OpenedDir, Reading, Round, StartContext, Stop, plain_disk};
-use crate::bootstrap::{self, Start, etcd_files};
-use crate::config::GoDuration;
-use crate::crate_options::{bootstrap_options, unix_time_ms};
+use super::{Next, OpenedDir, Reading, Round, StartContext, Stop};
+use crate::config::{GoDuration, url_texts};
+use crate::data_dir::bootstrap::{self, Start, etcd_files};
+use crate::data_dir::force_new_cluster::{PLACEHOLDER_PEER_URL, update_peer_urls};
 use crate::data_dir::in_use::when_unused;
-use crate::data_dir::{Content, DataDir, Facts, OldFiles, checks, store_loss};
-use crate::disk_threads::free_space::has_room_to_start;
-use crate::force_new_cluster::{PLACEHOLDER_PEER_URL, update_peer_urls};
-use crate::metrics::{MeteredDisk, Metrics};
-use crate::rejoin::{Reply, Voter};
-use crate::restore::Restore;
+use crate::data_dir::options::bootstrap_options;
+use crate::data_dir::reserve::plain_disk;
+use crate::data_dir::{Content, DataDir, Facts, OldFiles, store_loss};
+use crate::error::{ExitReason, Failure, StartError};
+use crate::extras::backup;
+use crate::report::metrics::{MeteredDisk, Metrics};
 use crate::start::ask::{ANSWER_TIMEOUT, SHORT_TIMEOUT};
-use crate::start::{Answer, Decision, FirstState, LastFailure, Plan, Planner, Refusal};
-use crate::startup_log::url_texts;
-use crate::{ExitReason, Failure, StartError, backup, defragment, initial_cluster, rejoin, repair};
+use crate::start::{
+    Answer, Decision, FirstState, LastFailure, Plan, Planner, Refusal, Reply, Voter, checks,
+    initial_cluster, rejoin, repair,
+};
+use crate::storage::defragment;
+use crate::storage::disk_threads::free_space::has_room_to_start;
+use crate::storage::restore::Restore;
 
 /// Shortest time between two starts after a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(5);

@@ -1,9 +1,9 @@
 //! The effect of the plans of a shadow.
 use super::{Next, Reading, Round};
-use crate::StartError;
-use crate::bootstrap::{self, Start};
 use crate::data_dir::Content;
-use crate::shadow::files;
+use crate::data_dir::bootstrap::{self, Start};
+use crate::error::StartError;
+use crate::extras::shadow::files;
 use crate::start::Plan;
 
 impl Round<'_> {

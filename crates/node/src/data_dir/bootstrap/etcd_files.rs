@@ -1,0 +1,209 @@
+//! Takes over a data directory of etcd before it is opened, and logs the steps.
+mod peer_check;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_core::{ClusterMember, humanized};
+use quorate_disk::{Disk, RealDisk};
+use quorate_etcd_data::{
+    Directories, Format, MemberState, NewCluster, Progress, TakeOver, check_take_over,
+    drop_etcd_files, kept_files, take_over_if,
+};
+use quorate_net::unix_time_ns;
+use quorate_proto::{ClusterId, MemberId, Version};
+
+use super::{Error, Options, Start};
+use crate::config::{Config, GoDuration};
+
+/// Shortest time between two lines about the progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) fn directories(options: &Options) -> Directories {
+    Directories::new(&options.data_dir, options.wal_dir.as_deref())
+}
+
+fn conversion_options(options: &Options, config: &Config) -> quorate_etcd_data::Options {
+    let mut conversion = quorate_etcd_data::Options::default();
+    conversion.wal = options.wal.clone();
+    conversion.drop_v2_keys = config.migration.drops_v2_keys;
+    conversion.v2_prefix.clone_from(&config.v2_prefix);
+    conversion.version_max = Version::parse(config.platform().version.cluster);
+    conversion.now_ns = Some(unix_time_ns());
+    conversion.new_cluster = new_cluster(options);
+    conversion
+}
+
+/// Makes the checks of [`take_over`] that need no lock. Returns the member and the room that it needs, if there is one.
+pub(crate) fn check(
+    options: &Options,
+    config: &Config,
+) -> Result<Option<(MemberState, u64)>, Error> {
+    let check = |own_id, members: &[ClusterMember]| peer_check::check(config, own_id, members);
+    let (dirs, conversion) = (directories(options), conversion_options(options, config));
+    check_take_over(&RealDisk, &dirs, &conversion, &check).map_err(Error::TakeOver)
+}
+
+/// Converts the data directory if it is one of etcd, unless the member could not use TLS with the others. Syncs the
+/// new files even with `--unsafe-no-fsync`.
+pub(crate) fn take_over(options: &Options, config: &Config) -> Result<(), Error> {
+    let conversion = conversion_options(options, config);
+    let data_dir = options.data_dir.display();
+    let started = Instant::now();
+    let mut logged_at = started;
+    let mut log_progress = |progress: Progress<'_>| match progress {
+        Progress::Completing => {
+            tracing::warn!("data-dir" = %data_dir, "completing an interrupted conversion of the data directory");
+        }
+        Progress::Checking => {
+            tracing::info!("data-dir" = %data_dir, "found a data directory of etcd; checking it");
+        }
+        Progress::Writing {
+            state,
+            needed_bytes,
+        } => log_state(state, needed_bytes),
+        Progress::Copied { rows, rows_total } if logged_at.elapsed() >= PROGRESS_INTERVAL => {
+            logged_at = Instant::now();
+            tracing::info!(
+                rows,
+                "rows-total" = rows_total,
+                "copying the database of etcd"
+            );
+        }
+        _ => {}
+    };
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+    let dirs = directories(options);
+    let check = |own_id, members: &[ClusterMember]| peer_check::check(config, own_id, members);
+    let result = take_over_if(&disk, &dirs, &conversion, &mut log_progress, &check);
+    if let Some(taken) = result.map_err(Error::TakeOver)? {
+        log_warnings(&taken);
+        tracing::info!(
+            "data-dir" = %data_dir,
+            took = %GoDuration::from(started.elapsed()),
+            "took over the data directory of etcd"
+        );
+    }
+    Ok(())
+}
+
+/// Returns the new single-member cluster to create if etcd's database has no log.
+///
+/// Returns `None` if this start founds no cluster, or if it has other initial members and no `--force-new-cluster`:
+/// each would need the same database, which only `snapshot restore` makes sure of.
+fn new_cluster(options: &Options) -> Option<NewCluster> {
+    let Start::Found { member_id, members } = &options.start else {
+        return None;
+    };
+    let own = members.iter().find(|member| member.id == member_id.0)?;
+    (members.len() == 1 || options.alone).then(|| NewCluster {
+        member: own.clone(),
+        is_forced: options.alone,
+    })
+}
+
+/// Logs that the conversion begins, with the ids and log position of etcd's member and the disk space that it needs.
+fn log_state(state: &MemberState, needed_bytes: u64) {
+    tracing::info!(
+        "cluster-id" = %ClusterId(state.identity.cluster_id),
+        "local-member-id" = %MemberId(state.identity.member_id),
+        "cluster-version" = state.cluster_version,
+        "consistent-index" = state.applied_index,
+        "commit-index" = state.hard_state.commit,
+        "last-index" = state.last_index,
+        term = state.hard_state.term,
+        revision = state.revision,
+        "needed-size" = humanized(needed_bytes),
+        "taking over the data directory of etcd"
+    );
+}
+
+/// Logs a warning for each unusual finding of a finished conversion, such as a torn write or dropped v2 keys.
+fn log_warnings(taken: &TakeOver) {
+    if let Some(torn) = &taken.torn_write {
+        tracing::warn!(
+            path = %torn.path.display(),
+            offset = torn.offset,
+            "the last write to the log of etcd is incomplete, and was not copied"
+        );
+    }
+    if taken.unsaved_entries > 0 {
+        tracing::warn!(
+            entries = taken.unsaved_entries,
+            "the database of etcd is ahead of its log; replace this member if files of the log were lost"
+        );
+    }
+    if taken.v2_keys > 0 {
+        tracing::warn!(count = taken.v2_keys, "dropped the keys of the v2 store");
+    }
+    if taken.imports_v2_keys {
+        tracing::warn!(
+            "moved the keys of the v2 store into the v3 store, where the v2 API of etcd does not see them"
+        );
+    }
+    if taken.is_new_cluster {
+        tracing::warn!("the database had no log; it is now the data of a new cluster");
+    }
+    if taken.state.cluster_version.starts_with("3.4.") && taken.state.members.len() > 1 {
+        tracing::warn!(
+            "members of etcd 3.4 cannot apply all requests of Quorate; stop them, and start Quorate on their data too"
+        );
+    }
+}
+
+/// Logs the files that conversions have kept, after removing those of etcd if `drops` is true. A failure does not stop
+/// the member, which needs none of them.
+pub(crate) fn handle_kept_files(options: &Options, drops: bool) {
+    if let Err(error) = drop_and_log(&directories(options), drops) {
+        tracing::warn!(error = %error, "failed to handle the files from before a conversion");
+    }
+}
+
+/// Removes the kept files of etcd if `drops` is true, and logs the files that are still kept from conversions.
+fn drop_and_log(dirs: &Directories, drops: bool) -> Result<(), quorate_etcd_data::Error> {
+    if drops {
+        for files in drop_etcd_files(&RealDisk, dirs)? {
+            let (path, size) = (files.path.display(), humanized(files.bytes));
+            tracing::info!(%path, size, "removed the files of etcd");
+        }
+    }
+    for files in kept_files(&RealDisk, dirs)? {
+        let message = match files.format {
+            Format::Etcd => "the files of etcd are kept; `quoratectl data drop-etcd` removes them",
+            Format::Quorate => "outdated files of Quorate are kept; they can be removed",
+        };
+        let (path, size) = (files.path.display(), humanized(files.bytes));
+        tracing::info!(%path, size, "size-bytes" = files.bytes, "{message}");
+    }
+    Ok(())
+}
+
+/// Returns true if `member/snap/db` is a database of etcd, or one that a member would not find under its own name.
+pub(super) fn needs_conversion(disk: &Arc<dyn Disk>, options: &Options) -> Result<bool, Error> {
+    let dirs = directories(options);
+    let has = |format| dirs.has_database(&**disk, format).map_err(Error::TakeOver);
+    Ok(super::exists(disk, &dirs.database(Format::Etcd))?
+        && (has(Format::Etcd)? || !has(Format::Quorate)?))
+}
+
+/// Gives the database the name that etcd's has.
+pub(crate) fn link_database(options: &Options) -> Result<(), Error> {
+    let dirs = directories(options);
+    quorate_etcd_data::link_database(&dirs).map_err(Error::TakeOver)?;
+    let path = dirs.database(Format::Etcd);
+    if dirs.database(Format::Quorate).exists() && !path.exists() {
+        tracing::warn!(path = %path.display(), "cannot create a symbolic link; scripts will not find the database under etcd's name");
+    }
+    Ok(())
+}
+
+/// Returns true if the data directory has a database of Quorate or of etcd.
+#[must_use]
+pub fn has_database(dir: &Path) -> bool {
+    has_database_of(dir, Format::Quorate) || has_database_of(dir, Format::Etcd)
+}
+
+fn has_database_of(dir: &Path, format: Format) -> bool {
+    Directories::new(dir, None).database(format).exists()
+}

@@ -1,0 +1,234 @@
+//! Replaces the database of a stopped member with the state of another one. The log stays, with its term, vote and later entries.
+//!
+//! | step | a start after a crash in it |
+//! |---|---|
+//! | the rows are loaded into `INDEX.state.db` | removes that file, and finds the old database |
+//! | `INDEX` is marked in the log, as a received snapshot is | installs the new database if the old one is older and opens; else finds the old one |
+//! | the old database is moved away | installs the new database |
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use quorate_backend::Applied;
+use quorate_core::{BACKEND_FILE, BulkLoad, ImageError, RowDecoder, is_received_file};
+use quorate_wal::{Batch, HardState, Identity, Recovered, SnapshotMark, Wal};
+
+use super::{Error, SnapshotDir, disk_error};
+use crate::data_dir::{DataDir, Facts, OldFiles};
+
+/// Errors that say nothing about the content of a file.
+const IO_KINDS_OF_THE_HOST: [io::ErrorKind; 5] = [
+    io::ErrorKind::OutOfMemory,
+    io::ErrorKind::PermissionDenied,
+    io::ErrorKind::QuotaExceeded,
+    io::ErrorKind::ReadOnlyFilesystem,
+    io::ErrorKind::StorageFull,
+];
+const READ_BYTES: usize = 256 << 10;
+
+/// A data directory whose log is intact, and whose database may be replaced.
+pub struct Repair<'a> {
+    wal: Wal,
+    log: Recovered,
+    place: SnapshotDir,
+    dir: &'a DataDir,
+}
+
+/// Reason why a state was not installed.
+#[derive(Debug, thiserror::Error)]
+pub enum InstallError {
+    /// The rows cannot be received.
+    #[error("cannot receive the state: {0}")]
+    Receive(io::Error),
+    /// The rows are malformed, or cannot be stored.
+    #[error("cannot load the state: {0}")]
+    Load(#[from] ImageError),
+    /// The state does not belong to this member's log, as the text says.
+    #[error("refusing the state: {0}")]
+    Unfit(String),
+    /// The log or the directory cannot be changed.
+    #[error("{0}")]
+    Directory(#[from] Error),
+}
+
+impl InstallError {
+    /// Returns true if a later attempt with the same source may succeed. A source sends only a current state, so one that does not
+    /// fit this member's log never will.
+    #[must_use]
+    pub fn may_recover(&self) -> bool {
+        matches!(self, Self::Receive(_) | Self::Load(_))
+    }
+}
+
+impl Error {
+    /// Returns true if the database is damaged, missing or too old, so that a [`Repair`] helps.
+    #[must_use]
+    pub fn is_of_database(&self) -> bool {
+        use quorate_backend::Error::{Corrupt, ForeignFile, Io};
+        match self {
+            // An unreadable sector has no kind of its own.
+            Self::Backend(Io { source, .. }) => !IO_KINDS_OF_THE_HOST.contains(&source.kind()),
+            Self::Backend(error) => matches!(error, Corrupt { .. } | ForeignFile { .. }),
+            error => matches!(
+                error,
+                Self::Recovery(_) | Self::ConfState | Self::BackendTooOld { .. }
+            ),
+        }
+    }
+}
+
+impl<'a> Repair<'a> {
+    /// Locks the data directory, and reads the log.
+    ///
+    /// # Errors
+    /// The directory is in use, or its log is missing or damaged.
+    pub fn begin(dir: &'a mut DataDir) -> Result<Self, Error> {
+        dir.lock_for_change()?;
+        let (disk, options) = (dir.disk(), dir.options());
+        let wal_dir = options.wal_dir();
+        let (wal, log) =
+            Wal::open(disk.clone(), &wal_dir, options.wal.clone()).map_err(Error::Wal)?;
+        let backend_options = quorate_backend::Options {
+            identity: Some(quorate_backend::Identity {
+                cluster_id: log.identity.cluster_id,
+                member_id: log.identity.member_id,
+            }),
+            ..options.backend
+        };
+        let snap_dir = dir.snap_dir();
+        Ok(Self {
+            place: SnapshotDir::new(
+                disk,
+                &snap_dir,
+                snap_dir.join(BACKEND_FILE),
+                backend_options,
+            ),
+            wal,
+            log,
+            dir,
+        })
+    }
+
+    /// Returns the ids of the member and of its cluster.
+    #[must_use]
+    pub fn identity(&self) -> Identity {
+        self.log.identity
+    }
+
+    /// Fails if the log may have replaced a lost one. A state would hide that from the checks of a start.
+    ///
+    /// # Errors
+    /// The reason in words.
+    pub fn check_log(&self) -> Result<(), String> {
+        match self.log.hard_state.term > super::INITIAL_TERM {
+            true => Ok(()),
+            false => {
+                Err("its log has never had a leader, so an earlier one may be lost".to_owned())
+            }
+        }
+    }
+
+    /// Loads a state in the row format, and prepares the directory so that the next start uses it. Returns its index.
+    /// `old_files` was decided by the `facts`. With `keeps_log`, a copy of the WAL is kept too.
+    ///
+    /// # Errors
+    /// See [`InstallError`]. The old database is still in its place, unless the error is `Directory`.
+    ///
+    /// # Durability
+    /// All of it is durable when this returns.
+    pub fn install(
+        mut self,
+        rows: &mut dyn Read,
+        facts: &Facts,
+        old_files: OldFiles,
+        keeps_log: bool,
+    ) -> Result<u64, InstallError> {
+        self.check_log().map_err(InstallError::Unfit)?;
+        let (path, applied) = self.load(rows)?;
+        if let Err(why) = self.check(&path, applied) {
+            // The next start removes a file that is left.
+            let _ = self.place.disk.remove_file(&path);
+            return Err(InstallError::Unfit(why));
+        }
+        self.dir.prepare_repair(facts, old_files, keeps_log)?;
+        self.mark(applied)?;
+        self.dir.move_database(facts, old_files)?;
+        Ok(applied.index)
+    }
+
+    fn load(&self, rows: &mut dyn Read) -> Result<(PathBuf, Applied), InstallError> {
+        let SnapshotDir {
+            disk,
+            snap_dir,
+            options,
+            ..
+        } = &self.place;
+        // What an earlier attempt has left may have the name that this one needs.
+        for name in disk
+            .read_dir(snap_dir)
+            .map_err(disk_error("list", snap_dir))?
+        {
+            if is_received_file(&name.to_string_lossy()) {
+                let path = snap_dir.join(name);
+                disk.remove_file(&path)
+                    .map_err(disk_error("remove", &path))?;
+            }
+        }
+        let load = BulkLoad::begin(disk, snap_dir, 0, *options)?;
+        let (mut decoder, mut bytes) = (RowDecoder::default(), vec![0; READ_BYTES]);
+        while let len @ 1.. = rows.read(&mut bytes).map_err(InstallError::Receive)? {
+            decoder.push(&bytes[..len]);
+            while let Some(batch) = decoder.next_batch()? {
+                load.append(&batch)?;
+            }
+        }
+        let (batch, info) = decoder.finish()?;
+        load.append(&batch)?;
+        Ok((load.persist(info)?, info.applied))
+    }
+
+    /// Fails unless the state has this member, and continues the history that it knows as committed.
+    fn check(&self, path: &Path, Applied { index, term, .. }: Applied) -> Result<(), String> {
+        let members = self.place.read_database_metadata(path)?.conf_state;
+        let own = self.log.identity.member_id;
+        let start = self.log.snapshot.unwrap_or_default();
+        let entry = self.log.entries.iter().find(|entry| entry.index == index);
+        let own_term = entry
+            .map(|entry| entry.term)
+            .or((index == start.index).then_some(start.term));
+        if !members.voters.contains(&own) && !members.learners.contains(&own) {
+            Err("it does not have this member".to_owned())
+        } else if index < start.index {
+            Err(format!(
+                "it ends at {index}, and the log begins after {}",
+                start.index
+            ))
+        } else if index <= self.log.hard_state.commit && own_term != Some(term) {
+            Err(format!(
+                "its entry {index} is another one than was committed here"
+            ))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Marks the state in the log. That keeps the later entries if the log has the state's last one, and otherwise none of them
+    /// can be committed.
+    fn mark(&mut self, Applied { index, term, .. }: Applied) -> Result<(), Error> {
+        let (mark, before) = (SnapshotMark { index, term }, self.log.hard_state);
+        if self.log.snapshot == Some(mark) {
+            return Ok(());
+        }
+        let hard_state = HardState {
+            term: before.term.max(term),
+            vote: if term > before.term { 0 } else { before.vote },
+            commit: before.commit.max(index),
+        };
+        let batch = Batch {
+            snapshot: Some(mark),
+            hard_state: Some(hard_state),
+            must_sync: true,
+            ..Batch::default()
+        };
+        self.wal.append(&[batch]).map(drop).map_err(Error::Wal)
+    }
+}

@@ -1,0 +1,167 @@
+//! Reasons why a node does not start, and why it ends.
+mod join;
+
+use std::io;
+use std::path::PathBuf;
+
+use quorate_core::{DIVERGED_MESSAGE, FailureKind, ImageError};
+use quorate_proto::MemberId;
+
+use crate::config;
+use crate::data_dir::{bootstrap, recovery};
+
+pub use self::join::JoinError;
+
+/// Reason why a node did not start.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// The data directory cannot be listed.
+    #[error("failed to list data directory {}: {}", .0.display(), .1)]
+    ListDataDir(PathBuf, io::Error),
+    /// The data directory is that of etcd's v2 proxy.
+    #[error("v2 http proxy has already been deprecated in 3.6")]
+    ProxyDir,
+    /// The data directory has the files of both a member and a v2 proxy.
+    #[error("invalid datadir; both member and proxy directories exist")]
+    MemberAndProxyDir,
+    /// No file can be created in a directory.
+    #[error("cannot write in {}: {}", .0.display(), .1)]
+    NotWritable(PathBuf, io::Error),
+    /// The initial cluster is invalid, and the member has no data.
+    #[error("{0}")]
+    InitialCluster(config::Error),
+    /// The member may neither found its cluster nor join it.
+    #[error("{0}")]
+    Join(JoinError),
+    /// No member of the cluster of `--join` can add this one.
+    #[error(
+        "--join needs a voter that runs this release of Quorate; use `member add` and --initial-cluster instead"
+    )]
+    NobodyEnrols,
+    /// The start is refused, as the text says.
+    #[error("{0}")]
+    Refused(String),
+    /// The runtime for the questions to other members cannot be started.
+    #[error("cannot ask other members: {0}")]
+    Runtime(io::Error),
+    /// The data directory cannot be opened.
+    #[error("{0}")]
+    Open(bootstrap::Error),
+    /// The defragmentation at the start has failed.
+    #[error("{0}")]
+    Defragment(quorate_backend::Error),
+    /// The mark of a new history cannot be looked for.
+    #[error("cannot look into the data directory: {0}")]
+    FindHistoryMark(io::Error),
+    /// Raft rejects its configuration or the log.
+    #[error("cannot start raft: {0}")]
+    Raft(Box<dyn std::error::Error + Send + Sync>),
+    /// The connections to other members cannot be started.
+    #[error("cannot start the links to other members: {0}")]
+    Transport(quorate_transport::Error),
+    /// A listener for other members cannot be served.
+    #[error("cannot serve other members: {0}")]
+    ServePeers(quorate_transport::Error),
+    /// The initial corruption check cannot compute this member's hash.
+    #[error("{0} failed to fetch hash")]
+    NoHash(MemberId),
+    /// The initial corruption check has found another hash at another member.
+    #[error("{0} found data inconsistency with peers")]
+    Inconsistent(MemberId),
+    /// The build has no continuous backup.
+    #[cfg(not(feature = "backup"))]
+    #[error(
+        "--backup-url, and a directory that --backup-restore has not finished, need the feature `backup`"
+    )]
+    BackupLeftOut,
+    /// A setting of the continuous backup cannot be used.
+    #[cfg(feature = "backup")]
+    #[error("{0}")]
+    BackupSettings(quorate_bucket::SettingsError),
+    /// The member cannot be restored from the archive.
+    #[cfg(feature = "backup")]
+    #[error(
+        "cannot start from the archive: {0}; `quoratectl backup list` shows what --backup-restore-timeline and --backup-restore-revision can name"
+    )]
+    Restore(#[from] quorate_archive::Error),
+    /// The directory of the archive does not exist.
+    #[error("the archive {} does not exist; mount it, or create it to start without data", .0.display())]
+    NoArchiveDirectory(PathBuf),
+    /// The member in the archive has peers.
+    #[error(
+        "refusing --backup-restore: the archive shows that this member has peers, which may still run; add it to its cluster anew. \
+         If all are gone, name the timeline with --backup-restore-timeline"
+    )]
+    RestoreWithPeers,
+    /// The system cannot start a thread.
+    #[error("cannot start a thread: {0}")]
+    Thread(io::Error),
+}
+
+/// Reason why a node has ended.
+#[derive(Debug)]
+pub enum ExitReason {
+    /// Its owner requested it.
+    Stopped,
+    /// This member was removed from the cluster.
+    Removed,
+    /// Something failed for good.
+    Fatal(Failure),
+}
+
+/// Failure after which a node cannot go on.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Failure {
+    /// The member has decided to stop, for this kind of cause and with this description.
+    #[error("{1}")]
+    Member(FailureKind, String),
+    /// The member's state differs from that of a majority, in these parts.
+    #[error("{DIVERGED_MESSAGE} ({0})")]
+    Diverged(String),
+    /// The database has this damage, and another member can repair it.
+    #[error("the database is damaged: {0}")]
+    AwaitsRepair(String),
+    /// An append to the log has failed.
+    #[error("cannot write the log: {0}")]
+    WriteLog(quorate_wal::Error),
+    /// Old segments of the log cannot be removed.
+    #[error("cannot release log segments: {0}")]
+    ReleaseLog(quorate_wal::Error),
+    /// A flush of the database has failed.
+    #[error("cannot flush the backend: {0}")]
+    Flush(quorate_backend::Error),
+    /// The flush at the end of a requested stop has failed.
+    #[error("cannot flush the backend at the end: {0}")]
+    LastFlush(quorate_backend::Error),
+    /// A step of a compaction has failed.
+    #[error("cannot compact: {0}")]
+    Compaction(quorate_mvcc::Error),
+    /// A snapshot of the log cannot be saved.
+    #[error("cannot save a snapshot: {0}")]
+    SaveSnapshot(quorate_snap::Error),
+    /// A received snapshot cannot replace the database.
+    #[error("cannot install a snapshot: {0}")]
+    InstallSnapshot(ImageError),
+    /// The state of a received snapshot cannot be restored.
+    #[error("cannot install a snapshot: {0}")]
+    RestoreSnapshot(recovery::Error),
+    /// The database cannot be read for watchers or for a snapshot, as the text says.
+    #[error("{0}")]
+    Read(String),
+    /// A failure after this failed read of the database.
+    #[error("{0}: {1}")]
+    Unreadable(Box<Failure>, String),
+    /// A failure while the database has a damaged value.
+    #[error(
+        "{0}; if a damaged value stops the only member at each start, run `quoratectl data salvage`"
+    )]
+    Damaged(Box<Failure>),
+    /// The system cannot start a thread.
+    #[error("cannot start a thread: {0}")]
+    Thread(io::Error),
+    /// A thread of the node has panicked.
+    #[error("a thread of the member panicked")]
+    Panic,
+}

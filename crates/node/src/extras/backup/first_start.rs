@@ -1,0 +1,143 @@
+//! The archive at the first start of a cluster: `--backup-restore` and `--backup-guard`.
+use std::fs::File;
+use std::io::{BufWriter, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use quorate_archive::{
+    Catalog, Error, Lineage, Plan, Replay, ReplayOptions, Scope, Standing, Target,
+};
+use quorate_core::{cluster_id, member_id};
+use quorate_disk::{Disk, NoSyncDisk};
+
+use super::OpenArchive;
+use crate::config::Config;
+use crate::error::StartError;
+use crate::storage::restore::{REVISION_BUMP, Restore};
+
+/// Returns true if the archive has a timeline.
+pub(crate) fn has_data(config: &Config) -> Result<bool, StartError> {
+    let Some(opened) = OpenArchive::open(config)? else {
+        return Ok(false);
+    };
+    match opened.missing_directory() {
+        // A new cluster creates its directory on a volume.
+        Some(dir) if !opened.options.restores && dir.parent().is_some_and(Path::exists) => {
+            tracing::warn!(path = %dir.display(), "the archive does not exist; starting without data");
+            Ok(false)
+        }
+        Some(dir) => Err(StartError::NoArchiveDirectory(dir)),
+        None => Ok(!Catalog::load(&opened.archive)?.timelines.is_empty()),
+    }
+}
+
+/// Restores a member from the archive. Returns false if that is empty. `is_running` returns true if a member of a cluster responds at
+/// some peer URLs.
+pub(crate) fn restore(
+    config: &Config,
+    restore: &Restore,
+    is_running: &dyn Fn(u64, Vec<Vec<String>>) -> bool,
+) -> Result<bool, StartError> {
+    let Some(opened) = OpenArchive::open(config)? else {
+        return Ok(false);
+    };
+    if let Some(dir) = opened.missing_directory() {
+        return Err(StartError::NoArchiveDirectory(dir));
+    }
+    let peers = Peers {
+        is_running,
+        has_listened: config.healing().rejoins,
+    };
+    match restore.run(None, || write_snapshot(&opened.patient()?, restore, &peers)) {
+        Err(StartError::Restore(Error::Empty)) if !opened.options.names_a_moment() => {
+            tracing::warn!("the archive is empty; starting without data");
+            Ok(false)
+        }
+        result => result.map(|()| true),
+    }
+}
+
+impl OpenArchive {
+    /// Returns the directory of the archive if it is missing. A volume that is not mounted must not count as an empty archive.
+    fn missing_directory(&self) -> Option<PathBuf> {
+        quorate_bucket::directory_of(&self.options.url).filter(|dir| !dir.exists())
+    }
+}
+
+/// Knowledge of the other members of an earlier cluster.
+struct Peers<'a> {
+    is_running: &'a dyn Fn(u64, Vec<Vec<String>>) -> bool,
+    /// True if the member has listened in vain whether they call.
+    has_listened: bool,
+}
+
+/// Finds the moment that the flags name.
+fn plan<'a>(opened: &OpenArchive, catalog: &'a Catalog) -> Result<Plan<'a>, StartError> {
+    let options = &opened.options;
+    let named = Some(&options.restore_timeline).filter(|text| !text.is_empty());
+    let selector = named.map(|text| text.parse()).transpose().map_err(|()| {
+        StartError::Refused(
+            "--backup-restore-timeline must be an id as `quoratectl backup list` shows it"
+                .to_owned(),
+        )
+    })?;
+    let target = (options.restore_revision.map(Target::Revision))
+        .or(options.restore_time_ms.map(Target::Time));
+    let scope = Scope {
+        selector,
+        cluster_id: None,
+        now_ms: Some(quorate_net::unix_time_ms()),
+    };
+    let plan = catalog.plan(&opened.archive, target.unwrap_or(Target::Latest), scope)?;
+    let timeline = plan.history.timeline.id;
+    tracing::info!(url = options.url, %timeline, revision = plan.revision, "restoring from the archive");
+    if target.is_some() || Lineage::of(&catalog.timelines).standing(timeline) != Standing::Newest {
+        tracing::warn!(
+            "the flags name an earlier moment than the newest; remove them when this member serves, or it goes back again with its next empty directory"
+        );
+    }
+    Ok(plan)
+}
+
+/// Writes the moment that the flags name to a temporary snapshot file, and returns its path.
+fn write_snapshot(
+    opened: &OpenArchive,
+    restore: &Restore,
+    peers: &Peers<'_>,
+) -> Result<PathBuf, StartError> {
+    let (archive, Restore { temp, member, .. }) = (&opened.archive, restore);
+    let ids = (member.members.iter()).map(|m| member_id(&m.peer_urls, &member.token, None));
+    let own_cluster = cluster_id(&Vec::from_iter(ids)).0;
+    let catalog = Catalog::load(archive)?;
+    let plan = plan(opened, &catalog)?;
+    let options = ReplayOptions {
+        disk: &(Arc::new(NoSyncDisk) as Arc<dyn Disk>),
+        dir: temp,
+        checks_digests: true,
+        on_progress: &|_| {},
+        goes_on: &|| true,
+    };
+    let replay = Replay::run(archive, &plan, options)?;
+    // A cluster that has grown from this member still has the flags of its first day.
+    let members = Vec::from_iter(
+        replay
+            .stores()
+            .cluster
+            .members()
+            .map(|m| m.peer_urls.clone()),
+    );
+    if plan.history.timeline.cluster_id == own_cluster && members.len() > 1 {
+        let has_ended = peers.has_listened
+            || opened.options.names_a_moment()
+            || catalog.of(plan.history).is_stopped();
+        if !has_ended || (peers.is_running)(own_cluster, members) {
+            return Err(StartError::RestoreWithPeers);
+        }
+    }
+    let path = temp.join("snapshot.db");
+    let mut file = BufWriter::new(File::create(&path).map_err(Error::Local)?);
+    let bump = Some((catalog.highest_revision(), REVISION_BUMP));
+    replay.write_snapshot(bump, &mut file, &|_| {})?;
+    file.flush().map_err(Error::Local)?;
+    Ok(path)
+}

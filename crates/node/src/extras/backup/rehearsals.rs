@@ -1,0 +1,233 @@
+//! The thread `backup-rehearsal`, which restores the newest moment into scratch space, and compares it with the member's state.
+use std::cell::{Cell, RefCell};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{fs, io, thread};
+
+use quorate_archive::{
+    Archive, Archived, Error, Rehearsal, Rehearsed, ReplayOptions, Timeline, last_rehearsal,
+    note_rehearsal,
+};
+use quorate_background::{Throttle, lower_thread_priority};
+use quorate_core::{CurrentStores, humanized};
+use quorate_disk::{Disk, NoSyncDisk, RealDisk, create_dir_durable};
+use quorate_net::ms;
+
+use super::{Phase, Shared, StartArgs};
+use crate::config::{GoDuration, Resources};
+use crate::tasks;
+
+/// Longest time until a rehearsal is tried again that has failed, and one that could compare nothing.
+const RETRY: Duration = Duration::from_secs(600);
+const REPEAT: Duration = Duration::from_secs(60);
+/// Free space that a rehearsal leaves beside the size of the database, in bytes. It needs that size three more times.
+const SPARE_BYTES: u64 = 64 << 20;
+/// Memory that a replay needs beside a second index, in bytes.
+const BUFFER_BYTES: u64 = 160 << 20;
+const FAILED: &str = "warning: the backup has failed its rehearsal; the log has the cause";
+const NO_ROOM: &str = "warning: the backup has no room for its rehearsal; the log has the sizes";
+
+struct Rehearser {
+    shared: Arc<Shared>,
+    archive: Archive,
+    live: CurrentStores,
+    /// The scratch space, which is this member's alone.
+    dir: PathBuf,
+    memory_bytes: u64,
+}
+
+enum Failure {
+    NoRoom(String),
+    /// The error, with the time of the newest base.
+    Archive(Error, u64),
+}
+
+pub(super) fn spawn(args: &StartArgs<'_>, shared: Arc<Shared>, archive: Archive) -> io::Result<()> {
+    let parent = match &shared.options.rehearsal_dir {
+        dir if dir.as_os_str().is_empty() => &args.config.data_dir,
+        dir => dir,
+    };
+    let rehearser = Rehearser {
+        dir: parent.join(format!("rehearsal-{}", shared.view.member_id())),
+        shared,
+        archive,
+        live: args.handles.live.clone(),
+        memory_bytes: Resources::detect(args.config).memory_bytes,
+    };
+    args.workers
+        .spawn(tasks::BACKUP_REHEARSAL, move || rehearser.run())
+}
+
+impl Rehearser {
+    fn run(&self) {
+        lower_thread_priority();
+        let _ = fs::remove_dir_all(&self.dir);
+        let interval = self.shared.options.rehearsal_interval.unwrap_or(RETRY);
+        let (mut since, mut pause) = (Instant::now(), Duration::ZERO);
+        while self.sleep() {
+            let state = self.shared.state();
+            let archived = state
+                .archived
+                .filter(|archived| archived.end.position.index > 0);
+            if !state.rehearsals.has_turn {
+                self.shared.state.lock().rehearsals.warning = None;
+            } else if let Some(archived) = archived.filter(|_| since.elapsed() >= pause) {
+                let result = self.rehearse_if_due(archived, interval);
+                let _ = fs::remove_dir_all(&self.dir);
+                (since, pause) = (Instant::now(), self.conclude(result).min(interval));
+            }
+        }
+    }
+
+    /// Waits a moment. Returns false if the member stops.
+    fn sleep(&self) -> bool {
+        let mut state = self.shared.state.lock();
+        let is_running = |state: &mut super::State| state.phase == Phase::Running;
+        (self.shared.changed).wait_while_for(
+            &mut state,
+            is_running,
+            tasks::BACKUP_REHEARSAL.period,
+        );
+        is_running(&mut state)
+    }
+
+    /// Publishes the result of a turn, and returns the time until the next.
+    fn conclude(&self, result: Result<Duration, Failure>) -> Duration {
+        let (warning, failed_base_ms) = match &result {
+            _ if self.shared.state().phase != Phase::Running => return RETRY,
+            Ok(_) => (None, None),
+            Err(Failure::NoRoom(reason)) => {
+                tracing::warn!(reason, "no room to rehearse a restore");
+                (Some(NO_ROOM), None)
+            }
+            Err(Failure::Archive(error, base_ms)) => {
+                tracing::error!(%error, "the rehearsal of a restore has failed");
+                (Some(FAILED), error.is_of_object().then_some(*base_ms))
+            }
+        };
+        let rehearsals = &mut self.shared.state.lock().rehearsals;
+        // A second base would not help where the first one has not.
+        if rehearsals.warning != Some(FAILED) || warning.is_none() {
+            rehearsals.failed_base_ms = failed_base_ms;
+        }
+        rehearsals.warning = warning;
+        result.unwrap_or(RETRY)
+    }
+
+    /// Rehearses unless some member has done that within the interval. Returns the time until the next rehearsal.
+    fn rehearse_if_due(&self, archived: Archived, interval: Duration) -> Result<Duration, Failure> {
+        let failed = |error| Failure::Archive(error, archived.base_time_ms);
+        let last = last_rehearsal(&self.archive, self.timeline(archived)).map_err(failed)?;
+        self.shared.state.lock().rehearsals.last = last;
+        let age_ms = last.and_then(|last| self.shared.clock.now_ms().checked_sub(last.time_ms));
+        if let Some(left) = age_ms.and_then(|ms| interval.checked_sub(Duration::from_millis(ms))) {
+            return Ok(left);
+        }
+        self.check_room(3)?;
+        let resident = quorate_metrics::anonymous_bytes().unwrap_or(0);
+        if 2 * resident + BUFFER_BYTES > self.memory_bytes {
+            let (needed, limit) = (
+                humanized(2 * resident + BUFFER_BYTES),
+                humanized(self.memory_bytes),
+            );
+            return Err(Failure::NoRoom(format!(
+                "it may need {needed} of memory, and the limit is {limit}"
+            )));
+        }
+        let mut rehearsal = Rehearsal::begin(&self.live.current()).map_err(failed)?;
+        // If a new base differs too, this member may be the wrong one.
+        rehearsal.accuses = self.shared.state().rehearsals.warning != Some(FAILED);
+        let waited = Instant::now();
+        let archived = loop {
+            match self.shared.state().archived {
+                Some(now) if now.end.position.index >= rehearsal.index => break now,
+                _ if waited.elapsed() > self.shared.options.interval + REPEAT || !self.sleep() => {
+                    return Ok(REPEAT);
+                }
+                _ => {}
+            }
+        };
+        Ok(if self.restore(rehearsal, archived)? {
+            interval
+        } else {
+            REPEAT
+        })
+    }
+
+    /// Restores and compares, and notes a success. Returns false if nothing could be compared.
+    fn restore(&self, rehearsal: Rehearsal, archived: Archived) -> Result<bool, Failure> {
+        let (begun, timeline) = (Instant::now(), self.timeline(archived));
+        let (throttle, step_begun) = (
+            RefCell::new(Throttle::new(Arc::clone(&self.shared.view))),
+            Cell::new(begun),
+        );
+        let no_room = Cell::new(None);
+        let goes_on = || {
+            thread::sleep(
+                throttle
+                    .borrow_mut()
+                    .delay_after(step_begun.get().elapsed()),
+            );
+            step_begun.set(Instant::now());
+            let has_room = self
+                .check_room(0)
+                .map_err(|failure| no_room.set(Some(failure)));
+            has_room.is_ok() && self.shared.state().phase == Phase::Running
+        };
+        let options = ReplayOptions {
+            disk: &(Arc::new(NoSyncDisk) as Arc<dyn Disk>),
+            dir: &self.dir,
+            checks_digests: true,
+            on_progress: &|_| {},
+            goes_on: &goes_on,
+        };
+        let failed = |error| {
+            no_room
+                .take()
+                .unwrap_or(Failure::Archive(error, archived.base_time_ms))
+        };
+        let Some(revision) =
+            (rehearsal.run(&self.archive, timeline, archived, options)).map_err(failed)?
+        else {
+            return Ok(false);
+        };
+        let done = Rehearsed {
+            time_ms: self.shared.clock.now_ms(),
+            took_ms: ms(begun.elapsed()),
+            revision,
+        };
+        let took = GoDuration::from(begun.elapsed());
+        tracing::info!(revision, %took, "rehearsed a restore; it has the hash of this member");
+        self.shared.state.lock().rehearsals.last = Some(done);
+        note_rehearsal(&self.archive, timeline, done).map_err(failed)?;
+        Ok(true)
+    }
+
+    /// Fails unless the scratch space has room for so many copies of the database, and leaves room for one more.
+    fn check_room(&self, copies: u64) -> Result<(), Failure> {
+        let needed = (copies + 1) * self.live.backend().sizes().in_use_bytes + SPARE_BYTES;
+        let dir = self.dir.display();
+        let created = match self.dir.is_dir() {
+            true => Ok(()),
+            false => create_dir_durable(&RealDisk, &self.dir).map(drop),
+        };
+        match created.and_then(|()| RealDisk.free_space(&self.dir)) {
+            Err(error) => Err(Failure::NoRoom(format!("cannot use {dir}: {error}"))),
+            Ok(Some(free)) if free.bytes < needed => {
+                let (free, needed) = (humanized(free.bytes), humanized(needed));
+                Err(Failure::NoRoom(format!(
+                    "{dir} has {free} free, and needs {needed}; see --backup-rehearsal-dir"
+                )))
+            }
+            Ok(_) => Ok(()),
+        }
+    }
+
+    fn timeline(&self, archived: Archived) -> Timeline {
+        Timeline {
+            cluster_id: self.shared.view.cluster_id().0,
+            id: archived.timeline,
+        }
+    }
+}

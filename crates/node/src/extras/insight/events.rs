@@ -1,0 +1,205 @@
+//! Turns the steps of a member into events, and keeps them in `member/events.json`. The file is written only after a new event.
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_core::{LogEvent, MemberChangeKind, MemberStatus};
+use quorate_disk::Disk;
+use quorate_insight::Insight;
+use quorate_insight::events::{EventLog, Kind};
+use quorate_insight::operator::Event;
+use quorate_insight::text::{escape, member_name};
+use tokio::sync::Notify;
+
+use crate::config::Config;
+use crate::data_dir::reserve::plain_disk;
+use crate::data_dir::{Fault, Repairs, notes};
+use crate::error::ExitReason;
+
+/// Pause after a write for each event in the file, so that a flood of events writes little.
+const PAUSE_PER_EVENT: Duration = Duration::from_millis(50);
+
+/// The events of a member, with their file.
+pub(crate) struct Recorder {
+    insight: Arc<Insight>,
+    /// Disk and data directory, until the member stops. The lock is held during a write.
+    place: Mutex<Option<(Arc<dyn Disk>, PathBuf)>>,
+    changed: Notify,
+}
+
+impl Recorder {
+    /// Reads the stored events, and adds the repairs since then and this start.
+    pub(super) fn open(config: &Config, insight: Arc<Insight>, is_forced: bool) -> Self {
+        let (disk, dir, now_ms) = (
+            plain_disk(config),
+            &config.data_dir,
+            (insight.unix_time_ms)(),
+        );
+        let stored: Option<Vec<Event>> = notes::read(&*disk, dir, notes::EVENTS);
+        if stored.is_none()
+            && disk
+                .exists(&dir.join("member").join(notes::EVENTS))
+                .unwrap_or(false)
+        {
+            tracing::warn!("cannot read member/events.json; the list of events begins anew");
+        }
+        let mut log = EventLog::new(stored.unwrap_or_default());
+        let repairs: Repairs = notes::read(&*disk, dir, notes::REPAIRS);
+        let name = escape(config.name.as_bytes());
+        for (unix_ms, fault, cause) in repairs.all() {
+            let text = match fault {
+                Fault::Loss => {
+                    format!("{name} has lost its disk or its log, and rejoins under a new id")
+                }
+                Fault::Damage | Fault::Divergence => {
+                    format!(
+                        "{name} has repaired its database: {}",
+                        escape(cause.as_bytes())
+                    )
+                }
+            };
+            log.add(Event {
+                id: format!("repair {name} {unix_ms}"),
+                ..Kind::Repair.event(unix_ms, text)
+            });
+        }
+        let how = match (is_forced, log.has_open_run()) {
+            (true, _) => ", and goes on as the only member",
+            (false, true) => " after a crash or a kill",
+            (false, false) => "",
+        };
+        let release = env!("CARGO_PKG_VERSION");
+        log.add(Kind::Start.event(
+            now_ms,
+            format!("{name} has started{how} (Quorate {release})"),
+        ));
+        *insight.events.lock() = log;
+        Self {
+            insight,
+            place: Mutex::new(Some((disk, dir.clone()))),
+            changed: Notify::new(),
+        }
+    }
+
+    /// Adds an event that has happened now. `id` is its name among all members, or empty.
+    pub(crate) fn add(&self, kind: Kind, id: String, text: String, command: String) {
+        let event = kind.event((self.insight.unix_time_ms)(), text);
+        if self.insight.events.lock().add(Event {
+            id,
+            command,
+            ..event
+        }) {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Adds the event for a notice, if it has one. Until a member `is_ready`, it applies entries of the past.
+    pub(super) fn note(&self, view: &MemberStatus, notice: &LogEvent, is_ready: bool) {
+        let (cluster, own) = (view.cluster_id().0, || name_of(view, view.member_id().0));
+        let (kind, id, text) = match notice {
+            LogEvent::LeaderChanged { leader: 0, .. } => (
+                Kind::Election,
+                None,
+                format!("{} has lost its leader", own()),
+            ),
+            LogEvent::LeaderChanged { leader, term, .. } => {
+                let text = format!("{} leads in term {term}", name_of(view, *leader));
+                (Kind::Election, Some(format!("term {term}")), text)
+            }
+            LogEvent::AlarmChanged {
+                index,
+                name,
+                id,
+                is_active,
+            } if is_ready => {
+                let change = if *is_active {
+                    "was raised"
+                } else {
+                    "has ended"
+                };
+                let text = format!("the alarm {name} of {} {change}", name_of(view, *id));
+                (Kind::Alarm, Some(format!("entry {index}")), text)
+            }
+            LogEvent::MemberChanged {
+                kind,
+                id,
+                urls,
+                is_learner,
+            } if is_ready => {
+                let urls = escape(urls.join(",").as_bytes());
+                let change = match kind {
+                    MemberChangeKind::Added if *is_learner => {
+                        format!("was added as a learner at {urls}")
+                    }
+                    MemberChangeKind::Added => format!("was added at {urls}"),
+                    MemberChangeKind::Promoted => "was promoted".to_owned(),
+                    MemberChangeKind::Removed => format!("at {urls} was removed"),
+                    MemberChangeKind::Updated => format!("has moved to {urls}"),
+                };
+                let key = crc32c::crc32c(change.as_bytes());
+                (
+                    Kind::Member,
+                    Some(format!("member {id:x} {key:x}")),
+                    format!("member {id:x} {change}"),
+                )
+            }
+            LogEvent::SnapshotInstalled {
+                index,
+                applied_before,
+            } => {
+                let missed = index.saturating_sub(*applied_before);
+                let text = format!(
+                    "{} was {missed} entries behind, and has got a snapshot",
+                    own()
+                );
+                (Kind::Repair, None, text)
+            }
+            _ => return,
+        };
+        let id = id.map_or_else(String::new, |id| format!("{cluster:x} {id}"));
+        self.add(kind, id, text, String::new());
+    }
+
+    /// Writes the events whenever there are new ones.
+    pub(crate) async fn keep(self: Arc<Self>) {
+        loop {
+            let this = self.clone();
+            let _ = tokio::task::spawn_blocking(move || this.write(false)).await;
+            let count = u32::try_from(self.insight.events.lock().all().len()).unwrap_or(0);
+            tokio::time::sleep(PAUSE_PER_EVENT * count.saturating_sub(20)).await;
+            self.changed.notified().await;
+        }
+    }
+
+    /// Adds the end of the member, and writes the file for the last time.
+    pub(crate) fn close(&self, view: &MemberStatus, reason: &ExitReason) {
+        let name = name_of(view, view.member_id().0);
+        let text = match reason {
+            ExitReason::Stopped => format!("{name} was stopped"),
+            ExitReason::Removed => format!("{name} has stopped, because it was removed"),
+            ExitReason::Fatal(why) => {
+                format!("{name} has failed: {}", escape(why.to_string().as_bytes()))
+            }
+        };
+        self.add(Kind::Stop, String::new(), text, String::new());
+        self.write(true);
+    }
+
+    fn write(&self, is_last: bool) {
+        let mut place = self.place.lock();
+        let events = self.insight.events.lock().all().to_vec();
+        if let Some((disk, dir)) = &*place
+            && let Err(error) = notes::write(&**disk, dir, notes::EVENTS, &events)
+        {
+            tracing::warn!(%error, "cannot store the list of events");
+        }
+        place.take_if(|_| is_last);
+    }
+}
+
+fn name_of(view: &MemberStatus, id: u64) -> String {
+    let members = view.members();
+    let found = members.iter().find(|member| member.id == id);
+    member_name(id, found.map_or("", |member| &member.name))
+}

@@ -1,0 +1,120 @@
+//! The node's part in the statistics: their creation, its events, the audit lines of its own actions, and the requests of other members.
+mod deletions;
+mod events;
+mod revisions;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_core::{LogEvent, Member};
+use quorate_insight::Insight;
+use quorate_insight::audit::{AuditLog, Level, Line};
+use quorate_net::unix_time_ms;
+use quorate_transport::RejectReason;
+use tokio::sync::{mpsc, oneshot};
+
+use self::events::Recorder;
+use crate::config::{AuditLevel, Config};
+
+pub(crate) use self::revisions::RevisionLog;
+
+/// Number of requests of other members that wait for the API server.
+const REQUESTS_MAX: usize = 16;
+
+/// Request of another member for this one's statistics, and the place for the response.
+pub type ActivityCall = (Bytes, oneshot::Sender<Bytes>);
+
+/// Statistics of a member, and the way to the API server, which tells them to others.
+#[derive(Clone)]
+pub(crate) struct SharedInsight {
+    pub(crate) statistics: Arc<Insight>,
+    pub(crate) recorder: Arc<Recorder>,
+    calls: mpsc::Sender<ActivityCall>,
+}
+
+impl SharedInsight {
+    pub(crate) fn new(config: &Config, is_forced: bool) -> (Self, mpsc::Receiver<ActivityCall>) {
+        let level = config
+            .insight()
+            .audit
+            .as_ref()
+            .map(|(_, level, _)| match level {
+                AuditLevel::Admin => Level::Admin,
+                AuditLevel::Writes => Level::Writes,
+                AuditLevel::All => Level::All,
+            });
+        let statistics = Arc::new(Insight::new(unix_time_ms, level.map(AuditLog::new)));
+        let (calls, receiver) = mpsc::channel(REQUESTS_MAX);
+        let recorder = Arc::new(Recorder::open(config, statistics.clone(), is_forced));
+        (
+            Self {
+                statistics,
+                recorder,
+                calls,
+            },
+            receiver,
+        )
+    }
+
+    pub(crate) fn handle_records_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
+        let malformed = |error: serde_json::Error| RejectReason::Other(error.to_string());
+        let records = self
+            .statistics
+            .records(&serde_json::from_slice(body).map_err(malformed)?);
+        Ok(serde_json::to_vec(&records).map_err(malformed)?.into())
+    }
+
+    /// Records a notice of the member.
+    pub(crate) fn note(&self, member: &Member, event: &LogEvent, is_ready: bool) {
+        self.recorder.note(&member.status(), event, is_ready);
+        self.audit(member, event);
+    }
+
+    pub(crate) async fn handle_activity_request(&self, body: Bytes) -> Result<Bytes, RejectReason> {
+        let (sender, response) = oneshot::channel();
+        // A request that does not fit is dropped with its sender.
+        let _ = self.calls.try_send((body, sender));
+        response
+            .await
+            .map_err(|_| RejectReason::Other("it does not serve clients yet".to_owned()))
+    }
+
+    /// Writes the lines for what the member does by itself: compactions, and expiries of leases that make no revision.
+    fn audit(&self, member: &Member, event: &LogEvent) {
+        let Some(log) = &self.statistics.audit else {
+            return;
+        };
+        let proposed = |method| Line {
+            method,
+            result: "proposed",
+            ..Line::default()
+        };
+        match event {
+            LogEvent::RevokingLeases(ids) if log.level >= Level::Writes => {
+                let has_auth = member.stores().auth.reader().is_enabled();
+                let lessor = &member.stores().lessor;
+                let is_empty = |id: &&_| lessor.keys(**id).is_none_or(|keys| keys.is_empty());
+                for id in ids.iter().filter(is_empty) {
+                    let line = Line {
+                        target: &format!("ID={:016x}", id.0),
+                        ..proposed("LeaseExpiry")
+                    };
+                    // A user without any permission can be granted such a lease.
+                    match has_auth {
+                        true => log.record_limited(unix_time_ms(), "", &line),
+                        false => log.record(unix_time_ms(), &line),
+                    }
+                }
+            }
+            LogEvent::AutoCompactionStarted { revision }
+            | LogEvent::CompactionForSpace { revision } => {
+                let line = Line {
+                    target: &format!("revision={revision}"),
+                    ..proposed("AutoCompaction")
+                };
+                log.record(unix_time_ms(), &line);
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! The thread `limits`: reads `--limits-file` when it changes, and keeps the counts of the limiter and its guard up to date.
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quorate_core::CurrentStores;
+use quorate_insight::limits::Resource;
+use quorate_limits::{GuardMode, Limiter, Notice, Rules, Stores};
+use quorate_metrics::TextEncoder;
+use quorate_net::Clock;
+
+use crate::config::{Config, QuotaGuard, read_records};
+use crate::tasks::{self, Workers};
+
+/// Time between two rounds while the store changes.
+const BUSY_INTERVAL: Duration = Duration::from_millis(100);
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// Contents of the file, or the reason why it cannot be read.
+type Contents = Result<Vec<u8>, String>;
+
+/// The limits of a running member. Dropping it ends the thread.
+pub(crate) struct Limits {
+    pub(crate) shared: Arc<Shared>,
+    wake: SyncSender<()>,
+}
+
+pub(crate) struct Shared {
+    pub(crate) limiter: Arc<Limiter>,
+    mode: GuardMode,
+    /// True if the metrics may have a prefix.
+    names_prefixes: bool,
+    clock: Clock,
+    /// Digest of the rules in use, and true if the file has others that were refused.
+    file: Mutex<(String, bool)>,
+    is_stopped: AtomicBool,
+}
+
+struct Worker {
+    shared: Arc<Shared>,
+    live: CurrentStores,
+    path: Option<PathBuf>,
+    /// Contents at the last look, and those that were last parsed.
+    seen: Option<Contents>,
+    parsed: Option<Contents>,
+}
+
+/// Checks the file at the start of the process, and returns the warnings about its rules.
+///
+/// # Errors
+/// Its name, with the line and the cause.
+pub(crate) fn check_file(config: &Config) -> Result<Vec<String>, String> {
+    let Some(path) = &config.limits().file else {
+        return Ok(Vec::new());
+    };
+    let checked = parse(&read(path)).map(|rules| rules.warnings());
+    checked.map_err(|why| format!("cannot use --limits-file {}: {why}", path.display()))
+}
+
+fn read(path: &Path) -> Contents {
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(path)
+        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    match read.map_err(|error| error.to_string())? as u64 > FILE_BYTES_MAX {
+        true => Err("it is larger than 4 MiB".to_owned()),
+        false => Ok(bytes),
+    }
+}
+
+fn parse(contents: &Contents) -> Result<Rules, String> {
+    Rules::parse(&read_records(contents.as_ref()?, "limits")?)
+}
+
+impl Limits {
+    /// Counts the prefixes of the file's rules, and starts the thread if there is any work for it.
+    pub(crate) fn start(
+        config: &Config,
+        live: &CurrentStores,
+        clock: Clock,
+        workers: &Workers,
+    ) -> io::Result<Self> {
+        let (options, (wake, woken)) = (config.limits(), sync_channel(1));
+        let mode = match options.guard {
+            QuotaGuard::Off => GuardMode::Off,
+            QuotaGuard::Warn => GuardMode::Warn,
+            QuotaGuard::Enforce => GuardMode::Enforce,
+        };
+        let waker = wake.clone();
+        let shared = Arc::new(Shared {
+            limiter: Arc::new(Limiter::new(mode, move || _ = waker.try_send(()))),
+            mode,
+            names_prefixes: options.names_prefixes,
+            clock,
+            file: Mutex::new((Rules::default().digest(), false)),
+            is_stopped: AtomicBool::new(false),
+        });
+        let path = options.file.clone();
+        let mut worker = Worker {
+            shared: shared.clone(),
+            live: live.clone(),
+            seen: path.as_deref().map(read),
+            parsed: None,
+            path,
+        };
+        worker.use_file();
+        if mode != GuardMode::Off || worker.path.is_some() {
+            workers.spawn(tasks::LIMITS, move || worker.run(&woken))?;
+        }
+        Ok(Self { shared, wake })
+    }
+}
+
+impl Drop for Limits {
+    fn drop(&mut self) {
+        self.shared.is_stopped.store(true, Ordering::Release);
+        // A full channel wakes the thread too.
+        let _ = self.wake.try_send(());
+    }
+}
+
+impl Worker {
+    fn run(&mut self, woken: &Receiver<()>) {
+        let (mut looked, mut revision) = (Instant::now(), 0);
+        while !self.shared.is_stopped.load(Ordering::Acquire) {
+            if looked.elapsed() >= tasks::LIMITS.period {
+                looked = Instant::now();
+                // A file that is being written can be valid, and still lack its end.
+                let contents = self.path.as_deref().map(read);
+                if std::mem::replace(&mut self.seen, contents) == self.seen {
+                    self.use_file();
+                }
+            }
+            let notices = Stores::with(&self.live, |stores| {
+                self.shared
+                    .limiter
+                    .maintain(self.shared.clock.now_ms(), stores)
+            });
+            notices.iter().for_each(log);
+            let current = self.live.reader().current_revision();
+            let is_idle = std::mem::replace(&mut revision, current) == current;
+            let _ = woken.recv_timeout(if is_idle {
+                tasks::LIMITS.period
+            } else {
+                BUSY_INTERVAL
+            });
+        }
+    }
+
+    /// Takes the rules from the contents that were seen last, if those are new.
+    fn use_file(&mut self) {
+        let Some((contents, path)) = self
+            .seen
+            .as_ref()
+            .zip(self.path.as_ref())
+            .filter(|_| self.seen != self.parsed)
+        else {
+            return;
+        };
+        let file = path.display();
+        match parse(contents) {
+            Ok(rules) => {
+                let digest = rules.digest();
+                Stores::with(&self.live, |stores| {
+                    self.shared.limiter.set_rules(stores, rules)
+                });
+                tracing::info!(%file, digest, "read the limits");
+                for warning in self.shared.limiter.warnings() {
+                    tracing::warn!(%file, warning, "a rule of the limits file may not apply as intended");
+                }
+                *self.shared.file.lock() = (digest, false);
+            }
+            Err(error) => {
+                tracing::warn!(%file, error, "refused the limits file; the rules from before stay");
+                self.shared.file.lock().1 = true;
+            }
+        }
+        self.parsed.clone_from(&self.seen);
+    }
+}
+
+fn log(notice: &Notice) {
+    match notice {
+        Notice::Reached(limited) => {
+            let (prefix, rule, problem) = (&limited.prefix, &limited.rule, limited.problem());
+            tracing::warn!(
+                prefix,
+                rule,
+                enforced = limited.is_enforced,
+                problem,
+                "a prefix is at its limit"
+            );
+        }
+        Notice::NoDominantPrefix => {
+            tracing::warn!("the database is near its quota, and no prefix stands out so far")
+        }
+        Notice::Released => tracing::info!("the database is no longer near its quota"),
+    }
+}
+
+impl Shared {
+    #[expect(clippy::cast_precision_loss, reason = "a ratio")]
+    pub(crate) fn render_metrics(&self, text: &mut TextEncoder) {
+        let ((digest, is_failing), figures) = (
+            self.file.lock().clone(),
+            self.limiter.figures(self.clock.now_ms()),
+        );
+        text.own_metric("quorate_limits_info")
+            .labelled_sample(&[self.mode.name(), &digest], 1);
+        text.own_metric("quorate_limits_file_failing")
+            .sample(&[], is_failing.into());
+        if figures.is_empty() {
+            return;
+        }
+        text.own_metric("quorate_limit_reached_prefixes");
+        for (rule, own) in &figures {
+            let mode = if own.is_enforced { "enforce" } else { "warn" };
+            // The doctor splits labels at quotes.
+            let prefix = own
+                .prefix
+                .as_ref()
+                .filter(|_| self.names_prefixes)
+                .map(|prefix| prefix.replace('"', r"\x22"));
+            text.labelled_sample(&[mode, &prefix.unwrap_or_default(), rule], own.reached);
+        }
+        text.own_metric("quorate_limit_refused_writes_total");
+        for (rule, own) in &figures {
+            text.labelled_sample(&[rule], own.refused);
+        }
+        text.own_metric("quorate_limit_usage_ratio");
+        for (rule, own) in &figures {
+            for resource in Resource::ALL
+                .into_iter()
+                .filter(|resource| own.limits.of(*resource) > 0)
+            {
+                let ratio = own.used.of(resource) as f64 / own.limits.of(resource) as f64;
+                text.labelled_float_sample(&[resource.name(), rule], ratio);
+            }
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! `--root-password`: turns authentication on before a member serves clients.
+use std::path::Path;
+
+use quorate_auth::{Identity, password};
+use quorate_core::{Handles, Proposal, Request, Submission};
+use quorate_proto::etcdserverpb as pb;
+
+use crate::config::{Config, Password};
+use crate::data_dir::bootstrap::etcd_files::has_database;
+use crate::peers::ROOT;
+use crate::queue::LocalClient;
+
+/// The user `root`, as the flags describe it.
+pub struct RootUser {
+    password: String,
+    bcrypt_cost: u32,
+    salt: [u8; password::SALT_BYTES],
+    is_required: bool,
+}
+
+impl RootUser {
+    /// Returns the user if the flags name a password.
+    ///
+    /// # Errors
+    /// `--require-auth` lacks a password, or it or a new member gets one that cannot be read or used.
+    pub fn of(config: &Config) -> Result<Option<Self>, String> {
+        match Self::read(config) {
+            // etcd starts with such a variable.
+            Err(error) if has_database(&config.data_dir) && !config.platform().requires_auth => {
+                tracing::error!(error, "ignoring the root password");
+                Ok(None)
+            }
+            user => user,
+        }
+    }
+
+    /// Returns the password, if the flags name one that can be used.
+    pub(crate) fn password(config: &Config) -> Option<String> {
+        Self::read(config).ok()?.map(|user| user.password)
+    }
+
+    fn read(config: &Config) -> Result<Option<Self>, String> {
+        let is_required = config.platform().requires_auth;
+        let text = match &config.platform().root_password {
+            None if is_required => return Err("--require-auth needs a root password".to_owned()),
+            None => return Ok(None),
+            Some(Password::Text(text)) => text.clone(),
+            Some(Password::File(path)) => read_password("--root-password-file", path)?,
+        };
+        if text.is_empty() {
+            return Err("--root-password-file is empty".to_owned());
+        }
+        if text.len() > password::PASSWORD_BYTES_MAX {
+            return Err(format!(
+                "the root password cannot be used: {}",
+                quorate_auth::Error::PasswordTooLong
+            ));
+        }
+        let mut salt = [0; password::SALT_BYTES];
+        getrandom::fill(&mut salt).map_err(|error| format!("cannot draw a salt: {error}"))?;
+        Ok(Some(Self {
+            password: text,
+            bcrypt_cost: config.bcrypt_cost,
+            salt,
+            is_required,
+        }))
+    }
+
+    /// Turns authentication on if that is due. Returns false if it has to be tried again before clients are served.
+    pub(crate) async fn set_up(&self, handles: &Handles, client: &LocalClient) -> bool {
+        if handles.auth.is_enabled() {
+            return true;
+        }
+        // etcd ignores the variable. So this cluster may have clients that a password would lock out.
+        if !self.is_required && handles.live.reader().current_revision() > 1 {
+            tracing::error!(
+                "a root password is set, but authentication is off and every client has all rights; set --require-auth to turn it on"
+            );
+            return true;
+        }
+        tracing::warn!(
+            "turning authentication on, because a root password is set; a user root that exists keeps its own"
+        );
+        let mut add = pb::AuthUserAddRequest {
+            name: ROOT.to_owned(),
+            password: self.password.clone(),
+            options: Some(Default::default()),
+            ..Default::default()
+        };
+        if password::prepare_user_add(&mut add, self.bcrypt_cost, self.salt).is_err() {
+            return false;
+        }
+        let (user, role) = (ROOT.to_owned(), ROOT.to_owned());
+        let steps = [
+            Request::AuthUserAdd(add),
+            Request::AuthRoleAdd(pb::AuthRoleAddRequest { name: role.clone() }),
+            Request::AuthUserGrantRole(pb::AuthUserGrantRoleRequest { user, role }),
+            Request::AuthEnable(pb::AuthEnableRequest {}),
+        ];
+        // Other members may take the same steps meanwhile, so only the end counts.
+        for request in steps {
+            let propose = |token| {
+                Submission::Propose(Proposal {
+                    token,
+                    request,
+                    raw: None,
+                    identity: Identity::default(),
+                })
+            };
+            client.request(propose).await;
+        }
+        handles.auth.is_enabled()
+    }
+}
+
+/// Returns the text of a file, without a byte order mark and the line ends after it.
+pub(crate) fn read_password(flag: &str, path: &Path) -> Result<String, String> {
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| format!("{flag} {}: {error}", path.display()))?;
+    let password = text
+        .trim_start_matches('\u{feff}')
+        .trim_end_matches(['\r', '\n']);
+    if password.trim() != password || password.contains(['\r', '\n']) {
+        tracing::warn!(
+            path = %path.display(),
+            "{flag} has several lines, or blanks at its start or end; they are part of the password"
+        );
+    }
+    Ok(password.to_owned())
+}

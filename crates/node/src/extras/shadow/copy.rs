@@ -1,0 +1,106 @@
+//! The member of a shadow, as its follower writes and reads it.
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use quorate_core::{ApplyResult, Handles, Proposal, Request, Submission, SubmitResult, Token};
+use quorate_disk::check_spare_space;
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_proto::{LeaseId, etcdserverpb as pb};
+use quorate_shadow::{Accounts, stored_leases};
+
+use crate::queue::LocalClient;
+
+/// Most requests that are submitted together.
+const SUBMITTED_MAX: usize = 4_096;
+
+#[derive(Clone)]
+pub(super) struct OwnMember {
+    pub(super) handles: Handles,
+    pub(super) client: LocalClient,
+    /// The data directory, and that of the WAL if it is apart.
+    pub(super) dirs: Arc<[PathBuf]>,
+}
+
+impl OwnMember {
+    /// Proposes requests as root. Returns their results up to the first failure, at least.
+    pub(super) async fn write(&self, mut requests: Vec<Request>) -> Vec<Result<i64, String>> {
+        // The source may be on the same disk.
+        if let Err(error) = self
+            .dirs
+            .iter()
+            .try_for_each(|dir| check_spare_space(dir, 0))
+        {
+            return vec![Err(error.to_string())];
+        }
+        let mut results = Vec::new();
+        while !requests.is_empty() && results.iter().all(Result::is_ok) {
+            let identity = self.handles.auth.root_identity();
+            let part = requests
+                .drain(..requests.len().min(SUBMITTED_MAX))
+                .map(|request| {
+                    let identity = identity.clone();
+                    move |token| {
+                        Submission::Propose(Proposal {
+                            token,
+                            request,
+                            raw: None,
+                            identity,
+                        })
+                    }
+                });
+            results.extend(self.client.request_all(part).await.into_iter().map(
+                |result| match result {
+                    SubmitResult::Applied(ApplyResult::Txn(txn)) => Ok(txn.revision),
+                    SubmitResult::Failed(error) => Err(error.to_string()),
+                    _ => Ok(0),
+                },
+            ));
+        }
+        results
+    }
+
+    /// Passes an empty transaction through the log, behind all earlier writes, and ends `NOSPACE`, which would refuse all puts. Returns
+    /// the TTL of each lease.
+    pub(super) async fn settle(&self) -> Result<BTreeMap<i64, i64>, String> {
+        let alarms = self.handles.view.alarms();
+        let disarm = alarms
+            .iter()
+            .filter(|alarm| alarm.alarm() == pb::AlarmType::Nospace)
+            .map(|alarm| {
+                let action = AlarmAction::Deactivate.into();
+                Request::Alarm(pb::AlarmRequest {
+                    action,
+                    member_id: alarm.member_id,
+                    alarm: alarm.alarm,
+                })
+            });
+        let requests = disarm.chain([Request::Txn(pb::TxnRequest::default())]);
+        self.write(requests.collect())
+            .await
+            .into_iter()
+            .try_for_each(|result| result.map(drop))?;
+        stored_leases(&self.handles.live.backend()).map_err(|error| error.to_string())
+    }
+
+    pub(super) fn accounts(&self) -> Result<Accounts, String> {
+        Accounts::of_backend(&self.handles.live.backend()).map_err(|error| error.to_string())
+    }
+
+    /// Returns those of the leases that are known to have no keys.
+    pub(super) async fn unused(&self, ids: Vec<i64>) -> Vec<i64> {
+        let ask = |id: i64| {
+            move |token: Token| Submission::LeaseKeys {
+                token,
+                id: Some(LeaseId(id)),
+            }
+        };
+        let results = self.client.request_all(ids.iter().copied().map(ask)).await;
+        let is_unused = |result: &SubmitResult| matches!(result, SubmitResult::LeaseKeys(keys) if keys.is_empty());
+        ids.into_iter()
+            .zip(results)
+            .filter(|(_, result)| is_unused(result))
+            .map(|(id, _)| id)
+            .collect()
+    }
+}

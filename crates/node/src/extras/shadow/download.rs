@@ -1,0 +1,202 @@
+//! Snapshots of the source. They are read as fast as they come, because etcd cannot reuse pages of its database meanwhile.
+use std::fs::{self, File};
+use std::io::{BufWriter, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use quorate_client::{CallError, with_deadline};
+use quorate_disk::{RealDisk, check_spare_space};
+use quorate_net::unix_time_ms;
+use quorate_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use quorate_shadow::{Origin, Record};
+use quorate_snap::{HashStatus, ImageReader};
+
+use super::files;
+use super::snapshot_guard::SnapshotGuard;
+use super::source::{Source, describe};
+use crate::config::ShadowOptions;
+use crate::data_dir::DataDir;
+
+/// Longest time for the next bytes of a snapshot.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Largest part of a snapshot, in bytes.
+const MESSAGE_BYTES_MAX: usize = 16 << 20;
+/// First and longest pause after a first copy has failed.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
+/// Least pause after a failed download, in multiples of the time for which it has received bytes.
+const PAUSE_FACTOR: u32 = 10;
+/// Interval at which a start finds out whether it must stop.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A snapshot in a temporary file, which is removed when this is dropped.
+pub(super) struct Download {
+    pub(super) path: PathBuf,
+    /// Time at which its first bytes arrived.
+    begun: Option<Instant>,
+}
+
+/// The attempts of an empty member to get its first snapshot.
+#[derive(Default)]
+pub(crate) struct FirstCopy {
+    attempts: u32,
+    /// Time of the next attempt, and the failure of the last one.
+    retry: Option<(Instant, String)>,
+}
+
+impl Download {
+    pub(super) fn new(data_dir: &Path) -> Self {
+        Self {
+            path: files::temporary_snapshot(data_dir),
+            begun: None,
+        }
+    }
+
+    /// Fills the file. The disk must have room for `copies` times its size. Returns the id of the source, which must be `expected`.
+    pub(super) async fn receive(
+        &mut self,
+        options: &ShadowOptions,
+        turn: usize,
+        expected: Option<u64>,
+        copies: u64,
+    ) -> Result<u64, String> {
+        let source = Source::new(options, expected, turn, MESSAGE_BYTES_MAX);
+        // After this read the member has all that is committed.
+        let cluster_id = source.own_header().await?.cluster_id;
+        // On the connection of the snapshot, its calls would wait behind the data.
+        let guard = SnapshotGuard::new(source.to_same_member().await?).await?;
+        let path = self.path.clone();
+        tokio::select! {
+            written = self.write(&source, copies) => written.map(|()| cluster_id),
+            Err(reason) = guard.run(|| check_room(&path, 0)) => Err(format!("the snapshot is abandoned: {reason}")),
+        }
+    }
+
+    async fn write(&mut self, source: &Source, copies: u64) -> Result<(), String> {
+        let failed = |error: CallError| describe("the snapshot", &error);
+        let unwritable = |error| format!("cannot write {}: {error}", self.path.display());
+        let stall = || Some(tokio::time::Instant::now() + STALL_TIMEOUT);
+        let opened =
+            source
+                .client()
+                .await?
+                .server_stream("Maintenance/Snapshot", SnapshotRequest {}, None);
+        let opened = tokio::time::timeout(STALL_TIMEOUT, opened).await;
+        let mut parts = opened
+            .unwrap_or(Err(CallError::DeadlineExceeded))
+            .map_err(failed)?;
+        let file = File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&self.path);
+        let mut file = BufWriter::new(file.map_err(unwritable)?);
+        while let Some(SnapshotResponse {
+            blob,
+            remaining_bytes,
+            ..
+        }) = with_deadline(stall(), parts.message())
+            .await
+            .map_err(failed)?
+        {
+            if self.begun.is_none() {
+                check_room(&self.path, remaining_bytes.saturating_mul(copies))?;
+                self.begun = Some(Instant::now());
+            }
+            file.write_all(&blob).map_err(unwritable)?;
+        }
+        file.flush().map_err(unwritable)
+    }
+
+    /// Opens the snapshot, and checks its hash. It blocks.
+    pub(super) fn open(&self) -> Result<ImageReader, String> {
+        let failed = |error| format!("cannot use the snapshot of the source: {error}");
+        let image = ImageReader::open(&RealDisk, &self.path).map_err(failed)?;
+        match image.check_hash().map_err(failed)? {
+            HashStatus::Whole => Ok(image),
+            HashStatus::Broken | HashStatus::Absent => {
+                Err("the snapshot of the source is incomplete".to_owned())
+            }
+        }
+    }
+}
+
+impl Drop for Download {
+    fn drop(&mut self) {
+        // It may have been renamed, or never created.
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+fn check_room(path: &Path, bytes: u64) -> Result<(), String> {
+    check_spare_space(&path.with_file_name(""), bytes)
+        .map_err(|error| format!("cannot store a snapshot of the source: {error}"))
+}
+
+impl FirstCopy {
+    /// Fetches the snapshot into a locked directory, unless the last failure is too recent. Ends early once `goes_on` returns false.
+    ///
+    /// # Errors
+    /// The last failure.
+    pub(crate) fn fetch(
+        &mut self,
+        options: &ShadowOptions,
+        dir: &DataDir,
+        goes_on: &mut dyn FnMut() -> bool,
+    ) -> Result<(), String> {
+        if let Some((_, failure)) = self.retry.as_ref().filter(|(due, _)| Instant::now() < *due) {
+            return Err(failure.clone());
+        }
+        let mut download = Download::new(dir.path());
+        self.attempt(options, dir, &mut download, goes_on)
+            .inspect_err(|failure| {
+                let pause = (PAUSE.0 * (1 << self.attempts.min(8))).min(PAUSE.1);
+                let worked = download
+                    .begun
+                    .map_or(Duration::ZERO, |begun| begun.elapsed());
+                self.retry = Some((
+                    Instant::now() + pause.max(worked * PAUSE_FACTOR),
+                    failure.clone(),
+                ));
+                self.attempts += 1;
+            })
+    }
+
+    fn attempt(
+        &self,
+        options: &ShadowOptions,
+        dir: &DataDir,
+        download: &mut Download,
+        goes_on: &mut dyn FnMut() -> bool,
+    ) -> Result<(), String> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        let (runtime, begun_ms) = (runtime.map_err(|error| error.to_string())?, unix_time_ms());
+        let stopped = async {
+            while goes_on() {
+                tokio::time::sleep(STOP_CHECK_INTERVAL).await;
+            }
+        };
+        let received = runtime.block_on(async {
+            tokio::select! {
+                received = download.receive(options, self.attempts as usize, None, 2) => received,
+                () = stopped => Err(super::STOPPED.to_owned()),
+            }
+        });
+        // Resolving a host name may take long, and nothing waits for the result.
+        runtime.shutdown_background();
+        let cluster_id = received?;
+        Origin::of(&download.open()?).map_err(|error| error.to_string())?;
+        let record = Record {
+            cluster_id,
+            since_unix_ms: begun_ms,
+            complete_unix_ms: begun_ms,
+            ..Record::default()
+        };
+        files::store(&**dir.disk(), dir.path(), &record).map_err(|error| error.to_string())?;
+        files::accept_snapshot(dir.path())
+            .map_err(|error| format!("cannot keep the snapshot: {error}"))
+    }
+}

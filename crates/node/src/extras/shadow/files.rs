@@ -1,0 +1,209 @@
+//! The files of a shadow, and the changes that a start makes for it.
+//!
+//! | file in `member` | contents |
+//! |---|---|
+//! | `shadow.json` | the [`Record`]. While it has no promotion, the directory starts only as a shadow |
+//! | `shadow.snapshot.tmp` | a snapshot that is being fetched |
+//! | `shadow.snapshot` | a whole snapshot that is proven to continue the copy. A start installs it again until it is removed |
+//!
+//! A snapshot is installed as a repair installs a state: it gets an index after the end of the log, and is marked there.
+use std::io;
+use std::path::{Path, PathBuf};
+
+use quorate_backend::{Applied, Backend};
+use quorate_core::{
+    ClusterMember, backend_path, bump_revision, import_copy, mark_new_history, rows_file,
+};
+use quorate_disk::{Disk, OpenMode, RealDisk, create_dir_durable};
+use quorate_net::unix_time_ms;
+use quorate_shadow::{Accounts, Origin, Promotion, Record};
+use quorate_snap::ImageReader;
+use quorate_wal::{Batch, HardState, Identity, SnapshotMark, Wal};
+
+use crate::config::{Config, url_texts};
+use crate::data_dir::bootstrap::{Error, INITIAL_TERM, disk_error};
+use crate::data_dir::{DataDir, notes};
+use crate::storage::restore::REVISION_BUMP;
+
+type Failure = Box<dyn std::error::Error>;
+
+pub(super) fn temporary_snapshot(data_dir: &Path) -> PathBuf {
+    snapshot(data_dir).with_added_extension("tmp")
+}
+
+fn snapshot(data_dir: &Path) -> PathBuf {
+    data_dir.join("member").join(notes::SHADOW_SNAPSHOT)
+}
+
+pub(crate) fn has_snapshot(dir: &DataDir) -> bool {
+    dir.disk().exists(&snapshot(dir.path())).unwrap_or(true)
+}
+
+/// Stores the record durably.
+pub(super) fn store(disk: &dyn Disk, data_dir: &Path, record: &Record) -> Result<(), Error> {
+    notes::write(disk, data_dir, notes::SHADOW, record)
+}
+
+/// Makes the temporary snapshot the one that the next start installs, durably.
+pub(super) fn accept_snapshot(data_dir: &Path) -> io::Result<()> {
+    let temporary = temporary_snapshot(data_dir);
+    RealDisk.open(&temporary, OpenMode::Read)?.sync_all()?;
+    RealDisk.rename(&temporary, &snapshot(data_dir))?;
+    RealDisk.sync_dir(&data_dir.join("member"))
+}
+
+/// Replaces the database with one from the snapshot, and keeps the old one. A directory without a log gets one with the ids of `founder`.
+///
+/// If the snapshot cannot be loaded, it is removed, and an old copy goes on.
+pub(crate) fn install(
+    dir: &mut DataDir,
+    config: &Config,
+    founder: Option<Identity>,
+    mut record: Record,
+) -> Result<(), Failure> {
+    dir.lock_for_change()?;
+    let (disk, wal_dir, log_options) = (
+        dir.disk().clone(),
+        dir.options().wal_dir(),
+        dir.options().wal.clone(),
+    );
+    for path in [&wal_dir, &dir.snap_dir()] {
+        create_dir_durable(&*disk, path).map_err(disk_error("create", path))?;
+    }
+    let log = Wal::exists(&*disk, &wal_dir)?
+        .then(|| Wal::open(disk.clone(), &wal_dir, log_options.clone()));
+    let (wal, log) = log.transpose()?.unzip();
+    // Equal flags on two machines give equal ids, and a cluster must not take the archive of its promoted shadow for its own.
+    let apart = |ids: Identity| Identity {
+        cluster_id: if ids.cluster_id == record.cluster_id {
+            !ids.cluster_id
+        } else {
+            ids.cluster_id
+        },
+        ..ids
+    };
+    let identity = log
+        .as_ref()
+        .map(|log| log.identity)
+        .or(founder.map(apart))
+        .ok_or(Error::NothingToStart)?;
+    let state = log.as_ref().map(|log| log.hard_state).unwrap_or_default();
+    let last = log.and_then(|log| {
+        log.entries
+            .last()
+            .map(|entry| entry.index)
+            .max(log.snapshot.map(|mark| mark.index))
+    });
+    let after = SnapshotMark {
+        index: last.unwrap_or(0),
+        term: state.term.max(INITIAL_TERM),
+    };
+    let mark = match load(dir, config, identity, after, &mut record) {
+        Ok(mark) => mark,
+        Err(error) => {
+            // Without its database, a member is in the middle of an earlier attempt.
+            if wal.is_none() || disk.exists(&backend_path(dir.path()))? {
+                notes::remove(&*disk, dir.path(), notes::SHADOW_SNAPSHOT)?;
+            }
+            return Err(error);
+        }
+    };
+    let mut wal = wal.map_or_else(
+        || Wal::create(disk.clone(), &wal_dir, identity, log_options),
+        Ok,
+    )?;
+    let hard_state = Some(HardState {
+        term: mark.term,
+        commit: mark.index,
+        ..state
+    });
+    let _synced = wal.append(&[Batch {
+        snapshot: Some(mark),
+        hard_state,
+        must_sync: true,
+        ..Batch::default()
+    }])?;
+    mark_new_history(&*disk, dir.path())?;
+    dir.keep_previous_copy()?;
+    store(&*disk, dir.path(), &record)?;
+    tracing::info!(
+        revision = record.origin.revision,
+        source = format!("{:x}", record.cluster_id),
+        "copied the source"
+    );
+    Ok(notes::remove(&*disk, dir.path(), notes::SHADOW_SNAPSHOT)?)
+}
+
+/// Loads the snapshot into the database that a start installs once the log, which ends at `after`, has the returned mark.
+fn load(
+    dir: &DataDir,
+    config: &Config,
+    owner: Identity,
+    after: SnapshotMark,
+    record: &mut Record,
+) -> Result<SnapshotMark, Failure> {
+    let disk = dir.disk();
+    let image = ImageReader::open(&**disk, &snapshot(dir.path()))?;
+    let (origin, auth) = (Origin::of(&image)?, Accounts::of_image(&image)?.state);
+    // A shadow of this one takes a log with fewer entries than revisions for that of a restored cluster.
+    let index = after.index + origin.revision.unsigned_abs();
+    let (mark, path) = (
+        SnapshotMark { index, ..after },
+        dir.snap_dir().join(rows_file(index)),
+    );
+    if disk.exists(&path)? {
+        disk.remove_file(&path)?;
+    }
+    let identity = quorate_backend::Identity {
+        cluster_id: owner.cluster_id,
+        member_id: owner.member_id,
+    };
+    let options = quorate_backend::Options {
+        identity: Some(identity),
+        ..dir.options().backend
+    };
+    let own = ClusterMember {
+        id: owner.member_id,
+        name: config.name.clone(),
+        peer_urls: url_texts(&config.initial_advertise_peer_urls),
+        ..ClusterMember::default()
+    };
+    let applied = Applied {
+        index: mark.index,
+        term: mark.term,
+        digest: 0,
+    };
+    let imported = import_copy(
+        &image,
+        &Backend::open(disk.clone(), &path, options)?,
+        applied,
+        own,
+    );
+    imported.inspect_err(|_| drop(disk.remove_file(&path)))?;
+    disk.sync_dir(&dir.snap_dir())?;
+    record.note_copy(origin, auth, unix_time_ms());
+    Ok(mark)
+}
+
+/// Finishes a forced promotion. It can be repeated after a crash.
+pub(crate) fn raise_revision(dir: &mut DataDir, mut record: Record) -> Result<(), Failure> {
+    dir.lock_for_change()?;
+    let Some(Promotion { revision, .. }) = record.promotion else {
+        return Ok(());
+    };
+    let backend = Backend::open(
+        dir.disk().clone(),
+        &backend_path(dir.path()),
+        dir.options().backend,
+    )?;
+    let newest = backend.flushed_revision().map_or(0, |newest| newest.main);
+    if newest < revision.saturating_add_unsigned(REVISION_BUMP) {
+        bump_revision(&backend, revision, REVISION_BUMP)?;
+        backend.freeze().map(|job| job.run()).transpose()?;
+    }
+    record.promotion = Some(Promotion {
+        revision,
+        needs_bump: false,
+    });
+    Ok(store(&**dir.disk(), dir.path(), &record)?)
+}

@@ -1,0 +1,111 @@
+//! Requests for the running digests of Quorate members, and their responses.
+use std::time::Duration;
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use quorate_core::{DigestResponse, Submission, SubmitResult};
+use quorate_proto::MemberId;
+use tokio::task::JoinSet;
+
+use crate::peers::ClusterClient;
+use crate::queue::LocalClient;
+
+/// Topic of a request for the newest digest. It has no body.
+pub(crate) const DIGEST_TOPIC: &str = "running-digest";
+/// Topics of earlier releases, which stop members and raise alarms on different digests alone. The response is empty: for them,
+/// this member's digest is unknown.
+pub(crate) const EARLIER_TOPICS: [&str; 2] = ["digest", "diverged"];
+
+/// Longest time for a response.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A log index and the digest at this index.
+///
+/// **Shape** on the wire: index and digest, 8 bytes each, big endian; empty when the digest is not known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct DigestAt {
+    index: u64,
+    digest: u64,
+}
+
+impl DigestAt {
+    fn encode(self) -> Bytes {
+        let mut bytes = BytesMut::with_capacity(16);
+        bytes.put_u64(self.index);
+        bytes.put_u64(self.digest);
+        bytes.freeze()
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (index, digest) = bytes.split_at_checked(8)?;
+        Some(Self {
+            index: u64::from_be_bytes(index.try_into().ok()?),
+            digest: u64::from_be_bytes(digest.try_into().ok()?),
+        })
+    }
+}
+
+/// Returns this member's digest at an index; 0 means the newest. Returns `None` if the digest is not known.
+async fn own_digest_at(client: &LocalClient, index: u64) -> Option<DigestAt> {
+    match client
+        .request(|token| Submission::Digest { token, index })
+        .await
+    {
+        SubmitResult::Digest { index, digest } => digest.map(|digest| DigestAt { index, digest }),
+        _ => None,
+    }
+}
+
+/// Returns this member's newest digest, encoded. The response is empty if the digest is not known.
+pub(crate) async fn handle_digest_request(client: &LocalClient) -> Bytes {
+    let digest = own_digest_at(client, 0).await;
+    digest.map_or_else(Bytes::new, DigestAt::encode)
+}
+
+/// Requests the digests of these members in parallel, and compares each with its own at the same index. Leaves out
+/// members that do not respond.
+pub(crate) async fn digest_responses(
+    cluster: &ClusterClient,
+    ids: Vec<MemberId>,
+) -> Vec<DigestResponse> {
+    let mut requests = JoinSet::new();
+    for id in ids {
+        let cluster = cluster.clone();
+        requests.spawn(async move { digest_response(&cluster, id).await });
+    }
+    let mut responses: Vec<_> = requests.join_all().await.into_iter().flatten().collect();
+    responses.sort_by_key(|response| response.id);
+    responses
+}
+
+async fn digest_response(cluster: &ClusterClient, id: MemberId) -> Option<DigestResponse> {
+    let response = cluster
+        .transport
+        .exchange(id, DIGEST_TOPIC, Bytes::new(), TIMEOUT);
+    let theirs = DigestAt::decode(&response.await.ok()?);
+    let applied = cluster.view.applied();
+    let differs_at = match theirs.zip(own_digest_at(&cluster.local_client, 0).await) {
+        Some((theirs, _)) => own_digest_at(&cluster.local_client, theirs.index)
+            .await
+            .and_then(|own| (own != theirs).then_some(theirs.index)),
+        // A digest is unknown after a restore or a take-over, and only the states can show that the two are alike.
+        None => Some(applied),
+    };
+    Some(DigestResponse { id, differs_at })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn encoded_digest_decodes_to_same_value_and_invalid_one_is_rejected() {
+        let point = DigestAt {
+            index: 7,
+            digest: u64::MAX - 1,
+        };
+        assert_eq!(DigestAt::decode(&point.encode()), Some(point));
+        for garbage in [&b""[..], b"1234567", b"12345678", b"12345678123456789"] {
+            assert_eq!(DigestAt::decode(garbage), None);
+        }
+    }
+}

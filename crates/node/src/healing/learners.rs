@@ -1,0 +1,163 @@
+//! Learners that look after themselves: a voter adds one on its request, and it asks for its promotion when it has caught up.
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::{MemberChange, Submission, SubmitResult};
+use quorate_proto::MemberId;
+use quorate_transport::RejectReason;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use crate::config::Url;
+use crate::peers::{ClientApi, ClusterClient};
+use crate::tasks;
+
+/// Topic of the request to be added. Its body is a JSON list of peer URLs.
+pub(crate) const JOIN_TOPIC: &str = "join";
+/// Topic of the request to the leader to be promoted. Its body is the learner's id: 8 bytes, big endian.
+pub(crate) const PROMOTE_TOPIC: &str = "promote";
+/// End of the error for a voter, at both ports.
+const NOT_LEARNER: &str = "can only promote a learner member";
+const LAG_MAX: Duration = tasks::PROMOTION.period;
+
+/// Progress of a learner, which makes one linearizable read in each period of the longest lag that is allowed.
+#[derive(Debug, Default)]
+pub struct CatchUp {
+    reads_in_time: u32,
+}
+
+impl CatchUp {
+    const READS: u32 = 10;
+
+    /// Counts a read. Returns true if the learner has caught up: enough reads in a row have ended within their period.
+    pub fn record_read(&mut self, is_in_time: bool) -> bool {
+        self.reads_in_time = if is_in_time {
+            self.reads_in_time.saturating_add(1)
+        } else {
+            0
+        };
+        self.reads_in_time >= Self::READS
+    }
+}
+
+pub(crate) async fn handle_join_request(
+    cluster: &ClusterClient,
+    body: &[u8],
+) -> Result<Bytes, RejectReason> {
+    let is_valid =
+        |urls: &Vec<String>| !urls.is_empty() && urls.iter().all(|url| Url::parse(url).is_ok());
+    let peer_urls = serde_json::from_slice(body).ok().filter(is_valid);
+    let peer_urls = peer_urls.ok_or(RejectReason::Other("malformed peer URLs".to_owned()))?;
+    // A learner at the address of a member would get that member's messages.
+    if let Some(id) = member_at(cluster, peer_urls.clone(), LAG_MAX).await {
+        return Err(RejectReason::Other(format!(
+            "member {id} is at these peer URLs; set --initial-advertise-peer-urls"
+        )));
+    }
+    let urls = peer_urls.join(",");
+    cluster
+        .change_members(MemberChange::Add {
+            peer_urls,
+            is_learner: true,
+        })
+        .await?;
+    tracing::info!("peer-urls" = urls, "added a learner that has asked to join");
+    Ok(Bytes::new())
+}
+
+pub(crate) async fn handle_promote_request(
+    cluster: &ClusterClient,
+    body: &[u8],
+) -> Result<Bytes, RejectReason> {
+    let id = body.try_into().map_err(|_| RejectReason::MemberNotFound)?;
+    let id = MemberId(u64::from_be_bytes(id));
+    let members = cluster.view.members();
+    let learner = members.iter().find(|member| member.id == id.0);
+    let urls = learner
+        .ok_or(RejectReason::MemberNotFound)?
+        .peer_ur_ls
+        .clone();
+    // Entries reach it over its own connections, but a snapshot would not.
+    if member_at(cluster, urls, cluster.timeout / 2).await != Some(id) {
+        return Err(RejectReason::Other(
+            "the leader does not reach it at its peer URLs; see `member update`".to_owned(),
+        ));
+    }
+    cluster.change_members(MemberChange::Promote { id }).await?;
+    Ok(Bytes::new())
+}
+
+async fn member_at(
+    cluster: &ClusterClient,
+    urls: Vec<String>,
+    timeout: Duration,
+) -> Option<MemberId> {
+    let members = cluster.view.members();
+    let ids = members.iter().map(|member| MemberId(member.id)).collect();
+    cluster.transport.member_at(urls, ids, timeout).await.ok()?
+}
+
+/// Has this member promoted whenever it is a learner that has caught up. Ends once it is a voter.
+pub(crate) async fn promote_when_caught_up(cluster: ClusterClient, api: ClientApi) {
+    let own = cluster.view.member_id().0;
+    let (mut catch_up, mut logged) = (CatchUp::default(), String::new());
+    while !cluster
+        .view
+        .members()
+        .iter()
+        .any(|m| m.id == own && !m.is_learner)
+    {
+        let read = cluster
+            .local_client
+            .request(|token| Submission::ReadIndex { token });
+        let (read, ()) = tokio::join!(timeout(LAG_MAX, read), sleep(LAG_MAX));
+        if catch_up.record_read(matches!(read, Ok(SubmitResult::ReadReady)))
+            && let Err(error) = ask_for_promotion(&cluster, &api).await
+            && std::mem::replace(&mut logged, error.clone()) != error
+        {
+            tracing::warn!(
+                error,
+                "this learner has caught up, and is not promoted; trying again"
+            );
+        }
+    }
+}
+
+async fn ask_for_promotion(cluster: &ClusterClient, api: &ClientApi) -> Result<(), String> {
+    let (own, leader) = (cluster.view.member_id(), cluster.view.leader());
+    let body = Bytes::copy_from_slice(&own.0.to_be_bytes());
+    let asked = (cluster.transport).exchange(leader, PROMOTE_TOPIC, body, cluster.timeout);
+    let result = match asked.await {
+        Err(error) if !cluster.transport.is_quorate(leader) || error.is_unknown_topic() => {
+            ask_etcd_for_promotion(cluster, api, leader).await
+        }
+        result => result.map(drop).map_err(|error| error.to_string()),
+    };
+    match result {
+        // This member has not applied its promotion yet.
+        Err(error) if error.ends_with(NOT_LEARNER) => Ok(()),
+        result => result,
+    }
+}
+
+/// With authentication, etcd promotes only for `root`, who must log in at a client port.
+async fn ask_etcd_for_promotion(
+    cluster: &ClusterClient,
+    api: &ClientApi,
+    leader: MemberId,
+) -> Result<(), String> {
+    let (own, cluster_id) = (cluster.view.member_id(), cluster.view.cluster_id());
+    let mut members = cluster.view.members().to_vec();
+    // A follower would pass its token on, and the leader may have another kind.
+    members.retain(|member| member.id == leader.0);
+    if cluster.auth.is_enabled() {
+        let api = api.clone();
+        let promoted = spawn_blocking(move || api.promote(cluster_id, &members, own));
+        return promoted.await.map_err(|error| error.to_string())?;
+    }
+    let urls = Vec::from_iter(members.into_iter().flat_map(|member| member.peer_ur_ls));
+    let promoted = cluster
+        .transport
+        .promote_on(urls, own, None, cluster.timeout);
+    promoted.await.map(drop).map_err(|error| error.to_string())
+}

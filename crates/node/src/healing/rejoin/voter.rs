@@ -1,0 +1,216 @@
+//! The side of a rejoin that runs in a voter: it gathers the findings, and changes the members.
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_core::{MemberChange, MemberStatus, Submission, SubmitResult};
+use quorate_net::{ms, unix_time_ms};
+use quorate_proto::MemberId;
+use quorate_proto::etcdserverpb::{Member, MemberListResponse, ResponseHeader};
+use quorate_transport::{Newcomer, RejectReason};
+use tokio::task::JoinSet;
+
+use super::{Findings, Request, Verdict, judge};
+use crate::config::{Config, Url};
+use crate::peers::ClusterClient;
+use crate::tasks;
+
+/// Topic of a [`Request`]. The response is a `MemberListResponse`, whose header has the applicant's id. That is 0 for
+/// [`Verdict::Lost`], which lists only the old member. The header is missing for [`Verdict::NotListed`].
+pub(crate) const REJOIN_TOPIC: &str = "rejoin";
+/// Topic of the question whether a member is absent. The body has its id: 8 bytes, big endian. The response is one byte:
+/// [`HEARD`], [`ABSENT`] or [`ABSENT_TOO_SOON`].
+pub(crate) const ABSENT_TOPIC: &str = "absent";
+const HEARD: u8 = 0;
+const ABSENT: u8 = 1;
+/// The member is absent, and the voter itself has rejoined lately.
+const ABSENT_TOO_SOON: u8 = 2;
+/// Time after which a learner is taken to stay one.
+const LEARNER_STAY: Duration = Duration::from_secs(30);
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Serves the requests of members that rejoin.
+pub(crate) struct RejoinService {
+    cluster: ClusterClient,
+    max_learners: usize,
+    /// True if members may have their old ids removed here.
+    allows_rejoins: bool,
+    /// Held while a request to rejoin is handled.
+    turn: tokio::sync::Mutex<()>,
+    /// Time of this member's last rejoin, in milliseconds since 1970.
+    rejoined_ms: Option<u64>,
+    rejoin_interval: Duration,
+}
+
+impl RejoinService {
+    pub(crate) fn new(config: &Config, cluster: ClusterClient) -> Self {
+        Self {
+            cluster,
+            max_learners: config.max_learners,
+            allows_rejoins: config.healing().rejoins || authenticates_peers(config),
+            turn: tokio::sync::Mutex::default(),
+            rejoined_ms: crate::healing::repair::last_rejoin_ms(config),
+            rejoin_interval: config.healing().rejoin_interval,
+        }
+    }
+
+    pub(crate) fn handle_absent_request(&self, body: &[u8]) -> Bytes {
+        let id = body.try_into().map(u64::from_be_bytes);
+        Bytes::from(vec![id.map_or(HEARD, |id| self.absence(MemberId(id)))])
+    }
+
+    fn absence(&self, id: MemberId) -> u8 {
+        let since_ms = self
+            .rejoined_ms
+            .and_then(|ms| unix_time_ms().checked_sub(ms));
+        match self.cluster.view.is_absent(id) {
+            false => HEARD,
+            true if since_ms.is_some_and(|since| since < ms(self.rejoin_interval)) => {
+                ABSENT_TOO_SOON
+            }
+            true => ABSENT,
+        }
+    }
+
+    pub(crate) async fn handle_rejoin_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
+        let refusal = |text: &str| RejectReason::Other(text.to_owned());
+        let is_valid = |request: &Request| {
+            let urls = &request.peer_urls;
+            !urls.is_empty() && urls.iter().all(|url| Url::parse(url).is_ok())
+        };
+        let request = serde_json::from_slice(body).ok().filter(is_valid);
+        let request = request.ok_or_else(|| refusal("malformed request"))?;
+        // Other applicants wait for their turn, because they would go on to the next voter otherwise.
+        let turn = tokio::time::timeout(self.cluster.timeout, self.turn.lock()).await;
+        let _turn = turn.map_err(|_| refusal("another member rejoins"))?;
+        let read = self
+            .cluster
+            .local_client
+            .request(|token| Submission::ReadIndex { token });
+        if !matches!(read.await, SubmitResult::ReadReady) {
+            return Err(refusal(
+                "the others have no majority without it; if most members are lost for good, use --survivor",
+            ));
+        }
+        let members = self.cluster.view.members();
+        let (old, urls) = request.place(&members);
+        let absences = self.absences(old, &members).await;
+        let findings = Findings {
+            cluster_id: self.cluster.view.cluster_id(),
+            members: &members,
+            max_learners: self.max_learners,
+            is_allowed: self.allows_rejoins,
+            is_at_its_place: self.shows_token(urls, request.token).await,
+            is_absent: !absences.contains(&HEARD),
+            follows_a_rejoin: absences.contains(&ABSENT_TOO_SOON),
+            has_removed_it: request
+                .noted_id
+                .is_some_and(|id| self.cluster.view.is_removed(MemberId(id))),
+        };
+        let (id, members) =
+            match judge(&request, &findings).map_err(|why| refusal(&why.to_string()))? {
+                Verdict::NotListed => return Ok(Bytes::new()),
+                Verdict::Lost => (MemberId(0), Vec::from_iter(old.cloned())),
+                Verdict::Take(id) => (id, members.to_vec()),
+                Verdict::Replace(old, peer_urls) => self.replace(old, peer_urls).await?,
+            };
+        let header = Some(ResponseHeader {
+            cluster_id: findings.cluster_id.0,
+            member_id: id.0,
+            ..ResponseHeader::default()
+        });
+        Ok(MemberListResponse { header, members }
+            .encode_to_vec()
+            .into())
+    }
+
+    async fn shows_token(&self, urls: &[String], token: u64) -> bool {
+        for url in urls {
+            let response = self
+                .cluster
+                .transport
+                .versions_of(vec![url.clone()], QUESTION_TIMEOUT);
+            if response
+                .await
+                .is_err_and(|error| Newcomer::token_in(&error) == Some(token))
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns what the voters say about the member `old`. One that does not respond has no say: it may be lost too, or be etcd.
+    async fn absences(&self, old: Option<&Member>, members: &[Member]) -> Vec<u8> {
+        let Some(old) = old
+            .map(|old| MemberId(old.id))
+            .filter(|id| self.cluster.view.is_absent(*id))
+        else {
+            return vec![HEARD];
+        };
+        let mut questions = JoinSet::new();
+        for voter in members.iter().filter(|m| !m.is_learner && m.id != old.0) {
+            let (transport, id) = (self.cluster.transport.clone(), MemberId(voter.id));
+            let body = Bytes::copy_from_slice(&old.0.to_be_bytes());
+            questions.spawn(async move {
+                transport
+                    .exchange(id, ABSENT_TOPIC, body, QUESTION_TIMEOUT)
+                    .await
+            });
+        }
+        let responses = questions.join_all().await;
+        let told = |response: &Bytes| match response[..] {
+            [absence @ (ABSENT | ABSENT_TOO_SOON)] => absence,
+            _ => HEARD,
+        };
+        let told = responses.iter().flatten().map(told);
+        told.chain([self.absence(old)]).collect()
+    }
+
+    async fn replace(
+        &self,
+        old: Option<MemberId>,
+        peer_urls: Vec<String>,
+    ) -> Result<(MemberId, Vec<Member>), RejectReason> {
+        let urls = peer_urls.join(",");
+        if let Some(id) = old {
+            self.cluster
+                .change_members(MemberChange::Remove { id })
+                .await?;
+            tracing::warn!("remote-peer-id" = %id, "peer-urls" = urls, "removed a member that has lost its data");
+        }
+        let added = self.cluster.change_members(MemberChange::Add {
+            peer_urls,
+            is_learner: true,
+        });
+        let (id, members) = added.await?;
+        tracing::info!("remote-peer-id" = %id, "peer-urls" = urls, "added a learner that rejoins");
+        Ok((id, members))
+    }
+}
+
+fn authenticates_peers(config: &Config) -> bool {
+    let has_tls = config.listen_peer_urls.iter().all(Url::is_tls);
+    has_tls && config.peer_tls.options.demands_client_certificate()
+}
+
+/// Warns while lasting learners leave no room for a rejoin.
+pub(crate) async fn watch_learner_limit(view: Arc<MemberStatus>, max_learners: usize) {
+    let (period, mut full_for) = (tasks::LEARNER_LIMIT.period, Duration::ZERO);
+    loop {
+        let learners = view.members().iter().filter(|m| m.is_learner).count();
+        full_for = if learners >= max_learners {
+            full_for + period
+        } else {
+            Duration::ZERO
+        };
+        if full_for == LEARNER_STAY {
+            tracing::warn!(
+                learners,
+                "no member can rejoin, because --max-learners has no room for it; raise it"
+            );
+        }
+        tokio::time::sleep(period).await;
+    }
+}

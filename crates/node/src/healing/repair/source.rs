@@ -1,0 +1,307 @@
+//! The side of a repair that sends its state, outside of raft. It has one transfer at a time.
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use quorate_core::{Submission, SubmitResult};
+use quorate_proto::MemberId;
+use quorate_proto::etcdserverpb::Member;
+use quorate_transport::{RejectReason, WantedData};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Mutex, Semaphore, mpsc};
+use tokio::task::JoinSet;
+
+use super::may_be_source;
+use crate::data_dir::bootstrap::INITIAL_TERM;
+use crate::peers::{ClusterClient, reports_of};
+use crate::queue::Report;
+use crate::storage::snapshot::SnapshotEncoder;
+use crate::tasks::{self, Workers};
+
+pub(crate) const REPAIR_TOPIC: &str = "repair";
+/// Longest time for the hashes of the voters, for the response that needs them, and for a chunk.
+const HASH_TIMEOUT: Duration = Duration::from_secs(100);
+pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(240);
+pub(crate) const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for which a stopped member counts as damaged after it has said so. A service manager starts it again within that.
+const DAMAGED_FOR: Duration = Duration::from_secs(600);
+const CHUNK_BYTES: u64 = 1 << 20;
+const CHUNKS_AHEAD_MAX: usize = 4;
+/// Time between two looks at the leader and the connections while hashes are compared.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Time between two looks whether a chunk was taken.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Request of the member that is repaired.
+///
+/// **Shape** on the wire: JSON.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Request {
+    /// Asks whether the member with this id would get the state. The response is empty.
+    Probe(u64),
+    /// Says that the member with this id has stopped with a damaged database. The response is empty.
+    Damaged(u64),
+    /// Begins a transfer. The response has its number: 8 bytes, big endian.
+    Open(u64),
+    /// Asks for the next bytes of the rows; none at their end.
+    Chunk { transfer: u64, number: u64 },
+}
+
+/// The current transfer. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Transfers {
+    current: Arc<Mutex<Option<Transfer>>>,
+    /// Permit for a comparison of hashes, each of which reads all keys on all voters.
+    comparing: Arc<Semaphore>,
+    /// Time at which each stopped member has last said that it is damaged.
+    damaged: Arc<parking_lot::Mutex<BTreeMap<u64, Instant>>>,
+}
+
+struct Transfer {
+    number: u64,
+    to: u64,
+    next_chunk: u64,
+    chunks: mpsc::Receiver<io::Result<Bytes>>,
+}
+
+impl Default for Transfers {
+    fn default() -> Self {
+        Self {
+            current: Arc::default(),
+            comparing: Arc::new(Semaphore::new(1)),
+            damaged: Arc::default(),
+        }
+    }
+}
+
+impl Transfers {
+    /// Returns true while a member gets the state of this one.
+    pub(crate) fn is_sending(&self) -> bool {
+        let is_open = |transfer: &Transfer| !transfer.chunks.is_closed();
+        self.current
+            .try_lock()
+            .map_or(true, |current| current.as_ref().is_some_and(is_open))
+    }
+}
+
+impl Request {
+    pub(crate) fn encode(self) -> Bytes {
+        serde_json::to_vec(&self).unwrap_or_default().into()
+    }
+}
+
+/// Serves the requests of members that repair themselves.
+pub(crate) struct RepairSource {
+    pub(crate) cluster: ClusterClient,
+    pub(crate) workers: Workers,
+    pub(crate) transfers: Transfers,
+}
+
+impl RepairSource {
+    pub(crate) async fn handle_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
+        let response = match serde_json::from_slice(body) {
+            Ok(Request::Probe(id)) => self.check_majority(id).await.map(|()| Bytes::new()),
+            Ok(Request::Damaged(id)) => {
+                self.note_damaged(id);
+                Ok(Bytes::new())
+            }
+            Ok(Request::Open(id)) => self.open_transfer(id).await,
+            Ok(Request::Chunk { transfer, number }) => self.next_chunk(transfer, number).await,
+            Err(error) => Err(error.to_string()),
+        };
+        response.map_err(RejectReason::Other)
+    }
+
+    fn note_damaged(&self, id: u64) {
+        let (members, mut damaged) = (self.cluster.view.members(), self.transfers.damaged.lock());
+        damaged.insert(id, Instant::now());
+        damaged.retain(|id, _| members.iter().any(|m| m.id == *id));
+    }
+
+    /// Returns the members that say that their database is damaged: those that run now, and those that have stopped for it.
+    async fn damaged_members(&self) -> BTreeSet<u64> {
+        let ids = self.cluster.other_members().into_iter().map(|(id, _)| id);
+        let reports = reports_of(&self.cluster, ids.collect()).await;
+        let mut stopped = self.transfers.damaged.lock();
+        let is_damaged = |(id, report): &(MemberId, Option<Report>)| match report {
+            Some((_, condition)) => {
+                stopped.remove(&id.0);
+                condition.is_damaged
+            }
+            None => stopped
+                .get(&id.0)
+                .is_some_and(|at| at.elapsed() < DAMAGED_FOR),
+        };
+        reports
+            .into_iter()
+            .filter(is_damaged)
+            .map(|(id, _)| id.0)
+            .collect()
+    }
+
+    /// Fails unless this member has applied all that is committed, or the cluster commits nothing because it has no leader.
+    /// The member that is repaired keeps its log, and applies the later entries from there.
+    async fn check_current(&self) -> Result<(), String> {
+        if self.cluster.view.leader().0 == 0
+            && self.cluster.live.backend().applied().term > INITIAL_TERM
+        {
+            return Ok(());
+        }
+        let read = self
+            .cluster
+            .local_client
+            .request(|token| Submission::ReadIndex { token });
+        match read.await {
+            SubmitResult::ReadReady => Ok(()),
+            _ => Err("it does not reach a majority".to_owned()),
+        }
+    }
+
+    /// Fails unless a majority of the voters that are not damaged has the keys of this member, without `repaired`. Without a
+    /// leader, disconnected voters do not count against a damaged member, whose vote the quorum needs. That member keeps its old file.
+    async fn check_majority(&self, repaired: u64) -> Result<(), String> {
+        // A request that waits for a lost leader or a hung voter fails early, so that the member decides again.
+        let outage =
+            || (self.cluster.view.leader().0 == 0).then(|| self.cluster.view.condition().unreached);
+        let before = outage();
+        let worsened = async {
+            while outage().is_none_or(|now| Some(now) == before) {
+                tokio::time::sleep(RECHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            checked = self.compare_with_voters(repaired) => checked,
+            () = worsened => Err("it has lost its leader or a connection meanwhile".to_owned()),
+        }
+    }
+
+    async fn compare_with_voters(&self, repaired: u64) -> Result<(), String> {
+        let (members, own) = (self.cluster.view.members(), self.cluster.view.member_id().0);
+        if self.cluster.view.is_learner()
+            || repaired == own
+            || !members.iter().any(|m| m.id == repaired)
+        {
+            return Err("it is a learner, or does not know this member".to_owned());
+        }
+        if self.cluster.view.condition().is_damaged {
+            return Err("it is damaged too".to_owned());
+        }
+        let _permit = self
+            .transfers
+            .comparing
+            .try_acquire()
+            .map_err(|_| "it is busy")?;
+        self.check_current().await?;
+        let damaged = self.damaged_members().await;
+        let hash = self
+            .cluster
+            .own_hash()
+            .await
+            .ok_or("it cannot read its own keys")?;
+        let absent = match self.cluster.view.leader().0 == 0 && damaged.contains(&repaired) {
+            true => self.cluster.view.condition().unreached,
+            false => Vec::new(),
+        };
+        let is_counted = |m: &&Member| {
+            !m.is_learner && !damaged.contains(&m.id) && !absent.contains(&MemberId(m.id))
+        };
+        let voters = Vec::from_iter(members.iter().filter(is_counted));
+        // For the revision of a compaction, members tell the hash from before it.
+        let is_compacted = hash.hash_revision == hash.compact_revision;
+        let revision = if is_compacted { 0 } else { hash.hash_revision };
+        let mut requests = JoinSet::new();
+        for voter in voters.iter().filter(|m| m.id != own && m.id != repaired) {
+            let (transport, urls) = (self.cluster.transport.clone(), voter.peer_ur_ls.clone());
+            requests.spawn(async move { transport.hash_kv_of(urls, revision, HASH_TIMEOUT).await });
+        }
+        let (hash, mut others) = ((hash.compact_revision, hash.hash), Vec::new());
+        while !may_be_source(&hash, &others, voters.len()) {
+            let response = requests
+                .join_next()
+                .await
+                .ok_or("no majority has confirmed its hash")?;
+            let told = response.ok().and_then(Result::ok);
+            others.extend(told.map(|told| (told.compact_revision, told.hash)));
+        }
+        Ok(())
+    }
+
+    async fn open_transfer(&self, to: u64) -> Result<Bytes, String> {
+        self.check_majority(to).await?;
+        let mut current = self.transfers.current.lock().await;
+        if current
+            .as_ref()
+            .is_some_and(|other| other.to != to && !other.chunks.is_closed())
+        {
+            return Err("it repairs another member".to_owned());
+        }
+        let txn = self
+            .cluster
+            .live
+            .backend()
+            .read()
+            .map_err(|error| error.to_string())?;
+        tracing::warn!("remote-peer-id" = %MemberId(to), index = txn.applied().index, "sending the state to a member that repairs itself");
+        let open =
+            SnapshotEncoder::new(self.cluster.view.clone(), self.cluster.queue.clone()).opener(txn);
+        let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD_MAX);
+        let view = self.cluster.view.clone();
+        let send = move || {
+            let is_stopping = || view.is_stopping();
+            let sent = open(WantedData::Rows)
+                .and_then(|rows| send_chunks(rows.body, &sender, is_stopping));
+            // The receiver sees that the rows are incomplete even if this is dropped.
+            let _ = sent.map_err(|error| sender.try_send(Err(error)));
+        };
+        self.workers
+            .spawn(tasks::REPAIR, send)
+            .map_err(|error| error.to_string())?;
+        let number = current.as_ref().map_or(0, |last| last.number + 1);
+        *current = Some(Transfer {
+            number,
+            to,
+            next_chunk: 0,
+            chunks,
+        });
+        Ok(Bytes::copy_from_slice(&number.to_be_bytes()))
+    }
+
+    async fn next_chunk(&self, transfer: u64, number: u64) -> Result<Bytes, String> {
+        let mut current = self.transfers.current.lock().await;
+        let current = current
+            .as_mut()
+            .filter(|t| (t.number, t.next_chunk) == (transfer, number));
+        let current = current.ok_or("the transfer has ended")?;
+        current.next_chunk += 1;
+        let chunk = current.chunks.recv().await.unwrap_or(Ok(Bytes::new()));
+        chunk.map_err(|error| error.to_string())
+    }
+}
+
+/// Queues the rows. Gives up if a chunk is not taken in time, because their transaction keeps pages of the database in use.
+fn send_chunks(
+    mut rows: impl Read,
+    sender: &mpsc::Sender<io::Result<Bytes>>,
+    is_stopping: impl Fn() -> bool,
+) -> io::Result<()> {
+    loop {
+        let mut chunk = Vec::new();
+        if rows.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)? == 0 {
+            return Ok(());
+        }
+        let deadline = Instant::now() + CHUNK_TIMEOUT;
+        while sender.capacity() == 0
+            && !sender.is_closed()
+            && !is_stopping()
+            && Instant::now() < deadline
+        {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        sender
+            .try_send(Ok(chunk.into()))
+            .map_err(|_| io::Error::other("the transfer was given up"))?;
+    }
+}

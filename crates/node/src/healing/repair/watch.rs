@@ -1,0 +1,185 @@
+//! Prepares a running member for a repair: notes whom it can ask, and ends it if it is damaged and the cluster can spare it: when
+//! it can be repaired, or before its database fills the quota.
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::{Condition, MemberStatus};
+use quorate_disk::{Disk as _, RealDisk};
+use quorate_net::unix_time_ms;
+use quorate_proto::MemberId;
+use quorate_proto::etcdserverpb::Member;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use super::can_be_spared;
+use super::rules::is_dispensable;
+use super::source::{OPEN_TIMEOUT, REPAIR_TOPIC, Request};
+use crate::config::Config;
+use crate::data_dir::{Fault, Repairs, notes, store_sources};
+use crate::error::Failure;
+use crate::peers::{ClusterClient, reports_of};
+use crate::queue::{Event, Report};
+use crate::tasks;
+
+/// First and longest time between two attempts to find a source. Each one makes the others read all keys.
+const PROBE_PAUSE_MIN: Duration = Duration::from_secs(2);
+const PROBE_PAUSE_MAX: Duration = Duration::from_secs(600);
+/// Time after a failed repair in which a member that can serve does not stop for another one.
+const PAUSE_AFTER_FAILURE_MS: u64 = 3_600_000;
+
+/// Stops this member if it is damaged, and the cluster can spare it.
+pub(crate) struct DamageWatch {
+    cluster: ClusterClient,
+    data_dir: PathBuf,
+    repairs: bool,
+    hands_over_leadership: bool,
+}
+
+impl DamageWatch {
+    pub(crate) fn new(config: &Config, cluster: ClusterClient) -> Self {
+        Self {
+            cluster,
+            data_dir: config.data_dir.clone(),
+            repairs: config.healing().repairs,
+            hands_over_leadership: config.extras().hands_over_leadership,
+        }
+    }
+
+    /// Returns true if nothing on this member speaks against a repair: its setting, its earlier repairs, and its disk.
+    fn may_be_repaired(&self) -> bool {
+        let data_dir = &self.data_dir;
+        let repairs: Repairs = notes::read(&RealDisk, data_dir, notes::REPAIRS);
+        let failed_ms: u64 = notes::read(&RealDisk, data_dir, notes::REPAIR_FAILED);
+        let free = RealDisk.free_space(data_dir).ok().flatten();
+        let needed_bytes = self.cluster.live.backend().sizes().in_use_bytes;
+        self.repairs
+            && repairs.allows(Fault::Damage, unix_time_ms())
+            && unix_time_ms().abs_diff(failed_ms) >= PAUSE_AFTER_FAILURE_MS
+            && free.is_none_or(|free| free.bytes >= needed_bytes + needed_bytes / 4)
+    }
+
+    /// Returns true if a damaged page keeps compactions from freeing space, and three quarters of the quota are in use. This
+    /// member would then raise the alarm NOSPACE for all.
+    fn is_outgrowing_quota(&self) -> bool {
+        let stores = self.cluster.live.current();
+        let in_use_bytes = stores.backend.sizes().in_use_bytes;
+        let is_near = |limit: i64| in_use_bytes >= limit.unsigned_abs() / 4 * 3;
+        stores.quota.limit_bytes().is_some_and(is_near) && stores.backend.damaged_page().is_some()
+    }
+
+    /// Returns the conditions of the other voters that run, and the number of all voters.
+    async fn running_voters(&self) -> (Vec<(MemberId, Condition)>, usize) {
+        let (members, own) = (self.cluster.view.members(), self.cluster.view.member_id());
+        let ids = sources(&members, own).into_iter().map(|m| MemberId(m.id));
+        let running = |(id, report): (MemberId, Option<Report>)| {
+            let is_etcd = !self.cluster.transport.is_quorate(id)
+                && self.cluster.transport.active_since(id).is_some();
+            let told = report.map(|(_, condition)| condition);
+            Some((id, told.or(is_etcd.then_some(Condition::UNTOLD))?))
+        };
+        let reports = reports_of(&self.cluster, ids.collect()).await;
+        let others = Vec::from_iter(reports.into_iter().filter_map(running));
+        (others, members.iter().filter(|m| !m.is_learner).count())
+    }
+
+    /// Returns true if the others keep their quorum without this member, and it is its turn.
+    async fn can_be_spared(&self) -> bool {
+        let (others, voters) = self.running_voters().await;
+        // A leader hands over first, unless it has been told to keep its leadership.
+        let hands_over = self.cluster.leads() && self.hands_over_leadership;
+        !hands_over && can_be_spared(self.cluster.view.member_id(), &others, voters)
+    }
+
+    /// Returns true if another voter would send its state now.
+    async fn has_source(&self) -> bool {
+        let (members, own) = (self.cluster.view.members(), self.cluster.view.member_id());
+        for voter in sources(&members, own) {
+            let probe = Request::Probe(own.0).encode();
+            let response = self.cluster.transport.exchange(
+                MemberId(voter.id),
+                REPAIR_TOPIC,
+                probe,
+                OPEN_TIMEOUT,
+            );
+            if response.await.is_ok() {
+                return true;
+            }
+        }
+        false
+    }
+
+    pub(crate) async fn run(self) {
+        let (mut pause, mut next_probe) = (PROBE_PAUSE_MIN, Instant::now() + PROBE_PAUSE_MIN);
+        loop {
+            sleep(tasks::DAMAGE.period).await;
+            let backend = self.cluster.live.backend();
+            let damage = match backend.has_damage() {
+                true => spawn_blocking(move || backend.known_damage()).await.ok(),
+                false => None,
+            };
+            let damage = damage.flatten();
+            let (others, voters) = match damage {
+                Some(_) => self.running_voters().await,
+                None => (Vec::new(), 0),
+            };
+            self.cluster
+                .view
+                .set_dispensable(is_dispensable(&others, voters));
+            let must_leave = damage.is_some() && self.is_outgrowing_quota();
+            let damage = damage.filter(|_| must_leave || self.may_be_repaired());
+            // The others must see this before it is asked whether they stay, or two members could stop together.
+            self.cluster
+                .view
+                .set_awaits_repair(damage.is_some() && !self.cluster.view.is_learner());
+            let Some(damage) = damage else {
+                continue;
+            };
+            if !must_leave && Instant::now() < next_probe || !self.can_be_spared().await {
+                continue;
+            }
+            if must_leave {
+                let why = format!("compactions free no space, and the quota is near: {damage}");
+                return self.cluster.queue.push(Event::Fatal(Failure::Read(why)));
+            }
+            // The search for a source may take minutes.
+            if self.has_source().await && self.can_be_spared().await {
+                return self
+                    .cluster
+                    .queue
+                    .push(Event::Fatal(Failure::AwaitsRepair(damage)));
+            }
+            next_probe = Instant::now() + pause;
+            pause = PROBE_PAUSE_MAX.min(2 * pause);
+        }
+    }
+}
+
+/// Returns the other voters, or none if they are no majority.
+fn sources(members: &[Member], own: MemberId) -> Vec<&Member> {
+    let voters = members.iter().filter(|member| !member.is_learner);
+    let others = Vec::from_iter(voters.clone().filter(|member| member.id != own.0));
+    if others.len() > voters.count() / 2 {
+        others
+    } else {
+        Vec::new()
+    }
+}
+
+/// Keeps the addresses of the sources outside the database, which may be unreadable when they are needed.
+pub(crate) async fn store_source_urls(view: Arc<MemberStatus>, data_dir: PathBuf) {
+    let mut noted: Vec<Vec<String>> = notes::read(&RealDisk, &data_dir, notes::PEERS);
+    loop {
+        let members = view.members();
+        let voters = sources(&members, view.member_id());
+        let urls = Vec::from_iter(voters.iter().map(|voter| voter.peer_ur_ls.clone()));
+        if urls != noted {
+            let (dir, list) = (data_dir.clone(), urls.clone());
+            let written = spawn_blocking(move || store_sources(&RealDisk, &dir, &list));
+            if let Ok(Ok(())) = written.await {
+                noted = urls;
+            }
+        }
+        sleep(tasks::REPAIR_SOURCES.period).await;
+    }
+}

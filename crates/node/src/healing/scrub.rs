@@ -1,0 +1,192 @@
+//! The thread `scrub`: reads the database and the synced part of the log past all caches, so that damage is found early.
+//!
+//! | finding | reaction |
+//! |---|---|
+//! | a damaged segment | a snapshot, after which the segment is released |
+//! | a page that differs from its checksum | a defragmentation. It leaves an unused page behind, and finds a used one unless memory has a copy |
+//! | none | a leader compares the states of all members |
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::{Duration, Instant};
+
+use quorate_background::{Throttle, lower_thread_priority};
+use quorate_core::{MemberStatus, backend_path};
+use quorate_disk::RealDisk;
+use quorate_metrics::TextEncoder;
+use quorate_net::{ms, unix_time_ms};
+use quorate_wal::LogReader;
+
+use crate::config::Config;
+use crate::data_dir::notes;
+use crate::peers::ClusterClient;
+use crate::queue::Event;
+use crate::tasks::{self, Workers};
+
+/// Shortest time from the start to a round that is due. Members add up to as much again, so that they do not read together.
+const START_DELAY: Duration = Duration::from_secs(600);
+/// Bytes of the log after which a pause may follow.
+const LOG_STEP_BYTES: usize = 256 << 10;
+
+const REMEDY: &str = "save a backup; a defragmentation finds out, and a member that has a source then repairs itself";
+
+struct Scrubber {
+    cluster: ClusterClient,
+    interval: Option<Duration>,
+    data_dir: PathBuf,
+    wal_dir: PathBuf,
+    stop: Receiver<()>,
+    throttle: Throttle,
+    step_begun: Instant,
+}
+
+/// The member has stopped.
+struct Stopped;
+
+/// Starts the thread. It ends when the result is dropped.
+pub(crate) fn start(
+    config: &Config,
+    cluster: &ClusterClient,
+    workers: &Workers,
+) -> io::Result<SyncSender<()>> {
+    let (guard, stop) = sync_channel(0);
+    cluster.view.scrub().ended_ms = notes::read(&RealDisk, &config.data_dir, notes::SCRUBBED);
+    let mut scrubber = Scrubber {
+        cluster: cluster.clone(),
+        interval: config.healing().scrub_interval,
+        data_dir: config.data_dir.clone(),
+        wal_dir: config.wal_dir(),
+        stop,
+        throttle: Throttle::new(cluster.view.clone()),
+        step_begun: Instant::now(),
+    };
+    workers.spawn(tasks::SCRUB, move || {
+        lower_thread_priority();
+        let _ = scrubber.run();
+    })?;
+    Ok(guard)
+}
+
+impl Scrubber {
+    fn run(&mut self) -> Result<(), Stopped> {
+        let (view, interval) = (self.cluster.view.clone(), self.interval);
+        let delay_ms =
+            ms(interval.map_or(START_DELAY, |interval| interval.min(START_DELAY))).max(1);
+        let first =
+            Instant::now() + Duration::from_millis(delay_ms + view.member_id().0 % delay_ms);
+        loop {
+            self.sleep(tasks::SCRUB.period)?;
+            let mut status = view.scrub();
+            let is_due = |interval| unix_time_ms().abs_diff(status.ended_ms) >= ms(interval);
+            status.is_busy |= Instant::now() >= first && interval.is_some_and(is_due);
+            if !status.is_busy {
+                continue;
+            }
+            drop(status);
+            let findings = self.round()?;
+            let ended_ms = unix_time_ms();
+            // Without the note, the next start only scrubs earlier.
+            let _ = notes::write(&RealDisk, &self.data_dir, notes::SCRUBBED, &ended_ms);
+            if self.cluster.leads() {
+                view.request_comparison();
+            }
+            let mut status = view.scrub();
+            tracing::info!(
+                "read-bytes" = status.read_bytes,
+                findings = findings.len(),
+                "scrubbed all files"
+            );
+            (status.is_busy, status.ended_ms, status.findings) = (false, ended_ms, findings);
+        }
+    }
+
+    /// Reads all files, reacts to damage, and returns its descriptions.
+    fn round(&mut self) -> Result<Vec<String>, Stopped> {
+        let files = std::fs::read_dir(&self.wal_dir)
+            .into_iter()
+            .flatten()
+            .flatten();
+        let paths = files
+            .map(|file| file.path())
+            .chain([backend_path(&self.data_dir)]);
+        let total_bytes = paths
+            .filter_map(|path| Some(path.metadata().ok()?.len()))
+            .sum();
+        let mut status = self.cluster.view.scrub();
+        (status.read_bytes, status.total_bytes) = (0, total_bytes);
+        drop(status);
+        self.step_begun = Instant::now();
+        let mut findings = self.scrub_log();
+        if !findings.is_empty() {
+            self.cluster.queue.push(Event::LogDamaged);
+        }
+        findings.extend(self.scrub_database()?);
+        for finding in &findings {
+            tracing::error!(finding, "the scrub has found damage");
+        }
+        Ok(findings)
+    }
+
+    fn scrub_log(&mut self) -> Vec<String> {
+        let (reader, mut step_bytes) = (LogReader::new(Arc::new(RealDisk), &self.wal_dir), 0);
+        let synced = self.cluster.view.applied();
+        let damage = reader.scrub(synced, &mut |bytes| {
+            step_bytes += bytes;
+            step_bytes < LOG_STEP_BYTES
+                || self.pause(std::mem::take(&mut step_bytes) as u64).is_ok()
+        });
+        let damage = damage.unwrap_or_else(|error| vec![error]);
+        let describe = |error| format!("{error}; the segment is released with the next snapshot");
+        damage.iter().map(describe).collect()
+    }
+
+    fn scrub_database(&mut self) -> Result<Option<String>, Stopped> {
+        let (mut position, mut first, mut count) = (Some(0), None, 0);
+        while let Some(from) = position {
+            let step = match self.cluster.live.backend().scrub_step(&RealDisk, from) {
+                Ok(step) => step,
+                Err(error) => return Ok(Some(error.to_string())),
+            };
+            first = first.or(step.suspects.first().copied());
+            count += step.suspects.len();
+            position = step.next;
+            self.pause(step.next.map_or(0, |next| next - from))?;
+        }
+        let Some(first) = first else {
+            return Ok(None);
+        };
+        self.cluster.live.backend().suspect_damage();
+        Ok(Some(format!(
+            "pages of {} that differ from their checksums: {count}, the first at byte {first}; they may be unused; {REMEDY}",
+            backend_path(&self.data_dir).display()
+        )))
+    }
+
+    /// Counts a step, and leaves the disk to others for at least as long as it took.
+    fn pause(&mut self, read_bytes: u64) -> Result<(), Stopped> {
+        self.cluster.view.scrub().read_bytes += read_bytes;
+        let worked = self.step_begun.elapsed();
+        let pause = self.throttle.delay_after(worked).max(worked);
+        self.sleep(pause)?;
+        self.step_begun = Instant::now();
+        Ok(())
+    }
+
+    fn sleep(&self, time: Duration) -> Result<(), Stopped> {
+        match self.stop.recv_timeout(time) {
+            Err(RecvTimeoutError::Timeout) => Ok(()),
+            _ => Err(Stopped),
+        }
+    }
+}
+
+pub(crate) fn render_metrics(view: &MemberStatus, text: &mut TextEncoder) {
+    let status = view.scrub().clone();
+    for (name, value) in [
+        ("quorate_scrub_findings", status.findings.len() as u64),
+        ("quorate_scrub_last_time_seconds", status.ended_ms / 1_000),
+    ] {
+        text.own_metric(name).sample(&[], value);
+    }
+}

@@ -1,0 +1,108 @@
+//! Changes of the members through the client API, for a cluster whose peer ports do not offer them.
+use std::time::Duration;
+
+use prost::Message;
+use quorate_client::{Client, Credentials, RetryPolicy, Security, Settings};
+use quorate_proto::{ClusterId, MemberId, etcdserverpb as pb};
+use tokio::time::Instant;
+
+use crate::config::Config;
+
+pub(crate) const ROOT: &str = "root";
+
+/// Longest time for a login, and for the calls after it.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The login of a member as a client of its cluster: the root password, and the certificates of its own client port.
+#[derive(Clone)]
+pub(crate) struct ClientApi {
+    security: Security,
+    credentials: Option<Credentials>,
+}
+
+impl ClientApi {
+    pub(crate) fn new(config: &Config, root_password: Option<String>) -> Self {
+        let (tls, mut security) = (&config.client_tls.options, Security::default());
+        security.cert.clone_from(&tls.cert_file);
+        security.key.clone_from(&tls.key_file);
+        security.cacert.clone_from(&tls.trusted_ca_file);
+        // Members that have certificates and no authority cannot verify each other.
+        security.insecure_skip_tls_verify =
+            tls.cert_file.is_some() && tls.trusted_ca_file.is_none();
+        let credentials = root_password.map(|password| Credentials::Password {
+            name: ROOT.to_owned(),
+            password,
+        });
+        Self {
+            security,
+            credentials,
+        }
+    }
+
+    /// Has one of the `members` add a learner. Blocks the thread, which must not run a tokio runtime.
+    pub(crate) fn add_learner(
+        &self,
+        cluster_id: ClusterId,
+        members: &[pb::Member],
+        peer_urls: Vec<String>,
+    ) -> Result<(), String> {
+        let request = pb::MemberAddRequest {
+            peer_ur_ls: peer_urls,
+            is_learner: true,
+        };
+        self.call(cluster_id, members, "Cluster/MemberAdd", request)
+    }
+
+    /// Has one of the `members` promote a learner. Blocks the thread, which must not run a tokio runtime.
+    pub(crate) fn promote(
+        &self,
+        cluster_id: ClusterId,
+        members: &[pb::Member],
+        id: MemberId,
+    ) -> Result<(), String> {
+        let request = pb::MemberPromoteRequest { id: id.0 };
+        self.call(cluster_id, members, "Cluster/MemberPromote", request)
+    }
+
+    fn call(
+        &self,
+        cluster_id: ClusterId,
+        members: &[pb::Member],
+        method: &str,
+        request: impl Message + Clone + 'static,
+    ) -> Result<(), String> {
+        let voters = members.iter().filter(|member| !member.is_learner);
+        let mut settings = Settings::default();
+        settings.endpoints = Vec::from_iter(voters.filter_map(|m| m.client_ur_ls.first().cloned()));
+        settings.dial_timeout = TIMEOUT;
+        settings.credentials.clone_from(&self.credentials);
+        settings.tls = self.security.load().map_err(text)?;
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_all().build().map_err(text)?;
+        let result = runtime.block_on(async {
+            let client = Client::new(settings).await.map_err(text)?;
+            let deadline = Some(Instant::now() + TIMEOUT);
+            let list = pb::MemberListRequest { linearizable: true };
+            let list = client.call(
+                "Cluster/MemberList",
+                &list,
+                deadline,
+                RetryPolicy::Repeatable,
+            );
+            let list: pb::MemberListResponse = list.await.map_err(text)?;
+            // A client URL such as 127.0.0.1 may lead anywhere.
+            if list.header.map(|header| header.cluster_id) != Some(cluster_id.0) {
+                return Err("the client URLs of the members lead to another cluster".to_owned());
+            }
+            let changed = client.call(method, &request, deadline, RetryPolicy::NonRepeatable);
+            changed.await.map_err(text)
+        });
+        // Resolving a host name may take long, and nothing waits for the result.
+        runtime.shutdown_background();
+        result
+    }
+}
+
+fn text(error: impl ToString) -> String {
+    error.to_string()
+}

@@ -1,0 +1,500 @@
+//! The raft loop: passes input to a member and executes its actions, on its own thread or on the thread that submits the input.
+//!
+//! 1. `run_once` passes a batch from the [`Queue`] to the member: submissions of the connection threads, messages of other
+//!    members, and events of the disk threads. The member turns writes into log entries (`core/src/member/replication.rs`).
+//! 2. `perform` sends these entries to the other members, and to the log's thread. That thread appends and syncs all waiting
+//!    batches at once, and queues an [`Event::Synced`].
+//! 3. With that event and the acknowledgements, the member applies what is committed (`core/src/member/apply.rs`).
+//! 4. `perform` delivers its replies to the connection threads, and wakes those that have watchers.
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quorate_core::{Actions, Member, ReplySink, SubmitResult, Token};
+use quorate_net::Clock;
+use quorate_wal::Synced;
+use stopping::Stopping;
+
+use crate::error::{ExitReason, Failure};
+use crate::extras::insight::{RevisionLog, SharedInsight};
+use crate::peers::{PeerConnections, pass_reports, quotas};
+use crate::queue::{Event, InboxBatch, InlineRunner, Queue};
+use crate::report::operator_log::OperatorLog;
+use crate::storage::disk_threads::{BackendCommand, BackgroundJob, DiskThreads};
+use crate::storage::feed::FeedChannels;
+use crate::storage::snapshot::SnapshotReceiver;
+use crate::storage::wal_thread::{InlineAppend, WalCommand};
+
+mod shutdown;
+mod stopping;
+pub(crate) mod times;
+
+/// Largest number of ticks that are made up after a pause. More would start elections before the messages of that time are read.
+const MAX_LATE_TICKS: u32 = 2;
+/// Delay of a tick that counts as a pause of the process or its machine.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+
+/// Time that a removed member keeps running while it reaches others and none rejects it. A member that rejects it knows the
+/// removal for good. Until then the others may need its vote.
+///
+/// Differs from etcd: one second there, which is over before a machine that lost power is back.
+const REMOVAL_DELAY_MS: u64 = 60_000;
+/// Time that a member keeps running after it was rejected, or has transferred leadership. Clients that requested its removal get
+/// their responses, and messages to the old leader are forwarded.
+const SHUTDOWN_GRACE_MS: u64 = 100;
+
+/// Largest number of log entries to apply for an inline run: one acknowledgement may commit them all, and the thread that brings
+/// it has other work.
+const INLINE_UNAPPLIED_MAX: u64 = 64;
+/// Duration of an inline run after which there is none until the next tick: if one entry is a lot of work, more may follow.
+const INLINE_RUN_MAX: Duration = Duration::from_millis(5);
+
+/// The raft loop, with its connections to the other parts.
+pub(crate) struct RaftLoop<O> {
+    pub(crate) member: Member,
+    pub(crate) queue: Queue,
+    pub(crate) disk_threads: DiskThreads,
+    pub(crate) reply_sink: O,
+    pub(crate) tick: Duration,
+    pub(crate) clock: Clock,
+    pub(crate) times: times::Times,
+    /// Least time between the starts of two batches of linearizable reads, if there is one.
+    pub(crate) read_interval: Option<Duration>,
+    /// Connections to other members.
+    pub(crate) peers: PeerConnections,
+    pub(crate) snapshot_receiver: SnapshotReceiver,
+    pub(crate) feeds: FeedChannels,
+    pub(crate) operator_log: OperatorLog,
+    pub(crate) insight: SharedInsight,
+    pub(crate) revision_log: RevisionLog,
+    /// Time since when this member, which has applied its own removal, reaches others and is not rejected, without a pause.
+    pub(crate) removed_ms: Option<u64>,
+    /// Time at which another member rejected this one.
+    pub(crate) rejected_at_ms: Option<u64>,
+    /// True if the next tick is due as soon as this member leads alone. It publishes itself at that tick.
+    pub(crate) ticks_early: bool,
+    /// Called once, after the member has published itself.
+    pub(crate) on_ready: Option<Box<dyn FnOnce() + Send>>,
+}
+
+/// A running raft loop.
+struct LoopState<O> {
+    raft_loop: RaftLoop<O>,
+    stopping: Stopping,
+    exit_reason: Option<ExitReason>,
+    /// Input of the last inline run, kept to use its memory again.
+    batch: InboxBatch,
+    /// True if an inline run took too long since the last tick.
+    had_slow_inline_run: bool,
+}
+
+/// A raft loop that several threads run: see [`Queue`] for the rules.
+pub(crate) struct SharedRaftLoop<O> {
+    queue: Queue,
+    tick: Duration,
+    /// Only the owner of the queue locks this, so no thread waits for it.
+    state: Mutex<Option<LoopState<O>>>,
+}
+
+impl<O: ReplySink + Send + 'static> SharedRaftLoop<O> {
+    /// Creates a raft loop that other threads may run inline, for as long as the returned value lives.
+    pub(crate) fn new(raft_loop: RaftLoop<O>) -> Arc<Self> {
+        let this = Arc::new(Self {
+            queue: raft_loop.queue.clone(),
+            tick: raft_loop.tick,
+            state: Mutex::new(Some(LoopState {
+                raft_loop,
+                stopping: Stopping::default(),
+                exit_reason: None,
+                batch: InboxBatch::default(),
+                had_slow_inline_run: false,
+            })),
+        });
+        let inline_runner: Weak<dyn InlineRunner> = Arc::<Self>::downgrade(&this);
+        this.queue.set_inline_runner(inline_runner);
+        this
+    }
+
+    /// Runs until the member is stopped or fails for good, then stops the disk threads. Must be called only once.
+    ///
+    /// # Durability
+    /// Everything that was applied is flushed when it returns [`ExitReason::Stopped`].
+    pub(crate) fn run(&self) -> ExitReason {
+        let mut batch = InboxBatch::default();
+        let mut next_tick = Instant::now() + self.tick;
+        let mut is_first = true;
+        loop {
+            let mut slot = self.state.lock();
+            let loop_state = slot.as_mut().expect("only this takes it away");
+            if std::mem::take(&mut is_first) {
+                loop_state
+                    .catch_panic(|state| state.exit_reason = state.raft_loop.perform_all(true));
+            } else {
+                loop_state.run_timed(&mut batch, Some(&mut next_tick));
+            }
+            if let Some(exit_reason) = loop_state.exit_reason.take() {
+                let raft_loop = slot.take().map(|running| running.raft_loop);
+                drop(slot);
+                return raft_loop.expect("just seen").shut_down(exit_reason);
+            }
+            if loop_state.raft_loop.take_early_tick() {
+                next_tick = Instant::now();
+            }
+            let allows_inline = loop_state.allows_inline();
+            let read_interval = loop_state.raft_loop.read_interval;
+            drop(slot);
+            self.queue
+                .wait_and_take(next_tick, read_interval, allows_inline, &mut batch);
+        }
+    }
+}
+
+impl<O: ReplySink + Send + 'static> InlineRunner for SharedRaftLoop<O> {
+    fn run_inline(&self, iterations_max: u32) {
+        let mut iterations = 0;
+        loop {
+            iterations += 1;
+            let mut slot = self.state.lock();
+            let loop_state = slot.as_mut().expect("its end owns the inbox for ever");
+            let mut batch = std::mem::take(&mut loop_state.batch);
+            self.queue.try_take(&mut batch);
+            let took = loop_state.run_timed(&mut batch, None);
+            loop_state.had_slow_inline_run |= took > INLINE_RUN_MAX;
+            loop_state.batch = batch;
+            let has_exited = loop_state.exit_reason.is_some();
+            let allows_inline = loop_state.allows_inline();
+            drop(slot);
+            if self
+                .queue
+                .release(iterations < iterations_max, allows_inline, has_exited)
+            {
+                return;
+            }
+        }
+    }
+}
+
+impl<O: ReplySink> LoopState<O> {
+    /// Runs `work`, unless earlier work has panicked. A panic ends the loop: unwinding would leave the queue owned by a
+    /// thread that no longer processes it.
+    fn catch_panic(&mut self, work: impl FnOnce(&mut Self)) {
+        let has_panicked = matches!(self.exit_reason, Some(ExitReason::Fatal(Failure::Panic)));
+        if !has_panicked && catch_unwind(AssertUnwindSafe(|| work(self))).is_err() {
+            self.exit_reason = Some(ExitReason::Fatal(Failure::Panic));
+        }
+    }
+
+    /// Runs one iteration, and records and returns its duration.
+    fn run_timed(&mut self, batch: &mut InboxBatch, next_tick: Option<&mut Instant>) -> Duration {
+        let started = Instant::now();
+        self.raft_loop.stalls().begin_apply(started);
+        self.catch_panic(|state| state.run_once(batch, next_tick));
+        let took = started.elapsed();
+        self.raft_loop.stalls().end_apply(started, took);
+        self.raft_loop.queue.count_busy(took);
+        took
+    }
+
+    /// Returns true if other threads than the raft thread may run the loop. Returns false if this member is the sole
+    /// voter (its loop may append to the log), has much to apply, had a slow inline run since the last tick, or stops.
+    fn allows_inline(&self) -> bool {
+        let status = self.raft_loop.member.status();
+        // Only the leader of a cluster with one voter has this property.
+        let appends_inline = status.reads_are_linearizable();
+        let unapplied = status.appended().saturating_sub(status.applied());
+        let is_busy = unapplied > INLINE_UNAPPLIED_MAX;
+        let is_stopping = self.stopping.is_transferring() || self.exit_reason.is_some();
+        // Only the raft thread can take an early tick.
+        let needs_raft_thread = appends_inline || self.raft_loop.ticks_early;
+        !needs_raft_thread && !is_busy && !self.had_slow_inline_run && !is_stopping
+    }
+
+    /// Runs one iteration: passes the input to the member, executes its actions, and sets `exit_reason` if the loop
+    /// must end. Only the raft thread passes `next_tick`, and processes ticks.
+    fn run_once(&mut self, batch: &mut InboxBatch, next_tick: Option<&mut Instant>) {
+        let Self {
+            raft_loop,
+            stopping,
+            exit_reason,
+            had_slow_inline_run,
+            ..
+        } = self;
+        let is_own_thread = next_tick.is_some();
+        raft_loop.member.handle_time(raft_loop.clock.now_ms());
+        for event in batch.events.drain(..) {
+            // A fatal error takes precedence over a requested stop, because the exit code must report it.
+            *exit_reason = match (exit_reason.take(), raft_loop.handle(event, stopping)) {
+                (Some(ExitReason::Fatal(why)), _) => Some(ExitReason::Fatal(why)),
+                (before, None) => before,
+                (_, now) => now,
+            };
+        }
+        if !batch.messages.is_empty() {
+            let messages = std::mem::take(&mut batch.messages);
+            raft_loop.member.handle_messages(messages);
+        }
+        if !batch.submissions.is_empty() {
+            let capacity = batch.submissions.capacity();
+            let submissions = std::mem::take(&mut batch.submissions);
+            raft_loop.member.announce_authors(&mut batch.authors);
+            raft_loop.member.handle_submissions(submissions);
+            batch.submissions.reserve(capacity.min(1_024));
+        }
+        if let Some(next_tick) = next_tick {
+            raft_loop.member.handle_reads_due();
+            if raft_loop.tick_when_due(next_tick) {
+                *had_slow_inline_run = false;
+            }
+        }
+        *exit_reason = exit_reason
+            .take()
+            .or_else(|| raft_loop.perform_all(is_own_thread))
+            .or_else(|| {
+                stopping.poll_transfer(
+                    &raft_loop.member,
+                    raft_loop.clock.now_ms(),
+                    &raft_loop.operator_log,
+                )
+            })
+            .or_else(|| raft_loop.is_removed().then_some(ExitReason::Removed));
+    }
+}
+
+impl<O: ReplySink> RaftLoop<O> {
+    /// Passes one event to the member, or to the part that it concerns. Returns the reason if the loop must end.
+    fn handle(&mut self, event: Event, stopping: &mut Stopping) -> Option<ExitReason> {
+        match event {
+            Event::Synced(synced) => {
+                self.disk_threads.wal.handle_synced(&synced);
+                self.member.handle_synced(&synced);
+            }
+            Event::Flushed => self.member.handle_flushed(),
+            Event::LongWrite(result) => self.member.handle_long_write(*result),
+            Event::Compacted => self.member.handle_compacted(),
+            Event::SnapshotSaved { index, term } => self.member.handle_snapshot_saved(index, term),
+            Event::PeerSnapshot(snapshot) => {
+                self.snapshot_receiver.pass_to(&mut self.member, *snapshot)
+            }
+            Event::SnapshotRejected(index) => self.member.handle_snapshot_rejected(index),
+            Event::SnapshotSent { id, ok } => self.member.handle_snapshot_sent(id, ok),
+            Event::Unreachable(id) => self.member.handle_unreachable(id),
+            Event::Gone(id) => self.member.handle_peer_gone(id),
+            Event::MemberVersions(versions) => self.member.handle_member_versions(&versions),
+            Event::MemberReports(reports) => pass_reports(&mut self.member, reports),
+            Event::Listed(list) => self.member.handle_listed(list.0, list.1),
+            Event::MemberList {
+                from,
+                members,
+                is_read_since,
+            } => self
+                .member
+                .handle_member_list(from, &members, is_read_since),
+            Event::HandshakeRequest(ask) => self.peers.handshakes.respond(&mut self.member, *ask),
+            Event::Introduced(id, told) => self.member.handle_introduction(id, *told),
+            Event::SnapshotInstalled(stores) => {
+                let old = self.member.handle_installed(*stores);
+                self.snapshot_receiver.finish_install(old);
+            }
+            Event::Removed => {
+                self.rejected_at_ms.get_or_insert(self.clock.now_ms());
+            }
+            Event::LogDamaged => {
+                self.disk_threads.wal.send(WalCommand::Cut);
+                self.member.force_snapshot();
+            }
+            Event::FeedCommand => self.feeds.handle_commands(&mut self.member),
+            Event::Fatal(why) => return Some(ExitReason::Fatal(why)),
+            Event::ReadInterval(interval_ms) => {
+                self.read_interval = (interval_ms > 0).then(|| Duration::from_millis(interval_ms));
+                self.member.set_read_interval(interval_ms);
+            }
+            Event::TransferLeadership => {
+                let now_ms = self.clock.now_ms();
+                stopping.transfer_leadership(&mut self.member, now_ms, &self.operator_log);
+            }
+            Event::Stop => {
+                let now_ms = self.clock.now_ms();
+                return stopping.stop(&mut self.member, now_ms, &self.operator_log);
+            }
+        }
+        None
+    }
+
+    /// Returns true once, when the tick that [`Self::ticks_early`] asks for is due.
+    fn take_early_tick(&mut self) -> bool {
+        let is_due = self.ticks_early && self.member.status().reads_are_linearizable();
+        self.ticks_early &= !is_due && self.on_ready.is_some();
+        is_due
+    }
+
+    fn stalls(&self) -> &quorate_insight::stalls::Stalls {
+        &self.insight.statistics.stalls
+    }
+
+    /// Returns true if this member was removed from the cluster and should stop now, because its grace period is over.
+    fn is_removed(&self) -> bool {
+        let now_ms = self.clock.now_ms();
+        let is_over =
+            |since: Option<u64>, after_ms| since.is_some_and(|ms| now_ms >= ms + after_ms);
+        is_over(self.rejected_at_ms, SHUTDOWN_GRACE_MS)
+            || is_over(self.removed_ms, REMOVAL_DELAY_MS)
+    }
+
+    /// Passes the ticks that are due to the member, at most `MAX_LATE_TICKS`, with the connected peers, and advances
+    /// `next_tick`. Returns true if there was a tick. Restarts the delay of a removed member if it has no connected
+    /// peer or was paused.
+    fn tick_when_due(&mut self, next_tick: &mut Instant) -> bool {
+        let now = Instant::now();
+        let was_paused = now >= *next_tick + PAUSE_MIN;
+        let mut ticks = 0;
+        while now >= *next_tick {
+            if ticks == 0 {
+                let active_since_ms = self.peers.active_since_ms();
+                if (active_since_ms.is_empty() || was_paused) && self.removed_ms.is_some() {
+                    self.removed_ms = Some(self.clock.now_ms());
+                }
+                self.member.set_active_peers(active_since_ms);
+                self.peers.pass_capabilities(&mut self.member);
+            }
+            self.member.handle_tick(self.clock.now_ms());
+            *next_tick += self.tick;
+            ticks += 1;
+            if ticks == MAX_LATE_TICKS {
+                *next_tick = now + self.tick;
+            }
+        }
+        if ticks > 0 {
+            self.log_damage();
+            quotas::ask_quotas_when_due(&self.peers.cluster, &mut self.member);
+        }
+        ticks > 0
+    }
+
+    /// Executes the member's actions, and repeats that as long as it syncs the log on this thread, which leads to new
+    /// actions. Returns a fatal reason if the member or the log has failed. `is_own_thread` is true on the raft thread.
+    fn perform_all(&mut self, is_own_thread: bool) -> Option<ExitReason> {
+        loop {
+            if let Some(job) = self.member.take_list_job() {
+                let queue = self.queue.clone();
+                let run = move || queue.push(Event::Listed(Box::new(job.run())));
+                self.peers.cluster.runtime.spawn_blocking(run);
+            }
+            self.peers.handshakes.send_due(&mut self.member);
+            let mut actions = self.member.take_actions();
+            (self.revision_log).record(&mut self.member, actions.flush.is_some());
+            if let Some(why) = actions.fatal.take() {
+                self.perform(actions);
+                let kind = self.member.failure_kind().expect("it has failed");
+                return Some(ExitReason::Fatal(Failure::Member(kind, why)));
+            }
+            match self.perform_and_append(actions, is_own_thread) {
+                Err(why) => return Some(ExitReason::Fatal(why)),
+                Ok(Some(synced)) => self.member.handle_synced(&synced),
+                Ok(None) => {
+                    // Until it is ready, the member applies entries from before its start.
+                    if self.on_ready.is_none() {
+                        (self.times).record(&mut self.member, &self.peers.cluster, &self.clock);
+                    }
+                    self.feeds.deliver_replies(&mut self.member);
+                    return None;
+                }
+            }
+        }
+    }
+
+    /// Executes the actions.
+    ///
+    /// Returns the sync if it has appended to the log on this thread, and `None` if any append went to the WAL thread.
+    /// It appends here only if nothing else waits: neither clients, nor other members of a cluster, which must hear
+    /// from this one even if its disk is slow.
+    fn perform_and_append(
+        &mut self,
+        mut actions: Actions,
+        is_own_thread: bool,
+    ) -> Result<Option<Synced>, Failure> {
+        if !is_own_thread
+            || actions.persist.is_empty()
+            || !self.member.status().reads_are_linearizable()
+            || !self.member.is_single_member()
+            || !self.queue.is_empty()
+        {
+            self.perform(actions);
+            return Ok(None);
+        }
+        let batches = std::mem::take(&mut actions.persist);
+        self.perform(actions);
+        match self.disk_threads.wal.try_append_inline(batches)? {
+            InlineAppend::Synced(synced) => Ok(Some(synced)),
+            InlineAppend::NotAppended(batches) => {
+                self.disk_threads.wal.send(WalCommand::Append(batches));
+                Ok(None)
+            }
+        }
+    }
+
+    /// Executes the actions: sends messages, delivers replies, logs events, and hands disk work to the other threads.
+    fn perform(&mut self, mut actions: Actions) {
+        // If no message carries entries, the replies to clients go first, because they have waited longest.
+        if !actions.send.iter().any(|m| !m.entries.is_empty()) {
+            self.deliver(std::mem::take(&mut actions.replies));
+        }
+        self.peers.perform(&mut actions);
+        // A thread that is gone has reported the reason in a fatal event, which ends the loop in its next iteration.
+        if !actions.persist.is_empty() {
+            self.disk_threads
+                .wal
+                .send(WalCommand::Append(actions.persist));
+        }
+        self.deliver(actions.replies);
+        if actions.published {
+            self.reply_sink.published();
+        }
+        if let Some(job) = self.member.take_long_write() {
+            let _ = self.disk_threads.long_writes.send(job);
+        }
+        if let Some(job) = actions.flush {
+            let _ = self.disk_threads.backend.send(BackendCommand::Flush(job));
+        }
+        if let Some(job) = actions.compact {
+            let _ = self.disk_threads.backend.send(BackendCommand::Compact(job));
+        }
+        for snapshot in actions.save_snapshots {
+            let _ = self
+                .disk_threads
+                .background_jobs
+                .send(BackgroundJob::Save(snapshot));
+        }
+        if let Some(index) = actions.release_log {
+            self.disk_threads.wal.send(WalCommand::Release(index));
+        }
+        if let Some(install) = actions.install {
+            let key_index = self.member.take_key_index(install);
+            self.snapshot_receiver.install(install.index, key_index);
+        }
+        for index in actions.unused_images {
+            self.snapshot_receiver.discard_received(index);
+        }
+        for notice in &actions.notices {
+            self.operator_log
+                .log(notice, &self.member.status().ignored_peers());
+            self.insight
+                .note(&self.member, notice, self.on_ready.is_none());
+        }
+        if actions.removed {
+            self.removed_ms = self.removed_ms.or(Some(self.clock.now_ms()));
+        }
+        if actions.ready
+            && let Some(on_ready) = self.on_ready.take()
+        {
+            on_ready();
+        }
+    }
+
+    /// Delivers the results of requests to their callers.
+    fn deliver(&mut self, replies: Vec<(Token, SubmitResult)>) {
+        if !replies.is_empty() {
+            self.reply_sink.deliver(replies);
+        }
+    }
+}

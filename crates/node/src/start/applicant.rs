@@ -1,0 +1,275 @@
+//! Conclusions of a member without usable data from the lists of the others.
+use quorate_core::HasStarted as _;
+use quorate_proto::{ClusterId, MemberId};
+
+use crate::data_dir::Note;
+use crate::healing::rejoin::Request;
+use crate::start::initial_cluster::RunningCluster;
+
+/// Election timeouts in which the members of a running cluster contact one that they miss.
+pub(crate) const LISTEN_ELECTIONS: u64 = 2;
+
+/// A member without usable data.
+#[derive(Clone, Debug)]
+pub struct Applicant {
+    /// Its peer URLs.
+    pub peer_urls: Vec<String>,
+    /// Its id as an initial member, if its flags would found a cluster.
+    pub founder_id: Option<MemberId>,
+    /// True if it knows by itself that it has run before.
+    pub has_run: bool,
+    /// True if its flags may let it add itself to a running cluster that does not list it.
+    pub adds_itself: bool,
+    /// Its election timeout in milliseconds.
+    pub election_ms: u64,
+}
+
+/// Reply of another member to the request for its list.
+#[derive(Clone, Debug)]
+pub enum Reply {
+    /// There was none, or that member has not started although it has data.
+    Silent,
+    /// The member has not started either, and is empty.
+    NotStarted,
+    /// Its list, which may be outdated.
+    Members(RunningCluster),
+}
+
+/// A voter that can be asked.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Voter {
+    /// Its cluster.
+    pub cluster_id: ClusterId,
+    /// Its peer URLs.
+    pub peer_urls: Vec<String>,
+}
+
+/// Next step of an [`Applicant`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Found or join the cluster as without `--rejoin`.
+    StartAsUsual,
+    /// Ask these voters for an id. All applicants ask in this order.
+    Ask(Vec<Voter>),
+    /// Read the lists again, for this reason.
+    Wait(&'static str),
+    /// There is nobody to ask.
+    GiveUp,
+}
+
+impl Voter {
+    /// Returns the peer URLs of each voter.
+    #[must_use]
+    pub fn urls_of(voters: &[Self]) -> Vec<Vec<String>> {
+        voters.iter().map(|voter| voter.peer_urls.clone()).collect()
+    }
+}
+
+impl Applicant {
+    /// Returns true if one of these URLs is its own.
+    #[must_use]
+    pub fn is_at(&self, urls: &[String]) -> bool {
+        urls.iter().any(|url| self.peer_urls.contains(url))
+    }
+
+    fn has_place(&self, list: &RunningCluster) -> bool {
+        list.members.iter().any(|m| self.is_at(&m.peer_ur_ls))
+    }
+
+    /// Returns why it must wait if no voter can judge it: its usual start would found a second cluster.
+    pub(crate) fn reason_not_to_found(&self, replies: &[Reply]) -> Option<&'static str> {
+        let has_place =
+            |reply: &Reply| matches!(reply, Reply::Members(list) if self.has_place(list));
+        let would_found = self.founder_id.is_some() && !replies.iter().any(has_place);
+        would_found.then_some("an initial member runs in a cluster that does not list this one, and has no voter with Quorate")
+    }
+
+    /// Returns true if it can join without a removal: no list has a member at its URLs that has run, or whose votes it may have forgotten.
+    pub(crate) fn is_place_vacant(&self, replies: &[Reply]) -> bool {
+        let members = replies.iter().flat_map(|reply| match reply {
+            Reply::Members(list) => &list.members[..],
+            Reply::Silent | Reply::NotStarted => &[],
+        });
+        let mut there = members.filter(|m| self.is_at(&m.peer_ur_ls));
+        there.all(|m| !m.has_started() && (m.is_learner || !self.has_run))
+    }
+
+    /// Returns its request to a voter. `token` is what it shows at its peer URLs.
+    #[must_use]
+    pub fn request(&self, token: u64, note: Option<&Note>) -> Request {
+        Request {
+            peer_urls: self.peer_urls.clone(),
+            token,
+            has_run: self.has_run || note.is_some(),
+            noted_cluster: note.map(|note| note.cluster_id),
+            noted_id: note.and_then(|note| note.old_id),
+        }
+    }
+
+    /// Returns the next step, given the replies of all members that it knows or that have contacted it in `waited_ms`.
+    #[must_use]
+    pub fn next_step(&self, replies: &[Reply], waited_ms: u64) -> Step {
+        let mut running = Vec::from_iter(replies.iter().filter_map(|reply| match reply {
+            Reply::Members(list) if list.members.iter().any(|m| m.has_started()) => Some(list),
+            _ => None,
+        }));
+        let places = running.iter().flat_map(|list| &list.members);
+        let places = Vec::from_iter(places.filter(|m| self.is_at(&m.peer_ur_ls)));
+        // An address may lead to another cluster by now.
+        running.retain(|list| places.is_empty() || self.has_place(list));
+
+        let is_lost = self.has_run || places.iter().any(|m| m.has_started());
+        let have_all_replied = !replies.iter().any(|reply| matches!(reply, Reply::Silent));
+        let is_usual = match self.founder_id {
+            _ if is_lost || self.adds_itself && !running.is_empty() && places.is_empty() => false,
+            // A silent member may be the only one that has the data.
+            Some(id) => {
+                let is_expected = running.is_empty() || !places.is_empty();
+                have_all_replied && is_expected && places.iter().all(|m| m.id == id.0)
+            }
+            None => {
+                let has_list = replies
+                    .iter()
+                    .any(|reply| matches!(reply, Reply::Members(_)));
+                (has_list || replies.is_empty()) && places.iter().all(|m| !m.is_learner)
+            }
+        };
+        let voters = self.voters(&running);
+        let is_listening = running.is_empty() && waited_ms < LISTEN_ELECTIONS * self.election_ms;
+        if !is_usual && !voters.is_empty() {
+            Step::Ask(voters)
+        } else if is_listening && (self.founder_id.is_some() || replies.is_empty()) {
+            Step::Wait("it listens whether a running cluster contacts it")
+        } else if is_usual {
+            Step::StartAsUsual
+        } else if replies.is_empty() {
+            Step::GiveUp
+        } else if is_lost || self.founder_id.is_none() {
+            Step::Wait("no other voter responds")
+        } else {
+            Step::Wait(
+                "with --rejoin, a cluster is founded only when all initial members respond, and are empty",
+            )
+        }
+    }
+
+    fn voters(&self, lists: &[&RunningCluster]) -> Vec<Voter> {
+        let mut voters = Vec::from_iter(lists.iter().flat_map(|list| {
+            let members = list.members.iter();
+            let others = members.filter(|m| !m.is_learner && !self.is_at(&m.peer_ur_ls));
+            others.map(|member| Voter {
+                cluster_id: list.cluster_id,
+                peer_urls: member.peer_ur_ls.clone(),
+            })
+        }));
+        voters.sort();
+        voters.dedup();
+        voters
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use quorate_proto::etcdserverpb as pb;
+
+    use super::*;
+
+    /// Returns members with the ids 1, 2 and so on, whose URL is their letter. Those with a capital letter have run.
+    pub(crate) fn members(names: &str) -> Vec<pb::Member> {
+        let member = |(id, name): (u64, char)| pb::Member {
+            id,
+            peer_ur_ls: vec![name.to_ascii_lowercase().into()],
+            client_ur_ls: Vec::from_iter(name.is_uppercase().then(String::new)),
+            ..pb::Member::default()
+        };
+        (1..).zip(names.chars()).map(member).collect()
+    }
+
+    /// Returns member `a`.
+    fn applicant(founder_id: Option<u64>, has_run: bool) -> Applicant {
+        Applicant {
+            peer_urls: vec!["a".to_owned()],
+            founder_id: founder_id.map(MemberId),
+            has_run,
+            adds_itself: false,
+            election_ms: 1,
+        }
+    }
+
+    /// Parses replies. Each is `-` for none, `?` for a member that has not started, or a list.
+    fn replies(text: &str) -> Vec<Reply> {
+        let reply = |text| match text {
+            "-" => Reply::Silent,
+            "?" => Reply::NotStarted,
+            names => Reply::Members(RunningCluster {
+                cluster_id: ClusterId(9),
+                members: members(names),
+            }),
+        };
+        text.split_whitespace().map(reply).collect()
+    }
+
+    /// Describes the step of member `a`.
+    fn step(founder_id: Option<u64>, has_run: bool, lists: &str, waited_ms: u64) -> String {
+        match applicant(founder_id, has_run).next_step(&replies(lists), waited_ms) {
+            Step::Ask(voters) => {
+                let urls = String::from_iter(voters.into_iter().flat_map(|voter| voter.peer_urls));
+                format!("ask {urls}")
+            }
+            Step::Wait(_) => "wait".to_owned(),
+            step => format!("{step:?}"),
+        }
+    }
+
+    #[test]
+    fn cluster_is_founded_only_if_no_member_can_have_its_data() {
+        for (replies, waited_ms, expected) in [
+            ("? ?", 2, "StartAsUsual"),
+            ("", 2, "StartAsUsual"),
+            ("aBC aBC", 0, "StartAsUsual"),
+            ("? ?", 1, "wait"),
+            ("? -", 99, "wait"),
+            ("aBC -", 0, "ask bc"),
+            ("BCa BCa", 0, "ask bc"),
+            ("BC BC", 0, "ask bc"),
+            ("? ABC", 0, "ask bc"),
+            ("aBC ABC XY", 0, "ask bc"),
+        ] {
+            assert_eq!(
+                step(Some(1), false, replies, waited_ms),
+                expected,
+                "{replies}"
+            );
+        }
+    }
+
+    #[test]
+    fn founder_that_no_voter_can_judge_starts_only_if_it_is_listed() {
+        let waits = |id, lists| {
+            applicant(id, false)
+                .reason_not_to_found(&replies(lists))
+                .is_some()
+        };
+        assert!(waits(Some(1), "BC ?"));
+        assert!(!waits(Some(1), "BC aBC"));
+        assert!(!waits(None, "BC"));
+    }
+
+    #[test]
+    fn place_is_vacant_only_if_no_list_has_a_member_there_that_may_have_voted() {
+        let is_vacant = |has_run, lists| applicant(None, has_run).is_place_vacant(&replies(lists));
+        assert!(is_vacant(true, "BC -"));
+        assert!(is_vacant(false, "BC BCa"));
+        assert!(!is_vacant(true, "BC BCa"));
+        assert!(!is_vacant(false, "BC BCA"));
+    }
+
+    #[test]
+    fn member_that_has_run_never_starts_as_usual() {
+        assert_eq!(step(None, false, "BCa -", 0), "StartAsUsual");
+        assert_eq!(step(None, false, "BCA -", 0), "ask bc");
+        assert_eq!(step(None, true, "BCa -", 0), "ask bc");
+        assert_eq!(step(Some(1), true, "? ?", 99), "wait");
+        assert_eq!(step(Some(1), true, "", 99), "GiveUp");
+    }
+}

@@ -1,0 +1,70 @@
+//! Reads the state of another member, chunk by chunk, while this one is stopped.
+use std::io::{self, Read};
+
+use bytes::{Buf as _, Bytes};
+use quorate_proto::{ClusterId, MemberId};
+use quorate_transport::{Error, PeerClient};
+use quorate_wal::Identity;
+
+use crate::data_dir::Fault;
+use crate::healing::repair::source::{CHUNK_TIMEOUT, OPEN_TIMEOUT, REPAIR_TOPIC, Request};
+use crate::start::Asker;
+
+/// The rows of one source.
+pub(super) struct Rows<'a> {
+    asker: &'a Asker<'a>,
+    client: PeerClient,
+    sender: quorate_transport::Config,
+    urls: &'a [String],
+    transfer: u64,
+    next: u64,
+    chunk: Bytes,
+}
+
+impl<'a> Rows<'a> {
+    /// Asks a member for its state.
+    pub(super) fn open(
+        asker: &'a Asker<'a>,
+        own: Identity,
+        urls: &'a [String],
+        fault: Fault,
+    ) -> Result<Self, Error> {
+        let mut rows = Self {
+            asker,
+            client: asker.client(asker.config.election_timeout()),
+            sender: asker.sender(MemberId(own.member_id), ClusterId(own.cluster_id)),
+            urls,
+            transfer: 0,
+            next: 0,
+            chunk: Bytes::new(),
+        };
+        if fault == Fault::Damage {
+            // An earlier release refuses this, and needs a majority of all voters.
+            let _ = rows.ask(Request::Damaged(own.member_id));
+        }
+        let transfer = rows.ask(Request::Open(own.member_id))?.try_get_u64();
+        rows.transfer = transfer.map_err(|_| Error::Malformed("number of a transfer"))?;
+        Ok(rows)
+    }
+
+    fn ask(&self, request: Request) -> Result<Bytes, Error> {
+        let timeout = match request {
+            Request::Chunk { .. } | Request::Damaged(_) => CHUNK_TIMEOUT,
+            _ => OPEN_TIMEOUT,
+        };
+        let body = request.encode();
+        let call = (self.client).exchange(self.urls, &self.sender, REPAIR_TOPIC, body, timeout);
+        self.asker.block_on(call)
+    }
+}
+
+impl Read for Rows<'_> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        if self.chunk.is_empty() {
+            let (transfer, number) = (self.transfer, self.next);
+            let chunk = self.ask(Request::Chunk { transfer, number });
+            (self.chunk, self.next) = (chunk.map_err(io::Error::other)?, number + 1);
+        }
+        (&mut self.chunk).reader().read(buf)
+    }
+}

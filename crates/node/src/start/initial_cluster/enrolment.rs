@@ -1,0 +1,117 @@
+//! `--join`: a member without data has itself added as a learner, and derives its initial cluster from the list of members.
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_proto::etcdserverpb::Member;
+use quorate_proto::{ClusterId, MemberId};
+
+use crate::config::{InitialClusterConfig, Url, url_texts};
+use crate::error::StartError;
+use crate::extras::root_user::RootUser;
+use crate::healing::learners::JOIN_TOPIC;
+use crate::peers::ClientApi;
+use crate::start::Asker;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Result of one attempt.
+enum Attempt {
+    Listed(InitialClusterConfig),
+    Added,
+    Failed(String),
+    /// All these members are etcd, or earlier releases.
+    Unsupported(ClusterId, Vec<Member>),
+}
+
+/// Makes one attempt to be added to the cluster at `urls`. Returns the initial cluster once that lists this member, or else the reason
+/// to try again. Whether the member may take its place is decided afterwards.
+pub(crate) fn enrol(
+    asker: &Asker<'_>,
+    urls: &[String],
+) -> Result<Result<InitialClusterConfig, String>, StartError> {
+    let config = asker.config;
+    let added = match asker.block_on(attempt(asker, urls)) {
+        Attempt::Listed(initial) => return Ok(Ok(initial)),
+        Attempt::Unsupported(id, members) if config.healing().follows_initial_cluster => {
+            let own = url_texts(&config.initial_advertise_peer_urls);
+            ClientApi::new(config, RootUser::password(config)).add_learner(id, &members, own)
+        }
+        Attempt::Unsupported(..) => return Err(StartError::NobodyEnrols),
+        Attempt::Added => Ok(()),
+        Attempt::Failed(error) => Err(error),
+    };
+    Ok(Err(match added {
+        Ok(()) => {
+            tracing::info!("the cluster has added this member as a learner");
+            String::new()
+        }
+        Err(error) => format!("cannot join the cluster yet: {error}"),
+    }))
+}
+
+async fn attempt(asker: &Asker<'_>, urls: &[String]) -> Attempt {
+    let (config, client) = (asker.config, asker.client(asker.config.election_timeout()));
+    let (cluster_id, members) = match client.members(urls, TIMEOUT).await {
+        Ok((_, members)) if members.is_empty() => {
+            return Attempt::Failed("the member has not started".to_owned());
+        }
+        Ok(listed) => listed,
+        Err(error) => return Attempt::Failed(error.to_string()),
+    };
+    let own = &config.initial_advertise_peer_urls;
+    if let Some(members) = by_name(&members, &config.name, own) {
+        let token = config.initial_cluster_token.clone();
+        return Attempt::Listed(InitialClusterConfig {
+            members,
+            token,
+            joins: true,
+        });
+    }
+    let sender = asker.sender(MemberId(0), cluster_id);
+    let body = Bytes::from(serde_json::to_vec(&url_texts(own)).unwrap_or_default());
+    let mut result = Attempt::Unsupported(cluster_id, members.clone());
+    for voter in members.iter().filter(|member| !member.is_learner) {
+        match client
+            .exchange(
+                &voter.peer_ur_ls,
+                &sender,
+                JOIN_TOPIC,
+                body.clone(),
+                TIMEOUT,
+            )
+            .await
+        {
+            Ok(_) => return Attempt::Added,
+            Err(error) if error.is_unknown_topic() => {}
+            Err(error @ quorate_transport::Error::Refused(_)) => {
+                return Attempt::Failed(error.to_string());
+            }
+            Err(error) => result = Attempt::Failed(error.to_string()),
+        }
+    }
+    result
+}
+
+/// Returns the URLs of all members if one has `own_urls`. That one gets `name`, and the others their ids as names.
+fn by_name(members: &[Member], name: &str, own_urls: &[Url]) -> Option<BTreeMap<String, Vec<Url>>> {
+    let named = members.iter().map(|member| {
+        let mut urls = Vec::from_iter(
+            member
+                .peer_ur_ls
+                .iter()
+                .filter_map(|url| Url::parse(url).ok()),
+        );
+        urls.sort();
+        let is_own = urls.iter().any(|url| own_urls.contains(url));
+        (
+            if is_own {
+                name.to_owned()
+            } else {
+                format!("member {}", MemberId(member.id))
+            },
+            urls,
+        )
+    });
+    Some(BTreeMap::from_iter(named)).filter(|named| named.contains_key(name))
+}

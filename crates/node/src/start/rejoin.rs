@@ -1,0 +1,100 @@
+//! The requests of a member that rejoins. `healing/rejoin/mod.rs` lists all steps.
+use std::time::Duration;
+
+use prost::Message as _;
+use quorate_net::ms;
+use quorate_proto::etcdserverpb::MemberListResponse;
+use quorate_proto::{ClusterId, MemberId};
+use quorate_transport::Error;
+
+use super::{Asker, Voter, VoterReply};
+use crate::data_dir::Note;
+use crate::data_dir::bootstrap::Start;
+use crate::healing::rejoin::Request;
+use crate::healing::rejoin::voter::REJOIN_TOPIC;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longest time for a voter's response, in timeouts of requests: it reads, asks the others, and makes two changes.
+const VOTER_TIMEOUTS: u64 = 4;
+
+/// Result of asking the voters once.
+pub(crate) enum Outcome {
+    /// The member must store this note, and ask again.
+    Lost(Note),
+    /// It has an id.
+    Join(Start),
+    Replied(VoterReply),
+    /// It must wait, for this reason.
+    Refused(String),
+}
+
+/// Asks the voters in turn, until one of them decides.
+pub(crate) fn ask_voters(asker: &Asker<'_>, voters: &[Voter], request: &Request) -> Outcome {
+    let mut reason = None;
+    for voter in voters {
+        match ask_voter(asker, voter, request) {
+            Ok(MemberListResponse { header: None, .. }) => {
+                return Outcome::Replied(VoterReply::NotListed);
+            }
+            Ok(MemberListResponse {
+                header: Some(header),
+                members,
+            }) => {
+                let cluster_id = ClusterId(header.cluster_id);
+                let old = members.first().map(|old| MemberId(old.id));
+                return match MemberId(header.member_id) {
+                    MemberId(0) => {
+                        Outcome::Lost(Note::new(cluster_id, old, Voter::urls_of(voters)))
+                    }
+                    member_id => Outcome::Join(Start::Join {
+                        member_id,
+                        cluster_id,
+                        members,
+                    }),
+                };
+            }
+            Err(error) if error.is_unknown_topic() => {}
+            Err(error @ Error::Refused(_)) => reason = Some(error.to_string()),
+            Err(error) => drop(
+                reason.get_or_insert_with(|| format!("{}: {error}", voter.peer_urls.join(","))),
+            ),
+        }
+    }
+    reason.map_or(Outcome::Replied(VoterReply::Unsupported), Outcome::Refused)
+}
+
+fn ask_voter(
+    asker: &Asker<'_>,
+    voter: &Voter,
+    request: &Request,
+) -> Result<MemberListResponse, Error> {
+    let (client, sender) = (
+        asker.client(CONNECT_TIMEOUT),
+        asker.sender(MemberId(0), voter.cluster_id),
+    );
+    let request_ms = quorate_core::request_timeout_ms(ms(asker.config.election_timeout()));
+    let timeout = Duration::from_millis(VOTER_TIMEOUTS * request_ms);
+    let body = serde_json::to_vec(request).unwrap_or_default();
+    let response = client.exchange(
+        &voter.peer_urls,
+        &sender,
+        REJOIN_TOPIC,
+        body.into(),
+        timeout,
+    );
+    MemberListResponse::decode(asker.block_on(response)?)
+        .map_err(|_| Error::Malformed("list of members"))
+}
+
+/// Logs that the member has left its old id.
+pub(crate) fn log_new_id(start: &Start, was_removed: bool) {
+    let id = MemberId(start.identity().map_or(0, |identity| identity.member_id));
+    match was_removed {
+        true => {
+            tracing::info!("local-member-id" = %id, "joining the cluster under a new id, because the flags name this member")
+        }
+        false => {
+            tracing::warn!("local-member-id" = %id, "rejoining the cluster under a new id; check this member's disk")
+        }
+    }
+}

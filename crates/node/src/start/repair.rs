@@ -1,0 +1,91 @@
+//! The side of a repair that runs in the stopped member. `healing/repair/mod.rs` lists all steps.
+use std::time::Instant;
+
+use quorate_net::unix_time_ms;
+
+use super::{Asker, Decision, fetch};
+use crate::data_dir::bootstrap::{self, InstallError, Repair};
+use crate::data_dir::{DataDir, Facts, Fault, notes};
+
+/// Reason why an attempt has failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RepairError {
+    /// The source does not send its state.
+    #[error("{0}")]
+    Source(#[from] quorate_transport::Error),
+    /// The log has never had a leader.
+    #[error("{0}")]
+    NewLog(String),
+    #[error("{0}")]
+    Install(#[from] InstallError),
+}
+
+impl RepairError {
+    /// Returns true if the log is damaged too.
+    pub(crate) fn is_of_log(&self) -> bool {
+        matches!(self, Self::Install(InstallError::Directory(error)) if bootstrap::Error::is_of_log(error))
+    }
+
+    /// Returns true if a later attempt with the same source may succeed.
+    pub(crate) fn may_recover(&self) -> bool {
+        match self {
+            Self::Source(error) => !error.is_unknown_topic(),
+            Self::NewLog(_) => false,
+            Self::Install(error) => error.may_recover(),
+        }
+    }
+}
+
+/// Replaces the database of a stopped member with the state of a majority. The next start installs it.
+pub(crate) fn run(
+    asker: &Asker<'_>,
+    dir: &mut DataDir,
+    facts: &Facts,
+    decision: &Decision,
+    (fault, cause): (Fault, &str),
+) -> Result<(), RepairError> {
+    let begun = Instant::now();
+    let repair = Repair::begin(dir).map_err(InstallError::from)?;
+    repair.check_log().map_err(RepairError::NewLog)?;
+    let mut rows = fetch::Rows::open(asker, repair.identity(), &decision.source, fault)?;
+    let index = repair.install(
+        &mut rows,
+        facts,
+        decision.plan.old_files(),
+        decision.keeps_log,
+    )?;
+    let mut repairs = facts.repairs.clone();
+    repairs.add(fault, cause, unix_time_ms());
+    let old_index = facts.copy.as_ref().map(|copy| copy.longest().index);
+    repairs.set_last_index(old_index.unwrap_or(0).max(index));
+    dir.note_repairs(&repairs);
+    let old = dir.replaced_database();
+    tracing::warn!(
+        index,
+        source = decision.source.join(","),
+        took = ?begun.elapsed(),
+        "old-database" = old.exists().then(|| old.display().to_string()),
+        "repaired this member; check its disk and memory"
+    );
+    Ok(())
+}
+
+/// Logs why no repair comes, and notes the time. `last_error` is that of the last attempt, if there was one.
+pub(crate) fn give_up(dir: &DataDir, facts: &Facts, fault: Fault, last_error: &str) {
+    let error = match last_error {
+        _ if !facts.repairs.allows(fault, unix_time_ms()) => format!(
+            "it was repaired for the same kind of fault too often within a day; replace it, or remove member/{}",
+            notes::REPAIRS
+        ),
+        "" => "repairs are off, or no other member can send the state of a majority".to_owned(),
+        error => format!("no other member has sent the state of a majority: {error}"),
+    };
+    tracing::error!(error, "cannot repair this member");
+    // Without the note, the next attempt only comes earlier.
+    let _ = notes::write(
+        &**dir.disk(),
+        dir.path(),
+        notes::REPAIR_FAILED,
+        &unix_time_ms(),
+    );
+}

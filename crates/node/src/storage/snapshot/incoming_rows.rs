@@ -1,0 +1,130 @@
+//! Loads the rows of a snapshot into a new database and its key index while they arrive.
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::thread::{self, JoinHandle};
+
+use quorate_backend::TableRow;
+use quorate_background::lower_thread_priority;
+use quorate_core::{BulkLoad, ImageError, RowDecoder};
+use quorate_mvcc::KeyIndexBuilder;
+
+use super::SnapshotReceiver;
+use super::parallel_load::bulk_load;
+use crate::queue::LoadedKeys;
+use crate::tasks;
+
+/// Largest number of batches of rows that wait to be loaded.
+const QUEUED_BATCHES_MAX: usize = 8;
+
+/// A row snapshot that is being loaded into a database.
+pub(super) struct IncomingRows {
+    reader: RowDecoder,
+    /// `None` after the last row, or if no more rows are accepted.
+    row_sender: Option<SyncSender<Vec<TableRow>>>,
+    load_thread: Option<JoinHandle<LoadResult>>,
+    receiver: SnapshotReceiver,
+    number: u64,
+}
+
+type LoadResult = Result<(BulkLoad, KeyIndexBuilder), ImageError>;
+
+impl IncomingRows {
+    /// Starts the thread that loads the rows into a new database. Makes this the newest row snapshot, so that older ones
+    /// abort.
+    pub(super) fn start(receiver: &SnapshotReceiver) -> io::Result<Self> {
+        let number = receiver.newest_rows.fetch_add(1, Ordering::Relaxed) + 1;
+        let (row_sender, batches) = sync_channel(QUEUED_BATCHES_MAX);
+        let this = receiver.clone();
+        let load_thread = thread::Builder::new()
+            .name(tasks::FILL.name().to_owned())
+            .spawn(move || load_rows(&this, number, &batches))?;
+        Ok(Self {
+            reader: RowDecoder::default(),
+            row_sender: Some(row_sender),
+            load_thread: Some(load_thread),
+            receiver: receiver.clone(),
+            number,
+        })
+    }
+
+    /// Decodes received bytes, and passes full batches of rows to the loading thread. Fails if a newer snapshot has
+    /// begun to arrive.
+    pub(super) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if self.receiver.newest_rows.load(Ordering::Relaxed) != self.number {
+            return Err(io::Error::other("another snapshot has begun to arrive"));
+        }
+        self.reader.push(bytes);
+        while let Some(rows) = self.reader.next_batch().map_err(io::Error::other)? {
+            self.send_rows(rows)?;
+        }
+        Ok(())
+    }
+
+    /// Passes rows to the loading thread, and waits if its queue is full. Returns the thread's error if it has ended.
+    fn send_rows(&mut self, rows: Vec<TableRow>) -> io::Result<()> {
+        let sent = self.row_sender.as_ref().map(|filler| filler.send(rows));
+        if matches!(sent, Some(Ok(()))) {
+            return Ok(());
+        }
+        let why = self.finish_load().err();
+        Err(why.unwrap_or_else(|| io::Error::other("the database takes no more rows")))
+    }
+
+    /// Closes the queue of rows, waits for the loading thread, and returns the database with its key index. Fails if
+    /// the loading has failed, or on a second call.
+    fn finish_load(&mut self) -> io::Result<(BulkLoad, KeyIndexBuilder)> {
+        self.row_sender = None;
+        let gone = || io::Error::other("the database is not made any more");
+        let load_result = self.load_thread.take().ok_or_else(gone)?.join();
+        load_result.map_err(|_| gone())?.map_err(io::Error::other)
+    }
+
+    /// Loads the last rows, makes the database durable, and returns its path and key index. Fails if its state is older than
+    /// `index`.
+    pub(super) fn persist(mut self: Box<Self>, index: u64) -> io::Result<(PathBuf, LoadedKeys)> {
+        let (rows, state) = std::mem::take(&mut self.reader)
+            .finish()
+            .map_err(io::Error::other)?;
+        if state.applied.index < index {
+            return Err(io::Error::other("the state is older than its message says"));
+        }
+        self.send_rows(rows)?;
+        let (load, key_index) = self.finish_load()?;
+        let metrics = &self.receiver.metrics;
+        let started = metrics.now();
+        let persisted = load.persist(state);
+        metrics.observe_received_sync(started);
+        let path = persisted.map_err(io::Error::other)?;
+        let number = self.number;
+        Ok((path, LoadedKeys { key_index, number }))
+    }
+}
+
+impl Drop for IncomingRows {
+    fn drop(&mut self) {
+        // This waits for the loading thread and drops its database, which removes the temporary file.
+        let _ = self.finish_load();
+    }
+}
+
+/// Creates the temporary database of transfer `number`, and loads all batches into it at low priority. Returns it with
+/// its key index.
+fn load_rows(
+    receiver: &SnapshotReceiver,
+    number: u64,
+    batches: &Receiver<Vec<TableRow>>,
+) -> LoadResult {
+    // Other processes may share the machine or its disk. Threads that start from here inherit the priority.
+    lower_thread_priority();
+    let snapshot_dir = &receiver.snapshot_dir;
+    let load = BulkLoad::begin(
+        &snapshot_dir.disk,
+        &snapshot_dir.snap_dir,
+        number,
+        snapshot_dir.options,
+    )?;
+    let key_index = bulk_load(&load, &receiver.recovery.kv, batches)?;
+    Ok((load, key_index))
+}

@@ -1,0 +1,110 @@
+//! The list of a node's background tasks, with their periods, in the order in which they stop.
+//!
+//! A thread or a loop needs an entry here to be spawned. `node/startup.rs` starts them, and `node/mod.rs` stops them.
+mod workers;
+
+use std::time::Duration;
+
+pub(crate) use self::workers::Workers;
+
+/// A background task. It is periodic if `P` is a [`Duration`], and otherwise waits for work.
+#[derive(Clone, Copy)]
+pub(crate) struct Task<P = ()> {
+    name: &'static str,
+    pub(crate) period: P,
+}
+
+type Periodic = Task<Duration>;
+
+// 1. Threads that are told to stop while the raft loop still runs.
+
+/// Reads all files when a scrub is due.
+pub(crate) const SCRUB: Periodic = every(1_000, "scrub");
+/// Reads the limits file, counts the prefixes and guards the quota. It runs more often while the store changes.
+pub(crate) const LIMITS: Periodic = every(1_000, "limits");
+/// Follows the source of a shadow.
+pub(crate) const SHADOW: Periodic = every(100, "shadow");
+/// Writes segments to the archive. It runs more often while entries wait.
+pub(crate) const BACKUP: Periodic = every(1_000, "backup");
+/// Writes bases to the archive.
+pub(crate) const BACKUP_BASE: Task = on_demand("backup-base");
+/// Rehearses a restore when that is due.
+pub(crate) const BACKUP_REHEARSAL: Periodic = every(1_000, "backup-rehearsal");
+
+// 2. The raft loop, and the threads that it stops when it ends.
+
+/// Runs the raft loop, which also ticks every `--heartbeat-interval`.
+pub(crate) const ENGINE: Task = on_demand("engine");
+/// Saves snapshot files, and prepares and frees WAL segments.
+pub(crate) const CHORES: Task = on_demand("chores");
+/// Flushes and compacts on demand, and trims the caches periodically.
+pub(crate) const BACKEND: Periodic = every(5_000, "backend");
+/// Defragments when that frees enough space. It also checks after each compaction.
+pub(crate) const DEFRAGMENT: Periodic = every(10_000, "defragment");
+/// Appends to the WAL, and syncs it.
+pub(crate) const WAL: Task = on_demand("wal");
+/// Measures the free space of the disks, and refills the reserves.
+pub(crate) const FREE_SPACE: Periodic = every(1_000, "free-space");
+/// Applies requests that read or delete many keys.
+pub(crate) const LONG_WRITE: Task = on_demand("long-write");
+
+// 3. The tokio runtime of the peer connections, and its tasks. They are cancelled together.
+
+/// Runs the connections to other members, and the following tasks.
+pub(crate) const PEERS: Task = on_demand("peers");
+/// Asks each newly connected member for its capabilities.
+pub(crate) const CAPABILITIES: Periodic = every(1_000, "capabilities");
+/// Corrects the cluster clock.
+pub(crate) const CLOCK: Periodic = every(1_000, "clock");
+/// Checks whether this member keeps up with its leader.
+pub(crate) const LAG: Periodic = every(quorate_core::LAG_CHECK_MS, "lag");
+/// Warns if `--max-learners` would prevent a rejoin.
+pub(crate) const LEARNER_LIMIT: Periodic = every(1_000, "learner-limit");
+/// Requests the promotion of this learner once it has caught up.
+pub(crate) const PROMOTION: Periodic = every(1_000, "promotion");
+/// Stores the addresses of the members that can repair this one.
+pub(crate) const REPAIR_SOURCES: Periodic = every(1_000, "repair-sources");
+/// Stops a damaged member when it can be repaired.
+pub(crate) const DAMAGE: Periodic = every(1_000, "damage");
+/// Decides which member writes the archive.
+pub(crate) const BACKUP_ELECTION: Periodic = every(1_000, "backup-election");
+/// Compares the running digests, at the times that `MemberComparison` chooses.
+pub(crate) const COMPARISON: Task = on_demand("comparison");
+/// Compares the key-value hashes every `--corrupt-check-time`.
+pub(crate) const HASH_CHECK: Task = on_demand("hash-check");
+/// Compares the hashes of compactions every `--compact-hash-check-time`.
+pub(crate) const COMPACT_HASH_CHECK: Task = on_demand("compact-hash-check");
+/// Stores `member/history`.
+pub(crate) const HISTORY_FILE: Task = on_demand("history-file");
+/// Stores `member/events.json`.
+pub(crate) const EVENTS_FILE: Task = on_demand("events-file");
+
+// 4. Threads for a single job. The node waits until they are done.
+
+/// Reads all keys for a comparison of states.
+pub(crate) const SUMMARY: Task = on_demand("summary");
+/// Encodes the state for a member that repairs itself.
+pub(crate) const REPAIR: Task = on_demand("repair");
+/// Loads the rows of a snapshot while they arrive.
+pub(crate) const FILL: Task = on_demand("fill");
+/// Installs a received snapshot.
+pub(crate) const INSTALL: Task = on_demand("install");
+/// Closes the database that a snapshot has replaced.
+pub(crate) const CLOSE: Task = on_demand("close");
+/// Removes the files of a snapshot that is not needed.
+pub(crate) const FORGET: Task = on_demand("forget");
+
+impl<P> Task<P> {
+    pub(crate) fn name(&self) -> &'static str {
+        self.name
+    }
+}
+
+const fn every(period_ms: u64, name: &'static str) -> Periodic {
+    let period = Duration::from_millis(period_ms);
+    Task { name, period }
+}
+
+const fn on_demand(name: &'static str) -> Task {
+    Task { name, period: () }
+}

@@ -1,11 +1,13 @@
-//! Checks the allowed dependencies between crates, and on tokio.
+//! Checks the allowed dependencies between crates, on tokio, and between the modules of `node`.
+
+mod modules;
 
 use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
 
 use crate::Outcome;
-use crate::workspace::cargo;
+use crate::workspace::{cargo, root};
 
 /// A crate and its allowed dependencies.
 struct Layer {
@@ -72,7 +74,7 @@ const LAYERS: &[Layer] = &[
         uses: &["quorate-random", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-http2", "quorate-tls", "quorate-net", "quorate-trace", "quorate-profile", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core"],
         tokio: Tokio::Must },
     Layer { name: "quorate-rpc",
-        uses: &["quorate-random", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-http2", "quorate-tls", "quorate-net", "quorate-trace", "quorate-profile", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-v2", "quorate-frontend", "quorate-insight", "quorate-limits", "quorate-console"],
+        uses: &["quorate-log", "quorate-random", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-http2", "quorate-tls", "quorate-net", "quorate-trace", "quorate-profile", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-v2", "quorate-frontend", "quorate-insight", "quorate-limits", "quorate-console"],
         tokio: Tokio::Must },
     // Backups are files of the lower crates. Restoring one creates a data directory by the same rules as a member does.
     Layer { name: "quorate-ctl",
@@ -86,8 +88,12 @@ const LAYERS: &[Layer] = &[
     Layer { name: "quorate-node",
         uses: &["quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-archive", "quorate-bucket", "quorate-background", "quorate-tls", "quorate-net", "quorate-client", "quorate-transport", "quorate-insight", "quorate-limits", "quorate-shadow"],
         tokio: Tokio::Must },
+    Layer { name: "quorate-process", uses: &["quorate-log"], tokio: Tokio::Must },
+    Layer { name: "quorate-credentials",
+        uses: &["quorate-go-std", "quorate-metrics", "quorate-log", "quorate-config", "quorate-disk", "quorate-auth", "quorate-tls", "quorate-net"],
+        tokio: Tokio::Must },
     Layer { name: "quorate-server",
-        uses: &["quorate-proxy", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-dns", "quorate-tls", "quorate-net", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-limits", "quorate-node", "quorate-rpc", "quorate-insight"],
+        uses: &["quorate-process", "quorate-credentials", "quorate-proxy", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-log", "quorate-config", "quorate-disk", "quorate-wal", "quorate-backend", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-background", "quorate-dns", "quorate-tls", "quorate-net", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-transport", "quorate-limits", "quorate-node", "quorate-rpc", "quorate-insight"],
         tokio: Tokio::Must },
 ];
 
@@ -131,6 +137,7 @@ pub(crate) fn run(_: &[String]) -> Outcome {
     let packages = read_metadata(&metadata()?)?;
     let mut breaches = check_edges(&packages);
     breaches.extend(check_tokio(&packages, reaches_tokio)?);
+    breaches.extend(modules::check(&root().join("crates/node/src"))?);
     if breaches.is_empty() {
         println!("layers: {} packages are in order", packages.len());
         return Ok(());
@@ -285,6 +292,7 @@ mod tests {
         let rows = include_str!("../../ARCHITECTURE.md").lines();
         let rows = rows.filter(|line| line.starts_with("| [`") || line.starts_with("| **[`"));
         let names = rows.filter_map(|row| row.split_once("](crates/")?.1.split(')').next());
+        let names = names.filter(|name| !name.contains('/'));
         let mut listed = Vec::from_iter(names.map(|name| format!("quorate-{name}")));
         let mut layers = Vec::from_iter(LAYERS.iter().map(|layer| layer.name));
         listed.sort_unstable();

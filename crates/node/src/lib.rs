@@ -33,6 +33,7 @@ pub use data_dir::{bootstrap, recovery};
 pub use error::{ExitReason, Failure, StartError};
 #[doc(hidden)]
 pub use extras::insight::ActivityCall;
+pub use extras::insight::audit_writer::{AuditWriter, open_audit_log};
 pub use extras::root_user::RootUser;
 pub use extras::shadow::Shadow;
 pub use extras::{MetricsSource, RunningExtras, check as check_extras};

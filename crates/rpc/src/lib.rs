@@ -95,6 +95,7 @@
 mod alarm_text;
 mod background;
 mod blocking;
+mod debug_vars;
 mod encode;
 mod fair_semaphore;
 mod large_read;
@@ -104,10 +105,13 @@ mod raft_client;
 mod renamed;
 mod service;
 mod shared_resources;
+mod slow_call_log;
 
 // Public signatures use types of these crates.
 pub use {bytes, quorate_core, quorate_net, quorate_proto};
 
+#[doc(hidden)]
+pub use debug_vars::add_debug_vars;
 pub use leader_client::{LeaderClient, LeaderError, LeaderFuture, LeaderLink, LeaseTime};
 pub use member_metrics::member_source;
 #[cfg(feature = "profiler")]
@@ -132,3 +136,5 @@ pub use service::{ConsoleOptions, Extras, InsightLink, InsightOptions, MemberErr
 pub use service::{
     DefragmentEvent, DefragmentLog, FollowerStats, ServiceOptions, Services, V2Options,
 };
+#[doc(hidden)]
+pub use slow_call_log::report_record;

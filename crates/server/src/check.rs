@@ -2,14 +2,14 @@
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use quorate_node::start::{Check, StartContext};
+use quorate_credentials::Credentials;
+use quorate_credentials::tls::{self, Acceptors};
+use quorate_node::start::{Check, StartContext, platform_check};
 
-use crate::certificate_reload::Credentials;
 use crate::config::{Config, Resources};
 use crate::error::StartError;
 use crate::log::Logger;
-use crate::tls::{self, Acceptors};
-use crate::{lifetime, listen, platform_check, recovery};
+use crate::{lifetime, listen, recovery};
 
 /// Prints the plan. Returns 1 if the member would not start.
 pub(crate) fn run(config: &Config, logger: &Logger) -> ExitCode {

@@ -2,16 +2,16 @@
 use std::cell::Cell;
 use std::sync::mpsc::{Receiver, Sender};
 
+use quorate_credentials::Credentials;
 use quorate_node::start::{OpenedDir, StartContext, Starter, Stop};
 use quorate_node::{ExitReason, RootUser};
 
-use crate::certificate_reload::Credentials;
 use crate::config::{Config, Resources};
 use crate::error::StartError;
 use crate::log::Logger;
 use crate::member::{Host, MainEvent, Prepared, RunningMember};
 use crate::ports::{Ports, Starting};
-use crate::{features, insight, recovery, traces};
+use crate::{features, recovery, traces};
 
 /// Largest `--max-request-bytes`. The log accepts larger entries than that.
 const REQUEST_BYTES_MAX: usize = 256 << 20;
@@ -111,7 +111,7 @@ fn open(
         root: RootUser::of(config).map_err(StartError::Setup)?,
         exporter: traces::start_exporter(config)?,
         credentials: Credentials::open(config, &ports.acceptors).map_err(StartError::Setup)?,
-        audit_file: insight::open_audit_log(config).map_err(StartError::Setup)?,
+        audit_file: quorate_node::open_audit_log(config).map_err(StartError::Setup)?,
     };
     let ctx = StartContext {
         config,

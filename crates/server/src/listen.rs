@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use quorate_credentials::tls::Acceptors;
 use quorate_net::{Listener, SocketOptions, TlsAcceptor};
 use quorate_rpc::Traffic;
 
 use crate::bound_urls::has_port_0;
 use crate::config::{Config, TlsConfig, Url};
 use crate::startup_log::listen_error;
-use crate::tls::Acceptors;
 
 /// Listeners of a member. Each kind is open or closed as a whole.
 #[derive(Default)]

@@ -4,27 +4,26 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use quorate_background::{SAMPLE_INTERVAL, Scheduling};
+use quorate_credentials::{CredentialThread, Credentials};
 use quorate_disk::RealDisk;
 use quorate_node::data_dir::Note;
 use quorate_node::start::{OpenedDir, Starter, Stop};
-use quorate_node::{ExitReason, Node, NodeEvent, RootUser};
+use quorate_node::{AuditWriter, ExitReason, Node, NodeEvent, RootUser};
 use quorate_rpc::Mailboxes;
 
 use crate::api_options::service_options;
-use crate::certificate_reload::{CredentialThread, Credentials};
 use crate::config::{Config, Resources};
 use crate::connection_limits::ConnectionLimits;
 use crate::connection_threads::{
     BoundServer, RunningServer, ServiceParts, start_connection_threads,
 };
 use crate::error::{REMOVED_MESSAGE, StartError};
-use crate::insight::{self, AuditWriter};
 use crate::leader_client::PeerLeaderClient;
 use crate::log::Logger;
 use crate::metrics::{self, MetricsServer};
 use crate::ports::Ports;
 use crate::traces::Exporter;
-use crate::{recovery, shadow, startup_log, v2_options};
+use crate::{insight, recovery, shadow, startup_log, v2_options};
 
 /// Time between two attempts to turn authentication on.
 const ROOT_PAUSE: Duration = Duration::from_secs(1);
@@ -116,7 +115,9 @@ impl RunningMember {
         )?;
         let mut registry = metrics::registry(&config, logger, &node, threads + 1);
         registry.add_source(credentials.metrics_source());
-        let credential_thread = credentials.follow(node.handles().auth.clone(), node.clock())?;
+        let credential_thread = credentials
+            .follow(node.handles().auth.clone(), node.clock())
+            .map_err(StartError::Thread)?;
         let audit_writer = audit_file.map(|file| AuditWriter::start(file, node.insight()));
         let parts = ServiceParts {
             extras: quorate_rpc::Extras {

@@ -35,19 +35,14 @@ impl Instrumentation {
             .advertise_client_urls
             .first()
             .map_or("", |url| url.as_str());
-        let args: Vec<String> = env::args_os()
-            .map(|arg| arg.to_string_lossy().into_owned())
-            .collect();
+
         Self {
             tracer: tracer.cloned(),
             address: url
                 .split_once("://")
                 .map_or(url, |(_, address)| address)
                 .to_owned(),
-            command_line: config
-                .observability
-                .has_profiles
-                .then(|| redact_args(&args)),
+            command_line: config.observability.has_profiles.then(command_line),
         }
     }
 
@@ -82,3 +77,9 @@ fn collect_memory(is_forced: bool) {
 /// Does nothing: the allocator is that of another program.
 #[cfg(not(feature = "allocator"))]
 fn collect_memory(_: bool) {}
+
+/// Returns the command line of the process, without secrets.
+pub(crate) fn command_line() -> Vec<String> {
+    let args = env::args_os().map(|arg| arg.to_string_lossy().into_owned());
+    redact_args(&Vec::from_iter(args))
+}

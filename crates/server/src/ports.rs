@@ -2,6 +2,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_credentials::tls::{self, Acceptors};
 use quorate_net::{Listener, RuntimeThread};
 use quorate_node::start::{self, Plan};
 use quorate_rpc::Traffic;
@@ -12,7 +13,6 @@ use crate::error::StartError;
 use crate::listen::{Listeners, clones};
 use crate::log::Logger;
 use crate::member::Host;
-use crate::tls::{self, Acceptors};
 use crate::{bound_urls, discovery, startup_log};
 
 /// The listeners, with the settings that they have completed. Those for metrics stay open throughout.

@@ -4,6 +4,9 @@ use std::sync::mpsc::channel;
 use std::thread;
 
 use quorate_node::ExitReason;
+use quorate_node::start::platform_check;
+use quorate_process::sd_notify::{self, StartProgress};
+use quorate_process::{memory_lock, signals};
 use quorate_proto::TXN_STACK_BYTES;
 
 use crate::config::Config;
@@ -12,8 +15,7 @@ use crate::error::StartError;
 use crate::lifetime::{self, Program, Stage};
 use crate::log::{Level, Logger, Record};
 use crate::member::{Host, MainEvent};
-use crate::sd_notify::{self, StartProgress};
-use crate::{check, memory_lock, platform_check, signals, startup_log};
+use crate::{check, startup_log};
 
 /// Runs a member until it is stopped or cannot continue.
 ///
@@ -68,7 +70,9 @@ fn on_large_stack(
 /// Prepares the process, runs the member until it ends, and returns the exit code. An error means that it did not
 /// start.
 fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
-    memory_lock::lock_process(config).map_err(StartError::Setup)?;
+    if config.memory_mlock {
+        memory_lock::lock_process().map_err(StartError::Setup)?;
+    }
     raise_open_file_limit();
     #[cfg(feature = "profiler")]
     crate::observability::start_heap_sampling(config);
@@ -83,8 +87,9 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
             Stage::Started(ports) => {
                 // Until here a signal ends the process at once: this thread may be busy for seconds, and no client was served.
                 signals::set_started(true);
-                if !std::mem::replace(&mut has_run, true) {
-                    memory_lock::lock_database(&ports.config).map_err(StartError::Thread)?;
+                if !std::mem::replace(&mut has_run, true) && config.memory_mlock {
+                    memory_lock::lock_database(quorate_core::backend_path(&ports.config.data_dir))
+                        .map_err(StartError::Thread)?;
                 }
             }
             Stage::Ready => {

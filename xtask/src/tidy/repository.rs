@@ -34,6 +34,8 @@ const OWN_CLIPPY: &[&str] = &[
     "crates/log",
     "crates/config",
     "crates/node",
+    "crates/process",
+    "crates/credentials",
     "crates/server",
     "crates/ctl",
     "xtask",

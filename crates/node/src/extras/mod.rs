@@ -97,8 +97,7 @@ impl RunningExtras {
     }
 
     /// Returns the sources of their metrics.
-    #[must_use]
-    pub fn metrics(&self) -> Vec<MetricsSource> {
+    pub(crate) fn metrics(&self) -> Vec<MetricsSource> {
         let mut sources: Vec<MetricsSource> = Vec::new();
         if let Some(backup) = &self.backup {
             sources.push(Box::new(backup.metrics()));

@@ -1,5 +1,6 @@
 //! A running node: its start, its handles, and its stop.
 mod member_config;
+mod metrics;
 mod peer_service;
 mod peer_startup;
 mod startup;
@@ -12,7 +13,6 @@ use std::thread::JoinHandle;
 use quorate_core::{Handles, ReplySink};
 use quorate_disk::File;
 use quorate_insight::Insight;
-use quorate_metrics::TextEncoder;
 use quorate_net::{Clock, Listener, RuntimeThread};
 use quorate_proto::MemberId;
 use quorate_tls::ClientTls;
@@ -22,11 +22,11 @@ use tokio::sync::mpsc;
 use crate::config::{Config, MemoryBudgets};
 use crate::data_dir::recovery::Restore;
 use crate::error::{ExitReason, Failure, StartError};
-use crate::extras::RunningExtras;
 use crate::extras::insight::ActivityCall;
-use crate::healing::{repair, scrub};
+use crate::extras::{MetricsSource, RunningExtras};
+use crate::healing::repair;
 use crate::log::Logger;
-use crate::peers::{self, Capabilities, PeerCapabilities};
+use crate::peers::{Capabilities, PeerCapabilities};
 use crate::queue::{Event, LocalClient, Queue};
 use crate::report::metrics::Metrics;
 use crate::start::OpenedDir;
@@ -168,29 +168,10 @@ impl Node {
         self.clock
     }
 
-    /// Returns the source of the metrics of log, snapshots, flushes and compactions.
-    pub fn disk_metrics(&self) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
-        let metrics = self.metrics.clone();
-        move |text| metrics.render(text)
-    }
-
-    /// Returns the source of the metrics of the connections to other members.
-    pub fn peer_metrics(&self) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
-        peers::metrics_source(self.transport.clone(), self.handles.view.member_id())
-    }
-
-    /// Returns the source of the metrics of foreign peers, repairs and scrubs.
-    pub fn healing_metrics(
-        &self,
-        config: &Config,
-    ) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
-        let repairs = repair::metrics(config, self.transfers.clone());
-        let (view, transport) = (self.handles.view.clone(), self.transport.clone());
-        move |text| {
-            peers::render_foreign_peers(&view, &transport, text);
-            repairs(text);
-            scrub::render_metrics(&view, text);
-        }
+    /// Returns the sources of all metrics of the node.
+    #[must_use]
+    pub fn metrics(&self, config: &Config) -> Vec<MetricsSource> {
+        metrics::sources(self, config)
     }
 
     /// Makes batches of linearizable reads start at least this many milliseconds apart.

@@ -11,7 +11,7 @@ pub(crate) const LISTEN_ELECTIONS: u64 = 2;
 
 /// A member without usable data.
 #[derive(Clone, Debug)]
-pub struct Applicant {
+pub(super) struct Applicant {
     /// Its peer URLs.
     pub peer_urls: Vec<String>,
     /// Its id as an initial member, if its flags would found a cluster.
@@ -46,7 +46,7 @@ pub struct Voter {
 
 /// Next step of an [`Applicant`].
 #[derive(Debug, PartialEq, Eq)]
-pub enum Step {
+pub(super) enum Step {
     /// Found or join the cluster as without `--rejoin`.
     StartAsUsual,
     /// Ask these voters for an id. All applicants ask in this order.
@@ -68,7 +68,7 @@ impl Voter {
 impl Applicant {
     /// Returns true if one of these URLs is its own.
     #[must_use]
-    pub fn is_at(&self, urls: &[String]) -> bool {
+    pub(super) fn is_at(&self, urls: &[String]) -> bool {
         urls.iter().any(|url| self.peer_urls.contains(url))
     }
 
@@ -96,7 +96,7 @@ impl Applicant {
 
     /// Returns its request to a voter. `token` is what it shows at its peer URLs.
     #[must_use]
-    pub fn request(&self, token: u64, note: Option<&Note>) -> Request {
+    pub(super) fn request(&self, token: u64, note: Option<&Note>) -> Request {
         Request {
             peer_urls: self.peer_urls.clone(),
             token,
@@ -108,7 +108,7 @@ impl Applicant {
 
     /// Returns the next step, given the replies of all members that it knows or that have contacted it in `waited_ms`.
     #[must_use]
-    pub fn next_step(&self, replies: &[Reply], waited_ms: u64) -> Step {
+    pub(super) fn next_step(&self, replies: &[Reply], waited_ms: u64) -> Step {
         let mut running = Vec::from_iter(replies.iter().filter_map(|reply| match reply {
             Reply::Members(list) if list.members.iter().any(|m| m.has_started()) => Some(list),
             _ => None,

@@ -23,6 +23,7 @@ mod founding;
 pub mod initial_cluster;
 mod mounts;
 mod planner;
+pub mod platform_check;
 mod refusal;
 mod rejoin;
 mod repair;
@@ -31,7 +32,7 @@ mod starter;
 mod survey;
 mod table;
 
-pub use applicant::{Applicant, Reply, Voter};
+pub use applicant::{Reply, Voter};
 pub(crate) use ask::Asker;
 pub use check::{Check, check};
 pub use flags::{FirstState, Flags};

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use quorate_core::HistorySummary;
 use quorate_proto::{ClusterId, MemberId};
 
+use super::applicant::Applicant;
 use super::survey::Survey;
 use super::{
     Answer, Flags, Force, Initial, LastFailure, Others, Place, Plan, Rejoin, Repair, Shadowing,
@@ -12,8 +13,8 @@ use super::{
 use crate::data_dir::bootstrap::Start;
 use crate::data_dir::{Content, Facts, Fault, Forced, Note};
 use crate::healing::rejoin::Request;
+use crate::start::Voter;
 use crate::start::applicant::{LISTEN_ELECTIONS, Step};
-use crate::start::{Applicant, Voter};
 
 /// Advice for a member that waits for a majority.
 const WITHOUT_MAJORITY: &str = "the others have no majority without it. If it has run on another directory meanwhile, start it on \

@@ -94,6 +94,11 @@ pub(crate) const CLOSE: Task = on_demand("close");
 /// Removes the files of a snapshot that is not needed.
 pub(crate) const FORGET: Task = on_demand("forget");
 
+// 5. The server stops this thread after the node, so that it gets the lines of all calls.
+
+/// Writes the audit log.
+pub(crate) const AUDIT: Task = on_demand("audit");
+
 impl<P> Task<P> {
     pub(crate) fn name(&self) -> &'static str {
         self.name

@@ -1,4 +1,5 @@
 //! The node's part in the statistics: their creation, its events, the audit lines of its own actions, and the requests of other members.
+pub(crate) mod audit_writer;
 mod deletions;
 mod events;
 mod revisions;

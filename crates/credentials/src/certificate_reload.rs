@@ -9,11 +9,11 @@ use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
 use quorate_auth::AuthReader;
-use quorate_rpc::{Clock, TextEncoder};
+use quorate_config::Config;
+use quorate_metrics::TextEncoder;
+use quorate_net::Clock;
 use quorate_tls::{ClientTls, ServerTls, Validity};
 
-use crate::config::Config;
-use crate::error::StartError;
 use crate::jwt_keys::JwtKeyFiles;
 use crate::tls::Acceptors;
 
@@ -23,10 +23,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const WARNING_INTERVAL: Duration = Duration::from_hours(24);
 
 /// Certificates and keys of a member.
-pub(crate) struct Credentials {
+pub struct Credentials {
     servers: Vec<ServerTls>,
     /// TLS of the connections to other members.
-    pub(crate) peer_client: ClientTls,
+    pub peer_client: ClientTls,
     jwt: Option<JwtKeyFiles>,
     validities: Arc<Mutex<BTreeSet<Validity>>>,
     /// Certificates that were checked for a warning since `warned_at`.
@@ -35,7 +35,7 @@ pub(crate) struct Credentials {
 }
 
 /// The thread that follows the files, and the sender whose drop ends it. Dropping this waits for the thread.
-pub(crate) struct CredentialThread(Option<(Sender<()>, JoinHandle<()>)>);
+pub struct CredentialThread(Option<(Sender<()>, JoinHandle<()>)>);
 
 impl Drop for CredentialThread {
     fn drop(&mut self) {
@@ -52,7 +52,7 @@ impl Credentials {
     ///
     /// # Errors
     /// Returns an error with file, reason and remedy if a file cannot be used.
-    pub(crate) fn open(config: &Config, acceptors: &Acceptors) -> Result<Self, String> {
+    pub fn open(config: &Config, acceptors: &Acceptors) -> Result<Self, String> {
         let peer_client = ClientTls::new(&config.peer_tls.options, &[]);
         let mut credentials = Self {
             servers: acceptors.servers(),
@@ -67,7 +67,7 @@ impl Credentials {
     }
 
     /// Returns the source of the metric with the days until certificates expire.
-    pub(crate) fn metrics_source(&self) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
+    pub fn metrics_source(&self) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
         let validities = Arc::clone(&self.validities);
         move |text| {
             let (validities, now) = (validities.lock(), SystemTime::now());
@@ -86,11 +86,11 @@ impl Credentials {
     ///
     /// # Errors
     /// Returns an error if the thread cannot be started.
-    pub(crate) fn follow(
+    pub fn follow(
         mut self,
         auth: AuthReader,
         clock: Clock,
-    ) -> Result<Option<CredentialThread>, StartError> {
+    ) -> std::io::Result<Option<CredentialThread>> {
         if self.jwt.is_none() && self.validities.lock().is_empty() {
             return Ok(None);
         }
@@ -108,7 +108,7 @@ impl Credentials {
             }
         };
         let builder = thread::Builder::new().name("credentials".to_owned());
-        let thread = builder.spawn(run).map_err(StartError::Thread)?;
+        let thread = builder.spawn(run)?;
         Ok(Some(CredentialThread(Some((stop, thread)))))
     }
 

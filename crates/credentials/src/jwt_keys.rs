@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_auth::{AuthReader, JwtKeys, JwtOptions};
+use quorate_config::JwtConfig;
 use quorate_go_std::pem;
 use quorate_net::ms;
 use quorate_tls::{Files, Watched};
-
-use crate::config::JwtConfig;
 
 /// Time between accepting the tokens of new keys and signing with them, in milliseconds. Other members whose files have changed at
 /// about the same time know the keys by then.

@@ -3,13 +3,17 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use crate::config::Config;
+use crate::data_dir::bootstrap::etcd_files::has_database;
 
 /// Working directories of the image `quorate`, and of etcd's.
 const OUR_WORK_DIR: &str = "/var/lib/quorate";
 const ETCD_WORK_DIR: &str = "/var/lib/etcd";
 
-/// Returns the reason why the member must not start.
-pub(crate) fn check(config: &Config) -> Result<(), String> {
+/// Checks that the member may start here.
+///
+/// # Errors
+/// The reason why it must not.
+pub fn check(config: &Config) -> Result<(), String> {
     let dir = &config.data_dir;
     if quorate_core::backend_path(dir).exists() {
         return Ok(());
@@ -42,11 +46,7 @@ fn check_no_other_data(dir: &Path, etcd_work_dir: &Path) -> Result<(), String> {
         Ok(_) => true,
         Err(error) => error.kind() == ErrorKind::PermissionDenied,
     };
-    if dir.is_absolute()
-        || dir.join("member/wal").exists()
-        || quorate_node::has_database(dir)
-        || !may_have_data
-    {
+    if dir.is_absolute() || dir.join("member/wal").exists() || has_database(dir) || !may_have_data {
         return Ok(());
     }
     Err(format!(

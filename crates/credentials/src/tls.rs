@@ -1,12 +1,11 @@
 //! TLS of a member at its start: self-signed certificates, the acceptors of its listeners, and the threads for handshakes.
 use std::path::Path;
 
+use quorate_config::{Config, TlsConfig, Url};
 use quorate_disk::{RealDisk, create_dir_durable};
+use quorate_log::{Level, Logger, Record};
 use quorate_net::{RuntimeThread, TlsAcceptor};
 use quorate_tls::{ServerTls, TlsOptions, check_cipher_suites, self_signed};
-
-use crate::config::{Config, TlsConfig, Url};
-use crate::log::{Level, Logger, Record};
 
 /// Largest number of threads for the handshakes of clients.
 const HANDSHAKE_THREADS_MAX: usize = 8;
@@ -15,7 +14,7 @@ const HTTP2: &[u8] = b"h2";
 const HTTP1: &[u8] = b"http/1.1";
 
 /// Returns true if the configuration asks for self-signed certificates.
-pub(crate) fn wants_self_signed(config: &Config) -> bool {
+pub fn wants_self_signed(config: &Config) -> bool {
     (config
         .peer_tls
         .self_signed_years
@@ -29,7 +28,7 @@ pub(crate) fn wants_self_signed(config: &Config) -> bool {
 ///
 /// # Errors
 /// Returns an error if the files cannot be written.
-pub(crate) fn add_self_signed(config: &mut Config) -> Result<(), String> {
+pub fn add_self_signed(config: &mut Config) -> Result<(), String> {
     let peer_urls = &config.listen_peer_urls;
     add_self_signed_for("peer", &mut config.peer_tls, peer_urls, &config.data_dir)?;
     let urls = [
@@ -78,10 +77,13 @@ fn add_self_signed_for(
 }
 
 /// Acceptors for the kinds of listeners that have a URL with TLS and a certificate.
-pub(crate) struct Acceptors {
-    pub(crate) clients: Option<TlsAcceptor>,
-    pub(crate) metrics: Option<TlsAcceptor>,
-    pub(crate) peers: Option<TlsAcceptor>,
+pub struct Acceptors {
+    /// Acceptor of the client listeners.
+    pub clients: Option<TlsAcceptor>,
+    /// Acceptor of the metrics listeners.
+    pub metrics: Option<TlsAcceptor>,
+    /// Acceptor of the peer listeners.
+    pub peers: Option<TlsAcceptor>,
     _threads: Vec<RuntimeThread>,
 }
 
@@ -91,7 +93,7 @@ impl Acceptors {
     ///
     /// # Errors
     /// Returns an error with file, reason and remedy if a file cannot be used.
-    pub(crate) fn start(
+    pub fn start(
         config: &Config,
         logger: &Logger,
         connection_threads: usize,

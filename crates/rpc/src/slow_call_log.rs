@@ -1,15 +1,15 @@
 //! Log lines for slow calls, health checks and other reports of the API server.
 use std::net::SocketAddr;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use quorate_rpc::{HealthReport, Report};
+use quorate_go_std::GoDuration;
+use quorate_log::{Level, Record};
 
-use crate::config::GoDuration;
-use crate::log::{Level, Record};
+use crate::{HealthReport, Report};
 
 /// Returns the log line for a slow call, refused writes or a health check; `None` for any other report. Source: etcd
 /// v3.7.1 server/etcdserver/txn/util.go, v3rpc/interceptor.go.
-pub(super) fn report_record(report: Report) -> Option<Record> {
+pub fn report_record(report: Report) -> Option<Record> {
     Some(match report {
         Report::SlowCall {
             took,
@@ -150,8 +150,8 @@ fn slow_apply_record(
 
 /// Returns the start time of something that took this long until now, in microseconds since 1970.
 fn start_time_micros(took: Duration) -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let started = now.unwrap_or_default().saturating_sub(took);
+    let now = Duration::from_nanos(quorate_net::unix_time_ns().unsigned_abs());
+    let started = now.saturating_sub(took);
     u64::try_from(started.as_micros()).unwrap_or(u64::MAX)
 }
 

@@ -25,13 +25,13 @@ const PROGRESS_BYTES_MIN: u64 = 256 << 10;
 
 /// Extends the time limit of the start while the process works, until this is dropped. So the limit ends a member that
 /// waits for a quorum, but not one that converts, reads or receives a large database.
-pub(crate) struct StartProgress {
+pub struct StartProgress {
     _stop: Sender<()>,
 }
 
 impl StartProgress {
     /// Starts to report progress. Returns `None` if `NOTIFY_SOCKET` is not set, or if no thread can be started.
-    pub(crate) fn report() -> Option<Self> {
+    pub fn report() -> Option<Self> {
         let socket = env::var_os(SOCKET).filter(|socket| !socket.is_empty())?;
         let (stop, stopped) = channel();
         let run = move || extend_while_working(&socket, &stopped, PROGRESS_INTERVAL, Work::so_far);
@@ -86,7 +86,7 @@ fn extend_while_working(
 
 /// Tells the service manager that the process is ready, if `NOTIFY_SOCKET` is set. An error is only logged, because the
 /// member serves all the same.
-pub(crate) fn notify_systemd() {
+pub fn notify_systemd() {
     let Some(socket) = env::var_os(SOCKET).filter(|socket| !socket.is_empty()) else {
         return;
     };

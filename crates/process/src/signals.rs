@@ -6,10 +6,9 @@ use std::ffi::c_int;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::{io, process, thread};
 
+use quorate_log::Logger;
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
-
-use crate::log::Logger;
 
 /// Signal that requested the stop; 0 before.
 static RECEIVED: AtomicI32 = AtomicI32::new(0);
@@ -22,7 +21,7 @@ static IS_STARTED: AtomicBool = AtomicBool::new(false);
 ///
 /// # Errors
 /// Returns an error if the system cannot start the thread or install the handlers.
-pub(crate) fn watch(logger: &Logger, on_signal: impl FnOnce() + Send + 'static) -> io::Result<()> {
+pub fn watch(logger: &Logger, on_signal: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
         .build()?;
@@ -57,13 +56,13 @@ pub(crate) fn watch(logger: &Logger, on_signal: impl FnOnce() + Send + 'static) 
 }
 
 /// Sets whether a member runs. While one does, a signal requests an orderly shutdown.
-pub(crate) fn set_started(is_started: bool) {
+pub fn set_started(is_started: bool) {
     IS_STARTED.store(is_started, Ordering::SeqCst);
 }
 
 /// Ends the process by the signal that it received. Returns if there was none, or if the process has PID 1, which
 /// signals do not end.
-pub(crate) fn exit_by_received_signal() {
+pub fn exit_by_received_signal() {
     let Some(signal) = Signal::from_named_raw(RECEIVED.load(Ordering::Relaxed)) else {
         return;
     };

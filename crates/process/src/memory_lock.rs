@@ -10,14 +10,12 @@ use std::ffi::{c_int, c_void};
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{io, ptr, thread};
 
-use quorate_core::backend_path;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::config::Config;
 use crate::system::LOCK_ON_FAULT;
 
 /// Time between two checks whether the database file has grown or was replaced.
@@ -25,15 +23,12 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes of the file in one mapping. Other threads may wait for new memory while one mapping is being locked.
 const MAPPING_BYTES: usize = 16 << 20;
 
-/// Locks each page of the process from its first use on, if the configuration says so.
+/// Locks each page of the process from its first use on.
 ///
 /// # Errors
 /// Returns an error if the locked memory of the process is limited. Reserved addresses count against the limit, so any
 /// limit would later make an allocation fail, which ends the process.
-pub(crate) fn lock_process(config: &Config) -> Result<(), String> {
-    if !config.memory_mlock {
-        return Ok(());
-    }
+pub fn lock_process() -> Result<(), String> {
     let maximum = getrlimit(Resource::Memlock).maximum;
     // If raising the limit fails, the check below uses the old limit.
     let _ = setrlimit(
@@ -81,16 +76,11 @@ fn check_limit_is_ignored(limit_bytes: u64) -> io::Result<()> {
     }
 }
 
-/// Starts a thread that keeps the database file in RAM, also after it has grown or was replaced, if the
-/// configuration says so.
+/// Starts a thread that keeps the database file in RAM, also after it has grown or was replaced.
 ///
 /// # Errors
 /// Returns an error if the system cannot start the thread.
-pub(crate) fn lock_database(config: &Config) -> io::Result<()> {
-    if !config.memory_mlock {
-        return Ok(());
-    }
-    let path = backend_path(&config.data_dir);
+pub fn lock_database(path: PathBuf) -> io::Result<()> {
     thread::Builder::new().name("mlock".to_owned()).spawn(move || {
         let (mut locked, mut has_failed) = (LockedFile::default(), false);
         loop {

@@ -1,0 +1,96 @@
+//! The list of the sources of a node's metrics.
+use quorate_core::CurrentStores;
+use quorate_disk::{Disk as _, RealDisk};
+use quorate_insight::Insight;
+use quorate_metrics::TextEncoder;
+
+use super::Node;
+use crate::config::Config;
+use crate::extras::MetricsSource;
+use crate::healing::{repair, scrub};
+use crate::peers;
+
+pub(super) fn sources(node: &Node, config: &Config) -> Vec<MetricsSource> {
+    let (disk, insight, transport) = (
+        node.metrics.clone(),
+        node.insight.clone(),
+        node.transport.clone(),
+    );
+    let (view, live) = (node.handles.view.clone(), node.handles.live.clone());
+    let mut sources: Vec<MetricsSource> = vec![
+        Box::new(peers::metrics_source(transport.clone(), view.member_id())),
+        Box::new(repair::metrics(config, node.transfers.clone())),
+        Box::new(shared_settings(config)),
+        feature_gates(config),
+        free_space(config),
+        Box::new(move |text| {
+            disk.render(text);
+            peers::render_foreign_peers(&view, &transport, text);
+            scrub::render_metrics(&view, text);
+            render_damage(&live, text);
+            render_audit(&insight, text);
+        }),
+    ];
+    sources.extend(node.extras.metrics());
+    sources
+}
+
+fn feature_gates(config: &Config) -> MetricsSource {
+    let gates = config.feature_gates.clone();
+    Box::new(move |text| {
+        text.etcd_metric("etcd_server_feature_enabled");
+        for (name, stage, is_enabled) in gates.stages() {
+            text.labelled_sample(&[name, stage], u64::from(is_enabled));
+        }
+    })
+}
+
+fn free_space(config: &Config) -> MetricsSource {
+    let dirs = [("data", config.data_dir.clone()), ("wal", config.wal_dir())];
+    Box::new(move |text| {
+        text.own_metric("quorate_disk_free_bytes");
+        for (name, dir) in &dirs {
+            if let Ok(Some(free)) = RealDisk.free_space(dir) {
+                text.labelled_sample(&[name], free.bytes);
+            }
+        }
+    })
+}
+
+fn render_damage(stores: &CurrentStores, text: &mut TextEncoder) {
+    let backend = stores.backend();
+    let pages = backend.damaged_page().iter().len();
+    let count = (backend.damaged_values().len() + pages) as u64;
+    text.own_metric("quorate_backend_damaged_values")
+        .sample(&[], count);
+}
+
+fn render_audit(insight: &Insight, text: &mut TextEncoder) {
+    if let Some(log) = &insight.audit {
+        text.own_metric("quorate_audit_dropped_lines_total")
+            .sample(&[], log.dropped());
+    }
+}
+
+/// Returns the source of the settings that should be equal on all members.
+fn shared_settings(config: &Config) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
+    let ms = |time| quorate_net::ms(time).to_string();
+    let settings = [
+        ("election-timeout", ms(config.election_timeout())),
+        ("heartbeat-interval", ms(config.heartbeat_interval)),
+        ("max-learners", config.max_learners.to_string()),
+        ("max-request-bytes", config.max_request_bytes.to_string()),
+        ("max-txn-ops", config.max_txn_ops.to_string()),
+        ("pre-vote", config.pre_vote.to_string()),
+        (
+            "strict-reconfig-check",
+            config.strict_reconfig_check.to_string(),
+        ),
+    ];
+    move |text| {
+        text.own_metric("quorate_setting_info");
+        for (name, value) in &settings {
+            text.labelled_sample(&[name, value], 1);
+        }
+    }
+}

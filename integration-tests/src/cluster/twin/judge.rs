@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::faults::Fault;
 use super::meter::Meter;
 use super::play::{CallResults, Play};
+use super::runbooks::Runbook;
 use super::scenario::{Scenario, Step};
 use crate::Failure;
 use crate::cluster::probe::Observed;
@@ -32,7 +33,7 @@ struct Intended {
     entry: &'static str,
 }
 
-const INTENDED: [Intended; 2] = [
+const INTENDED: [Intended; 3] = [
     Intended {
         applies: |scenario, step| {
             // A member of etcd is no source for a repair.
@@ -52,6 +53,12 @@ const INTENDED: [Intended; 2] = [
         pause_s: Some(5.0),
         reason: "a member with a damaged page could apply entries wrongly, so it is repaired before it votes",
         entry: "the cluster pauses until that repair is done",
+    },
+    Intended {
+        applies: |_, step| matches!(step, Step::Runbook(Runbook::RestoreOneLate)),
+        pause_s: Some(10.0),
+        reason: "in etcd the member that is not restored yet can become the leader, and serve the discarded data",
+        entry: "In etcd such members panic, or serve different data",
     },
 ];
 

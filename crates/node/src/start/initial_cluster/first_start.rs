@@ -3,7 +3,7 @@
 //! | start | questions | ends |
 //! |---|---|---|
 //! | founds | all others at once, for their members | when they have responded, or their time is over |
-//! | joins | one after the other for their members, until one lists this member; then all in turn for the version | after the last |
+//! | joins | one after the other for their members, until one lists this member; then all at once for the version | after the last |
 //!
 //! Source: etcd v3.7.1 server/etcdserver/bootstrap.go bootstrapNewClusterNoWAL, bootstrapExistingClusterNoWAL. Differs from
 //! etcd, which trusts the first response. Its sender may have lost its data too, or may not have applied the addition yet.
@@ -141,7 +141,8 @@ impl FirstStart {
     /// Returns the next step.
     pub fn poll(&mut self, now_ms: u64) -> Step {
         let is_founding = matches!(self.phase, Phase::Founding { .. });
-        if (is_founding || self.open_questions == 0)
+        let is_sequential = matches!(self.phase, Phase::FindingId(_));
+        if (!is_sequential || self.open_questions == 0)
             && let Some(question) = self.questions.pop_front()
         {
             self.open_questions += 1;
@@ -186,8 +187,6 @@ impl FirstStart {
             }
             (Phase::CheckingVersions(candidate), Response::Downgrade(true)) => {
                 candidate.downgrades = true;
-                let is_needed = |q: &Question| !matches!(q, Question::Downgrade(_));
-                self.questions.retain(is_needed);
             }
             (Phase::CheckingVersions(candidate), Response::ClusterVersion(version)) => {
                 candidate.cluster_versions.push(version);
@@ -346,7 +345,9 @@ mod tests {
                 Step::Wait(_) => panic!("all questions have their response"),
                 Step::Done(start) => return Ok(MemberId(start?.identity().unwrap().member_id)),
             };
-            assert_eq!(start.poll(0), Step::Wait(None));
+            if matches!(response, Response::Members(_) | Response::Failed) {
+                assert_eq!(start.poll(0), Step::Wait(None));
+            }
             respond(&mut start, 0, response);
         }
     }

@@ -42,4 +42,4 @@ pub use situation::{
 };
 pub use starter::{Host, OpenedDir, StartContext, Starter, Stop};
 pub use survey::Answer;
-pub use table::{Plan, Refusal, Row, decide};
+pub use table::{Plan, Refusal, Row, decide, plans};

@@ -102,17 +102,29 @@ const fn row(applies: fn(&Situation) -> bool, plan: Plan, reason: &'static str) 
 /// Returns the row that applies.
 #[must_use]
 pub fn decide(situation: &Situation) -> &'static Row {
-    let mut rows = ROWS.iter();
-    rows.find(|row| (row.applies)(situation))
-        .unwrap_or(&LAST_ROW)
+    let find = |phase: &&'static [Row]| phase.iter().find(|row| (row.applies)(situation));
+    PHASES.iter().find_map(find).unwrap_or(&LAST_ROW)
+}
+
+/// Returns the plan of each row.
+pub fn plans() -> impl Iterator<Item = Plan> {
+    rows().chain([&LAST_ROW]).map(|row| row.plan)
 }
 
 fn is_contained(situation: &Situation) -> bool {
     situation.history_match == HistoryMatch::Contained
 }
 
+/// Returns the rows of all phases, in their order.
+fn rows() -> impl Iterator<Item = &'static Row> {
+    PHASES.into_iter().flatten()
+}
+
+static PHASES: [&[Row]; 5] = [LOCAL, HISTORY, REPAIR, REJOIN, OPEN];
+
+/// Rows that need only the flags, the files and the last failure.
 #[rustfmt::skip]
-static ROWS: &[Row] = &[
+static LOCAL: &[Row] = &[
     row(|s| s.last == LastFailure::Fatal, Plan::Exit,
         "the last failure has no remedy"),
     row(|s| s.last == LastFailure::FullDisk, Plan::WaitForRoom,
@@ -135,6 +147,11 @@ static ROWS: &[Row] = &[
         "a crash has interrupted the last step of a restore"),
     row(|s| s.force == Force::Flag && s.has_data(), Plan::Force,
         "--force-new-cluster is set, and the member has data"),
+];
+
+/// Rows that choose between the member's history and that of its cluster.
+#[rustfmt::skip]
+static HISTORY: &[Row] = &[
     row(|s| s.others == Others::Unasked, Plan::Ask,
         "the other members have not been asked yet"),
     row(|s| s.last == LastFailure::Dismissed && matches!(s.history_match, HistoryMatch::Another | HistoryMatch::Disowned), Plan::Refuse(Refusal::AnotherHistory),
@@ -163,7 +180,11 @@ static ROWS: &[Row] = &[
         "the cluster has a leader, and another history"),
     row(|s| s.last == LastFailure::OtherHistory && !s.is_lost && !s.is_empty() && (is_contained(s) || s.others == Others::Led), Plan::NoteLoss,
         "the member has stopped for another history, and is not known to have writes that the cluster lacks"),
+];
 
+/// Rows for a database that must be replaced.
+#[rustfmt::skip]
+static REPAIR: &[Row] = &[
     row(|s| s.needs_repair() && s.repair == Repair::Source && is_contained(s) && s.last != LastFailure::Divergence, Plan::Repair(OldFiles::Evidence),
         "the database is damaged, and a source has its history and a leader"),
     row(|s| s.needs_repair() && s.repair == Repair::Source && s.has_room, Plan::Repair(OldFiles::Kept),
@@ -174,7 +195,11 @@ static ROWS: &[Row] = &[
         "the database must be replaced, and no source responds yet"),
     row(|s| s.needs_repair() && (s.repair != Repair::Off || s.last != LastFailure::Unopenable), Plan::GiveUpRepair,
         "the database should be replaced, and no repair comes"),
+];
 
+/// Rows for a member that needs a new id.
+#[rustfmt::skip]
+static REJOIN: &[Row] = &[
     row(|s| s.last == LastFailure::Removed && (s.rejoin == Rejoin::Off || s.place == Place::NotListed), Plan::Leave,
         "the member was removed, and has no place under another id"),
     row(|s| s.is_lost && (s.rejoin == Rejoin::Off || s.place == Place::Nobody), Plan::Refuse(Refusal::Lost),
@@ -199,7 +224,11 @@ static ROWS: &[Row] = &[
         "the member cannot go on under its id, and it is unknown whether the cluster has all its data"),
     row(|s| s.needs_id(), Plan::Refuse(Refusal::NoRoom),
         "the member must give up its copy and keep it, and the disk has no room for that"),
+];
 
+/// Rows of an ordinary restart, and of a first start.
+#[rustfmt::skip]
+static OPEN: &[Row] = &[
     row(|s| !s.is_empty(), Plan::Restart,
         "the member has a log or a database"),
     row(|s| s.initial == Initial::Join, Plan::AddItself,

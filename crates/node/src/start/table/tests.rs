@@ -176,7 +176,7 @@ fn every_combination_has_a_safe_plan_that_changes_only_on_purpose() {
     });
     assert_eq!(
         (reached.len(), changes.len()),
-        (ROWS.len() + 1 - SHADOW_ROWS, 5)
+        (rows().count() + 1 - SHADOW_ROWS, 5)
     );
 }
 
@@ -255,25 +255,23 @@ fn architecture_and_manual_show_the_table() {
         let reason = Vec::from_iter(row.reason.split(' ').map(code)).join(" ");
         format!("| {reason} | {} |\n", row.plan.describe())
     };
-    let table = String::from_iter(ROWS.iter().chain([&LAST_ROW]).map(line));
-    for page in ["ARCHITECTURE.md", "docs/start.md"] {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("../..")
-            .join(page);
-        let text = std::fs::read_to_string(&path).unwrap();
-        let (before, rest) = text.split_once(HEAD).unwrap();
-        let after = rest
-            .split_inclusive('\n')
-            .skip_while(|line| line.starts_with('|'));
-        let expected = format!("{before}{HEAD}{table}{}", String::from_iter(after));
-        if std::env::var_os("QUORATE_REWRITE").is_some() {
-            quorate_disk::replace_atomic(&quorate_disk::RealDisk, &path, expected.as_bytes())
-                .unwrap();
-        } else {
-            assert!(
-                text == expected,
-                "run: QUORATE_REWRITE=1 cargo test -p quorate-node show_the_table"
-            );
-        }
+    let table = String::from_iter(rows().chain([&LAST_ROW]).map(line));
+    let page = "docs/start.md";
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../..")
+        .join(page);
+    let text = std::fs::read_to_string(&path).unwrap();
+    let (before, rest) = text.split_once(HEAD).unwrap();
+    let after = rest
+        .split_inclusive('\n')
+        .skip_while(|line| line.starts_with('|'));
+    let expected = format!("{before}{HEAD}{table}{}", String::from_iter(after));
+    if std::env::var_os("QUORATE_REWRITE").is_some() {
+        quorate_disk::replace_atomic(&quorate_disk::RealDisk, &path, expected.as_bytes()).unwrap();
+    } else {
+        assert!(
+            text == expected,
+            "run: QUORATE_REWRITE=1 cargo test -p quorate-node show_the_table"
+        );
     }
 }

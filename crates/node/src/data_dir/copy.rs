@@ -56,82 +56,119 @@ impl DataCopy {
     }
 }
 
+/// Role of the WAL in a read of the directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum WalUse {
+    Missing,
+    /// It is read only if the other files do not describe the member.
+    Optional,
+    Required,
+}
+
 impl DataDir {
-    /// Adds the copy, its loss and its room to the facts, and returns its kind.
-    pub(super) fn read_copy(
-        &self,
-        facts: &mut Facts,
-        has_log: bool,
-        may_skip_wal: bool,
-    ) -> Content {
+    /// Returns `facts` with the content, the copy, its loss and the free space.
+    pub(super) fn read_copy(&self, facts: Facts, wal: WalUse) -> Facts {
+        // Opening may repair a file, which must not reach the disk.
         let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(self.disk.clone()));
         let path = backend_path(self.path());
-        let has_database = self.disk.exists(&path).unwrap_or(true);
-        let backend = has_database.then(|| Backend::open(view.clone(), &path, Default::default()));
-        let backend = backend.and_then(Result::ok);
-        let applied = backend.as_ref().map(Backend::durable).unwrap_or_default();
-        let mut members = backend.as_ref().map(members_of).unwrap_or_default();
-        if !has_log && backend.is_some() && applied.index == 0 {
-            return Content::Empty;
+        let opened = (self.disk.exists(&path).unwrap_or(true))
+            .then(|| Backend::open(view.clone(), &path, Default::default()));
+        let backend = opened.as_ref().and_then(|opened| opened.as_ref().ok());
+        match (wal, backend) {
+            (WalUse::Missing, Some(backend)) if backend.durable().index == 0 => {
+                return Facts {
+                    content: Content::Empty,
+                    ..facts
+                };
+            }
+            (WalUse::Optional, Some(backend))
+                if let Some(facts) = self.read_without_wal(&facts, backend) =>
+            {
+                return facts;
+            }
+            _ => {}
         }
-        if has_log && may_skip_wal && members.len() == 1 && facts.sources.is_empty() {
-            return Content::Data;
+        let has_room = self.has_room(backend);
+        let log = self.matching_wal(view, backend);
+        let mut copy = self.describe(backend, log.as_ref());
+        let loss = notes::read_loss(&*self.disk, self.path(), copy.identity());
+        // A database that does not open may have more than the WAL shows.
+        copy.whole.take_if(|_| matches!(opened, Some(Err(_))));
+        copy.summary.may_vote = loss.is_none() && copy.whole.is_some();
+        let has_led = log.is_some_and(|log| log.hard_state.term > INITIAL_TERM);
+        let content = match &copy.whole {
+            _ if wal == WalUse::Missing => Content::Database,
+            Some(whole) if whole.is_blank && (!has_led || whole.index == 0) => Content::Unused,
+            _ => Content::Data,
+        };
+        Facts {
+            content,
+            copy: Some(copy),
+            loss,
+            has_room,
+            ..facts
         }
-        facts.has_room = self.has_room(backend.as_ref());
-        let owner = backend.as_ref().and_then(owner_of);
-        let hasty = owner
-            .zip(backend.as_ref())
-            .filter(|_| has_log && may_skip_wal);
-        if let Some(summary) =
-            hasty.and_then(|(owner, backend)| self.stored_summary(owner, backend))
-        {
-            facts.copy = Some(DataCopy {
+    }
+
+    /// Returns the facts of a member that has no peers, or whose stored history covers its database.
+    fn read_without_wal(&self, facts: &Facts, backend: &Backend) -> Option<Facts> {
+        let members = members_of(backend);
+        let facts = Facts {
+            content: Content::Data,
+            ..facts.clone()
+        };
+        if members.len() == 1 && facts.sources.is_empty() {
+            return Some(facts);
+        }
+        let summary = self.stored_summary(owner_of(backend)?, backend)?;
+        Some(Facts {
+            copy: Some(DataCopy {
                 summary,
                 whole: None,
                 members,
-            });
-            facts.has_skipped_wal = true;
-            return Content::Data;
-        }
-        let log = Wal::open(view, &self.options.wal_dir(), self.options.wal.clone());
-        let log = log.ok().map(|(_, log)| log).filter(|log| {
-            let last = log.entries.last().map(|entry| entry.index);
-            let last = last.or(log.snapshot.map(|mark| mark.index));
-            owner.is_none_or(|owner| owner == log.identity)
-                && applied.index <= last.unwrap_or(0)
-                && is_one_history(self.stored_history(log.identity), backend.as_ref(), log)
-        });
-        let identity = log.as_ref().map(|log| log.identity).or(owner);
+            }),
+            has_room: self.has_room(Some(backend)),
+            has_skipped_wal: true,
+            ..facts
+        })
+    }
+
+    /// Returns the WAL if it opens, has the ids and the history of the database, and does not end before it.
+    fn matching_wal(&self, view: Arc<dyn Disk>, backend: Option<&Backend>) -> Option<Recovered> {
+        let (_, log) = Wal::open(view, &self.options.wal_dir(), self.options.wal.clone()).ok()?;
+        let last = log.entries.last().map(|entry| entry.index);
+        let last = last.or(log.snapshot.map(|mark| mark.index)).unwrap_or(0);
+        let matches = backend
+            .and_then(owner_of)
+            .is_none_or(|owner| owner == log.identity)
+            && backend.is_none_or(|backend| backend.durable().index <= last)
+            && is_one_history(self.stored_history(log.identity), backend, &log);
+        matches.then_some(log)
+    }
+
+    /// Returns the copy that a database and its WAL hold together.
+    fn describe(&self, backend: Option<&Backend>, log: Option<&Recovered>) -> DataCopy {
+        let identity = log.map(|log| log.identity).or(backend.and_then(owner_of));
         let identity = identity.unwrap_or(Identity {
             cluster_id: 0,
             member_id: 0,
         });
-        let (history, whole) = self.histories(identity, backend.as_ref(), log.as_ref());
-        let entries = log.as_ref().map_or(&[][..], |log| &log.entries);
-        for entry in entries.iter().filter(|entry| entry.index > applied.index) {
+        let applied = backend.map_or(0, |backend| backend.durable().index);
+        let (history, whole) = self.histories(identity, backend, log);
+        let entries = log.map_or(&[][..], |log| &log.entries);
+        let mut members = backend.map(members_of).unwrap_or_default();
+        for entry in entries.iter().filter(|entry| entry.index > applied) {
             change(&mut members, entry, entry.index <= history.index);
         }
-        let whole = whole.filter(|_| backend.is_some() || !has_database);
-        let later_writes = HistorySummary::count_writes(entries, applied.index);
-        let has_led = log.is_some_and(|log| log.hard_state.term > INITIAL_TERM);
-        let is_unused = |whole: &History| whole.is_blank && (!has_led || whole.index == 0);
-        let content = match &whole {
-            _ if !has_log => Content::Database,
-            Some(whole) if is_unused(whole) => Content::Unused,
-            _ => Content::Data,
-        };
-        facts.loss = notes::read_loss(&*self.disk, self.path(), identity);
         let summary = HistorySummary {
-            later_writes,
-            may_vote: facts.loss.is_none() && whole.is_some(),
-            ..summary_of(identity, history, backend.as_ref())
+            later_writes: HistorySummary::count_writes(entries, applied),
+            ..summary_of(identity, history, backend)
         };
-        facts.copy = Some(DataCopy {
+        DataCopy {
             summary,
             whole,
             members,
-        });
-        content
+        }
     }
 
     /// Returns the history summary of a member with data, if its stored history ends where its database does.

@@ -20,6 +20,7 @@ use quorate_disk::{Disk, File, create_dir_durable};
 use quorate_shadow::Record;
 use quorate_wal::Wal;
 
+use self::copy::WalUse;
 use crate::data_dir::bootstrap::{
     Error, LOCK_FILE, Opened, Options, Start, disk_error, etcd_files, exists, lock_directory,
 };
@@ -167,7 +168,12 @@ impl DataDir {
             Content::Restoring
         } else if has_log || has_database {
             let has_lost = exists(&self.disk, &self.member_dir().join(notes::LOST))?;
-            self.read_copy(&mut facts, has_log, may_skip_wal && !has_lost)
+            let wal = match has_log {
+                false => WalUse::Missing,
+                true if may_skip_wal && !has_lost => WalUse::Optional,
+                true => WalUse::Required,
+            };
+            return Ok(self.read_copy(facts, wal));
         } else {
             Content::Empty
         };

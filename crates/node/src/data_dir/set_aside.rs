@@ -93,36 +93,58 @@ impl DataDir {
     /// All of it is durable when this returns. After a crash in it, the note says so.
     pub fn set_aside(&mut self, facts: &Facts, old_files: OldFiles) -> Result<(), Error> {
         let interrupted = facts.note.clone().filter(|note| note.is_replaced);
-        self.empty(facts, interrupted.unwrap_or_default(), old_files)
+        self.move_aside(facts, interrupted.unwrap_or_default(), old_files)
     }
 
-    fn empty(&mut self, facts: &Facts, mut note: Note, old_files: OldFiles) -> Result<(), Error> {
+    /// Moves the WAL and the database away. Each step is durable before the next one begins.
+    ///
+    /// | step | a start after a crash in it |
+    /// |---|---|
+    /// | 1. free the destinations | finds the member's files intact, and decides again |
+    /// | 2. set `is_replaced` in the note | does the same, or continues with step 3 |
+    /// | 3. move the files | does not open the rest. It repeats this step and keeps all files, because the proof is gone |
+    /// | 4. clear `is_replaced` | repeats step 3 without an effect, or finds an empty member |
+    ///
+    /// Step 1 is never repeated after step 2, because the destinations then hold a part of this member's files.
+    fn move_aside(
+        &mut self,
+        facts: &Facts,
+        mut note: Note,
+        old_files: OldFiles,
+    ) -> Result<(), Error> {
         self.lock_for_change()?;
-        let (wal_dir, snap_dir, proof) = (
-            self.options.wal_dir(),
-            self.snap_dir(),
-            proof(facts, old_files),
-        );
         if !note.is_replaced {
-            let has_log = Wal::exists(&*self.disk, &wal_dir).unwrap_or(true);
-            if has_log || (self.disk.exists(&backend_path(self.path()))).unwrap_or(true) {
-                self.make_way(proof)?;
+            if self.may_have_files() {
+                self.make_way(proof(facts, old_files))?;
             }
             note.is_replaced = true;
             self.note_rejoin(&note)?;
         }
+        self.move_files(facts, old_files)?;
+        note.is_replaced = false;
+        match note.voters.is_empty() {
+            true => notes::remove(&*self.disk, self.path(), notes::REJOIN),
+            false => self.note_rejoin(&note),
+        }
+    }
+
+    /// Returns false only if it is certain that there is neither a WAL nor a database.
+    fn may_have_files(&self) -> bool {
+        Wal::exists(&*self.disk, &self.options.wal_dir()).unwrap_or(true)
+            || self.disk.exists(&backend_path(self.path())).unwrap_or(true)
+    }
+
+    /// Moves the WAL and the database, and removes the files that describe them. It can be repeated.
+    fn move_files(&self, facts: &Facts, old_files: OldFiles) -> Result<(), Error> {
         let (disk, path) = (&*self.disk, self.path());
-        move_log(disk, &wal_dir, proof).map_err(disk_error("move the log in", &wal_dir))?;
+        let (wal_dir, snap_dir) = (self.options.wal_dir(), self.snap_dir());
+        move_log(disk, &wal_dir, proof(facts, old_files))
+            .map_err(disk_error("move the log in", &wal_dir))?;
         self.move_database(facts, old_files)?;
         remove_snapshots(disk, &snap_dir).map_err(disk_error("empty", &snap_dir))?;
         unmark_new_history(disk, path).map_err(disk_error("write into", path))?;
         notes::remove(disk, path, notes::HISTORY)?;
-        notes::remove(disk, path, notes::LOST)?;
-        note.is_replaced = false;
-        match note.voters.is_empty() {
-            true => notes::remove(disk, path, notes::REJOIN),
-            false => self.note_rejoin(&note),
-        }
+        notes::remove(disk, path, notes::LOST)
     }
 
     /// Empties the directories of a member whose old id is removed, and counts the rejoin.
@@ -139,7 +161,7 @@ impl DataDir {
         // The member may have waited for long, and somebody may have put other files here.
         let is_unchanged = self.read(false).is_ok_and(|now| now.copy == facts.copy);
         let (old_id, was_removed) = (note.old_id, note.was_removed);
-        self.empty(
+        self.move_aside(
             facts,
             note,
             if is_unchanged {

@@ -56,7 +56,7 @@ pub const NAMES: &[&str] = &[
     "twin was refused", "learner asked for its promotion", "scrub found damage in the log", "scrub found suspect pages",
     // Mistakes of the operator.
     "start was refused", "history was disowned", "member rejoined after a mistake", "member was repaired after a mistake",
-    "member went on alone after a mistake", "empty member took a restored state", "member added itself",
+    "member went on alone after a mistake", "empty member took a restored state", "member added itself", "restart skipped the WAL",
     // Members whose state differs.
     "leader found that its state differs", "member whose state differs was told to stop", "member whose state differs stopped",
     "member whose state differs was taken away",

@@ -48,3 +48,4 @@ pub use storage::defragment::{
 pub use storage::disk_threads::CacheTrimmer;
 #[doc(hidden)]
 pub use storage::feed::{Feed, Feeds};
+pub use storage::restore::Restore;

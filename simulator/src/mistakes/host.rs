@@ -2,11 +2,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use quorate_config::{InitialClusterConfig, Url};
 use quorate_core::{HistorySummary, Member, backend_path};
 use quorate_disk::{Disk as _, OpenMode};
 use quorate_node::bootstrap::Start;
-use quorate_node::data_dir::Facts;
-use quorate_node::start::{Decision, Flags, Initial, Planner};
+use quorate_node::start::{Decision, FirstState, Flags, Initial, Inquiry, StartMachine};
 use quorate_proto::MemberId;
 use quorate_wal::Identity;
 
@@ -24,10 +24,11 @@ pub(super) struct Host {
     pub(super) address: u64,
     pub(super) settings: Settings,
     pub(super) process: Process,
-    pub(super) planner: Planner,
-    /// Flags of the current process, and what it has read.
+    pub(super) state: StartMachine,
+    /// Flags of the current process.
     pub(super) flags: Flags,
-    pub(super) facts: Option<Facts>,
+    /// Its responses to the others while it starts.
+    pub(super) shown: Option<Inquiry>,
     /// Free space while it decides, in percent of its database; `None` for plenty.
     pub(super) room_percent: Option<u64>,
     /// The plan with which its last process was refused.
@@ -50,6 +51,9 @@ pub(super) struct Settings {
     pub(super) rejoins: bool,
     pub(super) follows: bool,
     pub(super) forces: bool,
+    pub(super) joins: bool,
+    pub(super) shadows: bool,
+    pub(super) first_state: FirstState,
     pub(super) survivor: Option<String>,
     pub(super) set_aside: Option<u64>,
 }
@@ -75,9 +79,9 @@ impl Host {
                 ..Settings::default()
             },
             process: Process::Down { until_ms: 0 },
-            planner: Planner::default(),
+            state: StartMachine::default(),
             flags: Flags::default(),
-            facts: None,
+            shown: None,
             room_percent: None,
             refusal: None,
             lost_id: None,
@@ -110,12 +114,24 @@ impl Host {
         let is_sent = settings.survivor.is_some() || settings.set_aside.is_some();
         Flags {
             peer_urls: vec![peer_url(self.address)],
-            initial: if initial.len() == 1 {
-                Initial::Alone
-            } else {
-                Initial::New
+            advertised_urls: vec![peer_url(self.address)],
+            initial: match initial.len() {
+                _ if settings.joins => Initial::Existing,
+                1 => Initial::Alone,
+                _ => Initial::New,
             },
-            founding: Some(Start::new_cluster(members, token, &name)),
+            initial_cluster: Some(Ok(InitialClusterConfig {
+                members: named
+                    .iter()
+                    .map(|(name, urls)| (name.clone(), Vec::from_iter(Url::parse(&urls[0]))))
+                    .collect(),
+                token: token.to_owned(),
+                joins: settings.joins,
+            })),
+            is_first: initial.first() == Some(&self.address),
+            first_state: settings.first_state,
+            shadows: settings.shadows,
+            founding: (!settings.joins).then(|| Start::new_cluster(members, token, &name)),
             named: named.iter().map(|(_, urls)| urls.clone()).collect(),
             token: token.to_owned(),
             forces: settings.forces,
@@ -158,7 +174,7 @@ impl Host {
     pub(super) fn end(&mut self, lost_power: Option<u64>, until_ms: u64) {
         self.machine.end_process(lost_power);
         self.machine.disk.set_capacity(None);
-        (self.process, self.facts) = (Process::Down { until_ms }, None);
+        (self.process, self.shown) = (Process::Down { until_ms }, None);
         self.has_refused_state = false;
     }
 

@@ -10,6 +10,7 @@
 //! | an address is no identity | the member of another cluster at a reused address does not enter this one |
 //! | a loss is remembered | a member that has found out that it has lost data does not restart under its id |
 //! | there is a way out | in the end, `--survivor`, the printed advice, and new volumes for members that stay apart give one cluster of all members |
+mod crash_points;
 mod holdings;
 mod host;
 mod operator;
@@ -21,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{SubmitResult, Token};
 
+use self::crash_points::CrashPoints;
 use self::host::{Host, Process};
 use self::operator::Shelf;
 use crate::check::Violation;
@@ -56,6 +58,7 @@ struct Run {
     next_token: u64,
     /// The request that the run waits for, with its result.
     awaited: Option<(Token, Option<SubmitResult>)>,
+    crash_points: CrashPoints,
     coverage: Coverage,
     trace: Trace,
     digest: u64,
@@ -113,6 +116,7 @@ impl Run {
             acknowledged: BTreeSet::new(),
             next_token: 1,
             awaited: None,
+            crash_points: CrashPoints::default(),
             coverage: Coverage::default(),
             trace,
             digest: seed,
@@ -142,7 +146,8 @@ impl Run {
     }
 
     fn reaches(&self, from: u64, to: u64) -> bool {
-        from != to && !self.isolated.contains(&from) && !self.isolated.contains(&to)
+        let is_connected = |host| self.hosts.contains_key(&host) && !self.isolated.contains(&host);
+        from != to && is_connected(from) && is_connected(to)
     }
 
     /// Adds a line to the trace and to the digest.

@@ -18,12 +18,12 @@ const WAY_OUT_STEPS_MAX: u64 = 2_000;
 /// Number of steps after which the operator sees that there are two clusters.
 const SPLIT_STEPS: u64 = 300;
 const HISTORY: &str = "/data/member/history";
-const BACKUP: &str = "/backup.db";
+pub(super) const BACKUP: &str = "/backup.db";
 
 /// Things that the operator has put away.
 #[derive(Default)]
 pub(super) struct Shelf {
-    backup: Option<Vec<u8>>,
+    pub(super) backup: Option<Vec<u8>>,
     /// An earlier volume of each host, or a copy of it.
     volumes: BTreeMap<u64, SimDisk>,
 }
@@ -177,7 +177,7 @@ impl Run {
         }
     }
 
-    fn take_backup(&mut self, number: u64) {
+    pub(super) fn take_backup(&mut self, number: u64) {
         let machine = &self.hosts[&number].machine;
         let backup = machine
             .running
@@ -238,7 +238,7 @@ impl Run {
     }
 
     /// Gives a stopped host another volume, and puts its own on the shelf.
-    fn swap_volume(&mut self, number: u64, volume: SimDisk) {
+    pub(super) fn swap_volume(&mut self, number: u64, volume: SimDisk) {
         let host = self.host(number);
         volume.set_capacity(None);
         let (old, was_stranger) = (
@@ -347,7 +347,7 @@ impl Run {
         }
     }
 
-    fn converge(&mut self) -> CheckResult {
+    pub(super) fn converge(&mut self) -> CheckResult {
         for step in 1..=WAY_OUT_STEPS_MAX {
             self.step()?;
             if step % SPLIT_STEPS == 0 && self.mistakes > 0 {
@@ -385,20 +385,14 @@ impl Run {
         let cluster_id = self.hosts[&leader].machine.cluster_id.0;
         for number in self.numbers() {
             let host = &self.hosts[&number];
-            let stopped = host
-                .facts
-                .as_ref()
-                .and_then(|facts| host.planner.summary(facts));
+            let stopped = host.shown.as_ref().and_then(|shown| shown.summary.clone());
             let is_apart = |summary: HistorySummary| match self.leader_of(number) {
                 _ if ![0, cluster_id].contains(&summary.cluster_id) => true,
                 None => replaces,
                 Some(own) => own != leader,
             };
             // A member that has only the note of a rejoin sends no history summary.
-            let awaits_rejoin = host
-                .facts
-                .as_ref()
-                .is_some_and(|facts| facts.note.is_some());
+            let awaits_rejoin = host.shown.is_some() && host.state.facts().note.is_some();
             if (host.history_summary().or(stopped)).map_or(awaits_rejoin && replaces, is_apart) {
                 self.note(&format!("the operator empties m{number}"));
                 self.stop(number, None);

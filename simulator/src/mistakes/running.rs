@@ -42,7 +42,11 @@ impl Run {
         let dialed = machine.running.iter().flat_map(RunningMember::dialed_peers);
         let peers = Vec::from_iter(dialed.filter_map(|(id, _)| Some((id, self.peer(number, id)?))));
         let rejects = |(_, to): (MemberId, u64)| {
-            let status = self.hosts[&to].member().map(Member::status);
+            let status = self
+                .hosts
+                .get(&to)
+                .and_then(|host| host.member())
+                .map(Member::status);
             self.reaches(number, to)
                 && status.is_some_and(|s| s.cluster_id() == machine.cluster_id && s.is_removed(own))
         };

@@ -1,19 +1,27 @@
-//! Carries out the plans of the real table, as `node/src/start/starter.rs` does.
+//! Drives the real [`StartMachine`].
+use std::convert::Infallible;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_core::{HasStarted as _, HistorySummary, LOSS_ADVICE, RowEncoder};
-use quorate_disk::Disk;
-use quorate_node::bootstrap::{Error, InstallError, Repair, Start};
-use quorate_node::data_dir::{DataDir, Facts, store_history, store_loss};
+use quorate_core::{HasStarted as _, HistorySummary, RowEncoder};
+use quorate_disk::{Disk, OpenMode, SimDisk, create_dir_durable};
+use quorate_etcd_data::{Directories, take_over};
+use quorate_node::StartError;
+use quorate_node::bootstrap::{self, InstallError, Start};
+use quorate_node::data_dir::{DataDir, Facts, store_history};
 use quorate_node::start::initial_cluster::RunningCluster;
-use quorate_node::start::{Answer, Decision, LastFailure, Now, Plan, Planner, Reply, VoterReply};
+use quorate_node::start::{
+    Admission, Answer, Decision, Inquiry, LastFailure, Now, Plan, RepairError, Reply, StartMachine,
+    Step,
+};
 use quorate_server::recovery;
+use quorate_shadow::Record;
+use quorate_transport::{Error, RejectReason};
 
 use super::holdings::Entries;
 use super::host::{Host, Process};
-use super::voter::Response;
+use super::operator::BACKUP;
 use super::{CheckResult, Run};
 use crate::check::Violation;
 use crate::node::{DATA_DIR, RunningMember, WALL_CLOCK_START_MS, machine_at, peer_url};
@@ -27,8 +35,19 @@ const PLANS_MAX: usize = 30;
 /// Number of disk operations of a plan within which a host may lose power.
 const TORN_OPERATIONS: u64 = 60;
 
-/// True if the next plan follows at once.
-type GoesOn = CheckResult<bool>;
+/// Plans for which only scripts set the flags and files.
+const SCRIPTED_PLANS: [Plan; 8] = [
+    Plan::WaitForRoom,
+    Plan::TakeOver,
+    Plan::ReadArchive,
+    Plan::Restore,
+    Plan::Join,
+    Plan::CopySource,
+    Plan::InstallCopy,
+    Plan::RaiseRevision,
+];
+
+const WAIT: Step = Step::Wait(String::new());
 
 impl Run {
     /// Carries out plans until the process waits, runs or ends.
@@ -39,27 +58,24 @@ impl Run {
         };
         let host = self.host(number);
         if host.process != Process::Starting {
-            (host.process, host.planner, host.flags) =
-                (Process::Starting, Planner::default(), host.read_flags());
+            (host.process, host.state, host.flags) = (
+                Process::Starting,
+                StartMachine::default(),
+                host.read_flags(),
+            );
         } else if !now.ms.is_multiple_of(PAUSE_MS) {
             return Ok(());
         }
-        host.planner.ask_again();
+        let _poll = host.state.handle_pause();
         for _ in 0..PLANS_MAX {
-            let host = self.host(number);
-            if host.facts.is_none() {
-                host.fill_disk();
-                host.facts = host.data_dir().read(false).ok();
-            }
-            let facts = host.facts.clone().unwrap_or_default();
-            let decision = host.planner.decide(&host.flags, &facts, now);
+            let (decision, step) = self.host(number).poll(now);
             if decision.plan != Plan::Ask {
                 self.note(&format!(
                     "m{number} plans {:?}: {} {}",
                     decision.plan, decision.reason, decision.detail
                 ));
             }
-            if !self.perform(number, decision, &facts)?
+            if !self.perform(number, &decision, step)?
                 || self.hosts[&number].process != Process::Starting
             {
                 return Ok(());
@@ -71,73 +87,76 @@ impl Run {
         ))
     }
 
-    fn perform(&mut self, number: u64, decision: Decision, facts: &Facts) -> GoesOn {
+    /// Runs the steps of one decision. Returns true if the next decision follows at once.
+    fn perform(&mut self, number: u64, decision: &Decision, mut step: Step) -> CheckResult<bool> {
         let plan = decision.plan;
-        if !matches!(
-            plan,
-            Plan::Ask | Plan::Wait | Plan::Bootstrap | Plan::Restart | Plan::Rejoin(_)
-        ) {
-            self.expect_mistake(number, decision.reason)?;
+        self.check_plan(number, decision)?;
+        loop {
+            step = match step {
+                Step::Poll => return Ok(true),
+                Step::Wait(_) => return Ok(false),
+                Step::AskPeers(inquiry) => self.ask(number, &inquiry),
+                Step::AskInitialCluster => self.ask_initial_cluster(number, decision)?,
+                Step::AskVoters(request) => {
+                    let admission = self.ask_voters(number, &decision.voters, &request)?;
+                    self.admit(number, decision, admission)?
+                }
+                Step::Enrol => {
+                    let start = self.enrol(number, &decision.voters)?;
+                    self.admit(number, decision, start.map(Admission::Join))?
+                }
+                Step::CheckFreeSpace => self.host(number).state.handle_free_space(true),
+                Step::ReadArchive => {
+                    let has_data = self.shelf.backup.is_some();
+                    self.host(number).state.handle_archive(has_data)
+                }
+                Step::FetchState => self.repair(number, decision)?,
+                Step::FetchBackup | Step::FetchSource | Step::Convert | Step::Write => {
+                    let backup = self.shelf.backup.clone().unwrap_or_default();
+                    self.change_files(number, decision, |host| {
+                        host.write_files(&step, plan, backup)
+                    })?
+                }
+                Step::Open(start) => return self.open(number, decision, start).map(|()| true),
+                Step::Exit | Step::Refuse(_) => {
+                    self.coverage.hit("start was refused");
+                    let until_ms = self.now_ms + RESTART_MS;
+                    self.host(number).end(None, until_ms);
+                    self.host(number).refusal = Some(decision.clone());
+                    return Ok(false);
+                }
+            };
         }
+    }
+
+    fn check_plan(&mut self, number: u64, decision: &Decision) -> CheckResult {
+        let plan = decision.plan;
+        self.crash_points.note_plan(plan);
         match plan {
-            Plan::Ask => self.ask(number, facts),
-            Plan::Wait => return Ok(false),
-            Plan::Exit | Plan::Leave | Plan::Refuse(_) => {
-                self.coverage.hit("start was refused");
-                let until_ms = self.now_ms + RESTART_MS;
-                self.host(number).end(None, until_ms);
-                self.host(number).refusal = Some(decision);
-            }
-            Plan::Bootstrap if self.is_bootstrapped(number, &decision.start) => {
-                self.fail(
-                    number,
-                    LastFailure::LostLog,
-                    "it has already been bootstrapped",
-                )?;
-            }
-            Plan::Bootstrap | Plan::Restart | Plan::Force | Plan::TakeState => {
-                self.open(number, plan, decision.start, facts)?;
-                if let Some(member) = self.host(number).member_mut() {
-                    member.expect_leader(decision.leader_within_ms);
-                }
-            }
-            Plan::AddItself => match self.enrol(number, &decision.voters)? {
-                Some(start) => self.open(number, plan, start, facts)?,
-                None => return Ok(false),
-            },
-            Plan::Rejoin(_) => return self.rejoin(number, &decision, facts),
-            Plan::Repair(_) => return self.repair(number, &decision, facts),
-            Plan::GiveUpRepair => self.host(number).planner.give_up_repair(),
-            Plan::NoteLoss | Plan::SetAside(_) => {
-                let change =
-                    |host: &Host| match facts.copy.as_ref().filter(|_| plan == Plan::NoteLoss) {
-                        Some(copy) => store_loss(
-                            &host.machine.disk,
-                            Path::new(DATA_DIR),
-                            copy.identity(),
-                            LOSS_ADVICE,
-                        ),
-                        None => host.data_dir().set_aside(facts, plan.old_files()),
-                    };
-                if self.change_files(number, &decision, change)?.is_some() {
-                    self.host(number).planner.begin_again();
-                }
-            }
-            Plan::WaitForRoom
-            | Plan::TakeOver
-            | Plan::ReadArchive
-            | Plan::Restore
-            | Plan::Join
-            | Plan::CopySource
-            | Plan::InstallCopy
-            | Plan::RaiseRevision => {
-                return Err(Violation::new(
+            Plan::Ask | Plan::Wait | Plan::Bootstrap | Plan::Restart | Plan::Rejoin(_) => Ok(()),
+            _ if SCRIPTED_PLANS.contains(&plan) && !self.crash_points.is_enabled => {
+                Err(Violation::new(
                     "plans follow from flags",
                     format!("m{number} plans {plan:?}"),
-                ));
+                ))
             }
+            _ => self.expect_mistake(number, decision.reason),
         }
-        Ok(true)
+    }
+
+    fn ask_initial_cluster(&mut self, number: u64, decision: &Decision) -> CheckResult<Step> {
+        if decision.plan == Plan::Join {
+            return Ok(self.listed_start(number).map_or(WAIT, Step::Open));
+        }
+        if self.is_bootstrapped(number, &decision.start) {
+            self.fail(
+                number,
+                LastFailure::LostLog,
+                "it has already been bootstrapped",
+            )?;
+            return Ok(Step::Poll);
+        }
+        Ok(Step::Open(decision.start.clone()))
     }
 
     /// Ends a member, or a plan. Its process decides again.
@@ -160,15 +179,17 @@ impl Run {
             );
         }
         host.end(None, 0);
-        host.planner
-            .fail(last, members.iter().map(|m| m.peer_ur_ls.clone()));
+        host.state.handle_failure(
+            last,
+            why.to_owned(),
+            members.iter().map(|m| m.peer_ur_ls.clone()),
+        );
         host.process = Process::Starting;
         Ok(())
     }
 
-    fn ask(&mut self, number: u64, facts: &Facts) {
-        let Host { planner, flags, .. } = &self.hosts[&number];
-        let targets = planner.targets(flags, facts);
+    fn ask(&mut self, number: u64, inquiry: &Inquiry) -> Step {
+        let (state, targets) = (&self.hosts[&number].state, &inquiry.targets);
         let calls = |host: &&Host| {
             let mut dialed = host
                 .machine
@@ -182,7 +203,7 @@ impl Run {
             .hosts
             .values()
             .filter(calls)
-            .filter(|_| !planner.is_plain_restart(flags, facts));
+            .filter(|_| !inquiry.is_plain_restart);
         let callers = callers
             .map(|host| vec![peer_url(host.address)])
             .filter(|urls| !targets.contains(urls));
@@ -191,11 +212,15 @@ impl Run {
         let answers: Vec<_> = asked
             .map(|(urls, is_caller)| self.answer(number, urls, is_caller))
             .collect();
-        if planner.last().needs_repair() && answers.iter().any(|a| is_foreign_to_blank(a, facts)) {
+        if state.last_failure().needs_repair()
+            && answers
+                .iter()
+                .any(|a| is_foreign_to_blank(a, state.facts()))
+        {
             self.coverage
                 .hit("member without writes saw a source of another history");
         }
-        self.host(number).planner.handle_answers(answers);
+        self.host(number).state.handle_answers(answers)
     }
 
     fn answer(&self, number: u64, urls: Vec<String>, is_caller: bool) -> Answer {
@@ -203,7 +228,7 @@ impl Run {
         let host = to
             .filter(|to| self.reaches(number, *to))
             .and_then(|to| self.hosts.get(&to));
-        let (reply, summary) = match host.map(|host| (host, host.member(), &host.facts)) {
+        let (reply, summary) = match host.map(|host| (host, host.member(), &host.shown)) {
             Some((host, Some(member), _)) => {
                 let list = RunningCluster {
                     cluster_id: member.status().cluster_id(),
@@ -211,10 +236,8 @@ impl Run {
                 };
                 (Reply::Members(list), host.history_summary())
             }
-            Some((host, None, Some(facts))) if host.planner.is_new(facts) => {
-                (Reply::NotStarted, None)
-            }
-            Some((host, None, Some(facts))) => (Reply::Silent, host.planner.summary(facts)),
+            Some((_, None, Some(shown))) if shown.is_new => (Reply::NotStarted, None),
+            Some((_, None, Some(shown))) => (Reply::Silent, shown.summary.clone()),
             _ => (Reply::Silent, None),
         };
         let summary = summary.filter(|_| self.has_handshakes);
@@ -238,79 +261,60 @@ impl Run {
         lists.any(|list| list.iter().any(|m| Some(m.id) == id && m.has_started()))
     }
 
-    /// Makes a change that may replace files, and checks it. Returns `None` if that has ended the process.
-    fn change_files<T>(
+    /// Makes a change that may replace files, and checks it. A failure or a power loss ends the process.
+    fn change_files(
         &mut self,
         number: u64,
         decision: &Decision,
-        change: impl FnOnce(&Host) -> Result<T, Error>,
-    ) -> CheckResult<Option<T>> {
+        change: impl FnOnce(&mut Host) -> Result<Step, StartError>,
+    ) -> CheckResult<Step> {
         let entries = match decision.plan {
             Plan::Repair(_) => Entries::KnownAsCommitted,
             _ => Entries::All,
         };
         let (held, seed) = (self.held_by(number, entries), self.random.number());
-        let disk = &self.hosts[&number].machine.disk;
-        let may_lose_power = self.random.one_in(5);
-        if may_lose_power {
+        let disk = self.hosts[&number].machine.disk.clone();
+        let is_drawn = !self.crash_points.is_enabled && self.random.one_in(5);
+        if is_drawn {
             disk.power_off_at(disk.operations() + self.random.below(TORN_OPERATIONS));
         }
-        let changed = change(&self.hosts[&number])
-            .ok()
-            .filter(|_| !may_lose_power);
-        let until_ms = self.now_ms + RESTART_MS;
-        self.host(number).facts = None;
-        if changed.is_none() {
-            self.note(&format!("m{number} ends in that plan"));
-            self.host(number)
-                .end(may_lose_power.then_some(seed), until_ms);
+        let crash = self.crash_points.begin(&disk).or(is_drawn.then_some(seed));
+        let changed = change(self.host(number));
+        self.crash_points.end(&disk, decision.plan, false);
+        if crash.is_some() || changed.is_err() {
+            self.note(&format!(
+                "m{number} ends in that plan: {:?}",
+                changed.as_ref().err()
+            ));
+            let until_ms = self.now_ms + RESTART_MS;
+            self.host(number).end(crash, until_ms);
         }
-        self.check_kept(number, &held, decision.reason)?;
-        Ok(changed)
+        // The holdings do not know etcd's format.
+        if decision.plan != Plan::TakeOver {
+            self.check_kept(number, &held, decision.reason)?;
+        }
+        Ok(changed.ok().filter(|_| crash.is_none()).unwrap_or(WAIT))
     }
 
-    fn rejoin(&mut self, number: u64, decision: &Decision, facts: &Facts) -> GoesOn {
-        let (host, unix_ms) = (&self.hosts[&number], WALL_CLOCK_START_MS + self.now_ms);
-        let (request, note) = (
-            host.planner.request(&host.flags, facts, 0),
-            host.planner.note(facts, &decision.voters),
-        );
-        match self.ask_voters(number, &decision.voters, &request)? {
-            None => return Ok(false),
-            Some(Response::NotListed) => self
-                .host(number)
-                .planner
-                .handle_voter_reply(VoterReply::NotListed),
-            Some(Response::Lost(note)) => {
-                self.expect_mistake(number, "it is told that it has lost data")?;
-                self.change_files(number, decision, |host| host.data_dir().note_rejoin(&note))?;
-                return Ok(false);
-            }
-            Some(Response::Join(start)) => {
-                let leave = |host: &Host| {
-                    note.map_or(Ok(()), |note| {
-                        host.data_dir().leave_old_id(
-                            facts,
-                            note,
-                            decision.plan.old_files(),
-                            unix_ms,
-                        )
-                    })
-                };
-                if self.change_files(number, decision, leave)?.is_some() {
-                    self.coverage.hit("member rejoined after a mistake");
-                    if self.hosts[&number].has_refused_state {
-                        self.coverage
-                            .hit("member rejoined after a state did not fit its log");
-                    }
-                    self.open(number, decision.plan, start, facts)?;
-                }
-            }
+    fn admit(
+        &mut self,
+        number: u64,
+        decision: &Decision,
+        admission: Option<Admission>,
+    ) -> CheckResult<Step> {
+        let Some(admission) = admission else {
+            return Ok(WAIT);
+        };
+        if matches!(admission, Admission::Lost(_)) {
+            self.expect_mistake(number, "it is told that it has lost data")?;
         }
-        Ok(true)
+        self.change_files(number, decision, |host| {
+            let mut dir = host.data_dir();
+            host.state.handle_admission(&mut dir, decision, admission)
+        })
     }
 
-    fn repair(&mut self, number: u64, decision: &Decision, facts: &Facts) -> GoesOn {
+    fn repair(&mut self, number: u64, decision: &Decision) -> CheckResult<Step> {
         let source = decision.source.iter().find_map(|url| machine_at(url));
         let agrees = |to: &u64| {
             self.leader_of(*to)
@@ -320,66 +324,56 @@ impl Run {
             .filter(agrees)
             .and_then(|to| self.hosts[&to].member());
         let state = source.and_then(|member| member.stores().backend.read().ok());
-        let install = |host: &Host| {
+        let rows = state
+            .map(RowEncoder::new)
+            .ok_or(Error::Refused(RejectReason::NotCaughtUp));
+        let mut failure = None;
+        let step = self.change_files(number, decision, |host| {
             let mut dir = host.data_dir();
-            let repair = Repair::begin(&mut dir).map_err(InstallError::from);
-            Ok(repair.and_then(|repair| {
-                repair.check_log().map_err(InstallError::Unfit)?;
-                let refusal = || InstallError::Receive(io::Error::other("no majority agrees"));
-                let state = state.ok_or_else(refusal)?;
-                repair.install(
-                    &mut RowEncoder::new(state),
-                    facts,
-                    decision.plan.old_files(),
-                    decision.keeps_log,
-                )
-            }))
-        };
-        let installed = self.change_files(number, decision, install)?;
-        let planner = &mut self.host(number).planner;
-        match installed {
+            let (step, result) = host.state.repair(&mut dir, decision, |_, _| rows);
+            host.has_refused_state |=
+                matches!(result, Err(RepairError::Install(InstallError::Unfit(_))));
+            failure = result.err();
+            Ok(step)
+        })?;
+        match failure {
+            None if matches!(step, Step::Poll) => {
+                self.coverage.hit("member was repaired after a mistake")
+            }
             None => {}
-            Some(Ok(_)) => {
-                planner.begin_again();
-                self.coverage.hit("member was repaired after a mistake");
-            }
-            Some(Err(InstallError::Directory(error))) if error.is_of_log() => {
-                planner.fail(LastFailure::LostLog, [])
-            }
-            Some(Err(error)) => {
-                planner.fail_repair(&decision.source, error.may_recover());
-                self.host(number).has_refused_state |= matches!(&error, InstallError::Unfit(why) if !why.contains("never had a leader"));
-                self.note(&format!("m{number} is not repaired: {error}"));
-                return Ok(false);
-            }
+            Some(error) => self.note(&format!("m{number} is not repaired: {error}")),
         }
-        Ok(true)
+        Ok(step)
     }
 
-    fn open(&mut self, number: u64, plan: Plan, start: Start, facts: &Facts) -> CheckResult {
-        let (now_ms, has_handshakes) = (self.now_ms, self.has_handshakes);
-        let host = self.host(number);
-        host.machine.disk.set_capacity(None);
-        let (mut dir, disk) = (
-            host.data_dir(),
-            Arc::new(host.machine.disk.clone()) as Arc<dyn Disk>,
-        );
-        let opened = dir.open(
-            &disk,
-            (start.clone(), plan == Plan::Force),
+    fn open(&mut self, number: u64, decision: &Decision, start: Start) -> CheckResult {
+        let (now_ms, has_handshakes, plan) = (self.now_ms, self.has_handshakes, decision.plan);
+        let host = &self.hosts[&number];
+        let (disk, facts) = (&host.machine.disk, host.state.facts().clone());
+        disk.set_capacity(None);
+        let crash = self.crash_points.begin(disk);
+        let opened = host.state.open(
+            &mut host.data_dir(),
+            &(Arc::new(disk.clone()) as Arc<dyn Disk>),
+            (start.clone(), plan),
             recovery::restore_with_index,
         );
+        self.crash_points.end(disk, plan, true);
+        if facts.has_skipped_wal {
+            self.coverage.hit("restart skipped the WAL");
+        }
+        let host = self.host(number);
         let (opened, history) = match opened {
+            _ if crash.is_some() => {
+                host.end(crash, now_ms + RESTART_MS);
+                return Ok(());
+            }
             Ok(opened) => opened,
             Err(error) => {
-                return self.fail(
-                    number,
-                    LastFailure::of_opening(&error, &facts.repairs),
-                    &error.to_string(),
-                );
+                let last = LastFailure::of_opening(&error, &facts.repairs);
+                return self.fail(number, last, &error.to_string());
             }
         };
-        let _ = dir.note_forced(facts, &Planner::forced(&host.flags, facts, opened.is_new));
         let (id, cluster_id) = (opened.member_id, opened.cluster_id);
         (host.machine.member_id, host.machine.cluster_id) = (id, cluster_id);
         let remotes = match start {
@@ -394,10 +388,19 @@ impl Run {
                 .member
                 .expect_introductions(history, &running.remotes);
         }
-        host.planner.run();
+        if let Some(member) = host.member_mut() {
+            member.expect_leader(decision.leader_within_ms);
+        }
+        host.state.handle_run();
         host.lists_asked_ms.clear();
-        (host.process, host.facts, host.refusal, host.sources) =
-            (Process::Running, None, None, facts.sources.clone());
+        (host.process, host.shown, host.refusal, host.sources) =
+            (Process::Running, None, None, facts.sources);
+        self.check_opened(number, plan)
+    }
+
+    fn check_opened(&mut self, number: u64, plan: Plan) -> CheckResult {
+        let host = self.host(number);
+        let (id, cluster_id) = (host.machine.member_id, host.machine.cluster_id);
         let own_cluster = host
             .flags
             .founding
@@ -419,6 +422,10 @@ impl Run {
         // An old copy has never seen a member that has joined later.
         self.may_mix |= self.is_upgraded && matches!(plan, Plan::Rejoin(_) | Plan::AddItself);
         match plan {
+            Plan::Rejoin(_) if self.hosts[&number].has_refused_state => self
+                .coverage
+                .hit("member rejoined after a state did not fit its log"),
+            Plan::Rejoin(_) => self.coverage.hit("member rejoined after a mistake"),
             Plan::Force => self.coverage.hit("member went on alone after a mistake"),
             Plan::TakeState => self.coverage.hit("empty member took a restored state"),
             Plan::AddItself => self.coverage.hit("member added itself"),
@@ -441,7 +448,65 @@ fn is_foreign_to_blank(answer: &Answer, facts: &Facts) -> bool {
 }
 
 impl Host {
+    fn poll(&mut self, now: Now) -> (Decision, Step) {
+        let mut state = std::mem::take(&mut self.state);
+        let Ok::<_, Infallible>(polled) = state.poll(
+            || now,
+            |may_skip_wal| {
+                self.fill_disk();
+                let facts = self.data_dir().read(may_skip_wal).unwrap_or_default();
+                Ok((self.flags.clone(), facts))
+            },
+        );
+        (self.shown, self.state) = (Some(state.inquiry()), state);
+        polled
+    }
+
+    /// Runs a step that needs no peer. `backup` stands for the archive, and for the source of a shadow.
+    fn write_files(
+        &mut self,
+        step: &Step,
+        plan: Plan,
+        backup: Vec<u8>,
+    ) -> Result<Step, StartError> {
+        let (mut dir, disk) = (self.data_dir(), self.machine.disk.clone());
+        let failed = |error: io::Error| StartError::Refused(error.to_string());
+        match step {
+            Step::FetchBackup => self.state.restore(&mut dir, |restore| {
+                disk.poke(Path::new(BACKUP), backup).map_err(failed)?;
+                restore.of_file(Path::new(BACKUP)).map(|()| true)
+            }),
+            Step::FetchSource => {
+                download(&disk, &backup).map_err(failed)?;
+                Ok(self
+                    .state
+                    .handle_source(&dir, &Record::default())
+                    .unwrap_or_else(Step::Wait))
+            }
+            Step::Convert => self.state.convert(&mut dir, |_| {
+                let mut options = quorate_etcd_data::Options::default();
+                options.wal = self.machine.limits.wal_options();
+                let (disk, dirs) = (
+                    Arc::new(disk) as Arc<dyn Disk>,
+                    Directories::new(Path::new(DATA_DIR), None),
+                );
+                let taken = take_over(&disk, &dirs, &options, &mut |_| {});
+                taken.map(drop).map_err(bootstrap::Error::TakeOver)
+            }),
+            _ => self.state.write(&mut dir, plan),
+        }
+    }
+
     pub(super) fn data_dir(&self) -> DataDir {
         self.machine.data_dir(self.machine.disk.clone())
     }
+}
+
+/// Writes the snapshot of a shadow's source, without a sync.
+fn download(disk: &SimDisk, snapshot: &[u8]) -> io::Result<()> {
+    let dir = Path::new(DATA_DIR).join("member");
+    create_dir_durable(disk, &dir)?;
+    let file = disk.open(&dir.join("shadow.snapshot.tmp"), OpenMode::CreateOrOpen)?;
+    file.set_len(0)?;
+    file.write_all_at(snapshot, 0)
 }

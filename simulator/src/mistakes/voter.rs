@@ -3,18 +3,11 @@ use quorate_core::{HasStarted as _, MemberChange, Submission, SubmitResult};
 use quorate_node::bootstrap::Start;
 use quorate_node::data_dir::Note;
 use quorate_node::healing::rejoin::{Findings, Request, Verdict, judge};
-use quorate_node::start::Voter;
+use quorate_node::start::{Admission, Voter, VoterReply};
 use quorate_proto::MemberId;
 
 use super::{CheckResult, Run};
 use crate::node::{machine_at, peer_url};
-
-/// Response of a voter.
-pub(super) enum Response {
-    Lost(Note),
-    NotListed,
-    Join(Start),
-}
 
 impl Run {
     /// Returns the hosts of the voters that respond to `number`.
@@ -33,7 +26,7 @@ impl Run {
         number: u64,
         voters: &[Voter],
         request: &Request,
-    ) -> CheckResult<Option<Response>> {
+    ) -> CheckResult<Option<Admission>> {
         for to in self.responding(number, voters) {
             if !self.read(to)? {
                 continue;
@@ -42,19 +35,19 @@ impl Run {
                 continue;
             };
             return Ok(match verdict {
-                Verdict::NotListed => Some(Response::NotListed),
-                Verdict::Lost => Some(Response::Lost(Note::new(
+                Verdict::NotListed => Some(Admission::Replied(VoterReply::NotListed)),
+                Verdict::Lost => Some(Admission::Lost(Note::new(
                     self.hosts[&to].machine.cluster_id,
                     old,
                     Voter::urls_of(voters),
                 ))),
-                Verdict::Take(id) => self.join(to, id).map(Response::Join),
+                Verdict::Take(id) => self.join(to, id).map(Admission::Join),
                 Verdict::Replace(Some(id), _)
                     if self.change(to, MemberChange::Remove { id })?.is_none() =>
                 {
                     None
                 }
-                Verdict::Replace(..) => self.add_learner(to, number)?.map(Response::Join),
+                Verdict::Replace(..) => self.add_learner(to, number)?.map(Admission::Join),
             });
         }
         Ok(None)
@@ -103,7 +96,21 @@ impl Run {
         }
     }
 
-    fn add_learner(&mut self, to: u64, number: u64) -> CheckResult<Option<Start>> {
+    /// Returns the start of a member that the operator has added, if another one lists it.
+    pub(super) fn listed_start(&self, number: u64) -> Option<Start> {
+        self.hosts
+            .iter()
+            .filter(|(to, _)| self.reaches(number, **to))
+            .find_map(|(to, host)| {
+                let members = host.member()?.status().members();
+                let own = members
+                    .iter()
+                    .find(|m| m.peer_ur_ls == [peer_url(number)] && !m.has_started())?;
+                self.join(*to, MemberId(own.id))
+            })
+    }
+
+    pub(super) fn add_learner(&mut self, to: u64, number: u64) -> CheckResult<Option<Start>> {
         let (peer_urls, is_learner) = (vec![peer_url(number)], true);
         let id = self.change(
             to,
@@ -115,7 +122,11 @@ impl Run {
         Ok(id.and_then(|id| self.join(to, id)))
     }
 
-    fn change(&mut self, to: u64, change: MemberChange) -> CheckResult<Option<MemberId>> {
+    pub(super) fn change(
+        &mut self,
+        to: u64,
+        change: MemberChange,
+    ) -> CheckResult<Option<MemberId>> {
         Ok(
             match self.call(to, |token| Submission::ChangeMembers { token, change })? {
                 Some(SubmitResult::Members { id, .. }) => Some(id),

@@ -6,8 +6,8 @@ use quorate_core::{Config, Member, ROWS_SUFFIX, RecoveredLog, Stores, has_new_hi
 use quorate_disk::{Disk, SimDisk};
 use quorate_mvcc::WatchHub;
 use quorate_node::CacheTrimmer;
-use quorate_node::data_dir::{DataDir, Repairs};
-use quorate_node::start::LastFailure;
+use quorate_node::data_dir::DataDir;
+use quorate_node::start::{LastFailure, Plan, StartMachine};
 use quorate_proto::etcdserverpb as pb;
 use quorate_server::bootstrap::{self, Opened, Start};
 use quorate_server::recovery;
@@ -57,7 +57,8 @@ impl Machine {
     pub(crate) fn start_from_disk(
         &mut self,
         now_ms: u64,
-        repairs: &Repairs,
+        state: &StartMachine,
+        plan: Plan,
         has_handshakes: bool,
     ) -> Result<StartReport, (LastFailure, String)> {
         self.epoch += 1;
@@ -66,12 +67,18 @@ impl Machine {
         let options = self.bootstrap_options(&disk);
         let (names, _) = self.files();
         let mut dir = DataDir::new(disk.clone(), options.clone());
-        let (opened, history) = (dir.open(
+        let (opened, history) = (state.open(
+            &mut dir,
             &disk,
-            (options.start.clone(), false),
+            (options.start.clone(), plan),
             recovery::restore_with_index,
         ))
-        .map_err(|error| (LastFailure::of_opening(&error, repairs), error.to_string()))?;
+        .map_err(|error| {
+            (
+                LastFailure::of_opening(&error, &state.facts().repairs),
+                error.to_string(),
+            )
+        })?;
         let received = find_leftover_snapshots(&names, &opened);
         if self.damage == Some(STATE_DIVERGED) && !corrupt_digest(&opened.stores) {
             self.damage = None;

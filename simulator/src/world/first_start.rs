@@ -1,14 +1,13 @@
 //! Runs the [`FirstStart`] of a member without data, which asks the others whether it may found or join their cluster.
 use quorate_config::{InitialClusterConfig, Url};
 use quorate_core::request_timeout_ms;
-use quorate_node::data_dir::Repairs;
-use quorate_node::start::LastFailure;
 use quorate_node::start::initial_cluster::{
     FirstStart, JoinError, Question, Response, RunningCluster, Settings, Step,
 };
+use quorate_node::start::{LastFailure, Plan};
 use quorate_server::bootstrap::Start;
 
-use super::starts::Cause;
+use super::starts::{Cause, Starting};
 use super::{Event, World};
 use crate::check::Violation;
 use crate::node::{Machine, machine_at};
@@ -21,14 +20,17 @@ const RETRY_MS: u64 = 300;
 /// A first start, with its open questions.
 #[derive(Debug)]
 pub(super) struct Inquiry {
+    starting: Box<Starting>,
+    plan: Plan,
     first_start: FirstStart,
     /// Responses on their way, with the times at which they arrive.
     responses: Vec<(u64, Response)>,
 }
 
 impl World {
-    /// Lets the member on machine `number` ask the others. One that joins has the present members in its flags.
-    pub(super) fn begin_inquiry(&mut self, number: u64) {
+    /// Lets a member ask the others. One that joins has the present members in its flags.
+    pub(super) fn begin_inquiry(&mut self, starting: Box<Starting>, plan: Plan) {
+        let number = starting.number;
         let machine = &self.machines[&number];
         let (start, own, epoch) = (machine.start.clone(), machine.member_id, machine.epoch);
         let present = self.members();
@@ -61,6 +63,8 @@ impl World {
             number,
             epoch,
             Inquiry {
+                starting,
+                plan,
                 first_start,
                 responses,
             },
@@ -76,6 +80,7 @@ impl World {
         let Inquiry {
             first_start,
             responses,
+            ..
         } = &mut inquiry;
         for (_, response) in responses.extract_if(.., |(at_ms, _)| *at_ms <= now_ms) {
             first_start.handle_response(now_ms, response, &|_, _| Err("other URLs".to_owned()));
@@ -87,7 +92,7 @@ impl World {
                     responses.push((now_ms + ms, response));
                 }
                 Step::Wait(until_ms) => break until_ms,
-                Step::Done(result) => return self.finish_inquiry(number, result),
+                Step::Done(result) => return self.finish_inquiry(&inquiry, result),
             }
         };
         let times = responses.iter().map(|(at_ms, _)| *at_ms).chain(until_ms);
@@ -130,7 +135,8 @@ impl World {
         (ms, response)
     }
 
-    fn finish_inquiry(&mut self, number: u64, result: Result<Start, JoinError>) {
+    fn finish_inquiry(&mut self, inquiry: &Inquiry, result: Result<Start, JoinError>) {
+        let number = inquiry.starting.number;
         let Some(machine) = self.machines.get_mut(&number) else {
             return;
         };
@@ -140,7 +146,7 @@ impl World {
             Ok(start) if start.identity() == machine.start.identity() => {
                 machine.start = start;
                 self.hit("member started after it had asked the others");
-                return self.open_and_run(number, &Repairs::default());
+                return self.open_and_run(&inquiry.starting, inquiry.plan);
             }
             // A member that is behind lists the one that had this address before.
             Ok(_) => "it has found the id of another member".to_owned(),
@@ -150,7 +156,7 @@ impl World {
             // The cluster may never end its downgrade, or agree on a version, without this member.
             Err(JoinError::Incompatible) => {
                 self.hit("joining member did not fit the version");
-                return self.open_and_run(number, &Repairs::default());
+                return self.open_and_run(&inquiry.starting, inquiry.plan);
             }
             Err(error) => error.to_string(),
         };

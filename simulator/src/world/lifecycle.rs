@@ -1,11 +1,10 @@
 //! Starts and stops of members. `starts.rs` decides about a start.
 use quorate_core::DIVERGED_MESSAGE;
 use quorate_node::Failure;
-use quorate_node::data_dir::Repairs;
-use quorate_node::start::LastFailure;
+use quorate_node::start::{LastFailure, Plan};
 
 use super::corruption_check::STOPPED_BY_OPERATOR;
-use super::starts::Cause;
+use super::starts::{Cause, Starting};
 use super::{Event, WorkloadEvent, World};
 use crate::Machine;
 use crate::check::Violation;
@@ -26,13 +25,14 @@ impl World {
     }
 
     /// Starts a member with the data on its disk.
-    pub(super) fn open_and_run(&mut self, number: u64, repairs: &Repairs) {
-        let now_ms = self.now_ms;
+    pub(super) fn open_and_run(&mut self, starting: &Starting, plan: Plan) {
+        let (number, now_ms) = (starting.number, self.now_ms);
         let has_other_limits = self.draw_limits_again(number);
         let Some(machine) = self.machines.get_mut(&number) else {
             return;
         };
-        let opened = machine.start_from_disk(now_ms, repairs, self.plan.has_handshakes);
+        let opened =
+            machine.start_from_disk(now_ms, &starting.state, plan, self.plan.has_handshakes);
         if !machine.has_power() {
             self.write_trace(|| format!("m{number} loses power while it starts"));
             self.hit("power lost while starting");

@@ -1,9 +1,9 @@
 //! Repairs of members whose database is damaged or diverged, as the server makes them between two starts.
 use quorate_core::{Member, RowEncoder};
-use quorate_node::bootstrap::{InstallError, Repair};
 use quorate_node::healing::repair::{can_be_spared, may_be_source};
-use quorate_node::start::{Decision, LastFailure};
+use quorate_node::start::{Decision, RepairError};
 use quorate_proto::MemberId;
+use quorate_transport::{Error, RejectReason};
 
 use super::starts::Starting;
 use super::{Event, World};
@@ -43,46 +43,39 @@ impl World {
     }
 
     /// Carries out a plan to repair.
-    pub(super) fn repair(&mut self, mut starting: Box<Starting>, decision: &Decision) {
+    pub(super) fn repair(&mut self, mut starting: Box<Starting>, decision: Decision) {
         let number = starting.number;
-        let repaired = self.install_state(&starting, decision);
+        let rows = self.fetch_state(number, &decision);
         let Some(machine) = self.machines.get_mut(&number) else {
             return;
         };
+        let (step, repaired) = starting.state.repair(
+            &mut machine.data_dir(machine.disk.clone()),
+            &decision,
+            |_, _| rows,
+        );
         if !machine.has_power() {
             self.hit("power lost in a repair");
             return self.lose_power(number);
         }
         match repaired {
-            Ok(()) => {
+            Ok(_) => {
                 (machine.damage).take_if(|damage| OF_THE_DATABASE.contains(damage));
                 self.hit("member was repaired");
-                starting.planner.begin_again();
-            }
-            Err(InstallError::Directory(error)) if error.is_of_log() => {
-                starting.planner.fail(LastFailure::LostLog, [])
             }
             Err(error) => {
-                if error.to_string().contains("never had a leader") {
+                if matches!(error, RepairError::NewLog(_)) {
                     self.hit("repair of a new log was refused");
                 }
                 self.write_trace(|| format!("m{number} is not repaired: {error}"));
-                starting
-                    .planner
-                    .fail_repair(&decision.source, error.may_recover());
-                return self.wait_and_ask_again(starting);
             }
         }
-        self.read_and_decide(starting);
+        self.perform_step(starting, decision, step);
     }
 
-    fn install_state(
-        &mut self,
-        starting: &Starting,
-        decision: &Decision,
-    ) -> Result<(), InstallError> {
-        let number = starting.number;
-        let refusal = |why: &str| InstallError::Receive(std::io::Error::other(why));
+    /// Returns the rows of the source. The machine may lose power while it stores them.
+    fn fetch_state(&mut self, number: u64, decision: &Decision) -> Result<RowEncoder, Error> {
+        let refusal = |why: &str| Error::Refused(RejectReason::Other(why.to_owned()));
         let asked = decision.source.iter().find_map(|url| machine_at(url));
         let source = self
             .sources(number)
@@ -112,14 +105,7 @@ impl World {
             .get_mut(&number)
             .ok_or_else(|| refusal("it is gone"))?;
         machine.durable.allow_mark(state.index, state.term);
-        let mut dir = machine.data_dir(machine.disk.clone());
-        Repair::begin(&mut dir)?.install(
-            &mut RowEncoder::new(txn),
-            &starting.facts,
-            decision.plan.old_files(),
-            decision.keeps_log,
-        )?;
-        Ok(())
+        Ok(RowEncoder::new(txn))
     }
 
     /// Returns the voters that are reachable, have applied all committed entries or have no leader, and may be a source by their hash.

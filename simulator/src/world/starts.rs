@@ -1,12 +1,13 @@
-//! A process without a running member. It carries out the plans of the real [`Planner`], as `node/src/start/starter.rs` does.
-use std::path::Path;
+//! A process without a running member. It drives the real [`StartMachine`].
+use std::convert::Infallible;
 
-use quorate_core::LOSS_ADVICE;
 use quorate_disk::CrashPolicy;
-use quorate_node::data_dir::{Facts, store_loss};
+use quorate_node::StartError;
+use quorate_node::data_dir::{DataDir, Facts};
 use quorate_node::start::initial_cluster::RunningCluster;
 use quorate_node::start::{
-    Answer, Decision, Flags, Initial, LastFailure, Now, Plan, Planner, Refusal, Reply,
+    Answer, Decision, Flags, Initial, Inquiry, LastFailure, Now, Plan, Refusal, Reply,
+    StartMachine, Step,
 };
 use quorate_server::bootstrap::Start;
 
@@ -14,7 +15,7 @@ use super::operator::PORTS;
 use super::rejoins::Twin;
 use super::{Event, World};
 use crate::check::Violation;
-use crate::node::{DATA_DIR, EMPTY_DISK, Machine, Shown, Status, WALL_CLOCK_START_MS, machine_at};
+use crate::node::{EMPTY_DISK, Machine, Shown, Status, WALL_CLOCK_START_MS, machine_at};
 
 /// Time for which a member looks for the source of a repair, and the pause between its attempts, in milliseconds.
 const REPAIR_PATIENCE_MS: u64 = 250;
@@ -27,8 +28,7 @@ pub(super) struct Starting {
     pub(super) number: u64,
     pub(super) epoch: u64,
     pub(super) flags: Flags,
-    pub(super) facts: Facts,
-    pub(super) planner: Planner,
+    pub(super) state: StartMachine,
     /// The last failure.
     pub(super) cause: Cause,
     /// Set if it is a second process with these flags.
@@ -51,7 +51,7 @@ impl World {
             .is_some_and(|m| m.shown.is_none())
         {
             let starting = self.starting(number);
-            self.read_and_decide(starting);
+            self.decide(starting);
         }
     }
 
@@ -90,8 +90,7 @@ impl World {
             number,
             epoch: machine.epoch,
             flags,
-            facts: Facts::default(),
-            planner: Planner::default(),
+            state: StartMachine::default(),
             cause: Cause::default(),
             twin: None,
         })
@@ -109,41 +108,43 @@ impl World {
             return self.exit(number, cause);
         }
         let mut starting = self.starting(number);
-        starting.planner.fail(last, []);
+        starting.state.handle_failure(last, cause.why.clone(), []);
         starting.cause = cause;
-        self.read_and_decide(starting);
-    }
-
-    pub(super) fn read_and_decide(&mut self, mut starting: Box<Starting>) {
-        let machine = &self.machines[&starting.number];
-        // Faults of reads are for the start.
-        let copy = machine.data_dir(machine.disk.crash(&CrashPolicy::KeepAll));
-        starting.facts = copy.read(false).unwrap_or_default();
-        let mut voters = self.members();
-        voters.retain(|m| !m.is_learner && m.id != machine.member_id.0);
-        if voters.len() > 1 && starting.facts.copy.is_some() {
-            starting.facts.sources = voters.into_iter().map(|m| m.peer_ur_ls).collect();
-        }
         self.decide(starting);
     }
 
+    fn read_facts(&self, number: u64, may_skip_wal: bool) -> Facts {
+        let machine = &self.machines[&number];
+        // Faults of reads are for the start.
+        let copy = machine.data_dir(machine.disk.crash(&CrashPolicy::KeepAll));
+        let mut facts = copy.read(may_skip_wal).unwrap_or_default();
+        let mut voters = self.members();
+        voters.retain(|m| !m.is_learner && m.id != machine.member_id.0);
+        if voters.len() > 1 && facts.copy.is_some() {
+            facts.sources = voters.into_iter().map(|m| m.peer_ur_ls).collect();
+        }
+        facts
+    }
+
     /// Goes on after a pause.
-    pub(super) fn continue_start(&mut self, starting: Box<Starting>) {
+    pub(super) fn continue_start(&mut self, mut starting: Box<Starting>) {
         if self.goes_on(&starting) {
+            let _poll = starting.state.handle_pause();
             self.decide(starting);
         }
     }
 
-    /// Carries out the next plan.
+    /// Begins the next plan.
     pub(super) fn decide(&mut self, mut starting: Box<Starting>) {
-        let now = Now {
+        let now = || Now {
             ms: self.now_ms,
             unix_ms: WALL_CLOCK_START_MS + self.now_ms,
         };
-        let number = starting.number;
-        let decision = starting
-            .planner
-            .decide(&starting.flags, &starting.facts, now);
+        let (number, is_twin, flags) = (starting.number, starting.twin.is_some(), &starting.flags);
+        let Ok::<_, Infallible>((decision, step)) = starting.state.poll(now, |may_skip_wal| {
+            let facts = (!is_twin).then(|| self.read_facts(number, may_skip_wal));
+            Ok((flags.clone(), facts.unwrap_or_default()))
+        });
         if !matches!(decision.plan, Plan::Ask | Plan::Restart) {
             self.write_trace(|| {
                 format!(
@@ -153,48 +154,90 @@ impl World {
             });
         }
         let is_forgotten = self.nemesis.is_over() && self.is_removal_known(number);
-        match decision.plan {
-            Plan::Ask => self.ask_others(starting),
-            Plan::Rejoin(old_files) => self.ask_voters(starting, decision.voters, old_files),
-            Plan::Wait if is_forgotten && starting.twin.is_none() => {
-                self.remove_for_good(number, "is let go: it finds nobody");
+        if decision.plan == Plan::Wait && is_forgotten && !is_twin {
+            return self.remove_for_good(number, "is let go: it finds nobody");
+        }
+        self.perform_step(starting, decision, step);
+    }
+
+    pub(super) fn perform_step(
+        &mut self,
+        mut starting: Box<Starting>,
+        decision: Decision,
+        step: Step,
+    ) {
+        let number = starting.number;
+        match step {
+            Step::Poll => self.decide(starting),
+            Step::Wait(_) => self.wait_and_ask_again(starting),
+            Step::AskPeers(inquiry) => {
+                let answers = self.ask_others(&starting, *inquiry);
+                let step = starting.state.handle_answers(answers);
+                self.perform_step(starting, decision, step);
             }
-            Plan::Wait => self.wait_and_ask_again(starting),
+            Step::AskVoters(request) => self.ask_voters(starting, decision, request),
             _ if starting.twin.is_some() => {}
-            Plan::Bootstrap | Plan::Join
+            Step::AskInitialCluster
                 if self.plan.asks_before_start && self.machines[&number].is_disk_new =>
             {
-                self.begin_inquiry(number);
+                self.begin_inquiry(starting, decision.plan)
             }
-            Plan::Bootstrap | Plan::Join | Plan::Restart => {
-                self.open_and_run(number, &starting.facts.repairs)
+            Step::Open(start) if matches!(decision.plan, Plan::Rejoin(_)) => {
+                self.take_place(number, start);
+                self.open_and_run(&starting, decision.plan);
             }
-            Plan::Repair(_) => self.repair(starting, &decision),
-            Plan::GiveUpRepair => {
-                starting.planner.give_up_repair();
-                self.decide(starting);
-            }
-            Plan::NoteLoss | Plan::SetAside(_) => self.change_files(starting, decision.plan),
-            Plan::WaitForRoom => {
+            Step::AskInitialCluster | Step::Open(_) => self.open_and_run(&starting, decision.plan),
+            Step::FetchState => self.repair(starting, decision),
+            Step::Write => self.change_files(starting, decision, |state, dir, decision| {
+                state.write(dir, decision.plan)
+            }),
+            Step::CheckFreeSpace => {
                 self.end_process(number, None);
                 self.exit(number, starting.cause);
             }
-            Plan::Exit | Plan::Leave | Plan::Refuse(_) => self.refuse(starting, decision),
-            plan => {
-                let text = format!("m{number} plans {plan:?}, for which it has no flag");
+            Step::Exit | Step::Refuse(_) => self.refuse(starting, decision),
+            step => {
+                let text = format!("m{number} plans {step:?}, for which it has no flag");
                 self.fail(Violation::new("plans follow from flags", text));
             }
         }
     }
 
-    pub(super) fn wait_and_ask_again(&mut self, mut starting: Box<Starting>) {
-        let is_repair = starting.facts.loss.is_none() && starting.planner.last().needs_repair();
+    /// Runs a step that writes, during which the machine may lose power.
+    pub(super) fn change_files(
+        &mut self,
+        mut starting: Box<Starting>,
+        decision: Decision,
+        change: impl FnOnce(&mut StartMachine, &mut DataDir, &Decision) -> Result<Step, StartError>,
+    ) {
+        let number = starting.number;
+        let disk = self.disk_that_may_lose_power(number);
+        let changed = change(
+            &mut starting.state,
+            &mut self.machines[&number].data_dir(disk),
+            &decision,
+        );
+        match changed {
+            _ if !self.machines[&number].has_power() => {
+                self.hit("power lost while a rejoin wrote");
+                self.lose_power(number);
+            }
+            Err(error) => {
+                self.write_trace(|| format!("m{number} exits: {error}"));
+                self.kill(number);
+            }
+            Ok(step) => self.perform_step(starting, decision, step),
+        }
+    }
+
+    pub(super) fn wait_and_ask_again(&mut self, starting: Box<Starting>) {
+        let is_repair =
+            starting.state.facts().loss.is_none() && starting.state.last_failure().needs_repair();
         let ms = if is_repair {
             REPAIR_PAUSE_MS
         } else {
             starting.flags.election_ms / 4
         };
-        starting.planner.ask_again();
         self.after(ms, 0, Event::Decide(starting));
     }
 
@@ -215,24 +258,17 @@ impl World {
         is_due
     }
 
-    fn ask_others(&mut self, mut starting: Box<Starting>) {
-        let Starting {
-            number,
-            flags,
-            facts,
-            planner,
-            twin,
-            ..
-        } = &mut *starting;
+    fn ask_others(&mut self, starting: &Starting, inquiry: Inquiry) -> Vec<Answer> {
+        let (Starting { number, twin, .. }, last) = (starting, starting.state.last_failure());
         let shown = Shown {
-            is_new: planner.is_new(facts),
-            is_damaged: planner.last().needs_repair() && planner.last() != LastFailure::Divergence,
-            summary: planner.summary(facts),
+            is_new: inquiry.is_new,
+            is_damaged: last.needs_repair() && last != LastFailure::Divergence,
+            summary: inquiry.summary,
         };
         if let Some(machine) = self.machines.get_mut(number).filter(|_| twin.is_none()) {
             machine.shown = Some(shown);
         }
-        let targets = planner.targets(flags, facts);
+        let targets = inquiry.targets;
         let is_target = |to| {
             targets
                 .iter()
@@ -252,12 +288,9 @@ impl World {
             .iter()
             .map(|urls| (urls.clone(), false))
             .chain(callers);
-        planner.handle_answers(
-            asked
-                .map(|(urls, is_caller)| self.answer(*number, urls, is_caller))
-                .collect(),
-        );
-        self.decide(starting);
+        asked
+            .map(|(urls, is_caller)| self.answer(*number, urls, is_caller))
+            .collect()
     }
 
     /// Returns true if requests from machine `number` get through to machine `to` now, and its responses too.
@@ -292,23 +325,6 @@ impl World {
         }
     }
 
-    fn change_files(&mut self, mut starting: Box<Starting>, plan: Plan) {
-        let (number, facts) = (starting.number, &starting.facts);
-        let disk = self.disk_that_may_lose_power(number);
-        let changed = match (plan, &facts.copy) {
-            (Plan::NoteLoss, Some(copy)) => {
-                store_loss(&disk, Path::new(DATA_DIR), copy.identity(), LOSS_ADVICE)
-            }
-            _ => self.machines[&number]
-                .data_dir(disk)
-                .set_aside(facts, plan.old_files()),
-        };
-        if self.survives_change(number, changed) {
-            starting.planner.begin_again();
-            self.read_and_decide(starting);
-        }
-    }
-
     /// Ends a process whose plan is to end.
     fn refuse(&mut self, starting: Box<Starting>, decision: Decision) {
         let Starting { number, cause, .. } = *starting;
@@ -317,7 +333,7 @@ impl World {
             Plan::Leave | Plan::Refuse(Refusal::NotListed)
         );
         if is_not_listed && self.is_removal_known(number)
-            || starting.planner.last() == LastFailure::Removed
+            || starting.state.last_failure() == LastFailure::Removed
         {
             return self.remove_for_good(number, "is told that it was removed, and exits");
         }

@@ -1,4 +1,5 @@
 //! `--check`: the plan of a start, without its effect.
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use quorate_core::{backend_path, humanized};
@@ -8,7 +9,7 @@ use quorate_proto::{ClusterId, MemberId};
 
 use super::ask::ANSWER_TIMEOUT;
 use super::starter::lookup_time;
-use super::{Asker, Decision, Flags, LastFailure, Now, Plan, Planner, Refusal, StartContext};
+use super::{Asker, Decision, Flags, LastFailure, Now, Plan, StartContext, StartMachine, Step};
 use crate::data_dir::bootstrap::{self, Start, etcd_files};
 use crate::data_dir::options::bootstrap_options;
 use crate::data_dir::{Content, DataDir, Facts};
@@ -62,28 +63,57 @@ impl Check {
         if !is_of_etcd {
             dir.lock().map_err(StartError::Open)?;
         }
+        self.decide(ctx, &dir, is_in_use)
+    }
+
+    /// Runs the start up to its first step that would wait or write.
+    fn decide(
+        &mut self,
+        ctx: StartContext<'_>,
+        dir: &DataDir,
+        is_in_use: bool,
+    ) -> Result<(), StartError> {
+        let config = ctx.config;
+        // The report counts the writes in the WAL, so that is never skipped.
         let facts = dir.read(false).map_err(StartError::Open)?;
-        let (flags, initial) = Flags::of(config, lookup_time(config, &facts).min(ANSWER_TIMEOUT));
+        let flags = Flags::of(config, lookup_time(config, &facts).min(ANSWER_TIMEOUT));
         let asker = Asker::new(config, ctx.peer_tls).map_err(StartError::Runtime)?;
-        let (mut planner, mut cause) = (Planner::default(), None);
+        let (mut machine, mut cause) = (StartMachine::default(), None);
+        // The clock advances only while the others are asked, by the time for which a real start listens.
+        let (mut ms, listened_ms) = (
+            0,
+            (LISTEN_ELECTIONS * flags.election_ms).min(flags.repair_patience_ms - 1),
+        );
         loop {
-            let decision = decide(&mut planner, &asker, &flags, &facts);
+            let now = || Now {
+                ms,
+                unix_ms: unix_time_ms(),
+            };
+            let Ok::<_, Infallible>((decision, step)) =
+                machine.poll(now, |_| Ok((flags.clone(), facts.clone())));
+            if let Step::AskPeers(inquiry) = step {
+                let members = inquiry.targets.into_iter().map(|urls| (urls, false));
+                let _poll = machine.handle_answers(asker.ask(members, ANSWER_TIMEOUT, |_| false));
+                ms += listened_ms;
+                continue;
+            }
             self.lines.push(format!(
                 "Plan: {}, because {}.",
                 decision.plan.describe(),
                 decision.reason
             ));
-            let failure = match decision.plan {
-                Plan::Exit | Plan::Leave | Plan::GiveUpRepair => return cause.map_or(Ok(()), Err),
-                Plan::Refuse(Refusal::InvalidFlags) => {
-                    return initial.map(drop).map_err(StartError::InitialCluster);
+            let failure = match step {
+                Step::Exit => return cause.map_or(Ok(()), Err),
+                Step::Write if decision.plan == Plan::GiveUpRepair => {
+                    return cause.map_or(Ok(()), Err);
                 }
-                Plan::Refuse(_) => return Err(StartError::Refused(decision.detail)),
-                Plan::TakeOver => return self.take_over(ctx, decision.start, is_in_use),
-                Plan::Restart | Plan::Force => self.open(&dir, ctx, &decision, &facts).err(),
-                Plan::Bootstrap | Plan::Join => {
-                    let initial = initial.clone().map_err(StartError::InitialCluster)?;
-                    initial_cluster::ask_others(&asker, &initial).err()
+                Step::Refuse(error) => return Err(error),
+                Step::Convert => return self.take_over(ctx, decision.start, is_in_use),
+                Step::Open(_) if facts.content != Content::Empty => {
+                    self.open(dir, ctx, &decision, &facts).err()
+                }
+                Step::AskInitialCluster => {
+                    initial_cluster::ask_others(&asker, flags.initial_cluster()?).err()
                 }
                 _ => None,
             };
@@ -91,8 +121,8 @@ impl Check {
                 self.finish(&decision, &facts);
                 return Ok(());
             };
-            planner.fail(LastFailure::of_start(&failure, &facts.repairs, false), []);
-            if planner.last() == LastFailure::Fatal {
+            machine.handle_error(&failure);
+            if machine.last_failure() == LastFailure::Fatal {
                 return Err(failure);
             }
             self.lines.push(format!("That fails: {failure}"));
@@ -203,23 +233,4 @@ impl Check {
         });
         Ok(())
     }
-}
-
-/// Asks the others if that is needed, and returns the plan of a member that has listened for long enough.
-fn decide(planner: &mut Planner, asker: &Asker<'_>, flags: &Flags, facts: &Facts) -> Decision {
-    let now = |ms| Now {
-        ms,
-        unix_ms: unix_time_ms(),
-    };
-    let decision = planner.decide(flags, facts, now(0));
-    if decision.plan != Plan::Ask {
-        return decision;
-    }
-    let members = planner
-        .targets(flags, facts)
-        .into_iter()
-        .map(|urls| (urls, false));
-    planner.handle_answers(asker.ask(members, ANSWER_TIMEOUT, |_| false));
-    let listened_ms = (LISTEN_ELECTIONS * flags.election_ms).min(flags.repair_patience_ms - 1);
-    planner.decide(flags, facts, now(listened_ms))
 }

@@ -7,7 +7,8 @@ use quorate_net::ms;
 
 use super::{Initial, mounts};
 use crate::config::{self, Config, InitialClusterConfig, url_texts};
-use crate::data_dir::bootstrap::Start;
+use crate::data_dir::bootstrap::{self, Start};
+use crate::error::StartError;
 use crate::start::initial_cluster::new_cluster;
 
 /// Time for which a member looks for the source of a repair.
@@ -20,6 +21,10 @@ pub struct Flags {
     pub name: String,
     /// Its peer URLs.
     pub peer_urls: Vec<String>,
+    /// `--initial-advertise-peer-urls`.
+    pub advertised_urls: Vec<String>,
+    /// `--initial-cluster`, or the reason why it is invalid.
+    pub initial_cluster: Option<Result<InitialClusterConfig, config::Error>>,
     /// Kind of its initial cluster.
     pub initial: Initial,
     /// The start that founds that cluster, if it is a new one.
@@ -86,11 +91,8 @@ impl FirstState {
 }
 
 impl Flags {
-    /// Reads the settings, with the initial cluster or the reason why that is invalid. Looks host names up for at most `lookup`.
-    pub(super) fn of(
-        config: &Config,
-        lookup: Duration,
-    ) -> (Self, Result<InitialClusterConfig, config::Error>) {
+    /// Reads the settings. Looks host names up for at most `lookup`.
+    pub(super) fn of(config: &Config, lookup: Duration) -> Self {
         let healing = config.healing();
         let joins = !healing.join.is_empty();
         let until = Instant::now() + if joins { Duration::ZERO } else { lookup };
@@ -107,7 +109,8 @@ impl Flags {
         let members = initial.iter().flat_map(|initial| initial.members.values());
         let named = members.map(|urls| url_texts(urls));
         let dirs = [config.data_dir.clone(), config.wal_dir()];
-        let flags = Self {
+        Self {
+            advertised_urls: url_texts(&config.initial_advertise_peer_urls),
             name: config.name.clone(),
             peer_urls,
             initial: match initial {
@@ -133,8 +136,16 @@ impl Flags {
                 .find_map(|dir| mounts::missing_volume(dir)),
             election_ms: ms(config.election_timeout()),
             repair_patience_ms: ms(REPAIR_PATIENCE),
-        };
-        (flags, parsed)
+            initial_cluster: Some(parsed),
+        }
+    }
+
+    pub(super) fn initial_cluster(&self) -> Result<&InitialClusterConfig, StartError> {
+        match &self.initial_cluster {
+            Some(Ok(initial)) => Ok(initial),
+            Some(Err(error)) => Err(StartError::InitialCluster(error.clone())),
+            None => Err(StartError::Open(bootstrap::Error::NothingToStart)),
+        }
     }
 
     /// Returns true if this member is the one that restores a new cluster. The others take its state.

@@ -1,4 +1,4 @@
-//! The start of a member: one table decides, and one loop carries its plans out.
+//! The start of a member: one table decides, and one state machine carries its plans out.
 //!
 //! ```text
 //! Flags + Facts + last failure + Answers -> Situation -> table -> Plan -> its effect, or an opened directory
@@ -10,9 +10,10 @@
 //! | ask the other members for their lists and history summaries | `ask.rs` |
 //! | sum that up | `survey.rs`, with `start/applicant.rs` |
 //! | decide | `table.rs`; `planner.rs` keeps the state between two decisions |
-//! | carry the plan out, and decide again | `starter.rs` and `starter/plans.rs`, with `repair/`, `rejoin/` and `initial_cluster.rs` |
+//! | carry the plan out, and decide again | `machine.rs` |
+//! | give it the network and the time | `starter.rs` and `starter/steps.rs`; `check.rs` for `--check` |
 //!
-//! Reading, summing up and deciding use no clock and no socket, and run in the simulator too.
+//! The machine uses no clock and no socket, and runs in the simulator too.
 pub(crate) mod applicant;
 mod ask;
 mod check;
@@ -21,6 +22,7 @@ mod fetch;
 mod flags;
 mod founding;
 pub mod initial_cluster;
+mod machine;
 mod mounts;
 mod planner;
 pub mod platform_check;
@@ -29,6 +31,7 @@ mod rejoin;
 mod repair;
 mod situation;
 mod starter;
+mod step;
 mod survey;
 mod table;
 
@@ -36,10 +39,15 @@ pub use applicant::{Reply, Voter};
 pub(crate) use ask::Asker;
 pub use check::{Check, check};
 pub use flags::{FirstState, Flags};
-pub use planner::{Decision, Now, Planner, VoterReply};
+pub use machine::StartMachine;
+use planner::Planner;
+pub use planner::{Decision, Now, VoterReply};
+pub use rejoin::Admission;
+pub use repair::RepairError;
 pub use situation::{
     Force, HistoryMatch, Initial, LastFailure, Others, Place, Rejoin, Repair, Shadowing, Situation,
 };
 pub use starter::{Host, OpenedDir, StartContext, Starter, Stop};
+pub use step::{Inquiry, Step};
 pub use survey::Answer;
 pub use table::{Plan, Refusal, Row, decide, plans};

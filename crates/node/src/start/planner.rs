@@ -72,7 +72,7 @@ pub enum VoterReply {
 
 /// The deciding side of all starts of one process.
 #[derive(Clone, Debug, Default)]
-pub struct Planner {
+pub(super) struct Planner {
     last: LastFailure,
     has_run: bool,
     is_forcing: bool,
@@ -102,20 +102,18 @@ struct Attempt {
 
 impl Planner {
     /// Returns the last failure.
-    #[must_use]
-    pub fn last(&self) -> LastFailure {
+    pub(super) fn last(&self) -> LastFailure {
         self.last
     }
 
     /// Returns true if a member has run in this process.
-    #[must_use]
-    pub fn has_run(&self) -> bool {
+    pub(super) fn has_run(&self) -> bool {
         self.has_run
     }
 
     /// Takes in a failure, with the peer URLs of the members if it is that of a run. A forced start is not mended, because the
     /// others may have gone on with the history that it leaves.
-    pub fn fail(&mut self, last: LastFailure, peers: impl IntoIterator<Item = Vec<String>>) {
+    pub(super) fn fail(&mut self, last: LastFailure, peers: impl IntoIterator<Item = Vec<String>>) {
         self.last = if self.is_forcing {
             LastFailure::Fatal
         } else {
@@ -126,14 +124,13 @@ impl Planner {
     }
 
     /// Takes in that the last failure is mended, or that the files have changed in another way.
-    pub fn begin_again(&mut self) {
+    pub(super) fn begin_again(&mut self) {
         (self.last, self.attempt) = (LastFailure::Nothing, Attempt::default());
     }
 
     /// Returns the flags that have had their effect once the directory with these `facts` is open. `is_new` is true if it has got a
     /// new log.
-    #[must_use]
-    pub fn forced(flags: &Flags, facts: &Facts, is_new: bool) -> Forced {
+    pub(super) fn forced(flags: &Flags, facts: &Facts, is_new: bool) -> Forced {
         let had_no_data = matches!(facts.content, Content::Empty | Content::Unused);
         // Any other member may still have to join the survivor.
         let survivor = flags
@@ -149,7 +146,7 @@ impl Planner {
     }
 
     /// Takes in that the directory is open, and the member runs.
-    pub fn run(&mut self) {
+    pub(super) fn run(&mut self) {
         *self = Self {
             has_run: true,
             is_sent: self.is_sent,
@@ -158,27 +155,27 @@ impl Planner {
     }
 
     /// Takes in the answers to a [`Plan::Ask`].
-    pub fn handle_answers(&mut self, answers: Vec<Answer>) {
+    pub(super) fn handle_answers(&mut self, answers: Vec<Answer>) {
         (self.attempt.answers, self.attempt.voter_reply) = (Some(answers), None);
     }
 
     /// Makes the next decision begin with new answers.
-    pub fn ask_again(&mut self) {
+    pub(super) fn ask_again(&mut self) {
         self.attempt.answers = None;
     }
 
     /// Takes in the reply of the voters to a [`Plan::Rejoin`].
-    pub fn handle_voter_reply(&mut self, reply: VoterReply) {
+    pub(super) fn handle_voter_reply(&mut self, reply: VoterReply) {
         self.attempt.voter_reply = Some(reply);
     }
 
     /// Takes in whether a [`Plan::ReadArchive`] or a [`Plan::Restore`] has found data.
-    pub fn handle_archive(&mut self, has_data: bool) {
+    pub(super) fn handle_archive(&mut self, has_data: bool) {
         self.has_archive = Some(has_data);
     }
 
     /// Takes in that a [`Plan::Repair`] from a source has failed, and whether that source may ever succeed.
-    pub fn fail_repair(&mut self, source: &[String], may_recover: bool) {
+    pub(super) fn fail_repair(&mut self, source: &[String], may_recover: bool) {
         self.attempt.repairs += 1;
         if !may_recover {
             self.attempt.useless_sources.insert(source.to_vec());
@@ -187,7 +184,7 @@ impl Planner {
     }
 
     /// Carries out a [`Plan::GiveUpRepair`].
-    pub fn give_up_repair(&mut self) {
+    pub(super) fn give_up_repair(&mut self) {
         match self.last {
             LastFailure::BearableDamage => self.begin_again(),
             _ => self.fail(LastFailure::Fatal, []),
@@ -195,8 +192,7 @@ impl Planner {
     }
 
     /// Returns the fault that a repair mends.
-    #[must_use]
-    pub fn fault(&self) -> Fault {
+    pub(super) fn fault(&self) -> Fault {
         match self.last {
             LastFailure::Divergence => Fault::Divergence,
             _ => Fault::Damage,
@@ -209,14 +205,12 @@ impl Planner {
     }
 
     /// Returns true if the member has no data, and has never had any as far as it knows.
-    #[must_use]
-    pub fn is_new(&self, facts: &Facts) -> bool {
+    pub(super) fn is_new(&self, facts: &Facts) -> bool {
         facts.content == Content::Empty && !self.has_lost_id(facts)
     }
 
     /// Returns true if the member would simply restart, unless its cluster has another history.
-    #[must_use]
-    pub fn is_plain_restart(&self, flags: &Flags, facts: &Facts) -> bool {
+    pub(super) fn is_plain_restart(&self, flags: &Flags, facts: &Facts) -> bool {
         let has_log = matches!(facts.content, Content::Data | Content::Unused);
         has_log
             && self.last == LastFailure::Nothing
@@ -225,8 +219,7 @@ impl Planner {
     }
 
     /// Returns the history summary that the member tells while it starts.
-    #[must_use]
-    pub fn summary(&self, facts: &Facts) -> Option<HistorySummary> {
+    pub(super) fn summary(&self, facts: &Facts) -> Option<HistorySummary> {
         let copy = facts.copy.as_ref()?;
         let mut summary = copy.summary.clone();
         let own = copy.members.get(&summary.member_id);
@@ -238,8 +231,7 @@ impl Planner {
     }
 
     /// Returns the peer URLs of each other member that the files or the flags name. A member that restarts ignores the flags.
-    #[must_use]
-    pub fn targets(&self, flags: &Flags, facts: &Facts) -> BTreeSet<Vec<String>> {
+    pub(super) fn targets(&self, flags: &Flags, facts: &Facts) -> BTreeSet<Vec<String>> {
         let listed = facts.copy.iter().flat_map(|copy| {
             let others = copy
                 .members
@@ -259,8 +251,7 @@ impl Planner {
     }
 
     /// Returns the note that a rejoin goes by: the stored one, or that of a removed member which may add itself again.
-    #[must_use]
-    pub fn note(&self, facts: &Facts, voters: &[Voter]) -> Option<Note> {
+    pub(super) fn note(&self, facts: &Facts, voters: &[Voter]) -> Option<Note> {
         let removed = facts.copy.as_ref().filter(|_| self.attempt.is_wanted);
         let removed = removed.map(|copy| {
             let (cluster, id) = (copy.summary.cluster_id, copy.summary.member_id);
@@ -275,15 +266,14 @@ impl Planner {
         facts.note.clone().or(removed)
     }
 
-    /// Returns the request of a [`Plan::Rejoin`]. `token` is what the process shows at its peer URLs.
-    #[must_use]
-    pub fn request(&self, flags: &Flags, facts: &Facts, token: u64) -> Request {
+    /// Returns the request of a [`Plan::Rejoin`]. The driver adds its token.
+    pub(super) fn request(&self, flags: &Flags, facts: &Facts) -> Request {
         let note = self.note(facts, &[]);
-        self.applicant(flags, facts).request(token, note.as_ref())
+        self.applicant(flags, facts).request(0, note.as_ref())
     }
 
     /// Decides what comes next.
-    pub fn decide(&mut self, flags: &Flags, facts: &Facts, now: Now) -> Decision {
+    pub(super) fn decide(&mut self, flags: &Flags, facts: &Facts, now: Now) -> Decision {
         self.is_sent |= flags.set_aside.is_some()
             || Self::has_new_survivor(flags, facts)
             || flags.survivor.is_some() && facts.copy.is_none();

@@ -17,24 +17,25 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest time for a voter's response, in timeouts of requests: it reads, asks the others, and makes two changes.
 const VOTER_TIMEOUTS: u64 = 4;
 
-/// Result of asking the voters once.
-pub(crate) enum Outcome {
+/// Result of asking the voters for an id.
+pub enum Admission {
     /// The member must store this note, and ask again.
     Lost(Note),
     /// It has an id.
     Join(Start),
+    /// The voters cannot give it one.
     Replied(VoterReply),
     /// It must wait, for this reason.
     Refused(String),
 }
 
 /// Asks the voters in turn, until one of them decides.
-pub(crate) fn ask_voters(asker: &Asker<'_>, voters: &[Voter], request: &Request) -> Outcome {
+pub(crate) fn ask_voters(asker: &Asker<'_>, voters: &[Voter], request: &Request) -> Admission {
     let mut reason = None;
     for voter in voters {
         match ask_voter(asker, voter, request) {
             Ok(MemberListResponse { header: None, .. }) => {
-                return Outcome::Replied(VoterReply::NotListed);
+                return Admission::Replied(VoterReply::NotListed);
             }
             Ok(MemberListResponse {
                 header: Some(header),
@@ -44,9 +45,9 @@ pub(crate) fn ask_voters(asker: &Asker<'_>, voters: &[Voter], request: &Request)
                 let old = members.first().map(|old| MemberId(old.id));
                 return match MemberId(header.member_id) {
                     MemberId(0) => {
-                        Outcome::Lost(Note::new(cluster_id, old, Voter::urls_of(voters)))
+                        Admission::Lost(Note::new(cluster_id, old, Voter::urls_of(voters)))
                     }
-                    member_id => Outcome::Join(Start::Join {
+                    member_id => Admission::Join(Start::Join {
                         member_id,
                         cluster_id,
                         members,
@@ -60,7 +61,10 @@ pub(crate) fn ask_voters(asker: &Asker<'_>, voters: &[Voter], request: &Request)
             ),
         }
     }
-    reason.map_or(Outcome::Replied(VoterReply::Unsupported), Outcome::Refused)
+    reason.map_or(
+        Admission::Replied(VoterReply::Unsupported),
+        Admission::Refused,
+    )
 }
 
 fn ask_voter(

@@ -1,21 +1,22 @@
 //! The side of a repair that runs in the stopped member. `healing/repair/mod.rs` lists all steps.
-use std::time::Instant;
+use std::io::Read;
 
-use quorate_net::unix_time_ms;
+use quorate_wal::Identity;
 
-use super::{Asker, Decision, fetch};
+use super::Decision;
 use crate::data_dir::bootstrap::{self, InstallError, Repair};
 use crate::data_dir::{DataDir, Facts, Fault, notes};
 
 /// Reason why an attempt has failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RepairError {
+pub enum RepairError {
     /// The source does not send its state.
     #[error("{0}")]
     Source(#[from] quorate_transport::Error),
     /// The log has never had a leader.
     #[error("{0}")]
     NewLog(String),
+    /// The state cannot be stored.
     #[error("{0}")]
     Install(#[from] InstallError),
 }
@@ -36,18 +37,18 @@ impl RepairError {
     }
 }
 
-/// Replaces the database of a stopped member with the state of a majority. The next start installs it.
-pub(crate) fn run(
-    asker: &Asker<'_>,
+/// Replaces the database of a stopped member with the state of a majority, and returns its index. The next start installs it.
+pub(crate) fn run<R: Read>(
     dir: &mut DataDir,
     facts: &Facts,
     decision: &Decision,
     (fault, cause): (Fault, &str),
-) -> Result<(), RepairError> {
-    let begun = Instant::now();
+    unix_ms: u64,
+    fetch: impl FnOnce(Identity, Fault) -> Result<R, quorate_transport::Error>,
+) -> Result<u64, RepairError> {
     let repair = Repair::begin(dir).map_err(InstallError::from)?;
     repair.check_log().map_err(RepairError::NewLog)?;
-    let mut rows = fetch::Rows::open(asker, repair.identity(), &decision.source, fault)?;
+    let mut rows = fetch(repair.identity(), fault)?;
     let index = repair.install(
         &mut rows,
         facts,
@@ -55,25 +56,17 @@ pub(crate) fn run(
         decision.keeps_log,
     )?;
     let mut repairs = facts.repairs.clone();
-    repairs.add(fault, cause, unix_time_ms());
+    repairs.add(fault, cause, unix_ms);
     let old_index = facts.copy.as_ref().map(|copy| copy.longest().index);
     repairs.set_last_index(old_index.unwrap_or(0).max(index));
     dir.note_repairs(&repairs);
-    let old = dir.replaced_database();
-    tracing::warn!(
-        index,
-        source = decision.source.join(","),
-        took = ?begun.elapsed(),
-        "old-database" = old.exists().then(|| old.display().to_string()),
-        "repaired this member; check its disk and memory"
-    );
-    Ok(())
+    Ok(index)
 }
 
 /// Logs why no repair comes, and notes the time. `last_error` is that of the last attempt, if there was one.
-pub(crate) fn give_up(dir: &DataDir, facts: &Facts, fault: Fault, last_error: &str) {
+pub(crate) fn give_up(dir: &DataDir, facts: &Facts, fault: Fault, last_error: &str, unix_ms: u64) {
     let error = match last_error {
-        _ if !facts.repairs.allows(fault, unix_time_ms()) => format!(
+        _ if !facts.repairs.allows(fault, unix_ms) => format!(
             "it was repaired for the same kind of fault too often within a day; replace it, or remove member/{}",
             notes::REPAIRS
         ),
@@ -82,10 +75,5 @@ pub(crate) fn give_up(dir: &DataDir, facts: &Facts, fault: Fault, last_error: &s
     };
     tracing::error!(error, "cannot repair this member");
     // Without the note, the next attempt only comes earlier.
-    let _ = notes::write(
-        &**dir.disk(),
-        dir.path(),
-        notes::REPAIR_FAILED,
-        &unix_time_ms(),
-    );
+    let _ = notes::write(&**dir.disk(), dir.path(), notes::REPAIR_FAILED, &unix_ms);
 }

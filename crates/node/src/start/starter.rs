@@ -1,6 +1,5 @@
-//! The loop that carries out plans until the data directory is open, or the member must end.
-mod plans;
-mod shadow_plans;
+//! The server's driver of the [`StartMachine`]. It runs until the data directory is open, or the member must exit.
+mod steps;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -12,8 +11,8 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_shadow::Record;
 use quorate_tls::ClientTls;
 
-use super::{Asker, Decision, Flags, LastFailure, Now, Plan, Planner};
-use crate::config::{self, Config, InitialClusterConfig, LOOKUP_TIMEOUT, MemoryBudgets};
+use super::{Asker, Decision, Flags, LastFailure, Now, Plan, StartMachine, Step};
+use crate::config::{Config, LOOKUP_TIMEOUT, MemoryBudgets};
 use crate::data_dir::bootstrap::{Opened, Start};
 use crate::data_dir::in_use::when_unused;
 use crate::data_dir::options::bootstrap_options;
@@ -83,7 +82,7 @@ pub enum Stop {
 
 /// All starts of one member in one process.
 pub struct Starter {
-    planner: Planner,
+    machine: StartMachine,
     /// The last failure.
     cause: Option<Stop>,
     zero: Instant,
@@ -99,33 +98,12 @@ struct Round<'a> {
     ctx: StartContext<'a>,
     asker: Asker<'a>,
     dir: DataDir,
-    /// Reason why the last repair has failed.
-    repair_error: String,
-}
-
-/// The inputs that a round has read, and decides by until a plan changes the files.
-struct Reading {
-    flags: Flags,
-    initial: Result<InitialClusterConfig, config::Error>,
-    facts: Facts,
-}
-
-/// Outcome of a plan.
-enum Next {
-    /// The planner knows more.
-    Decide,
-    /// The files may have changed.
-    Read,
-    /// Ask again after a pause, for this reason.
-    Wait(String),
-    Run(Box<OpenedDir>),
-    Stop(Stop),
 }
 
 impl Default for Starter {
     fn default() -> Self {
         Self {
-            planner: Planner::default(),
+            machine: StartMachine::default(),
             cause: None,
             zero: Instant::now(),
             opened_at: Instant::now(),
@@ -153,7 +131,6 @@ impl Starter {
             ctx,
             asker,
             dir: DataDir::new(plain_disk(config), options),
-            repair_error: String::new(),
         };
         round.run()
     }
@@ -197,21 +174,20 @@ impl Starter {
         cause: Stop,
         peers: impl IntoIterator<Item = Vec<String>>,
     ) -> Option<Stop> {
-        self.planner.fail(last, peers);
-        self.cause = Some(cause);
-        self.cause
-            .take_if(|_| self.planner.last() == LastFailure::Fatal)
+        let text = match &cause {
+            Stop::Start(error) => error.to_string(),
+            Stop::Exit(ExitReason::Fatal(failure)) => failure.to_string(),
+            Stop::Exit(_) => "the member has been permanently removed from the cluster".to_owned(),
+        };
+        self.machine.handle_failure(last, text, peers);
+        self.keep_cause(cause)
     }
 
-    fn cause_text(&self) -> String {
-        match &self.cause {
-            Some(Stop::Start(error)) => error.to_string(),
-            Some(Stop::Exit(ExitReason::Fatal(failure))) => failure.to_string(),
-            Some(Stop::Exit(_)) => {
-                "the member has been permanently removed from the cluster".to_owned()
-            }
-            None => String::new(),
-        }
+    /// Keeps the failure that the machine has just got, or returns it if it is final.
+    fn keep_cause(&mut self, cause: Stop) -> Option<Stop> {
+        self.cause = Some(cause);
+        self.cause
+            .take_if(|_| self.machine.last_failure() == LastFailure::Fatal)
     }
 
     /// Returns true if a line is due, because it was not logged lately.
@@ -225,79 +201,44 @@ impl Starter {
 
 impl Round<'_> {
     fn run(mut self) -> Result<OpenedDir, Stop> {
-        let mut reading = self.read(true)?;
         loop {
-            let now = Now {
+            let now = || Now {
                 ms: ms(self.starter.zero.elapsed()),
                 unix_ms: unix_time_ms(),
             };
-            let decision = (self.starter.planner).decide(&reading.flags, &reading.facts, now);
-            if reading.facts.has_skipped_wal && !matches!(decision.plan, Plan::Ask | Plan::Restart)
-            {
-                reading = self.read(false)?;
-                self.starter.planner.ask_again();
-                continue;
-            }
-            self.log(&decision, &reading.facts);
+            let polled = self.starter.machine.poll(now, |may_skip_wal| {
+                read(self.ctx, &mut self.dir, may_skip_wal)
+            });
+            let (decision, step) = polled
+                .inspect_err(|error| tracing::error!(%error, "bootstrap failed"))
+                .map_err(Stop::Start)?;
+            self.log(&decision);
             // A member that was removed ends at once, and says why.
-            let is_ending = self.starter.planner.last() == LastFailure::Dismissed;
+            let is_ending = self.starter.machine.last_failure() == LastFailure::Dismissed;
             if !self.host.announce(decision.plan, decision.reason) && !is_ending {
                 return Err(Stop::Exit(ExitReason::Stopped));
             }
-            let next = self
-                .perform(decision, &mut reading)
-                .unwrap_or_else(|error| {
+            match self.perform(&decision, step) {
+                Ok(None) => {}
+                Ok(Some(end)) => return end,
+                Err(error) => {
                     tracing::error!(%error, "bootstrap failed");
-                    let has_run = self.starter.planner.has_run();
-                    let last = LastFailure::of_start(&error, &reading.facts.repairs, has_run);
-                    (self.starter.fail(last, Stop::Start(error), [])).map_or(Next::Read, Next::Stop)
-                });
-            match next {
-                Next::Decide => {}
-                Next::Read => reading = self.read(true)?,
-                Next::Wait(reason) => {
-                    self.wait(&reason);
-                    // Nothing locks an empty directory, and a volume may be mounted there.
-                    if reading.facts.content == Content::Empty {
-                        reading = self.read(true)?;
+                    self.starter.machine.handle_error(&error);
+                    if let Some(stop) = self.starter.keep_cause(Stop::Start(error)) {
+                        return Err(stop);
                     }
                 }
-                Next::Run(opened) => return Ok(*opened),
-                Next::Stop(stop) => return Err(stop),
             }
         }
     }
 
-    fn read(&mut self, allows_shortcut: bool) -> Result<Reading, Stop> {
-        let (config, planner) = (self.ctx.config, &self.starter.planner);
-        let is_forced = config.force_new_cluster || config.healing().survivor.is_some();
-        let may_skip_wal = allows_shortcut && planner.last() == LastFailure::Nothing && !is_forced;
-        let read = |dir: &mut DataDir| dir.lock().and_then(|()| dir.read(may_skip_wal));
-        let facts = checks::check_writable([&config.wal_dir(), &self.dir.snap_dir()])
-            .and_then(|()| {
-                when_unused(&mut self.dir, self.ctx.waits_for_data_dir, read)
-                    .map_err(StartError::Open)
-            })
-            .inspect_err(|error| tracing::error!(%error, "bootstrap failed"))
-            .map_err(Stop::Start)?;
-        let (flags, initial) = Flags::of(config, lookup_time(config, &facts));
-        Ok(Reading {
-            flags,
-            initial,
-            facts,
-        })
-    }
-
-    fn log(&mut self, decision: &Decision, facts: &Facts) {
+    fn log(&mut self, decision: &Decision) {
         let (plan, reason) = (decision.plan.describe(), decision.reason);
         if matches!(decision.plan, Plan::Ask | Plan::Wait) || !self.starter.is_news(reason) {
             return;
         }
         tracing::info!(plan, reason, "decided how to start");
-        let cause = facts
-            .loss
-            .clone()
-            .unwrap_or_else(|| self.starter.cause_text());
+        let cause = self.starter.machine.cause();
         match decision.plan {
             Plan::Repair(_) => tracing::error!(
                 cause,
@@ -314,13 +255,13 @@ impl Round<'_> {
         }
     }
 
-    fn wait(&mut self, reason: &str) {
+    fn wait(&mut self, reason: &str) -> Step {
         if !reason.is_empty() && self.starter.is_news(reason) {
             tracing::warn!(reason, "this member waits for its cluster");
         }
         self.host.announce(Plan::Wait, reason);
         std::thread::sleep(PAUSE);
-        self.starter.planner.ask_again();
+        self.starter.machine.handle_pause()
     }
 }
 
@@ -332,4 +273,18 @@ pub(super) fn lookup_time(config: &Config, facts: &Facts) -> Duration {
         Content::Etcd if !has_log() => LOOKUP_TIMEOUT,
         _ => Duration::ZERO,
     }
+}
+
+fn read(
+    ctx: StartContext<'_>,
+    dir: &mut DataDir,
+    may_skip_wal: bool,
+) -> Result<(Flags, Facts), StartError> {
+    checks::check_writable([&ctx.config.wal_dir(), &dir.snap_dir()])?;
+    let read = |dir: &mut DataDir| dir.lock().and_then(|()| dir.read(may_skip_wal));
+    let facts = when_unused(dir, ctx.waits_for_data_dir, read).map_err(StartError::Open)?;
+    Ok((
+        Flags::of(ctx.config, lookup_time(ctx.config, &facts)),
+        facts,
+    ))
 }

@@ -1,20 +1,21 @@
 //! Fills the empty data directory of an initial member from a backup. Its files get their place only when they are complete.
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{fs, io};
 
 use quorate_core::{InitialMember, RestoreConfig, restore_backup};
-use quorate_disk::{Disk, RealDisk, create_dir_durable};
+use quorate_disk::{Disk, create_dir_durable};
 
-use crate::config::{Config, InitialClusterConfig, url_texts};
-use crate::data_dir::RESTORING_DIR;
+use crate::config::{InitialClusterConfig, url_texts};
+use crate::data_dir::{DataDir, RESTORING_DIR};
 use crate::error::StartError;
 
 /// Number by which the revision is raised above that of the backup, so that clients drop what they have cached.
 pub(crate) const REVISION_BUMP: u64 = 1_000_000_000;
 
 /// The restore of one member.
-pub(crate) struct Restore {
+pub struct Restore {
+    disk: Arc<dyn Disk>,
     /// Directory of its temporary files.
     pub(crate) temp: PathBuf,
     /// Settings of the new member and its cluster, without a backup.
@@ -23,17 +24,18 @@ pub(crate) struct Restore {
 }
 
 impl Restore {
-    pub(crate) fn new(config: &Config, initial: &InitialClusterConfig) -> Self {
-        let temp = config.data_dir.join(RESTORING_DIR);
+    pub(crate) fn new(dir: &DataDir, name: &str, initial: &InitialClusterConfig) -> Self {
+        let temp = dir.path().join(RESTORING_DIR);
         let members = initial.members.iter().map(|(name, urls)| InitialMember {
             name: name.clone(),
             peer_urls: url_texts(urls),
         });
         let member = RestoreConfig {
             data_dir: temp.join("data"),
-            wal_dir: Some(config.wal_dir())
-                .filter(|dir| *dir != config.data_dir.join("member/wal")),
-            name: config.name.clone(),
+            wal_dir: Some(dir.options().wal_dir())
+                .filter(|wal_dir| *wal_dir != dir.path().join("member/wal")),
+            name: name.to_owned(),
+            log: dir.options().wal.clone(),
             members: members.collect(),
             token: initial.token.clone(),
             ..RestoreConfig::default()
@@ -41,12 +43,16 @@ impl Restore {
         Self {
             temp,
             member,
-            data_dir: config.data_dir.clone(),
+            data_dir: dir.path().to_owned(),
+            disk: dir.disk().clone(),
         }
     }
 
     /// Restores a snapshot file.
-    pub(crate) fn of_file(&self, file: &Path) -> Result<(), StartError> {
+    ///
+    /// # Errors
+    /// The file is no valid snapshot, or the directory cannot be changed.
+    pub fn of_file(&self, file: &Path) -> Result<(), StartError> {
         tracing::warn!(
             path = %file.display(),
             "restoring --initial-snapshot; remove the flag when the cluster serves, or it goes back to that file if all members are empty again"
@@ -61,17 +67,17 @@ impl Restore {
         prepare: impl FnOnce() -> Result<PathBuf, StartError>,
     ) -> Result<(), StartError> {
         self.remove_leftovers();
-        create_dir_durable(&RealDisk, &self.temp).map_err(|error| self.failure(&error))?;
+        create_dir_durable(&*self.disk, &self.temp).map_err(|error| self.failure(&error))?;
         let restored = prepare().and_then(|backup| {
             let member = RestoreConfig {
                 backup,
                 bump_revision,
                 ..self.member.clone()
             };
-            let restored = restore_backup(&(Arc::new(RealDisk) as Arc<dyn Disk>), &member);
+            let restored = restore_backup(&self.disk, &member);
             restored.map_err(|error| self.failure(&error))
         });
-        let restored = restored.inspect_err(|_| drop(fs::remove_dir_all(&self.temp)))?;
+        let restored = restored.inspect_err(|_| drop(self.remove_tree(&self.temp)))?;
         tracing::info!(revision = restored.revision, "restored the backup");
         self.finish()
     }
@@ -83,11 +89,14 @@ impl Restore {
 
     /// Removes the temporary files of a restore that a crash has ended.
     fn remove_leftovers(&self) {
-        let _ = fs::remove_dir_all(&self.temp);
-        let files = self.member.wal_dir.iter().flat_map(fs::read_dir).flatten();
-        for path in files.flatten().map(|file| file.path()) {
+        let _ = self.remove_tree(&self.temp);
+        let Some(wal_dir) = &self.member.wal_dir else {
+            return;
+        };
+        let names = self.disk.read_dir(wal_dir).unwrap_or_default();
+        for path in names.iter().map(|name| wal_dir.join(name)) {
             if path.extension().is_some_and(|extension| extension == "tmp") {
-                let _ = fs::remove_file(path);
+                let _ = self.disk.remove_file(&path);
             }
         }
     }
@@ -95,17 +104,30 @@ impl Restore {
     fn move_into_place(&self) -> io::Result<()> {
         let member = self.data_dir.join("member");
         // A start that has failed may have left these, without any data.
-        let _ = fs::remove_file(member.join("lock"));
+        let _ = self.disk.remove_file(&member.join("lock"));
         let link = quorate_core::backend_path(&self.data_dir);
-        if link.is_symlink() && !link.try_exists()? {
-            fs::remove_file(link)?;
+        if !self.disk.exists(&link)? {
+            // It may be a link without a target.
+            let _ = self.disk.remove_file(&link);
         }
         for dir in ["snap", "wal"] {
-            let _ = fs::remove_dir(member.join(dir));
+            let _ = self.disk.remove_dir(&member.join(dir));
         }
-        RealDisk.rename(&self.temp.join("data/member"), &member)?;
-        RealDisk.sync_dir(&self.data_dir)?;
-        fs::remove_dir_all(&self.temp)
+        self.disk.rename(&self.temp.join("data/member"), &member)?;
+        self.disk.sync_dir(&self.data_dir)?;
+        self.remove_tree(&self.temp)
+    }
+
+    /// Removes a file, or a directory with all its contents. Follows no link.
+    fn remove_tree(&self, path: &Path) -> io::Result<()> {
+        match self.disk.remove_file(path) {
+            Err(error) if error.kind() == io::ErrorKind::IsADirectory => {}
+            removed => return removed,
+        }
+        for name in self.disk.read_dir(path)? {
+            self.remove_tree(&path.join(name))?;
+        }
+        self.disk.remove_dir(path)
     }
 
     fn failure(&self, error: &dyn std::error::Error) -> StartError {

@@ -1,7 +1,8 @@
 //! The voter's side of a rejoin, as in `node/src/healing/rejoin/voter.rs`: a read, the verdict, a removal and an addition.
 use quorate_core::{MemberChange, Submission, SubmitResult, Token, request_timeout_ms};
+use quorate_node::data_dir::Note;
 use quorate_node::healing::rejoin::{Findings, Refusal, Verdict, judge};
-use quorate_node::start::Voter;
+use quorate_node::start::{Admission, Voter, VoterReply};
 use quorate_proto::{MemberId, etcdserverpb as pb};
 use quorate_server::bootstrap::Start;
 
@@ -30,14 +31,6 @@ enum Stage {
     /// A learner with these URLs is added next.
     Remove(Vec<String>),
     Add,
-}
-
-/// Response of a voter that does not refuse.
-pub(super) enum Response {
-    /// It has the old id.
-    Lost(Option<MemberId>),
-    NotListed,
-    Join(Start),
 }
 
 impl World {
@@ -84,13 +77,13 @@ impl World {
             token,
             deadline_ms,
         };
-        self.schedule_rejoin_step(POLL_MS, RejoinStep::Turn(turn));
+        self.schedule_rejoin_step(POLL_MS, RejoinStep::Turn(Box::new(turn)));
     }
 
     pub(super) fn continue_turn(&mut self, turn: Turn) {
         let result = self.take_operator_reply(turn.token);
         if result.is_none() && self.is_pending(turn.token) && self.now_ms < turn.deadline_ms {
-            return self.schedule_rejoin_step(POLL_MS, RejoinStep::Turn(turn));
+            return self.schedule_rejoin_step(POLL_MS, RejoinStep::Turn(Box::new(turn)));
         }
         let Turn {
             application,
@@ -114,8 +107,8 @@ impl World {
                 .verdict(&application, machine)
             {
                 None => None,
-                Some(Verdict::Lost) => Some(Response::Lost(self.old_id(&application, machine))),
-                Some(Verdict::NotListed) => Some(Response::NotListed),
+                Some(Verdict::Lost) => Some(Admission::Lost(self.note_of(&application, machine))),
+                Some(Verdict::NotListed) => Some(Admission::Replied(VoterReply::NotListed)),
                 Some(Verdict::Take(id)) => Some(self.join(machine, id, self.members_of(machine))),
                 Some(Verdict::Replace(Some(id), urls)) => {
                     let removal = Some(MemberChange::Remove { id });
@@ -147,7 +140,7 @@ impl World {
             _ => None,
         };
         match response {
-            Some(response) => self.handle_response(application, response, &voters),
+            Some(response) => self.handle_admission(application, response),
             None if self.goes_on(&application.starting) => {
                 self.ask_next_voter(application, voters.split_off(1))
             }
@@ -155,13 +148,21 @@ impl World {
         }
     }
 
-    fn join(&self, machine: u64, member_id: MemberId, members: Vec<pb::Member>) -> Response {
+    fn join(&self, machine: u64, member_id: MemberId, members: Vec<pb::Member>) -> Admission {
         let cluster_id = self.machines[&machine].cluster_id;
-        Response::Join(Start::Join {
+        Admission::Join(Start::Join {
             member_id,
             cluster_id,
             members,
         })
+    }
+
+    fn note_of(&self, application: &Application, machine: u64) -> Note {
+        Note::new(
+            self.machines[&application.starting.number].cluster_id,
+            self.old_id(application, machine),
+            Voter::urls_of(&application.decision.voters),
+        )
     }
 
     fn members_of(&self, machine: u64) -> Vec<pb::Member> {

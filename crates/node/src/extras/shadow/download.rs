@@ -135,21 +135,23 @@ fn check_room(path: &Path, bytes: u64) -> Result<(), String> {
 }
 
 impl FirstCopy {
-    /// Fetches the snapshot into a locked directory, unless the last failure is too recent. Ends early once `goes_on` returns false.
+    /// Fetches the snapshot into a locked directory and passes its record to `accept`, unless the last failure is too recent. Ends early once `goes_on` returns false.
     ///
     /// # Errors
     /// The last failure.
-    pub(crate) fn fetch(
+    pub(crate) fn fetch<T>(
         &mut self,
         options: &ShadowOptions,
         dir: &DataDir,
         goes_on: &mut dyn FnMut() -> bool,
-    ) -> Result<(), String> {
+        accept: impl FnOnce(Record) -> Result<T, String>,
+    ) -> Result<T, String> {
         if let Some((_, failure)) = self.retry.as_ref().filter(|(due, _)| Instant::now() < *due) {
             return Err(failure.clone());
         }
         let mut download = Download::new(dir.path());
-        self.attempt(options, dir, &mut download, goes_on)
+        self.attempt(options, &mut download, goes_on)
+            .and_then(accept)
             .inspect_err(|failure| {
                 let pause = (PAUSE.0 * (1 << self.attempts.min(8))).min(PAUSE.1);
                 let worked = download
@@ -166,10 +168,9 @@ impl FirstCopy {
     fn attempt(
         &self,
         options: &ShadowOptions,
-        dir: &DataDir,
         download: &mut Download,
         goes_on: &mut dyn FnMut() -> bool,
-    ) -> Result<(), String> {
+    ) -> Result<Record, String> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
@@ -189,14 +190,11 @@ impl FirstCopy {
         runtime.shutdown_background();
         let cluster_id = received?;
         Origin::of(&download.open()?).map_err(|error| error.to_string())?;
-        let record = Record {
+        Ok(Record {
             cluster_id,
             since_unix_ms: begun_ms,
             complete_unix_ms: begun_ms,
             ..Record::default()
-        };
-        files::store(&**dir.disk(), dir.path(), &record).map_err(|error| error.to_string())?;
-        files::accept_snapshot(dir.path())
-            .map_err(|error| format!("cannot keep the snapshot: {error}"))
+        })
     }
 }

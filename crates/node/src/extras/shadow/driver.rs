@@ -380,7 +380,7 @@ impl Driver {
         self.parts.publish_status();
         let text = match end {
             End::Replace => {
-                if let Err(error) = files::accept_snapshot(&self.parts.place.1) {
+                if let Err(error) = files::accept_snapshot(&RealDisk, &self.parts.place.1) {
                     tracing::error!(%error, "cannot keep the snapshot of the source");
                 }
                 format!(

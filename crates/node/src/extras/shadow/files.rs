@@ -14,13 +14,11 @@ use quorate_backend::{Applied, Backend};
 use quorate_core::{
     ClusterMember, backend_path, bump_revision, import_copy, mark_new_history, rows_file,
 };
-use quorate_disk::{Disk, OpenMode, RealDisk, create_dir_durable};
-use quorate_net::unix_time_ms;
+use quorate_disk::{Disk, OpenMode, create_dir_durable};
 use quorate_shadow::{Accounts, Origin, Promotion, Record};
 use quorate_snap::ImageReader;
 use quorate_wal::{Batch, HardState, Identity, SnapshotMark, Wal};
 
-use crate::config::{Config, url_texts};
 use crate::data_dir::bootstrap::{Error, INITIAL_TERM, disk_error};
 use crate::data_dir::{DataDir, notes};
 use crate::storage::restore::REVISION_BUMP;
@@ -45,11 +43,18 @@ pub(super) fn store(disk: &dyn Disk, data_dir: &Path, record: &Record) -> Result
 }
 
 /// Makes the temporary snapshot the one that the next start installs, durably.
-pub(super) fn accept_snapshot(data_dir: &Path) -> io::Result<()> {
+pub(super) fn accept_snapshot(disk: &dyn Disk, data_dir: &Path) -> io::Result<()> {
     let temporary = temporary_snapshot(data_dir);
-    RealDisk.open(&temporary, OpenMode::Read)?.sync_all()?;
-    RealDisk.rename(&temporary, &snapshot(data_dir))?;
-    RealDisk.sync_dir(&data_dir.join("member"))
+    disk.open(&temporary, OpenMode::Read)?.sync_all()?;
+    disk.rename(&temporary, &snapshot(data_dir))?;
+    disk.sync_dir(&data_dir.join("member"))
+}
+
+/// Makes an empty directory that of a shadow, whose first snapshot is in the temporary file.
+pub(crate) fn accept_first_snapshot(dir: &DataDir, record: &Record) -> Result<(), String> {
+    store(&**dir.disk(), dir.path(), record).map_err(|error| error.to_string())?;
+    accept_snapshot(&**dir.disk(), dir.path())
+        .map_err(|error| format!("cannot keep the snapshot: {error}"))
 }
 
 /// Replaces the database with one from the snapshot, and keeps the old one. A directory without a log gets one with the ids of `founder`.
@@ -57,9 +62,10 @@ pub(super) fn accept_snapshot(data_dir: &Path) -> io::Result<()> {
 /// If the snapshot cannot be loaded, it is removed, and an old copy goes on.
 pub(crate) fn install(
     dir: &mut DataDir,
-    config: &Config,
+    own: ClusterMember,
     founder: Option<Identity>,
     mut record: Record,
+    unix_ms: u64,
 ) -> Result<(), Failure> {
     dir.lock_for_change()?;
     let (disk, wal_dir, log_options) = (
@@ -98,7 +104,7 @@ pub(crate) fn install(
         index: last.unwrap_or(0),
         term: state.term.max(INITIAL_TERM),
     };
-    let mark = match load(dir, config, identity, after, &mut record) {
+    let mark = match load(dir, own, identity, after, &mut record, unix_ms) {
         Ok(mark) => mark,
         Err(error) => {
             // Without its database, a member is in the middle of an earlier attempt.
@@ -137,10 +143,11 @@ pub(crate) fn install(
 /// Loads the snapshot into the database that a start installs once the log, which ends at `after`, has the returned mark.
 fn load(
     dir: &DataDir,
-    config: &Config,
+    own: ClusterMember,
     owner: Identity,
     after: SnapshotMark,
     record: &mut Record,
+    unix_ms: u64,
 ) -> Result<SnapshotMark, Failure> {
     let disk = dir.disk();
     let image = ImageReader::open(&**disk, &snapshot(dir.path()))?;
@@ -164,9 +171,7 @@ fn load(
     };
     let own = ClusterMember {
         id: owner.member_id,
-        name: config.name.clone(),
-        peer_urls: url_texts(&config.initial_advertise_peer_urls),
-        ..ClusterMember::default()
+        ..own
     };
     let applied = Applied {
         index: mark.index,
@@ -181,7 +186,7 @@ fn load(
     );
     imported.inspect_err(|_| drop(disk.remove_file(&path)))?;
     disk.sync_dir(&dir.snap_dir())?;
-    record.note_copy(origin, auth, unix_time_ms());
+    record.note_copy(origin, auth, unix_ms);
     Ok(mark)
 }
 

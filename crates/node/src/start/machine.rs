@@ -1,0 +1,421 @@
+//! The start as a state machine. The server, `--check` and the simulator all run it, and supply the network and the time.
+use std::io::Read;
+use std::sync::Arc;
+
+use quorate_core::{ClusterMember, History, LOSS_ADVICE};
+use quorate_disk::Disk;
+use quorate_shadow::Record;
+use quorate_wal::Identity;
+
+use super::rejoin::{self, Admission};
+use super::repair::{self, RepairError};
+use super::step::{Inquiry, Step};
+use super::{Answer, Decision, Flags, LastFailure, Now, Plan, Planner, Refusal};
+use crate::data_dir::bootstrap::{self, Opened, Start, etcd_files};
+use crate::data_dir::force_new_cluster::{PLACEHOLDER_PEER_URL, update_peer_urls};
+use crate::data_dir::{Content, DataDir, Facts, Fault, recovery, store_loss};
+use crate::error::StartError;
+use crate::extras::shadow::files;
+use crate::storage::restore::Restore;
+
+/// All starts of one member in one process.
+///
+/// [`Self::poll`] decides, and changes no file. The driver does what the [`Step`] says, which yields the next step. Any error goes to
+/// [`Self::handle_error`].
+#[derive(Debug, Default)]
+pub struct StartMachine {
+    planner: Planner,
+    flags: Flags,
+    facts: Facts,
+    /// False if the files may have changed since `flags` and `facts` were read.
+    is_current: bool,
+    /// Time of the last decision, in milliseconds since 1970.
+    unix_ms: u64,
+    /// Text of the last failure.
+    cause: String,
+    /// Reason why the last repair has failed.
+    repair_error: String,
+}
+
+impl StartMachine {
+    /// Returns the next decision, and its first step. `read` reads the directory when that is due; its argument allows it to skip the WAL.
+    ///
+    /// # Errors
+    /// Those of `read`.
+    pub fn poll<E>(
+        &mut self,
+        now: impl FnOnce() -> Now,
+        mut read: impl FnMut(bool) -> Result<(Flags, Facts), E>,
+    ) -> Result<(Decision, Step), E> {
+        if !self.is_current {
+            let may_skip_wal = self.planner.last() == LastFailure::Nothing;
+            (self.flags, self.facts) = read(may_skip_wal)?;
+            let is_forced = self.flags.forces || self.flags.survivor.is_some();
+            let lacks_wal = self.facts.has_skipped_wal
+                || self.facts.content == Content::Data && self.facts.copy.is_none();
+            if is_forced && lacks_wal {
+                (self.flags, self.facts) = read(false)?;
+            }
+        }
+        // The read may have waited for another process.
+        let now = now();
+        (self.is_current, self.unix_ms) = (true, now.unix_ms);
+        let mut decision = self.planner.decide(&self.flags, &self.facts, now);
+        // Only an ordinary restart may rely on facts without the WAL.
+        if self.facts.has_skipped_wal && !matches!(decision.plan, Plan::Ask | Plan::Restart) {
+            (self.flags, self.facts) = read(false)?;
+            self.planner.ask_again();
+            decision = self.planner.decide(&self.flags, &self.facts, now);
+        }
+        let step = self.first_step(&decision);
+        Ok((decision, step))
+    }
+
+    fn first_step(&self, decision: &Decision) -> Step {
+        let detail = decision.detail.clone();
+        match decision.plan {
+            Plan::Exit | Plan::Leave => Step::Exit,
+            Plan::Refuse(Refusal::InvalidFlags)
+                if let Err(error) = self.flags.initial_cluster() =>
+            {
+                Step::Refuse(error)
+            }
+            Plan::Refuse(_) => Step::Refuse(StartError::Refused(detail)),
+            Plan::Ask => Step::AskPeers(Box::new(self.inquiry())),
+            Plan::Wait if detail.is_empty() => Step::Wait(decision.reason.to_owned()),
+            Plan::Wait => Step::Wait(detail),
+            Plan::WaitForRoom => Step::CheckFreeSpace,
+            Plan::TakeOver => Step::Convert,
+            Plan::ReadArchive => Step::ReadArchive,
+            Plan::Restore => Step::FetchBackup,
+            Plan::CopySource => Step::FetchSource,
+            Plan::InstallCopy
+            | Plan::RaiseRevision
+            | Plan::NoteLoss
+            | Plan::SetAside(_)
+            | Plan::GiveUpRepair => Step::Write,
+            Plan::Repair(_) => Step::FetchState,
+            Plan::Rejoin(_) if !decision.enrols => {
+                Step::AskVoters(self.planner.request(&self.flags, &self.facts))
+            }
+            Plan::Rejoin(_) | Plan::AddItself => Step::Enrol,
+            Plan::Join | Plan::Bootstrap => Step::AskInitialCluster,
+            Plan::Force | Plan::Restart | Plan::TakeState => Step::Open(decision.start.clone()),
+        }
+    }
+
+    /// Returns the members to ask, and what this one tells them.
+    #[must_use]
+    pub fn inquiry(&self) -> Inquiry {
+        let Self {
+            planner,
+            flags,
+            facts,
+            ..
+        } = self;
+        Inquiry {
+            targets: planner.targets(flags, facts),
+            is_plain_restart: planner.is_plain_restart(flags, facts),
+            is_new: planner.is_new(facts),
+            summary: planner.summary(facts),
+        }
+    }
+
+    /// Returns the flags of the last decision.
+    #[must_use]
+    pub fn flags(&self) -> &Flags {
+        &self.flags
+    }
+
+    /// Returns the facts of the last decision.
+    #[must_use]
+    pub fn facts(&self) -> &Facts {
+        &self.facts
+    }
+
+    /// Returns the kind of the last failure.
+    #[must_use]
+    pub fn last_failure(&self) -> LastFailure {
+        self.planner.last()
+    }
+
+    pub(super) fn cause(&self) -> &str {
+        self.facts.loss.as_ref().unwrap_or(&self.cause)
+    }
+
+    /// Takes a failure, with the peer URLs of the members if it has ended a run.
+    pub fn handle_failure(
+        &mut self,
+        kind: LastFailure,
+        cause: String,
+        peers: impl IntoIterator<Item = Vec<String>>,
+    ) {
+        self.planner.fail(kind, peers);
+        (self.cause, self.is_current) = (cause, false);
+    }
+
+    /// Takes the error of a step.
+    pub fn handle_error(&mut self, error: &StartError) {
+        let kind = LastFailure::of_start(error, &self.facts.repairs, self.planner.has_run());
+        self.handle_failure(kind, error.to_string(), []);
+    }
+
+    /// Completes a [`Step::Wait`] after the pause.
+    pub fn handle_pause(&mut self) -> Step {
+        self.planner.ask_again();
+        // Nothing locks an empty directory, and a volume may be mounted there.
+        self.is_current &= self.facts.content != Content::Empty;
+        Step::Poll
+    }
+
+    /// Completes a [`Step::AskPeers`].
+    pub fn handle_answers(&mut self, answers: Vec<Answer>) -> Step {
+        self.planner.handle_answers(answers);
+        Step::Poll
+    }
+
+    /// Completes a [`Step::CheckFreeSpace`].
+    pub fn handle_free_space(&mut self, is_enough: bool) -> Step {
+        match is_enough {
+            true => self.begin_again(),
+            false => Step::Wait(String::new()),
+        }
+    }
+
+    /// Completes a [`Step::ReadArchive`].
+    pub fn handle_archive(&mut self, has_data: bool) -> Step {
+        self.planner.handle_archive(has_data);
+        self.planner.ask_again();
+        Step::Poll
+    }
+
+    /// Completes a [`Step::AskVoters`] or a [`Step::Enrol`].
+    ///
+    /// # Errors
+    /// The directory cannot be changed.
+    pub fn handle_admission(
+        &mut self,
+        dir: &mut DataDir,
+        decision: &Decision,
+        admission: Admission,
+    ) -> Result<Step, StartError> {
+        Ok(match admission {
+            Admission::Refused(reason) => Step::Wait(reason),
+            Admission::Replied(reply) => {
+                self.planner.handle_voter_reply(reply);
+                Step::Poll
+            }
+            Admission::Lost(note) => {
+                dir.note_rejoin(&note).map_err(StartError::Open)?;
+                self.facts.note = Some(note);
+                Step::Wait(
+                    "it has lost its data, and asks for the removal of its old id".to_owned(),
+                )
+            }
+            Admission::Join(start) => {
+                if let Plan::Rejoin(old_files) = decision.plan
+                    && let Some(note) = self.planner.note(&self.facts, &decision.voters)
+                {
+                    let was_removed = note.was_removed;
+                    dir.leave_old_id(&self.facts, note, old_files, self.unix_ms)
+                        .map_err(StartError::Open)?;
+                    rejoin::log_new_id(&start, was_removed);
+                }
+                Step::Open(start)
+            }
+        })
+    }
+
+    /// Carries out a [`Step::FetchState`] with the rows that `fetch` gets from the source. Also returns their index, or the failure.
+    pub fn repair<R: Read>(
+        &mut self,
+        dir: &mut DataDir,
+        decision: &Decision,
+        fetch: impl FnOnce(Identity, Fault) -> Result<R, quorate_transport::Error>,
+    ) -> (Step, Result<u64, RepairError>) {
+        let cause = (self.planner.fault(), &self.cause[..]);
+        let result = repair::run(dir, &self.facts, decision, cause, self.unix_ms, fetch);
+        let step = match &result {
+            Ok(_) => self.begin_again(),
+            Err(error) if error.is_of_log() => {
+                tracing::error!(%error, "cannot repair this member");
+                self.planner.fail(LastFailure::LostLog, []);
+                self.read_again()
+            }
+            Err(error) => {
+                self.planner
+                    .fail_repair(&decision.source, error.may_recover());
+                let (source, error) = (decision.source.join(","), error.to_string());
+                if std::mem::replace(&mut self.repair_error, error.clone()) != error {
+                    tracing::warn!(source, error, "cannot repair from this member");
+                }
+                Step::Wait(String::new())
+            }
+        };
+        (step, result)
+    }
+
+    /// Carries out a [`Step::Convert`].
+    ///
+    /// # Errors
+    /// Those of `convert`, or files of etcd are left.
+    pub fn convert(
+        &mut self,
+        dir: &mut DataDir,
+        convert: impl FnOnce(&mut DataDir) -> Result<(), bootstrap::Error>,
+    ) -> Result<Step, StartError> {
+        dir.unlock();
+        convert(dir).map_err(StartError::Open)?;
+        if quorate_etcd_data::needs_take_over(
+            &**dir.disk(),
+            &etcd_files::directories(dir.options()),
+        ) {
+            return Err(StartError::Open(bootstrap::Error::Etcd(
+                dir.path().to_owned(),
+            )));
+        }
+        Ok(self.read_again())
+    }
+
+    /// Carries out a [`Step::FetchBackup`]. `fetch` runs the restore on a snapshot, and returns false if the archive is empty.
+    ///
+    /// # Errors
+    /// Those of `fetch`, or the directory cannot be changed.
+    pub fn restore(
+        &mut self,
+        dir: &mut DataDir,
+        fetch: impl FnOnce(&Restore) -> Result<bool, StartError>,
+    ) -> Result<Step, StartError> {
+        dir.unlock();
+        let restore = Restore::new(dir, &self.flags.name, self.flags.initial_cluster()?);
+        if self.facts.content == Content::Restoring {
+            restore.finish()?;
+        } else if !fetch(&restore)? {
+            self.planner.handle_archive(false);
+        }
+        self.planner.ask_again();
+        Ok(self.read_again())
+    }
+
+    /// Completes a [`Step::FetchSource`], once the snapshot is in `member/shadow.snapshot.tmp`.
+    ///
+    /// # Errors
+    /// The reason to wait, and to try again.
+    pub fn handle_source(&mut self, dir: &DataDir, record: &Record) -> Result<Step, String> {
+        files::accept_first_snapshot(dir, record).map(|()| self.read_again())
+    }
+
+    /// Carries out a [`Step::Write`].
+    ///
+    /// # Errors
+    /// The directory cannot be changed.
+    pub fn write(&mut self, dir: &mut DataDir, plan: Plan) -> Result<Step, StartError> {
+        let record = self.facts.shadow.record.clone().unwrap_or_default();
+        match plan {
+            Plan::NoteLoss => self.note_loss(dir),
+            Plan::SetAside(old_files) => {
+                dir.set_aside(&self.facts, old_files)
+                    .map_err(StartError::Open)?;
+                let path = dir.replaced_database();
+                tracing::warn!("old-database" = %path.display(), "moved the files of this member aside");
+                Ok(self.begin_again())
+            }
+            Plan::GiveUpRepair => {
+                repair::give_up(
+                    dir,
+                    &self.facts,
+                    self.planner.fault(),
+                    &self.repair_error,
+                    self.unix_ms,
+                );
+                self.planner.give_up_repair();
+                Ok(Step::Poll)
+            }
+            Plan::InstallCopy => self.install_copy(dir, record),
+            Plan::RaiseRevision => match files::raise_revision(dir, record) {
+                Ok(()) => Ok(self.read_again()),
+                Err(error) => Err(StartError::Refused(format!(
+                    "cannot raise the revision of the promoted shadow: {error}"
+                ))),
+            },
+            _ => unreachable!("{plan:?} has no Step::Write"),
+        }
+    }
+
+    fn note_loss(&mut self, dir: &DataDir) -> Result<Step, StartError> {
+        if let Some(copy) = &self.facts.copy {
+            let evidence = format!("{}: {LOSS_ADVICE}", self.cause);
+            store_loss(&**dir.disk(), dir.path(), copy.identity(), &evidence)
+                .map_err(StartError::Open)?;
+        }
+        Ok(self.begin_again())
+    }
+
+    fn install_copy(&mut self, dir: &mut DataDir, record: Record) -> Result<Step, StartError> {
+        let own = ClusterMember {
+            name: self.flags.name.clone(),
+            peer_urls: self.flags.advertised_urls.clone(),
+            ..ClusterMember::default()
+        };
+        let founder = self.flags.founding.as_ref().and_then(Start::identity);
+        match files::install(dir, own, founder, record, self.unix_ms) {
+            Ok(()) => {}
+            // The old copy may be the last one, and must be able to serve.
+            Err(error) if self.facts.content != Content::Empty && !files::has_snapshot(dir) => {
+                tracing::error!(%error, "cannot install the snapshot of the source; the shadow keeps its old copy");
+            }
+            Err(error) => {
+                return Err(StartError::Refused(format!(
+                    "cannot install the snapshot of the source: {error}"
+                )));
+            }
+        }
+        Ok(self.read_again())
+    }
+
+    /// Carries out a [`Step::Open`] on `disk`. The driver calls [`Self::handle_run`] if the member then runs.
+    ///
+    /// # Errors
+    /// Those of [`DataDir::open`].
+    pub fn open(
+        &self,
+        dir: &mut DataDir,
+        disk: &Arc<dyn Disk>,
+        (start, plan): (Start, Plan),
+        restore: recovery::Restore,
+    ) -> Result<(Opened, History), bootstrap::Error> {
+        let is_forced = plan == Plan::Force;
+        let (mut opened, mut history) = dir.open(disk, (start, is_forced), restore)?;
+        // A restart needs no peer URL in its flags, so the default says nothing about the address.
+        let urls = &self.flags.peer_urls;
+        if is_forced && self.flags.is_survivor() && *urls != [PLACEHOLDER_PEER_URL] {
+            update_peer_urls(&mut opened, urls)?;
+            history.extend(&opened.log.entries, opened.log.hard_state.commit);
+        }
+        dir.note_forced(
+            &self.facts,
+            &Planner::forced(&self.flags, &self.facts, opened.is_new),
+        )?;
+        Ok((opened, history))
+    }
+
+    /// Ends the start. The next one begins when the member has ended.
+    pub fn handle_run(&mut self) {
+        self.planner.run();
+        *self = Self {
+            planner: std::mem::take(&mut self.planner),
+            ..Self::default()
+        };
+    }
+
+    /// Forgets the last failure, and reads the files again.
+    fn begin_again(&mut self) -> Step {
+        self.planner.begin_again();
+        self.read_again()
+    }
+
+    fn read_again(&mut self) -> Step {
+        self.is_current = false;
+        Step::Poll
+    }
+}

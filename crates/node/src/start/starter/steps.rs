@@ -1,0 +1,267 @@
+//! The server's side of each step: the network, the archive and the real disk.
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_core::backend_path;
+use quorate_disk::Disk;
+
+use super::{OpenedDir, Round, StartContext, Stop};
+use crate::config::{GoDuration, url_texts};
+use crate::data_dir::bootstrap::{self, Start, etcd_files};
+use crate::data_dir::in_use::when_unused;
+use crate::data_dir::options::bootstrap_options;
+use crate::data_dir::reserve::plain_disk;
+use crate::data_dir::{Content, DataDir};
+use crate::error::{ExitReason, Failure, StartError};
+use crate::extras::backup;
+use crate::report::metrics::{MeteredDisk, Metrics};
+use crate::start::ask::{ANSWER_TIMEOUT, SHORT_TIMEOUT};
+use crate::start::fetch::Rows;
+use crate::start::{
+    Admission, Answer, Asker, Decision, FirstState, Inquiry, Plan, Reply, Step, Voter, checks,
+    initial_cluster, rejoin,
+};
+use crate::storage::defragment;
+use crate::storage::disk_threads::free_space::has_room_to_start;
+
+/// Shortest time between two starts after a full disk.
+const FULL_DISK_PAUSE: Duration = Duration::from_secs(5);
+
+const UNREAD_ARCHIVE: &str = "with --backup-guard or --backup-restore, a cluster is founded only when its archive can be read";
+
+impl Round<'_> {
+    /// Runs the steps of one decision. Returns the end of the start, or `None` if the next decision is due.
+    pub(super) fn perform(
+        &mut self,
+        decision: &Decision,
+        mut step: Step,
+    ) -> Result<Option<Result<OpenedDir, Stop>>, StartError> {
+        let config = self.ctx.config;
+        loop {
+            let (machine, dir) = (&mut self.starter.machine, &mut self.dir);
+            step = match step {
+                Step::Poll => return Ok(None),
+                Step::Wait(reason) => self.wait(&reason),
+                Step::AskPeers(inquiry) => self.ask(&inquiry)?,
+                Step::AskInitialCluster => Step::Open(self.ask_initial_cluster()?),
+                Step::AskVoters(mut request) => {
+                    request.token = self.asker.token;
+                    let admission = rejoin::ask_voters(&self.asker, &decision.voters, &request);
+                    machine.handle_admission(dir, decision, admission)?
+                }
+                Step::Enrol => machine.handle_admission(
+                    dir,
+                    decision,
+                    enrol(&self.asker, &decision.voters)?,
+                )?,
+                Step::CheckFreeSpace => machine.handle_free_space(
+                    has_room_to_start(&plain_disk(config))
+                        && self.starter.opened_at.elapsed() >= FULL_DISK_PAUSE,
+                ),
+                Step::ReadArchive => match backup::has_data(config) {
+                    Ok(has_data) => machine.handle_archive(has_data),
+                    Err(error) => Step::Wait(format!("{UNREAD_ARCHIVE}: {error}")),
+                },
+                Step::FetchState => self.repair(decision),
+                Step::FetchBackup => self.restore()?,
+                Step::FetchSource => self.fetch_source()?,
+                Step::Convert => self.take_over(decision.start.clone())?,
+                Step::Write => machine.write(dir, decision.plan)?,
+                Step::Open(start) => return Ok(Some(Ok(self.open(start, decision)?))),
+                Step::Refuse(error) => return Err(error),
+                Step::Exit => return Ok(Some(Err(self.exit(&decision.detail)))),
+            };
+        }
+    }
+
+    fn exit(&mut self, detail: &str) -> Stop {
+        if !detail.is_empty() {
+            tracing::error!(reason = detail, "this member cannot rejoin");
+        }
+        let cause = self.starter.cause.take();
+        cause.unwrap_or(Stop::Exit(ExitReason::Fatal(Failure::Panic)))
+    }
+
+    fn ask_initial_cluster(&self) -> Result<Start, StartError> {
+        let flags = self.starter.machine.flags();
+        let restores = self
+            .ctx
+            .config
+            .backup()
+            .is_some_and(|backup| backup.restores);
+        if restores && flags.first_state == FirstState::Empty {
+            tracing::warn!(
+                "ignoring --backup-restore: a member with peers restores its cluster only with --rejoin"
+            );
+        }
+        initial_cluster::ask_others(&self.asker, flags.initial_cluster()?)
+    }
+
+    fn take_over(&mut self, start: Start) -> Result<Step, StartError> {
+        let (config, waits) = (self.ctx.config, self.ctx.waits_for_data_dir);
+        let options = bootstrap_options(config, self.ctx.budgets, start);
+        let step = self.starter.machine.convert(&mut self.dir, |dir| {
+            when_unused(dir, waits, |_| etcd_files::take_over(&options, config))
+        })?;
+        when_unused(&mut self.dir, waits, DataDir::lock)
+            .and_then(|()| etcd_files::link_database(&options))
+            .map_err(StartError::Open)?;
+        Ok(step)
+    }
+
+    fn repair(&mut self, decision: &Decision) -> Step {
+        let begun = Instant::now();
+        let fetch = |own, fault| Rows::open(&self.asker, own, &decision.source, fault);
+        let (step, result) = self.starter.machine.repair(&mut self.dir, decision, fetch);
+        if let Ok(index) = result {
+            let old = self.dir.replaced_database();
+            tracing::warn!(
+                index,
+                source = decision.source.join(","),
+                took = ?begun.elapsed(),
+                "old-database" = old.exists().then(|| old.display().to_string()),
+                "repaired this member; check its disk and memory"
+            );
+        }
+        step
+    }
+
+    fn fetch_source(&mut self) -> Result<Step, StartError> {
+        let options = self.ctx.config.shadow();
+        let options = options.ok_or(StartError::Open(bootstrap::Error::NothingToStart))?;
+        self.dir.lock_for_change().map_err(StartError::Open)?;
+        let goes_on = &mut || self.host.announce(Plan::CopySource, "");
+        let accept = |record| self.starter.machine.handle_source(&self.dir, &record);
+        let fetched = self
+            .starter
+            .first_copy
+            .fetch(options, &self.dir, goes_on, accept);
+        Ok(fetched.unwrap_or_else(Step::Wait))
+    }
+
+    fn ask(&mut self, inquiry: &Inquiry) -> Result<Step, StartError> {
+        let machine = &mut self.starter.machine;
+        let (flags, facts) = (machine.flags(), machine.facts());
+        let (targets, is_plain) = (&inquiry.targets, inquiry.is_plain_restart);
+        self.asker.show(inquiry.is_new, inquiry.summary.as_ref());
+        if !self.asker.is_listening() && (!is_plain || !targets.is_empty()) {
+            let listeners = self.host.peer_listeners().map_err(StartError::Refused)?;
+            self.asker.listen(listeners).map_err(StartError::Thread)?;
+        }
+        let is_unknown = |urls: &Vec<String>| {
+            !targets.contains(urls) && !urls.iter().any(|url| flags.peer_urls.contains(url))
+        };
+        let callers = self.asker.callers().into_iter().filter(is_unknown);
+        let members = targets.iter().map(|urls| (urls.clone(), false));
+        let members = members.chain(callers.map(|urls| (urls, true)));
+        let is_short = is_plain || facts.content == Content::Empty && !flags.rejoins;
+        let timeout = if is_short {
+            SHORT_TIMEOUT
+        } else {
+            ANSWER_TIMEOUT
+        };
+        let own = facts.copy.as_ref().filter(|_| is_plain);
+        let leads_own_history = |answer: &Answer| {
+            let summaries = own.zip(answer.summary.as_ref().filter(|summary| summary.has_leader));
+            summaries.is_some_and(|(own, its)| {
+                own.summary.history.is_in_line_with(&its.history) == Some(true)
+            })
+        };
+        let answers = self.asker.ask(members, timeout, leads_own_history);
+        Ok(machine.handle_answers(answers))
+    }
+
+    fn restore(&mut self) -> Result<Step, StartError> {
+        let is_running = |cluster_id, members: Vec<Vec<String>>| {
+            // Members that have had no leader only wait for the state of an earlier restore.
+            let is_in = |answer: &Answer| {
+                answer.has_had_leader()
+                    && matches!(&answer.reply, Reply::Members(list) if list.cluster_id.0 == cluster_id)
+            };
+            let members = members.into_iter().map(|urls| (urls, false));
+            self.asker
+                .ask(members, ANSWER_TIMEOUT, is_in)
+                .iter()
+                .any(is_in)
+        };
+        let config = self.ctx.config;
+        self.starter.machine.restore(&mut self.dir, |restore| {
+            match &config.healing().initial_snapshot {
+                Some(file) => restore.of_file(file).map(|()| true),
+                None => backup::restore(config, restore, &is_running),
+            }
+        })
+    }
+
+    /// Opens the directory, and defragments the database as configured.
+    fn open(&mut self, start: Start, decision: &Decision) -> Result<OpenedDir, StartError> {
+        let StartContext {
+            config, restore, ..
+        } = self.ctx;
+        let machine = &mut self.starter.machine;
+        self.asker.stop_listening();
+        self.starter.opened_at = Instant::now();
+        let metrics = Metrics::new();
+        let disk: Arc<dyn Disk> = Arc::new(MeteredDisk::new(
+            plain_disk(config),
+            metrics.clone(),
+            config.wal_dir(),
+        ));
+        let open =
+            |dir: &mut DataDir| machine.open(dir, &disk, (start.clone(), decision.plan), restore);
+        let (opened, history) = when_unused(&mut self.dir, self.ctx.waits_for_data_dir, open)
+            .map_err(StartError::Open)?;
+        etcd_files::link_database(self.dir.options()).map_err(StartError::Open)?;
+
+        let has_begun_empty = match decision.plan {
+            Plan::Restart => history.origin.is_some_and(|origin| origin.is_empty()),
+            plan => plan == Plan::Bootstrap,
+        };
+        if machine.flags().first_state == FirstState::Named && has_begun_empty {
+            tracing::warn!(
+                "the flags name a backup to start from, but this cluster has begun without it; they act only if all members are empty"
+            );
+        }
+        let (path, took) = (
+            backend_path(&config.data_dir),
+            self.starter.opened_at.elapsed(),
+        );
+        tracing::info!(path = %path.display(), took = %GoDuration::from(took), "opened backend db");
+
+        etcd_files::handle_kept_files(self.dir.options(), config.migration.drops_etcd_files);
+        if !config.unsafe_no_fsync {
+            checks::warn_if_dirs_cannot_sync([&opened.wal_dir, &opened.place.snap_dir]);
+        }
+        if config.bootstrap_defragment_bytes > 0 {
+            defragment::defragment_at_start(config, &opened.stores.backend)
+                .map_err(StartError::Defragment)?;
+        }
+        let shadow = machine.facts().shadow.record.clone();
+        machine.handle_run();
+        self.starter.cause = None;
+        self.starter.logged.clear();
+        Ok(OpenedDir {
+            opened,
+            history,
+            recovery: self.dir.options().recovery.clone(),
+            remotes: match start {
+                Start::Join { members, .. } => members,
+                Start::Restart | Start::Found { .. } => Vec::new(),
+            },
+            is_forced: decision.plan == Plan::Force,
+            shadow: shadow.filter(|record| record.promotion.is_none()),
+            leader_within_ms: decision.leader_within_ms,
+            metrics,
+        })
+    }
+}
+
+/// Makes one attempt to have this member added as a learner.
+fn enrol(asker: &Asker<'_>, voters: &[Voter]) -> Result<Admission, StartError> {
+    let mut urls = url_texts(&asker.config.healing().join);
+    urls.extend(Voter::urls_of(voters).concat());
+    match initial_cluster::enrol(asker, &urls)? {
+        Ok(initial) => initial_cluster::ask_others(asker, &initial).map(Admission::Join),
+        Err(reason) => Ok(Admission::Refused(reason)),
+    }
+}

@@ -1,0 +1,59 @@
+//! The requests of a [`StartMachine`](super::StartMachine) to its driver.
+use std::collections::BTreeSet;
+
+use quorate_core::HistorySummary;
+
+use crate::data_dir::bootstrap::Start;
+use crate::error::StartError;
+use crate::healing::rejoin::Request;
+
+/// Next action of the driver. Each names the method of the machine that yields the step after it.
+#[derive(Debug)]
+#[must_use]
+pub enum Step {
+    /// Call `poll`.
+    Poll,
+    /// Pause for this reason, which may be empty; then `handle_pause`.
+    Wait(String),
+    /// Ask the other members for their lists and history summaries; then `handle_answers`.
+    AskPeers(Box<Inquiry>),
+    /// Run the [`FirstStart`](super::initial_cluster::FirstStart), and continue with [`Step::Open`].
+    AskInitialCluster,
+    /// Send this request to the voters of the decision; then `handle_admission`.
+    AskVoters(Request),
+    /// Have the member added as a learner; then `handle_admission`.
+    Enrol,
+    /// Measure the free space; then `handle_free_space`.
+    CheckFreeSpace,
+    /// Find out whether the archive has data; then `handle_archive`.
+    ReadArchive,
+    /// Call `repair` with the state of the decision's source.
+    FetchState,
+    /// Call `restore` with the backup.
+    FetchBackup,
+    /// Download a snapshot of the shadow's source; then `handle_source`.
+    FetchSource,
+    /// Call `convert`, for the files of etcd.
+    Convert,
+    /// Call `write`, which needs only the data directory.
+    Write,
+    /// Call `open`, and run the member.
+    Open(Start),
+    /// Exit with this error.
+    Refuse(StartError),
+    /// Exit with the last failure.
+    Exit,
+}
+
+/// The questions of a member that starts, and its own responses meanwhile.
+#[derive(Debug)]
+pub struct Inquiry {
+    /// Peer URLs of each member to ask, besides those that have called.
+    pub targets: BTreeSet<Vec<String>>,
+    /// True if the member restarts, unless its cluster has another history.
+    pub is_plain_restart: bool,
+    /// True if it has never had data, as far as it knows.
+    pub is_new: bool,
+    /// Its history summary, if it has data.
+    pub summary: Option<HistorySummary>,
+}

@@ -27,6 +27,7 @@ pub mod service;
 pub mod slow;
 pub mod space;
 pub mod stalls;
+pub mod status_error;
 pub mod text;
 pub mod traffic;
 

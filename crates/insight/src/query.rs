@@ -12,6 +12,7 @@ use crate::service::{
 };
 use crate::slow::SlowCall;
 use crate::space::{Sizes, Space, TreeBuilder};
+use crate::status_error::StatusError;
 use crate::text::{escape, prefix_end, unescape};
 use crate::traffic::Traffic;
 
@@ -206,7 +207,7 @@ pub async fn scan_space(source: &impl Source, prefix: &[u8]) -> Result<Space, Fa
         file_bytes: status.db_size,
         free_bytes: status.db_size.saturating_sub(status.db_size_in_use),
         quota_bytes: status.db_size_quota,
-        is_full: status.errors.iter().any(|error| error.contains("NOSPACE")),
+        is_full: StatusError::NoSpace.is_in(&status),
         ..Space::default()
     })
 }

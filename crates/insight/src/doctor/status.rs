@@ -1,11 +1,10 @@
 //! The checks of one member's status.
 
 use super::{Examined, Report};
+use crate::status_error::StatusError;
 
 /// Number of entries by which a healthy member may be behind the others. Source: etcd v3.7.1 `maxGapBetweenApplyAndCommitIndex`.
 const LAG_ENTRIES_MAX: u64 = 5_000;
-/// Parts of the errors that the verdict reports for all members at once.
-const OF_VERDICT: [&str; 3] = ["no leader", "NOSPACE", "CORRUPT"];
 
 impl Report {
     /// Returns true if the member follows a leader and keeps up.
@@ -15,15 +14,19 @@ impl Report {
             Ok(status) => status,
             Err(error) => return self.check_unseen(examined, error),
         };
-        let is_own = |error: &&String| !OF_VERDICT.iter().any(|part| error.contains(part));
-        for error in status.errors.iter().filter(is_own) {
+        for error in &status.errors {
+            let kind = StatusError::of(error);
+            // The verdict reports these for all members at once.
+            if kind.is_alarm() || kind == StatusError::NoLeader {
+                continue;
+            }
             let problem = error.trim_start_matches("warning: ").trim_end().to_owned();
-            if error.contains("quota") {
+            if kind == StatusError::Quota {
                 if !self.findings.iter().any(|known| known.problem == problem) {
                     let remedy = "see what fills it; delete keys and compact, or raise --quota-backend-bytes";
                     self.add("status", None, problem, remedy).run("du");
                 }
-            } else if error.contains("disk") {
+            } else if kind == StatusError::Disk {
                 self.add(
                     "status",
                     who,
@@ -41,7 +44,7 @@ impl Report {
             self.add("lag", who, problem, "see whether it catches up")
                 .run("top");
         }
-        let is_behind = (status.errors.iter()).any(|error| error.contains("does not keep up"));
+        let is_behind = StatusError::Behind.is_in(status);
         status.leader != 0 && lag <= LAG_ENTRIES_MAX && !is_behind
     }
 

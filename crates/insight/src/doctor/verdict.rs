@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use super::{Examined, Report, age};
+use crate::status_error::StatusError;
 
 /// Weight of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -103,12 +104,8 @@ impl Report {
 
     fn check_alarms(&mut self, members: &[Examined]) {
         let statuses = || members.iter().filter_map(|m| m.status.as_ref().ok());
-        let has_alarm = |name| {
-            statuses()
-                .flat_map(|s| &s.errors)
-                .any(|error| error.contains(name))
-        };
-        if has_alarm("CORRUPT") {
+        let has_alarm = |kind: StatusError| statuses().any(|status| kind.is_in(status));
+        if has_alarm(StatusError::Corrupt) {
             let problem =
                 "Reads and writes are refused: the members have different data (alarm CORRUPT).";
             let finding = self.add(
@@ -119,7 +116,7 @@ impl Report {
             );
             finding.critical().run("endpoint hashkv --cluster");
         }
-        if has_alarm("NOSPACE") {
+        if has_alarm(StatusError::NoSpace) {
             let problem = "Writes are refused: the database is full (alarm NOSPACE).";
             let remedy = "see what fills it. Then delete keys and run `quoratectl compaction REVISION`, or raise --quota-backend-bytes";
             self.add("alarm", None, problem.to_owned(), remedy)

@@ -4,10 +4,10 @@ use std::time::Instant;
 use quorate_frontend::metrics::HealthCheck;
 use quorate_frontend::redirect::redirect;
 use quorate_frontend::{Code, HealthReport, HttpRequest, HttpResponse, Message, Report, Status};
+use quorate_insight::status_error::BEHIND;
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::Context;
-use super::maintenance::BEHIND;
 use super::negotiate::content_type;
 use super::read_metrics;
 use crate::alarm_text::{alarm_name, alarm_text};

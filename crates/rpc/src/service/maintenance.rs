@@ -8,24 +8,19 @@ use quorate_core::{
     ApplyResult, DEFAULT_QUOTA_BYTES, DowngradeAction, Request, Submission, SubmitResult,
 };
 use quorate_frontend::{Call, Code, Message, Status, UnaryResponse};
-use quorate_proto::MemberId;
-use quorate_proto::etcdserverpb as pb;
+use quorate_insight::status_error::{BEHIND, DISK_WARNING, NEARLY_FULL_WARNING};
 use quorate_proto::scrub::{ScrubRequest, ScrubResponse};
+use quorate_proto::{MemberId, etcdserverpb as pb};
 
 use super::context::{Context, decode};
 use super::kv::panic_on_unexpected_result;
 use crate::alarm_text::alarm_text;
 use crate::raft_client::unexpected_result_status;
 
-/// Entry among the errors of a status while the database is nearly full. Differs from etcd, which has no such warning.
-const NEARLY_FULL_WARNING: &str = "warning: the database uses 90% of its quota or more";
-/// Entry among these errors while a value is known to be damaged, also an old one.
+/// Entry among the errors of a status while a value is known to be damaged, also an old one.
 const DAMAGE_WARNING: &str =
     "warning: the database has a damaged value; the log has its position and the remedy";
-/// Entry among these errors while the member lags, and the reason of its failed health checks.
-pub(super) const BEHIND: &str = "the member does not keep up with its leader";
-/// Entry among these errors while the disk has less free space than [`DISK_ROOM_BYTES_MIN`].
-const DISK_WARNING: &str = "warning: the disk is nearly full";
+/// Free space below which a status has [`DISK_WARNING`].
 const DISK_ROOM_BYTES_MIN: u64 = 16 << 20;
 
 pub(super) fn alarm(

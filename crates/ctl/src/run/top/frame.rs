@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_core::humanized;
+use quorate_insight::status_error::StatusError;
 use quorate_proto::etcdserverpb::{Member, StatusResponse};
 use tokio::time::Instant;
 
@@ -50,9 +51,8 @@ pub(super) fn render(members: &[Member], rows: &[&Row], columns: Option<usize>) 
                     now,
                     newest.map_or(0, |status| status.raft_index),
                 ));
-                let is_alarm = |error: &str| error.contains("alarm:");
                 notes.extend(now.status.errors.iter().map(|error| {
-                    if is_alarm(error) {
+                    if StatusError::of(error).is_alarm() {
                         error.trim().to_owned()
                     } else {
                         format!("{name}: {error}")

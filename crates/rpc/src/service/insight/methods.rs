@@ -16,6 +16,7 @@ use quorate_insight::service::{
     RecordsRequest, SpaceRequest, Version,
 };
 use quorate_insight::space::{Node, ROOT_BYTES_MAX, Sizes, Space, TreeBuilder};
+use quorate_insight::status_error::StatusError;
 use quorate_insight::text::unescape;
 use quorate_insight::{Insight, select_metrics};
 use quorate_mvcc::{Error, KeyRange, Reader};
@@ -156,7 +157,7 @@ async fn space(
         file_bytes: i64::try_from(file.total_bytes).unwrap_or(0),
         free_bytes: i64::try_from(file.total_bytes.saturating_sub(file.in_use_bytes)).unwrap_or(0),
         quota_bytes: status.db_size_quota,
-        is_full: status.errors.iter().any(|error| error.contains("NOSPACE")),
+        is_full: StatusError::NoSpace.is_in(&status),
         is_stale,
         limits,
     })

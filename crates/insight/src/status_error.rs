@@ -1,0 +1,71 @@
+//! The entries of `StatusResponse::errors`. etcd's protocol carries them as text, and only this file interprets that.
+use quorate_proto::etcdserverpb::StatusResponse;
+
+/// Entry of a member whose database is nearly full. etcd has no such warning.
+pub const NEARLY_FULL_WARNING: &str = "warning: the database uses 90% of its quota or more";
+/// Entry of a member whose disk is nearly full.
+pub const DISK_WARNING: &str = "warning: the disk is nearly full";
+/// Entry of a member that lags, and the reason of its failed health checks.
+pub const BEHIND: &str = "the member does not keep up with its leader";
+
+/// Kind of an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StatusError {
+    /// The member has no leader.
+    NoLeader,
+    /// The alarm `NOSPACE` is active.
+    NoSpace,
+    /// The alarm `CORRUPT` is active.
+    Corrupt,
+    /// The database is near its quota.
+    Quota,
+    /// The disk is nearly full.
+    Disk,
+    /// The member lags.
+    Behind,
+    /// Any other entry.
+    Other,
+}
+
+impl StatusError {
+    /// Classifies an entry of etcd or of any Quorate release, whose texts differ in detail.
+    #[must_use]
+    pub fn of(text: &str) -> Self {
+        let kinds = [
+            ("no leader", Self::NoLeader),
+            ("NOSPACE", Self::NoSpace),
+            ("CORRUPT", Self::Corrupt),
+            ("quota", Self::Quota),
+            ("disk", Self::Disk),
+            (BEHIND, Self::Behind),
+        ];
+        let found = kinds.into_iter().find(|(part, _)| text.contains(part));
+        found.map_or(Self::Other, |(_, kind)| kind)
+    }
+
+    /// Returns true if a status has an entry of this kind.
+    #[must_use]
+    pub fn is_in(self, status: &StatusResponse) -> bool {
+        status.errors.iter().any(|text| Self::of(text) == self)
+    }
+
+    /// Returns true for an alarm, which all members report alike.
+    #[must_use]
+    pub fn is_alarm(self) -> bool {
+        matches!(self, Self::NoSpace | Self::Corrupt)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn own_texts_have_their_kinds() {
+        use StatusError::{Behind, Disk, Quota};
+        assert_eq!(
+            [NEARLY_FULL_WARNING, DISK_WARNING, BEHIND].map(StatusError::of),
+            [Quota, Disk, Behind]
+        );
+    }
+}

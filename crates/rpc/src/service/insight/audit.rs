@@ -1,6 +1,6 @@
 //! Lines of the audit log for calls. A call that makes a revision has the line of that revision, which the raft loop writes.
 use quorate_core::Author;
-use quorate_frontend::{Call, Method};
+use quorate_frontend::{Call, Code, Method, Status};
 use quorate_insight::audit::{AuditLog, KEY_BYTES_MAX, KEYS_MAX, Level, Line};
 use quorate_insight::text::{escape_start, range_text};
 use quorate_insight::traffic::address_text;
@@ -14,6 +14,16 @@ use crate::service::credentials::{name_of_caller, verified_user};
 
 /// Most bytes of a name or an error in a line.
 const NAMED_BYTES_MAX: usize = 256;
+
+/// Errors that do not tell whether a proposal is applied. The lock and election services replace their codes.
+const UNDECIDED: [Status; 6] = [
+    Status::LEADER_CHANGED,
+    Status::STOPPED,
+    Status::TIMEOUT,
+    Status::TIMEOUT_DUE_TO_LEADER_FAIL,
+    Status::TIMEOUT_DUE_TO_CONNECTION_LOST,
+    Status::TIMEOUT_WAIT_APPLIED_INDEX,
+];
 
 /// Returns the author of a call's writes, if the member keeps authors. `user` is verified, or else empty.
 pub(in crate::service) fn author_of(context: &Context, call: &Call, user: &str) -> Option<Author> {
@@ -46,28 +56,23 @@ fn user_of(observed: &ObservedCall) -> String {
 }
 
 /// Returns true if a call has failed, but may be applied all the same.
-fn is_open(observed: &ObservedCall, result: &str) -> bool {
-    observed.notes.replicated.is_some()
-        && [
-            "canceled",
-            "timed out",
-            "deadline",
-            "leader changed",
-            "stopped",
-        ]
-        .iter()
-        .any(|text| result.contains(text))
+fn is_open(observed: &ObservedCall, error: &Status) -> bool {
+    let is_undecided = matches!(error.code(), Code::Canceled | Code::DeadlineExceeded)
+        || UNDECIDED
+            .iter()
+            .any(|known| known.message() == error.message());
+    observed.notes.replicated.is_some() && is_undecided
 }
 
 /// Returns the user towards whose limit the line of a call counts. There is no limit if the call may have had an effect, and its
 /// user may write some key, or read one if the call only reads. Such a user could fill the log in any case.
-fn limited_user(observed: &ObservedCall, level: Level, result: &str) -> Option<String> {
-    let has_effect = result == "ok" || is_open(observed, result);
+fn limited_user(observed: &ObservedCall, level: Level, error: Option<&Status>) -> Option<String> {
+    let has_effect = error.is_none_or(|error| is_open(observed, error));
     if has_effect && observed.could_write {
         return None;
     }
-    let user = match (observed.method, result) {
-        (Method::AuthAuthenticate, "ok") => decode_ref(&observed.body).map_or_else(
+    let user = match (observed.method, error) {
+        (Method::AuthAuthenticate, None) => decode_ref(&observed.body).map_or_else(
             |_| String::new(),
             |login: pb::AuthenticateRequest| login.name,
         ),
@@ -83,7 +88,7 @@ pub(super) fn write_line(
     unix_ms: u64,
     observed: &ObservedCall,
     request: &Described,
-    (result, head, succeeded): (&str, Option<ResponseHead>, Option<bool>),
+    (error, head, succeeded): (Option<&Status>, Option<ResponseHead>, Option<bool>),
 ) {
     let (method, own) = (
         observed.method,
@@ -108,13 +113,16 @@ pub(super) fn write_line(
         keys: &Vec::from_iter(named.map(|(key, end)| range_text(key, end, KEY_BYTES_MAX))),
         more_keys: ranges.len().saturating_sub(KEYS_MAX),
         target: &target,
-        result: &escape_start(result.as_bytes(), NAMED_BYTES_MAX),
+        result: &escape_start(
+            error.map_or("ok", Status::message).as_bytes(),
+            NAMED_BYTES_MAX,
+        ),
         header_revision: head.and_then(|head| head.revision),
         deleted: head.filter(|_| request.has_deletion).map(|_| 0),
         succeeded,
         ..Line::default()
     };
-    match limited_user(observed, request.level, result) {
+    match limited_user(observed, request.level, error) {
         Some(user) => log.record_limited(unix_ms, &user, &line),
         None => log.record(unix_ms, &line),
     }

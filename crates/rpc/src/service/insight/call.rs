@@ -216,7 +216,7 @@ impl ObservedCall {
         if self.call.insight.is_some() {
             request.level = level;
         }
-        let result = result.map_or_else(Status::message, |_| "ok");
+
         if let Some(weight) = weight {
             let shares = request.shares(&mut counts);
             observer.record(
@@ -232,10 +232,11 @@ impl ObservedCall {
                 (observer.insight.unix_time_ms)(),
                 self,
                 &request,
-                (result, head, succeeded),
+                (result.err(), head, succeeded),
             );
         }
         if is_slow {
+            let result = result.map_or_else(Status::message, |_| "ok");
             let call = self.slow_call(observer, &request, took, result, response);
             let sending = Sending {
                 insight: observer.insight.clone(),

@@ -16,8 +16,6 @@ use crate::tasks;
 pub(crate) const JOIN_TOPIC: &str = "join";
 /// Topic of the request to the leader to be promoted. Its body is the learner's id: 8 bytes, big endian.
 pub(crate) const PROMOTE_TOPIC: &str = "promote";
-/// End of the error for a voter, at both ports.
-const NOT_LEARNER: &str = "can only promote a learner member";
 const LAG_MAX: Duration = tasks::PROMOTION.period;
 
 /// Progress of a learner, which makes one linearizable read in each period of the longest lag that is allowed.
@@ -133,11 +131,20 @@ async fn ask_for_promotion(cluster: &ClusterClient, api: &ClientApi) -> Result<(
         }
         result => result.map(drop).map_err(|error| error.to_string()),
     };
-    match result {
-        // This member has not applied its promotion yet.
-        Err(error) if error.ends_with(NOT_LEARNER) => Ok(()),
-        result => result,
+    if result.is_err() {
+        // An earlier request may have succeeded, and this member has not applied that yet.
+        let read = cluster
+            .local_client
+            .request(|token| Submission::ReadIndex { token });
+        read.await;
     }
+    result.or_else(|error| {
+        if cluster.view.is_learner() {
+            Err(error)
+        } else {
+            Ok(())
+        }
+    })
 }
 
 /// With authentication, etcd promotes only for `root`, who must log in at a client port.

@@ -182,7 +182,6 @@ impl Check {
             0 => String::new(),
             writes => format!(", and {writes} later writes in the log"),
         };
-        let read_only = std::io::Error::from(std::io::ErrorKind::ReadOnlyFilesystem).to_string();
         match bootstrap::open_with_lock(&view, &options, ctx.restore, lock) {
             Ok(opened) => {
                 self.lines.push(format!(
@@ -196,7 +195,7 @@ impl Check {
                 self.unchecked
                     .push("the keys of the database, which gets a new log");
             }
-            Err(error) if error.to_string().contains(&read_only) => {
+            Err(error) if error.io_kind() == Some(std::io::ErrorKind::ReadOnlyFilesystem) => {
                 self.unchecked
                     .push("whether the files open, because that would create one");
             }

@@ -76,6 +76,20 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns the kind of the I/O error that has caused it, if there is one.
+    pub(crate) fn io_kind(&self) -> Option<std::io::ErrorKind> {
+        let inner: &(dyn std::error::Error + 'static) = match self {
+            Self::Disk { source, .. } => source,
+            Self::Wal(error) => error,
+            Self::Backend(error) => error,
+            Self::Snap(error) => error,
+            Self::Install(error) => error,
+            _ => return None,
+        };
+        let mut causes = std::iter::successors(Some(inner), |error| error.source());
+        causes.find_map(|error| error.downcast_ref().map(std::io::Error::kind))
+    }
+
     /// Returns true if the log is missing, damaged or too old, so that the member cannot go on under its id.
     #[must_use]
     pub fn is_of_log(&self) -> bool {

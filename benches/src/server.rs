@@ -1,15 +1,14 @@
 //! A server under test, with the figures that the system has about it.
-use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
-use quorate_integration_tests::{TlsFiles, free_port};
-use rustix::process::{Pid, Signal, kill_process};
+use quorate_integration_tests::{Launch, TlsFiles, free_port};
+use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::machine::{self, Pinned, Reserve};
@@ -73,7 +72,7 @@ pub struct Server {
 /// State that a server shares with its monitor thread.
 #[derive(Debug, Default)]
 struct Process {
-    child: Option<Child>,
+    child: Option<quorate_integration_tests::Server>,
     peak_anonymous_bytes: u64,
     /// Reason for which the monitor has killed the process.
     killed_because: Option<String>,
@@ -138,9 +137,8 @@ impl Server {
     }
 
     fn spawn(&self) -> Outcome<()> {
-        let mut command = self.command()?;
         let _pinned = self.options.processor.map(Pinned::to).transpose()?;
-        lock(&self.process).child = Some(command.spawn()?);
+        lock(&self.process).child = Some(self.launch()?);
         Ok(())
     }
 
@@ -163,7 +161,7 @@ impl Server {
     pub fn terminate(&self) -> Outcome<()> {
         self.check()?;
         if let Some(child) = &lock(&self.process).child {
-            kill_process(Pid::from_child(child), Signal::TERM)?;
+            child.signal(Signal::TERM)?;
         }
         let begun = Instant::now();
         while self.check().is_ok() {
@@ -192,10 +190,10 @@ impl Server {
             return Err(reason.clone().into());
         }
         let child = process.child.as_mut().ok_or("the server is stopped")?;
-        let Some(status) = child.try_wait()? else {
+        let Some(status) = child.poll()? else {
             return Ok(());
         };
-        let log = fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
+        let log = child.log_since_start();
         let last_line = log.lines().next_back().unwrap_or_default();
         Err(format!("the server ended with {status}: {last_line}").into())
     }
@@ -296,7 +294,7 @@ impl Server {
         self.dir.path().join("data")
     }
 
-    fn command(&self) -> Outcome<Command> {
+    fn launch(&self) -> Outcome<quorate_integration_tests::Server> {
         let scheme = self.tls().map_or("http", |_| "https");
         let client_url = format!("{scheme}://{}", self.endpoint());
         let peer_tls = self.tls().filter(|_| !self.cluster_ports.is_empty());
@@ -314,32 +312,29 @@ impl Server {
         let members = others
             .chain([&self.peer_port])
             .map(|port| format!("m{port}={}", url_of(*port)));
-        let mut command = Command::new(&self.options.binary);
-        command
-            .args(self.tls().iter().flat_map(|files| files.args("")))
-            .args(peer_tls.iter().flat_map(|files| files.args("peer-")))
-            .arg(format!("--name=m{}", self.peer_port))
-            .arg(format!(
-                "--listen-metrics-urls=http://127.0.0.1:{}",
-                self.health_port
-            ))
-            .arg(format!("--data-dir={}", self.data_dir().display()))
-            .arg(format!("--listen-client-urls={client_url}"))
-            .arg(format!("--advertise-client-urls={client_url}"))
-            .arg(format!("--listen-peer-urls={peer_url}"))
-            .arg(format!("--initial-advertise-peer-urls={peer_url}"))
-            .arg(format!(
-                "--initial-cluster={}",
-                Vec::from_iter(members).join(",")
-            ))
-            .arg(format!(
-                "--quota-backend-bytes={}",
-                self.options.quota_bytes
-            ))
-            .arg("--log-level=error")
-            .stdout(Stdio::null())
-            .stderr(File::create(self.dir.path().join("log"))?);
-        Ok(command)
+        let launch = Launch {
+            dir: self.dir.path(),
+            name: &format!("m{}", self.peer_port),
+            data_dir: &self.data_dir(),
+            client_url: &client_url,
+            listen_peer_url: &peer_url,
+            peer_url: &peer_url,
+            initial_cluster: &Vec::from_iter(members).join(","),
+        };
+        Ok(launch.spawn(Command::new(&self.options.binary), |command| {
+            command
+                .args(self.tls().iter().flat_map(|files| files.args("")))
+                .args(peer_tls.iter().flat_map(|files| files.args("peer-")))
+                .arg(format!(
+                    "--listen-metrics-urls=http://127.0.0.1:{}",
+                    self.health_port
+                ))
+                .arg(format!(
+                    "--quota-backend-bytes={}",
+                    self.options.quota_bytes
+                ))
+                .arg("--log-level=error");
+        })?)
     }
 
     /// Returns true if the server answers its health check, which makes a linearizable read.
@@ -391,7 +386,7 @@ impl Process {
     }
 
     fn pid(&self) -> Outcome<u32> {
-        Ok(self.child.as_ref().ok_or("the server is stopped")?.id())
+        Ok(self.child.as_ref().ok_or("the server is stopped")?.pid())
     }
 
     fn status_bytes(&self, name: &str) -> Outcome<u64> {
@@ -399,11 +394,7 @@ impl Process {
     }
 
     fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            // If the process has already ended, there is nothing to do.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.child = None;
     }
 }
 

@@ -31,8 +31,9 @@ use crate::failure::{Failure, Outcome};
 use crate::history::{
     Changes, RevisionLog, State, StoredValue, apply, describe, read_log, read_state, watch_all,
 };
+use crate::launcher::Server;
 use crate::random::Random;
-use crate::server::{Server, ServerSetup};
+use crate::server::ServerSetup;
 use crate::verified_writes::{VerifiedWrites, WriterResults};
 
 /// TTL of leases in seconds. None expires during a run.

@@ -1,29 +1,15 @@
 //! Server process with a temporary directory.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::Read as _;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::process::{Command, ExitStatus};
 
-use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::binary::Binary;
 use crate::failure::{Failure, Outcome};
+use crate::launcher::{Launch, Server};
 use crate::ports::free_port;
-
-/// Log message of a server that serves.
-const READY: &str = "ready to serve client requests";
-/// Time limit of a start.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time limit of a stop after SIGTERM.
-const STOP_TIMEOUT: Duration = Duration::from_secs(30);
-/// Interval between two checks of a process.
-const POLL: Duration = Duration::from_millis(10);
-/// Number of log bytes in an error message.
-const TAIL_BYTES: usize = 4_000;
 
 /// Directory, ports and arguments of a server, which stay the same over restarts. The directory is removed at the end.
 #[derive(Debug)]
@@ -142,33 +128,6 @@ impl ServerSetup {
         shell
     }
 
-    /// Returns the command that starts the server.
-    fn command(&self) -> Command {
-        let client = format!("{}://{}", self.binary.scheme(), self.endpoint());
-        let peer = format!("http://{}", self.peer_endpoint());
-        let mut command = self.program();
-        // The server runs in the temporary directory, so that it creates no files in the working directory of the tests.
-        command
-            .current_dir(self.dir.path())
-            .arg("--name=default")
-            .arg(format!("--data-dir={}", self.data_dir().display()))
-            .arg(format!("--listen-client-urls={client}"))
-            .arg(format!("--advertise-client-urls={client}"))
-            .arg(format!("--listen-peer-urls={peer}"))
-            .arg(format!("--initial-advertise-peer-urls={peer}"))
-            .arg(format!("--initial-cluster=default={peer}"))
-            .args(self.binary.tls_args(""))
-            .args(&self.extra)
-            .stdin(Stdio::null());
-        for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("ETCD_") {
-                command.env_remove(name);
-            }
-        }
-        command.envs(self.variables.iter().cloned());
-        command
-    }
-
     /// Sets environment variables of the server.
     #[must_use]
     pub fn with_variables(mut self, variables: &[(String, String)]) -> ServerSetup {
@@ -190,21 +149,22 @@ impl ServerSetup {
     /// The process cannot be started.
     pub fn spawn_with(&self, args: &[&str]) -> Outcome<Server> {
         self.binary.prepare(&self.data_dir())?;
-        let log = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(self.log_path())?;
-        let log_start = log.metadata()?.len();
-        let mut command = self.command();
-        command.args(args).stdout(log.try_clone()?).stderr(log);
-        let child = command
-            .spawn()
-            .map_err(|e| Failure::from(e).during("starting the server"))?;
-        Ok(Server {
-            child,
-            log_path: self.log_path(),
-            log_start,
-            ended: None,
+        let peer_url = &format!("http://{}", self.peer_endpoint());
+        let launch = Launch {
+            dir: self.dir.path(),
+            name: "default",
+            data_dir: &self.data_dir,
+            client_url: &format!("{}://{}", self.binary.scheme(), self.endpoint()),
+            listen_peer_url: peer_url,
+            peer_url,
+            initial_cluster: &format!("default={peer_url}"),
+        };
+        launch.spawn(self.program(), |command| {
+            command
+                .args(self.binary.tls_args(""))
+                .args(&self.extra)
+                .args(args)
+                .envs(self.variables.iter().cloned());
         })
     }
 
@@ -229,156 +189,10 @@ impl ServerSetup {
                 "the server runs where it must not:\n{}",
                 server.log_tail()
             ))),
-            Err(failure) => match server.ended {
+            Err(failure) => match server.poll()? {
                 Some(status) => Ok((status, server.log_since_start())),
                 None => Err(failure),
             },
         }
     }
-}
-
-/// Running server. It is killed when this value is dropped.
-#[derive(Debug)]
-pub struct Server {
-    child: Child,
-    log_path: PathBuf,
-    /// Position in the log file at which the output of this start begins.
-    log_start: u64,
-    ended: Option<ExitStatus>,
-}
-
-impl Server {
-    /// Waits until the server reports that it serves.
-    ///
-    /// # Errors
-    /// It ended or did not serve in time.
-    pub fn wait_ready(&mut self) -> Outcome {
-        let deadline = Instant::now() + START_TIMEOUT;
-        loop {
-            if self.log_since_start().contains(READY) {
-                return Ok(());
-            }
-            if let Some(status) = self.poll()? {
-                return Err(Failure::new(format!(
-                    "the server ended with {status}:\n{}",
-                    self.log_tail()
-                )));
-            }
-            if Instant::now() > deadline {
-                return Err(Failure::new(format!(
-                    "the server did not get ready:\n{}",
-                    self.log_tail()
-                )));
-            }
-            thread::sleep(POLL);
-        }
-    }
-
-    /// Kills the process.
-    ///
-    /// # Errors
-    /// It had already ended by itself.
-    pub fn kill(&mut self) -> Outcome {
-        if let Some(status) = self.poll()? {
-            return Err(Failure::new(format!(
-                "the server had ended by itself with {status}:\n{}",
-                self.log_tail()
-            )));
-        }
-        self.child.kill()?;
-        self.ended = Some(self.child.wait()?);
-        Ok(())
-    }
-
-    /// Sends SIGTERM and waits until the process has ended.
-    ///
-    /// # Errors
-    /// It had already ended, or does not end in time.
-    pub fn terminate(&mut self) -> Outcome<ExitStatus> {
-        if let Some(status) = self.poll()? {
-            return Err(Failure::new(format!(
-                "the server had ended by itself with {status}:\n{}",
-                self.log_tail()
-            )));
-        }
-        let pid = Pid::from_child(&self.child);
-        kill_process(pid, Signal::TERM).map_err(|e| Failure::new(e.to_string()))?;
-        let deadline = Instant::now() + STOP_TIMEOUT;
-        loop {
-            if let Some(status) = self.poll()? {
-                return Ok(status);
-            }
-            if Instant::now() > deadline {
-                return Err(Failure::new(format!(
-                    "the server does not end:\n{}",
-                    self.log_tail()
-                )));
-            }
-            thread::sleep(POLL);
-        }
-    }
-
-    /// Returns the exit status if the process has ended.
-    ///
-    /// # Errors
-    /// The system does not return the state of the process.
-    pub fn poll(&mut self) -> Outcome<Option<ExitStatus>> {
-        if self.ended.is_none() {
-            self.ended = self.child.try_wait()?;
-        }
-        Ok(self.ended)
-    }
-
-    /// Returns the id of the process.
-    #[must_use]
-    pub fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// Returns the resident memory in bytes.
-    ///
-    /// # Errors
-    /// The system does not return it.
-    pub fn resident_bytes(&self) -> Outcome<u64> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.child.id()))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
-        kib.map(|kib| kib * 1_024)
-            .ok_or_else(|| Failure::new("no resident set size"))
-    }
-
-    /// Returns the output of this start.
-    #[must_use]
-    pub fn log_since_start(&self) -> String {
-        let bytes = read_from(&self.log_path, self.log_start).unwrap_or_default();
-        String::from_utf8_lossy(&bytes).into_owned()
-    }
-
-    fn log_tail(&self) -> String {
-        let log = self.log_since_start();
-        let mut from = log.len().saturating_sub(TAIL_BYTES);
-        while !log.is_char_boundary(from) {
-            from += 1;
-        }
-        log[from..].to_owned()
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        if self.ended.is_none() {
-            // If the process has already ended, there is nothing to do.
-            let _ = self.child.kill();
-            let _ = self.child.wait();
-        }
-    }
-}
-
-fn read_from(path: &Path, start: u64) -> std::io::Result<Vec<u8>> {
-    use std::io::Seek as _;
-    let mut file = File::open(path)?;
-    file.seek(std::io::SeekFrom::Start(start))?;
-    let mut bytes = Vec::new();
-    file.read_to_end(&mut bytes)?;
-    Ok(bytes)
 }

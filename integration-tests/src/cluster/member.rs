@@ -1,28 +1,19 @@
 //! Process of a member, with the settings that it keeps over restarts.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{Read as _, Seek as _, SeekFrom};
+use std::fs::{self, File};
 use std::os::unix::process::ExitStatusExt as _;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::path::PathBuf;
+use std::process::{Command, ExitStatus};
+use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
 use super::disk::{SlowDisk, SmallDisk, Stall};
 use crate::binary::Binary;
 use crate::certificates::TlsFiles;
 use crate::failure::{Failure, Outcome};
+use crate::launcher::{Launch, Server, read_from};
 
-/// Log message of a server that serves.
-const READY: &[u8] = b"ready to serve client requests";
-/// Time limit of a start.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time limit of a stop after SIGTERM.
-const STOP_TIMEOUT: Duration = Duration::from_secs(30);
-/// Interval between two checks of a process.
-const POLL: Duration = Duration::from_millis(5);
 /// Number of log bytes in an error message.
 const TAIL_BYTES: u64 = 3_000;
 /// Size of a disk that will be filled, in MiB. It has space for a few preallocated log segments.
@@ -79,10 +70,11 @@ pub struct Member {
     /// Status of the last process that a signal has ended which the harness does not send.
     pub(super) crash: Option<ExitStatus>,
     dir: PathBuf,
+    /// It comes before the disks, so that the process is killed before they are removed.
+    child: Option<Server>,
     small: Option<SmallDisk>,
     slow: Option<SlowDisk>,
-    child: Option<Child>,
-    log_start: u64,
+
     is_paused: bool,
 }
 
@@ -115,7 +107,6 @@ impl Member {
             slow: slow.transpose()?,
             dir,
             child: None,
-            log_start: 0,
             is_paused: false,
         })
     }
@@ -172,39 +163,33 @@ impl Member {
     /// Returns the process id, or 0 if it does not run.
     #[must_use]
     pub fn pid(&self) -> u32 {
-        self.child.as_ref().map_or(0, Child::id)
+        self.child.as_ref().map_or(0, Server::pid)
     }
 
-    fn command(&self) -> Outcome<Command> {
-        let client = self.client_url();
-        let state = if self.is_joining { "existing" } else { "new" };
-        let mut command = match &self.slow {
+    fn launch(&self) -> Outcome<Server> {
+        let command = match &self.slow {
             Some(slow) => slow.command(self.binary.path())?,
             None => Command::new(self.binary.path()),
         };
+        let launch = Launch {
+            dir: &self.dir,
+            name: &self.name,
+            data_dir: &self.data_dir(),
+            client_url: &self.client_url(),
+            listen_peer_url: &format!("{}://127.0.0.1:{}", self.binary.scheme(), self.peer_port),
+            peer_url: &self.peer_url(),
+            initial_cluster: &self.initial_cluster,
+        };
+        launch.spawn(command, |command| self.add_settings(command))
+    }
+
+    fn add_settings(&self, command: &mut Command) {
+        let state = if self.is_joining { "existing" } else { "new" };
         command
-            .current_dir(&self.dir)
-            .arg(format!("--name={}", self.name))
-            .arg(format!("--data-dir={}", self.data_dir().display()))
-            .arg(format!("--listen-client-urls={client}"))
-            .arg(format!("--advertise-client-urls={client}"))
-            .arg(format!(
-                "--listen-peer-urls={}://127.0.0.1:{}",
-                self.binary.scheme(),
-                self.peer_port
-            ))
-            .arg(format!("--initial-advertise-peer-urls={}", self.peer_url()))
             .arg("--initial-cluster-token=chaos")
-            .arg(format!("--initial-cluster={}", self.initial_cluster))
             .arg(format!("--initial-cluster-state={state}"))
             .args(self.binary.tls_args("peer-"))
-            .args(self.client_tls.iter().flat_map(|files| files.args("")))
-            .stdin(Stdio::null());
-        for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("ETCD_") {
-                command.env_remove(name);
-            }
-        }
+            .args(self.client_tls.iter().flat_map(|files| files.args("")));
         for arg in &self.args {
             match arg
                 .split_once('=')
@@ -214,7 +199,6 @@ impl Member {
                 None => command.arg(arg),
             };
         }
-        Ok(command)
     }
 
     /// Flips a bit in each page of a stopped member's database, and forgets its earlier repairs.
@@ -243,25 +227,14 @@ impl Member {
     pub(super) fn spawn(&mut self) -> Outcome {
         assert!(self.child.is_none(), "{} runs already", self.name);
         self.binary.prepare(&self.data_dir())?;
-        let log = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(self.log_path())?;
-        self.log_start = log.metadata()?.len();
-        let mut command = self.command()?;
-        command.stdout(log.try_clone()?).stderr(log);
-        let child = command
-            .spawn()
-            .map_err(|e| Failure::from(e).during("starting a member"))?;
-        self.child = Some(child);
+        self.child = Some(self.launch()?);
         self.is_paused = false;
         Ok(())
     }
 
     /// Returns true if it has reported since its last start that it serves.
     pub(super) fn is_ready(&self) -> bool {
-        let log = read_from(&self.log_path(), self.log_start).unwrap_or_default();
-        log.windows(READY.len()).any(|window| window == READY)
+        self.child.as_ref().is_some_and(Server::is_ready)
     }
 
     /// Returns its output of all starts.
@@ -271,17 +244,16 @@ impl Member {
 
     /// Waits until it serves.
     pub(super) fn wait_ready(&mut self) -> Outcome {
-        let deadline = Instant::now() + START_TIMEOUT;
-        while !self.is_ready() {
-            if let Some(status) = self.poll()? {
-                return Err(self.failure(&format!("ended with {status} while it started")));
-            }
-            if Instant::now() > deadline {
-                return Err(self.failure("did not get ready"));
-            }
-            thread::sleep(POLL);
-        }
-        Ok(())
+        self.with_process(Server::wait_ready)
+    }
+
+    /// Acts on the running process, and notes whether it has ended.
+    fn with_process<T>(&mut self, act: impl FnOnce(&mut Server) -> Outcome<T>) -> Outcome<T> {
+        let outcome = match &mut self.child {
+            Some(child) => act(child).map_err(|failure| failure.during(&self.name)),
+            None => Err(self.failure("is not running")),
+        };
+        self.poll().and(outcome)
     }
 
     /// Returns the exit status if the process has ended. It then no longer counts as running.
@@ -289,7 +261,7 @@ impl Member {
         let Some(child) = &mut self.child else {
             return Ok(None);
         };
-        let ended = child.try_wait()?;
+        let ended = child.poll()?;
         if ended.is_some() {
             self.child = None;
         }
@@ -305,12 +277,8 @@ impl Member {
 
     /// Kills the process.
     pub(super) fn kill(&mut self) -> Outcome {
-        if let Some(status) = self.poll()? {
-            return Err(self.failure(&format!("had ended by itself with {status}")));
-        }
-        if let Some(mut child) = self.child.take() {
-            child.kill()?;
-            child.wait()?;
+        if self.is_running() {
+            self.with_process(Server::kill)?;
         }
         self.is_paused = false;
         Ok(())
@@ -321,7 +289,7 @@ impl Member {
         let Some(child) = &self.child else {
             return Err(Failure::new(format!("{} is not running", self.name)));
         };
-        kill_process(Pid::from_child(child), signal).map_err(|e| Failure::new(e.to_string()))?;
+        child.signal(signal)?;
         match signal {
             Signal::STOP => self.is_paused = true,
             Signal::CONT => self.is_paused = false,
@@ -332,19 +300,7 @@ impl Member {
 
     /// Waits until the process has ended.
     pub(super) fn wait_end(&mut self) -> Outcome<ExitStatus> {
-        let deadline = Instant::now() + STOP_TIMEOUT;
-        loop {
-            if let Some(status) = self.poll()? {
-                return Ok(status);
-            }
-            if self.child.is_none() {
-                return Err(Failure::new(format!("{} was not running", self.name)));
-            }
-            if Instant::now() > deadline {
-                return Err(self.failure("does not end"));
-            }
-            thread::sleep(POLL);
-        }
+        self.with_process(Server::wait_end)
     }
 
     /// Removes the data.
@@ -404,22 +360,4 @@ impl Member {
         let tail = String::from_utf8_lossy(&tail);
         Failure::new(format!("{} {what}:\n{tail}", self.name))
     }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            // If the process has already ended, there is nothing to do.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
-}
-
-fn read_from(path: &Path, start: u64) -> std::io::Result<Vec<u8>> {
-    let mut file = File::open(path)?;
-    file.seek(SeekFrom::Start(start))?;
-    let mut bytes = Vec::new();
-    file.read_to_end(&mut bytes)?;
-    Ok(bytes)
 }

@@ -7,9 +7,10 @@ use serde_json::Value;
 use super::ctl::Ctl;
 use super::site::{STEP_TIMEOUT, Site, VOTERS};
 use crate::failure::{Failure, Outcome};
+use crate::launcher::Server;
 use crate::panics::find_panic;
 use crate::random::Random;
-use crate::server::{Server, ServerSetup};
+use crate::server::ServerSetup;
 
 /// Longest time for which it runs, and for which it is down.
 const UP_MAX: Duration = Duration::from_secs(30);

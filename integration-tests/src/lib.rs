@@ -18,6 +18,7 @@ mod launcher;
 mod login;
 mod normalize;
 mod panics;
+pub mod polling;
 mod ports;
 mod random;
 mod raw_codec;

@@ -495,14 +495,7 @@ impl Cluster {
         limit: Duration,
         mut step: impl FnMut(&Cluster) -> Outcome<T>,
     ) -> Outcome<T> {
-        let deadline = Instant::now() + limit;
-        loop {
-            match step(self) {
-                Err(failure) if Instant::now() > deadline => return Err(failure),
-                Err(_) => thread::sleep(RETRY),
-                done => return done,
-            }
-        }
+        crate::polling::retry(limit, || step(self))
     }
 
     /// Repeats a linearizable read on every running member until it succeeds, and returns the times.

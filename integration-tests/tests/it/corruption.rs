@@ -7,20 +7,21 @@ use std::io;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use prost::Message as _;
 use quorate_backend::{Backend, Options, Revision, Table};
 use quorate_core::{BACKEND_FILE, BboltEncoder, Import, import_image};
 use quorate_disk::RealDisk;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Failure, Outcome};
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse,
     Compare, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest,
-    TxnResponse, alarm_request::AlarmAction, compare,
+    TxnResponse, compare,
 };
 use quorate_proto::mvccpb::KeyValue;
 use quorate_snap::ImageReader;
@@ -34,7 +35,6 @@ use crate::tls::ctl;
 
 /// Time limit for everything that happens without a request, and the interval between two checks.
 const TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Log message of a member whose state differs from the majority.
 const DIVERGED: &str = "this member holds another state than a majority of the cluster";
 /// Key whose value is changed on the disk.
@@ -50,17 +50,6 @@ fn start(binaries: Vec<Binary>, args: &[&str]) -> Cluster {
 
 fn start_three_members(args: &[&str]) -> Cluster {
     start(vec![Binary::quorate().unwrap()], args)
-}
-
-fn eventually<T>(what: &str, mut step: impl FnMut() -> Outcome<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match step() {
-            Ok(done) => return done,
-            Err(failure) if Instant::now() > deadline => panic!("{what}: {failure}"),
-            Err(_) => thread::sleep(POLL_INTERVAL),
-        }
-    }
 }
 
 fn put(cluster: &Cluster, place: Place, key: &str, value: &str) -> Result<PutResponse, Status> {

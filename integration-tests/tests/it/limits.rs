@@ -4,13 +4,14 @@ use std::fs;
 use std::path::Path;
 
 use quorate_integration_tests::cluster::Cluster;
+use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::v2::Request;
 use quorate_integration_tests::{Binary, Client, ServerSetup};
 use quorate_proto::etcdserverpb as pb;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
-use crate::healing::{among_etcd, assert_has, ctl, direct_cluster, quorate, wait_for};
+use crate::healing::{among_etcd, assert_has, ctl, direct_cluster, quorate};
 use crate::insight::console::post;
 
 fn setup(args: &[&str]) -> ServerSetup {

@@ -5,11 +5,11 @@ use std::fs;
 
 use quorate_integration_tests::Binary;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::polling::eventually;
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
 use tonic::Status;
 
 use crate::machine::{lock_machine, share_machine};
-use crate::membership::eventually;
 use crate::operators::wait_for_line;
 
 /// Last log message of such a member.

@@ -5,10 +5,11 @@
 
 use std::path::Path;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_integration_tests::checker::Hash;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Client, Failure, Outcome};
 use quorate_proto::authpb::{Permission, permission};
 use quorate_proto::etcdserverpb::{
@@ -32,7 +33,6 @@ use crate::raw_requests::{RawCodec, nonstandard_requests};
 
 /// Time limit for everything that happens without a request.
 const TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Arguments for a log so short that a member which misses some entries needs a snapshot.
 const SMALL_LOG: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entries=50"];
 
@@ -53,17 +53,6 @@ pub(crate) fn on_clusters(args: &[&str], test: fn(&mut Cluster)) {
         let mut cluster = Cluster::start(&setup).unwrap();
         println!("{}", cluster.describe());
         test(&mut cluster);
-    }
-}
-
-pub(crate) fn eventually<T>(what: &str, mut step: impl FnMut() -> Outcome<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match step() {
-            Ok(done) => return done,
-            Err(failure) if Instant::now() > deadline => panic!("{what}: {failure}"),
-            Err(_) => thread::sleep(POLL_INTERVAL),
-        }
     }
 }
 

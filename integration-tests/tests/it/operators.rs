@@ -3,10 +3,10 @@
 //!
 //! If a real etcd is available, the same tests also run against it.
 use std::fs;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, Place};
+use quorate_integration_tests::polling::wait_until;
 use quorate_integration_tests::{Binary, Client, ServerSetup};
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::{
@@ -45,15 +45,6 @@ fn on_clusters(args: &[&str], test: fn(&mut Cluster)) {
     }
 }
 
-#[track_caller]
-fn wait_for(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "{what}");
-        thread::sleep(POLL_INTERVAL);
-    }
-}
-
 fn log(cluster: &Cluster, place: Place) -> String {
     fs::read_to_string(cluster.member(place).log_path()).unwrap()
 }
@@ -66,7 +57,7 @@ pub(crate) fn wait_for_line(cluster: &Cluster, place: Place, parts: &[&str]) {
         log.lines()
             .any(|line| parts.iter().all(|part| line.contains(part)))
     };
-    wait_for(
+    wait_until(
         &format!("no line with {parts:?} of member {place}"),
         has_line,
     );
@@ -78,7 +69,7 @@ pub(crate) fn fill(cluster: &Cluster, place: Place, count: usize) {
             key: format!("key-{number}").into_bytes().into(),
             ..PutRequest::default()
         };
-        wait_for("a put", || {
+        wait_until("a put", || {
             let put: Result<PutResponse, Status> = cluster.call(place, "KV/Put", request.clone());
             put.is_ok()
         });
@@ -148,7 +139,7 @@ fn add_and_remove_member(cluster: &mut Cluster, other: Place) {
     wait_for_line(cluster, other, &["\"removed member\"", &learner_id]);
     let applied = "\"applied a configuration change through raft\"";
     let tells = |place: &Place| log(cluster, *place).contains(applied);
-    wait_for("nobody tells that a change was applied", || {
+    wait_until("nobody tells that a change was applied", || {
         cluster.places().iter().any(tells)
     });
 }
@@ -216,7 +207,7 @@ fn downgrade(cluster: &Cluster, action: DowngradeAction) {
         action: action.into(),
         version: "3.6".to_owned(),
     };
-    wait_for("a downgrade", || {
+    wait_until("a downgrade", || {
         cluster.places().into_iter().any(|place| {
             let done: Result<DowngradeResponse, Status> =
                 cluster.call(place, "Maintenance/Downgrade", request.clone());
@@ -227,7 +218,7 @@ fn downgrade(cluster: &Cluster, action: DowngradeAction) {
 
 fn wait_for_storage_version(cluster: &Cluster, version: &str) {
     for place in cluster.places() {
-        wait_for("the storage version does not follow", || {
+        wait_until("the storage version does not follow", || {
             let status = cluster.status(place);
             status.is_ok_and(|status| status.storage_version == version)
         });
@@ -277,7 +268,7 @@ fn try_downgrade(
 /// Waits until every member rejects a downgrade request with the same text.
 fn wait_rejected_by_all(cluster: &Cluster, action: DowngradeAction, version: &str, text: &str) {
     for place in cluster.places() {
-        wait_for("a downgrade is refused in other words", || {
+        wait_until("a downgrade is refused in other words", || {
             let refused = try_downgrade(cluster, place, action, version);
             refused.is_err_and(|status| status.message() == text)
         });
@@ -294,7 +285,7 @@ fn downgrade_of_mixed_cluster_works_with_any_leader_and_endpoint() {
     let cluster = Cluster::start(&setup).unwrap();
     wait_for_storage_version(&cluster, "3.7.0");
     for (leader, asked) in [(1, 0), (0, 1), (1, 1), (0, 2)] {
-        wait_for("leadership does not move", || {
+        wait_until("leadership does not move", || {
             let now = cluster.wait_leader().unwrap();
             now == leader || {
                 // The leadership may have moved by itself.
@@ -303,7 +294,7 @@ fn downgrade_of_mixed_cluster_works_with_any_leader_and_endpoint() {
             }
         });
         for place in cluster.places() {
-            wait_for("a downgrade is no good", || {
+            wait_until("a downgrade is no good", || {
                 try_downgrade(&cluster, place, DowngradeAction::Validate, "3.6").is_ok()
             });
         }
@@ -313,7 +304,7 @@ fn downgrade_of_mixed_cluster_works_with_any_leader_and_endpoint() {
             "3.5",
             "etcdserver: invalid downgrade target version",
         );
-        wait_for("a downgrade does not begin", || {
+        wait_until("a downgrade does not begin", || {
             try_downgrade(&cluster, asked, DowngradeAction::Enable, "3.6").is_ok()
         });
         wait_for_storage_version(&cluster, "3.6.0");
@@ -323,7 +314,7 @@ fn downgrade_of_mixed_cluster_works_with_any_leader_and_endpoint() {
             "3.6",
             "etcdserver: invalid downgrade target version",
         );
-        wait_for("a downgrade does not end", || {
+        wait_until("a downgrade does not end", || {
             try_downgrade(&cluster, asked, DowngradeAction::Cancel, "").is_ok()
         });
         wait_for_storage_version(&cluster, "3.7.0");

@@ -5,6 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Client, Failure};
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
@@ -28,17 +29,6 @@ const RENEWAL: Duration = Duration::from_millis(400);
 const PAUSE: Duration = Duration::from_secs(6);
 /// Number of reads that wait at the paused member.
 const READS: usize = 40;
-
-fn eventually<T>(what: &str, mut step: impl FnMut() -> Result<T, Failure>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match step() {
-            Ok(done) => return done,
-            Err(failure) if Instant::now() > deadline => panic!("{what}: {failure}"),
-            Err(_) => thread::sleep(POLL_INTERVAL),
-        }
-    }
-}
 
 fn put(cluster: &Cluster, place: Place, value: &str, lease: i64) -> Result<PutResponse, Status> {
     let key = if lease == 0 { "key" } else { "leased" };

@@ -2,9 +2,10 @@
 
 use std::fs;
 
+use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Binary, ServerSetup};
 
-use crate::healing::{assert_has, ctl, wait_for};
+use crate::healing::{assert_has, ctl};
 use crate::machine::share_machine;
 
 fn setup() -> ServerSetup {

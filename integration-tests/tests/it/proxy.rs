@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Binary, Client, ServerSetup, free_port};
 use quorate_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use tempfile::TempDir;
@@ -64,15 +65,9 @@ impl Proxy {
     }
 
     pub(crate) fn wait_for_log(&self, text: &str) {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            let log = fs::read_to_string(self.dir.path().join("log")).unwrap();
-            if log.contains(text) {
-                return;
-            }
-            assert!(Instant::now() < deadline, "no {text:?} in:\n{log}");
-            std::thread::sleep(POLL);
-        }
+        wait_for(text, || {
+            fs::read_to_string(self.dir.path().join("log")).unwrap()
+        });
     }
 
     pub(crate) fn pid(&self) -> u32 {

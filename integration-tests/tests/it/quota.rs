@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Failure, Outcome};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{
@@ -14,7 +15,7 @@ use tonic::{Code, Status};
 
 use crate::backups::quoratectl;
 use crate::machine::share_machine;
-use crate::membership::{eventually, leader_and_follower, on_clusters};
+use crate::membership::{leader_and_follower, on_clusters};
 use crate::metrics::http_get;
 use crate::operators::wait_for_line;
 

@@ -4,12 +4,12 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind};
+use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Client, ServerSetup, skip};
 use quorate_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 
 use crate::machine::share_machine;
-use crate::membership::eventually;
 use crate::overload::memory_mib;
 use crate::proxy::Proxy;
 use crate::tls::ctl;

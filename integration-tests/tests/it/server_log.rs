@@ -5,7 +5,8 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use quorate_integration_tests::{Binary, Client, ServerSetup};
+use quorate_integration_tests::polling::eventually;
+use quorate_integration_tests::{Binary, Client, Failure, ServerSetup};
 use quorate_proto::etcdserverpb::{
     LeaseRevokeRequest, LeaseRevokeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
 };
@@ -18,19 +19,15 @@ const TERMINATED: i32 = 15;
 
 /// Waits for the first log line with a message and returns it.
 fn wait_for_log_line(setup: &ServerSetup, message: &str) -> Value {
-    let deadline = Instant::now() + SETTLE;
-    loop {
+    eventually(message, || {
         let log = setup.log();
-        let found = log
+        let mut lines = log
             .lines()
-            .filter_map(|line| serde_json::from_str::<Value>(line).ok())
-            .find(|line| line["msg"] == message);
-        match found {
-            Some(line) => return line,
-            None if Instant::now() > deadline => panic!("no line {message:?} in\n{log}"),
-            None => thread::sleep(Duration::from_millis(20)),
-        }
-    }
+            .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        lines
+            .find(|line| line["msg"] == message)
+            .ok_or_else(|| Failure::new(log))
+    })
 }
 
 async fn put_and_get(client: &Client) {

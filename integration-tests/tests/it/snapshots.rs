@@ -1,6 +1,7 @@
 //! Tests of a follower that receives a snapshot, in either format.
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, LinkMode, LinkRules, Place};
+use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Client, Failure};
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
@@ -10,7 +11,7 @@ use tokio::runtime::Builder;
 use tokio::time::timeout;
 
 use crate::machine::share_machine;
-use crate::membership::{eventually, leader_and_follower};
+use crate::membership::leader_and_follower;
 use crate::operators::{SMALL_LOG, TIMEOUT, fill, wait_for_line};
 
 /// Number of entries that a member misses. This is more than [`SMALL_LOG`] keeps.

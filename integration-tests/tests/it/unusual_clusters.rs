@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, thread};
 
+use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Failure, Server, ServerSetup, free_port};
 use tempfile::TempDir;
 
 use crate::machine::share_machine;
-use crate::membership::eventually;
 use crate::tls::{ctl, start_all, with_args};
 
 /// Time in which the leader compares the digests several times, and acts on a difference.

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::thread;
 
+use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Failure};
 
 use crate::machine::lock_machine;
-use crate::membership::eventually;
 use crate::tls::ctl;
 use crate::unusual_clusters::{Difference, Members};
 

@@ -10,14 +10,14 @@ mod upgrade;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
 
+use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Binary, Server, ServerSetup};
 use tempfile::TempDir;
 
-pub(crate) use self::outages::put_mebibytes;
 use crate::backups::quoratectl;
+
+pub(crate) use self::outages::put_mebibytes;
 
 const FAST: &str = "--backup-interval=200ms";
 
@@ -133,22 +133,6 @@ impl Site {
             .collect();
         files.sort();
         files
-    }
-}
-
-/// Waits until a text contains `part`.
-fn wait_for(part: &str, mut text: impl FnMut() -> String) {
-    let begun = Instant::now();
-    loop {
-        let text = text();
-        if text.contains(part) {
-            return;
-        }
-        assert!(
-            begun.elapsed() < Duration::from_secs(40),
-            "no {part:?} in {text}"
-        );
-        sleep(Duration::from_millis(100));
     }
 }
 

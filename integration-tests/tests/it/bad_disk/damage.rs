@@ -3,9 +3,10 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, thread};
 
+use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Server, ServerSetup};
 
 use super::{assert_refused, new_setup, read_files};
@@ -43,15 +44,7 @@ fn assert_has(text: &str, parts: &[&str]) {
 }
 
 fn wait_for_log(server: &Server, text: &str) {
-    let begun = Instant::now();
-    while !server.log_since_start().contains(text) {
-        assert!(
-            begun.elapsed().as_secs() < 60,
-            "{text}: {}",
-            server.log_since_start()
-        );
-        thread::sleep(Duration::from_millis(20));
-    }
+    wait_for(text, || server.log_since_start());
 }
 
 pub(crate) fn readiness(endpoint: &str) -> String {

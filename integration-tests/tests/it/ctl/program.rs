@@ -5,9 +5,10 @@ use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use quorate_integration_tests::{Binary, Server, ServerSetup};
+use quorate_integration_tests::polling::eventually;
+use quorate_integration_tests::{Binary, Failure, Server, ServerSetup};
 use tempfile::TempDir;
 
 use super::{read, split, wait};
@@ -88,14 +89,12 @@ impl Program {
     /// Waits until a file in the working directory contains a text, and returns all of it.
     #[track_caller]
     pub(super) fn wait_for(&self, name: &str, text: &str) -> String {
-        let begun = Instant::now();
-        loop {
-            match fs::read_to_string(self.dir.path().join(name)) {
-                Ok(found) if found.contains(text) => return found,
-                other => assert!(begun.elapsed() < LIMIT, "{name} lacks {text:?}: {other:?}"),
+        eventually(text, || {
+            match fs::read_to_string(self.dir.path().join(name))? {
+                found if found.contains(text) => Ok(found),
+                found => Err(Failure::new(found)),
             }
-            thread::sleep(Duration::from_millis(20));
-        }
+        })
     }
 
     /// Returns standard output, standard error and the exit status, in this order.
@@ -114,15 +113,10 @@ impl Program {
     /// Repeats a command until its output is as wanted.
     #[track_caller]
     pub(super) fn until(&self, line: &str, is_wanted: impl Fn(&str) -> bool) {
-        let begun = Instant::now();
-        loop {
-            let output = self.run(line);
-            if is_wanted(&output) {
-                return;
-            }
-            assert!(begun.elapsed() < LIMIT, "{line}: {output}");
-            thread::sleep(Duration::from_millis(20));
-        }
+        eventually(line, || match self.run(line) {
+            output if is_wanted(&output) => Ok(()),
+            output => Err(Failure::new(output)),
+        });
     }
 }
 

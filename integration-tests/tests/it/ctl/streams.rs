@@ -7,10 +7,10 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
+use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Failure, free_port};
 
 use super::program::{Program, assert_ends, server};
-use crate::membership::eventually;
 use crate::metrics::http_get;
 
 #[test]

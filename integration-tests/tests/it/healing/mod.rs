@@ -19,10 +19,10 @@ use std::fs;
 use std::path::Path;
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::polling::{eventually, wait_for};
 use quorate_integration_tests::{Binary, Failure};
 
 use crate::backups::quoratectl;
-use crate::membership::eventually;
 
 /// Starts three members without proxies between them, so that the port of an ended one refuses connections.
 pub(crate) fn direct_cluster(binaries: Vec<Binary>, args: &[&str]) -> Cluster {
@@ -74,15 +74,6 @@ pub(crate) fn wait_for_reserve(cluster: &Cluster, place: Place) {
 /// Flips a bit in each `MARK` of a file, in place.
 pub(crate) fn flip_marks(path: &Path) {
     quorate_integration_tests::inspect::flip_bits(path, b"MARK").unwrap();
-}
-
-/// Waits until a text has a part.
-#[track_caller]
-pub(crate) fn wait_for(part: &str, mut text: impl FnMut() -> String) {
-    eventually(part, || match text() {
-        text if text.contains(part) => Ok(()),
-        text => Err(Failure::new(text)),
-    });
 }
 
 /// Returns all output of `quoratectl`, and its exit code after the word `exit`.

@@ -1,12 +1,12 @@
 //! Tests of a healthy quorum beside a member of an earlier history.
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
+use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Failure, Server, ServerSetup};
 
 use super::site::{ALL, Site};
 use super::{assert_has, ctl, wait_for};
 use crate::machine::share_machine;
-use crate::membership::eventually;
 
 /// Adds a fourth member, and waits until it has the key `late`.
 fn grow(site: &Site, binary: &Binary, flag: &str) -> (ServerSetup, Server) {

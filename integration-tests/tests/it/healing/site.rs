@@ -5,12 +5,12 @@ use std::hash::{DefaultHasher, Hasher as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Failure, Server, ServerSetup};
 use tempfile::TempDir;
 
 use super::{assert_has, ctl, wait_for};
 use crate::backups::quoratectl;
-use crate::membership::eventually;
 
 pub(crate) const ALL: [usize; 3] = [0, 1, 2];
 

@@ -3,12 +3,13 @@
 use std::fs;
 use std::path::Path;
 
+use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::v2::Request;
 use quorate_integration_tests::{Binary, ServerSetup};
 use serde_json::{Value, json};
 
 use super::{base64, enable_auth, gateway, json, run, start, token};
-use crate::healing::{assert_has, ctl, wait_for};
+use crate::healing::{assert_has, ctl};
 use crate::metrics::http_get;
 
 /// Number of calls of each kind that callers without rights make.

@@ -4,12 +4,13 @@ use std::io::Write as _;
 use std::net::TcpStream;
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, LinkRules, Stall};
+use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Binary, ServerSetup, skip};
 use serde_json::Value;
 
 use super::{enable_auth, json, run, start};
 use crate::archive::put_mebibytes;
-use crate::healing::{among_etcd, assert_has, ctl, direct_cluster, lead, quorate, wait_for};
+use crate::healing::{among_etcd, assert_has, ctl, direct_cluster, lead, quorate};
 use crate::machine::share_machine;
 
 #[test]

@@ -3,13 +3,14 @@
 use std::fs;
 use std::path::Path;
 
+use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::v2::Request;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::{base64, gateway, json, run, start};
+use crate::healing::assert_has;
 use crate::healing::site::{ALL, Site};
-use crate::healing::{assert_has, wait_for};
 use crate::machine::share_machine;
 
 /// Returns the lines that claim a revision.

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use quorate_integration_tests::ServerSetup;
+use quorate_integration_tests::polling::wait_for;
 use serde_json::{Value, json};
 
 use super::{base64, gateway, start};
 use crate::backups::quoratectl;
-use crate::healing::{assert_has, wait_for};
+use crate::healing::assert_has;
 
 /// Runs a printed command in a shell, and returns its output.
 #[track_caller]

@@ -6,9 +6,10 @@ use std::path::Path;
 
 use quorate_integration_tests::Binary;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
+use quorate_integration_tests::polling::wait_for;
 
 use super::{MEMBERS, Rolling, ctl_at, data, quorate, setup_on};
-use crate::healing::{assert_has, ctl, wait_for};
+use crate::healing::{assert_has, ctl};
 use crate::machine::lock_machine;
 
 const NEXT: &str = "--reported-version=3.8";

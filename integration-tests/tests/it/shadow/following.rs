@@ -5,13 +5,14 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::v2::Request;
 use quorate_integration_tests::{Binary, Client, ServerSetup};
 use quorate_proto::etcdserverpb as pb;
 
 use super::{Pair, json, run, runtime, shadow_of, wait_archived};
 use crate::backups::quoratectl;
-use crate::healing::{assert_has, ctl, wait_for};
+use crate::healing::{assert_has, ctl};
 
 pub(super) fn grant(setup: &ServerSetup, ttl_s: u32) -> String {
     let text = run(setup, &format!("lease grant {ttl_s}"));

@@ -6,12 +6,12 @@ mod promotion;
 mod users;
 mod versions;
 
+use quorate_integration_tests::polling::{eventually, wait_for};
 use quorate_integration_tests::{Binary, Failure, Server, ServerSetup};
 use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::healing::{assert_has, ctl, wait_for};
-use crate::membership::eventually;
+use crate::healing::{assert_has, ctl};
 
 /// A source and its shadow.
 struct Pair {

@@ -1,5 +1,6 @@
 //! A shadow of a source with TLS and users.
 
+use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Authority, Binary, Client, Server, ServerSetup, TlsFiles};
 use quorate_proto::etcdserverpb as pb;
 use tempfile::TempDir;
@@ -7,7 +8,7 @@ use tonic::metadata::MetadataMap;
 use tonic_prost::ProstCodec;
 
 use super::{run, runtime, shadow_of};
-use crate::healing::{assert_has, ctl, wait_for};
+use crate::healing::{assert_has, ctl};
 
 /// A source that demands client certificates.
 struct TlsSource {

@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::process::Command;
 
+use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Binary, ServerSetup};
 
 use super::following::get;
 use super::{Pair, json, run, wait_archived};
-use crate::healing::wait_for;
 
 fn wait_for_cluster_version(setup: &ServerSetup, minor: u32) {
     wait_for(&format!(r#""etcdcluster":"3.{minor}.0""#), || {

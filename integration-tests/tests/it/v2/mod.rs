@@ -9,6 +9,7 @@ mod recordings;
 
 use std::process::Command;
 
+use quorate_integration_tests::polling::wait_until;
 use quorate_integration_tests::v2::{Request, Response};
 use quorate_integration_tests::{Binary, Server, ServerSetup};
 
@@ -50,14 +51,5 @@ impl Member {
         } else {
             Err(text(output.stderr))
         }
-    }
-}
-
-/// Waits until a condition holds, at most a minute.
-fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-    while !holds() {
-        assert!(std::time::Instant::now() < deadline, "never true: {what}");
-        std::thread::sleep(std::time::Duration::from_millis(20));
     }
 }

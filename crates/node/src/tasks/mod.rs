@@ -1,6 +1,7 @@
 //! The list of a node's background tasks, with their periods, in the order in which they stop.
 //!
-//! A thread or a loop needs an entry here to be spawned. `node/startup.rs` starts them, and `node/mod.rs` stops them.
+//! `node/startup.rs` starts them, and `node/mod.rs` stops them. Before the node runs, the thread `starting` responds to peers. The
+//! transport sends snapshots on its own thread `image`.
 mod workers;
 
 use std::time::Duration;

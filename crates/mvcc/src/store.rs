@@ -310,12 +310,15 @@ impl Store {
             encode_compact_revision(revision),
         );
         self.compact = revision;
+        // A batch becomes durable as a whole, but may still end before its last entry.
+        let first_index = txn.index().min(self.shared.backend.applied().index + 1);
+        let shared = Arc::clone(&self.shared);
         Ok(CompactionJob::new(
-            Arc::clone(&self.shared),
+            shared,
             revision,
             previous,
             true,
-            txn.index(),
+            first_index,
         ))
     }
 

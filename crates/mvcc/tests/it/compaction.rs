@@ -399,3 +399,17 @@ fn compaction_that_meets_a_damaged_page_of_rows_ends_and_stays_due() {
     assert!(backend.known_damage().is_some() && !backend.is_unreadable());
     assert!(store.pending_compaction().is_some());
 }
+
+#[test]
+fn compaction_in_a_shortened_batch_waits_only_for_that_batch() {
+    let mut db = busy_store();
+    db.flush();
+    let mut txn = db.backend.begin_apply(db.index + 5, 1);
+    let mut job = db.store.compact(&mut txn, 16).unwrap();
+    txn.end_at(db.index + 1, 1);
+    txn.commit(0);
+    db.store.publish();
+    assert!(matches!(job.step(), Ok(CompactionProgress::Blocked)));
+    db.flush();
+    assert!(matches!(job.step(), Ok(CompactionProgress::More)));
+}

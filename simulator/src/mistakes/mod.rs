@@ -13,6 +13,7 @@
 mod crash_points;
 mod holdings;
 mod host;
+mod local_steps;
 mod operator;
 mod running;
 mod starts;

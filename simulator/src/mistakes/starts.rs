@@ -1,27 +1,22 @@
 //! Drives the real [`StartMachine`].
-use std::convert::Infallible;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use quorate_core::{HasStarted as _, HistorySummary, RowEncoder};
-use quorate_disk::{Disk, OpenMode, SimDisk, create_dir_durable};
-use quorate_etcd_data::{Directories, take_over};
+use quorate_disk::Disk;
 use quorate_node::StartError;
-use quorate_node::bootstrap::{self, InstallError, Start};
-use quorate_node::data_dir::{DataDir, Facts, store_history};
+use quorate_node::bootstrap::{InstallError, Start};
+use quorate_node::data_dir::{Facts, store_history};
 use quorate_node::start::initial_cluster::RunningCluster;
 use quorate_node::start::{
     Admission, Answer, Decision, Inquiry, LastFailure, Now, Plan, RepairError, Reply, StartMachine,
     Step,
 };
 use quorate_server::recovery;
-use quorate_shadow::Record;
 use quorate_transport::{Error, RejectReason};
 
 use super::holdings::Entries;
 use super::host::{Host, Process};
-use super::operator::BACKUP;
 use super::{CheckResult, Run};
 use crate::check::Violation;
 use crate::node::{DATA_DIR, RunningMember, WALL_CLOCK_START_MS, machine_at, peer_url};
@@ -257,7 +252,8 @@ impl Run {
             .initial
             .iter()
             .filter(|to| self.reaches(number, **to));
-        let mut lists = named.filter_map(|to| Some(self.hosts[to].member()?.status().members()));
+        let mut lists =
+            named.filter_map(|to| Some(self.hosts.get(to)?.member()?.status().members()));
         lists.any(|list| list.iter().any(|m| Some(m.id) == id && m.has_started()))
     }
 
@@ -445,68 +441,4 @@ fn is_foreign_to_blank(answer: &Answer, facts: &Facts) -> bool {
         && summary.is_running
         && facts.sources.contains(&answer.urls)
         && own.is_in_line_with(&summary.history) == Some(false)
-}
-
-impl Host {
-    fn poll(&mut self, now: Now) -> (Decision, Step) {
-        let mut state = std::mem::take(&mut self.state);
-        let Ok::<_, Infallible>(polled) = state.poll(
-            || now,
-            |may_skip_wal| {
-                self.fill_disk();
-                let facts = self.data_dir().read(may_skip_wal).unwrap_or_default();
-                Ok((self.flags.clone(), facts))
-            },
-        );
-        (self.shown, self.state) = (Some(state.inquiry()), state);
-        polled
-    }
-
-    /// Runs a step that needs no peer. `backup` stands for the archive, and for the source of a shadow.
-    fn write_files(
-        &mut self,
-        step: &Step,
-        plan: Plan,
-        backup: Vec<u8>,
-    ) -> Result<Step, StartError> {
-        let (mut dir, disk) = (self.data_dir(), self.machine.disk.clone());
-        let failed = |error: io::Error| StartError::Refused(error.to_string());
-        match step {
-            Step::FetchBackup => self.state.restore(&mut dir, |restore| {
-                disk.poke(Path::new(BACKUP), backup).map_err(failed)?;
-                restore.of_file(Path::new(BACKUP)).map(|()| true)
-            }),
-            Step::FetchSource => {
-                download(&disk, &backup).map_err(failed)?;
-                Ok(self
-                    .state
-                    .handle_source(&dir, &Record::default())
-                    .unwrap_or_else(Step::Wait))
-            }
-            Step::Convert => self.state.convert(&mut dir, |_| {
-                let mut options = quorate_etcd_data::Options::default();
-                options.wal = self.machine.limits.wal_options();
-                let (disk, dirs) = (
-                    Arc::new(disk) as Arc<dyn Disk>,
-                    Directories::new(Path::new(DATA_DIR), None),
-                );
-                let taken = take_over(&disk, &dirs, &options, &mut |_| {});
-                taken.map(drop).map_err(bootstrap::Error::TakeOver)
-            }),
-            _ => self.state.write(&mut dir, plan),
-        }
-    }
-
-    pub(super) fn data_dir(&self) -> DataDir {
-        self.machine.data_dir(self.machine.disk.clone())
-    }
-}
-
-/// Writes the snapshot of a shadow's source, without a sync.
-fn download(disk: &SimDisk, snapshot: &[u8]) -> io::Result<()> {
-    let dir = Path::new(DATA_DIR).join("member");
-    create_dir_durable(disk, &dir)?;
-    let file = disk.open(&dir.join("shadow.snapshot.tmp"), OpenMode::CreateOrOpen)?;
-    file.set_len(0)?;
-    file.write_all_at(snapshot, 0)
 }

@@ -163,18 +163,24 @@ impl RepairSource {
     /// Fails unless a majority of the voters that are not damaged has the keys of this member, without `repaired`. Without a
     /// leader, disconnected voters do not count against a damaged member, whose vote the quorum needs. That member keeps its old file.
     async fn check_majority(&self, repaired: u64) -> Result<(), String> {
-        // A request that waits for a lost leader or a hung voter fails early, so that the member decides again.
-        let outage =
-            || (self.cluster.view.leader().0 == 0).then(|| self.cluster.view.condition().unreached);
-        let before = outage();
-        let worsened = async {
-            while outage().is_none_or(|now| Some(now) == before) {
-                tokio::time::sleep(RECHECK_INTERVAL).await;
+        let view = &self.cluster.view;
+        let outage = || (view.leader().0 == 0).then(|| view.condition().unreached);
+        loop {
+            // The comparison must not wait for a lost leader or a hung voter.
+            let before = outage();
+            let changed = async {
+                while outage().is_none_or(|now| Some(now) == before) {
+                    tokio::time::sleep(RECHECK_INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                checked = self.compare_with_voters(repaired) => return checked,
+                () = changed => {}
             }
-        };
-        tokio::select! {
-            checked = self.compare_with_voters(repaired) => checked,
-            () = worsened => Err("it has lost its leader or a connection meanwhile".to_owned()),
+            // Without a leader, the member must decide again whether it keeps its old file.
+            if before.is_none() {
+                return Err("it has lost its leader meanwhile".to_owned());
+            }
         }
     }
 

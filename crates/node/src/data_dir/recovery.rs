@@ -28,7 +28,7 @@ pub enum Error {
     Lease(quorate_lease::Error),
     /// The keys cannot be restored.
     #[error("cannot restore keys: {0}")]
-    Kv(quorate_mvcc::Error),
+    Kv(#[source] quorate_mvcc::Error),
     /// The alarms cannot be restored.
     #[error("cannot restore alarms: {0}")]
     Alarms(RestoreError),

@@ -27,7 +27,7 @@ pub enum StartError {
     MemberAndProxyDir,
     /// No file can be created in a directory.
     #[error("cannot write in {}: {}", .0.display(), .1)]
-    NotWritable(PathBuf, io::Error),
+    NotWritable(PathBuf, #[source] io::Error),
     /// The initial cluster is invalid, and the member has no data.
     #[error("{0}")]
     InitialCluster(config::Error),
@@ -47,10 +47,10 @@ pub enum StartError {
     Runtime(io::Error),
     /// The data directory cannot be opened.
     #[error("{0}")]
-    Open(bootstrap::Error),
+    Open(#[source] bootstrap::Error),
     /// The defragmentation at the start has failed.
     #[error("{0}")]
-    Defragment(quorate_backend::Error),
+    Defragment(#[source] quorate_backend::Error),
     /// The mark of a new history cannot be looked for.
     #[error("cannot look into the data directory: {0}")]
     FindHistoryMark(io::Error),
@@ -97,6 +97,13 @@ pub enum StartError {
     /// The system cannot start a thread.
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
+    /// The files of a shadow cannot be changed as the text says.
+    #[doc(hidden)]
+    #[error("cannot {0}: {1}")]
+    Shadow(
+        &'static str,
+        #[source] Box<dyn std::error::Error + Send + Sync>,
+    ),
 }
 
 /// Reason why a node has ended.
@@ -125,43 +132,91 @@ pub enum Failure {
     AwaitsRepair(String),
     /// An append to the log has failed.
     #[error("cannot write the log: {0}")]
-    WriteLog(quorate_wal::Error),
+    WriteLog(#[source] quorate_wal::Error),
     /// Old segments of the log cannot be removed.
     #[error("cannot release log segments: {0}")]
-    ReleaseLog(quorate_wal::Error),
+    ReleaseLog(#[source] quorate_wal::Error),
     /// A flush of the database has failed.
     #[error("cannot flush the backend: {0}")]
-    Flush(quorate_backend::Error),
+    Flush(#[source] quorate_backend::Error),
     /// The flush at the end of a requested stop has failed.
     #[error("cannot flush the backend at the end: {0}")]
-    LastFlush(quorate_backend::Error),
+    LastFlush(#[source] quorate_backend::Error),
     /// A step of a compaction has failed.
     #[error("cannot compact: {0}")]
-    Compaction(quorate_mvcc::Error),
+    Compaction(#[source] quorate_mvcc::Error),
     /// A snapshot of the log cannot be saved.
     #[error("cannot save a snapshot: {0}")]
-    SaveSnapshot(quorate_snap::Error),
+    SaveSnapshot(#[source] quorate_snap::Error),
     /// A received snapshot cannot replace the database.
     #[error("cannot install a snapshot: {0}")]
-    InstallSnapshot(ImageError),
+    InstallSnapshot(#[source] ImageError),
     /// The state of a received snapshot cannot be restored.
     #[error("cannot install a snapshot: {0}")]
-    RestoreSnapshot(recovery::Error),
+    RestoreSnapshot(#[source] recovery::Error),
     /// The database cannot be read for watchers or for a snapshot, as the text says.
     #[error("{0}")]
     Read(String),
     /// A failure after this failed read of the database.
     #[error("{0}: {1}")]
-    Unreadable(Box<Failure>, String),
+    Unreadable(#[source] Box<Failure>, String),
     /// A failure while the database has a damaged value.
     #[error(
         "{0}; if a damaged value stops the only member at each start, run `quoratectl data salvage`"
     )]
-    Damaged(Box<Failure>),
+    Damaged(#[source] Box<Failure>),
     /// The system cannot start a thread.
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
     /// A thread of the node has panicked.
     #[error("a thread of the member panicked")]
     Panic,
+}
+
+/// Returns true if a full disk, or an exceeded disk quota, is among the causes of an error.
+pub(crate) fn is_of_full_disk(error: &(dyn std::error::Error + 'static)) -> bool {
+    match error.downcast_ref::<io::Error>() {
+        Some(error) => {
+            matches!(
+                error.kind(),
+                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+            ) || error.get_ref().is_some_and(|inner| is_of_full_disk(inner))
+        }
+        None => error.source().is_some_and(is_of_full_disk),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_disk_is_recognized_through_each_layer() {
+        for (kind, is_full) in [
+            (io::ErrorKind::StorageFull, true),
+            (io::ErrorKind::Other, false),
+        ] {
+            let backend = || quorate_backend::Error::Io {
+                path: PathBuf::new(),
+                source: kind.into(),
+            };
+            let wal = || quorate_wal::Error::Io {
+                action: "write",
+                path: PathBuf::new(),
+                source: kind.into(),
+            };
+            let errors: [&dyn std::error::Error; 7] = [
+                &Failure::WriteLog(wal()),
+                &Failure::Compaction(backend().into()),
+                &Failure::InstallSnapshot(backend().into()),
+                &Failure::Unreadable(Box::new(Failure::Flush(backend())), String::new()),
+                &StartError::Open(bootstrap::Error::Wal(wal())),
+                &StartError::Open(bootstrap::Error::Backend(backend())),
+                &StartError::Shadow("install", io::Error::other(backend()).into()),
+            ];
+            for error in errors {
+                assert_eq!(is_of_full_disk(error), is_full, "{error}");
+            }
+        }
+    }
 }

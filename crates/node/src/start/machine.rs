@@ -334,9 +334,10 @@ impl StartMachine {
             Plan::InstallCopy => self.install_copy(dir, record),
             Plan::RaiseRevision => match files::raise_revision(dir, record) {
                 Ok(()) => Ok(self.read_again()),
-                Err(error) => Err(StartError::Refused(format!(
-                    "cannot raise the revision of the promoted shadow: {error}"
-                ))),
+                Err(error) => Err(StartError::Shadow(
+                    "raise the revision of the promoted shadow",
+                    error,
+                )),
             },
             _ => unreachable!("{plan:?} has no Step::Write"),
         }
@@ -365,9 +366,10 @@ impl StartMachine {
                 tracing::error!(%error, "cannot install the snapshot of the source; the shadow keeps its old copy");
             }
             Err(error) => {
-                return Err(StartError::Refused(format!(
-                    "cannot install the snapshot of the source: {error}"
-                )));
+                return Err(StartError::Shadow(
+                    "install the snapshot of the source",
+                    error,
+                ));
             }
         }
         Ok(self.read_again())

@@ -3,7 +3,7 @@ use quorate_core::FailureKind;
 
 use super::Flags;
 use crate::data_dir::{Content, Facts, Repairs, bootstrap};
-use crate::error::{Failure, JoinError, StartError};
+use crate::error::{Failure, JoinError, StartError, is_of_full_disk};
 
 /// All that the table decides by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -209,14 +209,8 @@ impl LastFailure {
     #[must_use]
     pub fn of_start(error: &StartError, repairs: &Repairs, has_run: bool) -> Self {
         match error {
-            error
-                if crate::storage::disk_threads::free_space::is_of_full_disk(error) && has_run =>
-            {
-                Self::FullDisk
-            }
-            error if crate::storage::disk_threads::free_space::is_of_full_disk(error) => {
-                Self::Fatal
-            }
+            error if is_of_full_disk(error) && has_run => Self::FullDisk,
+            error if is_of_full_disk(error) => Self::Fatal,
             StartError::Open(error) => Self::of_opening(error, repairs),
             StartError::Join(JoinError::AlreadyBootstrapped { .. }) => Self::LostLog,
             _ => Self::Fatal,
@@ -244,13 +238,12 @@ impl LastFailure {
     #[must_use]
     pub fn of_failure(failure: &Failure, is_damaged: bool, has_room: bool) -> Self {
         // After a write without space, the database refuses all others without that reason, and all reads fail too.
-        let is_of_database = matches!(failure, Failure::Flush(_) | Failure::Unreadable(..));
+        let is_of_database = matches!(
+            failure,
+            Failure::Flush(_) | Failure::Read(_) | Failure::Unreadable(..)
+        );
         match failure {
-            _ if crate::storage::disk_threads::free_space::is_of_full_disk(failure)
-                || is_of_database && !has_room =>
-            {
-                Self::FullDisk
-            }
+            _ if is_of_full_disk(failure) || is_of_database && !has_room => Self::FullDisk,
             Failure::Member(FailureKind::DataLost, _) => Self::LostLog,
             Failure::Member(FailureKind::OtherHistory, _) => Self::OtherHistory,
             Failure::Member(FailureKind::NoLeader, _) => Self::NoLeader,

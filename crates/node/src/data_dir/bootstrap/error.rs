@@ -78,15 +78,8 @@ pub enum Error {
 impl Error {
     /// Returns the kind of the I/O error that has caused it, if there is one.
     pub(crate) fn io_kind(&self) -> Option<std::io::ErrorKind> {
-        let inner: &(dyn std::error::Error + 'static) = match self {
-            Self::Disk { source, .. } => source,
-            Self::Wal(error) => error,
-            Self::Backend(error) => error,
-            Self::Snap(error) => error,
-            Self::Install(error) => error,
-            _ => return None,
-        };
-        let mut causes = std::iter::successors(Some(inner), |error| error.source());
+        let mut causes =
+            std::iter::successors(std::error::Error::source(self), |error| error.source());
         causes.find_map(|error| error.downcast_ref().map(std::io::Error::kind))
     }
 
@@ -190,4 +183,17 @@ impl fmt::Display for Error {
     }
 }
 
-impl std::error::Error for Error {}
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(match self {
+            Self::Disk { source, .. } => source,
+            Self::TakeOver(error) => error,
+            Self::Wal(error) => error,
+            Self::Backend(error) => error,
+            Self::Snap(error) => error,
+            Self::Recovery(error) => error,
+            Self::Install(error) => error,
+            _ => return None,
+        })
+    }
+}

@@ -23,7 +23,7 @@ use crate::data_dir::bootstrap::{Error, INITIAL_TERM, disk_error};
 use crate::data_dir::{DataDir, notes};
 use crate::storage::restore::REVISION_BUMP;
 
-type Failure = Box<dyn std::error::Error>;
+type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 pub(super) fn temporary_snapshot(data_dir: &Path) -> PathBuf {
     snapshot(data_dir).with_added_extension("tmp")

@@ -15,9 +15,6 @@ const FULL_BYTES: u64 = 4 << 20;
 const WARN_BYTES_MIN: u64 = 32 << 20;
 const WARN_BYTES_MAX: u64 = 512 << 20;
 
-/// Codes of Linux for a full disk and for an exceeded quota.
-const FULL_DISK_CODES: [i32; 2] = [28, 122];
-
 /// State of the disks, as the log reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fullness {
@@ -56,13 +53,6 @@ pub(super) fn watch(disk: &ReserveDisk, handles: &Handles, stop: &Receiver<()>) 
             return;
         }
     }
-}
-
-/// Returns true if an error comes from a full disk. It goes by the text, because redb and the raft loop pass on nothing else.
-pub(crate) fn is_of_full_disk(error: &dyn std::error::Error) -> bool {
-    let text = error.to_string();
-    let is_named = |code| text.contains(&std::io::Error::from_raw_os_error(code).to_string());
-    FULL_DISK_CODES.into_iter().any(is_named)
 }
 
 /// Releases the reserves of a stopped member, and returns true if its disks have room for a start.

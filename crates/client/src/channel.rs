@@ -4,7 +4,7 @@
 //! connections for a process that is stopped, and with TLS 1.3 a server rejects a certificate after the client's handshake has ended.
 
 use std::fmt;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
@@ -26,6 +26,7 @@ use crate::socket::{self, Socket};
 pub struct ConnectError {
     reason: String,
     is_handshake: bool,
+    kind: Option<ErrorKind>,
 }
 
 impl ConnectError {
@@ -34,11 +35,25 @@ impl ConnectError {
         self.is_handshake
     }
 
+    /// Adds the kind of the failed dial.
+    pub(crate) fn with_kind(self, kind: ErrorKind) -> Self {
+        Self {
+            kind: Some(kind),
+            ..self
+        }
+    }
+
+    /// Returns an I/O error with the kind of the failed dial.
+    pub(crate) fn into_io_error(self) -> io::Error {
+        io::Error::new(self.kind.unwrap_or(ErrorKind::Other), self)
+    }
+
     /// Creates the error for an endpoint that could not be dialed, or did not respond in time.
     pub(crate) fn unreachable(reason: impl Into<String>) -> Self {
         Self {
             reason: reason.into(),
             is_handshake: false,
+            kind: None,
         }
     }
 
@@ -47,6 +62,7 @@ impl ConnectError {
         Self {
             reason: reason.into(),
             is_handshake: true,
+            kind: None,
         }
     }
 }

@@ -5,6 +5,7 @@ use std::io;
 use quorate_tls::ClientTls;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use crate::channel::ConnectError;
 use crate::endpoint::Endpoint;
 use crate::settings::Settings;
 use crate::socket;
@@ -51,7 +52,7 @@ pub async fn http_get_response(
         .map_err(io::Error::other)?;
     let mut socket = socket::open(&endpoint, tls.as_ref(), settings.dial_timeout)
         .await
-        .map_err(io::Error::other)?;
+        .map_err(ConnectError::into_io_error)?;
     let authorization =
         authorization.map_or_else(String::new, |value| format!("Authorization: {value}\r\n"));
     // In version 1.0 the body has no chunks, and ends with the connection.

@@ -39,6 +39,7 @@ pub(crate) async fn open(
                 "Error while dialing: dial {network} {address}: {}",
                 dial_error_text(&error)
             ))
+            .with_kind(error.kind())
         })?;
     let Some(tls) = tls else {
         return Ok(socket);

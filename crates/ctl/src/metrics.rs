@@ -1,8 +1,10 @@
 //! Metrics of a server.
 
+use std::io;
 use std::time::Duration;
 
 use quorate_client::{Settings, http_get};
+
 pub(crate) use quorate_insight::Metrics;
 
 /// Reads `/metrics` of an endpoint.
@@ -16,4 +18,12 @@ pub(crate) async fn fetch_metrics(
         Ok(Err(error)) => Err(error.to_string()),
         Err(_) => Err("context deadline exceeded".to_owned()),
     }
+}
+
+/// Returns true if a request has failed because no server exists: the port is closed, or DNS does not have the name.
+pub(crate) fn is_absent(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound
+    )
 }

@@ -17,7 +17,7 @@ const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// not respond does not hold up the others. The caller limits the time.
 ///
 /// # Errors
-/// If the host has no address, or if none of them accepts the connection.
+/// [`io::ErrorKind::NotFound`] if the host name does not exist. Another error if it has no address, or if none of them accepts the connection.
 ///
 /// # Cancel safety
 /// Cancel safe: unfinished connections are closed.
@@ -48,8 +48,17 @@ async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
         Ok(found) => Ok(found.collect()),
         // An empty root has no hosts file. This is the address on which a member listens for that name.
         Err(_) if host == "localhost" => Ok(vec![(std::net::Ipv4Addr::LOCALHOST, port).into()]),
+        Err(error) if is_unknown_name(&error) => {
+            Err(io::Error::new(io::ErrorKind::NotFound, error))
+        }
         Err(error) => Err(error),
     }
+}
+
+/// Returns true for `EAI_NONAME`. The standard library passes on only its text, which glibc and musl word differently.
+fn is_unknown_name(error: &io::Error) -> bool {
+    let text = error.to_string();
+    text.ends_with("not known") || text.ends_with("does not resolve")
 }
 
 /// Returns the index of the interface with this name or number, or 0 if there is none. The resolver of the system takes a name

@@ -10,6 +10,7 @@ use quorate_client::{Settings, http_get_response};
 
 use super::variables::{STATE, Variables, parts, with_host};
 use crate::failure::{Failure, Outcome};
+use crate::metrics::is_absent;
 
 /// Longest time for each of the two rounds of requests. The charts allow five seconds in all.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -68,17 +69,10 @@ async fn get(settings: &Settings, endpoint: &str, path: &str) -> Reply {
     match tokio::time::timeout(TIMEOUT, request).await {
         Ok(Ok(response)) if response.status == 200 => Reply::Ready,
         Ok(Ok(response)) => Reply::Unready(String::from_utf8_lossy(&response.body).into_owned()),
-        Ok(Err(error)) if is_gone(&error.to_string()) => Reply::Unready(error.to_string()),
+        Ok(Err(error)) if is_absent(&error) => Reply::Unready(error.to_string()),
         Ok(Err(error)) => Reply::Unknown(error.to_string()),
         Err(_) => Reply::Unknown("it does not respond in time".to_owned()),
     }
-}
-
-/// Returns true for the error of a closed port, or of a name that the name server does not have, in the words of glibc and musl.
-fn is_gone(error: &str) -> bool {
-    ["refused", "not known", "does not resolve"]
-        .iter()
-        .any(|text| error.contains(text))
 }
 
 #[cfg(test)]

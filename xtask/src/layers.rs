@@ -78,7 +78,7 @@ const LAYERS: &[Layer] = &[
         tokio: Tokio::Must },
     // Backups are files of the lower crates. Restoring one creates a data directory by the same rules as a member does.
     Layer { name: "quorate-ctl",
-        uses: &["quorate-go-std", "quorate-proto", "quorate-dns", "quorate-tls", "quorate-client", "quorate-discovery", "quorate-disk", "quorate-snap", "quorate-backend", "quorate-core", "quorate-etcd-data", "quorate-v2", "quorate-archive", "quorate-bucket", "quorate-insight", "quorate-console"],
+        uses: &["quorate-go-std", "quorate-proto", "quorate-dns", "quorate-tls", "quorate-client", "quorate-config", "quorate-discovery", "quorate-disk", "quorate-snap", "quorate-backend", "quorate-core", "quorate-etcd-data", "quorate-v2", "quorate-archive", "quorate-bucket", "quorate-insight", "quorate-console"],
         tokio: Tokio::May },
     Layer { name: "quorate-log", uses: &["quorate-go-std", "quorate-disk"], tokio: Tokio::Never },
     Layer { name: "quorate-config", uses: &["quorate-go-std", "quorate-proto", "quorate-disk", "quorate-log", "quorate-tls"], tokio: Tokio::May },

@@ -39,64 +39,75 @@ impl Config {
         let members = parse_members(&self.initial_cluster).map_err(|error| {
             Error::Invalid(format!("error setting up initial cluster: {error}"))
         })?;
-        let Some(urls) = members.get(&self.name) else {
-            return Err(Error::Invalid(format!(
-                "couldn't find local name {:?} in the initial cluster configuration",
-                self.name
-            )));
-        };
-        if !self.joins_existing_cluster {
-            self.check_advertised(urls, until)?;
-        }
-        let mut seen: Vec<&Url> = members.values().flatten().collect();
-        seen.sort();
-        if seen.windows(2).any(|pair| pair[0] == pair[1]) {
-            return Err(Error::Invalid(format!(
-                "initial cluster {} has duplicate url",
-                format_members(&members)
-            )));
-        }
+        let advertised =
+            (!self.joins_existing_cluster).then_some(&self.initial_advertise_peer_urls[..]);
+        check_members(&members, &self.name, advertised, until).map_err(Error::Invalid)?;
         Ok(InitialClusterConfig {
             members,
             token: self.initial_cluster_token.clone(),
             joins: self.joins_existing_cluster,
         })
     }
+}
 
-    /// Checks that the advertised peer URLs match `initial`, this member's URLs in the initial cluster. Retries to
-    /// resolve host names until `until`.
-    fn check_advertised(&self, initial: &[Url], until: Instant) -> Result<(), Error> {
-        let advertised = &self.initial_advertise_peer_urls;
-        let Err(difference) = same_addresses(advertised, initial, until) else {
-            return Ok(());
-        };
-        let missing = |from: &[Url], of: &[Url]| -> Vec<Url> {
-            of.iter()
-                .filter(|url| !from.contains(url))
-                .cloned()
-                .collect()
-        };
-        let not_advertised = missing(advertised, initial);
-        let own = |urls: &[Url]| {
-            urls.iter()
-                .map(|url| format!("{}={url}", self.name))
-                .collect::<Vec<_>>()
-                .join(",")
-        };
-        Err(Error::Invalid(if not_advertised.is_empty() {
-            format!(
-                "--initial-advertise-peer-urls has {} but missing from --initial-cluster={}",
-                url::join(&missing(initial, advertised)),
-                own(initial)
-            )
-        } else {
-            format!(
-                "--initial-cluster has {} but missing from --initial-advertise-peer-urls={} ({difference})",
-                own(&not_advertised),
-                url::join(advertised)
-            )
-        }))
+/// Checks that no URL occurs twice, and that the member `name` is listed, with the `advertised` URLs if those are given.
+///
+/// # Errors
+/// Returns etcd's message.
+#[doc(hidden)]
+pub fn check_members(
+    members: &BTreeMap<String, Vec<Url>>,
+    name: &str,
+    advertised: Option<&[Url]>,
+    until: Instant,
+) -> Result<(), String> {
+    let Some(listed) = members.get(name) else {
+        return Err(format!(
+            "couldn't find local name {name:?} in the initial cluster configuration"
+        ));
+    };
+    if let Some(advertised) = advertised {
+        check_advertised(name, advertised, listed, until)?;
     }
+    let mut seen: Vec<&Url> = members.values().flatten().collect();
+    seen.sort();
+    if seen.windows(2).any(|pair| pair[0] == pair[1]) {
+        return Err(format!(
+            "initial cluster {} has duplicate url",
+            format_members(members)
+        ));
+    }
+    Ok(())
+}
+
+fn check_advertised(
+    name: &str,
+    advertised: &[Url],
+    listed: &[Url],
+    until: Instant,
+) -> Result<(), String> {
+    let Err(difference) = same_addresses(advertised, listed, until) else {
+        return Ok(());
+    };
+    let missing = |from: &[Url], of: &[Url]| {
+        Vec::from_iter(of.iter().filter(|url| !from.contains(url)).cloned())
+    };
+    let named =
+        |urls: &[Url]| Vec::from_iter(urls.iter().map(|url| format!("{name}={url}"))).join(",");
+    let not_advertised = missing(advertised, listed);
+    Err(if not_advertised.is_empty() {
+        format!(
+            "--initial-advertise-peer-urls has {} but missing from --initial-cluster={}",
+            url::join(&missing(listed, advertised)),
+            named(listed)
+        )
+    } else {
+        format!(
+            "--initial-cluster has {} but missing from --initial-advertise-peer-urls={} ({difference})",
+            named(&not_advertised),
+            url::join(advertised)
+        )
+    })
 }
 
 /// Checks that two sorted lists of URLs are equal, as texts or after resolving their host names. Retries to resolve
@@ -138,7 +149,7 @@ fn resolve(url: &Url, until: Instant) -> Result<String, String> {
     let port = url
         .usable_port()
         .map_err(|error| format!("failed to resolve {:?} ({error})", url.as_str()))?;
-    let mut found = loop {
+    let found = loop {
         match (url.host(), port).to_socket_addrs() {
             Ok(found) => break found,
             Err(error) if Instant::now() < until => {
@@ -149,14 +160,18 @@ fn resolve(url: &Url, until: Instant) -> Result<String, String> {
         }
     };
     let address: SocketAddr = found
-        .next()
+        .min_by_key(SocketAddr::is_ipv6)
         .ok_or_else(|| format!("failed to resolve {:?}", url.as_str()))?;
     let with_address = url.with_host(&address.ip().to_string(), address.port())?;
     Ok(with_address.to_string())
 }
 
 /// Parses `name=url,...`. A name may occur more than once. Source: etcd v3.7.1 client/pkg/types/urlsmap.go.
-fn parse_members(text: &str) -> Result<BTreeMap<String, Vec<Url>>, String> {
+///
+/// # Errors
+/// Returns etcd's message for the first invalid URL.
+#[doc(hidden)]
+pub fn parse_members(text: &str) -> Result<BTreeMap<String, Vec<Url>>, String> {
     let mut members: BTreeMap<String, Vec<Url>> = BTreeMap::new();
     for pair in text.split(',').filter(|pair| !pair.is_empty()) {
         let (name, url) = pair.split_once('=').unwrap_or((pair, ""));

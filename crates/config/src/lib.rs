@@ -70,7 +70,9 @@ pub use feature_gates::{FeatureGates, Gate};
 pub use go_values::GoDuration;
 #[doc(hidden)]
 pub use healing::HealingOptions;
-pub use initial_cluster::{InitialClusterConfig, LOOKUP_TIMEOUT, same_addresses};
+pub use initial_cluster::{
+    InitialClusterConfig, LOOKUP_TIMEOUT, check_members, parse_members, same_addresses,
+};
 #[doc(hidden)]
 pub use insight::{AuditLevel, InsightOptions};
 pub use load::{Exit, Loaded, load};

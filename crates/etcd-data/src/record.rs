@@ -14,6 +14,7 @@
 //! Source: etcd v3.7.1 server/storage/wal/encoder.go, decoder.go.
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_backend::crc32c_append;
 use quorate_proto::walpb;
 
 pub(crate) const METADATA: i64 = 1;
@@ -71,7 +72,7 @@ pub(crate) fn decode(segment: &[u8], offset: usize, crc: u32) -> Frame {
     let start = offset + LENGTH_BYTES;
     let damage = match walpb::Record::decode(bytes) {
         Ok(record) => {
-            let expected = crc32c::crc32c_append(crc, record.data());
+            let expected = crc32c_append(crc, record.data());
             if record.r#type() == CHECKSUM || record.crc() == expected {
                 return Frame::Record(record, start + padded.len());
             }
@@ -110,7 +111,7 @@ pub(crate) fn is_segment_head(bytes: &[u8]) -> bool {
 
 /// Appends the frame of a record, and adds its data to the checksum.
 pub(crate) fn encode(out: &mut Vec<u8>, crc: &mut u32, kind: i64, data: Option<Bytes>) {
-    *crc = crc32c::crc32c_append(*crc, data.as_deref().unwrap_or_default());
+    *crc = crc32c_append(*crc, data.as_deref().unwrap_or_default());
     let record = walpb::Record {
         r#type: Some(kind),
         crc: Some(*crc),

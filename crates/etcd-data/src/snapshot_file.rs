@@ -5,6 +5,7 @@
 //! Source: etcd v3.7.1 server/etcdserver/api/snap/snapshotter.go `save`, `Read`.
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_backend::crc32c_append;
 use quorate_proto::{raftpb, snappb};
 use quorate_wal::SnapshotMark;
 
@@ -24,7 +25,7 @@ pub(crate) fn encode(mark: SnapshotMark, conf_state: raftpb::ConfState, data: By
     };
     let bytes = snapshot.encode_to_vec();
     let file = snappb::Snapshot {
-        crc: Some(crc32c::crc32c(&bytes)),
+        crc: Some(crc32c_append(0, &bytes)),
         data: Some(bytes.into()),
     };
     file.encode_to_vec()
@@ -34,7 +35,7 @@ pub(crate) fn encode(mark: SnapshotMark, conf_state: raftpb::ConfState, data: By
 /// error describes the damage.
 pub(crate) fn decode(bytes: &[u8], mark: SnapshotMark) -> Result<Bytes, String> {
     let file = snappb::Snapshot::decode(bytes).map_err(|error| error.to_string())?;
-    let (found, expected) = (file.crc(), crc32c::crc32c(file.data()));
+    let (found, expected) = (file.crc(), crc32c_append(0, file.data()));
     if found != expected {
         return Err(format!(
             "snapshot has checksum {found:08x}, expected {expected:08x}"

@@ -161,7 +161,7 @@ impl<'a> Put<'a> {
     pub(crate) fn take_from(&self, now_ms: u64, prefix: &mut Rate, keys: &mut KeyRates) -> bool {
         let bytes = self.bytes.max(self.old.live);
         keys.0.resize(KEY_SLOTS, Rate::default());
-        let key = &mut keys.0[crc32c::crc32c(self.key) as usize % KEY_SLOTS];
+        let key = &mut keys.0[crc_fast::crc32_iscsi(self.key) as usize % KEY_SLOTS];
         let of_prefix = if self.is_lease() {
             Some(*prefix)
         } else {

@@ -204,7 +204,7 @@ impl Rules {
         };
         match String::from_iter(BTreeSet::from_iter(self.all.iter().map(describe))) {
             text if text.is_empty() => "none".to_owned(),
-            text => format!("{:08x}", crc32c::crc32c(text.as_bytes())),
+            text => format!("{:08x}", crc_fast::crc32_iscsi(text.as_bytes())),
         }
     }
 }

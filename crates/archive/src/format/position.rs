@@ -3,6 +3,7 @@
 //! Neither the cluster id nor index and term identify a history: a restored, forced or copied cluster may have the same. But an
 //! entry with a request has a unique id, so it occurs in only one history, and raft's log matching then holds for all entries
 //! before it. A position hashes the entries from the last such entry on. Every member can compute that from its own log.
+use quorate_backend::crc32c_append;
 use quorate_random::SplitMix64;
 use quorate_wal::Entry;
 use serde::{Deserialize, Serialize};
@@ -37,7 +38,7 @@ impl Position {
     #[must_use]
     pub fn after(self, entry: &Entry) -> Self {
         let before = if is_distinctive(entry) { 0 } else { self.hash };
-        let data = (entry.data.len() as u64) << 32 | u64::from(crc32c::crc32c(&entry.data));
+        let data = (entry.data.len() as u64) << 32 | u64::from(crc32c_append(0, &entry.data));
         let fields = [entry.index, entry.term, entry.kind.into(), data];
         Self {
             index: entry.index,

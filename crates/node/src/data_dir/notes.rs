@@ -2,6 +2,7 @@
 //! those that they do not know.
 use std::path::Path;
 
+use quorate_backend::crc32c_append;
 use quorate_core::History;
 use quorate_disk::{Disk, OpenMode, read_exact_at, replace_atomic};
 use quorate_wal::Identity;
@@ -83,7 +84,8 @@ pub(crate) fn write(
 pub(super) fn read_checked<T: DeserializeOwned>(disk: &dyn Disk, path: &Path) -> Option<T> {
     let text = String::from_utf8(read_bytes(disk, path)?).ok()?;
     let (json, crc) = text.trim_end().rsplit_once('\n')?;
-    (crc.parse() == Ok(crc32c::crc32c(json.as_bytes()))).then(|| serde_json::from_str(json).ok())?
+    (crc.parse() == Ok(crc32c_append(0, json.as_bytes())))
+        .then(|| serde_json::from_str(json).ok())?
 }
 
 /// Writes a file for [`read_checked`].
@@ -93,7 +95,7 @@ pub(super) fn write_checked(
     value: &impl Serialize,
 ) -> std::io::Result<()> {
     let json = serde_json::to_string(value).unwrap_or_default();
-    let text = format!("{json}\n{}\n", crc32c::crc32c(json.as_bytes()));
+    let text = format!("{json}\n{}\n", crc32c_append(0, json.as_bytes()));
     replace_atomic(disk, path, text.as_bytes())
 }
 

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_backend::crc32c_append;
 use quorate_core::{History, HistorySummary, Introduction, Member, MemberStatus};
 use quorate_disk::Disk;
 use quorate_metrics::TextEncoder;
@@ -197,5 +198,5 @@ pub(crate) fn render_foreign_peers(
 /// Returns the checksum by which members compare their tokens.
 #[must_use]
 pub fn token_checksum(token: &str) -> u32 {
-    crc32c::crc32c(token.as_bytes())
+    crc32c_append(0, token.as_bytes())
 }

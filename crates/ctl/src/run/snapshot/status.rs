@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_backend::{Backend, Revision, Table};
+use quorate_backend::{Backend, Revision, Table, crc32c_append};
 use quorate_core::{BboltEncoder, ImageError, check_image};
 use quorate_disk::{CopyOnWriteDisk, RealDisk};
 use quorate_proto::mvccpb::KeyValue;
@@ -117,13 +117,13 @@ struct Summary {
 
 impl Summary {
     fn add_bucket(&mut self, name: &[u8]) {
-        self.backup.hash = crc32c::crc32c_append(self.backup.hash, name);
+        self.backup.hash = crc32c_append(self.backup.hash, name);
     }
 
     fn add_row(&mut self, bucket: &[u8], key: &[u8], value: Bytes) {
         let backup = &mut self.backup;
-        backup.hash = crc32c::crc32c_append(backup.hash, key);
-        backup.hash = crc32c::crc32c_append(backup.hash, &value);
+        backup.hash = crc32c_append(backup.hash, key);
+        backup.hash = crc32c_append(backup.hash, &value);
         if bucket == Table::Key.name().as_bytes() {
             // The key and the value were checked, so decoding does not fail.
             let (revision, tombstone) = Revision::from_table_key(key).unwrap_or_default();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_archive::{Duty, Election, Report};
+use quorate_backend::crc32c_append;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::AlarmType;
 use tokio::task::JoinSet;
@@ -114,7 +115,7 @@ fn own_report(shared: &Shared, diverged: Option<(u64, u64)>) -> Report {
         .busy_since
         .is_some_and(|since| since.elapsed() > HANG_TIME);
     // Members may reach one bucket by different endpoints.
-    let url = crc32c::crc32c(options.url.trim_end_matches('/').as_bytes());
+    let url = crc32c_append(0, options.url.trim_end_matches('/').as_bytes());
     Report {
         archive: u64::from(url) << 1 | u64::from(options.key_file.as_os_str().is_empty()),
         member_id: view.member_id().0,

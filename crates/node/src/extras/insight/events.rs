@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_backend::crc32c_append;
 use quorate_core::{LogEvent, MemberChangeKind, MemberStatus};
 use quorate_disk::Disk;
 use quorate_insight::Insight;
@@ -137,7 +138,7 @@ impl Recorder {
                     MemberChangeKind::Removed => format!("at {urls} was removed"),
                     MemberChangeKind::Updated => format!("has moved to {urls}"),
                 };
-                let key = crc32c::crc32c(change.as_bytes());
+                let key = crc32c_append(0, change.as_bytes());
                 (
                     Kind::Member,
                     Some(format!("member {id:x} {key:x}")),

@@ -17,6 +17,8 @@ pub(crate) const FLAGS: &[Flag] = &[
         "A member that has lost its disk or its log has its old id removed, and joins under a new one. Set it on all members."),
     flag("follow-initial-cluster", Kind::Bool, "false", FlagSupport::Supported,
         "With --rejoin, a member that --initial-cluster names adds itself to the running cluster of the others, also after its removal."),
+    flag("follow-limit", Kind::Uint, "0", FlagSupport::Supported,
+        "With --follow-initial-cluster, only this many members add themselves: the first ones by name. 0 means all."),
     flag("initial-snapshot", Kind::Text, "", FlagSupport::Supported,
         "With --rejoin, a new cluster starts from this snapshot file. Set it on all members; the first one by name reads it."),
     flag("rejoin-interval", Kind::Period, "5m", FlagSupport::Supported,
@@ -47,6 +49,7 @@ pub struct HealingOptions {
     pub rejoins: bool,
     pub rejoin_interval: Duration,
     pub follows_initial_cluster: bool,
+    pub follow_limit: Option<u64>,
     pub initial_snapshot: Option<PathBuf>,
     pub survivor: Option<String>,
     pub set_aside: Option<u64>,
@@ -104,6 +107,7 @@ impl HealingOptions {
             rejoin_interval: duration(flags, "rejoin-interval"),
             join,
             follows_initial_cluster: rejoins && flags.bool("follow-initial-cluster"),
+            follow_limit: Some(flags.uint("follow-limit")).filter(|limit| *limit > 0),
             initial_snapshot: (Some(flags.text("initial-snapshot"))
                 .filter(|path| !path.is_empty()))
             .map(PathBuf::from),

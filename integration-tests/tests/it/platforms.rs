@@ -110,6 +110,13 @@ fn member_follows_its_initial_cluster_into_the_running_one_also_after_a_removal(
         assert_has(&ctl(&first.endpoint(), &prune), &["exit 0"]);
     }
     assert_ne!(ids[0], ids[1]);
+    let mut excluded = second.spawn_with(&["--follow-limit=1"]).unwrap();
+    wait_for("Some", || format!("{:?}", excluded.poll().unwrap()));
+    assert_has(
+        &excluded.log_since_start(),
+        &["has no place under another id"],
+    );
+    assert!(!ctl(&first.endpoint(), "member list").contains(&second_url));
 }
 
 #[test]

@@ -41,7 +41,7 @@ pub struct Flags {
     pub set_aside: Option<u64>,
     /// `--rejoin`, or a flag that implies it.
     pub rejoins: bool,
-    /// `--follow-initial-cluster`.
+    /// `--follow-initial-cluster`, unless `--follow-limit` excludes this member.
     pub follows: bool,
     /// True if `--shadow-of` is set.
     pub shadows: bool,
@@ -108,6 +108,12 @@ impl Flags {
         peer_urls.dedup();
         let members = initial.iter().flat_map(|initial| initial.members.values());
         let named = members.map(|urls| url_texts(urls));
+        let is_within_limit = |initial: &InitialClusterConfig| {
+            let earlier = initial.members.keys().filter(|name| **name < config.name);
+            healing
+                .follow_limit
+                .is_none_or(|limit| (earlier.count() as u64) < limit)
+        };
         let dirs = [config.data_dir.clone(), config.wal_dir()];
         Self {
             advertised_urls: url_texts(&config.initial_advertise_peer_urls),
@@ -127,7 +133,7 @@ impl Flags {
             survivor: healing.survivor.clone(),
             set_aside: healing.set_aside,
             rejoins: healing.rejoins,
-            follows: healing.follows_initial_cluster && initial.is_some(),
+            follows: healing.follows_initial_cluster && initial.is_some_and(is_within_limit),
             shadows: config.shadow().is_some(),
             repairs: healing.repairs,
             first_state: FirstState::of(config, initial.is_some_and(|i| i.members.len() == 1)),

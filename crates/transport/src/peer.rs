@@ -31,6 +31,11 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
+    /// Returns true if the peer is connected, but has opened no stream to this member.
+    pub(crate) fn is_one_way(&self) -> bool {
+        self.state.active_since().is_some() && !self.message_writer.is_attached()
+    }
+
     /// Starts the tasks that connect to the peer and send to it.
     pub(crate) fn start(shared: &Arc<Shared>, id: MemberId, urls: Vec<PeerUrl>) -> Arc<Self> {
         let peer = PeerState::new(

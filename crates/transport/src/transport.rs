@@ -248,6 +248,17 @@ impl Transport {
         *self.shared.met_other_cluster.lock()
     }
 
+    /// Returns true if this member reaches a peer that has not reached it at its peer URLs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_one_way(&self, id: MemberId) -> bool {
+        self.shared
+            .peers
+            .read()
+            .get(&id)
+            .is_some_and(|peer| peer.is_one_way())
+    }
+
     /// Returns the number of peers with a working connection.
     #[must_use]
     pub fn active_peers(&self) -> usize {

@@ -48,6 +48,16 @@ impl MemberStatus {
         self.dispensable.load(Relaxed)
     }
 
+    /// Records that the running peers have reached this member at its peer URLs.
+    pub fn set_reached(&self) {
+        self.reached.store(true, Relaxed);
+    }
+
+    /// Returns true after [`set_reached`](Self::set_reached).
+    pub fn was_reached(&self) -> bool {
+        self.reached.load(Relaxed)
+    }
+
     /// Returns the peers that hold another history.
     pub fn ignored_peers(&self) -> Vec<IgnoredPeer> {
         self.details.read().ignored_peers.clone()

@@ -24,6 +24,7 @@ use crate::healing::states::StateSummaries;
 use crate::healing::{lag, learners};
 use crate::peers::member_list_probe::MemberListProbe;
 use crate::peers::message_handler::PeerMessageHandler;
+use crate::peers::reachability::wait_until_reached;
 use crate::peers::{
     ClientApi, ClusterClient, ClusterClock, Handshakes, OwnReport, PeerCapabilities,
     PeerConnections, UnansweredRequests,
@@ -114,6 +115,7 @@ fn start_tasks(config: &Config, peers: &Peers, topics: &Topics, checker: HashChe
             .clone()
             .follow(cluster.transport.clone()),
     );
+    cluster.start(tasks::REACHABILITY, wait_until_reached(client()));
     if extras.refuses_when_behind {
         cluster.start(
             tasks::LAG,

@@ -9,6 +9,7 @@ pub(crate) mod member_list_probe;
 pub(crate) mod message_handler;
 mod metrics;
 pub(crate) mod quotas;
+pub(crate) mod reachability;
 mod unanswered;
 mod versions;
 

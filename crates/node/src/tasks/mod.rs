@@ -55,6 +55,8 @@ pub(crate) const LONG_WRITE: Task = on_demand("long-write");
 pub(crate) const PEERS: Task = on_demand("peers");
 /// Asks each newly connected member for its capabilities.
 pub(crate) const CAPABILITIES: Periodic = every(1_000, "capabilities");
+/// Waits until the peers reach this member after its start.
+pub(crate) const REACHABILITY: Periodic = every(1_000, "reachability");
 /// Corrects the cluster clock.
 pub(crate) const CLOCK: Periodic = every(1_000, "clock");
 /// Checks whether this member keeps up with its leader.

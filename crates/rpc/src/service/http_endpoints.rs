@@ -304,6 +304,11 @@ async fn run_checks(
             }
         }
     }
+    if has_query_key(request, "peers") && !context.handles.view.was_reached() {
+        lines +=
+            "[-]peers failed: a running member has not reached this one at its peer URLs yet\n";
+        is_ok = false;
+    }
     let status = if is_ok { 200 } else { 503 };
     log_health_check(context, request, status, Some(&lines));
     if !is_ok {

@@ -1,0 +1,22 @@
+//! Finds out when the peers reach a member that has started.
+//!
+//! A new pod has a new address, and its peers dial the old one until their DNS cache expires. Meanwhile the member follows its leader
+//! over its own connections, but two such members could not form a quorum. So a rollout must wait.
+use quorate_proto::MemberId;
+
+use super::ClusterClient;
+use crate::tasks;
+
+/// Records the first moment at which the member has a leader and no one-way connection to a voter. A later network fault does not undo that.
+pub(crate) async fn wait_until_reached(cluster: ClusterClient) {
+    loop {
+        tokio::time::sleep(tasks::REACHABILITY.period).await;
+        let members = cluster.view.members();
+        let mut voters = members.iter().filter(|member| !member.is_learner);
+        if cluster.view.leader().0 != 0
+            && !voters.any(|voter| cluster.transport.is_one_way(MemberId(voter.id)))
+        {
+            return cluster.view.set_reached();
+        }
+    }
+}

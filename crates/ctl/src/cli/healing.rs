@@ -36,7 +36,7 @@ pub(super) const MEMBER_PRUNE: Command = subcommand(
         ),
         Flag::text(
             "metrics-urls",
-            "do nothing, without a login, if most of these URLs show at most --max-voters members",
+            "URLs of the staying members, then of the others; do nothing if they show at most --max-voters members, or that the cluster is down",
         ),
         Flag::text("peer-urls", "comma separated peer URLs of the members"),
     ],

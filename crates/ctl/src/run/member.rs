@@ -1,10 +1,7 @@
-//! Commands `member list`, `add`, `remove`, `prune`, `update`, `promote`, and `downgrade`.
+//! Commands `member list`, `add`, `remove`, `update`, `promote`, and `downgrade`.
 
-use std::time::Duration;
-
-use futures_util::future::join_all;
 use prost::Message;
-use quorate_client::{RetryPolicy, Settings};
+use quorate_client::RetryPolicy;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::{
     DowngradeRequest, DowngradeResponse, Member, MemberAddRequest, MemberAddResponse,
@@ -21,11 +18,8 @@ use crate::failure::{Failure, Outcome};
 use crate::go::number::parse_uint;
 use crate::go::quote::quote;
 use crate::go::url::member_urls;
-use crate::metrics::fetch_metrics;
 use crate::print::{Format, MemberChange};
 use crate::terminal::print;
-
-const METRICS_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) async fn member_list(s: &Connected, linearizable: bool) -> Outcome<MemberListResponse> {
     let request = MemberListRequest { linearizable };
@@ -171,46 +165,7 @@ pub(super) async fn remove(invocation: Invocation) -> Outcome {
     remove_id(&invocation.connect().await?, id).await
 }
 
-/// Removes each member that has one of the given peer URLs.
-pub(super) async fn prune(invocation: Invocation) -> Outcome {
-    if !invocation.args.is_empty() {
-        return Err(Failure::bad_args("too many arguments, use --peer-urls"));
-    }
-    let urls = peer_urls(&invocation)?;
-    let voters_max = invocation.flags.int("max-voters").unsigned_abs();
-    if has_at_most(voters_max, &invocation.flags.string("metrics-urls")).await {
-        return Ok(());
-    }
-    let s = invocation.connect().await?;
-    let members = member_list(&s, true).await?.members.into_iter();
-    let (leaving, staying): (Vec<_>, Vec<_>) =
-        members.partition(|member| member.peer_ur_ls.iter().any(|url| urls.contains(url)));
-    let voters = staying.iter().filter(|member| !member.is_learner).count() as u64;
-    if (1..voters).contains(&voters_max) {
-        return Err(Failure::error(format!(
-            "{voters} voters would remain, more than {voters_max}; compare the URLs with `member list`"
-        )));
-    }
-    for member in leaving {
-        remove_id(&s, member.id).await?;
-    }
-    Ok(())
-}
-
-/// Returns true if the metrics at most of the URLs show no more than `members_max` members, and none show more.
-async fn has_at_most(members_max: u64, urls: &str) -> bool {
-    let count = async |url| {
-        let metrics = fetch_metrics(&Settings::default(), url, METRICS_TIMEOUT).await;
-        let count = metrics.ok()?.series("etcd_network_known_peers").count();
-        // A member that starts does not know its cluster yet.
-        (count > 0).then_some(count as u64)
-    };
-    let counts = join_all(urls.split(',').filter(|url| !url.is_empty()).map(count)).await;
-    let known = Vec::from_iter(counts.iter().flatten());
-    known.len() > counts.len() / 2 && known.into_iter().all(|count| *count <= members_max)
-}
-
-async fn remove_id(s: &Connected, id: u64) -> Outcome {
+pub(super) async fn remove_id(s: &Connected, id: u64) -> Outcome {
     let request = MemberRemoveRequest { id };
     let answer: MemberRemoveResponse = s
         .call(

@@ -21,6 +21,7 @@ mod member;
 mod mirror;
 mod offline;
 mod process_tree;
+mod prune;
 mod renewal;
 mod replace;
 mod retry;
@@ -283,7 +284,7 @@ async fn run(action: Action, invocation: Invocation) -> Outcome {
         Action::Scrub => scrub::scrub(s).await,
         Action::ShadowPromote => shadow::promote(s).await,
         Action::ShadowStatus => shadow::status(s).await,
-        Action::MemberPrune => member::prune(s).await,
+        Action::MemberPrune => prune::prune(s).await,
         Action::MemberReplace => replace::replace(s).await,
         Action::Rollback => rollback::rollback(s).await,
         Action::BackupDelete

@@ -1,0 +1,138 @@
+//! The command `member prune`. The chart runs it before each upgrade and rollback, so it must not need a cluster that is down.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_client::{Settings, http_get_response};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::Invocation;
+use super::member::{member_list, peer_urls, remove_id};
+use crate::failure::{Failure, Outcome};
+use crate::metrics::{Metrics, is_absent};
+use crate::terminal::print_error;
+
+const METRICS_TIMEOUT: Duration = Duration::from_secs(3);
+const METRICS_BYTES_MAX: u64 = 16 << 20;
+
+/// State of a member, as its metrics URL shows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// It has a leader, and lists this many members.
+    Led(usize),
+    /// It is a voter without a leader, and lists this many members.
+    Leaderless(usize),
+    /// It does not vote: it does not run, has not started yet, or is a learner without a leader.
+    Absent,
+    Unknown,
+}
+
+/// Removes each member that has one of the given peer URLs.
+pub(super) async fn prune(invocation: Invocation) -> Outcome {
+    if !invocation.args.is_empty() {
+        return Err(Failure::bad_args("too many arguments, use --peer-urls"));
+    }
+    let urls = peer_urls(&invocation)?;
+    let voters_max = invocation.flags.int("max-voters").unsigned_abs();
+    let staying = usize::try_from(voters_max).unwrap_or(usize::MAX);
+    let metrics_urls = invocation.flags.string("metrics-urls");
+    let peer_urls = std::iter::repeat_n(None, staying)
+        .chain(urls.iter().map(Some))
+        .chain(std::iter::repeat(None));
+    let members = metrics_urls
+        .split(',')
+        .filter(|url| !url.is_empty())
+        .zip(peer_urls);
+    if may_skip(
+        &join_all(members.map(|(metrics, peer)| state_at(metrics, peer))).await,
+        staying,
+    ) {
+        print_error(
+            "No member was removed: --metrics-urls show no surplus member, or a cluster that is down.",
+        );
+        return Ok(());
+    }
+    let s = invocation.connect().await?;
+    let members = member_list(&s, true).await?.members.into_iter();
+    let (leaving, staying): (Vec<_>, Vec<_>) =
+        members.partition(|member| member.peer_ur_ls.iter().any(|url| urls.contains(url)));
+    let voters = staying.iter().filter(|member| !member.is_learner).count() as u64;
+    if (1..voters).contains(&voters_max) {
+        return Err(Failure::error(format!(
+            "{voters} voters would remain, more than {voters_max}; compare the URLs with `member list`"
+        )));
+    }
+    for member in leaving {
+        remove_id(&s, member.id).await?;
+    }
+    Ok(())
+}
+
+/// Returns true if nobody has to leave, or if the cluster is down and the members that stay can bring it back. Their states come first.
+fn may_skip(states: &[State], staying: usize) -> bool {
+    let sizes = states.iter().filter_map(|state| match state {
+        State::Led(size) => Some(*size),
+        _ => None,
+    });
+    if let Some(size) = sizes.max() {
+        return size <= staying;
+    }
+    let surplus = states.get(staying..).unwrap_or_default();
+    let needs_surplus =
+        |state: &State| matches!(state, State::Leaderless(size) if size / 2 >= staying);
+    !surplus.is_empty() && !surplus.contains(&State::Unknown) && !states.iter().any(needs_surplus)
+}
+
+/// The peer URL reveals a member that runs without this metrics URL.
+async fn state_at(metrics_url: &str, peer_url: Option<&String>) -> State {
+    let settings = Settings::default();
+    let request = http_get_response(&settings, metrics_url, "/metrics", None, METRICS_BYTES_MAX);
+    match timeout(METRICS_TIMEOUT, request).await {
+        Ok(Ok(response)) => state_of(&Metrics::parse(&String::from_utf8_lossy(&response.body))),
+        Ok(Err(error)) if is_absent(&error) => {
+            let address = peer_url
+                .and_then(|url| url.split_once("://"))
+                .map_or("", |(_, address)| address);
+            match timeout(METRICS_TIMEOUT, TcpStream::connect(address)).await {
+                Ok(Ok(_)) => State::Unknown,
+                _ => State::Absent,
+            }
+        }
+        _ => State::Unknown,
+    }
+}
+
+fn state_of(metrics: &Metrics) -> State {
+    let is_set = |name| metrics.value(name) > Some(0.0);
+    match metrics.series("etcd_network_known_peers").count() {
+        0 => State::Absent,
+        size if is_set("etcd_server_has_leader") => State::Led(size),
+        _ if is_set("etcd_server_is_learner") => State::Absent,
+        size => State::Leaderless(size),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::State::{Absent, Leaderless, Led, Unknown};
+    use super::*;
+
+    #[test]
+    fn removal_is_skipped_only_if_no_quorum_depends_on_it() {
+        for (states, staying, expected) in [
+            (&[Led(1), Unknown][..], 1, true),
+            (&[Unknown, Absent], 1, true),
+            (&[Leaderless(2), Absent, Absent], 2, true),
+            (&[Absent, Absent, Leaderless(3)], 2, true),
+            (&[Absent, Leaderless(3)], 1, false),
+            (&[Leaderless(2), Absent], 1, false),
+            (&[Led(1), Led(3)], 1, false),
+            (&[Absent, Unknown], 1, false),
+            (&[Absent], 1, false),
+            (&[], 0, false),
+        ] {
+            assert_eq!(may_skip(states, staying), expected, "{states:?}");
+        }
+    }
+}

@@ -19,7 +19,7 @@ use crate::start::applicant::{LISTEN_ELECTIONS, Step};
 /// Advice for a member that waits for a majority.
 const WITHOUT_MAJORITY: &str = "the others have no majority without it. If it has run on another directory meanwhile, start it on \
     that one again, and then change one member at a time. If most members are lost for good, use --survivor with \
-    a member that has its data";
+    a member that has its data. If that flag is set already, give it a new tag, as in NAME:TAG";
 
 /// Number of election timeouts in which a majority with the member of `--survivor` must elect a leader.
 const SURVIVOR_ELECTIONS: u64 = 20;

@@ -1,6 +1,6 @@
 //! Standard input and output of the commands.
 //!
-//! Pipes and files get keys, values and names unchanged. A terminal would execute escape sequences in them, so it gets
+//! From etcdctl's commands, pipes and files get keys, values and names unchanged. A terminal would execute escape sequences in them, so it gets
 //! printable escapes instead of control characters.
 
 use std::borrow::Cow;
@@ -132,6 +132,11 @@ pub(crate) fn escape_name_text(name: &str) -> Cow<'_, str> {
         Cow::Borrowed(_) => name.into(),
         Cow::Owned(escaped) => String::from_utf8_lossy(&escaped).into_owned().into(),
     }
+}
+
+/// Escapes a text for one line of any output. Commands that have no output of etcdctl to match use this, because people read pipes too.
+pub(crate) fn escape_line(text: &str) -> String {
+    String::from_utf8_lossy(&escape_controls(text.as_bytes(), &[])).into_owned()
 }
 
 /// Writes and flushes `bytes`. For a terminal, escapes control characters except those in `kept`.

@@ -16,7 +16,7 @@ use quorate_etcd_data::{
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::go::json::{Json, Object};
 use crate::run::Invocation;
-use crate::terminal::{escape_name_text, print};
+use crate::terminal::{escape_line, print};
 
 /// Runs `data inspect`: prints a description of a data directory. Fails afterwards if it is damaged, or if a server could
 /// not start on it, unless it is only in use.
@@ -238,7 +238,7 @@ fn show_member(member: &ClusterMember) -> String {
         "{:x}, {role}, {}, {peer_urls}, {client_urls}",
         member.id, member.name
     );
-    escape_name_text(&text).into_owned()
+    escape_line(&text)
 }
 
 fn format_name(format: Option<Format>) -> &'static str {
@@ -287,7 +287,7 @@ fn describe(inspection: &Inspection) -> String {
     if let Some(state) = &inspection.state {
         let version = |text: &str| match text {
             "" => "none".to_owned(),
-            text => escape_name_text(text).into_owned(),
+            text => escape_line(text),
         };
         lines.extend([
             ("cluster id", format!("{:x}", state.identity.cluster_id)),

@@ -10,7 +10,7 @@ use super::Invocation;
 use super::endpoint::{client_for_endpoint, endpoints};
 use super::invocation::Connected;
 use crate::failure::{Failure, Outcome, exit_status};
-use crate::terminal::{escape_name_text, print, print_error, show_progress};
+use crate::terminal::{escape_line, print, print_error, show_progress};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -18,7 +18,7 @@ pub(super) async fn scrub(invocation: Invocation) -> Outcome {
     let s = invocation.connect().await?;
     let mut is_sound = true;
     for endpoint in endpoints(&s).await? {
-        let name = escape_name_text(&endpoint);
+        let name = escape_line(&endpoint);
         let ended = scrub_member(&s, &endpoint).await;
         show_progress("");
         match ended {
@@ -37,7 +37,7 @@ pub(super) async fn scrub(invocation: Invocation) -> Outcome {
             Ok(Some(status)) => {
                 is_sound = false;
                 for finding in &status.findings {
-                    print(format!("{name}: {}\n", escape_name_text(finding)).as_bytes());
+                    print(format!("{name}: {}\n", escape_line(finding)).as_bytes());
                 }
             }
             Err(error) => {
@@ -75,7 +75,7 @@ async fn scrub_member(s: &Connected, endpoint: &str) -> Result<Option<ScrubStatu
                 let (read, total) = (humanized(status.read_bytes), humanized(status.total_bytes));
                 show_progress(&format!(
                     "{}: {read} of at most {total}",
-                    escape_name_text(endpoint)
+                    escape_line(endpoint)
                 ));
             }
         }

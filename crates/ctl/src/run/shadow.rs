@@ -19,7 +19,7 @@ use super::insight::print_either;
 use super::invocation::{Connected, to_failure};
 use crate::failure::{Failure, Outcome};
 use crate::go::duration;
-use crate::terminal::{escape_name_text, print_error};
+use crate::terminal::{escape_line, print_error};
 
 /// Time limit of a promotion unless `--command-timeout` is given. Both sides hash all their data.
 const PROMOTE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -86,7 +86,7 @@ fn failure(error: CallError) -> Failure {
         CallError::Status(status) if i32::from(status.code()) == QueryFailure::UNIMPLEMENTED => {
             Failure::error(NO_SHADOW)
         }
-        CallError::Status(status) => Failure::error(escape_name_text(status.message())),
+        CallError::Status(status) => Failure::error(escape_line(status.message())),
         error => to_failure(error),
     }
 }
@@ -152,9 +152,9 @@ fn describe(status: &ShadowStatusResponse) -> String {
     lines.extend(errors.map(|error| ("source error:", error.clone())));
     let mut text = String::new();
     for (name, value) in lines.iter().filter(|(_, value)| !value.is_empty()) {
-        let _ = writeln!(text, "{name:<15}{}", escape_name_text(value));
+        let _ = writeln!(text, "{name:<15}{}", escape_line(value));
     }
-    let source = escape_name_text(&source);
+    let source = escape_line(&source);
     format!(
         "{text}\n{SHADOW_PROVES}\nTo examine the source, run `quoratectl --endpoints {source} doctor`.\n"
     )

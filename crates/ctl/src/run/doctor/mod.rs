@@ -12,7 +12,7 @@ pub(super) use self::survey::Survey;
 use super::Invocation;
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::print::Format;
-use crate::terminal::{escape_name_text, print};
+use crate::terminal::{escape_line, print};
 
 pub(super) async fn doctor(mut invocation: Invocation) -> Outcome {
     let (settings, printer) = invocation.prepare().await?;
@@ -72,13 +72,13 @@ fn to_text(report: &Report) -> String {
         };
     }
     for note in &report.notes {
-        let _ = writeln!(text, "{}", escape_name_text(note));
+        let _ = writeln!(text, "{}", escape_line(note));
     }
     for finding in others {
         let _ = write!(
             text,
             "\n{}: {}",
-            escape_name_text(&finding.member),
+            escape_line(&finding.member),
             finding_text(finding)
         );
     }
@@ -89,7 +89,7 @@ fn to_text(report: &Report) -> String {
 }
 
 fn finding_text(finding: &Finding) -> String {
-    let [problem, remedy] = [&finding.problem, &finding.remedy].map(|text| escape_name_text(text));
+    let [problem, remedy] = [&finding.problem, &finding.remedy].map(|text| escape_line(text));
     let command = finding
         .command
         .iter()

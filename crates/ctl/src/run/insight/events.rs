@@ -8,7 +8,7 @@ use super::{Remote, limit, print_either};
 use crate::failure::{Failure, Outcome};
 use crate::run::Invocation;
 use crate::run::backup::moment;
-use crate::terminal::escape_name_text;
+use crate::terminal::escape_line;
 
 pub(in crate::run) async fn events(invocation: Invocation) -> Outcome {
     if !invocation.args.is_empty() {
@@ -38,7 +38,7 @@ pub(in crate::run) async fn events(invocation: Invocation) -> Outcome {
 
 fn describe(event: &Event) -> String {
     let [kind, text, command] =
-        [&event.kind, &event.text, &event.command].map(|text| escape_name_text(text));
+        [&event.kind, &event.text, &event.command].map(|text| escape_line(text));
     let line = format!("{}  {kind:<8}  {text}\n", moment::format(event.unix_ms));
     match command.is_empty() {
         true => line,

@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::changes::Counts;
 use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
-use crate::terminal::{escape_name, print, print_error, show_progress};
+use crate::terminal::{print, print_error, show_progress};
 
 /// Stream for the lines of text.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -64,14 +64,7 @@ impl TextOutput {
     }
 
     fn key_line(self, verb: &str, key: &[u8], rest: &str) {
-        let verb = format!("{verb:6} ");
-        show_progress("");
-        match self {
-            Self::Stdout => {
-                print(&[verb.as_bytes(), &escape_name(key), rest.as_bytes(), b"\n"].concat());
-            }
-            Self::Stderr => print_error(&format!("{verb}{}{rest}", escape(key))),
-        }
+        self.line(&format!("{verb:6} {}{rest}", escape(key)));
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::metrics::Metrics;
 use crate::print::render_table;
-use crate::terminal::escape_name_text;
+use crate::terminal::escape_line;
 
 const HEADS: [&str; 13] = [
     "NAME", "ROLE", "LAG", "PUT/S", "DEL/S", "READ/S", "REQ P99", "SYNC P99", "KEYS", "WATCHERS",
@@ -82,7 +82,7 @@ pub(super) fn render(members: &[Member], rows: &[&Row], columns: Option<usize>) 
     out.extend(
         notes
             .into_iter()
-            .flat_map(|note| format!("{}\n", escape_name_text(&note)).into_bytes()),
+            .flat_map(|note| format!("{}\n", escape_line(&note)).into_bytes()),
     );
     out
 }
@@ -119,10 +119,10 @@ fn summary(members: &[Member], newest: Option<&StatusResponse>) -> String {
     let header = status.header.unwrap_or_default();
     let leader = match status.leader {
         0 => "none".to_owned(),
-        id => members.iter().find(|member| member.id == id).map_or_else(
-            || format!("{id:x}"),
-            |member| escape_name_text(&member.name).into_owned(),
-        ),
+        id => members
+            .iter()
+            .find(|member| member.id == id)
+            .map_or_else(|| format!("{id:x}"), |member| escape_line(&member.name)),
     };
     format!(
         "cluster {:x}, members {}, leader {leader}, term {}, revision {}\n",

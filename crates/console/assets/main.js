@@ -53,7 +53,7 @@ function Console() {
   if (error?.status === 401) return html`<${SecretNeeded} />`;
   if (error) return html`<${Gate}><${Failure} error=${error} retry=${open} /><//>`;
   if (!session) return null;
-  if (asksLogin) return html`<${Login} source=${session.source} hasExpired=${hasExpired} enter=${enter} />`;
+  if (asksLogin) return html`<${Login} session=${session} hasExpired=${hasExpired} enter=${enter} />`;
   const logOut = () => {
     if (user) dropDraft();
     leave(false);

@@ -1,6 +1,6 @@
 // Responses of the API. `src/api.rs` lists the calls.
 
-interface Session { source: string; user: string; has_login: boolean; allows_edits: boolean; release: string }
+interface Session { source: string; user: string; connection_flags: string | null; has_login: boolean; allows_edits: boolean; release: string }
 
 type Counter = "reads" | "proposals" | "events" | "received_bytes" | "sent_bytes" | "cpu_seconds";
 type Histogram = "request" | "log_sync" | "round_trip";

@@ -98,7 +98,7 @@ export function Shell({ session, user, leave }) {
         </footer>
       </aside>
       <main tabindex="-1" data-view=${view}>
-        <${VerdictBanner} verdict=${verdict} />
+        <${VerdictBanner} verdict=${verdict} session=${session} />
         <${Boundary} key=${view}><${shown?.View ?? Unknown} query=${query} session=${session} user=${name} access=${access} verdict=${verdict} /><//>
       </main>
     </div>`;

@@ -139,6 +139,8 @@ pub struct Session {
     pub source: String,
     /// User of `quoratectl`, if it has a name for it.
     pub user: String,
+    /// Flags of `quoratectl` for the commands that the pages show. Without them, a page names its own address.
+    pub connection_flags: Option<String>,
     /// True if users log in here: authentication is on, and a member serves the console.
     pub has_login: bool,
     /// True if keys may be changed.

@@ -8,8 +8,9 @@ import { Icon } from "./icon.js";
 /** Shows what is between backticks as code. @param {string} text */
 export const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
 
-/** @param {{text: string}} props */
-export function Command({ text }) {
+/** Shows a command with the flags that reach this cluster. @param {{command: string, session: Session}} props */
+export function Command({ command, session }) {
+  const text = command + (session.connection_flags ?? ` --endpoints '${location.origin.replaceAll("'", "%27")}'`);
   const code = useRef(/** @type {HTMLElement | null} */ (null));
   // A page without TLS has no clipboard, and leaves the command selected.
   const copy = () => {
@@ -21,12 +22,12 @@ export function Command({ text }) {
 
 export const useVerdict = () => useLoad((signal) => call("verdict", {}, signal), [], 3000).data;
 
-/** @param {{verdict?: Verdict | null}} props */
-export function VerdictBanner({ verdict: data }) {
+/** @param {{verdict?: Verdict | null, session: Session}} props */
+export function VerdictBanner({ verdict: data, session }) {
   if (data && data.severity !== "critical") return html`<div class="notice plain"><${Icon} name="info" /><div>${data.text}</div></div>`;
   return data && html`
     <div class="notice bad verdict" role="alert">
       <${Icon} name="warning" />
-      <div><b>${data.text}</b><p>What to do: ${withCode(data.remedy)}.</p>${data.command && html`<${Command} text=${data.command} />`}</div>
+      <div><b>${data.text}</b><p>What to do: ${withCode(data.remedy)}.</p>${data.command && html`<${Command} command=${data.command} session=${session} />`}</div>
     </div>`;
 }

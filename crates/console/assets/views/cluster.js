@@ -75,8 +75,8 @@ function Summary({ cluster: { members, doctor } }) {
     </div>`;
 }
 
-/** Leaves out the finding that stands above the view. @param {{doctor: Doctor, verdict?: Verdict | null}} props */
-const Findings = ({ doctor: { findings, notes }, verdict }) => html`
+/** Leaves out the finding that stands above the view. @param {{doctor: Doctor, verdict?: Verdict | null, session: Session}} props */
+const Findings = ({ doctor: { findings, notes }, verdict, session }) => html`
   <${Card} title="Doctor">
     <ul class="findings">
       ${findings.length === 0 && html`<li class="good"><${Icon} name="check" /><div>All checks pass.</div></li>`}
@@ -85,7 +85,7 @@ const Findings = ({ doctor: { findings, notes }, verdict }) => html`
           <${Icon} name="warning" />
           <div>
             ${severity === "critical" ? html`<b>${problem}</b>` : html`<b>${member}</b>: ${withCode(problem)}`}
-            <p class="muted">${withCode(remedy)}</p>${command && html`<${Command} text=${command} />`}
+            <p class="muted">${withCode(remedy)}</p>${command && html`<${Command} command=${command} session=${session} />`}
           </div>
           <${Badge}>${check}<//>
         </li>`)}
@@ -93,8 +93,8 @@ const Findings = ({ doctor: { findings, notes }, verdict }) => html`
     </ul>
   <//>`;
 
-/** @param {{verdict?: Verdict | null}} props */
-export function ClusterView({ verdict }) {
+/** @param {{verdict?: Verdict | null, session: Session}} props */
+export function ClusterView({ verdict, session }) {
   const load = useLoad(async (signal) => {
     const cluster = await call("cluster", {}, signal);
     return { cluster, history: record(cluster) };
@@ -104,9 +104,9 @@ export function ClusterView({ verdict }) {
     <${Page} title="Cluster" about=${about} tools=${html`<${Live} loads=${[load]} />`}>
       ${whenLoaded(load, ({ cluster, history }) => html`
         <${Summary} cluster=${cluster} />
-        ${cluster.doctor.findings.length > 0 && html`<${Findings} doctor=${cluster.doctor} verdict=${verdict} />`}
+        ${cluster.doctor.findings.length > 0 && html`<${Findings} doctor=${cluster.doctor} session=${session} verdict=${verdict} />`}
         <${Card} title="Members">${memberTable(cluster.members)}<//>
         <${ClusterCharts} history=${history} />
-        ${cluster.doctor.findings.length === 0 && html`<${Findings} doctor=${cluster.doctor} />`}`)}
+        ${cluster.doctor.findings.length === 0 && html`<${Findings} doctor=${cluster.doctor} session=${session} />`}`)}
     <//>`;
 }

@@ -27,13 +27,13 @@ const CHARTS = [
   { title: "Database in use", of: (sample) => sample.database_bytes, format: bytes, least: 1e6 },
 ];
 
-/** @param {{events: ClusterEvent[]}} props */
-const Events = ({ events }) => html`
+/** @param {{events: ClusterEvent[], session: Session}} props */
+const Events = ({ events, session }) => html`
   <${Card} title="Events" foot="The newest is first. Events outlast a restart; the charts and the clients do not.">
     ${table("Events", [...events].reverse(), [
       { title: "Time", cell: ({ unix_ms }) => dateTime(unix_ms) },
       { title: "Kind", cell: ({ kind }) => html`<${Badge} tone=${TONES[kind]}>${kind}<//>` },
-      { title: "Event", kind: "wide", cell: ({ text, command }) => html`<div class="wraps">${text}${command && html`<${Command} text=${command} />`}</div>` },
+      { title: "Event", kind: "wide", cell: ({ text, command }) => html`<div class="wraps">${text}${command && html`<${Command} command=${command} session=${session} />`}</div>` },
     ], 12)}
   <//>`;
 
@@ -84,13 +84,13 @@ function Clients({ members, chosen }) {
     <//>`;
 }
 
-/** @param {{query: import("../route.js").Query}} props */
-export function DayView({ query }) {
+/** @param {{query: import("../route.js").Query, session: Session}} props */
+export function DayView({ query, session }) {
   const load = useLoad((signal) => call("day", {}, signal), [], MINUTE_MS);
   return html`
     <${Page} title="Last day" about="What has happened, and who was there" tools=${html`<${Refresh} load=${load} />`}>
       ${whenLoaded(load, ({ events, members, missing }) => html`
-        <${Missing} missing=${missing} /><${Events} events=${events} /><${Charts} members=${members} />
+        <${Missing} missing=${missing} /><${Events} events=${events} session=${session} /><${Charts} members=${members} />
         <${Clients} members=${members} chosen=${Number(query.period) || 0} />`)}
     <//>`;
 }

@@ -19,8 +19,8 @@ export const SecretNeeded = () => html`
     <p>Open the whole address that the command has printed. It ends in <code>#secret=…</code>, and is new at each start.</p>
   <//>`;
 
-/** @param {{source: string, hasExpired: boolean, enter: (name: string, token: string) => void}} props */
-export function Login({ source, hasExpired, enter }) {
+/** @param {{session: Session, hasExpired: boolean, enter: (name: string, token: string) => void}} props */
+export function Login({ session, hasExpired, enter }) {
   const verdict = useVerdict();
   const [problem, setProblem] = useState("");
   const [isBusy, setBusy] = useState(false);
@@ -45,9 +45,9 @@ export function Login({ source, hasExpired, enter }) {
   return html`
     <${Gate}>
       <h1>Log in</h1>
-      <${VerdictBanner} verdict=${verdict} />
+      <${VerdictBanner} verdict=${verdict} session=${session} />
       ${hasExpired && html`<${Notice} tone="plain">Your login has expired. Log in again to go on where you were.<//>`}
-      <p>Use a user of the cluster of <b>${source}</b>. A reload of the page logs you out.</p>
+      <p>Use a user of the cluster of <b>${session.source}</b>. A reload of the page logs you out.</p>
       <form onSubmit=${submit}>
         <label>User<input name="user" autocomplete="username" autocapitalize="off" required /></label>
         <label>Password<input name="password" type="password" autocomplete="current-password" /></label>

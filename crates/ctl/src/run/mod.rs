@@ -6,6 +6,7 @@ mod backup;
 pub(crate) mod bundled;
 mod check;
 mod concurrency;
+mod connection_flags;
 mod data;
 mod doctor;
 mod elect;

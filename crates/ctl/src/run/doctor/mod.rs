@@ -8,11 +8,13 @@ use std::fmt::Write as _;
 
 use quorate_insight::doctor::{Finding, Report, Severity};
 
-pub(super) use self::survey::Survey;
 use super::Invocation;
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::print::Format;
+use crate::run::connection_flags::connection_flags;
 use crate::terminal::{escape_line, print};
+
+pub(super) use self::survey::Survey;
 
 pub(super) async fn doctor(mut invocation: Invocation) -> Outcome {
     let (settings, printer) = invocation.prepare().await?;
@@ -20,16 +22,12 @@ pub(super) async fn doctor(mut invocation: Invocation) -> Outcome {
     let mut report = Survey::new(&settings, flags.duration("command-timeout"))
         .report(flags.bool("hashkv"))
         .await;
-    let endpoints = settings.endpoints.join(",");
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || ".:,/-_".contains(c);
-    if flags.is_given("endpoints") && endpoints.chars().all(is_plain) {
-        for command in report
-            .findings
-            .iter_mut()
-            .filter_map(|f| f.command.as_mut())
-        {
-            let _ = write!(command, " --endpoints {endpoints}");
-        }
+    for command in report
+        .findings
+        .iter_mut()
+        .filter_map(|f| f.command.as_mut())
+    {
+        *command += &connection_flags(flags, &settings);
     }
     let text = match printer.format {
         Format::Json => format!("{}\n", report.to_json()),

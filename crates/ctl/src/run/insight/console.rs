@@ -22,6 +22,7 @@ use tokio::net::TcpListener;
 use super::Remote;
 use crate::failure::{Failure, Outcome};
 use crate::run::Invocation;
+use crate::run::connection_flags::connection_flags;
 use crate::run::interrupt::Interrupt;
 use crate::run::member::member_list;
 use crate::terminal::{print, print_error};
@@ -64,6 +65,7 @@ pub(in crate::run) async fn console(invocation: Invocation) -> Outcome {
                 .next()
                 .unwrap_or_default()
                 .to_owned(),
+            connection_flags: Some(connection_flags(&s.flags, &s.settings)),
             has_login: false,
             allows_edits: s.flags.bool("allow-edits"),
             release: env!("CARGO_PKG_VERSION"),

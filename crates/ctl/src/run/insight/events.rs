@@ -8,6 +8,7 @@ use super::{Remote, limit, print_either};
 use crate::failure::{Failure, Outcome};
 use crate::run::Invocation;
 use crate::run::backup::moment;
+use crate::run::connection_flags::connection_flags;
 use crate::terminal::escape_line;
 
 pub(in crate::run) async fn events(invocation: Invocation) -> Outcome {
@@ -25,6 +26,13 @@ pub(in crate::run) async fn events(invocation: Invocation) -> Outcome {
         .events
         .drain(..found.events.len().saturating_sub(limit))
         .len();
+    for event in found
+        .events
+        .iter_mut()
+        .filter(|event| !event.command.is_empty())
+    {
+        event.command += &connection_flags(&s.flags, &s.settings);
+    }
     print_either(&s, &found, || {
         let head = match older {
             _ if found.events.is_empty() => "Nothing has happened in that time.\n".to_owned(),

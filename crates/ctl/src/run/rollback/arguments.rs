@@ -5,14 +5,13 @@ use std::path::PathBuf;
 use quorate_archive::Target;
 use quorate_insight::text::rollback_command;
 
-use crate::cli::env::variable;
 use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
 use crate::run::Invocation;
 use crate::run::backup::moment;
 use crate::run::backup::opened::Location;
+use crate::run::connection_flags::connection_flags;
 use crate::run::invocation::{Connected, file_flag};
-use crate::shell_words::quote_word;
 
 /// Flags that mean nothing for a snapshot file. It has no times, and its revisions need not be those of the cluster.
 const NOT_WITH_SNAPSHOT: [&str; 6] = [
@@ -76,41 +75,9 @@ pub(super) fn prefix(invocation: &Invocation) -> Outcome<Vec<u8>> {
 
 /// Returns the command that puts the prefix back to a revision. It reaches the same cluster, and has no password.
 pub(super) fn undo_command(s: &Connected, prefix: &[u8], revision: i64) -> String {
-    let mut command = format!("{} --to-revision {revision}", rollback_command(prefix));
-    let user = s.flags.string("user");
-    let values = [
-        ("endpoints", s.settings.endpoints.join(",")),
-        ("discovery-srv", s.flags.string("discovery-srv")),
-        ("discovery-srv-name", s.flags.string("discovery-srv-name")),
-        ("cacert", s.flags.string("cacert")),
-        ("cert", s.flags.string("cert")),
-        ("key", s.flags.string("key")),
-        (
-            "user",
-            user.split(':').next().unwrap_or_default().to_owned(),
-        ),
-    ];
-    for (name, value) in values {
-        // The variable of the user holds for the next command too, and may have the password.
-        let is_inherited =
-            name == "user" && std::env::var(variable(name)).is_ok_and(|set| set == user);
-        if s.flags.is_given(name) && !is_inherited {
-            command += &format!(" --{name} {}", quote_word(&value));
-        }
-    }
-    for name in [
-        "insecure-discovery",
-        "insecure-skip-tls-verify",
-        "insecure-transport",
-    ] {
-        if s.flags.is_given(name) {
-            command += &format!(" --{name}={}", s.flags.bool(name));
-        }
-    }
-    for name in ["max-request-bytes", "max-recv-bytes"] {
-        if s.flags.is_given(name) {
-            command += &format!(" --{name} {}", s.flags.int(name));
-        }
-    }
-    command
+    format!(
+        "{} --to-revision {revision}{}",
+        rollback_command(prefix),
+        connection_flags(&s.flags, &s.settings)
+    )
 }

@@ -154,6 +154,7 @@ impl Console {
         let session = Session {
             source: self.options.name.clone(),
             user: String::new(),
+            connection_flags: None,
             has_login,
             allows_edits: self.options.allows_edits,
             release: env!("CARGO_PKG_VERSION"),

@@ -1,0 +1,48 @@
+//! The flags with which a printed command reaches the same cluster.
+
+use quorate_client::Settings;
+
+use crate::cli::env::variable;
+use crate::cli::flags::Flags;
+use crate::shell_words::quote_word;
+
+/// Returns the given flags, each with a space before it, quoted for a shell and without a password.
+pub(super) fn connection_flags(flags: &Flags, settings: &Settings) -> String {
+    let mut words = String::new();
+    let user = flags.string("user");
+    let values = [
+        ("endpoints", settings.endpoints.join(",")),
+        ("discovery-srv", flags.string("discovery-srv")),
+        ("discovery-srv-name", flags.string("discovery-srv-name")),
+        ("cacert", flags.string("cacert")),
+        ("cert", flags.string("cert")),
+        ("key", flags.string("key")),
+        (
+            "user",
+            user.split(':').next().unwrap_or_default().to_owned(),
+        ),
+    ];
+    for (name, value) in values {
+        // The variable of the user holds for the next command too, and may have the password.
+        let is_inherited =
+            name == "user" && std::env::var(variable(name)).is_ok_and(|set| set == user);
+        if flags.is_given(name) && !is_inherited {
+            words += &format!(" --{name} {}", quote_word(&value));
+        }
+    }
+    for name in [
+        "insecure-discovery",
+        "insecure-skip-tls-verify",
+        "insecure-transport",
+    ] {
+        if flags.is_given(name) {
+            words += &format!(" --{name}={}", flags.bool(name));
+        }
+    }
+    for name in ["max-request-bytes", "max-recv-bytes"] {
+        if flags.is_given(name) {
+            words += &format!(" --{name} {}", flags.int(name));
+        }
+    }
+    words
+}

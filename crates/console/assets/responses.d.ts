@@ -15,7 +15,7 @@ interface Member {
   counters: Record<Counter, number | null>; histograms: Record<Histogram, Bucket[] | null>;
 }
 type Severity = "ok" | "warning" | "critical";
-interface Verdict { severity: Severity; text: string; remedy: string; command: string | null }
+interface Verdict { severity: Severity; text: string; remedy: string; command: string | null; is_of_shadow?: boolean }
 interface Finding { check: string; severity: Severity; member: string; problem: string; remedy: string; command: string | null }
 interface Doctor {
   verdict: Verdict; has_quorum: boolean | null; voters: number; healthy_voters: number; tolerated_failures: number | null;

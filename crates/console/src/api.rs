@@ -269,6 +269,8 @@ async fn call(
             let report = cluster.glance().await;
             let verdict = report.verdict();
             let is_shown = verdict.severity == Severity::Critical || report.shadow.is_some();
+            let mut verdict = json!(verdict);
+            verdict["is_of_shadow"] = json!(report.shadow.is_some());
             json!(is_shown.then_some(verdict))
         }
         "cluster" => cluster::overview(cluster).await?,

@@ -14,8 +14,8 @@ const attached = ({ keys, first_keys }) => html`
   ${first_keys.map((key) => html`<div class="clip"><a class="key" title=${key} href=${keyHref(key)}>${key}</a></div>`)}
   ${keys > first_keys.length && html`<div class="second">and ${count(keys - first_keys.length)} more</div>`}`;
 
-/** @param {{query: import("../route.js").Query}} props */
-export function LeasesView({ query }) {
+/** @param {{query: import("../route.js").Query, verdict?: Verdict | null}} props */
+export function LeasesView({ query, verdict }) {
   const offset = Math.max(0, Number.parseInt(query.offset ?? "", 10) || 0);
   const load = useLoad((signal) => call("leases", { offset }, signal), [offset], 5000);
   /** @param {string} text @param {number} to */
@@ -33,7 +33,7 @@ export function LeasesView({ query }) {
           ? html`<${Empty} icon="leases" title="No leases on this page" />`
           : table("Leases", leases, [
               { title: "ID", cell: ({ id }) => html`<span class="key">${id}</span>` },
-              { title: "Expires in", kind: "number", cell: (lease) => html`
+              { title: "Expires in", kind: "number", cell: (lease) => verdict?.is_of_shadow ? "known to the source" : html`
                 <span class="metered">${duration(lease.remaining_s)}<${Meter} share=${lease.remaining_s / lease.granted_s} /></span>` },
               { title: "Granted", kind: "number", cell: (lease) => duration(lease.granted_s) },
               { title: "Keys", kind: "number", cell: (lease) => count(lease.keys) },

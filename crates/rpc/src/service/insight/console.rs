@@ -156,7 +156,7 @@ impl Console {
             user: String::new(),
             connection_flags: None,
             has_login,
-            allows_edits: self.options.allows_edits,
+            allows_edits: self.options.allows_edits && !context.handles.view.is_shadow(),
             release: env!("CARGO_PKG_VERSION"),
         };
         let caller = Caller {

@@ -30,7 +30,7 @@ async function rest(ms, signal) {
  * @template T
  * @param {(signal: AbortSignal) => Promise<T>} load
  * @param {unknown[]} inputs
- * @param {number} [everyMs]
+ * @param {number | (() => number)} [everyMs]
  * @returns {Loaded<T>}
  */
 export function useLoad(load, inputs, everyMs) {
@@ -54,7 +54,7 @@ export function useLoad(load, inputs, everyMs) {
           if (FINAL.includes(error.status)) return;
         }
         if (!everyMs || isPaused) return;
-        await rest(everyMs, signal);
+        await rest(typeof everyMs === "number" ? everyMs : everyMs(), signal);
       }
     })();
     return () => control.abort();

@@ -21,6 +21,9 @@ export function record(cluster) {
   return samples;
 }
 
+/** Returns the time until the next sample. A line of rates needs three, so the first ones follow quickly. */
+export const sampleMs = () => ([1, 2].includes(samples.length) ? 400 : 2000);
+
 /** Returns the increase of a counter, or nothing after a restart. @param {Pair} pair @param {Counter} name */
 function increase([before, after], name) {
   const [from, to] = [before.counters[name], after.counters[name]];

@@ -8,7 +8,7 @@ import { Badge, Card, Live, Meter, Page, Stat } from "../parts/page.js";
 import { whenLoaded } from "../parts/states.js";
 import { table } from "../parts/table.js";
 import { Command, withCode } from "../parts/verdict.js";
-import { ClusterCharts, record } from "./cluster-charts.js";
+import { ClusterCharts, record, sampleMs } from "./cluster-charts.js";
 
 /** @param {Member} member */
 function role({ status, is_learner, is_only_connected, error }) {
@@ -98,7 +98,7 @@ export function ClusterView({ verdict, session }) {
   const load = useLoad(async (signal) => {
     const cluster = await call("cluster", {}, signal);
     return { cluster, history: record(cluster) };
-  }, [], 2000);
+  }, [], sampleMs);
   const about = load.data ? html`ID <span class="key">${load.data.cluster.cluster_id}</span>` : "Members and their health";
   return html`
     <${Page} title="Cluster" about=${about} tools=${html`<${Live} loads=${[load]} />`}>

@@ -5,8 +5,9 @@ use bytes::Bytes;
 use quorate_backend::Revision;
 
 use crate::index::WalkProgress;
+use crate::reader::event_of;
 use crate::record::key_parts_len;
-use crate::{Error, KeyRange, Reader};
+use crate::{Error, EventRecord, KeyRange, Reader};
 
 /// Sizes of the records of one key, in bytes.
 #[doc(hidden)]
@@ -118,6 +119,28 @@ impl Reader {
                 WalkProgress::After(key) => rest = rest.after(&key),
             }
         }
+    }
+
+    /// Returns the stored events from `from` up to the main revision `end`, without that. The limits may cut a revision.
+    ///
+    /// # Errors
+    /// `from` is compacted, or the backend fails.
+    #[doc(hidden)]
+    pub fn events(
+        &self,
+        from: Revision,
+        end: i64,
+        rows_max: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<EventRecord>, Error> {
+        let txn = self.shared.backend.read()?;
+        if from.main < self.compact_revision() {
+            return Err(Error::Compacted);
+        }
+        let rows = txn.revisions(from, Revision { main: end, sub: 0 }, rows_max, bytes_max)?;
+        rows.into_iter()
+            .map(|row| event_of(row.rev, row.tombstone, row.record))
+            .collect()
     }
 
     /// Returns the changes of a key up to a revision, the newest first, and whether there are more. It stops after `count_max`

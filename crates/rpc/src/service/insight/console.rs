@@ -24,7 +24,7 @@ use quorate_frontend::{
 use quorate_insight::doctor::{Examined, Report};
 use quorate_insight::query::{Failure, Source, prefix_request};
 use quorate_insight::service::ActivityRequest;
-use quorate_mvcc::{Error, EventKind, Reader};
+use quorate_mvcc::{Error, EventKind, Reader, Revision};
 use quorate_proto::{LeaseId, etcdserverpb as pb};
 
 use super::methods::own_activity;
@@ -36,9 +36,10 @@ use crate::service::route_body::{PART_BYTES, large_body, to_message};
 
 /// Time after which the verdict counts a linearizable read as failed.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// Most revisions that one call for changes looks through, and the number and size in bytes of the steps in which it reads them.
+/// Most revisions that one call for changes looks through, and the number and size of the steps in which it reads them.
 const REVISIONS_MAX: i64 = 2_000;
-const CHANGES_STEPS: usize = 8;
+const CHANGES_STEPS: usize = 10;
+const CHANGES_STEP_ROWS: usize = 2_000;
 const CHANGES_STEP_BYTES: usize = 1 << 20;
 
 const TOO_LARGE: &str = "the request is too large";
@@ -328,30 +329,43 @@ fn read_changes(reader: &Reader, prefix: &[u8], after: i64) -> Result<Changes, E
     let now = reader.current_revision();
     let from = after
         .max(now - REVISIONS_MAX)
-        .max(reader.compact_revision());
+        .max(reader.compact_revision())
+        .min(now);
     let mut found = Changes {
-        revision: from.min(now),
+        revision: now,
         changes: Vec::new(),
         has_gap: from > after,
     };
-    for _ in 0..CHANGES_STEPS {
-        let revisions =
-            reader.history(found.revision + 1, now + 1, usize::MAX, CHANGES_STEP_BYTES)?;
-        let events = revisions.iter().flat_map(|revision| &revision.events);
-        let newest = events.rev().filter(|event| event.key.starts_with(prefix));
-        let newest = Vec::from_iter(newest.take(Changes::COUNT_MAX + 1));
-        found
-            .changes
-            .extend(newest.into_iter().rev().map(|event| Change {
-                key: key_text(&event.key),
-                revision: event.revision.main,
-                is_deletion: event.kind == EventKind::Delete,
-            }));
-        found.trim();
-        found.revision = revisions.last().map_or(now, |last| last.main);
-        if found.revision == now {
-            break;
+    let mut next = Revision {
+        main: from + 1,
+        sub: 0,
+    };
+    for step in 0..CHANGES_STEPS {
+        // The last two steps only complete a revision, because the next call begins after it.
+        if step + 2 == CHANGES_STEPS {
+            found.revision = next.main;
         }
+        let events = reader.events(
+            next,
+            found.revision + 1,
+            CHANGES_STEP_ROWS,
+            CHANGES_STEP_BYTES,
+        )?;
+        let Some(last) = events.last() else {
+            return Ok(found);
+        };
+        next = Revision {
+            sub: last.revision.sub + 1,
+            ..last.revision
+        };
+        let matching = events.iter().filter(|event| event.key.starts_with(prefix));
+        found.changes.extend(matching.map(|event| Change {
+            key: key_text(&event.key),
+            revision: event.revision.main,
+            is_deletion: event.kind == EventKind::Delete,
+        }));
+        found.trim();
     }
+    found.has_gap = true;
     Ok(found)
 }

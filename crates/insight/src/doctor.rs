@@ -138,7 +138,6 @@ impl Report {
         report.check_settings(members);
         report.check_limits(members);
         report.check_backup(members, now_s);
-        report.fold_scrub_notes();
         report
     }
 
@@ -214,23 +213,6 @@ impl Report {
             command: None,
         });
         &mut self.findings[at]
-    }
-
-    /// Makes one note of those that say that each member was never scrubbed.
-    fn fold_scrub_notes(&mut self) {
-        const NEVER: &str = " was never scrubbed.";
-        if self
-            .notes
-            .iter()
-            .filter(|note| note.ends_with(NEVER))
-            .count()
-            > 1
-        {
-            let notes = Vec::from_iter(self.notes.extract_if(.., |note| note.ends_with(NEVER)));
-            let labels = Vec::from_iter(notes.iter().map(|note| note.trim_end_matches(NEVER)));
-            self.notes
-                .push(format!("{} were never scrubbed.", labels.join(", ")));
-        }
     }
 
     #[expect(
@@ -353,7 +335,8 @@ impl Report {
             true => self
                 .add("scrub", who, format!("it {text}"), "let it read its files")
                 .run(scrub),
-            false => self.notes.push(format!("{label} {text}.")),
+            false if ended_s > 0.0 => self.notes.push(format!("{label} {text}.")),
+            false => {}
         }
     }
 

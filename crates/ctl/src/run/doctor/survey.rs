@@ -64,6 +64,7 @@ impl Survey {
             let activity = activity(member.id);
             responses.combine(member, &self.settings.endpoints, activity)
         }));
+        members.sort_by(|a, b| a.member.name.cmp(&b.member.name));
         // A member of Quorate that is connected would have responded through the others.
         mark_connected(&mut members, |id| {
             told.iter()

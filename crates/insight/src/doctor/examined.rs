@@ -27,6 +27,8 @@ pub struct Examined {
     pub settled: Option<(u64, i64)>,
     /// True if it could not be asked, but has a connection to a member that could.
     pub is_only_connected: bool,
+    /// True if its client port refuses connections.
+    pub is_refusing: bool,
     /// True if it names a leader, and has failed a linearizable read.
     pub fails_reads: bool,
     /// True if it names a leader, and was asked for a linearizable read.
@@ -50,6 +52,7 @@ impl Examined {
             earlier_metrics: None,
             settled: None,
             is_only_connected: false,
+            is_refusing: false,
             fails_reads: false,
             was_read: false,
             newest_unix_ms: None,

@@ -65,7 +65,9 @@ impl Report {
     pub(super) fn check_service(&mut self, members: &[Examined], now_s: f64) {
         let leaderless = Vec::from_iter(members.iter().filter(|m| m.has_leader() == Some(false)));
         let voters = || members.iter().filter(|m| !m.member.is_learner);
-        let may_have_leader = voters().filter(|m| m.has_leader() != Some(false)).count();
+        let may_have_leader = voters()
+            .filter(|m| m.has_leader() != Some(false) && !m.is_refusing)
+            .count();
         self.has_quorum = match members.iter().any(|m| m.has_leader() == Some(true)) {
             true => Some(true),
             false => {
@@ -145,14 +147,15 @@ mod tests {
     use super::super::tests::{NOW_S, member};
     use super::*;
 
-    /// Examines members that have a leader (`L`), have none (`n`), are full (`F`), or tell nothing (`?`).
+    /// Examines members that have a leader (`L`), have none (`n`), are full (`F`), tell nothing (`?`), or refuse connections (`x`).
     fn report(states: &str) -> Report {
         let members = (1..).zip(states.chars()).map(|(id, state)| {
             let mut member = member(id, "");
+            member.is_refusing = state == 'x';
             match (state, &mut member.status) {
                 ('n', Ok(status)) => (status.leader, status.errors) = (0, vec!["no leader".into()]),
                 ('F', Ok(status)) => status.errors.push("memberID:1 alarm:NOSPACE".into()),
-                ('?', status) => *status = Err("timeout".into()),
+                ('?' | 'x', status) => *status = Err("timeout".into()),
                 _ => {}
             }
             member
@@ -169,6 +172,7 @@ mod tests {
             ("nLL", Some(true), "(1) is cut off", 1),
             ("nn?", Some(false), "Reads and writes fail: the cluster", 2),
             ("n", Some(false), "Reads and writes fail: the cluster", 1),
+            ("nxx", Some(false), "Reads and writes fail: the cluster", 3),
             ("n??", None, "Reads and writes fail at (1)", 3),
         ] {
             let report = report(states);

@@ -1,11 +1,14 @@
 //! The state of a member as `/metrics`, `/health` and `/readyz` show it. They need neither a login nor a quorum.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use quorate_client::{Settings, http_get_response};
 use quorate_insight::Metrics;
 use quorate_insight::doctor::Examined;
 use quorate_proto::etcdserverpb as pb;
+
+use super::responses::NoResponse;
 
 const READ_CHECK: &str = "/readyz/linearizable_read";
 const RESPONSE_BYTES_MAX: u64 = 16 << 20;
@@ -17,22 +20,27 @@ pub(super) async fn glimpse(
     settings: &Settings,
     endpoint: &str,
     timeout: Duration,
-) -> Result<Examined, String> {
+) -> Result<Examined, NoResponse> {
     let get = async |path| {
         let request = http_get_response(settings, endpoint, path, None, RESPONSE_BYTES_MAX);
         let response = tokio::time::timeout(timeout, request).await;
         let silent = "no response in time; a member that starts responds only on --listen-metrics-urls until it has a leader";
         let response = response
-            .map_err(|_| silent)?
-            .map_err(|error| error.to_string())?;
-        Ok::<_, String>(String::from_utf8_lossy(&response.body).into_owned())
+            .map_err(|_| NoResponse::because(silent))?
+            .map_err(|error| NoResponse {
+                reason: error.to_string(),
+                is_refused: error.kind() == ErrorKind::ConnectionRefused,
+            })?;
+        Ok::<_, NoResponse>(String::from_utf8_lossy(&response.body).into_owned())
     };
     let (text, health) = tokio::join!(get("/metrics"), get("/health?serializable=true"));
     let (text, health) = (text?, health.unwrap_or_default());
     let metrics = Metrics::parse(&text);
     let Some(id) = ids(&metrics, "etcd_server_id").next() else {
         let first = text.lines().next().unwrap_or("it has no metrics");
-        return Err(String::from_iter(first.chars().take(500)));
+        return Err(NoResponse::because(String::from_iter(
+            first.chars().take(500),
+        )));
     };
     let is_set = |name| metrics.value(name) > Some(0.0);
     #[expect(

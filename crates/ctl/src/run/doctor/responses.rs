@@ -9,7 +9,24 @@ use quorate_proto::etcdserverpb as pb;
 use super::glimpse::OTHER_MEMBER;
 
 /// The response at each URL, or the reason why there was none.
-pub(super) type ByUrl<T> = BTreeMap<String, Result<T, String>>;
+pub(super) type ByUrl<T> = BTreeMap<String, Result<T, NoResponse>>;
+
+/// Reason why no member has responded at a URL.
+#[derive(Clone, Debug)]
+pub(super) struct NoResponse {
+    pub(super) reason: String,
+    /// True if the port has refused the connection.
+    pub(super) is_refused: bool,
+}
+
+impl NoResponse {
+    pub(super) fn because(reason: impl Into<String>) -> Self {
+        Self {
+            reason: reason.into(),
+            is_refused: false,
+        }
+    }
+}
 
 /// The status at some URLs, and what the same URLs show without a login.
 pub(super) struct Responses {
@@ -26,11 +43,17 @@ impl Responses {
             (status.header?.member_id == member.id).then(|| ((*url).clone(), status.clone()))
         });
         let Some((endpoint, status)) = found else {
-            let reason = match urls.first().and_then(|url| self.statuses.get(*url)) {
+            let error = match urls.first().and_then(|url| self.statuses.get(*url)) {
                 Some(Err(error)) => error.clone(),
-                _ => "another member responds at its URL".to_owned(),
+                _ => NoResponse::because("another member responds at its URL"),
             };
-            return Examined::unseen(member, reason);
+            // Only a given endpoint is known to be meant for this machine.
+            let is_given = |url: &String| endpoints.iter().any(|endpoint| url.ends_with(endpoint));
+            let is_refusing = error.is_refused && member.client_ur_ls.first().is_some_and(is_given);
+            return Examined {
+                is_refusing,
+                ..Examined::unseen(member, error.reason)
+            };
         };
         let seen = self.glimpse_of(member.id, &endpoint);
         Examined {

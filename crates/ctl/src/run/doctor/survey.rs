@@ -12,7 +12,7 @@ use quorate_proto::etcdserverpb as pb;
 use tokio::time::Instant;
 
 use super::glimpse::{glimpse, ids};
-use super::responses::{ByUrl, Responses};
+use super::responses::{ByUrl, NoResponse, Responses};
 use crate::run::endpoint::client_for_endpoint;
 
 /// Longest wait for a response that only confirms what is known in another way.
@@ -117,10 +117,8 @@ impl Survey {
     async fn report_without_login(&self, error: &CallError) -> Report {
         let mut anonymous = self.brief();
         anonymous.settings.credentials = None;
-        let urls = self.urls(&[]);
-        let (statuses, glimpses) = tokio::join!(anonymous.statuses(&urls), self.glimpses(&urls));
-        let mut report = report_of_glimpses(&glimpses);
-        let responses = Responses { statuses, glimpses };
+        let responses = self.ask_with(&self.urls(&[]), &anonymous).await;
+        let mut report = report_of_glimpses(&responses.glimpses);
         anonymous.check_leaders(&responses, &mut report).await;
         if report.has_quorum == Some(true) {
             let problem = format!("only what needs no login was checked: {error}");
@@ -169,14 +167,31 @@ impl Survey {
     }
 
     async fn ask(&self, urls: &BTreeSet<String>) -> Responses {
-        let (statuses, glimpses) = tokio::join!(self.statuses(urls), self.glimpses(urls));
-        Responses { statuses, glimpses }
+        self.ask_with(urls, self).await
     }
 
-    async fn statuses(&self, urls: &BTreeSet<String>) -> ByUrl<pb::StatusResponse> {
-        let statuses = join_all(urls.iter().map(|url| self.status(url))).await;
-        let statuses = statuses.into_iter().map(|s| s.map_err(|e| e.to_string()));
-        urls.iter().cloned().zip(statuses).collect()
+    /// Asks for the statuses with the settings of `caller`. A call would wait for a closed port to open, so a refusal ends it.
+    async fn ask_with(&self, urls: &BTreeSet<String>, caller: &Self) -> Responses {
+        let ask = async |url: &String| {
+            let seen = async {
+                match glimpse(&self.settings, url, self.timeout).await {
+                    Err(error) if error.is_refused => Err(error),
+                    seen => Ok(seen),
+                }
+            };
+            let status = async {
+                Ok(caller
+                    .status(url)
+                    .await
+                    .map_err(|error| NoResponse::because(error.to_string())))
+            };
+            let both = tokio::try_join!(status, seen);
+            let (status, seen) =
+                both.unwrap_or_else(|refusal| (Err(refusal.clone()), Err(refusal)));
+            ((url.clone(), status), (url.clone(), seen))
+        };
+        let (statuses, glimpses) = join_all(urls.iter().map(ask)).await.into_iter().unzip();
+        Responses { statuses, glimpses }
     }
 
     async fn glimpses(&self, urls: &BTreeSet<String>) -> ByUrl<Examined> {
@@ -225,7 +240,7 @@ fn report_of_glimpses(glimpses: &ByUrl<Examined>) -> Report {
                     .iter()
                     .any(|known| known.member.id == found.member.id) => {}
             Ok(found) => members.push(found.clone()),
-            Err(reason) => reasons.push(format!("{url}: {reason}")),
+            Err(NoResponse { reason, .. }) => reasons.push(format!("{url}: {reason}")),
         }
     }
     if members.is_empty() {
@@ -242,15 +257,22 @@ fn report_of_glimpses(glimpses: &ByUrl<Examined>) -> Report {
         .filter_map(|examined| examined.metrics.as_ref());
     let mut peers = BTreeSet::from_iter(metrics.flat_map(|m| ids(m, "etcd_network_known_peers")));
     peers.retain(|id| members.iter().all(|known| known.member.id != *id));
+    let refused = glimpses
+        .values()
+        .filter(|seen| seen.as_ref().is_err_and(|error| error.is_refused));
+    let is_refusing = refused.count() >= peers.len();
     members.extend(peers.into_iter().map(|id| {
         let member = pb::Member {
             id,
             ..Default::default()
         };
-        Examined::unseen(
-            member,
-            "no member at --endpoints shows that it works".to_owned(),
-        )
+        Examined {
+            is_refusing,
+            ..Examined::unseen(
+                member,
+                "no member at --endpoints shows that it works".to_owned(),
+            )
+        }
     }));
     mark_connected(&mut members, |_| true);
     let mut report = Report::of(&members, now_s());

@@ -20,7 +20,7 @@ pub(super) async fn doctor(mut invocation: Invocation) -> Outcome {
     let (settings, printer) = invocation.prepare().await?;
     let flags = &invocation.flags;
     let mut report = Survey::new(&settings, flags.duration("command-timeout"))
-        .report(flags.bool("hashkv"))
+        .report(flags.bool("hashkv"), local_metrics_url(&settings.endpoints))
         .await;
     for command in report
         .findings
@@ -38,6 +38,22 @@ pub(super) async fn doctor(mut invocation: Invocation) -> Outcome {
     is_content
         .then_some(())
         .ok_or(Failure::silent(exit_status::ERROR))
+}
+
+/// Returns the metrics URL of the member in this container, if that is the only endpoint.
+fn local_metrics_url(endpoints: &[String]) -> Option<String> {
+    let [endpoint] = endpoints else { return None };
+    let variable = |name| std::env::var(name).unwrap_or_default();
+    let is_local = endpoint.ends_with("127.0.0.1:2379")
+        || variable("ETCD_ADVERTISE_CLIENT_URLS")
+            .split(',')
+            .any(|url| url == endpoint);
+    let urls = variable("ETCD_LISTEN_METRICS_URLS");
+    let url = urls.split(',').find(|url| is_local && !url.is_empty())?;
+    Some(
+        url.replace("//0.0.0.0:", "//127.0.0.1:")
+            .replace("//[::]:", "//[::1]:"),
+    )
 }
 
 fn to_text(report: &Report) -> String {

@@ -33,7 +33,12 @@ impl Survey {
         Self { settings, timeout }
     }
 
-    pub(super) async fn report(&self, compares_hashes: bool) -> Report {
+    /// `metrics_url` is that of a local member, which is asked if no endpoint responds.
+    pub(super) async fn report(
+        &self,
+        compares_hashes: bool,
+        metrics_url: Option<String>,
+    ) -> Report {
         let lists = self
             .settings
             .endpoints
@@ -45,7 +50,7 @@ impl Survey {
         };
         let (client, members) = match listed {
             Ok(listed) => listed,
-            Err(error) => return self.report_without_login(&error).await,
+            Err(error) => return self.report_without_login(&error, metrics_url).await,
         };
         let path = format!("{PATH}Activity");
         let told = self
@@ -114,10 +119,15 @@ impl Survey {
     }
 
     /// Returns the report for the case that the members cannot be listed, because of `error`.
-    async fn report_without_login(&self, error: &CallError) -> Report {
+    async fn report_without_login(&self, error: &CallError, metrics_url: Option<String>) -> Report {
         let mut anonymous = self.brief();
         anonymous.settings.credentials = None;
-        let responses = self.ask_with(&self.urls(&[]), &anonymous).await;
+        let mut responses = self.ask_with(&self.urls(&[]), &anonymous).await;
+        if responses.glimpses.values().all(Result::is_err) {
+            responses
+                .glimpses
+                .extend(self.glimpses(&BTreeSet::from_iter(metrics_url)).await);
+        }
         let mut report = report_of_glimpses(&responses.glimpses);
         anonymous.check_leaders(&responses, &mut report).await;
         if report.has_quorum == Some(true) {

@@ -15,6 +15,7 @@ mod print;
 mod range;
 mod run;
 mod shell_words;
+mod spool;
 mod terminal;
 
 use std::ffi::OsString;

@@ -1,19 +1,20 @@
 //! The difference between a prefix as it was and as it is. It is kept in a temporary file, since it may be large.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, BufReader, BufWriter, Read as _, Seek as _, Write as _};
+use std::io::{BufReader, BufWriter, Read as _, Seek as _, Write as _};
 
 use prost::Message;
 use quorate_client::RetryPolicy;
 use quorate_proto::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use quorate_proto::mvccpb::KeyValue;
 use serde::Serialize;
+use tempfile::SpooledTempFile;
 
 use super::pages::Pages;
 use super::report::Report;
-use crate::failure::{Failure, Outcome};
+use crate::failure::Outcome;
 use crate::run::invocation::Connected;
+use crate::spool::{self, failed};
 use crate::terminal::show_progress;
 
 /// Number of keys of each kind that are listed, except in a dry run.
@@ -47,7 +48,7 @@ pub(super) struct Counts {
 /// All changes, in the order of their keys.
 pub(super) struct Changes {
     pub(super) counts: Counts,
-    file: BufReader<File>,
+    file: BufReader<SpooledTempFile>,
     unread: u64,
 }
 
@@ -62,7 +63,7 @@ impl Changes {
         report: &mut Report,
     ) -> Outcome<Self> {
         let lists_all = s.flags.bool("dry-run");
-        let mut file = BufWriter::new(tempfile::tempfile().map_err(failed)?);
+        let mut file = BufWriter::new(spool::new());
         let (mut counts, mut leases) = (Counts::default(), BTreeMap::from([(0, true)]));
         while let Some(key) = first_key([Some(old), until.as_deref_mut(), Some(now)]).await? {
             let now = now.take(&key);
@@ -173,9 +174,4 @@ async fn has_lease(s: &Connected, known: &mut BTreeMap<i64, bool>, id: i64) -> O
         )
         .await?;
     Ok(*known.entry(id).or_insert(lease.ttl >= 0))
-}
-
-#[expect(clippy::needless_pass_by_value, reason = "it is for `map_err`")]
-fn failed(error: io::Error) -> Failure {
-    Failure::error(format!("cannot use a temporary file: {error}"))
 }

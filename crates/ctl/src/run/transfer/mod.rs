@@ -8,7 +8,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_client::RetryPolicy;
+use quorate_client::{CallError, Client, RetryPolicy};
 use quorate_insight::query::prefix_request;
 use quorate_insight::service::Binary;
 use quorate_insight::text::escape;
@@ -18,13 +18,15 @@ use quorate_proto::etcdserverpb::response_op::Response;
 
 use self::file::{Line, Reader};
 use super::Invocation;
-use super::invocation::Connected;
+use super::invocation::{Connected, to_failure};
 use crate::failure::{Failure, Outcome};
 use crate::terminal::{print, print_error, try_print};
 
 /// Size that a page of an export should have, in bytes, and its most keys.
 const PAGE_BYTES: usize = 2 << 20;
 const PAGE_KEYS_MAX: usize = 2_000;
+/// Size above which a page of several keys is not received, in bytes.
+const PAGE_BYTES_MAX: usize = 8 << 20;
 /// Most keys in a transaction of an import, and the size that it exceeds only for a single key.
 const BATCH_KEYS_MAX: usize = 32;
 const BATCH_BYTES: usize = 256 << 10;
@@ -36,6 +38,10 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
         ));
     }
     let s = invocation.connect().await?;
+    let mut settings = s.settings.clone();
+    settings.max_response_bytes = settings.max_response_bytes.min(PAGE_BYTES_MAX);
+    settings.warn = |_| {};
+    let bounded = Client::new(settings).await.map_err(to_failure)?;
     let prefix = &s.args[0];
     let mut request = pb::RangeRequest {
         limit: 16,
@@ -44,14 +50,7 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
     };
     let (mut keys, mut leased, mut is_first) = (0, 0, true);
     loop {
-        let page: pb::RangeResponse = s
-            .call(
-                "KV/Range",
-                request.clone(),
-                s.deadline(),
-                RetryPolicy::Repeatable,
-            )
-            .await?;
+        let page = read_page(&s, &bounded, &mut request).await?;
         if request.revision <= 0 {
             request.revision = page.header.unwrap_or_default().revision;
         }
@@ -83,6 +82,31 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
         request.revision
     ));
     Ok(())
+}
+
+/// Reads a page, and lowers its limit until `bounded` accepts the response. A single key may have any size.
+async fn read_page(
+    s: &Connected,
+    bounded: &Client,
+    request: &mut pb::RangeRequest,
+) -> Outcome<pb::RangeResponse> {
+    while request.limit > 1 {
+        match bounded
+            .call("KV/Range", request, s.deadline(), RetryPolicy::Repeatable)
+            .await
+        {
+            Ok(page) => return Ok(page),
+            Err(CallError::Status(_)) => request.limit = (request.limit / 16).max(1),
+            Err(error) => return Err(to_failure(error)),
+        }
+    }
+    s.call(
+        "KV/Range",
+        request.clone(),
+        s.deadline(),
+        RetryPolicy::Repeatable,
+    )
+    .await
 }
 
 pub(super) async fn import(invocation: Invocation) -> Outcome {

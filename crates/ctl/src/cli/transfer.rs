@@ -18,7 +18,7 @@ pub(super) const EXPORT: Command = top_level_command(
 pub(super) const IMPORT: Command = top_level_command(
     KV,
     "import [options] <file>",
-    "Puts the keys of an export",
+    "Puts the keys of an export; the file - is standard input",
     &[
         Flag::boolean("overwrite", "also replace keys that exist"),
         Flag::text("to-prefix", "the prefix that replaces that of the export"),

@@ -3,7 +3,7 @@
 //! **Shape**: one object of JSON in each line, with bytes in Base64: a [`Line::Start`], the keys in ascending order, and a [`Line::End`].
 
 use std::fs::File;
-use std::io::{BufRead as _, BufReader, Read as _, Seek as _};
+use std::io::{self, BufRead as _, BufReader, Read, Seek};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -11,10 +11,13 @@ use quorate_insight::service::Binary;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::{Failure, Outcome};
+use crate::spool;
 
 const FORMAT: u32 = 1;
 /// Longest line that is read. The largest request of a member fits into it.
 const LINE_BYTES_MAX: u64 = 512 << 20;
+/// Longest first line. A file of another kind may be one long line.
+const FIRST_LINE_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
@@ -47,9 +50,14 @@ impl Line {
     }
 }
 
+trait Input: Read + Seek {}
+
+impl<T: Read + Seek> Input for T {}
+
 /// Reads the keys of a file, and checks it.
 pub(super) struct Reader {
-    file: BufReader<File>,
+    file: BufReader<Box<dyn Input>>,
+    is_utf16: bool,
     path: PathBuf,
     prefix: Vec<u8>,
     to_prefix: Option<Vec<u8>>,
@@ -59,12 +67,11 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Opens a file. Its keys get `to_prefix` in place of their prefix.
+    /// Opens a file, or standard input for `-`. Its keys get `to_prefix` in place of their prefix.
     pub(super) fn open(path: &Path, to_prefix: Option<Vec<u8>>) -> Outcome<Self> {
-        let file = File::open(path)
-            .map_err(|error| Failure::error(format!("{}: {error}", path.display())))?;
         let mut this = Self {
-            file: BufReader::new(file),
+            file: BufReader::new(open_input(path)?),
+            is_utf16: false,
             path: path.to_owned(),
             prefix: Vec::new(),
             to_prefix,
@@ -79,11 +86,9 @@ impl Reader {
     /// Goes to the first key.
     pub(super) fn rewind(&mut self) -> Outcome {
         (self.line_number, self.keys, self.last_key) = (0, 0, Vec::new());
-        if self.file.rewind().is_err() {
-            return Err(Failure::error(
-                "import reads its file twice, so it cannot be a pipe",
-            ));
-        }
+        self.file
+            .rewind()
+            .map_err(|error| self.fault(&error.to_string()))?;
         match self.next_line()? {
             Some(Line::Start {
                 quorate_export: FORMAT,
@@ -126,17 +131,36 @@ impl Reader {
     /// Returns the next line that is not blank.
     fn next_line(&mut self) -> Outcome<Option<Line>> {
         loop {
-            let mut text = String::new();
+            let mut bytes = Vec::new();
             self.line_number += 1;
-            let read = self.file.by_ref().take(LINE_BYTES_MAX).read_line(&mut text);
+            let is_first = self.line_number == 1;
+            let bytes_max = if is_first {
+                FIRST_LINE_BYTES_MAX
+            } else {
+                LINE_BYTES_MAX
+            };
+            let read = self
+                .file
+                .by_ref()
+                .take(bytes_max)
+                .read_until(b'\n', &mut bytes);
             if read.map_err(|error| self.fault(&error.to_string()))? == 0 {
                 return Ok(None);
             }
+            if is_first && matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+                self.is_utf16 = true;
+                bytes.drain(..2);
+            }
+            // An export is ASCII, to which UTF-16 only adds zero bytes.
+            if self.is_utf16 {
+                bytes.retain(|byte| *byte != 0);
+            }
+            let text = String::from_utf8_lossy(&bytes);
             let text = text.trim_start_matches('\u{feff}').trim();
             if !text.is_empty() {
                 return serde_json::from_str(text)
                     .map(Some)
-                    .map_err(|_| self.fault("this is not a line of an export"));
+                    .map_err(|_| self.fault(diagnose(text)));
             }
         }
     }
@@ -147,5 +171,36 @@ impl Reader {
             self.path.display(),
             self.line_number
         ))
+    }
+}
+
+/// Opens the input so that it can be read twice. A pipe is copied for that.
+fn open_input(path: &Path) -> Outcome<Box<dyn Input>> {
+    let mut pipe: Box<dyn Read> = Box::new(io::stdin());
+    if path != Path::new("-") {
+        let mut file = File::open(path)
+            .map_err(|error| Failure::error(format!("{}: {error}", path.display())))?;
+        if file.rewind().is_ok() {
+            return Ok(Box::new(file));
+        }
+        pipe = Box::new(file);
+    }
+    let mut copy = spool::new();
+    io::copy(&mut pipe, &mut copy).map_err(spool::failed)?;
+    Ok(Box::new(copy))
+}
+
+/// Returns the likely reason why a line is not that of an export.
+fn diagnose(line: &str) -> &'static str {
+    if line == "{" {
+        "the JSON is spread over several lines; join them with `jq -c .`"
+    } else if line.starts_with(r#"{"header":"#) {
+        "this is the JSON of `get`; make the file with `quoratectl export`"
+    } else if line.starts_with("Exported ") || line.starts_with(r#"{"level":"#) {
+        "this is a message from the standard error of `export`; remove the line"
+    } else if line.starts_with('{') && !line.ends_with('}') {
+        "the line is cut off"
+    } else {
+        "this is not a line of an export"
     }
 }

@@ -83,6 +83,13 @@ impl Reader {
         Ok(this)
     }
 
+    /// Returns true if only one of the two prefixes ends with a slash.
+    pub(super) fn changes_separator(&self) -> bool {
+        let differs =
+            |to: &Vec<u8>| !to.is_empty() && to.ends_with(b"/") != self.prefix.ends_with(b"/");
+        !self.prefix.is_empty() && self.to_prefix.as_ref().is_some_and(differs)
+    }
+
     /// Goes to the first key.
     pub(super) fn rewind(&mut self) -> Outcome {
         (self.line_number, self.keys, self.last_key) = (0, 0, Vec::new());

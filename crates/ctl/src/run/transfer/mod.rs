@@ -121,6 +121,15 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
         .is_given("to-prefix")
         .then(|| flags.bytes("to-prefix"));
     let mut reader = Reader::open(&path, to_prefix)?;
+    if reader.changes_separator()
+        && let Some((key, _)) = reader.next_key()?
+    {
+        print_error(&format!(
+            "Warning: only one of the two prefixes ends with a slash, so the first key becomes {}",
+            escape(&key)
+        ));
+    }
+    reader.rewind()?;
     // A damaged file must change nothing.
     while reader.next_key()?.is_some() {}
     reader.rewind()?;

@@ -23,6 +23,7 @@ mod mirror;
 mod offline;
 mod process_tree;
 mod prune;
+mod refusal;
 mod renewal;
 mod replace;
 mod retry;

@@ -4,7 +4,6 @@ mod arguments;
 mod changes;
 mod old_state;
 mod pages;
-mod refusal;
 mod report;
 mod snapshot_file;
 mod write;

@@ -10,10 +10,10 @@ use quorate_proto::etcdserverpb::{
 
 use super::changes::{Change, Changes};
 use super::pages::range;
-use super::refusal::Refusal;
 use super::report::Report;
 use crate::failure::{Failure, Outcome};
 use crate::run::invocation::{Connected, to_failure};
+use crate::run::refusal::Refusal;
 use crate::terminal::show_progress;
 
 /// Largest number of keys in a transaction, and the size from which it gets no further one. Both fit etcd's defaults.

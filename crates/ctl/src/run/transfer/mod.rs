@@ -1,22 +1,21 @@
 //! The commands `export` and `import`. They use only etcd's API.
 
 mod file;
+mod write;
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use bytes::Bytes;
 use prost::Message as _;
 use quorate_client::{CallError, Client, RetryPolicy};
 use quorate_insight::query::prefix_request;
 use quorate_insight::service::Binary;
 use quorate_insight::text::escape;
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::request_op::Request;
-use quorate_proto::etcdserverpb::response_op::Response;
 
 use self::file::{Line, Reader};
+use self::write::Counts;
 use super::Invocation;
 use super::invocation::{Connected, to_failure};
 use crate::failure::{Failure, Outcome};
@@ -159,102 +158,5 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
             counts.different,
             escape(&key)
         ))),
-    }
-}
-
-/// Outcome of an import so far.
-#[derive(Default)]
-struct Counts {
-    written: usize,
-    equal: usize,
-    different: usize,
-    first_different: Option<Bytes>,
-}
-
-impl Counts {
-    async fn write(&mut self, s: &Connected, batch: &[(Bytes, Bytes)]) -> Outcome {
-        let creations = batch.iter().map(|(key, value)| create(key, value));
-        let responses = self.run(s, creations.collect()).await?;
-        let mut replacements = Vec::new();
-        for ((key, value), response) in batch.iter().zip(responses) {
-            match existing_value(response) {
-                None => self.written += 1,
-                Some(existing) if existing == *value => self.equal += 1,
-                Some(_) if s.flags.bool("overwrite") => replacements.push(put(key, value, true)),
-                Some(_) => {
-                    self.different += 1;
-                    self.first_different.get_or_insert_with(|| key.clone());
-                }
-            }
-        }
-        self.written += self.run(s, replacements).await?.len();
-        Ok(())
-    }
-
-    /// Runs operations in one transaction, and returns their responses.
-    async fn run(
-        &self,
-        s: &Connected,
-        success: Vec<pb::RequestOp>,
-    ) -> Result<Vec<pb::ResponseOp>, Failure> {
-        if success.is_empty() {
-            return Ok(Vec::new());
-        }
-        let request = pb::TxnRequest {
-            success,
-            ..Default::default()
-        };
-        let response = s
-            .call("KV/Txn", request, s.deadline(), RetryPolicy::NonRepeatable)
-            .await;
-        let response: pb::TxnResponse = response.inspect_err(|_| {
-            print_error(&format!(
-                "At least {} keys were written. The command can be repeated.",
-                self.written
-            ));
-        })?;
-        Ok(response.responses)
-    }
-}
-
-fn op(request: Request) -> pb::RequestOp {
-    pb::RequestOp {
-        request: Some(request),
-    }
-}
-
-/// Returns the operation that puts a key. One that `exists` keeps its lease.
-fn put(key: &Bytes, value: &Bytes, exists: bool) -> pb::RequestOp {
-    op(Request::RequestPut(pb::PutRequest {
-        key: key.clone(),
-        value: value.clone(),
-        ignore_lease: exists,
-        ..Default::default()
-    }))
-}
-
-/// Returns the operation that creates a key, or reads it if it exists.
-fn create(key: &Bytes, value: &Bytes) -> pb::RequestOp {
-    let is_missing = pb::Compare {
-        key: key.clone(),
-        target: pb::compare::CompareTarget::Create.into(),
-        target_union: Some(pb::compare::TargetUnion::CreateRevision(0)),
-        ..Default::default()
-    };
-    op(Request::RequestTxn(pb::TxnRequest {
-        compare: vec![is_missing],
-        success: vec![put(key, value, false)],
-        failure: vec![op(Request::RequestRange(pb::RangeRequest {
-            key: key.clone(),
-            ..Default::default()
-        }))],
-    }))
-}
-
-fn existing_value(response: pb::ResponseOp) -> Option<Bytes> {
-    match response.response? {
-        Response::ResponseTxn(mut txn) => existing_value(txn.responses.pop()?),
-        Response::ResponseRange(mut range) => Some(range.kvs.pop()?.value),
-        Response::ResponsePut(_) | Response::ResponseDeleteRange(_) => None,
     }
 }

@@ -1,0 +1,178 @@
+//! Writes the keys of an import.
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_client::{CallError, RetryPolicy};
+use quorate_insight::text::escape;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::response_op::Response;
+use quorate_proto::mvccpb::KeyValue;
+
+use crate::failure::{Failure, Outcome};
+use crate::run::invocation::Connected;
+use crate::run::refusal::Refusal;
+
+/// A key with its value.
+type Pair = (Bytes, Bytes);
+
+/// Outcome of an import so far.
+#[derive(Default)]
+pub(super) struct Counts {
+    pub(super) written: usize,
+    pub(super) equal: usize,
+    pub(super) different: usize,
+    pub(super) first_different: Option<Bytes>,
+}
+
+impl Counts {
+    /// Writes a batch. If the cluster refuses it because of some key, writes one key at a time.
+    pub(super) async fn write(&mut self, s: &Connected, batch: &[Pair]) -> Outcome {
+        let creations = batch.iter().map(|(key, value)| create(key, value));
+        let written = match txn(s, creations.collect()).await {
+            Ok(responses) => self.replace(s, batch, responses).await,
+            Err(error) => match (Refusal::of(&error), batch) {
+                (Some(_), [_, _, ..]) => {
+                    for single in batch.chunks(1) {
+                        Box::pin(self.write(s, single)).await?;
+                    }
+                    Ok(())
+                }
+                (Some(Refusal::TooLargeForClient | Refusal::TooLargeForCluster), [pair]) => {
+                    self.write_without_txn(s, pair).await
+                }
+                _ => Err(error),
+            },
+        };
+        written.map_err(|error| self.failure(&batch[0], &error))
+    }
+
+    /// Counts the responses to the creations, and replaces the other values if that is asked for.
+    async fn replace(
+        &mut self,
+        s: &Connected,
+        batch: &[Pair],
+        responses: Vec<pb::ResponseOp>,
+    ) -> Result<(), CallError> {
+        let mut replacements = Vec::new();
+        for ((key, value), response) in batch.iter().zip(responses) {
+            match existing(response) {
+                None => self.written += 1,
+                Some(kv) if self.count_if_kept(s, &kv, value) => {}
+                Some(kv) => replacements.push(op(Request::RequestPut(put(key, value, Some(&kv))))),
+            }
+        }
+        self.written += txn(s, replacements).await?.len();
+        Ok(())
+    }
+
+    /// Reads a key, and then puts it. The largest values leave no room in a request for a comparison.
+    async fn write_without_txn(
+        &mut self,
+        s: &Connected,
+        (key, value): &Pair,
+    ) -> Result<(), CallError> {
+        let found: pb::RangeResponse = call(s, "KV/Range", get(key)).await?;
+        let existing = found.kvs.first();
+        if !existing.is_some_and(|kv| self.count_if_kept(s, kv, value)) {
+            let _: pb::PutResponse = call(s, "KV/Put", put(key, value, existing)).await?;
+            self.written += 1;
+        }
+        Ok(())
+    }
+
+    /// Returns true if an existing key stays as it is, and counts it then.
+    fn count_if_kept(&mut self, s: &Connected, existing: &KeyValue, value: &Bytes) -> bool {
+        if existing.value == value {
+            self.equal += 1;
+        } else if s.flags.bool("overwrite") {
+            return false;
+        } else {
+            self.different += 1;
+            self.first_different
+                .get_or_insert_with(|| existing.key.clone());
+        }
+        true
+    }
+
+    fn failure(&self, (key, value): &Pair, error: &CallError) -> Failure {
+        let cause = match Refusal::of(error) {
+            Some(refusal) => refusal.explain(put(key, value, None).encoded_len(), 0),
+            None => format!("{error}; run the command again to continue"),
+        };
+        Failure::error(format!(
+            "stopped at {} after writing {} keys: {cause}",
+            escape(key),
+            self.written
+        ))
+    }
+}
+
+async fn call<A: Message + Default + 'static>(
+    s: &Connected,
+    method: &str,
+    request: impl Message + Clone + 'static,
+) -> Result<A, CallError> {
+    s.client
+        .call(method, &request, s.deadline(), RetryPolicy::NonRepeatable)
+        .await
+}
+
+/// Runs operations in one transaction, and returns their responses.
+async fn txn(s: &Connected, success: Vec<pb::RequestOp>) -> Result<Vec<pb::ResponseOp>, CallError> {
+    if success.is_empty() {
+        return Ok(Vec::new());
+    }
+    let request = pb::TxnRequest {
+        success,
+        ..Default::default()
+    };
+    let response: pb::TxnResponse = call(s, "KV/Txn", request).await?;
+    Ok(response.responses)
+}
+
+fn op(request: Request) -> pb::RequestOp {
+    pb::RequestOp {
+        request: Some(request),
+    }
+}
+
+/// Returns the request that puts a key. An `existing` one keeps its lease.
+fn put(key: &Bytes, value: &Bytes, existing: Option<&KeyValue>) -> pb::PutRequest {
+    pb::PutRequest {
+        key: key.clone(),
+        value: value.clone(),
+        ignore_lease: existing.is_some_and(|kv| kv.lease != 0),
+        ..Default::default()
+    }
+}
+
+fn get(key: &Bytes) -> pb::RangeRequest {
+    pb::RangeRequest {
+        key: key.clone(),
+        ..Default::default()
+    }
+}
+
+/// Returns the operation that creates a key, or reads it if it exists.
+fn create(key: &Bytes, value: &Bytes) -> pb::RequestOp {
+    let is_missing = pb::Compare {
+        key: key.clone(),
+        target: pb::compare::CompareTarget::Create.into(),
+        target_union: Some(pb::compare::TargetUnion::CreateRevision(0)),
+        ..Default::default()
+    };
+    op(Request::RequestTxn(pb::TxnRequest {
+        compare: vec![is_missing],
+        success: vec![op(Request::RequestPut(put(key, value, None)))],
+        failure: vec![op(Request::RequestRange(get(key)))],
+    }))
+}
+
+fn existing(response: pb::ResponseOp) -> Option<KeyValue> {
+    match response.response? {
+        Response::ResponseTxn(mut txn) => existing(txn.responses.pop()?),
+        Response::ResponseRange(mut range) => range.kvs.pop(),
+        Response::ResponsePut(_) | Response::ResponseDeleteRange(_) => None,
+    }
+}

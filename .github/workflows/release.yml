@@ -82,9 +82,10 @@ jobs:
           pattern: programs-*
           path: target
       - name: Make the files
+        shell: bash
         run: |
           chmod +x target/programs-*/*
-          cargo xtask dist --binaries target/programs-x86_64 --cross-binaries target/programs-aarch64
+          cargo xtask dist --binaries target/programs-x86_64 --cross-binaries target/programs-aarch64 --registry "ghcr.io/${GITHUB_REPOSITORY_OWNER,,}"
       - uses: actions/upload-artifact@v4
         with:
           name: dist
@@ -120,6 +121,8 @@ jobs:
             skopeo copy --all "oci-archive:quorate-etcd-$version.oci.tar:$name" "docker://$repository/etcd:$name"
             skopeo copy --all "oci-archive:quorate-bundled-$version.oci.tar:$name" "docker://$repository/bundled:$name"
           done
+          image=$(helm template "quorate-$version.tgz" --show-only templates/statefulset.yaml | sed -n 's/^ *image: "\(.*\)"$/\1/p')
+          skopeo copy --all "oci-archive:quorate-etcd-$version.oci.tar:$tag" "docker://$image"
           helm push "quorate-$version.tgz" "oci://$repository/charts"
       - name: Publish the files, with their part of the changelog
         run: |

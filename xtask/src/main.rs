@@ -90,7 +90,7 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "dist",
-        usage: "dist [--host-only] [--binaries DIR] [--cross-binaries DIR] [--out DIR] | check [--base DIR] [--etcd-deb FILE] [--tools DIR] [--only NAME] [--binaries DIR]   archives, Debian packages, images and chart",
+        usage: "dist [--host-only] [--binaries DIR] [--cross-binaries DIR] [--registry NAME] [--out DIR] | check [--base DIR] [--etcd-deb FILE] [--tools DIR] [--only NAME] [--binaries DIR]   archives, Debian packages, images and chart",
         run: dist,
     },
     Command {

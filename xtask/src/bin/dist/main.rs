@@ -40,7 +40,7 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 type Outcome = Result<()>;
 
 const USAGE: &str =
-    "usage: cargo xtask dist [--host-only] [--binaries DIR] [--cross-binaries DIR] [--out DIR]
+    "usage: cargo xtask dist [--host-only] [--binaries DIR] [--cross-binaries DIR] [--registry NAME] [--out DIR]
        cargo xtask dist check --base DIR [--etcd-deb FILE] [--tools DIR] [--out DIR]
        cargo xtask dist check --tools DIR --only NAME,.. [--out DIR | --binaries DIR]";
 
@@ -67,7 +67,14 @@ fn main() -> ExitCode {
 fn make(args: &[String]) -> Outcome {
     let (host_only, args): (Vec<_>, Vec<_>) =
         args.iter().cloned().partition(|arg| arg == "--host-only");
-    let [binaries, cross, out] = parse_options(&args, ["--binaries", "--cross-binaries", "--out"])?;
+    let [binaries, cross, out, registry] = parse_options(
+        &args,
+        ["--binaries", "--cross-binaries", "--out", "--registry"],
+    )?;
+    let registry = registry
+        .as_deref()
+        .and_then(Path::to_str)
+        .unwrap_or(chart::DEFAULT_REGISTRY);
     let (metadata, [host, other]) = (components::metadata()?, Processor::both()?);
     let build = |processor: Processor| -> Result<PathBuf> {
         run_command(&mut processor.build(&[]))?;
@@ -94,7 +101,12 @@ fn make(args: &[String]) -> Outcome {
     if let Some(cross) = cross {
         releases.push(Release::read(other, &cross, &binaries, &metadata)?);
     }
-    let results = results(&releases, &public_authorities()?, evidence_page::of_tree())?;
+    let results = results(
+        &releases,
+        &public_authorities()?,
+        evidence_page::of_tree(),
+        registry,
+    )?;
     write_results(&out.unwrap_or_else(default_out), &results)
 }
 
@@ -116,6 +128,7 @@ fn results(
     releases: &[Release],
     authorities: &[u8],
     evidence: String,
+    registry: &str,
 ) -> Result<Vec<(String, Vec<u8>)>> {
     let mut results = Vec::new();
     for release in releases {
@@ -138,7 +151,7 @@ fn results(
         ),
         (
             format!("quorate-{VERSION}.tgz"),
-            chart::archive(releases[0].seconds)?,
+            chart::archive(releases[0].seconds, registry)?,
         ),
         (format!("quorate-{VERSION}-evidence.md"), evidence.into()),
     ]);

@@ -260,9 +260,13 @@ fn image_for_other_charts_has_their_user_and_their_scripts() {
 
 #[test]
 fn chart_names_this_release() {
-    let ([tag, _], chart) = (image::etcd_tags(), chart::archive(0).unwrap());
+    let ([tag, _], chart) = (
+        image::etcd_tags(),
+        chart::archive(0, "registry.example/team").unwrap(),
+    );
     let versions = format!("\nversion: {VERSION}\nappVersion: {tag}\n");
     assert!(text(&chart, "quorate/Chart.yaml").contains(&versions));
+    assert!(text(&chart, "quorate/values.yaml").contains("  registry: registry.example/team\n"));
     assert!(text(&chart, "quorate/alerts.yml").contains("groups:"));
 }
 
@@ -286,7 +290,15 @@ fn evidence_shows_failed_and_missing_runs() {
 
 #[test]
 fn results_are_reproducible_and_replace_the_previous_ones() {
-    let make = || results(&[release()], b"authorities", "evidence".to_owned()).unwrap();
+    let make = || {
+        results(
+            &[release()],
+            b"authorities",
+            "evidence".to_owned(),
+            chart::DEFAULT_REGISTRY,
+        )
+        .unwrap()
+    };
     let made = make();
     assert!(made == make());
     let out = std::env::temp_dir().join(format!("quorate-dist-test-{}", std::process::id()));

@@ -8,6 +8,8 @@ replicaCount: 3
 alwaysPrune: false
 # After the loss of most volumes: the pod whose data goes on, such as quorate-1.
 survivor: ""
+# False for a release that began with a Bitnami chart before version 9. The selector of a StatefulSet cannot change.
+selectByComponent: true
 nameOverride: ""
 fullnameOverride: ""
 clusterDomain: cluster.local

@@ -59,7 +59,7 @@
 {{- range .Values.extraEnvVars }}{{ $_ := unset $env .name }}{{ end }}
 {{- range .Values.extraArgs }}{{ $_ := regexFind "^--?[a-z][a-z0-9-]*" . | trimAll "-" | replace "-" "_" | upper | print "ETCD_" | unset $env }}{{ end }}
 metadata:
-  labels: {{ merge (include "quorate.labels" . | fromYaml) (include "quorate.selector" . | fromYaml) .Values.podLabels .Values.commonLabels | toJson }}
+  labels: {{ merge (include "quorate.labels" . | fromYaml) .Values.podLabels .Values.commonLabels | toJson }}
   {{- $scrape := ternary (dict "prometheus.io/scrape" "true" "prometheus.io/port" "2381") dict .Values.metrics.enabled }}
   annotations: {{ merge dict .Values.podAnnotations $scrape | toJson }}
 spec:

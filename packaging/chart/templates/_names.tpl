@@ -21,10 +21,9 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/component: etcd
 {{- end -}}
 
-{{/* The selector of a StatefulSet cannot change, and Bitnami's charts before 9 have one without the component. */}}
+{{/* Selects the pods of this chart and of Bitnami's. Those of its charts before 9 have no component. */}}
 {{- define "quorate.selector" -}}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.fullname" .) -}}
-{{- dig "spec" "selector" "matchLabels" (include "quorate.labels" . | fromYaml) $running | toYaml -}}
+{{- omit (include "quorate.labels" . | fromYaml) "app.kubernetes.io/component" | toYaml -}}
 {{- end -}}
 
 {{/* Takes the root context, what follows the full name, and optionally annotations. */}}

@@ -1,7 +1,7 @@
 {{/* Names of all values, by the table that has them. The schema cannot refuse others, because a parent may have its own. */}}
 {{- define "quorate.knownValues" -}}
 "": >-
-  global enabled replicaCount alwaysPrune survivor nameOverride fullnameOverride clusterDomain initialClusterToken commonLabels
+  global enabled replicaCount alwaysPrune survivor selectByComponent nameOverride fullnameOverride clusterDomain initialClusterToken commonLabels
   commonAnnotations image auth certManager persistence backup startFromSnapshot console metrics autoCompactionMode autoCompactionRetention logLevel
   extraEnvVars extraArgs extraEnvVarsCM extraEnvVarsSecret extraVolumes extraVolumeMounts initContainers sidecars service pdb
   networkPolicy resources podSecurityContext containerSecurityContext serviceAccount podLabels podAnnotations priorityClassName

@@ -2,8 +2,28 @@
 {{- $name := include "quorate.fullname" . }}
 {{- $count := int .Values.replicaCount }}
 {{- $kubectl := printf "kubectl -n %s" .Release.Namespace }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- $size := int .spec.replicas }}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $size := dig "spec" "replicas" $count $running | int }}
+{{- $selectsComponent := ne (toString .Values.selectByComponent) "false" }}
+
+{{- $ready := 0 }}
+{{- $down := "" }}
+{{- $isDownFirst := false }}
+{{- range $number := until $size }}
+{{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $number) }}
+{{- if and $pod $selectsComponent (not (dig "metadata" "labels" "app.kubernetes.io/component" "" $pod)) }}
+{{- fail "the running pods have no component label. Set selectByComponent=false" }}
+{{- end }}
+{{- $isReady := false }}
+{{- range dig "status" "conditions" list $pod }}{{ $isReady = or $isReady (and (eq .type "Ready") (eq .status "True")) }}{{ end }}
+{{- if $isReady }}{{ $ready = add1 $ready }}{{ else }}{{ $down = printf "%s-%d" $name $number }}{{ end }}
+{{- $isDownFirst = or $isDownFirst (and $isReady (not (empty $down))) }}
+{{- end }}
+
+{{- with $running }}
+{{- if ne $selectsComponent (hasKey .spec.selector.matchLabels "app.kubernetes.io/component") }}
+{{- fail (printf "the selector of the StatefulSet cannot change. Set selectByComponent=%t" (not $selectsComponent)) }}
+{{- end }}
 {{- $container := first .spec.template.spec.containers }}
 {{- $env := dict }}
 {{- range $container.env }}{{ $_ := set $env .name (default "" .value) }}{{ end }}
@@ -42,16 +62,6 @@
 {{- fail "two members without volumes do not survive a rollout; first set replicaCount=3" }}
 {{- end }}
 {{- /* The controller replaces the pods from the last to the first, and does not look at those that it has not reached. */}}
-{{- $ready := 0 }}
-{{- $down := "" }}
-{{- $isDownFirst := false }}
-{{- range $number := until $size }}
-{{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $number) }}
-{{- $isReady := false }}
-{{- range dig "status" "conditions" list $pod }}{{ $isReady = or $isReady (and (eq .type "Ready") (eq .status "True")) }}{{ end }}
-{{- if $isReady }}{{ $ready = add1 $ready }}{{ else }}{{ $down = printf "%s-%d" $name $number }}{{ end }}
-{{- $isDownFirst = or $isDownFirst (and $isReady (not (empty $down))) }}
-{{- end }}
 {{- if and $isDownFirst (eq (int $ready) (int (add1 (div $size 2)))) }}
 {{- fail (printf "%s is not ready, so a rollout would take the majority away. Mend that pod first, or set updateStrategy.type=OnDelete and delete the pods yourself" $down) }}
 {{- end }}

@@ -15,7 +15,7 @@ spec:
   {{- end }}
   selector:
     matchLabels:
-      {{- include "quorate.selector" . | nindent 6 }}
+      {{- include (ternary "quorate.labels" "quorate.selector" (ne (toString .Values.selectByComponent) "false")) . | nindent 6 }}
   template:
     {{- trim $template | nindent 4 }}
   {{- with .Values.persistence }}

@@ -3,10 +3,12 @@
 
 # Number of members, from 1 to 9. Change it only with Helm.
 replicaCount: 3
-# Removes the members beyond replicaCount in each upgrade. Helm finds out by itself when that is due;
-# set it for one upgrade with tools that only render the chart.
+preUpgradeJob:
+  # Removes the members beyond replicaCount at each upgrade and rollback. A shrink needs it.
+  enabled: true
+# Gives that job a name without a hash, for `kubectl wait`.
 alwaysPrune: false
-# After the loss of most volumes: the pod whose data goes on, such as quorate-1.
+# After the loss of most volumes: the pod whose data goes on, with a new tag for each loss, such as quorate-1:2027-03-01.
 survivor: ""
 # False for a release that began with a Bitnami chart before version 9. The selector of a StatefulSet cannot change.
 selectByComponent: true

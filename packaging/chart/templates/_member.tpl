@@ -16,7 +16,6 @@
   "ETCD_INITIAL_ADVERTISE_PEER_URLS" (include "quorate.url" (list . "peer" $host))
   "ETCD_LISTEN_METRICS_URLS" "http://0.0.0.0:2381"
   "ETCD_INITIAL_CLUSTER_TOKEN" .Values.initialClusterToken
-  "ETCD_INITIAL_CLUSTER_STATE" ""
   "ETCD_REJOIN" true
   "ETCD_SURVIVOR" .Values.survivor
   "ETCD_FOLLOW_INITIAL_CLUSTER" true
@@ -64,6 +63,8 @@ metadata:
   annotations: {{ merge dict .Values.podAnnotations $scrape | toJson }}
 spec:
   {{- include "quorate.podSettings" . | nindent 2 }}
+  # Without a name, a StatefulSet keeps the account that it had.
+  serviceAccountName: {{ default "default" .Values.serviceAccount.name | quote }}
   affinity: {{ default (include "quorate.affinity" . | fromYaml) .Values.affinity | toJson }}
   {{- range $key := list "topologySpreadConstraints" "initContainers" }}
   {{- with get $.Values $key }}
@@ -77,16 +78,15 @@ spec:
   containers:
     - name: etcd
       {{- include "quorate.containerSettings" . | nindent 6 }}
+      resources: {{ toJson .Values.resources }}
       command: [/usr/local/bin/etcd]
       {{- with .Values.extraArgs }}
       args: {{ toJson . }}
       {{- end }}
       env:
         - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-        - {name: ETCD_INITIAL_CLUSTER, valueFrom: {configMapKeyRef: {name: {{ $name }}-members, key: initial-cluster}}}
-        {{- if hasKey $env "ETCD_INITIAL_CLUSTER_STATE" }}
-        - {name: ETCD_INITIAL_CLUSTER_STATE, valueFrom: {configMapKeyRef: {name: {{ $name }}-members, key: state, optional: true}}}
-        {{- end }}
+        - {name: ETCD_INITIAL_CLUSTER, valueFrom: {configMapKeyRef: {name: {{ $name }}-peers, key: initial-cluster}}}
+        - {name: ETCD_FOLLOW_LIMIT, valueFrom: {configMapKeyRef: {name: {{ $name }}-members, key: size, optional: true}}}
         {{- if .Values.auth.rbac.create }}
         - name: ETCD_ROOT_PASSWORD
           valueFrom:

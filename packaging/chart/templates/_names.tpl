@@ -63,13 +63,10 @@ labels:
 {{- coalesce $global.storageClass .Values.persistence.storageClass $global.defaultStorageClass | default "" -}}
 {{- end -}}
 
-{{/* Is not empty if Helm talks to a cluster, and so runs the hooks. A list has items even if it is empty. */}}
-{{- define "quorate.isLive" -}}
-{{- if hasKey (lookup "apps/v1" "StatefulSet" .Release.Namespace "") "items" }}true{{ end -}}
+{{- define "quorate.initialCluster" -}}
+{{- $members := list -}}
+{{- range $number := until (int .Values.replicaCount) -}}
+{{- $members = append $members (printf "%s-%d=%s" (include "quorate.fullname" $) $number (include "quorate.podUrl" (list $ "peer" $number))) -}}
 {{- end -}}
-
-{{/* Is not empty if this upgrade removes members. */}}
-{{- define "quorate.shrinks" -}}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.fullname" .) -}}
-{{- if or .Values.alwaysPrune (gt (int (dig "spec" "replicas" 0 $running)) (int .Values.replicaCount)) }}true{{ end -}}
+{{- join "," $members -}}
 {{- end -}}

@@ -44,8 +44,6 @@ secretKeyRef:
 automountServiceAccountToken: false
 # A service named etcd would become ETCD_* variables.
 enableServiceLinks: false
-# Without a name, a StatefulSet keeps the account that it had.
-serviceAccountName: {{ default "default" .Values.serviceAccount.name | quote }}
 {{- with concat (default list (default dict .Values.global).imagePullSecrets) .Values.image.pullSecrets }}
 imagePullSecrets:
   {{- range . }}
@@ -65,47 +63,7 @@ securityContext: {{ include "quorate.securityContext" (list . .Values.podSecurit
 {{- define "quorate.containerSettings" -}}
 image: {{ include "quorate.image" . | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
-resources: {{ toJson .Values.resources }}
 {{- if .Values.containerSecurityContext.enabled }}
 securityContext: {{ include "quorate.securityContext" (list . .Values.containerSecurityContext) }}
-{{- end }}
-{{- end -}}
-
-{{/* The spec of a pod that runs quoratectl as root. Takes the root context, the name of the container, and the arguments. */}}
-{{- define "quorate.clientPod" -}}
-{{- $ := first . -}}
-{{- $tls := include "quorate.tls" (list $ "client") | fromYaml -}}
-{{ include "quorate.podSettings" $ }}
-containers:
-  - name: {{ index . 1 }}
-    {{- include "quorate.containerSettings" $ | nindent 4 }}
-    command:
-      - /usr/local/bin/quoratectl
-      {{- range last . }}
-      - {{ quote . }}
-      {{- end }}
-      - --dial-timeout=20s
-      - --command-timeout=20s
-      {{- if $tls }}
-      - --cacert=/tls/client/{{ default $tls.cert $tls.ca }}
-      {{- else if $.Values.auth.client.secureTransport }}
-      - --insecure-skip-tls-verify
-      {{- end }}
-      {{- if $.Values.auth.client.enableAuthentication }}
-      - --cert=/tls/client/{{ $tls.cert }}
-      - --key=/tls/client/{{ $tls.key }}
-      {{- end }}
-    {{- if $.Values.auth.rbac.create }}
-    env:
-      - {name: ETCDCTL_USER, value: root}
-      - name: ETCDCTL_PASSWORD
-        valueFrom:
-          {{- include "quorate.password" $ | nindent 10 }}
-    {{- end }}
-{{- if $tls }}
-    volumeMounts:
-      - {name: client-tls, mountPath: /tls/client, readOnly: true}
-volumes:
-  - {name: client-tls, secret: {secretName: {{ quote $tls.secret }}}}
 {{- end }}
 {{- end -}}

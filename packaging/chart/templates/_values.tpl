@@ -1,7 +1,7 @@
 {{/* Names of all values, by the table that has them. The schema cannot refuse others, because a parent may have its own. */}}
 {{- define "quorate.knownValues" -}}
 "": >-
-  global enabled replicaCount alwaysPrune survivor selectByComponent nameOverride fullnameOverride clusterDomain initialClusterToken commonLabels
+  global enabled replicaCount preUpgradeJob alwaysPrune survivor selectByComponent nameOverride fullnameOverride clusterDomain initialClusterToken commonLabels
   commonAnnotations image auth certManager persistence backup startFromSnapshot console metrics autoCompactionMode autoCompactionRetention logLevel
   extraEnvVars extraArgs extraEnvVarsCM extraEnvVarsSecret extraVolumes extraVolumeMounts initContainers sidecars service pdb
   networkPolicy resources podSecurityContext containerSecurityContext serviceAccount podLabels podAnnotations priorityClassName
@@ -11,6 +11,7 @@ auth: rbac client peer
 auth.rbac: create allowNoneAuthentication rootPassword formerRootPassword existingSecret existingSecretPasswordKey
 auth.client: &tls secureTransport useAutoTLS enableAuthentication existingSecret certFilename certKeyFilename caFilename
 auth.peer: *tls
+preUpgradeJob: enabled
 certManager: issuerRef
 persistence: enabled size storageClass accessModes annotations
 backup: url endpoint region retention existingSecret keySecret existingClaim restore startEmpty timeline revision time

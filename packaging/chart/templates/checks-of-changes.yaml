@@ -67,6 +67,10 @@
 {{- end }}
 {{- end }}
 
+{{- if and (lt $count $size) (not (dig "enabled" true (default dict $.Values.preUpgradeJob))) }}
+{{- fail "a shrink has to remove members. Set preUpgradeJob.enabled=true" }}
+{{- end }}
+
 {{- /* Helm 4 would refuse the new size only after the job has removed the members. */}}
 {{- if and (lt $count $size) (semverCompare ">=4.0.0-0" $.Capabilities.HelmVersion.Version) }}
 {{- range $index, $fields := .metadata.managedFields }}

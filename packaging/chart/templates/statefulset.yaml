@@ -34,3 +34,12 @@ spec:
         {{- end }}
   {{- end }}
   {{- end }}
+---
+# This list changes together with the replicas, so an empty pod asks all other pods before it bootstraps a cluster.
+# It is not in the pod template, so a new size restarts no member.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "quorate.metadata" (list . "-peers") | nindent 2 }}
+data:
+  initial-cluster: {{ include "quorate.initialCluster" . | quote }}

@@ -177,7 +177,7 @@ nodeAffinityPreset:
 # Takes the place of both presets.
 affinity: {}
 topologySpreadConstraints: []
-# A rollout waits this long after each pod. It must be longer than DNS is cached, or the others cannot reach the new pod yet.
-minReadySeconds: 35
+# Extra wait of a rollout after each pod. A pod is ready only when its peers reach it, so none is needed.
+minReadySeconds: 0
 updateStrategy:
   type: RollingUpdate

@@ -113,7 +113,7 @@ spec:
         - {name: metrics, containerPort: 2381}
       # There is no liveness probe. A member that cannot go on exits.
       readinessProbe:
-        httpGet: {path: /readyz, port: metrics}
+        httpGet: {path: "/readyz?peers", port: metrics}
         periodSeconds: 5
         timeoutSeconds: 4
       volumeMounts:

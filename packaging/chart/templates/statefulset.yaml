@@ -7,7 +7,8 @@ spec:
   replicas: {{ .Values.replicaCount }}
   serviceName: {{ include "quorate.fullname" . }}-headless
   podManagementPolicy: Parallel
-  minReadySeconds: {{ .Values.minReadySeconds }}
+  {{- /* An earlier image is ready before its peers reach it. */}}
+  minReadySeconds: {{ regexMatch "quorate\\.0\\.1\\.[0-2]$" .Values.image.tag | ternary 35 0 | max .Values.minReadySeconds }}
   {{- if eq .Values.updateStrategy.type "OnDelete" }}
   updateStrategy: {type: OnDelete, rollingUpdate: null}
   {{- else }}

@@ -1,5 +1,5 @@
-# The names are those of Bitnami's chart for etcd, where it has them. Any other value is refused.
-# As a dependency, the chart refuses only those of Bitnami that it must not ignore.
+# A value that Bitnami's chart for etcd has too means the same here. Its other values are refused by name.
+# Unknown values are refused too, unless the chart is a dependency.
 
 # Number of members, from 1 to 9. Change it only with Helm.
 replicaCount: 3
@@ -72,6 +72,7 @@ persistence:
   storageClass: ""
   accessModes: [ReadWriteOnce]
   annotations: {}
+  labels: {}
 
 backup:
   # s3://BUCKET/PREFIX, or file:///backup with existingClaim.
@@ -137,9 +138,20 @@ service:
   type: ClusterIP
   # For clients. The pods listen on 2379 in any case.
   port: 2379
+  # `client` takes the place of `port`.
+  ports: {}
+  # `client` is the port on the nodes.
+  nodePorts: {}
   annotations: {}
+  headless:
+    annotations: {}
+  # These go into the service as they are: clusterIP, externalIPs, externalTrafficPolicy, loadBalancerClass, loadBalancerIP,
+  # loadBalancerSourceRanges, sessionAffinity and sessionAffinityConfig.
 pdb:
   create: true
+  # If both are empty, one pod may be unavailable.
+  minAvailable: ""
+  maxUnavailable: ""
 networkPolicy:
   # Lets only the members reach the peer port, which needs no login.
   enabled: true
@@ -162,6 +174,11 @@ containerSecurityContext:
 serviceAccount:
   # An account that exists, for example one that may write to the bucket.
   name: ""
+# `enabled`, and the timing fields of a probe. A member that cannot continue exits, so only readiness is probed by default.
+readinessProbe: {}
+livenessProbe: {}
+startupProbe: {}
+terminationGracePeriodSeconds: ""
 podLabels: {}
 podAnnotations: {}
 priorityClassName: ""

@@ -73,7 +73,9 @@ spec:
   {{- end }}
   {{- if .Values.backup.restore }}
   # A restored member stops only when the archive has its data.
-  terminationGracePeriodSeconds: 630
+  terminationGracePeriodSeconds: {{ max 630 .Values.terminationGracePeriodSeconds }}
+  {{- else if .Values.terminationGracePeriodSeconds }}
+  terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
   {{- end }}
   containers:
     - name: etcd
@@ -111,11 +113,12 @@ spec:
         - {name: client, containerPort: 2379}
         - {name: peer, containerPort: 2380}
         - {name: metrics, containerPort: 2381}
-      # There is no liveness probe. A member that cannot go on exits.
-      readinessProbe:
-        httpGet: {path: "/readyz?peers", port: metrics}
-        periodSeconds: 5
-        timeoutSeconds: 4
+      {{- range $kind, $defaults := include "quorate.probes" . | fromYaml }}
+      {{- $given := get $.Values $kind | default dict }}
+      {{- if dig "enabled" (or (eq $kind "readinessProbe") (and (eq $kind "livenessProbe") $given)) $given }}
+      {{ $kind }}: {{ mergeOverwrite $defaults (omit $given "enabled") | toJson }}
+      {{- end }}
+      {{- end }}
       volumeMounts:
         - {name: data, mountPath: /var/lib/etcd}
         {{- range $side, $_ := $tls }}
@@ -161,4 +164,10 @@ spec:
     {{- range .Values.extraVolumes }}
     - {{ toJson . }}
     {{- end }}
+{{- end -}}
+
+{{- define "quorate.probes" -}}
+readinessProbe: {httpGet: {path: "/readyz?peers", port: metrics}, periodSeconds: 5, timeoutSeconds: 4}
+livenessProbe: {httpGet: {path: /livez, port: metrics}, initialDelaySeconds: 60, periodSeconds: 30, timeoutSeconds: 5, failureThreshold: 5}
+startupProbe: {httpGet: {path: /livez, port: metrics}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 60}
 {{- end -}}

@@ -53,6 +53,10 @@ labels:
 {{ include "quorate.url" (list $ (index . 1) (printf "%s-%d.%s" (include "quorate.fullname" $) (last .) (include "quorate.domain" $))) }}
 {{- end -}}
 
+{{- define "quorate.servicePort" -}}
+{{- default .Values.service.port (.Values.service.ports).client | int -}}
+{{- end -}}
+
 {{- define "quorate.image" -}}
 {{- with default .Values.image.registry (default dict .Values.global).imageRegistry }}{{ . }}/{{ end }}{{ .Values.image.repository }}
 {{- with .Values.image.digest }}@{{ . }}{{ else }}:{{ default .Chart.AppVersion .Values.image.tag }}{{ end }}

@@ -6,6 +6,7 @@
   extraEnvVars extraArgs extraEnvVarsCM extraEnvVarsSecret extraVolumes extraVolumeMounts initContainers sidecars service pdb
   networkPolicy resources podSecurityContext containerSecurityContext serviceAccount podLabels podAnnotations priorityClassName
   nodeSelector tolerations podAntiAffinityPreset nodeAffinityPreset affinity topologySpreadConstraints minReadySeconds updateStrategy
+  readinessProbe livenessProbe startupProbe terminationGracePeriodSeconds
 image: registry repository tag digest pullPolicy pullSecrets
 auth: rbac client peer
 auth.rbac: create allowNoneAuthentication rootPassword formerRootPassword existingSecret existingSecretPasswordKey
@@ -13,7 +14,7 @@ auth.client: &tls secureTransport useAutoTLS enableAuthentication existingSecret
 auth.peer: *tls
 preUpgradeJob: enabled
 certManager: issuerRef
-persistence: enabled size storageClass accessModes annotations
+persistence: enabled size storageClass accessModes annotations labels
 backup: url endpoint region retention existingSecret keySecret existingClaim restore startEmpty timeline revision time
 startFromSnapshot: enabled existingClaim snapshotFilename
 console: enabled edits
@@ -21,39 +22,21 @@ metrics: enabled podMonitor prometheusRule dashboard
 metrics.podMonitor: enabled interval additionalLabels
 metrics.prometheusRule: enabled additionalLabels
 metrics.dashboard: enabled
-service: type port annotations
-pdb: create
+service: >-
+  type port ports nodePorts annotations headless clusterIP externalIPs externalTrafficPolicy loadBalancerClass loadBalancerIP
+  loadBalancerSourceRanges sessionAffinity sessionAffinityConfig
+service.ports: client
+service.nodePorts: client
+service.headless: annotations
+pdb: create minAvailable maxUnavailable
 networkPolicy: enabled
-serviceAccount: name
+serviceAccount: create name annotations labels
 nodeAffinityPreset: type key values
 {{- end -}}
 
-{{/* Values of Bitnami's chart that ask for something which this chart does not do, each with what it does instead. */}}
-{{- define "quorate.unsupportedValues" -}}
-disasterRecovery.enabled: set backup.url
-auth.token.privateKey.existingSecret: mount the keys with extraVolumes, and set ETCD_AUTH_TOKEN in extraEnvVars
-configuration: use extraEnvVars
-existingConfigmap: use extraEnvVars
-command: use extraArgs
-args: use extraArgs
-lifecycleHooks: members need no hooks
-hostAliases: use names that DNS has
-podAffinityPreset: set affinity
-schedulerName: the default scheduler places the pods
-runtimeClassName: the default runtime runs the pods
-extraDeploy: put these objects into the parent
-persistence.selector: bind the claims beforehand
-persistence.existingClaim: each member has a claim of its own
-persistentVolumeClaimRetentionPolicy.enabled: claims are always kept
-networkPolicy.extraIngress: write a policy of your own
-networkPolicy.extraEgress: write a policy of your own
-service.loadBalancerSourceRanges: write a service of your own
-service.ports.client: set service.port
-{{- end -}}
-
-{{/* Returns {value: V} as JSON. Takes the values, and a path with dots. */}}
+{{/* Returns {value: V} as JSON, with "" for a value that is not set. Takes the values, and a path with dots. */}}
 {{- define "quorate.valueAt" -}}
-{{- $value := first . | toJson | fromJson -}}
+{{- $value := first . -}}
 {{- range last . | splitList "." | compact -}}
 {{- if kindIs "map" $value }}{{ $value = get $value . }}{{ else }}{{ $value = "" }}{{ end -}}
 {{- end -}}

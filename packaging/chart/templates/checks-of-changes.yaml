@@ -47,6 +47,11 @@
 {{- fail "persistence.enabled cannot change. Restore a backup into a new release instead" }}
 {{- end }}
 {{- if $claim }}
+{{- range $key, $value := dict "annotations" $claim.metadata.annotations "labels" $claim.metadata.labels "accessModes" $claim.spec.accessModes }}
+{{- if ne (default "" $value | toJson) (get $.Values.persistence $key | default "" | toJson) }}
+{{- fail (printf "persistence.%s is %s. To change it, run `%s delete statefulset --cascade=orphan %s`, and upgrade again" $key (toJson $value) $kubectl $name) }}
+{{- end }}
+{{- end }}
 {{- $stored := $claim.spec.resources.requests.storage }}
 {{- /* Kubernetes rewrites other spellings of a size. */}}
 {{- if and (regexMatch "^[1-9][0-9]{0,2}Gi$" $.Values.persistence.size) (ne $stored $.Values.persistence.size) }}

@@ -1,20 +1,34 @@
 {{- /* Values that the schema allows, but that would not do what they say. */ -}}
-{{- range $path, $advice := include "quorate.unsupportedValues" . | fromYaml }}
-{{- if (include "quorate.valueAt" (list $.Values $path) | fromJson).value }}
-{{- fail (printf "%s is not supported; %s" $path $advice) }}
+{{- $unsupported := include "quorate.unsupportedValues" . | fromYaml }}
+{{- $known := include "quorate.knownValues" . | fromYaml }}
+{{- $refused := list }}
+{{- range $path, $rule := $unsupported }}
+{{- $value := (include "quorate.valueAt" (list $.Values $path) | fromJson).value }}
+{{- if and (or $value (kindIs "bool" $value)) (ne (toString $value) (toString $rule.only)) }}
+{{- $refused = printf "%s is not supported; %s" $path (default "remove it" $rule.advice) | append $refused }}
 {{- end }}
 {{- end }}
-{{- if eq (toString .Values.networkPolicy.allowExternal) "false" }}
-{{- fail "networkPolicy.allowExternal=false is not supported; write a policy of your own, and set networkPolicy.enabled=false" }}
+{{- range $name := without (get $known "" | splitList " ") "global" }}
+{{- if get $.Values $name | toJson | regexMatch "\\{\\{[^}]*(\\.(Release|Values|Chart)\\.|include |template |`)" }}
+{{- $refused = printf "%s has a Helm template, which this chart does not expand; write its result" $name | append $refused }}
 {{- end }}
+{{- end }}
+{{- range $label, $own := include "quorate.selector" . | fromYaml }}
+{{- if ne $own (dig $label $own (merge dict $.Values.podLabels $.Values.commonLabels)) }}
+{{- $refused = printf "podLabels and commonLabels cannot change %s; remove it" $label | append $refused }}
+{{- end }}
+{{- end }}
+{{- with $refused }}{{ fail (join ". " .) }}{{ end }}
 {{- if and .Values.auth.rbac.enabled (not .Values.auth.rbac.create) }}
 {{- fail "auth.rbac.enabled is not supported; set auth.rbac.create" }}
 {{- end }}
 {{- if .Chart.IsRoot }}
 {{- $unknown := list }}
-{{- range $path, $names := include "quorate.knownValues" . | fromYaml }}
+{{- range $path, $names := $known }}
 {{- range $name, $_ := (include "quorate.valueAt" (list $.Values $path) | fromJson).value | default dict }}
-{{- if not (has $name (splitList " " $names)) }}{{ $unknown = printf "%s.%s" $path $name | trimPrefix "." | append $unknown }}{{ end }}
+{{- $full := printf "%s.%s" $path $name | trimPrefix "." }}
+{{- $isOfBitnami := keys $unsupported | join ". " | printf " %s." | contains (printf " %s." $full) }}
+{{- if not (or $isOfBitnami (has $name (splitList " " $names))) }}{{ $unknown = append $unknown $full }}{{ end }}
 {{- end }}
 {{- end }}
 {{- with $unknown }}{{ fail (printf "this chart does not have the values %s" (join ", " .)) }}{{ end }}

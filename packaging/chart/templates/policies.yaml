@@ -4,7 +4,14 @@ kind: PodDisruptionBudget
 metadata:
   {{- include "quorate.metadata" (list . "") | nindent 2 }}
 spec:
-  maxUnavailable: 1
+  {{- with .Values.pdb }}
+  {{- if .minAvailable }}
+  minAvailable: {{ .minAvailable }}
+  {{- end }}
+  {{- if or .maxUnavailable (not .minAvailable) }}
+  maxUnavailable: {{ default 1 .maxUnavailable }}
+  {{- end }}
+  {{- end }}
   selector:
     matchLabels:
       {{- include "quorate.selector" . | nindent 6 }}

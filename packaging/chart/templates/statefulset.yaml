@@ -24,8 +24,10 @@ spec:
   volumeClaimTemplates:
     - metadata:
         name: data
-        {{- with .annotations }}
-        annotations: {{ toJson . }}
+        {{- range $key, $value := pick . "annotations" "labels" }}
+        {{- if $value }}
+        {{ $key }}: {{ toJson $value }}
+        {{- end }}
         {{- end }}
       spec:
         accessModes: {{ toJson .accessModes }}

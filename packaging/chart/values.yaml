@@ -172,8 +172,12 @@ containerSecurityContext:
   capabilities: {drop: [ALL]}
   seccompProfile: {type: RuntimeDefault}
 serviceAccount:
-  # An account that exists, for example one that may write to the bucket.
+  # Not set: the chart creates the account only if it has annotations or labels.
+  create: null
+  # For example an account that may write to the bucket.
   name: ""
+  annotations: {}
+  labels: {}
 # `enabled`, and the timing fields of a probe. A member that cannot continue exits, so only readiness is probed by default.
 readinessProbe: {}
 livenessProbe: {}

@@ -22,12 +22,12 @@ spec:
       {{- $pod | nindent 6 }}
 {{- end -}}
 
-{{/* The spec of its pod. The secrets are optional, because a hook runs before the release has created them. */}}
+{{/* The spec of its pod. A hook runs before the release has created its secrets and its account, so it needs neither. */}}
 {{- define "quorate.clientPod" -}}
 {{- $ := first . -}}
 {{- $tls := include "quorate.tls" (list $ "client") | fromYaml -}}
 {{ include "quorate.podSettings" $ }}
-serviceAccountName: {{ default "default" $.Values.serviceAccount.name | quote }}
+serviceAccountName: {{ ternary $.Values.serviceAccount.name "" (empty (include "quorate.createdAccount" $)) | default "default" | quote }}
 restartPolicy: OnFailure
 containers:
   - name: {{ index . 1 }}

@@ -64,7 +64,7 @@ metadata:
 spec:
   {{- include "quorate.podSettings" . | nindent 2 }}
   # Without a name, a StatefulSet keeps the account that it had.
-  serviceAccountName: {{ default "default" .Values.serviceAccount.name | quote }}
+  serviceAccountName: {{ coalesce (include "quorate.createdAccount" .) .Values.serviceAccount.name "default" | quote }}
   affinity: {{ default (include "quorate.affinity" . | fromYaml) .Values.affinity | toJson }}
   {{- range $key := list "topologySpreadConstraints" "initContainers" }}
   {{- with get $.Values $key }}

@@ -74,3 +74,10 @@ labels:
 {{- end -}}
 {{- join "," $members -}}
 {{- end -}}
+
+{{/* Is empty unless the chart creates the service account. */}}
+{{- define "quorate.createdAccount" -}}
+{{- with .Values.serviceAccount -}}
+{{- if ternary .create (or .annotations .labels) (kindIs "bool" .create) }}{{ default (include "quorate.fullname" $) .name }}{{ end -}}
+{{- end -}}
+{{- end -}}

@@ -29,15 +29,23 @@ secretKeyRef:
   {{- end }}
 {{- end -}}
 
-{{/* OpenShift gives each namespace its own ids, and refuses others. Takes the root context, and a security context. */}}
-{{- define "quorate.securityContext" -}}
-{{- $ := first . -}}
-{{- $context := omit (last .) "enabled" -}}
-{{- $mode := dig "compatibility" "openshift" "adaptSecurityContext" "auto" (default dict $.Values.global) -}}
-{{- if or (eq $mode "force") (and (eq $mode "auto") ($.Capabilities.APIVersions.Has "security.openshift.io/v1")) -}}
-{{- $context = omit $context "fsGroup" "runAsUser" "runAsGroup" -}}
+{{/* Returns the security contexts `pod` and `container` as JSON. */}}
+{{- define "quorate.securityContexts" -}}
+{{- $isOpenShift := .Capabilities.APIVersions.Has "security.openshift.io/v1" -}}
+{{- $contexts := dict -}}
+{{- range $kind, $values := dict "pod" .Values.podSecurityContext "container" .Values.containerSecurityContext -}}
+{{- $_ := set $contexts $kind (ternary dict (omit $values "enabled") (empty $values.enabled)) -}}
 {{- end -}}
-{{- toJson $context -}}
+{{- /* The user of Bitnami's image is 1001, and that of ours is root. Files that root has written need the group again. */ -}}
+{{- if and (not $isOpenShift) (kindIs "invalid" $contexts.pod.runAsUser) (kindIs "invalid" $contexts.container.runAsUser) -}}
+{{- $_ := set $contexts "pod" (mergeOverwrite (dict "runAsUser" 1001 "fsGroup" 1001) (omit $contexts.pod "fsGroupChangePolicy" "runAsUser")) -}}
+{{- end -}}
+{{- /* OpenShift gives each namespace its own ids, and refuses others. */ -}}
+{{- $mode := dig "compatibility" "openshift" "adaptSecurityContext" "auto" (default dict .Values.global) -}}
+{{- if or (eq $mode "force") (and (eq $mode "auto") $isOpenShift) -}}
+{{- range $kind, $context := $contexts }}{{ $_ := set $contexts $kind (omit $context "fsGroup" "runAsUser" "runAsGroup") }}{{ end -}}
+{{- end -}}
+{{- toJson $contexts -}}
 {{- end -}}
 
 {{- define "quorate.podSettings" -}}
@@ -50,8 +58,8 @@ imagePullSecrets:
   - name: {{ if kindIs "map" . }}{{ quote .name }}{{ else }}{{ quote . }}{{ end }}
   {{- end }}
 {{- end }}
-{{- if .Values.podSecurityContext.enabled }}
-securityContext: {{ include "quorate.securityContext" (list . .Values.podSecurityContext) }}
+{{- with (include "quorate.securityContexts" . | fromJson).pod }}
+securityContext: {{ toJson . }}
 {{- end }}
 {{- range $key := list "priorityClassName" "nodeSelector" "tolerations" }}
 {{- with get $.Values $key }}
@@ -63,7 +71,7 @@ securityContext: {{ include "quorate.securityContext" (list . .Values.podSecurit
 {{- define "quorate.containerSettings" -}}
 image: {{ include "quorate.image" . | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
-{{- if .Values.containerSecurityContext.enabled }}
-securityContext: {{ include "quorate.securityContext" (list . .Values.containerSecurityContext) }}
+{{- with (include "quorate.securityContexts" . | fromJson).container }}
+securityContext: {{ toJson . }}
 {{- end }}
 {{- end -}}

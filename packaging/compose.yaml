@@ -7,14 +7,17 @@ x-member: &member
   image: ${QUORATE_IMAGE:-}
   restart: unless-stopped
   read_only: true
+  tmpfs: [/tmp]
   healthcheck:
-    test: [CMD, etcdctl, endpoint, health]
+    # This needs a quorum, but no login.
+    test: [CMD, etcdctl, auth, status]
     interval: 10s
 
 x-settings: &settings
   ETCD_DATA_DIR: /var/lib/etcd/data
   ETCD_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
   ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
+  ETCD_LISTEN_METRICS_URLS: http://127.0.0.1:2381
   ETCD_INITIAL_CLUSTER: m1=http://m1:2380,m2=http://m2:2380,m3=http://m3:2380
   ETCD_REJOIN: "true"
 

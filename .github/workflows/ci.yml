@@ -28,3 +28,14 @@ jobs:
         with:
           init-shell: none
       - run: .ci/run
+
+  compose:
+    if: github.event_name != 'pull_request' || github.event.pull_request.head.repo.fork
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: docker compose up --build --wait
+      - run: packaging/check-compose.sh
+      - if: failure()
+        run: docker compose logs

@@ -109,7 +109,7 @@ class Machine:
             for library in subprocess.run(["ldd", program], capture_output=True, text=True).stdout.split():
                 if library.startswith("/"):
                     run("cp", "--parents", "--dereference", library, root)
-        return Image(root, base.config if base else {"Env": ["PATH=/usr/local/bin"], "WorkingDir": "/var/lib/etcd"})
+        return Image(root, base.config if base else {"Env": ["PATH=/usr/local/bin"], "WorkingDir": "/var/lib/etcd", "Cmd": ["etcd"]})
 
     def folder(self, name: str, owner: int = 0) -> Path:
         path = Path(tempfile.mkdtemp(prefix=f"{name}-", dir=self.work))

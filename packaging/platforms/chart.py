@@ -7,6 +7,7 @@ import time
 import traceback
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import chart_bitnami
 from containers import Machine, wait_for
@@ -14,18 +15,20 @@ from kubelet import Kubelet
 from kubernetes import DNS_CACHE_S, Kubernetes
 from load import Load
 from network import run
-from release import Release, tls_values
+from release import Release, RenderedRelease, tls_values
 
 OPEN = "auth.rbac.create=false"
+PASSWORD = "auth.rbac.rootPassword=secret"
+BROKEN = "extraArgs={--unknown}"
 ARCHIVE = ("backup.url=file:///backup", "backup.existingClaim=archive")
 # Three intervals of the backup.
 ARCHIVED_S = 15
-SIDE_BY_SIDE_MAX = 12
+SIDE_BY_SIDE_MAX = 20
 
 
-def begin(kubelet: Kubelet, namespace: str, *values: str) -> Release:
+def begin(kubelet: Kubelet, namespace: str, *values: str, kind: type[Release] = Release) -> Release:
     """Installs a release, and puts the key `k`."""
-    release = Release(kubelet, namespace)
+    release = kind(kubelet, namespace)
     release.upgrade(*values)
     release.ctl("put", "k", "v")
     return release
@@ -78,9 +81,9 @@ def one_down(kubelet: Kubelet) -> None:
     kubelet.held.remove(release.pod(0).name)
     release.settle()
     # A rollout that hangs at its first pod can be taken back by another one.
-    release.helm(*release.upgrade_args(("image.tag=missing",)))
+    release.change(BROKEN)
     wait_for("the first pod", lambda: len(release.ready_pods()) == 2, pause_s=1)
-    release.helm(*release.upgrade_args(("image.tag=",)))
+    release.change("extraArgs={--log-level=info}")
     release.settle()
     release.expect("k", "v")
 
@@ -94,35 +97,43 @@ def kills(kubelet: Kubelet) -> None:
             release.settle()
 
 
-def volumes(kubelet: Kubelet) -> None:
-    release = begin(kubelet, "volumes")
+def volumes(kubelet: Kubelet, kind: type[Release] = Release) -> None:
+    release = begin(kubelet, "volumes", PASSWORD, kind=kind)
     release.delete_pods(0, with_volumes=True)
     release.settle()
     release.expect("k", "v")
-    release.delete_pods(0, 2, with_volumes=True)
-    release.stays_unready([0, 2], DNS_CACHE_S + 15)
-    release.helm(*release.upgrade_args(("survivor=quorate-1",)))
-    release.delete_pods(0, 1, 2)
-    release.settle()
-    release.expect("k", "v")
-    release.upgrade("survivor=")
-    release.expect("k", "v")
-
-
-def failed_shrink(kubelet: Kubelet) -> None:
-    """The list of members is short when the job fails. A pod without its volume must not found a cluster from that list."""
-    release = begin(kubelet, "failed-shrink", OPEN)
-    assert release.try_helm(*release.upgrade_args(("replicaCount=1", "image.tag=missing", "--timeout=15s"))).returncode != 0
-    release.kubectl("delete", "jobs", "--all")
-    release.delete_pods(0, with_volumes=True)
-    end = time.monotonic() + DNS_CACHE_S + 20
-    while time.monotonic() < end:
+    for tag in ("first", "second"):
+        release.delete_pods(0, 2, with_volumes=True)
+        release.stays_unready([0, 2], DNS_CACHE_S + 15)
+        release.change(f"survivor=quorate-1:{tag}")
+        release.delete_pods(0, 1, 2)
+        release.settle()
         release.expect("k", "v")
-        time.sleep(3)
-    release.helm(*release.upgrade_args(("replicaCount=3", "image.tag=")))
-    release.delete_pods(0)
+        release.upgrade("survivor=")
+    release.expect("k", "v")
+
+
+def failed_shrink(kubelet: Kubelet, kind: type[Release] = Release) -> None:
+    """The pod that was to stay alone loses its volume. It must rejoin, and not bootstrap a cluster."""
+    release = begin(kubelet, "failed-shrink", OPEN, kind=kind)
+    release.begin_shrink("replicaCount=1", "image.tag=missing")
+    release.delete_pods(0, with_volumes=True)
     release.settle()
     release.expect("k", "v")
+    for count in (1, 3):
+        release.upgrade(f"replicaCount={count}", "image.tag=")
+        release.expect("k", "v")
+
+
+def rollback_when_down(kubelet: Kubelet) -> None:
+    release = begin(kubelet, "rollback-when-down", "replicaCount=1")
+    for values in ((BROKEN,), (BROKEN,), (BROKEN, "replicaCount=3")):
+        release.change(*values)
+        release.delete_pods(0)
+        release.stays_unready([0], 5)
+        release.helm("rollback", "quorate")
+        release.settle()
+        release.expect("k", "v")
 
 
 def tls(kubelet: Kubelet) -> None:
@@ -169,21 +180,12 @@ def rollback(kubelet: Kubelet) -> None:
 
 
 def rendered(kubelet: Kubelet) -> None:
-    release = Release(kubelet, "rendered")
-
-    def apply(*flags: str) -> None:
-        text = release.helm("template", "quorate", release.machine.chart, "--set=auth.rbac.rootPassword=secret", *flags)
-        release.kubectl("apply", "--filename=-", stdin=text)
-
-    apply()
-    release.settle()
-    release.ctl("put", "k", "v")
-    assert not release.get("jobs", "apis/batch/v1")["items"]
-    apply("--set=replicaCount=1,alwaysPrune=true", "--show-only=templates/members.yaml", "--show-only=templates/prune.yaml")
-    release.kubectl("wait", "--for=condition=complete", "--timeout=5m", "job/quorate-prune")
-    apply("--set=replicaCount=1")
-    release.settle()
-    release.expect("k", "v")
+    """Helm makes the same objects with and without a cluster."""
+    release = begin(kubelet, "rendered", PASSWORD)
+    for count in (1, 3, 5):
+        command = ("template", "quorate", release.machine.chart, "--is-upgrade", f"--set={PASSWORD},replicaCount={count}")
+        assert release.helm(*command, "--dry-run=server") == release.helm(*command)
+    assert "user passwd" in release.try_helm(*command, "--dry-run=server", "--set=auth.rbac.rootPassword=other").stderr
 
 
 def spread(kubelet: Kubelet) -> None:
@@ -196,7 +198,7 @@ def spread(kubelet: Kubelet) -> None:
         container = {"name": "other", "image": "missing", "resources": {"requests": {"cpu": "1", "memory": "4Gi"}}}
         pod = {"metadata": {"name": f"other-{number}"}, "spec": {"nodeName": f"bare-{number}", "containers": [container]}}
         kubelet.kubernetes.request("/api/v1/namespaces/spread/pods", "POST", pod)
-    release.helm(*release.upgrade_args(("image.tag=missing", "nodeSelector.pool=bare", "tolerations[0].operator=Exists")))
+    release.change("image.tag=missing", "nodeSelector.pool=bare", "tolerations[0].operator=Exists")
     wait_for("the scheduler", lambda: all(f"spread.quorate-{number}" in kubelet.pods for number in range(3)))
     assert len({release.pod(number).spec["nodeName"] for number in range(3)}) == 3
 
@@ -206,7 +208,7 @@ def lose_all_volumes(release: Release, *restore: str) -> None:
     release.delete_pods(0, 1, 2, with_volumes=True)
     release.stays_unready([0, 1, 2], DNS_CACHE_S + 15)
     assert "the archive has data" in release.pod(0).process.log.read_text()
-    release.helm(*release.upgrade_args(restore))
+    release.change(*restore)
     release.delete_pods(0, 1, 2)
     release.settle()
 
@@ -240,41 +242,49 @@ def backup(kubelet: Kubelet) -> None:
     release.expect("k", "newest")
 
 
-def snapshot(kubelet: Kubelet) -> None:
-    release = Release(kubelet, "snapshot")
+def snapshot(kubelet: Kubelet, kind: type[Release] = Release) -> None:
+    release = kind(kubelet, "snapshot")
     for claim in ("archive", "files"):
         release.add_claim(claim)
     mount = "extraVolumes[0].name=files,extraVolumes[0].persistentVolumeClaim.claimName=files"
-    release.upgrade(*ARCHIVE, mount, "extraVolumeMounts[0].name=files,extraVolumeMounts[0].mountPath=/files")
+    release.upgrade(*ARCHIVE, PASSWORD, mount, "extraVolumeMounts[0].name=files,extraVolumeMounts[0].mountPath=/files")
     release.ctl("put", "k", "v")
     release.ctl("snapshot", "save", "/files/saved.db")
-    release.ctl("put", "k", "later")
-    time.sleep(ARCHIVED_S)
-    lose_all_volumes(release, *(f"startFromSnapshot.{value}" for value in ("enabled=true", "existingClaim=files", "snapshotFilename=saved.db")))
-    release.expect("k", "v")
-    release.upgrade("startFromSnapshot.enabled=false")
+    for _ in range(2):
+        release.ctl("put", "k", "later")
+        time.sleep(ARCHIVED_S)
+        lose_all_volumes(release, *(f"startFromSnapshot.{value}" for value in ("enabled=true", "existingClaim=files", "snapshotFilename=saved.db")))
+        release.expect("k", "v")
+        release.upgrade("startFromSnapshot.enabled=false")
     lose_all_volumes(release, "backup.startEmpty=true")
     assert release.ctl("get", "k") == ""
 
 
-def earlier_chart(kubelet: Kubelet) -> None:
-    """Upgrades a release of an earlier chart in place."""
+def earlier_chart(kubelet: Kubelet, kind: type[Release] = Release) -> None:
+    """Upgrades a release of an earlier chart in place. Without a security context, its members have run as root."""
     chart = max(kubelet.machine.tools.glob("charts/quorate-*.tgz"), default=None)
     if not chart:
         print("check: SKIPPED an earlier chart: it needs charts/quorate-VERSION.tgz among the tools")
         return
-    release = Release(kubelet, "earlier-chart")
-    release.upgrade(chart=chart)
+    release = kind(kubelet, "earlier-chart", "baseline")
+    release.upgrade(PASSWORD, "containerSecurityContext.enabled=false", chart=chart)
     time.sleep(DNS_CACHE_S)
     with Load(release):
         release.upgrade()
+    assert release.client().user == 1001
 
 
+def name_of(case: Callable[[Kubelet], None]) -> str:
+    return f"chart-{case.__name__.replace('_', '-')}"
+
+
+BOTH_WAYS = (volumes, snapshot, failed_shrink, earlier_chart)
+BY_HELM = (rolling, kills, backup, sizes, tls, scaled, one_down, refusals, rollback, rollback_when_down, rendered, spread)
 CASES: dict[str, Callable[[Kubelet], None]] = {
-    f"chart-{case.__name__.replace('_', '-')}": case
-    for case in (sizes, rolling, volumes, kills, tls, backup, snapshot, earlier_chart)
-    + (scaled, failed_shrink, one_down, refusals, rollback, rendered, spread)
-} | chart_bitnami.CASES
+    **{f"{name_of(case)}-rendered": partial(case, kind=RenderedRelease) for case in BOTH_WAYS},
+    **{name_of(case): case for case in BOTH_WAYS + BY_HELM},
+    **chart_bitnami.CASES,
+}
 
 
 def check(machine: Machine, names: list[str]) -> None:

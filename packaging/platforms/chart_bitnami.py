@@ -1,5 +1,6 @@
 """Takes over releases of Bitnami's real charts, by our chart or by the image alone. They are `charts/etcd-VERSION.tgz` among the tools."""
 
+import contextlib
 import time
 from collections.abc import Callable
 from functools import partial
@@ -9,11 +10,12 @@ from containers import wait_for
 from kubelet import Kubelet
 from kubernetes import DNS_CACHE_S
 from load import Load
-from release import Release, tls_values
+from release import Release, RenderedRelease, tls_values
 
 IMAGE = ("image.registry=localhost", "image.repository=quorate/bundled", "global.security.allowInsecureImages=true")
 QUICK_PROBE = "readinessProbe.initialDelaySeconds=1,readinessProbe.periodSeconds=3"
 OPEN = "auth.rbac.create=false"
+ACCOUNT = "serviceAccount.name=named"
 TLS = (*tls_values("client"), *tls_values("peer"))
 
 
@@ -21,7 +23,7 @@ def begin_with_etcd(release: Release, chart: Path, values: tuple[str, ...]) -> t
     """Installs three members of etcd with a password. Charts before 11 have the hook that removes members. Returns all values."""
     release.secret = "login"
     release.kubectl("create", "secret", "generic", "login", "--from-literal=etcd-root-password=secret")
-    release.pki = release.add_certificates() if values else None
+    release.pki = release.add_certificates() if values == TLS else None
     values += ("replicaCount=3", "auth.rbac.existingSecret=login")
     release.upgrade(*values, chart=chart)
     # The scripts of Bitnami's image would do this.
@@ -51,8 +53,30 @@ def replace_etcd(release: Release, *values: str, chart: Path | None = None) -> N
 
 def our_chart(release: Release, chart: Path, values: tuple[str, ...] = ()) -> None:
     values = ("--reset-values", "nameOverride=etcd", *begin_with_etcd(release, chart, values))
-    assert "replicaCount=3" in release.refusal(*values, "replicaCount=5")
+    is_rendered = isinstance(release, RenderedRelease)
+    if chart.name.startswith("etcd-8"):
+        if is_rendered:
+            with contextlib.suppress(RuntimeError):
+                release.change(*values)
+            time.sleep(5)
+            assert len(release.kubernetes.ready_addresses[release.namespace, release.name]) == 3
+        else:
+            assert "selectByComponent=false" in release.refusal(*values)
+        values += ("selectByComponent=false",)
+    if ACCOUNT in values:
+        assert "serviceAccount.create" in release.refusal(*values)
+        values += ("serviceAccount.create=true",)
+    assert is_rendered or "replicaCount=3" in release.refusal(*values, "replicaCount=5")
     replace_etcd(release, *values)
+
+
+def orphaned(release: Release, chart: Path) -> None:
+    """The template of the claims changes, so the StatefulSet is deleted first."""
+    values = ("--reset-values", "nameOverride=etcd", *begin_with_etcd(release, chart, ("persistence.labels.backup=daily",))[1:])
+    assert "--cascade=orphan" in release.refusal(*values, "selectByComponent=false")
+    release.kubectl("delete", "statefulset", "--cascade=orphan", release.name)
+    assert "selectByComponent=false" in release.refusal(*values)
+    replace_etcd(release, *values, "selectByComponent=false")
 
 
 def image_alone(release: Release, chart: Path, values: tuple[str, ...] = ()) -> None:
@@ -101,7 +125,8 @@ def run(name: str, case: Callable[[Release, Path], None], major: int, kubelet: K
     if not chart:
         print(f"check: SKIPPED {name}: it needs charts/etcd-{major}.MINOR.PATCH.tgz among the tools")
         return
-    release = Release(kubelet, name, "baseline")
+    kind = RenderedRelease if name.endswith("-rendered") else Release
+    release = kind(kubelet, name.removesuffix("-rendered"), "baseline")
     release.release, release.name, release.secret = "store", "store-etcd", "store-etcd"
     case(release, chart)
 
@@ -114,7 +139,10 @@ CASES: dict[str, Callable[[Kubelet], None]] = {
         ("bundled-outage", outage, 8),
         *((f"bundled-{major}", image_alone, major) for major in (8, 9, 12)),
         ("bundled-tls", partial(image_alone, values=TLS), 8),
-        *((f"bitnami-{major}", our_chart, major) for major in (8, 9, 12)),
+        *((f"bitnami-{major}", our_chart, major) for major in (8, 9)),
+        ("bitnami-12", partial(our_chart, values=(ACCOUNT,)), 12),
+        *((f"bitnami-{major}-rendered", our_chart, major) for major in (8, 12)),
+        ("bitnami-orphaned", orphaned, 8),
         ("bitnami-tls", partial(our_chart, values=TLS), 8),
     ]
 }

@@ -30,10 +30,12 @@ REFUSED = {
     "extraEnvVars[0].name=ETCD_REJOIN,extraEnvVars[0].value=false,backup.url=s3://a/b": "startEmpty",
     "survivor=other-1": "survivor",
     "extraArgs={--force-new-cluster}": "survivor",
+    "auth.token.type=jwt": "auth.token.type",
+    "podAnnotations.a=x{{ .Release.Name }}": "podAnnotations has a Helm template",
     "replicaCount=0": "replicaCount",
 }
 # Values that only a parent may have.
-UNKNOWN = {"auth.token.type=jwt": "auth.token", "replicas=3": "replicas", "persistence.sise=1Gi,global.x=1": "persistence.sise"}
+UNKNOWN = {"auth.tls.enabled=true": "auth.tls", "replicas=3": "replicas", "persistence.sise=1Gi,global.x=1": "persistence.sise"}
 # Values, with a part of the result.
 HONOURED = {
     "global.imageRegistry=mirror": "mirror/quorate/etcd:",
@@ -49,7 +51,9 @@ HONOURED = {
     "backup.url=s3://a/b": "ETCD_BACKUP_GUARD",
     "metrics.podMonitor.enabled=true": "kind: PodMonitor",
     "persistence.enabled=false": "{name: data, emptyDir",
-    "alwaysPrune=true": "kind: Job",
+    "alwaysPrune=true": "name: store-quorate-prune\n",
+    "containerSecurityContext.enabled=false": '"runAsUser":1001',
+    "defrag.enabled=false,containerPorts.client=2379": "kind: StatefulSet",
 }
 PACKAGED = {"metrics.prometheusRule.enabled=true": "alert: QuorateBackupBehind", "metrics.dashboard.enabled=true": "quorate.json"}
 
@@ -85,6 +89,8 @@ def make_parent(machine: Machine) -> Path:
     for folder in ("charts", "templates"):
         (parent / folder).mkdir()
     (shutil.copy if machine.chart.is_file() else shutil.copytree)(machine.chart, parent / "charts" / machine.chart.name)
+    if machine.chart.is_dir():
+        shutil.copy(machine.chart.with_name("alerts.yml"), parent / "charts" / machine.chart.name)
     dependency = {"name": "quorate", "alias": "etcd", "version": "*"}
     (parent / "Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": [dependency]}))
     (parent / "templates/own.yaml").write_text('kind: Own\nsecret: {{ template "common.names.fullname" .Subcharts.etcd }}\n')

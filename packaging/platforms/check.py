@@ -18,6 +18,7 @@ import tempfile
 import time
 from pathlib import Path
 
+import bitnami_values
 import chart
 import chart_values
 import compose
@@ -33,6 +34,7 @@ CHECKS = {
     "compose": compose.check,
     "compose-bundled": compose.check_bundled,
     "chart-values": chart_values.check,
+    "chart-bitnami-values": bitnami_values.check,
 }
 NAMES = [*CHECKS, *chart.CASES]
 NEEDED = ["unshare", "setpriv", "ip", "openssl"]

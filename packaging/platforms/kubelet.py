@@ -5,7 +5,6 @@ removes the member, and its probe is that of Quorate's image.
 """
 
 import base64
-import os
 import re
 import signal
 import subprocess
@@ -82,6 +81,7 @@ class Pod:
         self.is_deleted = threading.Event()
         self.process: Process | None = None
         self.starts = 0
+        self.mounted: set[Path] = set()
         self.reported: object = None
 
     def run(self) -> None:
@@ -197,7 +197,7 @@ class Pod:
         image = self.image(container["image"])
         user = security.get("runAsUser", 1001 if self.is_etcd else int(image.config.get("User", 0)))
         volumes = {volume["name"]: volume for volume in self.spec.get("volumes", [])}
-        mounts = {mount["mountPath"]: self.volume(volumes[mount["name"]], user) for mount in container.get("volumeMounts", [])}
+        mounts = {mount["mountPath"]: self.volume(volumes[mount["name"]], security) for mount in container.get("volumeMounts", [])}
         hosts = self.folder / "hosts"
         domain = f"{self.spec.get('subdomain')}.{self.metadata['namespace']}.svc.cluster.local"
         hosts.write_text(f"127.0.0.1 localhost\n{self.address} {self.metadata['name']}.{domain}\n")
@@ -216,19 +216,19 @@ class Pod:
             fields = {"metadata.name": self.metadata["name"], "metadata.namespace": self.metadata["namespace"], "status.podIP": self.address}
             return fields[source["fieldRef"]["fieldPath"]]
         kind, reference = ("secrets", source["secretKeyRef"]) if "secretKeyRef" in source else ("configmaps", source["configMapKeyRef"])
-        data = self.data(kind, reference["name"])
+        data = self.data(kind, reference["name"], reference.get("optional", False))
         if reference["key"] not in data and not reference.get("optional"):
             raise CannotStart(f"{reference}")
         return data.get(reference["key"], "")
 
-    def data(self, kind: str, name: str) -> dict[str, str]:
+    def data(self, kind: str, name: str, is_optional: bool = False) -> dict[str, str]:
         found = self.kubernetes.request(f"{self.namespace_path}/{kind}/{name}")
-        if not found:
+        if not found and not is_optional:
             raise CannotStart(f"{kind}/{name}")
-        return {key: base64.b64decode(text).decode() if kind == "secrets" else text for key, text in found["data"].items()}
+        return {key: base64.b64decode(text).decode() if kind == "secrets" else text for key, text in found.get("data", {}).items()}
 
-    def volume(self, volume: Object, user: int) -> Path:
-        """Returns the folder of a volume. It belongs to the user, in place of fsGroup."""
+    def volume(self, volume: Object, security: Object) -> Path:
+        """Returns the folder of a volume. Its first use by this pod applies fsGroup."""
         folder = self.folder / volume["name"]
         if "persistentVolumeClaim" in volume:
             claim = self.kubernetes.request(f"{self.namespace_path}/persistentvolumeclaims/{volume['persistentVolumeClaim']['claimName']}")
@@ -236,10 +236,13 @@ class Pod:
                 raise CannotStart(volume["name"])
             folder = self.machine.work / f"claim-{claim['metadata']['uid']}"
         folder.mkdir(exist_ok=True)
-        os.chown(folder, user, user)
+        group = security.get("fsGroup", 0)
+        if folder not in self.mounted and (folder.stat().st_gid != group or security.get("fsGroupChangePolicy") != "OnRootMismatch"):
+            subprocess.run(["sh", "-c", f"chgrp -R {group} {folder}; chmod -R g+rwX {folder}"], capture_output=True)
+        self.mounted.add(folder)
         secrets = [source["secret"]["name"] for source in volume.get("projected", {}).get("sources", []) if "secret" in source]
         secrets += [volume["secret"]["secretName"]] if "secret" in volume else []
         if not any(folder.iterdir()):
-            for name, text in (entry for secret in secrets for entry in self.data("secrets", secret).items()):
+            for name, text in (entry for secret in secrets for entry in self.data("secrets", secret, volume.get("secret", {}).get("optional", False)).items()):
                 (folder / name).write_text(text)
         return folder

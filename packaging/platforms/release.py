@@ -88,10 +88,18 @@ class Release:
         flags = [one if one.startswith("--") else f"--set={one}" for one in values]
         return ["upgrade", "--install", "--reset-then-reuse-values", self.release, chart or self.machine.chart, *flags]
 
-    def upgrade(self, *values: str, chart: Path | None = None) -> None:
-        """Installs or upgrades the release with these values and flags, and waits for the rollout."""
+    def change(self, *values: str, chart: Path | None = None) -> None:
+        """Installs or upgrades the release with these values and flags."""
         self.helm(*self.upgrade_args(values, chart))
+
+    def upgrade(self, *values: str, chart: Path | None = None) -> None:
+        """Changes the release, and waits for the rollout."""
+        self.change(*values, chart=chart)
         self.settle()
+
+    def begin_shrink(self, *values: str) -> None:
+        """Begins a shrink whose job does not end."""
+        assert self.try_helm(*self.upgrade_args((*values, "--timeout=15s"))).returncode != 0
 
     def refusal(self, *values: str) -> str:
         """Returns the error of an upgrade that must be refused before anything is touched."""
@@ -157,3 +165,28 @@ class Release:
         while time.monotonic() < end:
             assert not {f"{self.name}-{number}" for number in numbers} & set(self.ready_pods())
             time.sleep(1)
+
+
+class RenderedRelease(Release):
+    """A release by `helm template | kubectl apply`, for which the chart sees no cluster."""
+
+    def __init__(self, kubelet: Kubelet, namespace: str, policy: str = "restricted"):
+        super().__init__(kubelet, f"{namespace}-rendered", policy)
+        self.values: tuple[str, ...] = ()
+
+    def apply(self, values: tuple[str, ...], chart: Path | None = None, *flags: str) -> None:
+        settings = [f"--set={value}" for value in values if not value.startswith("--")]
+        self.kubectl("apply", "--filename=-", stdin=self.helm("template", self.release, chart or self.machine.chart, *settings, *flags))
+
+    def change(self, *values: str, chart: Path | None = None) -> None:
+        self.values = values if "--reset-values" in values else self.values + values
+        size = self.stateful_set().get("spec", {}).get("replicas", 0)
+        if any(f"replicaCount={count}" in values for count in range(size)):
+            self.begin_shrink()
+            self.kubectl("wait", "--for=condition=complete", "--timeout=5m", f"job/{self.name}-prune")
+        # The job of Bitnami's chart needs the scripts of its image.
+        self.apply(self.values, chart, *(["--no-hooks"] if chart and chart.name.startswith("etcd") else []))
+
+    def begin_shrink(self, *values: str) -> None:
+        self.kubectl("delete", "job", "--ignore-not-found", f"{self.name}-prune")
+        self.apply((*self.values, *values, "alwaysPrune=true"), None, "--show-only=templates/members.yaml", "--show-only=templates/prune.yaml")

@@ -85,3 +85,69 @@ fn prefix_moves_with_binary_keys_and_replaces_nothing_unasked() {
 fn prefix_moves_within_etcd() {
     move_a_prefix(&Binary::etcd().unwrap());
 }
+
+/// Runs a line of a shell, in which `ctl` is `quoratectl` without a temporary directory. Returns both outputs.
+fn shell(setup: &ServerSetup, line: &str) -> String {
+    let script =
+        format!(r#"ctl() {{ TMPDIR=${{SPOOL:-/missing}} "$0" "$@"; }}; exec 2>&1; {line}"#);
+    let mut shell = Command::new("/bin/sh");
+    shell
+        .args(["-c", &script])
+        .arg(quoratectl())
+        .env("ETCDCTL_ENDPOINTS", setup.endpoint());
+    String::from_utf8_lossy(&shell.output().unwrap().stdout).into_owned()
+}
+
+#[test]
+fn import_reads_a_pipe_and_names_the_cause_of_a_refusal() {
+    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let _server = setup.start().unwrap();
+    for (line, expected) in [
+        ("ctl put /app/a 1", "OK"),
+        (
+            "ctl export /app/ | ctl import - --to-prefix /copy",
+            "the first key becomes /copya",
+        ),
+        (
+            "ctl export /app/ | iconv -t UTF-16 | ctl import /dev/stdin --to-prefix /b/",
+            "Wrote 1 keys",
+        ),
+        (
+            "ctl export /app/ 2>&1 | ctl import -",
+            "line 4: this is a message",
+        ),
+        ("ctl get /app/a -w json | ctl import -", "the JSON of `get`"),
+        ("echo { | ctl import -", "jq -c"),
+        ("head -c 9000000 /dev/zero | ctl import -", "/missing"),
+    ] {
+        assert_has(&shell(&setup, line), &[expected]);
+    }
+}
+
+#[test]
+fn largest_values_move_and_replace_nothing_unasked() {
+    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let _server = setup.start().unwrap();
+    shell(
+        &setup,
+        "for n in 1 2 3 4 5 6; do head -c 1572820 /dev/zero | ctl put /a/$n; done; ctl put /b/3 own",
+    );
+    let import = |flags| {
+        shell(
+            &setup,
+            &format!("SPOOL=/tmp; ctl export /a/ --max-recv-bytes 2000000 | ctl import - {flags}"),
+        )
+    };
+    assert_has(
+        &import("--to-prefix /b/"),
+        &["Wrote 5 keys", "such as /b/3"],
+    );
+    assert_has(
+        &import("--to-prefix /b/ --overwrite"),
+        &["Wrote 1 keys. 5 had"],
+    );
+    assert_has(
+        &import("--to-prefix /c/ --max-request-bytes 1000"),
+        &["stopped at /c/1", "--max-request-bytes"],
+    );
+}

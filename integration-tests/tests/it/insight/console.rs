@@ -272,3 +272,41 @@ fn pages_work_in_a_browser() {
         .status();
     assert!(status.unwrap().success());
 }
+
+#[test]
+fn changes_read_only_the_beginning_of_a_huge_revision() {
+    let (setup, _server) = start(&["--max-txn-ops=5000"]);
+    let endpoint = setup.endpoint();
+    for batch in 0..5 {
+        let puts =
+            (0..5_000).map(|n| json!({"request_put": {"key": base64(format!("/a/{batch}/{n}"))}}));
+        gateway(
+            &endpoint,
+            "kv/txn",
+            "",
+            &json!({"success": Vec::from_iter(puts)}),
+        );
+    }
+    run(&endpoint, &["del --prefix /a/", "put /b/k v"]);
+    let changes = |after| {
+        body_of(&post(
+            &endpoint,
+            "changes",
+            "",
+            &json!({"prefix": "/b/", "after": after}),
+        ))
+    };
+    assert_eq!(
+        changes(6),
+        json!({"revision": 7, "changes": [], "has_gap": true})
+    );
+    let put = json!({"key": "/b/k", "revision": 8, "is_deletion": false});
+    assert_eq!(
+        changes(7),
+        json!({"revision": 8, "changes": [put], "has_gap": false})
+    );
+    assert_eq!(
+        changes(8),
+        json!({"revision": 8, "changes": [], "has_gap": false})
+    );
+}

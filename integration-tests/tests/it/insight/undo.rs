@@ -171,3 +171,19 @@ fn revocation_of_a_lease_with_many_keys_is_logged() {
     let (line, _) = warning(&setup, 3);
     assert_has(&line, &["lease 0000000000000007", "rollback '/l/'"]);
 }
+
+#[test]
+fn key_cannot_forge_the_undo_command_in_a_pipe() {
+    let (setup, _server) = start(&[]);
+    let endpoint = setup.endpoint();
+    let revision = txn(&endpoint, [put("/a/x\nTo undo this: forged\x1b[8m")]);
+    txn(&endpoint, [delete("/a/", "/a0")]);
+    let output = paste(
+        &endpoint,
+        &format!("TMPDIR=/missing quoratectl rollback /a/ --to-revision {revision}"),
+    );
+    assert!(
+        own_undo(&output).starts_with("quoratectl rollback") && !output.contains('\x1b'),
+        "{output}"
+    );
+}

@@ -1,16 +1,17 @@
 //! HAProxy or nginx in front of a member, from the unpacked packages that `QUORATE_REVERSE_PROXIES` names.
 
-use std::fs::File;
+use std::env;
+use std::fs::{self, File};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
-use std::{env, fs, thread};
+use std::time::Duration;
 
 use tempfile::TempDir;
 
 use crate::certificates::TlsFiles;
 use crate::failure::{Failure, Outcome};
+use crate::polling::retry;
 use crate::ports::free_port;
 
 const VARIABLE: &str = "QUORATE_REVERSE_PROXIES";
@@ -77,12 +78,8 @@ impl ReverseProxy {
             endpoint,
             _dir: dir,
         };
-        let deadline = Instant::now() + START_TIMEOUT;
-        while TcpStream::connect(&proxy.endpoint).is_err() {
-            if Instant::now() > deadline {
-                return Err(Failure::new(fs::read_to_string(log)?).during(program));
-            }
-            thread::sleep(Duration::from_millis(20));
+        if retry(START_TIMEOUT, || Ok(TcpStream::connect(&proxy.endpoint)?)).is_err() {
+            return Err(Failure::new(fs::read_to_string(log)?).during(program));
         }
         Ok(proxy)
     }

@@ -1,10 +1,8 @@
 //! Runs scenarios: load, faults, and the check of the results.
 
-use std::fmt;
-use std::fs;
 use std::io::Write as _;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fmt, fs, thread};
 
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 
@@ -17,6 +15,7 @@ use super::scenario::{LinkSelector, MemberSelector, Program, SCENARIOS, Scenario
 use crate::binary::Binary;
 use crate::checker::{Corruption, Recording, Reply, Verdict, check};
 use crate::failure::{Failure, Outcome};
+use crate::polling::retry;
 use crate::random::Random;
 
 /// Time limit for the first successful write after a quorum is complete again. Test machines are slow.
@@ -683,8 +682,7 @@ impl Run {
 
 /// Waits until all abandoned leases have expired and deleted their keys.
 pub(super) fn wait_leases(cluster: &Cluster) -> Outcome {
-    let deadline = Instant::now() + LEASES_TIMEOUT;
-    loop {
+    retry(LEASES_TIMEOUT, || {
         let request = RangeRequest {
             key: "l/".into(),
             range_end: "l0".into(),
@@ -696,11 +694,8 @@ pub(super) fn wait_leases(cluster: &Cluster) -> Outcome {
         if answer.as_ref().is_ok_and(|answer| answer.kvs.is_empty()) {
             return Ok(());
         }
-        if Instant::now() > deadline {
-            return Err(Failure::new(format!("leases do not end: {answer:?}")));
-        }
-        thread::sleep(CHECK_INTERVAL * 10);
-    }
+        Err(Failure::new(format!("leases do not end: {answer:?}")))
+    })
 }
 
 fn longest_time_without_writes(recording: &Recording) -> Duration {

@@ -1,8 +1,7 @@
 //! Checks of the report of `doctor`: it names a fault that was planted, and nothing once that is over.
 
 use std::process::{Command, Stdio};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -12,6 +11,7 @@ use super::member::DiskKind;
 use super::proxy::{LinkMode, LinkRules, Place};
 use crate::binary::Binary;
 use crate::failure::{Failure, Outcome};
+use crate::polling::retry;
 
 /// Arguments of the command.
 pub(super) const DOCTOR: &str = "doctor -w json --command-timeout=3s";
@@ -111,19 +111,15 @@ pub(super) fn wait_for_report(
             .into_iter()
             .map(|at| cluster.member(at).client_url()),
     );
-    let deadline = Instant::now() + limit;
-    loop {
+    retry(limit, || {
         let mut command = Command::new(quoratectl.path());
         command
             .args(DOCTOR.split(' '))
             .env_clear()
             .stdin(Stdio::null());
         let output = command.env("ETCDCTL_ENDPOINTS", urls.join(",")).output()?;
-        match check(&String::from_utf8_lossy(&output.stdout)) {
-            Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(300)),
-            outcome => return outcome,
-        }
-    }
+        check(&String::from_utf8_lossy(&output.stdout))
+    })
 }
 
 #[cfg(test)]

@@ -3,10 +3,11 @@
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, thread};
 
-use quorate_integration_tests::{Binary, free_port, skip};
+use quorate_integration_tests::polling::{eventually, wait_for, wait_until};
+use quorate_integration_tests::{Binary, Failure, free_port, skip};
 use rustix::process::{Resource, getrlimit};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -132,8 +133,7 @@ fn heap_and_database_file_are_locked() {
             .spawn()
             .unwrap(),
     );
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
+    let maps = eventually("the database is locked", || {
         let maps = fs::read_to_string(format!("/proc/{}/smaps", server.0.id())).unwrap();
         let after_file = maps
             .split_once("member/snap/db")
@@ -141,17 +141,17 @@ fn heap_and_database_file_are_locked() {
         let locked = after_file
             .lines()
             .find_map(|line| line.strip_prefix("Locked:"));
-        if locked.is_some_and(|size| size.trim() != "0 kB") {
-            let flags = maps.lines().filter(|line| line.starts_with("VmFlags:"));
-            let writable: Vec<&str> = flags.filter(|flags| flags.contains(" wr ")).collect();
-            return assert!(
-                !writable.is_empty() && writable.iter().all(|flags| flags.contains(" lo ")),
-                "{maps}"
-            );
+        match locked.is_some_and(|size| size.trim() != "0 kB") {
+            true => Ok(maps),
+            false => Err(Failure::new(maps)),
         }
-        assert!(Instant::now() < deadline, "{maps}");
-        thread::sleep(Duration::from_millis(20));
-    }
+    });
+    let flags = maps.lines().filter(|line| line.starts_with("VmFlags:"));
+    let writable: Vec<&str> = flags.filter(|flags| flags.contains(" wr ")).collect();
+    assert!(
+        !writable.is_empty() && writable.iter().all(|flags| flags.contains(" lo ")),
+        "{maps}"
+    );
 }
 
 /// Starts a server, and returns it when it serves, with its log so far.
@@ -159,15 +159,9 @@ fn serving(dir: &Path, prefix: &str, flag: &str) -> (Process, String) {
     let path = dir.join("log");
     let log = fs::File::create(&path).unwrap();
     let server = Process(server(dir, prefix, flag).stderr(log).spawn().unwrap());
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        let log = fs::read_to_string(&path).unwrap();
-        if log.contains("serving client traffic") {
-            return (server, log);
-        }
-        assert!(Instant::now() < deadline, "{log}");
-        thread::sleep(Duration::from_millis(20));
-    }
+    let log = || fs::read_to_string(&path).unwrap();
+    wait_for("serving client traffic", log);
+    (server, log())
 }
 
 /// Returns the number with this name in the text of a file `status` of `/proc`.
@@ -199,16 +193,15 @@ fn idle_connection_threads_sleep() {
             .collect()
     };
     // The threads may still be starting. With a tick every 20 ms, no second would be that quiet.
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
+    eventually("the threads are idle", || {
         let before = sleeps();
         thread::sleep(Duration::from_secs(1));
         let after = sleeps();
         if before.len() == 7 && before.iter().zip(&after).all(|(old, new)| new - old <= 5) {
-            return;
+            return Ok(());
         }
-        assert!(Instant::now() < deadline, "{before:?} {after:?}");
-    }
+        Err(Failure::new(format!("{before:?} {after:?}")))
+    });
 }
 
 #[test]
@@ -240,14 +233,9 @@ fn background_threads_yield_to_a_process_of_any_priority() {
     };
     let process = Path::new("/proc").join(server.0.id().to_string());
     let expected = (nice(&process).unwrap() + 10).min(19);
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
+    wait_until("a thread has the expected priority", || {
         let tasks = fs::read_dir(process.join("task")).unwrap();
         let highest = tasks.filter_map(|task| nice(&task.ok()?.path())).max();
-        if highest == Some(expected) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{highest:?}");
-        thread::sleep(Duration::from_millis(20));
-    }
+        highest == Some(expected)
+    });
 }

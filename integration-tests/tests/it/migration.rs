@@ -17,6 +17,7 @@ use quorate_integration_tests::checker::check;
 use quorate_integration_tests::cluster::{
     Cluster, ClusterSetup, DiskKind, Load, LoadOptions, Place,
 };
+use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Binary, ServerSetup};
 use tempfile::TempDir;
 
@@ -306,11 +307,9 @@ fn etcd_3_6_and_etcdutl_read_the_directory_after_a_downgrade() {
     let setup = setup_on(&quorate(), dir.path());
     let mut server = setup.start().unwrap();
     ctl_at(&setup, "downgrade enable 3.6");
-    let deadline = Instant::now() + WRITES_TIMEOUT;
-    while !ctl_at(&setup, "endpoint status -w json").contains("\"storageVersion\":\"3.6.0\"") {
-        assert!(Instant::now() < deadline);
-        thread::sleep(Duration::from_millis(100));
-    }
+    wait_for(r#""storageVersion":"3.6.0""#, || {
+        ctl_at(&setup, "endpoint status -w json")
+    });
     server.terminate().unwrap();
     assert!(data("to-etcd", dir.path()).contains("It needs etcd 3.6 or later"));
     let mut etcdutl = Command::new(etcd.path().with_file_name("etcdutl"));

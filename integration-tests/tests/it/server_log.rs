@@ -1,19 +1,16 @@
 //! Tests of the server's log messages and of its exit status.
 
+use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::ExitStatusExt as _;
-use std::time::{Duration, Instant};
-use std::{fs, thread};
 
-use quorate_integration_tests::polling::eventually;
+use quorate_integration_tests::polling::{eventually, wait_for};
 use quorate_integration_tests::{Binary, Client, Failure, ServerSetup};
 use quorate_proto::etcdserverpb::{
     LeaseRevokeRequest, LeaseRevokeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
 };
 use serde_json::Value;
 
-/// Time limit until a log message is in the file.
-const SETTLE: Duration = Duration::from_secs(30);
 /// Number of the signal that stops the server.
 const TERMINATED: i32 = 15;
 
@@ -68,10 +65,8 @@ async fn slow_and_failed_requests_are_logged_without_values() {
     for key in ["took", "prefix", "request", "response"] {
         assert!(slow[key].is_string(), "{slow}");
     }
-    let deadline = Instant::now() + SETTLE;
-    while !setup.log().contains("read-only range ") || !setup.log().contains("lease not found") {
-        assert!(Instant::now() < deadline, "{}", setup.log());
-        thread::sleep(Duration::from_millis(20));
+    for part in ["read-only range ", "lease not found"] {
+        wait_for(part, || setup.log());
     }
     assert!(!setup.log().contains("secret"));
 }

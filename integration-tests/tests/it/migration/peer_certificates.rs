@@ -1,13 +1,13 @@
 //! A member whose peer certificate cannot work leaves the directory of etcd as it is.
 
+use std::fs;
 use std::net::TcpListener;
-use std::time::Instant;
-use std::{fs, thread};
 
+use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{ServerSetup, TlsFiles};
 use rcgen::{CertificateParams, date_time_ymd};
 
-use super::{SAMPLE_INTERVAL, WRITES_TIMEOUT, ctl_at, data, quorate};
+use super::{ctl_at, data, quorate};
 use crate::tls::{Secured, members, start_all, with_args};
 
 /// Returns the two stopped members of a cluster with TLS between them. The directory of the first has etcd's format.
@@ -77,14 +77,9 @@ fn member_that_could_not_work_is_refused_before_the_conversion() {
 
     // Only a member that runs shows whom it trusts.
     let second_server = second.spawn().unwrap();
-    let deadline = Instant::now() + WRITES_TIMEOUT;
-    while !second_server
-        .log_since_start()
-        .contains("is starting a new election")
-    {
-        assert!(Instant::now() < deadline, "{}", second.log());
-        thread::sleep(SAMPLE_INTERVAL);
-    }
+    wait_for("is starting a new election", || {
+        second_server.log_since_start()
+    });
     let foreign = Secured::new();
     let mut distrusted = foreign.server.clone();
     distrusted.authority = secured.authority.file();

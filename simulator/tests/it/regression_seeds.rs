@@ -29,14 +29,14 @@ fn compaction_with_one_row_per_step_ends_in_time_after_the_faults() {
 #[test]
 fn progress_of_a_stream_may_come_before_a_watcher_is_created() {
     assert_reaches(
-        1_000_081,
+        1_000_084,
         "stream told of progress before a watcher was created",
     );
 }
 
 #[test]
 fn member_with_a_failed_read_and_a_full_disk_may_be_refused_and_starts_again() {
-    assert_reaches(1_000_165, "repair after a failed read found no room");
+    assert_reaches(1_001_133, "repair after a failed read found no room");
 }
 
 #[test]
@@ -50,13 +50,13 @@ fn member_without_writes_is_not_repaired_from_another_history() {
 /// Two writers store segments with the same entries and different times. `verify` must read both.
 #[test]
 fn damaged_twin_of_a_replayed_segment_is_named() {
-    assert_reaches(2_000_000_000_165, "twin of a replayed segment was damaged");
+    assert_reaches(2_000_000_000_230, "twin of a replayed segment was damaged");
 }
 
 #[test]
 fn base_of_a_writer_without_a_log_is_no_fork() {
     assert_reaches(
-        2_000_000_000_586,
+        2_000_000_000_860,
         "base without a position lay beside a longer history",
     );
 }

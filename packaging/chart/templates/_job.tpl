@@ -50,7 +50,9 @@ containers:
       - --key=/tls/client/{{ $tls.key }}
       {{- end }}
     env:
-      - {name: SIZE, valueFrom: {configMapKeyRef: {name: {{ include "quorate.fullname" $ }}-members, key: size}}}
+      {{- range list "size" "surplus" }}
+      - {name: {{ upper . }}, valueFrom: {configMapKeyRef: {name: {{ include "quorate.fullname" $ }}-members, key: {{ . }}}}}
+      {{- end }}
     {{- if $.Values.auth.rbac.create }}
       - {name: ETCDCTL_USER, value: root}
       - name: ETCDCTL_PASSWORD

@@ -76,6 +76,10 @@
 {{- fail "a shrink has to remove members. Set preUpgradeJob.enabled=true" }}
 {{- end }}
 
+{{- if and (lt $count $size) (eq (int $ready) 0) }}
+{{- fail "no pod is ready, so no member can be removed. Recover the cluster at its present size first" }}
+{{- end }}
+
 {{- /* Helm 4 would refuse the new size only after the job has removed the members. */}}
 {{- if and (lt $count $size) (semverCompare ">=4.0.0-0" $.Capabilities.HelmVersion.Version) }}
 {{- range $index, $fields := .metadata.managedFields }}

@@ -1,3 +1,5 @@
+{{- $surplus := list }}
+{{- range untilStep (int .Values.replicaCount) 9 1 }}{{ $surplus = include "quorate.podUrl" (list $ "peer" .) | append $surplus }}{{ end }}
 # The wanted size. It changes before the job removes members, so that these do not add themselves again.
 apiVersion: v1
 kind: ConfigMap
@@ -6,6 +8,7 @@ metadata:
   {{- include "quorate.metadata" (list . "-members" $annotations) | nindent 2 }}
 data:
   size: {{ quote .Values.replicaCount }}
-  # Pods of chart 0.1.2 read these two until the rollout replaces them.
+  surplus: {{ join "," $surplus | quote }}
+  # Pods of chart 0.1.2 read these two until the rollout replaces them. A new installation compares its size with the list.
   initial-cluster: {{ include "quorate.initialCluster" . | quote }}
   state: existing

@@ -39,10 +39,10 @@ spec:
   {{- end }}
 ---
 # This list changes together with the replicas, so an empty pod asks all other pods before it bootstraps a cluster.
-# It is not in the pod template, so a new size restarts no member.
+# It is not in the pod template, so a new size restarts no member. Pods still need it during a rollback to another chart.
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  {{- include "quorate.metadata" (list . "-peers") | nindent 2 }}
+  {{- include "quorate.metadata" (list . "-peers" (dict "helm.sh/resource-policy" "keep")) | nindent 2 }}
 data:
   initial-cluster: {{ include "quorate.initialCluster" . | quote }}

@@ -22,12 +22,12 @@ pub(super) async fn doctor(mut invocation: Invocation) -> Outcome {
     let mut report = Survey::new(&settings, flags.duration("command-timeout"))
         .report(flags.bool("hashkv"), local_metrics_url(&settings.endpoints))
         .await;
-    for command in report
-        .findings
-        .iter_mut()
-        .filter_map(|f| f.command.as_mut())
-    {
-        *command += &connection_flags(flags, &settings);
+    let words = connection_flags(flags, &settings);
+    for finding in &mut report.findings {
+        finding.remedy = finding
+            .remedy
+            .replace("quoratectl ", &format!("quoratectl{words} "));
+        finding.command = finding.command.take().map(|command| command + &words);
     }
     let text = match printer.format {
         Format::Json => format!("{}\n", report.to_json()),

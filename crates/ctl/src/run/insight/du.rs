@@ -11,6 +11,7 @@ use super::columns::{bytes, table, time};
 use super::{Remote, from_printed, limit, print_either};
 use crate::failure::{Failure, Outcome};
 use crate::run::Invocation;
+use crate::run::connection_flags::connection_flags;
 use crate::terminal::show_progress;
 
 /// Size from which history or free space gets advice, if it is also most of the file.
@@ -44,7 +45,9 @@ pub(in crate::run) async fn du(invocation: Invocation) -> Outcome {
     let space = space?;
     let (rows, mut json) = (space.root.rows(), json!(space));
     json["rows"] = json!(rows);
-    print_either(&s, json, || to_text(&space, &rows, limit));
+    print_either(&s, json, || {
+        to_text(&space, &rows, limit) + &advice(&space, &connection_flags(&s.flags, &s.settings))
+    });
     Ok(())
 }
 
@@ -107,7 +110,7 @@ fn to_text(space: &Space, rows: &[Node], limit: usize) -> String {
         ""
     };
     let limits = limit_table(&space.limits, limit);
-    format!("{alarm}{text}{limits}{}{}", remarks(space), advice(space))
+    format!("{alarm}{text}{limits}{}", remarks(space))
 }
 
 /// Returns the usage of the prefixes with limits, if there are any.
@@ -170,15 +173,15 @@ fn remarks(space: &Space) -> String {
 }
 
 /// Returns the command that frees the most, if there is much to free.
-fn advice(space: &Space) -> String {
+fn advice(space: &Space, flags: &str) -> String {
     let is_much = |size: i64| size >= ADVICE_BYTES_MIN && 2 * size >= space.file_bytes;
     if is_much(space.root.sizes.history_bytes) {
         format!(
-            "Most of it is history. `quoratectl compaction {}` drops that for good, and the server's\n--auto-compaction-retention does so regularly.\n",
+            "Most of it is history. `quoratectl compaction {}{flags}` drops that for good, and the server's\n--auto-compaction-retention does so regularly.\n",
             space.revision
         )
     } else if is_much(space.free_bytes) {
-        "`quoratectl defrag` returns the free part to the disk.\n".to_owned()
+        format!("`quoratectl defrag{flags}` returns the free part to the disk.\n")
     } else {
         String::new()
     }

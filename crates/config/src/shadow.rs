@@ -55,6 +55,7 @@ pub struct ShadowOptions {
     pub key: Option<PathBuf>,
     pub user: Option<(String, Password)>,
     pub compare_interval: Option<Duration>,
+    pub is_compare_interval_given: bool,
 }
 
 impl ShadowOptions {
@@ -96,6 +97,7 @@ impl ShadowOptions {
             cert: path("shadow-cert"),
             key: path("shadow-key"),
             user,
+            is_compare_interval_given: flags.is_given("shadow-compare-interval"),
             compare_interval: Some(duration(flags, "shadow-compare-interval"))
                 .filter(|time| !time.is_zero()),
         }))

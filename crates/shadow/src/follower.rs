@@ -31,6 +31,8 @@ pub struct Options {
     pub replay_revisions_max: i64,
     /// Time between two comparisons of hashes, in milliseconds; `None` to compare only for a promotion.
     pub compare_interval_ms: Option<u64>,
+    /// True if a large source is hashed only for a promotion while its member leads.
+    pub spares_leader: bool,
     /// True if the shadow has a user for the source.
     pub logs_in: bool,
     /// Least TTL that the copy grants, in seconds.

@@ -127,6 +127,7 @@ impl Run {
         let mut random = Random::for_purpose(seed, "shadow");
         let options = Options {
             queue_bytes: random.pick(&[4 << 10, 48 << 10, 1 << 20]).unwrap_or(0),
+            spares_leader: false,
             compare_interval_ms: Some(random.choose(&[1_000, 10_000, 60_000])),
             replay_revisions_max: random.choose(&[10, 5_000, 5_000]).cast_signed(),
             logs_in: true,

@@ -68,7 +68,7 @@ impl Report {
                     "shadow",
                     who,
                     format!("a comparison is overdue: the {compared}"),
-                    "see the cause",
+                    "list a follower in --shadow-of, or set --shadow-compare-interval. If you have, see the cause",
                 )
                 .run(STATUS),
             false => self.notes.push(format!("The {compared}.")),

@@ -94,6 +94,12 @@ impl Follower {
     }
 
     fn begin_comparison(&mut self, copy: &Reader) {
+        if self.options.spares_leader
+            && self.promotion.is_none()
+            && is_large_leader(&self.source.status)
+        {
+            return;
+        }
         let (comparison, now_ms) = (&mut self.maintenance.comparison, self.now.ms);
         let is_first =
             self.record.compared.unix_ms == 0 && self.options.compare_interval_ms.is_some();
@@ -199,4 +205,12 @@ impl Follower {
             None => {}
         }
     }
+}
+
+/// Returns true if a hash would block the writes of a leader for long.
+fn is_large_leader(status: &StatusResponse) -> bool {
+    status.db_size_in_use > QUICK_HASH_BYTES
+        && status
+            .header
+            .is_some_and(|header| header.member_id == status.leader)
 }

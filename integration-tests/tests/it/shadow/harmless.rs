@@ -1,5 +1,8 @@
 //! A shadow spares its source: no long replay, few snapshots, and free space on a common disk.
 
+use std::time::Duration;
+use std::{fs, thread};
+
 use futures_util::{StreamExt as _, stream};
 use quorate_integration_tests::cluster::{DiskKind, SmallDisk};
 use quorate_integration_tests::polling::wait_for;
@@ -98,4 +101,37 @@ fn shadow_and_archive_leave_free_space_and_resume() {
         disk.free().unwrap();
         wait_archived(&shadow, &url, revision);
     }
+}
+
+#[test]
+fn large_leader_is_hashed_only_on_request() {
+    let setup = || ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let source = setup();
+    let mut server = source.start().unwrap();
+    runtime().block_on(async {
+        let client = Client::connect(&source.endpoint()).await.unwrap();
+        let put = pb::PutRequest {
+            key: "k".into(),
+            value: vec![1; 1 << 20].into(),
+            ..Default::default()
+        };
+        for _ in 0..40 {
+            let () = client.call("KV/Put", put.clone()).await.unwrap();
+        }
+    });
+    server.terminate().unwrap();
+    let _server = source.start().unwrap();
+    let shadow = setup().with_args(&[&format!("--shadow-of={}", source.endpoint())]);
+    shadow.start().unwrap().terminate().unwrap();
+    let path = shadow.data_dir().join("member/shadow.json");
+    let mut record: serde_json::Value = fs::read_to_string(&path).unwrap().parse().unwrap();
+    record["copied_unix_ms"] = 1.into();
+    fs::write(&path, record.to_string()).unwrap();
+
+    let _shadow = shadow.start().unwrap();
+    let status = || ctl(&shadow.endpoint(), "shadow status");
+    wait_for("following", status);
+    thread::sleep(Duration::from_secs(3));
+    assert_has(&status(), &["not compared yet"]);
+    wait_for("exit 0", || ctl(&shadow.endpoint(), "shadow promote"));
 }

@@ -92,6 +92,7 @@ impl Running {
             queue_bytes: args.budgets.log.min(QUEUE_BYTES_MAX),
             replay_revisions_max: REPLAY_REVISIONS_MAX,
             compare_interval_ms: options.compare_interval.map(ms),
+            spares_leader: !options.is_compare_interval_given && options.endpoints.len() == 1,
             logs_in: options.user.is_some(),
             min_ttl_s: min_ttl_s(
                 ms(args.config.heartbeat_interval),

@@ -9,7 +9,7 @@ use quorate_integration_tests::{Binary, ServerSetup};
 use serde_json::{Value, json};
 
 use super::{base64, enable_auth, gateway, json, run, start, token};
-use crate::healing::{assert_has, ctl};
+use crate::healing::{assert_has, ctl, direct_cluster, quorate};
 use crate::metrics::http_get;
 
 /// Number of calls of each kind that callers without rights make.
@@ -185,14 +185,18 @@ fn callers_without_rights_cannot_push_a_change_out_of_the_audit_log() {
 
 #[test]
 fn calls_without_a_user_are_not_kept_as_slow() {
-    let (setup, _server) = start(&["--bcrypt-cost=4"]);
-    let endpoint = setup.endpoint();
+    let mut cluster = direct_cluster(quorate(), &["--bcrypt-cost=4"]);
+    let endpoint = cluster.member(0).endpoint();
     enable_auth(&endpoint);
-    // This token is newer than the log, so its call waits.
+    // This token is newer than the log, so its call waits for a quorum.
+    cluster.kill(1).unwrap();
+    cluster.kill(2).unwrap();
     let request = Request::new("POST /v3/kv/range").header("Grpc-Timeout", "100m");
     let request = request.header("Authorization", "abcdefghijklmnop.999999");
     let body = json!({"key": base64("/stranger")}).to_string();
     assert_eq!(request.body(body).send(&endpoint).unwrap().status, 504);
+    cluster.begin_start(1).unwrap();
+    cluster.end_start(1).unwrap();
     let slow = json(&endpoint, "--user=root:sesame slow").to_string();
     assert!(!slow.contains("/stranger"), "{slow}");
 }

@@ -6,7 +6,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, Place};
-use quorate_integration_tests::polling::wait_until;
+use quorate_integration_tests::polling::{eventually, wait_until};
 use quorate_integration_tests::{Binary, Client, ServerSetup};
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::{
@@ -57,10 +57,11 @@ pub(crate) fn wait_for_line(cluster: &Cluster, place: Place, parts: &[&str]) {
         log.lines()
             .any(|line| parts.iter().all(|part| line.contains(part)))
     };
-    wait_until(
-        &format!("no line with {parts:?} of member {place}"),
-        has_line,
-    );
+    eventually(&format!("no line with {parts:?} of member {place}"), || {
+        has_line()
+            .then_some(())
+            .ok_or_else(|| cluster.failure("the logs"))
+    });
 }
 
 pub(crate) fn fill(cluster: &Cluster, place: Place, count: usize) {

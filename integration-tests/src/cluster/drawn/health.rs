@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
 
 use super::ctl::Ctl;
+use super::shadow::Shadow;
 use super::site::{STEP_TIMEOUT, Site, VOTERS};
 use crate::checker::{Kv, UNRECORDED_PREFIX};
 use crate::cluster::diagnosis::{CLEAR_TIMEOUT, DOCTOR, NAMED_TIMEOUT, check_clear};
@@ -166,6 +167,8 @@ fn report(site: &mut Site) -> String {
 
 /// Compares the histories until all members are at one entry.
 pub(super) fn compare_all_histories(site: &mut Site) -> Outcome {
+    // Its logins and auth calls are entries.
+    site.shadow.as_mut().map_or(Ok(()), Shadow::stop)?;
     let count = site.cluster.places().len();
     site.retry(STEP_TIMEOUT, |site| match compare_histories(site) {
         Ok(compared) if compared < count => Err(Failure::new("the members are never at one entry")),

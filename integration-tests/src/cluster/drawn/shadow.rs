@@ -57,6 +57,14 @@ impl Shadow {
         })
     }
 
+    /// Kills it, and leaves it down until [`check`].
+    pub(super) fn stop(&mut self) -> Outcome {
+        self.due = None;
+        self.server
+            .take()
+            .map_or(Ok(()), |mut server| server.kill())
+    }
+
     /// Starts or kills it, if that is due. Fails if it has ended by itself.
     pub(super) fn tick(&mut self) -> Outcome {
         if self.due.is_none_or(|due| Instant::now() < due) {

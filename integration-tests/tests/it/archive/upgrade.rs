@@ -21,7 +21,8 @@ fn archive_is_continued_by_the_upgraded_member_and_on_the_way_back() {
         site.wait_archived(revision);
         server.terminate().unwrap();
     }
-    assert_eq!(site.files("bases").len(), 1);
+    // The release has not read its base back, so the first upgrade stores another one.
+    assert_eq!(site.files("bases").len(), 2);
     site.backup("verify").unwrap();
     for (moment, count) in [("--to-revision 2", 1), ("--to-revision 4", 3), ("", 4)] {
         let (restored, _server) = site.start_restored(&current, moment);

@@ -160,6 +160,16 @@ impl Check {
         decision: &Decision,
         facts: &Facts,
     ) -> Result<(), StartError> {
+        // Opening would create the directory of the WAL before it finds this.
+        if facts.content == Content::Database
+            && decision.plan != Plan::Force
+            && let Some(copy) = &facts.copy
+        {
+            return Err(StartError::Open(bootstrap::Error::LogMissing {
+                wal_dir: ctx.config.wal_dir(),
+                applied: copy.summary.history.index,
+            }));
+        }
         let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(Arc::new(RealDisk)));
         let options = bootstrap::Options {
             start: decision.start.clone(),

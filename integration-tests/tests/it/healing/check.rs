@@ -106,3 +106,14 @@ fn embedded_member_repairs_itself_only_on_request() {
         &["value-of-real"],
     );
 }
+
+#[test]
+fn check_fails_without_the_directory_of_the_wal() {
+    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    setup.start().unwrap().terminate().unwrap();
+    fs::remove_dir_all(setup.data_dir().join("member/wal")).unwrap();
+    let setup = setup.with_args(&["--check"]);
+    let (status, text) = setup.start_refused().unwrap();
+    assert_has(&text, &["would not start", "no write-ahead log"]);
+    assert_eq!(status.code(), Some(1));
+}

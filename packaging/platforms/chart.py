@@ -205,9 +205,11 @@ def spread(kubelet: Kubelet) -> None:
 
 def lose_all_volumes(release: Release, *restore: str) -> None:
     """The new pods wait, until they are told what to restore."""
+    log, line = release.pod(0).process.log, "the archive has data"
+    earlier = log.read_text().count(line)
     release.delete_pods(0, 1, 2, with_volumes=True)
-    release.stays_unready([0, 1, 2], DNS_CACHE_S + 15)
-    assert "the archive has data" in release.pod(0).process.log.read_text()
+    wait_for("the guard", lambda: log.read_text().count(line) > earlier, pause_s=1)
+    release.stays_unready([0, 1, 2], 15)
     release.change(*restore)
     release.delete_pods(0, 1, 2)
     release.settle()

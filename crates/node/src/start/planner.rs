@@ -332,7 +332,7 @@ impl Planner {
             voters,
             enrols: self.attempt.voter_reply == Some(VoterReply::Unsupported),
             source: source.map(|answer| answer.urls.clone()).unwrap_or_default(),
-            keeps_log: source.is_some_and(|source| !survey.is_in_line_with(source)),
+            keeps_log: source.is_some_and(|source| self.may_differ_from(survey, source)),
             start: (survey
                 .restored_start()
                 .filter(|_| row.plan == Plan::TakeState))
@@ -344,6 +344,11 @@ impl Planner {
         self.is_forcing = row.plan == Plan::Force;
         self.attempt.is_wanted |= place == Place::Wanted && facts.copy.is_some();
         decision
+    }
+
+    /// Returns true if the WAL may have committed entries that a source lacks. After a divergence, equal summaries prove nothing.
+    fn may_differ_from(&self, survey: Survey<'_>, source: &Answer) -> bool {
+        self.last == LastFailure::Divergence || !survey.is_in_line_with(source)
     }
 
     /// Returns true if `--survivor` has not had its effect on this member yet.

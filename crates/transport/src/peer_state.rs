@@ -117,9 +117,15 @@ impl PeerState {
         self.takes_checksums.store(true, Ordering::Relaxed);
     }
 
+    /// Records that the peer posted a message without a checksum. It may have been restarted as etcd, and this message may make
+    /// the leader send it a snapshot before any stream is open.
+    pub(crate) fn record_plain_post(&self) {
+        self.takes_checksums.store(false, Ordering::Relaxed);
+    }
+
     /// Returns true if the peer has requested checksums or is known to be a Quorate member.
     pub(crate) fn takes_checksums(&self) -> bool {
-        self.takes_checksums.load(Ordering::Relaxed)
+        self.takes_checksums.load(Ordering::Relaxed) || self.has_checksummed_stream()
     }
 
     /// Records whether a snapshot arrived. After a failure the next one is an image, so that the peer can catch up: the format

@@ -80,6 +80,9 @@ async fn receive_message(shared: &Arc<Shared>, request: Request<Incoming>) -> Ht
     let counters = shared.registry.of_sender(Some(from));
     counters.received_bytes.add(body.len() as u64);
     if check_message(shared, &message).is_ok() {
+        if let (Ok(None), Some(peer)) = (checksum, shared.peers.read().get(&from)) {
+            peer.state.record_plain_post();
+        }
         // Only unknown senders are passed to `contacted` here. For peers this happens when they open a stream.
         if sender_in_header == Some(from) && !shared.peers.read().contains_key(&from) {
             shared.receiver.contacted(from, urls);

@@ -543,7 +543,7 @@ fn unknown_sender_needs_no_checksum_if_headers_contain_its_id() {
 }
 
 #[test]
-fn peer_that_returns_as_etcd_needs_no_checksum() {
+fn peer_that_returns_as_etcd_needs_no_checksum_and_gets_an_image() {
     let runtime = runtime();
     let start = |id| TestMember::start(&runtime, config(id));
     let (one, two) = (start(1), start(2));
@@ -566,6 +566,12 @@ fn peer_that_returns_as_etcd_needs_no_checksum() {
         one.transport.is_quorate(MemberId(2)),
         "no stream has shown otherwise"
     );
+    one.transport.send(vec![snapshot(1, 2, 3)]);
+    let takes_rows = || one.images.opened_for_quorate.lock().unwrap().clone();
+    wait(&runtime, "the snapshot is opened", || {
+        !takes_rows().is_empty()
+    });
+    assert_eq!(takes_rows(), [false]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! etcd has its next WAL segment for that. Here, a write that fails for lack of space takes what it needs from a reserve file, and
 //! is retried. The rest stays allocated, because the other programs would take it. A failed sync is never retried.
 use std::ffi::OsString;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -74,13 +74,11 @@ impl ReserveDisk {
 
     /// Runs an idempotent write to `path` until it no longer lacks space, or the reserve is used up.
     fn retry<T>(&self, path: &Path, write: impl Fn() -> io::Result<T>) -> io::Result<T> {
-        let is_full =
-            |e: &io::Error| matches!(e.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
         let mut bytes = FIRST_RELEASE_BYTES;
         loop {
             match write() {
                 Err(error)
-                    if is_full(&error)
+                    if is_disk_full(&error)
                         && bytes <= RESERVE_BYTES
                         && self.shrink(path, bytes).unwrap_or(false) =>
                 {
@@ -199,6 +197,14 @@ pub(crate) fn plain_disk(config: &Config) -> Arc<ReserveDisk> {
     })
 }
 
+/// Returns true if a write has failed for lack of space.
+pub(crate) fn is_disk_full(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_disk::SimDisk;
@@ -225,7 +231,7 @@ mod tests {
             assert_eq!(free_bytes(), 0);
         }
         let error = file.write_all_at(&bytes, 4 * STEP).unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::StorageFull);
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
         sim.set_capacity(Some(FREE_BYTES_MIN + 8 * STEP));
         disk.refill();
         assert_eq!(free_bytes(), FREE_BYTES_MIN);

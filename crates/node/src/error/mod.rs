@@ -8,6 +8,7 @@ use quorate_core::{DIVERGED_MESSAGE, FailureKind, ImageError};
 use quorate_proto::MemberId;
 
 use crate::config;
+use crate::data_dir::reserve::is_disk_full;
 use crate::data_dir::{bootstrap, recovery};
 
 pub use self::join::JoinError;
@@ -177,10 +178,7 @@ pub enum Failure {
 pub(crate) fn is_of_full_disk(error: &(dyn std::error::Error + 'static)) -> bool {
     match error.downcast_ref::<io::Error>() {
         Some(error) => {
-            matches!(
-                error.kind(),
-                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-            ) || error.get_ref().is_some_and(|inner| is_of_full_disk(inner))
+            is_disk_full(error) || error.get_ref().is_some_and(|inner| is_of_full_disk(inner))
         }
         None => error.source().is_some_and(is_of_full_disk),
     }

@@ -26,7 +26,7 @@ use crate::socket::{self, Socket};
 pub struct ConnectError {
     reason: String,
     is_handshake: bool,
-    kind: Option<ErrorKind>,
+    kind: ErrorKind,
 }
 
 impl ConnectError {
@@ -37,15 +37,12 @@ impl ConnectError {
 
     /// Adds the kind of the failed dial.
     pub(crate) fn with_kind(self, kind: ErrorKind) -> Self {
-        Self {
-            kind: Some(kind),
-            ..self
-        }
+        Self { kind, ..self }
     }
 
     /// Returns an I/O error with the kind of the failed dial.
     pub(crate) fn into_io_error(self) -> io::Error {
-        io::Error::new(self.kind.unwrap_or(ErrorKind::Other), self)
+        io::Error::new(self.kind, self)
     }
 
     /// Creates the error for an endpoint that could not be dialed, or did not respond in time.
@@ -53,7 +50,7 @@ impl ConnectError {
         Self {
             reason: reason.into(),
             is_handshake: false,
-            kind: None,
+            kind: ErrorKind::Other,
         }
     }
 
@@ -62,7 +59,7 @@ impl ConnectError {
         Self {
             reason: reason.into(),
             is_handshake: true,
-            kind: None,
+            kind: ErrorKind::Other,
         }
     }
 }

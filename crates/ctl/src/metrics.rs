@@ -20,6 +20,13 @@ pub(crate) async fn fetch_metrics(
     }
 }
 
+/// Returns the URL at which a listener on this machine is reached: a wildcard address becomes the loopback address.
+pub(crate) fn local_url(listen_url: &str) -> String {
+    listen_url
+        .replace("//0.0.0.0:", "//127.0.0.1:")
+        .replace("//[::]:", "//[::1]:")
+}
+
 /// Returns true if a request has failed because no server exists: the port is closed, or DNS does not have the name.
 pub(crate) fn is_absent(error: &io::Error) -> bool {
     matches!(

@@ -10,7 +10,7 @@ use quorate_client::{Settings, http_get_response};
 
 use super::variables::{STATE, Variables, parts, with_host};
 use crate::failure::{Failure, Outcome};
-use crate::metrics::is_absent;
+use crate::metrics::{is_absent, local_url};
 
 /// Longest time for each of the two rounds of requests. The charts allow five seconds in all.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -22,11 +22,7 @@ pub(super) async fn run(variables: &Variables) -> Outcome {
     let urls = urls
         .or(variables.get("ETCD_LISTEN_CLIENT_URLS"))
         .unwrap_or_default();
-    let own = match parts(urls).1 {
-        "0.0.0.0" => with_host(urls, "127.0.0.1"),
-        "[::]" => with_host(urls, "[::1]"),
-        host => with_host(urls, host),
-    };
+    let own = local_url(&with_host(urls, parts(urls).1));
     let reason = match get(&settings, &own, "/readyz").await {
         Reply::Ready => return Ok(()),
         Reply::Unready(reason) | Reply::Unknown(reason) => reason,

@@ -10,6 +10,7 @@ use quorate_insight::doctor::{Finding, Report, Severity};
 
 use super::Invocation;
 use crate::failure::{Failure, Outcome, exit_status};
+use crate::metrics::local_url;
 use crate::print::Format;
 use crate::run::connection_flags::connection_flags;
 use crate::terminal::{escape_line, print};
@@ -50,10 +51,7 @@ fn local_metrics_url(endpoints: &[String]) -> Option<String> {
             .any(|url| url == endpoint);
     let urls = variable("ETCD_LISTEN_METRICS_URLS");
     let url = urls.split(',').find(|url| is_local && !url.is_empty())?;
-    Some(
-        url.replace("//0.0.0.0:", "//127.0.0.1:")
-            .replace("//[::]:", "//[::1]:"),
-    )
+    Some(local_url(url))
 }
 
 fn to_text(report: &Report) -> String {

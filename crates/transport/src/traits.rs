@@ -186,7 +186,7 @@ impl fmt::Display for SnapshotFormat {
 pub enum WantedData {
     /// Rows, or an image.
     Rows,
-    /// An image, which may have rows that members of etcd do not know.
+    /// Any format that a Quorate member reads, after a failed transfer. An image may have rows that etcd members do not know.
     ImageForQuorate,
     /// An image with exactly the rows that etcd has.
     ImageForEtcd,

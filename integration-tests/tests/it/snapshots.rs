@@ -132,9 +132,8 @@ fn etcd_3_6_member_continues_after_snapshot_and_restart() {
     cluster.converge().unwrap();
 }
 
-/// Starts a cluster, and cuts a follower off until it needs a snapshot. Returns when the follower, which has run all the time,
-/// has installed it.
-fn cluster_after_snapshot() -> (Cluster, Place) {
+/// Starts a cluster, and isolates a follower until it needs a snapshot. Returns the leader and that follower.
+fn cluster_with_isolated_follower() -> (Cluster, Place, Place) {
     let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &SMALL_LOG);
     let cluster = Cluster::start(&setup).unwrap();
     let (leader, behind) = leader_and_follower(&cluster);
@@ -145,6 +144,26 @@ fn cluster_after_snapshot() -> (Cluster, Place) {
         cluster.network().set(behind, other, cut);
     }
     fill(&cluster, leader, MISSED);
+    (cluster, leader, behind)
+}
+
+#[test]
+fn failed_snapshot_is_retried_as_rows() {
+    let _machine_share = share_machine();
+    let (cluster, leader, behind) = cluster_with_isolated_follower();
+    let snap_dir = cluster.member(behind).data_dir().join("member/snap");
+    let moved = snap_dir.with_extension("moved");
+    std::fs::rename(&snap_dir, &moved).unwrap();
+    cluster.network().heal();
+    wait_for_line(&cluster, leader, &["failed to send database snapshot"]);
+    std::fs::rename(&moved, &snap_dir).unwrap();
+    wait_for_received_line(&cluster, behind, "rows");
+    assert_equal_databases(&cluster);
+}
+
+/// Returns a cluster and a follower that has installed a snapshot without a restart.
+fn cluster_after_snapshot() -> (Cluster, Place) {
+    let (cluster, _, behind) = cluster_with_isolated_follower();
     cluster.network().heal();
     wait_for_line(&cluster, behind, &["\"applied snapshot\""]);
     (cluster, behind)

@@ -46,7 +46,8 @@ impl SnapshotEncoder {
     fn open(&self, txn: ReadTxn, wanted: WantedData) -> io::Result<OpenedSnapshot> {
         lower_thread_priority();
         match wanted {
-            WantedData::Rows => Ok(OpenedSnapshot {
+            // Every release reads rows, so a failed transfer is no reason for an image, which needs twice the follower's disk space.
+            WantedData::Rows | WantedData::ImageForQuorate => Ok(OpenedSnapshot {
                 form: SnapshotFormat::Rows,
                 bytes: None,
                 body: Box::new(ThrottledReader {
@@ -55,8 +56,6 @@ impl SnapshotEncoder {
                     queue: self.queue.clone(),
                 }),
             }),
-            // This image also has the running digest.
-            WantedData::ImageForQuorate => self.open_image(BboltSizer::for_member(txn)),
             WantedData::ImageForEtcd => self.open_image(BboltSizer::new(txn)),
         }
     }

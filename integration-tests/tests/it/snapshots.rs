@@ -206,7 +206,7 @@ fn idle_member_closes_its_old_database_after_snapshot() {
     eventually("a closed database", || {
         let links = std::fs::read_dir(&descriptors).unwrap().flatten();
         let mut files = links.filter_map(|link| link.path().read_link().ok());
-        match files.find(|file| file.ends_with("quorate.db (deleted)")) {
+        match files.find(|file| file.to_string_lossy().ends_with("db (deleted)")) {
             Some(file) => Err(cluster.failure(&format!("{} is open", file.display()))),
             None => Ok(()),
         }

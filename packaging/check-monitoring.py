@@ -60,9 +60,9 @@ def check_files(promtool, queries):
             yield f"promtool {' '.join(command)} fails"
     rules, tests = (HERE / "alerts.yml").read_text(), (HERE / "alerts-test.yml").read_text()
     yield from (f"{name} fires in no test" for name in re.findall(r"alert: (\w+)", rules) if f'alertname="{name}"' not in tests)
-    documented = set(re.findall(r"^\| `(\w+)`", (HERE.parent / "docs/metrics.md").read_text(), re.M))
+    documented = set(re.findall(r"^\| `(\w+)`", (HERE.parent / "docs/reference/metrics.md").read_text(), re.M))
     shown = metrics_in(" ".join(queries))
-    yield from (f"{name} is not in docs/metrics.md" for name in sorted((shown | metrics_in(rules)) - documented))
+    yield from (f"{name} is not in docs/reference/metrics.md" for name in sorted((shown | metrics_in(rules)) - documented))
     yield from (f"{name} is not on the dashboard" for name in sorted(documented - shown) if name.startswith("quorate_"))
 
 

@@ -158,7 +158,7 @@ check_debian() {
     stop_server
 }
 
-# Follows "Replace Debian's etcd-server" in docs/install.md.
+# Follows "Replace Debian's etcd-server" in docs/start/install.md.
 check_change_from_etcd() {
     step "Debian package: install next to etcd-server, and run in its unit"
     new_debian etcd

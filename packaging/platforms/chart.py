@@ -1,4 +1,4 @@
-"""The cases of docs/helm.md. Each has a namespace of its own, and they run side by side."""
+"""The cases of docs/deploy/helm.md. Each has a namespace of its own, and they run side by side."""
 
 import copy
 import json

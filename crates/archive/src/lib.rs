@@ -1,6 +1,6 @@
 //! The archive of the continuous backup: committed log entries and bases, as objects in a [`Store`].
 //!
-//! **This crate is not offered**, and may change with any release. The stored format does not: see `docs/archive-format.md`.
+//! **This crate is not offered**, and may change with any release. The stored format does not: see `docs/reference/archive-format.md`.
 //!
 //! ```text
 //! Source -> Writer -> segments -+                 +-> restore: a snapshot file

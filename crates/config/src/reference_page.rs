@@ -1,4 +1,4 @@
-//! Generates `docs/flags.md` from the table of flags, and checks that the stored page is current.
+//! Generates `docs/reference/flags.md` from the table of flags, and checks that the stored page is current.
 
 use std::fs;
 use std::path::Path;
@@ -117,13 +117,13 @@ fn prose(text: &str) -> String {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the page is no data of a member")]
 fn stored_page_is_current() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/flags.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/flags.md");
     if std::env::var_os("QUORATE_REWRITE").is_some() {
         fs::write(&path, page()).unwrap();
     }
     assert!(
         fs::read_to_string(&path).is_ok_and(|stored| stored == page()),
-        "docs/flags.md is stale; run `{COMMAND}`"
+        "docs/reference/flags.md is stale; run `{COMMAND}`"
     );
 }
 

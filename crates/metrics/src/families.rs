@@ -1,4 +1,4 @@
-//! The table of all metrics that a member or a proxy serves. `docs/metrics.md` is generated from it.
+//! The table of all metrics that a member or a proxy serves. `docs/reference/metrics.md` is generated from it.
 use crate::MetricKind::{Counter, Gauge, Histogram, Summary};
 use crate::family::{Family, etcd, own};
 

@@ -27,7 +27,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("Process", &["process_", "os_", "go_"]),
 ];
 
-/// Returns the text of `docs/metrics.md`.
+/// Returns the text of `docs/reference/metrics.md`.
 pub fn reference_page() -> String {
     let of = |origin| {
         FAMILIES

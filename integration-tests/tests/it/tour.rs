@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::machine::lock_machine;
 
-const PAGE: &str = include_str!("../../../docs/tour.md");
+const PAGE: &str = include_str!("../../../docs/start/tour.md");
 const PORTS: [u16; 6] = [23791, 23792, 23793, 23801, 23802, 23803];
 const TIMEOUT: Duration = Duration::from_secs(120);
 

@@ -1,4 +1,4 @@
-//! Names and bytes of the objects. `docs/archive-format.md` describes them for users.
+//! Names and bytes of the objects. `docs/reference/archive-format.md` describes them for users.
 //!
 //! ```text
 //! content (segment.rs, base.rs) -> frames with zstd and a checksum (envelope.rs) -> encryption.rs, if there are keys

@@ -29,7 +29,7 @@ struct Intended {
     /// Seconds by which clients may pause longer; `None` if the step is not compared.
     pause_s: Option<f64>,
     reason: &'static str,
-    /// Its words in `docs/differences.md`.
+    /// Its words in `docs/reference/differences.md`.
     entry: &'static str,
 }
 
@@ -419,7 +419,7 @@ mod tests {
     fn each_intended_difference_is_in_the_manual() {
         let page = std::fs::read_to_string(concat!(
             env!("CARGO_MANIFEST_DIR"),
-            "/../docs/differences.md"
+            "/../docs/reference/differences.md"
         ))
         .unwrap();
         assert!(

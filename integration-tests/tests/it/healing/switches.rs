@@ -7,7 +7,7 @@ use crate::machine::share_machine;
 
 /// Returns the flags in the last column of the manual's table.
 fn flags_of_the_manual() -> Vec<&'static str> {
-    let page = include_str!("../../../../docs/differences.md");
+    let page = include_str!("../../../../docs/reference/differences.md");
     let rows = page.split("\n## ").nth(1).unwrap().lines();
     let last_cells = rows.filter_map(|row| row.strip_suffix(" |")?.rsplit(" | ").next());
     last_cells

@@ -65,14 +65,23 @@ pub(crate) fn installed_files(release: &Release, top: &str, prefix: &str) -> Res
         }
     }
     let docs = format!("{top}/share/doc/quorate");
-    for entry in fs::read_dir(root().join("docs"))? {
-        let path = format!("docs/{}", entry?.file_name().to_string_lossy());
-        if path.ends_with(".md") {
-            tree.add_file(&format!("{docs}/{path}"), source_file(&path)?);
-        }
-    }
+    add_pages(&mut tree, "docs", &docs)?;
     add_notices(&mut tree, release, &docs);
     Ok(tree)
+}
+
+/// Adds the Markdown files below a folder of the repository.
+fn add_pages(tree: &mut Tree, folder: &str, target: &str) -> Result<()> {
+    for entry in fs::read_dir(root().join(folder))? {
+        let entry = entry?;
+        let path = format!("{folder}/{}", entry.file_name().to_string_lossy());
+        if entry.file_type()?.is_dir() {
+            add_pages(tree, &path, target)?;
+        } else if path.ends_with(".md") {
+            tree.add_file(&format!("{target}/{path}"), source_file(&path)?);
+        }
+    }
+    Ok(())
 }
 
 /// Adds the licence notices of others and the bill of materials to a folder.

@@ -96,7 +96,7 @@ fn tar_archive_installs_below_usr_local() {
             "-rw-r--r-- 0/0 TOP/share/man/man1/quorate.1.gz",
             "-rw-r--r-- 0/0 TOP/share/zsh/site-functions/_quorate",
             "-rw-r--r-- 0/0 TOP/share/doc/quorate/THIRD-PARTY-NOTICES",
-            "-rw-r--r-- 0/0 TOP/share/doc/quorate/docs/install.md",
+            "-rw-r--r-- 0/0 TOP/share/doc/quorate/docs/start/install.md",
         ],
     );
     let unit = text(

@@ -30,9 +30,8 @@ pub enum Error {
     },
     /// The v2 store has keys, which Quorate does not serve.
     #[error(
-        "detected disallowed custom content in v2store: {count} keys of the v2 API would be lost; the only member \
-         of a cluster keeps them with --enable-v2, if it has no alarm and no v3 keys below --v2-prefix; otherwise \
-         copy them with `quoratectl v2 import`, or give them up with --drop-v2-keys"
+        "detected disallowed custom content in v2store: {count} keys of the v2 API would be lost; copy them to a new cluster \
+         with `quoratectl v2 import` (a single member may keep them with --enable-v2; --drop-v2-keys discards them)"
     )]
     V2Keys {
         /// Number of keys.
@@ -43,7 +42,8 @@ pub enum Error {
     Refused(String),
     /// A newer etcd wrote the directory.
     #[error(
-        "{path} has version {version}, which is newer than the one that this member reports; for 3.8 set --reported-version=3.8, otherwise downgrade the cluster with etcd first"
+        "{path} has version {version}, which is newer than the one that this member reports; set --reported-version=3.8 (a later \
+         version must first be downgraded with etcd)"
     )]
     NewerVersion {
         /// File with the version.
@@ -52,7 +52,7 @@ pub enum Error {
         version: String,
     },
     /// The directory has no member of the format that is to be converted.
-    #[error("{dir} holds no member of {format}")]
+    #[error("{dir} contains no {format} member")]
     NoMember {
         /// The data directory.
         dir: PathBuf,
@@ -61,7 +61,7 @@ pub enum Error {
     },
     /// The directory has a database with data in each format.
     #[error(
-        "there are two databases, {etcd} of etcd and {quorate} of Quorate; remove the one that does not belong to the log"
+        "there are two databases, {etcd} (etcd) and {quorate} (Quorate); move away the one that does not belong to the WAL"
     )]
     BothFormats {
         /// Database of etcd.
@@ -71,7 +71,7 @@ pub enum Error {
     },
     /// `db` and `quorate.db` in this directory are different databases of Quorate.
     #[error(
-        "there are two databases in {0}, db and quorate.db; move the one away that does not belong to the log"
+        "there are two databases in {0}, db and quorate.db; move away the one that does not belong to the WAL"
     )]
     TwoDatabases(PathBuf),
     /// The database lacks the link with this path.
@@ -79,13 +79,12 @@ pub enum Error {
     LinkMissing(PathBuf),
     /// A database of etcd has replaced the one that belongs to Quorate's log.
     #[error(
-        "{0} is a snapshot or database of etcd, but the WAL is Quorate's; move it away to get the data from the other members, or restore it into a new directory with `quoratectl snapshot restore`"
+        "{0} is a snapshot or database of etcd, but the WAL is Quorate's; to use that file, restore it into a new directory with \
+         `quoratectl snapshot restore`"
     )]
     Overwritten(PathBuf),
     /// A conversion of this data directory is running or was interrupted.
-    #[error(
-        "the conversion of {0} is not complete; start the server, or run `quoratectl data to-etcd`"
-    )]
+    #[error("the conversion of {0} is not complete; start Quorate on this directory to finish it")]
     Converting(PathBuf),
     /// Only the program that wrote the directory can recover it.
     #[error("{why}; start {format} on this directory, let it catch up, and stop it again")]
@@ -161,8 +160,8 @@ pub enum Error {
     },
     /// A salvage would make this member differ from the other members of its cluster.
     #[error(
-        "the cluster has other members, which have the lost keys: replace this member instead; if they are lost for \
-         good, add --force, and start it with --force-new-cluster"
+        "the cluster has other members, which still have the lost keys; replace this member instead (use --force and then \
+         --force-new-cluster only if they are permanently lost)"
     )]
     NotAlone,
     /// The damage is in a part of the database without which it is of no use.

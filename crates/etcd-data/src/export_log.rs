@@ -21,7 +21,7 @@ pub fn export_log(disk: &Arc<dyn Disk>, dirs: &Directories, target: &Path) -> Re
     }
     let target = Directories::new(target, None);
     if !target.segments(&**disk)?.is_empty() || !list(&**disk, &target.snap)?.is_empty() {
-        let error = std::io::Error::other("it has a log already, or a database");
+        let error = std::io::Error::other("it already contains a WAL or a database");
         return Err(io_error("write", &target.wal)(error));
     }
     for dir in [&target.wal, &target.snap] {

@@ -109,7 +109,7 @@ impl Journal {
             return Ok(None);
         }
         let journal = Self::decode(&map(disk, &path)?);
-        let damaged = || corrupt(&path, 0, "it is no journal of a conversion");
+        let damaged = || corrupt(&path, 0, "it is not a conversion journal");
         journal.ok_or_else(damaged).map(Some)
     }
 

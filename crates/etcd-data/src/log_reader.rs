@@ -112,7 +112,7 @@ impl Log {
             if let Some(before) = previous.replace(*sequence)
                 && before.checked_add(1) != Some(*sequence)
             {
-                let what = format!("it does not follow the segment {before:016x} before it");
+                let what = format!("it does not continue the previous segment {before:016x}");
                 return Err(corrupt(path, 0, what));
             }
             let is_last = number + 1 == segments.len();
@@ -120,7 +120,7 @@ impl Log {
         }
         let Some(identity) = scan.identity else {
             let path = segments.first().map_or(&dirs.wal, |first| &first.path);
-            return Err(corrupt(path, 0, "the log does not name its member"));
+            return Err(corrupt(path, 0, "the WAL contains no member ID"));
         };
         let snapshot = SnapshotMark {
             index: scan.snapshot.index(),
@@ -208,7 +208,7 @@ impl Scan {
     ) -> Result<Option<TornWrite>, Error> {
         // A segment gets its name only after its first records are durable.
         if !record::is_segment_head(bytes) {
-            return Err(corrupt(path, 0, "it is no segment of etcd's log"));
+            return Err(corrupt(path, 0, "it is not an etcd WAL segment"));
         }
         let mut offset = 0;
         let is_torn = loop {
@@ -277,7 +277,7 @@ impl Scan {
             member_id: metadata.node_id(),
         };
         match *self.identity.get_or_insert(found) {
-            _ if found.member_id == 0 => Err("the member has the id 0".to_owned()),
+            _ if found.member_id == 0 => Err("the member ID is 0".to_owned()),
             expected if expected == found => Ok(()),
             expected => Err(format!("it belongs to {found}, expected {expected}")),
         }

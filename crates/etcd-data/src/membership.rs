@@ -111,7 +111,7 @@ impl Node {
         let children = self.child(name).and_then(|dir| dir.children.as_ref());
         let with_id = |(id, node): (&String, _)| match u64::from_str_radix(id, 16) {
             Ok(id) => Ok((id, node)),
-            Err(_) => Err(format!("v2 store has an invalid id in {name}")),
+            Err(_) => Err(format!("v2 store has an invalid ID in {name}")),
         };
         children.into_iter().flatten().map(with_id).collect()
     }

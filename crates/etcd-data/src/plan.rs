@@ -111,7 +111,7 @@ impl Plan {
             {
                 return Err(start_etcd_first(
                     &database,
-                    ", and has other members than the log",
+                    ", and its member list differs from the WAL's",
                 ));
             }
             log.snapshot = SnapshotMark { index, term };

@@ -105,7 +105,7 @@ impl StoppedMember {
             if mark.index == 0 || received.iter().any(has) {
                 return Error::StartFirst {
                     format: Format::Quorate,
-                    why: format!("{} is not up to date with the log", path.display()),
+                    why: format!("{} is not up to date with the WAL", path.display()),
                 };
             }
             Error::MissingSnapshot {
@@ -164,7 +164,7 @@ impl StoppedMember {
             Some(entry) if is_rejected => Err(Error::StartFirst {
                 format: Format::Quorate,
                 why: format!(
-                    "etcd 3.7 cannot apply the entry {} of an older version",
+                    "etcd 3.7 cannot apply entry {}, which an older version wrote",
                     entry.index
                 ),
             }),

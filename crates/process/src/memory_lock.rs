@@ -50,9 +50,8 @@ pub fn lock_process() -> Result<(), String> {
     Err(match limit {
         None => format!("--memory-mlock: cannot lock memory: {error}"),
         Some(bytes) => format!(
-            "--memory-mlock: cannot lock memory: RLIMIT_MEMLOCK is {bytes} bytes and must be unlimited; set \
-             LimitMEMLOCK=infinity in the systemd unit, run `ulimit -l unlimited`, or give the process the capability \
-             CAP_IPC_LOCK"
+            "--memory-mlock: cannot lock memory: RLIMIT_MEMLOCK is {bytes} bytes and must be unlimited; raise it \
+             (LimitMEMLOCK=infinity under systemd, `ulimit -l unlimited` in a shell)"
         ),
     })
 }

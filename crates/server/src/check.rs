@@ -55,7 +55,7 @@ fn check(mut config: Config, logger: &Logger) -> Result<Check, StartError> {
     let credentials = Credentials::open(&config, &acceptors).map_err(StartError::Setup)?;
     if config.discovery.is_some() && !quorate_node::has_database(&config.data_dir) {
         return Ok(Check {
-            unchecked: vec!["the discovery of the initial cluster, and so the plan"],
+            unchecked: vec!["cluster discovery and the startup plan"],
             ..Check::default()
         });
     }

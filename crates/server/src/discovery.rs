@@ -29,10 +29,10 @@ pub(crate) fn find_initial_cluster(config: &mut Config) -> Result<(), String> {
             service_name,
         } => sources::look_up(config, domain, service_name),
         Discovery::V2 => Err(
-            "--discovery asks for the v2 discovery, which etcd removed in 3.7, and this member has no data; use \
-             --discovery-endpoints with --discovery-token, --discovery-srv or --initial-cluster"
+            "--discovery uses v2 discovery, which etcd removed in 3.7, and this member has no data; use --discovery-endpoints with \
+             --discovery-token instead"
                 .to_owned(),
         ),
-        other => Err(format!("unknown way of discovery: {other:?}")),
+        other => Err(format!("unknown discovery method: {other:?}")),
     }
 }

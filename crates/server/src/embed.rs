@@ -175,11 +175,12 @@ fn load_config(flags: &[&str], logger: &Logger) -> Result<Config, String> {
     let defaults = DEFAULT_FLAGS.map(|(name, value)| format!("--{name}={value}").into());
     let args = ["quorate".into()].into_iter().chain(defaults);
     match config::load(args.chain(flags.iter().map(Into::into)), []) {
-        Loaded::Start { config, .. } if config.memory_mlock => {
-            Err("--memory-mlock would lock the memory of the whole program".to_owned())
-        }
+        Loaded::Start { config, .. } if config.memory_mlock => Err(
+            "--memory-mlock would lock the memory of the whole host process; remove the flag"
+                .to_owned(),
+        ),
         Loaded::Start { config, .. } if config.healing().checks => {
-            Err("these flags start no member".to_owned())
+            Err("these flags do not start a member".to_owned())
         }
         Loaded::Start {
             mut config,
@@ -190,7 +191,7 @@ fn load_config(flags: &[&str], logger: &Logger) -> Result<Config, String> {
             notices.iter().for_each(|notice| logger.write(notice));
             Ok(*config)
         }
-        Loaded::Exit(exit) if exit.code == 0 => Err("these flags start no member".to_owned()),
+        Loaded::Exit(exit) if exit.code == 0 => Err("these flags do not start a member".to_owned()),
         // The usage follows the first line.
         Loaded::Exit(exit) => Err(match exit.stderr.lines().next() {
             Some(line) => line.to_owned(),

@@ -50,7 +50,7 @@ pub(crate) enum StartError {
     Signals(io::Error),
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
-    #[error("the starting thread panicked")]
+    #[error("the startup thread panicked")]
     Panic,
 }
 

@@ -3,7 +3,7 @@ use crate::config::{Config, Discovery};
 
 /// Returns the error for a flag or a command whose feature is off.
 pub(crate) fn refusal(what: &str, feature: &str) -> String {
-    format!("{what} needs the feature `{feature}` of quorate-server, which this build has left out")
+    format!("{what} needs the feature `{feature}` of quorate-server; use a build that includes it")
 }
 
 /// Fails if a setting needs a feature that is off.

@@ -195,7 +195,7 @@ impl RunningMember {
                         .as_ref()
                         .is_some_and(|root| !self.node.set_up_root(root));
                     if waits_for_root {
-                        tracing::warn!("cannot turn authentication on yet; clients have to wait");
+                        tracing::warn!("cannot enable authentication yet; clients must wait");
                         continue;
                     }
                     self.serve(ports)?;
@@ -259,7 +259,7 @@ impl RunningMember {
         match exit_reason {
             ExitReason::Stopped => {}
             ExitReason::Removed => tracing::warn!(error = REMOVED_MESSAGE, "server error"),
-            ExitReason::Fatal(error) => tracing::error!(%error, "the member cannot go on"),
+            ExitReason::Fatal(error) => tracing::error!(%error, "the member cannot continue"),
         }
     }
 

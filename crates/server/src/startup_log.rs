@@ -43,7 +43,7 @@ pub(crate) fn listen_error(network: &str, address: &str, error: &io::Error) -> S
     let why = text.split(" (os error").next().unwrap_or(&text);
     let mut text = format!("listen {network} {address}: bind: {}", why.to_lowercase());
     if network == "tcp" && error.kind() == io::ErrorKind::PermissionDenied {
-        text += ": low ports need user 0 or the capability CAP_NET_BIND_SERVICE";
+        text += ": privileged ports need root or the capability CAP_NET_BIND_SERVICE";
     }
     text
 }

@@ -13,7 +13,8 @@ pub(crate) fn options(config: &Config, transport: &Transport) -> Option<V2Option
     let (prefix, transport) = (config.v2_prefix.as_ref()?, transport.clone());
     if matches!(config.auto_compaction, AutoCompaction::Off) {
         tracing::warn!(
-            "the v2 API is on without --auto-compaction-retention; v2 clients never compact, so the database grows until it exceeds its quota"
+            "the v2 API is enabled without --auto-compaction-retention, so the database will grow until it exceeds its quota; set \
+             that flag"
         );
     }
     let peers = transport.clone();

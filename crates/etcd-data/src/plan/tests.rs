@@ -278,7 +278,10 @@ fn member_of_3_5(applied_index: u64, has_stale_member: bool) -> SimulatedEtcd {
 
 #[test]
 fn database_of_etcd_3_5_that_is_ahead_of_the_log_must_have_its_members() {
-    assert!(rejection(&member_of_3_5(12, true)).contains("other members than the log; start etcd"));
+    assert!(
+        rejection(&member_of_3_5(12, true))
+            .contains("member list differs from the WAL's; start etcd")
+    );
     let log = member_of_3_5(12, false).take_over().unwrap();
     assert_eq!(extent(&log)[..3], [12, 12, 12]);
 }

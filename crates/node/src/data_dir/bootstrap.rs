@@ -252,7 +252,7 @@ fn make_directory(disk: &Arc<dyn Disk>, path: &Path) -> Result<(), Error> {
     if !is_durable {
         tracing::warn!(
             path = %path.display(),
-            "the directory above cannot be read, and so not synced: a crash of the machine may lose the new directory"
+            "cannot sync the parent directory because it is not readable; a machine crash may lose the new directory"
         );
     }
     Ok(())

@@ -255,7 +255,7 @@ impl DataDir {
         if stored.as_ref().map(outline) != Some(outline(&history))
             && let Err(error) = store_history(&*self.disk, self.path(), owner, &history)
         {
-            tracing::warn!(%error, "cannot note the history of this member");
+            tracing::warn!(%error, "cannot save this member's lineage");
         }
         history
     }

@@ -46,7 +46,7 @@ pub(crate) fn when_unused<T>(
             tracing::warn!(
                 "data-dir" = %dir.path().display(),
                 error = %error,
-                "another process uses the data directory; waiting until it ends"
+                "the data directory is in use by another process; waiting for that process to exit"
             );
         }
         // Opening syncs directories, which slows down the other process. Checking the lock costs nothing.

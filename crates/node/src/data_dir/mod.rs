@@ -224,7 +224,7 @@ impl DataDir {
     /// Stores the list of repairs. If that fails, the limits only come later.
     pub fn note_repairs(&self, repairs: &Repairs) {
         if let Err(error) = notes::write(&*self.disk, self.path(), notes::REPAIRS, repairs) {
-            tracing::warn!(%error, "cannot note the repair");
+            tracing::warn!(%error, "cannot record the repair");
         }
     }
 

@@ -139,7 +139,7 @@ impl DataDir {
         let (disk, path) = (&*self.disk, self.path());
         let (wal_dir, snap_dir) = (self.options.wal_dir(), self.snap_dir());
         move_log(disk, &wal_dir, proof(facts, old_files))
-            .map_err(disk_error("move the log in", &wal_dir))?;
+            .map_err(disk_error("move the WAL in", &wal_dir))?;
         self.move_database(facts, old_files)?;
         remove_snapshots(disk, &snap_dir).map_err(disk_error("empty", &snap_dir))?;
         unmark_new_history(disk, path).map_err(disk_error("write into", path))?;
@@ -190,7 +190,7 @@ impl DataDir {
         if copies_log && let Err(error) = copy_log(&*self.disk, &wal_dir) {
             // The original is still there.
             let _ = remove(&*self.disk, &wal_dir.join(REPLACED_DIR));
-            return Err(disk_error("keep a copy of the log in", &wal_dir)(error));
+            return Err(disk_error("keep a copy of the WAL in", &wal_dir)(error));
         }
         Ok(())
     }

@@ -101,7 +101,7 @@ impl SnapshotDir {
             read_image_metadata(self.disk.as_ref(), image)?
         };
         if !update_snapshot_metadata(message, metadata.index, metadata.term, metadata.conf_state) {
-            return Err("what was received is older than its message says".to_owned());
+            return Err("the received state is older than its message says".to_owned());
         }
         rename_received(self.disk.as_ref(), &self.snap_dir, image, metadata.index)
             .map_err(|e| e.to_string())
@@ -126,7 +126,7 @@ impl SnapshotDir {
     pub(crate) fn read_database_metadata(&self, path: &Path) -> Result<ReceivedMetadata, String> {
         // Opening a missing database would create it.
         if !self.disk.exists(path).map_err(|e| e.to_string())? {
-            return Err("it was installed or removed meanwhile".to_owned());
+            return Err("it has already been installed or removed".to_owned());
         }
         let opened = Backend::open(Arc::clone(&self.disk), path, self.options);
         let backend = opened.map_err(|e| e.to_string())?;
@@ -166,8 +166,8 @@ fn read_image_metadata(disk: &dyn Disk, path: &Path) -> Result<ReceivedMetadata,
             term,
             conf_state,
         }),
-        (Some(_), Some(_)) => Err("the image does not say who its members are".to_owned()),
-        _ => Err("the image does not say where it is in the log".to_owned()),
+        (Some(_), Some(_)) => Err("the Raft snapshot has no member list".to_owned()),
+        _ => Err("the Raft snapshot has no Raft log position".to_owned()),
     }
 }
 

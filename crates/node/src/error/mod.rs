@@ -44,7 +44,7 @@ pub enum StartError {
     #[error("{0}")]
     Refused(String),
     /// The runtime for the questions to other members cannot be started.
-    #[error("cannot ask other members: {0}")]
+    #[error("cannot query other members: {0}")]
     Runtime(io::Error),
     /// The data directory cannot be opened.
     #[error("{0}")]
@@ -53,16 +53,16 @@ pub enum StartError {
     #[error("{0}")]
     Defragment(#[source] quorate_backend::Error),
     /// The mark of a new history cannot be looked for.
-    #[error("cannot look into the data directory: {0}")]
+    #[error("cannot read the data directory: {0}")]
     FindHistoryMark(io::Error),
     /// Raft rejects its configuration or the log.
     #[error("cannot start raft: {0}")]
     Raft(Box<dyn std::error::Error + Send + Sync>),
     /// The connections to other members cannot be started.
-    #[error("cannot start the links to other members: {0}")]
+    #[error("cannot start the peer transport: {0}")]
     Transport(quorate_transport::Error),
     /// A listener for other members cannot be served.
-    #[error("cannot serve other members: {0}")]
+    #[error("cannot serve peer traffic: {0}")]
     ServePeers(quorate_transport::Error),
     /// The initial corruption check cannot compute this member's hash.
     #[error("{0} failed to fetch hash")]
@@ -73,7 +73,7 @@ pub enum StartError {
     /// The build has no continuous backup.
     #[cfg(not(feature = "backup"))]
     #[error(
-        "--backup-url, and a directory that --backup-restore has not finished, need the feature `backup`"
+        "--backup-url and an unfinished --backup-restore need the feature `backup`; use a build that includes it"
     )]
     BackupLeftOut,
     /// A setting of the continuous backup cannot be used.
@@ -83,16 +83,17 @@ pub enum StartError {
     /// The member cannot be restored from the archive.
     #[cfg(feature = "backup")]
     #[error(
-        "cannot start from the archive: {0}; `quoratectl backup list` shows what --backup-restore-timeline and --backup-restore-revision can name"
+        "cannot start from the archive: {0}; run `quoratectl backup list` to see the valid values of --backup-restore-timeline and \
+         --backup-restore-revision"
     )]
     Restore(#[from] quorate_archive::Error),
     /// The directory of the archive does not exist.
-    #[error("the archive {} does not exist; mount it, or create it to start without data", .0.display())]
+    #[error("the archive {} does not exist; mount its volume (for a new, empty cluster, create the directory)", .0.display())]
     NoArchiveDirectory(PathBuf),
     /// The member in the archive has peers.
     #[error(
-        "refusing --backup-restore: the archive shows that this member has peers, which may still run; add it to its cluster anew. \
-         If all are gone, name the timeline with --backup-restore-timeline"
+        "refusing --backup-restore: the archive shows that this member has peers, which may still be running; replace this member \
+         instead (set --backup-restore-timeline only if all members are lost)"
     )]
     RestoreWithPeers,
     /// The system cannot start a thread.
@@ -132,16 +133,16 @@ pub enum Failure {
     #[error("the database is damaged: {0}")]
     AwaitsRepair(String),
     /// An append to the log has failed.
-    #[error("cannot write the log: {0}")]
+    #[error("cannot write the WAL: {0}")]
     WriteLog(#[source] quorate_wal::Error),
     /// Old segments of the log cannot be removed.
-    #[error("cannot release log segments: {0}")]
+    #[error("cannot remove old WAL segments: {0}")]
     ReleaseLog(#[source] quorate_wal::Error),
     /// A flush of the database has failed.
     #[error("cannot flush the backend: {0}")]
     Flush(#[source] quorate_backend::Error),
     /// The flush at the end of a requested stop has failed.
-    #[error("cannot flush the backend at the end: {0}")]
+    #[error("cannot flush the backend during shutdown: {0}")]
     LastFlush(#[source] quorate_backend::Error),
     /// A step of a compaction has failed.
     #[error("cannot compact: {0}")]
@@ -163,7 +164,8 @@ pub enum Failure {
     Unreadable(#[source] Box<Failure>, String),
     /// A failure while the database has a damaged value.
     #[error(
-        "{0}; if a damaged value stops the only member at each start, run `quoratectl data salvage`"
+        "{0}; if a damaged value stops a single-member cluster at every startup, run `quoratectl data salvage`, which drops the \
+         damaged data"
     )]
     Damaged(#[source] Box<Failure>),
     /// The system cannot start a thread.

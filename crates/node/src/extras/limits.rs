@@ -167,14 +167,14 @@ impl Worker {
                 Stores::with(&self.live, |stores| {
                     self.shared.limiter.set_rules(stores, rules)
                 });
-                tracing::info!(%file, digest, "read the limits");
+                tracing::info!(%file, digest, "loaded the limits file");
                 for warning in self.shared.limiter.warnings() {
-                    tracing::warn!(%file, warning, "a rule of the limits file may not apply as intended");
+                    tracing::warn!(%file, warning, "a rule in the limits file may not apply as intended");
                 }
                 *self.shared.file.lock() = (digest, false);
             }
             Err(error) => {
-                tracing::warn!(%file, error, "refused the limits file; the rules from before stay");
+                tracing::warn!(%file, error, "rejected the limits file; the previous rules still apply");
                 self.shared.file.lock().1 = true;
             }
         }

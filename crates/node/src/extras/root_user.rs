@@ -57,7 +57,7 @@ impl RootUser {
             ));
         }
         let mut salt = [0; password::SALT_BYTES];
-        getrandom::fill(&mut salt).map_err(|error| format!("cannot draw a salt: {error}"))?;
+        getrandom::fill(&mut salt).map_err(|error| format!("cannot generate a salt: {error}"))?;
         Ok(Some(Self {
             password: text,
             bcrypt_cost: config.bcrypt_cost,
@@ -74,12 +74,12 @@ impl RootUser {
         // etcd ignores the variable. So this cluster may have clients that a password would lock out.
         if !self.is_required && handles.live.reader().current_revision() > 1 {
             tracing::error!(
-                "a root password is set, but authentication is off and every client has all rights; set --require-auth to turn it on"
+                "a root password is set, but authentication is disabled and every client has full access; set --require-auth to enable it"
             );
             return true;
         }
         tracing::warn!(
-            "turning authentication on, because a root password is set; a user root that exists keeps its own"
+            "enabling authentication because a root password is set; an existing root user keeps its password"
         );
         let mut add = pb::AuthUserAddRequest {
             name: ROOT.to_owned(),
@@ -123,7 +123,7 @@ pub(crate) fn read_password(flag: &str, path: &Path) -> Result<String, String> {
     if password.trim() != password || password.contains(['\r', '\n']) {
         tracing::warn!(
             path = %path.display(),
-            "{flag} has several lines, or blanks at its start or end; they are part of the password"
+            "{flag} has several lines, or leading or trailing whitespace; these count as part of the password"
         );
     }
     Ok(password.to_owned())

@@ -63,7 +63,7 @@ impl Comparer {
             }
             ComparisonTask::Propose(request) => {
                 if let Err(error) = self.cluster.propose_as_root(*request).await {
-                    tracing::warn!(error = %error, "cannot propose an entry for the comparison of members");
+                    tracing::warn!(error = %error, "cannot propose a state comparison");
                     return TaskResult::Failed;
                 }
             }
@@ -82,7 +82,7 @@ impl Comparer {
 
     async fn tell_diverged(&self, ids: &[MemberId], index: u64) {
         for id in ids {
-            tracing::error!("member-id" = %id, "a member's state differs from that of a majority; it is told to stop");
+            tracing::error!("member-id" = %id, "a member has diverged from the majority and is being told to stop");
             self.backup_report
                 .note_divergence(*id, self.cluster.view.applied());
             let body = Bytes::copy_from_slice(&index.to_be_bytes());
@@ -91,7 +91,7 @@ impl Comparer {
                     .transport
                     .exchange(*id, DIVERGED_TOPIC, body, SELF_CHECK_TIMEOUT);
             if let Err(e) = response.await {
-                tracing::error!("member-id" = %id, error = %e, "cannot tell it");
+                tracing::error!("member-id" = %id, error = %e, "cannot notify the diverged member");
             }
         }
     }
@@ -109,10 +109,10 @@ fn log_report(report: &ComparisonReport) {
     if matches!(report.verdict, Verdict::Unknown(_)) {
         tracing::error!(
             differences = report.describe(),
-            "members hold different states, and no majority says which is right"
+            "members hold different states, and no majority agrees on one; save a snapshot of each member"
         );
     }
     if report.ends_alarm {
-        tracing::warn!("the members hold the same state; ending the alarm CORRUPT");
+        tracing::warn!("the members have the same state; clearing the CORRUPT alarm");
     }
 }

@@ -163,7 +163,7 @@ impl HashChecker {
             alarm: pb::AlarmType::Corrupt.into(),
         });
         if let Err(error) = self.cluster.propose_as_root(request).await {
-            tracing::error!(error = %error, "cannot raise the alarm of corrupt data");
+            tracing::error!(error = %error, "cannot raise the CORRUPT alarm");
         }
     }
 }

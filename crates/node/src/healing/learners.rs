@@ -49,7 +49,7 @@ pub(crate) async fn handle_join_request(
     // A learner at the address of a member would get that member's messages.
     if let Some(id) = member_at(cluster, peer_urls.clone(), LAG_MAX).await {
         return Err(RejectReason::Other(format!(
-            "member {id} is at these peer URLs; set --initial-advertise-peer-urls"
+            "member {id} already uses these peer URLs; correct --initial-advertise-peer-urls"
         )));
     }
     let urls = peer_urls.join(",");
@@ -78,7 +78,7 @@ pub(crate) async fn handle_promote_request(
     // Entries reach it over its own connections, but a snapshot would not.
     if member_at(cluster, urls, cluster.timeout / 2).await != Some(id) {
         return Err(RejectReason::Other(
-            "the leader does not reach it at its peer URLs; see `member update`".to_owned(),
+            "the leader cannot reach this learner at its peer URLs; correct them with `quoratectl member update`".to_owned(),
         ));
     }
     cluster.change_members(MemberChange::Promote { id }).await?;
@@ -115,7 +115,7 @@ pub(crate) async fn promote_when_caught_up(cluster: ClusterClient, api: ClientAp
         {
             tracing::warn!(
                 error,
-                "this learner has caught up, and is not promoted; trying again"
+                "this learner has caught up, but its promotion failed; retrying"
             );
         }
     }

@@ -29,7 +29,7 @@ const START_DELAY: Duration = Duration::from_secs(600);
 /// Bytes of the log after which a pause may follow.
 const LOG_STEP_BYTES: usize = 256 << 10;
 
-const REMEDY: &str = "save a backup; a defragmentation finds out, and a member that has a source then repairs itself";
+const REMEDY: &str = "save a backup, then defragment this member to find out";
 
 struct Scrubber {
     cluster: ClusterClient,
@@ -123,7 +123,7 @@ impl Scrubber {
         }
         findings.extend(self.scrub_database()?);
         for finding in &findings {
-            tracing::error!(finding, "the scrub has found damage");
+            tracing::error!(finding, "the scrub found damage");
         }
         Ok(findings)
     }
@@ -137,7 +137,8 @@ impl Scrubber {
                 || self.pause(std::mem::take(&mut step_bytes) as u64).is_ok()
         });
         let damage = damage.unwrap_or_else(|error| vec![error]);
-        let describe = |error| format!("{error}; the segment is released with the next snapshot");
+        let describe =
+            |error| format!("{error}; the segment will be removed after the next Raft snapshot");
         damage.iter().map(describe).collect()
     }
 
@@ -158,7 +159,7 @@ impl Scrubber {
         };
         self.cluster.live.backend().suspect_damage();
         Ok(Some(format!(
-            "pages of {} that differ from their checksums: {count}, the first at byte {first}; they may be unused; {REMEDY}",
+            "{} has pages with checksum mismatches ({count}, the first at byte {first}); they may be unused; {REMEDY}",
             backend_path(&self.data_dir).display()
         )))
     }

@@ -92,7 +92,7 @@ impl ClientApi {
             let list: pb::MemberListResponse = list.await.map_err(text)?;
             // A client URL such as 127.0.0.1 may lead anywhere.
             if list.header.map(|header| header.cluster_id) != Some(cluster_id.0) {
-                return Err("the client URLs of the members lead to another cluster".to_owned());
+                return Err("the members' client URLs lead to another cluster".to_owned());
             }
             let changed = client.call(method, &request, deadline, RetryPolicy::NonRepeatable);
             changed.await.map_err(text)

@@ -33,7 +33,7 @@ impl ClusterClock {
                 correction.store(wanted, Ordering::Relaxed);
                 tracing::info!(
                     "correction-ms" = wanted,
-                    "dating entries by the clock of most members"
+                    "adjusting entry timestamps to match the majority's clocks"
                 );
             }
         }

@@ -68,7 +68,7 @@ impl Handshakes {
         }
         *has_ended = is_last;
         if let Err(error) = store_history(&*self.disk, &self.data_dir, self.identity(), history) {
-            tracing::warn!(%error, "cannot note the history of this member");
+            tracing::warn!(%error, "cannot save this member's lineage");
         }
     }
 
@@ -157,7 +157,7 @@ impl Handshakes {
     /// Stores that this member has lost data.
     pub(crate) fn store_loss(&self, evidence: &str) {
         if let Err(error) = store_loss(&*self.disk, &self.data_dir, self.identity(), evidence) {
-            tracing::error!(%error, "cannot note that this member has lost data; do not start it again as it is");
+            tracing::error!(%error, "cannot record that this member has lost data; replace it instead of restarting it");
         }
     }
 

@@ -61,7 +61,10 @@ fn without_snapshots(mut messages: Vec<Message>) -> (Vec<Message>, usize) {
     messages.retain(|message| message.r#type() != MessageType::MsgSnap);
     let dropped = count - messages.len();
     if dropped > 0 {
-        tracing::warn!(count = dropped, "refused snapshots without an image");
+        tracing::warn!(
+            count = dropped,
+            "rejected Raft snapshots that carry no database"
+        );
     }
     (messages, dropped)
 }

@@ -94,7 +94,7 @@ impl PeerConnections {
         };
         if let Err(e) = changed {
             // The cluster has accepted the URL without checking it. The member can be reached again after an update.
-            tracing::error!(error = %e, "cannot change the links to a member: {change:?}");
+            tracing::error!(error = %e, "cannot update the peer connections: {change:?}");
         }
     }
 

@@ -19,7 +19,7 @@ impl<O: ReplySink> RaftLoop<O> {
     /// Logs the damage that was found since the last call, and that the member gets around.
     pub(super) fn log_damage(&self) {
         for error in self.member.stores().backend.take_damage_reports() {
-            tracing::error!(error, "the database is damaged; the member goes on");
+            tracing::error!(error, "the database is damaged; the member keeps running");
         }
     }
 
@@ -46,7 +46,7 @@ impl<O: ReplySink> RaftLoop<O> {
                 && let Some(job) = backend.freeze()
                 && let Err(error) = job.run()
             {
-                tracing::warn!(%error, "cannot flush the backend at the end");
+                tracing::warn!(%error, "cannot flush the backend during shutdown");
             }
             return ExitReason::Fatal(with_damage(why, &backend));
         }

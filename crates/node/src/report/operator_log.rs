@@ -97,7 +97,7 @@ impl OperatorLog {
                     .text("raft-conf-change-node-id", MemberId(*id).to_string())
             }
             LogEvent::ConfigurationRefused(why) => {
-                self.member_record(Level::Warn, "refused a configuration change").text("error", why)
+                self.member_record(Level::Warn, "rejected a configuration change").text("error", why)
             }
             LogEvent::VersionProposed { before, version } if before.is_empty() => {
                 Record::new(Level::Info, "setting up initial cluster version using v3 API")
@@ -208,31 +208,31 @@ impl OperatorLog {
             LogEvent::SlowDisk { to } => self
                 .member_record(
                     Level::Warn,
-                    "the log was not stored for an election timeout; leadership is handed over",
+                    "a WAL write has stalled for an election timeout; transferring leadership",
                 )
                 .text("transferee-member-id", MemberId(*to).to_string()),
             LogEvent::LeaderGone { id } => self
                 .member_record(
                     Level::Warn,
-                    "the leader's process has ended; an election begins at once",
+                    "the leader's process has exited; starting an election immediately",
                 )
                 .text("leader-member-id", MemberId(*id).to_string()),
             LogEvent::PreferredLeader { to } => self
                 .member_record(
                     Level::Info,
-                    "leadership moves to a member with a higher priority",
+                    "transferring leadership to a member with a higher priority",
                 )
                 .text("transferee-member-id", MemberId(*to).to_string()),
             LogEvent::UnfitLeader { to } => self
                 .member_record(
                     Level::Warn,
-                    "the disk is full or the database is damaged; leadership is handed over",
+                    "the disk is full or the database is damaged; transferring leadership",
                 )
                 .text("transferee-member-id", MemberId(*to).to_string()),
             LogEvent::HandsOverToLeave { to } => self
                 .member_record(
                     Level::Info,
-                    "the leader is to be removed; leadership is handed over first",
+                    "the leader is being removed; transferring leadership first",
                 )
                 .text("transferee-member-id", MemberId(*to).to_string()),
             _ => return None,
@@ -269,20 +269,21 @@ impl OperatorLog {
             .float("learner-ready-percent", *matched as f64 / *leader as f64)
             .float("ready-percent-threshold", READY_PERCENT_THRESHOLD),
             LogEvent::MessageRefused { from, why } => self
-                .member_record(Level::Warn, "refused a message of another member")
+                .member_record(Level::Warn, "rejected a message from another member")
                 .text("remote-peer-id", MemberId(*from).to_string())
                 .text("error", why.to_string()),
             LogEvent::OtherHistory { id, what } => self
-                .member_record(Level::Warn, "ignoring a member of the history before this one")
+                .member_record(Level::Warn, "ignoring a member from a previous lineage")
                 .text("remote-peer-id", MemberId(*id).to_string())
                 .text("reason", what.as_str()),
             LogEvent::ForeignPeer { id, revision } => self
                 .member_record(Level::Warn, "ignoring a member that holds another history")
                 .text("remote-peer-id", MemberId(*id).to_string())
                 .int("remote-revision", *revision)
-                .text("advice", "if no leader is elected, restore one file on all members, or name the member whose data you want with --survivor"),
+                .text("advice", "if no leader is elected, choose the member whose data you want to keep with --survivor; the \
+                    cluster loses the other lineage's writes"),
             LogEvent::PeerUrlTaken { url, id, name } => self
-                .member_record(Level::Warn, "a peer URL may be that of another member")
+                .member_record(Level::Warn, "a peer URL may belong to another member")
                 .text("url", url.as_str())
                 .text("remote-member-id", MemberId(*id).to_string())
                 .text("remote-member-name", name.as_str()),
@@ -291,7 +292,8 @@ impl OperatorLog {
                 .text("name", name.as_str())
                 .text("remote-member-id", MemberId(*id).to_string()),
             LogEvent::ClientUrlTaken { url, id, name } => self
-                .member_record(Level::Warn, "another member advertises the same client URL; who asks for one of the two may reach the other")
+                .member_record(Level::Warn, "another member advertises the same client URL; give each member its own \
+                    --advertise-client-urls")
                 .text("url", url.as_str())
                 .text("remote-member-id", MemberId(*id).to_string())
                 .text("remote-member-name", name.as_str()),

@@ -81,7 +81,8 @@ impl Applicant {
         let has_place =
             |reply: &Reply| matches!(reply, Reply::Members(list) if self.has_place(list));
         let would_found = self.founder_id.is_some() && !replies.iter().any(has_place);
-        would_found.then_some("an initial member runs in a cluster that does not list this one, and has no voter with Quorate")
+        would_found.then_some("an initial member is in a cluster that does not list this one and has no Quorate voter; add this \
+            member with `quoratectl member add`")
     }
 
     /// Returns true if it can join without a removal: no list has a member at its URLs that has run, or whose votes it may have forgotten.
@@ -139,16 +140,17 @@ impl Applicant {
         if !is_usual && !voters.is_empty() {
             Step::Ask(voters)
         } else if is_listening && (self.founder_id.is_some() || replies.is_empty()) {
-            Step::Wait("it listens whether a running cluster contacts it")
+            Step::Wait("listening for a running cluster for two election timeouts")
         } else if is_usual {
             Step::StartAsUsual
         } else if replies.is_empty() {
             Step::GiveUp
         } else if is_lost || self.founder_id.is_none() {
-            Step::Wait("no other voter responds")
+            Step::Wait("no other voter responds; check that the other members are running")
         } else {
             Step::Wait(
-                "with --rejoin, a cluster is founded only when all initial members respond, and are empty",
+                "with --rejoin, a cluster is bootstrapped only when all initial members respond and are empty; start the other \
+                 initial members",
             )
         }
     }

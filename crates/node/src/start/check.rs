@@ -54,10 +54,10 @@ impl Check {
             quorate_etcd_data::needs_take_over(&RealDisk, &etcd_files::directories(dir.options()));
         if is_in_use && !is_of_etcd {
             self.lines.push(
-                "A member runs on this directory. A start would wait until it has ended."
+                "A member is running on this data directory. Startup would wait for it to exit."
                     .to_owned(),
             );
-            self.unchecked.push("the files, and so the plan");
+            self.unchecked.push("the files and the startup plan");
             return Ok(());
         }
         if !is_of_etcd {
@@ -125,7 +125,7 @@ impl Check {
             if machine.last_failure() == LastFailure::Fatal {
                 return Err(failure);
             }
-            self.lines.push(format!("That fails: {failure}"));
+            self.lines.push(format!("That plan would fail: {failure}"));
             cause = Some(failure);
         }
     }
@@ -140,15 +140,16 @@ impl Check {
                 .push("the backup; see `quoratectl backup verify` or `snapshot status`"),
             Plan::CopySource => self
                 .unchecked
-                .push("whether the source responds to this shadow"),
+                .push("whether the source cluster is reachable"),
             Plan::Repair(_) | Plan::Rejoin(_) | Plan::AddItself => {
-                self.unchecked.push("whether the other members consent");
+                self.unchecked
+                    .push("whether the other members accept the request");
             }
             _ => {}
         }
         if facts.content == Content::Empty {
             self.unchecked
-                .push("whether a cluster that no flag names calls at the peer URLs");
+                .push("whether a cluster that is not in the flags contacts this member");
         }
     }
 
@@ -190,12 +191,12 @@ impl Check {
             .map_or(0, |copy| copy.summary.later_writes)
         {
             0 => String::new(),
-            writes => format!(", and {writes} later writes in the log"),
+            writes => format!(", and {writes} later writes in the WAL"),
         };
         match bootstrap::open_with_lock(&view, &options, ctx.restore, lock) {
             Ok(opened) => {
                 self.lines.push(format!(
-                    "The files open: member {} of cluster {}, revision {}{later}.",
+                    "The data directory can be opened: member {} of cluster {}, revision {}{later}.",
                     opened.member_id,
                     opened.cluster_id,
                     opened.stores.kv.current_revision()
@@ -203,11 +204,12 @@ impl Check {
             }
             Err(bootstrap::Error::LogMissing { .. }) if decision.plan == Plan::Force => {
                 self.unchecked
-                    .push("the keys of the database, which gets a new log");
+                    .push("the keys in the database, which would get a new WAL");
             }
             Err(error) if error.io_kind() == Some(std::io::ErrorKind::ReadOnlyFilesystem) => {
-                self.unchecked
-                    .push("whether the files open, because that would create one");
+                self.unchecked.push(
+                    "whether the data directory can be opened, because that would create a file",
+                );
             }
             Err(error) => return Err(StartError::Open(error)),
         }
@@ -225,14 +227,16 @@ impl Check {
         let reads = if is_in_use { LIVE_READS } else { 1 };
         let checked = (1..reads).fold(check(), |checked, _| checked.or_else(|_| check()));
         if is_in_use {
-            self.lines
-                .push("etcd runs on this directory, and must be stopped first.".to_owned());
-            self.unchecked.push("what etcd writes from now on");
+            self.lines.push(
+                "etcd is running on this data directory and must be stopped first.".to_owned(),
+            );
+            self.unchecked
+                .push("anything that etcd writes after this check");
         }
         self.lines.push(match checked.map_err(StartError::Open)? {
             None => "There is nothing left to convert.".to_owned(),
             Some((state, needed_bytes)) => format!(
-                "The checks of the take-over pass: member {} of cluster {}, version {}, revision {}. The new files need {}.",
+                "The etcd data directory can be converted: member {} of cluster {}, version {}, revision {}. The new files need {}.",
                 MemberId(state.identity.member_id),
                 ClusterId(state.identity.cluster_id),
                 state.cluster_version,

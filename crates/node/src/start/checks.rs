@@ -102,7 +102,7 @@ pub(crate) fn warn_if_dirs_cannot_sync(dirs: [&Path; 2]) {
         if let Ok(false) = RealDisk.sync_dir_if_supported(dir) {
             tracing::warn!(
                 path = %dir.display(),
-                "the file system cannot sync directories: a crash of the machine may lose new files, and the member with them"
+                "the file system cannot sync directories, so a machine crash may lose this member's data; use another file system"
             );
         }
     }

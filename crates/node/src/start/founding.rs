@@ -2,12 +2,11 @@
 use super::survey::Survey;
 use super::{Answer, FirstState, Initial, Place};
 
-const AWAITS_RESTORE: &str =
-    "all members are empty, and the first one by name restores the cluster; see its log";
-const GUARDED: &str = "all members are empty, and the archive has data. Restore it with --backup-restore, or remove \
-    --backup-guard to begin without data";
-const BEGUN_EMPTY: &str = "this member expects restored data, and another one has begun without any. Give all members the same \
-    flags and the same backup, and empty the directory of that one";
+const AWAITS_RESTORE: &str = "all members are empty, and the first one by name restores the cluster; check that member's log";
+const GUARDED: &str = "all members are empty, but the archive has data, so --backup-guard blocks the bootstrap; restore the data \
+    with --backup-restore";
+const BEGUN_EMPTY: &str = "this member expects restored data, but another member has started empty; restart that member on an empty \
+    data directory with the same restore flags";
 
 /// Returns true if the member restores a backup where it would found a cluster. `has_archive` is true if the archive has data, once
 /// that is known.

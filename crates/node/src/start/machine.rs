@@ -209,7 +209,8 @@ impl StartMachine {
                 dir.note_rejoin(&note).map_err(StartError::Open)?;
                 self.facts.note = Some(note);
                 Step::Wait(
-                    "it has lost its data, and asks for the removal of its old id".to_owned(),
+                    "this member has lost its data and is requesting the removal of its old ID"
+                        .to_owned(),
                 )
             }
             Admission::Join(start) => {
@@ -247,7 +248,7 @@ impl StartMachine {
                     .fail_repair(&decision.source, error.may_recover());
                 let (source, error) = (decision.source.join(","), error.to_string());
                 if std::mem::replace(&mut self.repair_error, error.clone()) != error {
-                    tracing::warn!(source, error, "cannot repair from this member");
+                    tracing::warn!(source, error, "cannot repair from this source");
                 }
                 Step::Wait(String::new())
             }
@@ -317,7 +318,7 @@ impl StartMachine {
                 dir.set_aside(&self.facts, old_files)
                     .map_err(StartError::Open)?;
                 let path = dir.replaced_database();
-                tracing::warn!("old-database" = %path.display(), "moved the files of this member aside");
+                tracing::warn!("old-database" = %path.display(), "moved this member's files aside");
                 Ok(self.begin_again())
             }
             Plan::GiveUpRepair => {
@@ -363,13 +364,10 @@ impl StartMachine {
             Ok(()) => {}
             // The old copy may be the last one, and must be able to serve.
             Err(error) if self.facts.content != Content::Empty && !files::has_snapshot(dir) => {
-                tracing::error!(%error, "cannot install the snapshot of the source; the shadow keeps its old copy");
+                tracing::error!(%error, "cannot install the source's snapshot; the shadow keeps its old copy");
             }
             Err(error) => {
-                return Err(StartError::Shadow(
-                    "install the snapshot of the source",
-                    error,
-                ));
+                return Err(StartError::Shadow("install the source's snapshot", error));
             }
         }
         Ok(self.read_again())

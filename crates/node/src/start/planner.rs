@@ -17,17 +17,17 @@ use crate::start::Voter;
 use crate::start::applicant::{LISTEN_ELECTIONS, Step};
 
 /// Advice for a member that waits for a majority.
-const WITHOUT_MAJORITY: &str = "the others have no majority without it. If it has run on another directory meanwhile, start it on \
-    that one again, and then change one member at a time. If most members are lost for good, use --survivor with \
-    a member that has its data. If that flag is set already, give it a new tag, as in NAME:TAG";
+const WITHOUT_MAJORITY: &str =
+    "the other members have no quorum without this one; start the members that are down";
 
 /// Number of election timeouts in which a majority with the member of `--survivor` must elect a leader.
 const SURVIVOR_ELECTIONS: u64 = 20;
 
-const USED_SURVIVOR: &str = "this value of --survivor was used at an earlier start; remove it, or add a new tag to use it again";
+const USED_SURVIVOR: &str = "ignoring --survivor because an earlier startup already used this value; remove the flag (to use it \
+    again, add a new tag, as in NAME:TAG)";
 
 const UNLISTED: &str =
-    "the members that have a leader do not list this one; it will end if they have removed it";
+    "the running cluster does not list this member; it will exit if it has been removed";
 
 /// The time of a decision, in milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -463,7 +463,7 @@ impl Planner {
                     Some(reason) => without_voters(Place::Unclear, reason),
                     None => without_voters(
                         Place::Nobody,
-                        "no other voter runs this release of Quorate; use `member replace`",
+                        "no other voter runs this release of Quorate; run `quoratectl member replace`",
                     ),
                 };
             }

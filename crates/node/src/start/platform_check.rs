@@ -20,8 +20,8 @@ pub fn check(config: &Config) -> Result<(), String> {
     }
     if is_of_rke2(dir) && !config.platform().allows_rke2 {
         return Err(format!(
-            "{} belongs to RKE2 or k3s, which open etcd's database themselves and may fail at their next start without it; \
-             run Quorate as their external datastore, or set --allow-rke2",
+            "{} belongs to RKE2 or k3s, which open etcd's database directly and may fail to start after a conversion; run Quorate \
+             as their external datastore (--allow-rke2 skips this check)",
             dir.display()
         ));
     }
@@ -50,8 +50,7 @@ fn check_no_other_data(dir: &Path, etcd_work_dir: &Path) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "{} is empty, and etcd's image has its data in {other}; set --data-dir={other} and run as its owner, or name another \
-         absolute path for a new cluster",
+        "{} is empty, but etcd's image keeps its data in {other}; set --data-dir={other} and run as that directory's owner",
         dir.display(),
         other = other.display()
     ))

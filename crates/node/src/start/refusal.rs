@@ -15,45 +15,45 @@ pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> 
             let (urls, index) = ahead.map_or_else(Default::default, |(a, s)| (a.urls.join(","), s.history.index));
             let own = facts.copy.as_ref().map_or(0, |copy| copy.longest().index);
             format!(
-                "refusing --survivor: the member at {urls} has more data than this one, up to entry {index} against {own}; name that \
-                 member, or stop it to go on without its data"
+                "refusing --survivor: the member at {urls} has more data than this one (entry {index} versus {own}); set --survivor \
+                 to that member"
             )
         }
         Refusal::NoRoom => format!(
-            "this member must give up its copy, which may have data that the cluster lacks, and the disk has no room to keep it as \
-             member/{REPLACED_FILE} beside a new one; enlarge the disk, or move the directory to a safe place"
+            "not enough free space to keep the old database as member/{REPLACED_FILE}, and it may have data that the cluster lacks; \
+             enlarge the disk"
         ),
         Refusal::Lost => format!(
-            "{}; it never votes again under its id, and needs --rejoin or `member replace`. If most members have lost data, use \
-             --survivor; if the cluster was founded anew on purpose, remove member/{}",
+            "{} (it can never vote under its old ID again, as recorded in member/{})",
             facts.loss.as_deref().unwrap_or_default(),
             notes::LOST
         ),
         Refusal::Barred => match &flags.missing_volume {
             Some(volume) => format!(
-                "this member cannot rejoin: {} is in /etc/fstab, and is not mounted",
+                "this member cannot rejoin: {} is in /etc/fstab but is not mounted; mount it",
                 volume.display()
             ),
             None => format!(
-                "this member cannot rejoin: it has lost its log too often within a day; check its disk, and remove member/{}",
+                "this member cannot rejoin: it has lost its WAL too often within a day; fix its disk, then remove member/{}",
                 notes::REPAIRS
             ),
         },
-        Refusal::NotListed => "this member cannot rejoin: its cluster has no member with its peer URLs; compare with `member \
-                               list`, or empty its directories and use --join"
+        Refusal::NotListed => "this member cannot rejoin: its cluster has no member with its peer URLs; compare \
+            --initial-advertise-peer-urls with `quoratectl member list`"
             .to_owned(),
-        Refusal::NoShadow if facts.content == Content::Empty => "a shadow is a new cluster of one; let --initial-cluster name only \
-            this member with its peer URLs, or remove that flag and --initial-cluster-state"
+        Refusal::NoShadow if facts.content == Content::Empty => "a shadow must be a new single-member cluster; remove \
+            --initial-cluster and --initial-cluster-state"
             .to_owned(),
-        Refusal::NoShadow => "refusing --shadow-of: the directory has the data of an ordinary member; give the shadow a --data-dir \
-            and a --wal-dir of its own, which must be empty"
+        Refusal::NoShadow => "refusing --shadow-of: the data directory belongs to an ordinary member; give the shadow its own empty \
+            --data-dir and --wal-dir"
             .to_owned(),
         Refusal::Shadow if facts.shadow.record.is_none() => format!(
-            "member/{} is damaged. If this member was promoted, remove that file and --shadow-of; otherwise begin with an empty directory",
+            "member/{} is damaged; if this member was promoted, remove that file and --shadow-of; otherwise start it on an empty \
+             data directory",
             notes::SHADOW
         ),
-        Refusal::Shadow => "this member is a shadow, and needs --shadow-of, also if its source is gone; `quoratectl shadow promote` \
-            then makes it an ordinary member"
+        Refusal::Shadow => "this member is a shadow and needs --shadow-of until it is promoted; set the flag, even if the source \
+            cluster is gone"
             .to_owned(),
         Refusal::InvalidFlags => String::new(),
     }
@@ -69,9 +69,10 @@ fn describe_both_histories(survey: Survey<'_>, is_first: bool) -> Option<String>
     let (name, others) = (&survey.flags.name, rival.history.parting_from(&own.history));
     let others = others.map_or_else(String::new, |part| format!(" --set-aside={:016x}", part.id));
     Some(format!(
-        "this member holds another history than its cluster {:x}, and keeps its files. Here, {}. At {}, {}. To keep the \
-         cluster's data, start this member with `--set-aside={own_id}`, which keeps its files too; unless the others have \
-         --rejoin, first run `quoratectl member remove {:x}`. To keep this member's data, stop the others, and start all with `--survivor={name}:{own_id}{others}`",
+        "this member holds another history than its cluster {:x}; its files are unchanged. Here, {}. At {}, {}. Choose the lineage \
+         to keep; the other one's files are moved aside. To keep the cluster's data, start this member with \
+         `--set-aside={own_id}`; unless the others have --rejoin, first run `quoratectl member remove {:x}`. To keep this member's \
+         data, stop the others, and start all members with `--survivor={name}:{own_id}{others}`",
         own.cluster_id,
         own.describe(&rival.history),
         answer.urls.join(","),

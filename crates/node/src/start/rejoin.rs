@@ -95,10 +95,10 @@ pub(crate) fn log_new_id(start: &Start, was_removed: bool) {
     let id = MemberId(start.identity().map_or(0, |identity| identity.member_id));
     match was_removed {
         true => {
-            tracing::info!("local-member-id" = %id, "joining the cluster under a new id, because the flags name this member")
+            tracing::info!("local-member-id" = %id, "joining the cluster under a new ID, because the flags list this member")
         }
         false => {
-            tracing::warn!("local-member-id" = %id, "rejoining the cluster under a new id; check this member's disk")
+            tracing::warn!("local-member-id" = %id, "rejoining the cluster under a new ID; check this member's disk")
         }
     }
 }

@@ -67,11 +67,12 @@ pub(crate) fn run<R: Read>(
 pub(crate) fn give_up(dir: &DataDir, facts: &Facts, fault: Fault, last_error: &str, unix_ms: u64) {
     let error = match last_error {
         _ if !facts.repairs.allows(fault, unix_ms) => format!(
-            "it was repaired for the same kind of fault too often within a day; replace it, or remove member/{}",
+            "it was repaired for the same kind of fault too often within a day (see member/{}); replace it on another disk",
             notes::REPAIRS
         ),
-        "" => "repairs are off, or no other member can send the state of a majority".to_owned(),
-        error => format!("no other member has sent the state of a majority: {error}"),
+        "" => "repair is disabled, or no other member can send a state that a majority confirms"
+            .to_owned(),
+        error => format!("no other member has sent a state that a majority confirms: {error}"),
     };
     tracing::error!(error, "cannot repair this member");
     // Without the note, the next attempt only comes earlier.

@@ -242,14 +242,14 @@ impl Round<'_> {
         match decision.plan {
             Plan::Repair(_) => tracing::error!(
                 cause,
-                "repairing this member: it serves nobody until it has the state of a majority"
+                "repairing this member; it serves no clients until it has copied the state of a healthy member"
             ),
             Plan::Rejoin(_) if !cause.is_empty() => {
-                tracing::error!(cause, "this member cannot go on under its id")
+                tracing::error!(cause, "this member needs a new ID; rejoining the cluster")
             }
             Plan::Restart if !decision.detail.is_empty() => tracing::warn!("{}", decision.detail),
             Plan::WaitForRoom => tracing::error!(
-                "a write has failed on a full disk; this member starts again when there is free space"
+                "a write has failed on a full disk; free some space, and this member will restart automatically"
             ),
             _ => {}
         }

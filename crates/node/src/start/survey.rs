@@ -138,15 +138,16 @@ impl<'a> Survey<'a> {
                     continue;
                 }
                 Some(list) if !self.is_own(answer, list) => format!(
-                    "{urls} is in cluster {}, which the flags and files of this member do not name; use --join with an empty directory if it is the right one",
+                    "{urls} is in cluster {}, which matches neither the flags nor the files of this member; if it is the right \
+                     cluster, use --join with an empty data directory",
                     list.cluster_id
                 ),
                 // Of two clusters with one id, a member goes back to the one that has its data.
                 Some(_) if self.has_own_leader() && self.is_apart_from(answer) => {
-                    format!("{urls} holds another history")
+                    format!("{urls} has a different lineage")
                 }
                 Some(list) if lacks_survivor(list) => {
-                    format!("{urls} is in a cluster without the member of --survivor")
+                    format!("{urls} is in a cluster that does not include the survivor")
                 }
                 _ => {
                     replies.push(answer.reply.clone());

@@ -304,7 +304,7 @@ fn run_background_jobs(
                 None
             }
             Some(Err(e)) => {
-                tracing::warn!(error = %e, "failed to prepare the next log segment");
+                tracing::warn!(error = %e, "failed to prepare the next WAL segment");
                 None
             }
         };

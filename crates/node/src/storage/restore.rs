@@ -55,7 +55,8 @@ impl Restore {
     pub fn of_file(&self, file: &Path) -> Result<(), StartError> {
         tracing::warn!(
             path = %file.display(),
-            "restoring --initial-snapshot; remove the flag when the cluster serves, or it goes back to that file if all members are empty again"
+            "restoring --initial-snapshot; remove the flag once the cluster is serving, or it will roll back to that file if all \
+             members lose their data"
         );
         self.run(Some(REVISION_BUMP), || Ok(file.to_owned()))
     }

@@ -46,7 +46,8 @@ impl Member {
 
 #[test]
 fn start_waits_for_locked_data_dir_until_unlocked_or_signalled() {
-    const WAITS: &str = "another process uses the data directory; waiting until it ends";
+    const WAITS: &str =
+        "the data directory is in use by another process; waiting for that process to exit";
     const SERVES: &str = "serving client traffic";
     let dir = tempfile::tempdir().unwrap();
     let mut first = Member::start(dir.path());

@@ -183,8 +183,8 @@ fn errors_say_what_is_wrong() {
             "flag provided but not defined: -no-such-flag",
         ),
         ("--election-timeout=1", "--election-timeout"),
-        ("--version", "start no member"),
-        ("--memory-mlock", "whole program"),
+        ("--version", "do not start a member"),
+        ("--memory-mlock", "whole host process"),
         (&taken, "address already in use"),
     ] {
         let error = start(&[flag]).unwrap_err().to_string();

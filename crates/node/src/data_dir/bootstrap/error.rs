@@ -133,8 +133,7 @@ impl fmt::Display for Error {
             Self::Io { path, source } => write!(f, "cannot use {}: {source}", path.display()),
             Self::LogOfOtherHistory(wal_dir) => write!(
                 f,
-                "the log in {} is from another history than the database, and both are kept; mount the two volumes that belong \
-                 together, or pass the --wal-dir of the restore. To go on with the database alone, move that log away",
+                "the WAL in {} has a different lineage than the database; point --wal-dir at the WAL that belongs to this database",
                 wal_dir.display()
             ),
             Self::InUse(path) => write!(
@@ -175,9 +174,9 @@ impl fmt::Display for Error {
             Self::Snap(e) => e.fmt(f),
             Self::Recovery(e) => e.fmt(f),
             Self::Install(e) => write!(f, "cannot install a snapshot from the leader: {e}"),
-            Self::ConfState => f.write_str("the stored configuration of the cluster is damaged"),
+            Self::ConfState => f.write_str("the stored cluster configuration is damaged; replace this member"),
             Self::Removed => f.write_str(
-                "the member was removed from its cluster and cannot go on alone: restore a backup instead",
+                "a member that was removed from its cluster cannot force a new cluster; restore a backup instead",
             ),
         }
     }

@@ -57,7 +57,7 @@ pub(crate) fn take_over(options: &Options, config: &Config) -> Result<(), Error>
             tracing::warn!("data-dir" = %data_dir, "completing an interrupted conversion of the data directory");
         }
         Progress::Checking => {
-            tracing::info!("data-dir" = %data_dir, "found a data directory of etcd; checking it");
+            tracing::info!("data-dir" = %data_dir, "found an etcd data directory; checking it");
         }
         Progress::Writing {
             state,
@@ -65,11 +65,7 @@ pub(crate) fn take_over(options: &Options, config: &Config) -> Result<(), Error>
         } => log_state(state, needed_bytes),
         Progress::Copied { rows, rows_total } if logged_at.elapsed() >= PROGRESS_INTERVAL => {
             logged_at = Instant::now();
-            tracing::info!(
-                rows,
-                "rows-total" = rows_total,
-                "copying the database of etcd"
-            );
+            tracing::info!(rows, "rows-total" = rows_total, "copying the etcd database");
         }
         _ => {}
     };
@@ -82,7 +78,7 @@ pub(crate) fn take_over(options: &Options, config: &Config) -> Result<(), Error>
         tracing::info!(
             "data-dir" = %data_dir,
             took = %GoDuration::from(started.elapsed()),
-            "took over the data directory of etcd"
+            "converted the etcd data directory"
         );
     }
     Ok(())
@@ -115,7 +111,7 @@ fn log_state(state: &MemberState, needed_bytes: u64) {
         term = state.hard_state.term,
         revision = state.revision,
         "needed-size" = humanized(needed_bytes),
-        "taking over the data directory of etcd"
+        "converting the etcd data directory"
     );
 }
 
@@ -125,29 +121,29 @@ fn log_warnings(taken: &TakeOver) {
         tracing::warn!(
             path = %torn.path.display(),
             offset = torn.offset,
-            "the last write to the log of etcd is incomplete, and was not copied"
+            "the last write to etcd's WAL is incomplete and was not copied"
         );
     }
     if taken.unsaved_entries > 0 {
         tracing::warn!(
             entries = taken.unsaved_entries,
-            "the database of etcd is ahead of its log; replace this member if files of the log were lost"
+            "the database of etcd is ahead of its log; replace this member if WAL files were lost"
         );
     }
     if taken.v2_keys > 0 {
-        tracing::warn!(count = taken.v2_keys, "dropped the keys of the v2 store");
+        tracing::warn!(count = taken.v2_keys, "dropped the v2 keys");
     }
     if taken.imports_v2_keys {
         tracing::warn!(
-            "moved the keys of the v2 store into the v3 store, where the v2 API of etcd does not see them"
+            "moved the v2 keys into the v3 store; etcd's v2 API will not see them after a rollback"
         );
     }
     if taken.is_new_cluster {
-        tracing::warn!("the database had no log; it is now the data of a new cluster");
+        tracing::warn!("the database had no WAL; bootstrapping a new cluster from it");
     }
     if taken.state.cluster_version.starts_with("3.4.") && taken.state.members.len() > 1 {
         tracing::warn!(
-            "members of etcd 3.4 cannot apply all requests of Quorate; stop them, and start Quorate on their data too"
+            "etcd 3.4 members cannot apply all Quorate requests; migrate them to Quorate too"
         );
     }
 }
@@ -156,7 +152,7 @@ fn log_warnings(taken: &TakeOver) {
 /// the member, which needs none of them.
 pub(crate) fn handle_kept_files(options: &Options, drops: bool) {
     if let Err(error) = drop_and_log(&directories(options), drops) {
-        tracing::warn!(error = %error, "failed to handle the files from before a conversion");
+        tracing::warn!(error = %error, "failed to handle the files left over from a conversion");
     }
 }
 
@@ -165,13 +161,15 @@ fn drop_and_log(dirs: &Directories, drops: bool) -> Result<(), quorate_etcd_data
     if drops {
         for files in drop_etcd_files(&RealDisk, dirs)? {
             let (path, size) = (files.path.display(), humanized(files.bytes));
-            tracing::info!(%path, size, "removed the files of etcd");
+            tracing::info!(%path, size, "removed the old etcd files");
         }
     }
     for files in kept_files(&RealDisk, dirs)? {
         let message = match files.format {
-            Format::Etcd => "the files of etcd are kept; `quoratectl data drop-etcd` removes them",
-            Format::Quorate => "outdated files of Quorate are kept; they can be removed",
+            Format::Etcd => {
+                "keeping the old etcd files; remove them with `quoratectl data drop-etcd` when you no longer need them"
+            }
+            Format::Quorate => "found outdated Quorate files; you can remove them",
         };
         let (path, size) = (files.path.display(), humanized(files.bytes));
         tracing::info!(%path, size, "size-bytes" = files.bytes, "{message}");

@@ -47,7 +47,7 @@ pub(super) fn begin_after_database(
     skip_to(applied, wal, recovered)?;
     tracing::warn!(
         "consistent-index" = applied.index,
-        "the database had no log; writes after this index are lost"
+        "the database had no WAL; writes after this index are lost"
     );
     Ok(true)
 }

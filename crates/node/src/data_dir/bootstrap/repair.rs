@@ -43,7 +43,7 @@ pub enum InstallError {
     #[error("cannot load the state: {0}")]
     Load(#[from] ImageError),
     /// The state does not belong to this member's log, as the text says.
-    #[error("refusing the state: {0}")]
+    #[error("rejected the received state: {0}")]
     Unfit(String),
     /// The log or the directory cannot be changed.
     #[error("{0}")]
@@ -122,7 +122,7 @@ impl<'a> Repair<'a> {
         match self.log.hard_state.term > super::INITIAL_TERM {
             true => Ok(()),
             false => {
-                Err("its log has never had a leader, so an earlier one may be lost".to_owned())
+                Err("this member's WAL has never recorded a leader, so an earlier WAL may have been lost".to_owned())
             }
         }
     }
@@ -196,15 +196,15 @@ impl<'a> Repair<'a> {
             .map(|entry| entry.term)
             .or((index == start.index).then_some(start.term));
         if !members.voters.contains(&own) && !members.learners.contains(&own) {
-            Err("it does not have this member".to_owned())
+            Err("it does not list this member".to_owned())
         } else if index < start.index {
             Err(format!(
-                "it ends at {index}, and the log begins after {}",
+                "it ends at entry {index}, but the WAL begins after entry {}",
                 start.index
             ))
         } else if index <= self.log.hard_state.commit && own_term != Some(term) {
             Err(format!(
-                "its entry {index} is another one than was committed here"
+                "its entry {index} differs from the one that this member committed"
             ))
         } else {
             Ok(())

@@ -77,8 +77,7 @@ fn plan<'a>(opened: &OpenArchive, catalog: &'a Catalog) -> Result<Plan<'a>, Star
     let named = Some(&options.restore_timeline).filter(|text| !text.is_empty());
     let selector = named.map(|text| text.parse()).transpose().map_err(|()| {
         StartError::Refused(
-            "--backup-restore-timeline must be an id as `quoratectl backup list` shows it"
-                .to_owned(),
+            "--backup-restore-timeline must be an ID from `quoratectl backup list`".to_owned(),
         )
     })?;
     let target = (options.restore_revision.map(Target::Revision))
@@ -93,7 +92,8 @@ fn plan<'a>(opened: &OpenArchive, catalog: &'a Catalog) -> Result<Plan<'a>, Star
     tracing::info!(url = options.url, %timeline, revision = plan.revision, "restoring from the archive");
     if target.is_some() || Lineage::of(&catalog.timelines).standing(timeline) != Standing::Newest {
         tracing::warn!(
-            "the flags name an earlier moment than the newest; remove them when this member serves, or it goes back again with its next empty directory"
+            "restoring an earlier point in time; remove the restore flags once this member is serving, or it will roll back again \
+             if it loses its data directory"
         );
     }
     Ok(plan)

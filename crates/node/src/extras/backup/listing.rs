@@ -31,9 +31,9 @@ pub(super) fn list_backups(url: &str, archive: &Archive) -> Result<Backups, Stri
     }
     if backups.problems.is_empty() && !all.timelines.is_empty() {
         let error = all.plan(archive, Target::Latest, Scope::default()).err();
-        backups
-            .problems
-            .extend(error.map(|error| format!("a restore of the newest moment fails: {error}")));
+        backups.problems.extend(
+            error.map(|error| format!("the latest point in time cannot be restored: {error}")),
+        );
     }
     Ok(backups)
 }

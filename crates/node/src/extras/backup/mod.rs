@@ -189,7 +189,7 @@ impl OpenArchive {
             .filter(|time| *time < RETENTION_USUAL_MIN)
         {
             let retention = GoDuration::from(retention);
-            tracing::warn!(%retention, "--backup-retention is below an hour; m means minutes, and d days");
+            tracing::warn!(%retention, "--backup-retention is less than an hour; check its unit (m is minutes, d is days)");
         }
         let reader = self
             .options
@@ -234,7 +234,7 @@ impl Backup {
             let is_stopping = |state: &mut State| state.phase == Phase::Stopping;
             (shared.changed).wait_while_for(&mut state, is_stopping, STOP_TIMEOUT);
             if is_alone && shared.options.restores && is_stopping(&mut state) {
-                tracing::warn!("the stop waits until the archive has all writes");
+                tracing::warn!("delaying shutdown until all writes are archived");
                 (shared.changed).wait_while_for(&mut state, is_stopping, DISKLESS_STOP_TIMEOUT);
             }
         }
@@ -250,7 +250,7 @@ impl Backup {
             tracing::warn!(
                 revision,
                 "archived-revision" = archived,
-                "this member stops with writes that are not in the archive"
+                "shutting down with writes that are not in the archive"
             );
         }
     }

@@ -25,8 +25,9 @@ const REPEAT: Duration = Duration::from_secs(60);
 const SPARE_BYTES: u64 = 64 << 20;
 /// Memory that a replay needs beside a second index, in bytes.
 const BUFFER_BYTES: u64 = 160 << 20;
-const FAILED: &str = "warning: the backup has failed its rehearsal; the log has the cause";
-const NO_ROOM: &str = "warning: the backup has no room for its rehearsal; the log has the sizes";
+const FAILED: &str = "warning: the backup has failed its rehearsal; see the member's log";
+const NO_ROOM: &str =
+    "warning: the backup has too little space or memory for its rehearsal; see the member's log";
 
 struct Rehearser {
     shared: Arc<Shared>,
@@ -98,11 +99,11 @@ impl Rehearser {
             _ if self.shared.state().phase != Phase::Running => return RETRY,
             Ok(_) => (None, None),
             Err(Failure::NoRoom(reason)) => {
-                tracing::warn!(reason, "no room to rehearse a restore");
+                tracing::warn!(reason, "not enough space or memory for a restore rehearsal");
                 (Some(NO_ROOM), None)
             }
             Err(Failure::Archive(error, base_ms)) => {
-                tracing::error!(%error, "the rehearsal of a restore has failed");
+                tracing::error!(%error, "the restore rehearsal failed");
                 (Some(FAILED), error.is_of_object().then_some(*base_ms))
             }
         };
@@ -198,7 +199,7 @@ impl Rehearser {
             revision,
         };
         let took = GoDuration::from(begun.elapsed());
-        tracing::info!(revision, %took, "rehearsed a restore; it has the hash of this member");
+        tracing::info!(revision, %took, "rehearsed a restore; its hash matches this member's");
         self.shared.state.lock().rehearsals.last = Some(done);
         note_rehearsal(&self.archive, timeline, done).map_err(failed)?;
         Ok(true)
@@ -217,7 +218,7 @@ impl Rehearser {
             Ok(Some(free)) if free.bytes < needed => {
                 let (free, needed) = (humanized(free.bytes), humanized(needed));
                 Err(Failure::NoRoom(format!(
-                    "{dir} has {free} free, and needs {needed}; see --backup-rehearsal-dir"
+                    "{dir} has {free} free but needs {needed}; point --backup-rehearsal-dir at a larger volume"
                 )))
             }
             Ok(_) => Ok(()),

@@ -19,12 +19,13 @@ const HANG_TIME: Duration = Duration::from_secs(60);
 const APPLY_LAG_MAX: u64 = 10_000;
 /// Lag beyond the interval from which the status has a warning. It covers a change of the writer.
 const LAG_SLACK: Duration = Duration::from_secs(15);
-const FAILS: &str = "warning: the backup fails on this member; the log has the cause";
+const FAILS: &str = "warning: the backup fails on this member; see the member's log";
 const IS_BEHIND: &str = "warning: the backup is behind; the newest writes are not in the archive";
 
 const CANNOT_DELETE: &str =
-    "warning: the backup cannot delete expired objects; the log has the cause";
-const HAS_LOST_KEY: &str = "warning: the key file no longer has the key of the backup; put it back, or restart this member";
+    "warning: the backup cannot delete expired objects; see the member's log";
+const HAS_LOST_KEY: &str =
+    "warning: the key file no longer has the key that encrypts the backup; put that key back";
 const LACKS_KEY: &str =
     "warning: another member encrypts the backup with a key that is not in this member's key file";
 
@@ -56,7 +57,7 @@ pub(super) async fn run(
             own.is_writing = !own.is_writing;
             tracing::info!(
                 writes = own.is_writing,
-                "the duty to write the archive has changed"
+                "this member's role as archive writer changed"
             );
         }
         *report.encoded.lock() = serde_json::to_vec(&own).unwrap_or_default().into();

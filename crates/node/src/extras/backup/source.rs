@@ -74,7 +74,7 @@ impl Source for MemberSource {
         task.abort();
         match result {
             Ok(SubmitResult::ReadReady) => Ok(self.handles.view.applied()),
-            _ => Err(failed("the member does not reach a majority")),
+            _ => Err(failed("the member cannot reach a quorum")),
         }
     }
 
@@ -90,7 +90,7 @@ impl Source for MemberSource {
         }
         let is_requested = |e: &CommittedEntry| indexes.contains(&e.entry.index);
         match self.ahead.partition_point(is_requested) {
-            0 => Err(failed("the member does not hand out its entries")),
+            0 => Err(failed("the member returned no committed entries")),
             count => Ok(self.ahead.drain(..count).collect()),
         }
     }

@@ -89,7 +89,7 @@ impl WriterThread {
                 is_behind && (self.writer.is_base_running() || self.shared.options.restores);
             if before.phase == Phase::Stopping && !goes_on {
                 if !is_behind && let Err(error) = self.writer.close(&mut self.source) {
-                    tracing::warn!(%error, "cannot note the stop in the archive");
+                    tracing::warn!(%error, "cannot record the shutdown in the archive");
                 }
                 return self.shared.stop();
             }
@@ -135,7 +135,7 @@ impl WriterThread {
         state.timeline_to_name = self.writer.timeline_to_name();
         state.is_base_running = self.writer.is_base_running();
         if !state.has_failed && has_progressed && self.failure_logged.take().is_some() {
-            tracing::info!("the backup reaches its archive again");
+            tracing::info!("the archive is reachable again");
         }
     }
 
@@ -159,7 +159,7 @@ impl WriterThread {
                 tracing::warn!(
                     timeline = %timeline.id,
                     "after-revision" = end.revision,
-                    "the archive has a gap: the log no longer reaches back to this timeline, so a new one begins"
+                    "the archive has a gap: the Raft log no longer reaches back to this timeline; starting a new timeline"
                 );
             }
             Notice::Base(timeline, base) if base.closes_gap() => {
@@ -169,35 +169,36 @@ impl WriterThread {
                     "after-index" = base.log_end,
                     "until-index" = base.end.position.index,
                     revision = base.end.revision,
-                    "the archive has a gap, which a new base has closed; moments in the gap cannot be restored"
+                    "the archive has a gap; a new base snapshot was stored, but points in time within the gap cannot be restored"
                 );
             }
             Notice::Base(timeline, base) => tracing::info!(
                 timeline = %timeline.id,
                 revision = base.end.revision,
                 "begins-timeline" = base.previous == 0,
-                "stored a base in the archive"
+                "stored a base snapshot in the archive"
             ),
             Notice::Deleted(objects) => {
-                tracing::info!(objects, "deleted expired objects of the archive")
+                tracing::info!(objects, "deleted expired objects from the archive")
             }
             Notice::NotDeleted(error) => {
                 self.shared.state.lock().failures += 1;
-                tracing::warn!(%error, "cannot delete expired objects of the archive");
+                tracing::warn!(%error, "cannot delete expired objects from the archive");
             }
             Notice::Broken(timeline, reason) => {
                 self.shared.state.lock().breaks += 1;
-                tracing::error!(timeline = %timeline.id, reason, "the archive cannot restore the newest moment; a new base mends that");
+                tracing::error!(timeline = %timeline.id, reason, "the archive cannot restore the newest moment; the next base \
+                    snapshot will fix this");
             }
             Notice::Left(timeline, reason) => {
-                tracing::warn!(timeline = %timeline.id, reason, "leaving the timeline of the archive");
+                tracing::warn!(timeline = %timeline.id, reason, "leaving the current archive timeline");
             }
             Notice::Failed(error) => {
                 self.shared.state.lock().failures += 1;
                 let is_due = |logged: Instant| logged.elapsed() >= REPEAT_LOG_INTERVAL;
                 if self.failure_logged.is_none_or(is_due) {
                     self.failure_logged = Some(Instant::now());
-                    tracing::error!(url = self.shared.options.url, %error, "the backup fails; the member goes on serving");
+                    tracing::error!(url = self.shared.options.url, %error, "the backup fails; the member keeps serving and will retry");
                 }
             }
         }

@@ -48,7 +48,7 @@ impl AuditWriter {
         let spawned = std::thread::Builder::new()
             .name(tasks::AUDIT.name().to_owned())
             .spawn(write);
-        spawned.map_err(|error| format!("cannot start the thread of the audit log: {error}"))?;
+        spawned.map_err(|error| format!("cannot start the audit log thread: {error}"))?;
         Ok(Self {
             insight: insight.clone(),
             ended,

@@ -45,7 +45,7 @@ impl LargeDeletions {
         let (remote, undo) = (address_text(remote), undo_command(&keys, revision));
         let who = if user.is_empty() { "a client" } else { &user };
         let text =
-            format!("{who} at {remote} has deleted {count} keys in revision {revision}: {range}");
+            format!("{who} at {remote} deleted {count} keys in revision {revision}: {range}");
         (insight.recorder).add(Kind::Deletion, String::new(), text, undo.clone());
         tracing::warn!(
             user,

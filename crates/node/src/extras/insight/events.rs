@@ -43,7 +43,7 @@ impl Recorder {
                 .exists(&dir.join("member").join(notes::EVENTS))
                 .unwrap_or(false)
         {
-            tracing::warn!("cannot read member/events.json; the list of events begins anew");
+            tracing::warn!("cannot read member/events.json; starting a new event list");
         }
         let mut log = EventLog::new(stored.unwrap_or_default());
         let repairs: Repairs = notes::read(&*disk, dir, notes::REPAIRS);
@@ -51,13 +51,10 @@ impl Recorder {
         for (unix_ms, fault, cause) in repairs.all() {
             let text = match fault {
                 Fault::Loss => {
-                    format!("{name} has lost its disk or its log, and rejoins under a new id")
+                    format!("{name} lost its disk or its WAL and rejoined under a new ID")
                 }
                 Fault::Damage | Fault::Divergence => {
-                    format!(
-                        "{name} has repaired its database: {}",
-                        escape(cause.as_bytes())
-                    )
+                    format!("{name} repaired its database: {}", escape(cause.as_bytes()))
                 }
             };
             log.add(Event {
@@ -66,15 +63,12 @@ impl Recorder {
             });
         }
         let how = match (is_forced, log.has_open_run()) {
-            (true, _) => ", and goes on as the only member",
-            (false, true) => " after a crash or a kill",
+            (true, _) => " as a forced single-member cluster",
+            (false, true) => " after an unclean shutdown",
             (false, false) => "",
         };
         let release = env!("CARGO_PKG_VERSION");
-        log.add(Kind::Start.event(
-            now_ms,
-            format!("{name} has started{how} (Quorate {release})"),
-        ));
+        log.add(Kind::Start.event(now_ms, format!("{name} started{how} (Quorate {release})")));
         *insight.events.lock() = log;
         Self {
             insight,
@@ -99,13 +93,11 @@ impl Recorder {
     pub(super) fn note(&self, view: &MemberStatus, notice: &LogEvent, is_ready: bool) {
         let (cluster, own) = (view.cluster_id().0, || name_of(view, view.member_id().0));
         let (kind, id, text) = match notice {
-            LogEvent::LeaderChanged { leader: 0, .. } => (
-                Kind::Election,
-                None,
-                format!("{} has lost its leader", own()),
-            ),
+            LogEvent::LeaderChanged { leader: 0, .. } => {
+                (Kind::Election, None, format!("{} lost its leader", own()))
+            }
             LogEvent::LeaderChanged { leader, term, .. } => {
-                let text = format!("{} leads in term {term}", name_of(view, *leader));
+                let text = format!("{} became leader in term {term}", name_of(view, *leader));
                 (Kind::Election, Some(format!("term {term}")), text)
             }
             LogEvent::AlarmChanged {
@@ -117,9 +109,9 @@ impl Recorder {
                 let change = if *is_active {
                     "was raised"
                 } else {
-                    "has ended"
+                    "was cleared"
                 };
-                let text = format!("the alarm {name} of {} {change}", name_of(view, *id));
+                let text = format!("the {name} alarm on {} {change}", name_of(view, *id));
                 (Kind::Alarm, Some(format!("entry {index}")), text)
             }
             LogEvent::MemberChanged {
@@ -151,7 +143,7 @@ impl Recorder {
             } => {
                 let missed = index.saturating_sub(*applied_before);
                 let text = format!(
-                    "{} was {missed} entries behind, and has got a snapshot",
+                    "{} was {missed} entries behind and received a Raft snapshot",
                     own()
                 );
                 (Kind::Repair, None, text)
@@ -178,9 +170,9 @@ impl Recorder {
         let name = name_of(view, view.member_id().0);
         let text = match reason {
             ExitReason::Stopped => format!("{name} was stopped"),
-            ExitReason::Removed => format!("{name} has stopped, because it was removed"),
+            ExitReason::Removed => format!("{name} stopped because it was removed"),
             ExitReason::Fatal(why) => {
-                format!("{name} has failed: {}", escape(why.to_string().as_bytes()))
+                format!("{name} failed: {}", escape(why.to_string().as_bytes()))
             }
         };
         self.add(Kind::Stop, String::new(), text, String::new());
@@ -193,7 +185,7 @@ impl Recorder {
         if let Some((disk, dir)) = &*place
             && let Err(error) = notes::write(&**disk, dir, notes::EVENTS, &events)
         {
-            tracing::warn!(%error, "cannot store the list of events");
+            tracing::warn!(%error, "cannot save the event list");
         }
         place.take_if(|_| is_last);
     }

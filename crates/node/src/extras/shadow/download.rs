@@ -68,7 +68,7 @@ impl Download {
         let path = self.path.clone();
         tokio::select! {
             written = self.write(&source, copies) => written.map(|()| cluster_id),
-            Err(reason) = guard.run(|| check_room(&path, 0)) => Err(format!("the snapshot is abandoned: {reason}")),
+            Err(reason) = guard.run(|| check_room(&path, 0)) => Err(format!("the snapshot download was aborted: {reason}")),
         }
     }
 
@@ -111,12 +111,12 @@ impl Download {
 
     /// Opens the snapshot, and checks its hash. It blocks.
     pub(super) fn open(&self) -> Result<ImageReader, String> {
-        let failed = |error| format!("cannot use the snapshot of the source: {error}");
+        let failed = |error| format!("cannot use the source's snapshot: {error}");
         let image = ImageReader::open(&RealDisk, &self.path).map_err(failed)?;
         match image.check_hash().map_err(failed)? {
             HashStatus::Whole => Ok(image),
             HashStatus::Broken | HashStatus::Absent => {
-                Err("the snapshot of the source is incomplete".to_owned())
+                Err("the source's snapshot is incomplete".to_owned())
             }
         }
     }
@@ -131,7 +131,7 @@ impl Drop for Download {
 
 fn check_room(path: &Path, bytes: u64) -> Result<(), String> {
     check_spare_space(&path.with_file_name(""), bytes)
-        .map_err(|error| format!("cannot store a snapshot of the source: {error}"))
+        .map_err(|error| format!("cannot store the source's snapshot: {error}"))
 }
 
 impl FirstCopy {

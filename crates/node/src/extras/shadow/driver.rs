@@ -163,7 +163,7 @@ impl Running {
         let (record, (disk, dir)) = (self.last.recv().ok(), self.place);
         move || {
             if let Some(Err(error)) = record.map(|record| files::store(&*disk, &dir, &record)) {
-                tracing::error!(%error, "cannot store the state of the shadow");
+                tracing::error!(%error, "cannot save the shadow's state");
             }
         }
     }
@@ -309,7 +309,7 @@ impl Driver {
             Action::Store(record) => {
                 if let Err(error) = files::store(&*self.parts.place.0, &self.parts.place.1, &record)
                 {
-                    tracing::warn!(%error, "cannot store the state of the shadow");
+                    tracing::warn!(%error, "cannot save the shadow's state");
                 }
             }
             Action::Refuse(reason) => {
@@ -357,10 +357,9 @@ impl Driver {
     fn take_promotion(&mut self, (is_forced, reply): PromoteRequest) -> Event {
         let quota = &self.parts.quota;
         let refusal = if self.end.is_some() {
-            "the shadow is being restarted; see `quoratectl shadow status`, and try again"
-                .to_owned()
+            "the shadow is restarting; retry in a moment".to_owned()
         } else if self.promotion.is_some() && !is_forced {
-            "another promotion is under way".to_owned()
+            "another promotion is in progress".to_owned()
         } else if !quota.check_room(1) {
             let limit = humanized(quota.limit_bytes().unwrap_or(0).unsigned_abs());
             format!(
@@ -368,7 +367,7 @@ impl Driver {
             )
         } else {
             if let Some(earlier) = self.promotion.replace(reply) {
-                let _ = earlier.send(Err("a forced promotion has taken its place".to_owned()));
+                let _ = earlier.send(Err("a forced promotion superseded this one".to_owned()));
             }
             return Event::Promote { is_forced };
         };
@@ -382,10 +381,10 @@ impl Driver {
         let text = match end {
             End::Replace => {
                 if let Err(error) = files::accept_snapshot(&RealDisk, &self.parts.place.1) {
-                    tracing::error!(%error, "cannot keep the snapshot of the source");
+                    tracing::error!(%error, "cannot save the source's snapshot");
                 }
                 format!(
-                    "the shadow takes a new copy of its source: {}",
+                    "the shadow is taking a new copy of its source: {}",
                     self.parts.follower.reason()
                 )
             }
@@ -408,7 +407,7 @@ impl Driver {
                     "as planned"
                 };
                 format!(
-                    "the shadow is promoted {how}, after revision {}",
+                    "the shadow was promoted {how} after revision {}",
                     promotion.revision
                 )
             }
@@ -428,18 +427,19 @@ impl Driver {
         match state {
             State::Following if self.logged.0 == state => tracing::warn!(
                 reason,
-                "the shadow follows its source, but a step has failed"
+                "the shadow is following its source, but a step failed"
             ),
-            State::Following | State::Promoting => tracing::info!("the shadow follows its source"),
-            State::Disconnected => tracing::warn!(
-                reason,
-                "the shadow does not follow its source, and tries again"
-            ),
+            State::Following | State::Promoting => {
+                tracing::info!("the shadow is following its source")
+            }
+            State::Disconnected => {
+                tracing::warn!(reason, "the shadow is not following its source; retrying")
+            }
             State::Copying => tracing::warn!(reason, "the shadow needs a new copy of its source"),
             State::Stopped => {
                 tracing::error!(
                     reason,
-                    "the shadow has stopped following its source, and keeps its data"
+                    "the shadow has stopped following its source; its data is unchanged"
                 );
                 self.record_event(&format!(
                     "the shadow has stopped following its source: {reason}"

@@ -54,7 +54,7 @@ pub(super) fn accept_snapshot(disk: &dyn Disk, data_dir: &Path) -> io::Result<()
 pub(crate) fn accept_first_snapshot(dir: &DataDir, record: &Record) -> Result<(), String> {
     store(&**dir.disk(), dir.path(), record).map_err(|error| error.to_string())?;
     accept_snapshot(&**dir.disk(), dir.path())
-        .map_err(|error| format!("cannot keep the snapshot: {error}"))
+        .map_err(|error| format!("cannot store the source's snapshot: {error}"))
 }
 
 /// Replaces the database with one from the snapshot, and keeps the old one. A directory without a log gets one with the ids of `founder`.

@@ -37,7 +37,7 @@ pub(crate) use self::driver::Running;
 
 /// Longest time for which a linearizable read waits for the source and the copy.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-const STOPPED: &str = "the member stops";
+const STOPPED: &str = "the member is shutting down";
 
 /// A request for the promotion: whether it is forced, and the place for its result.
 type PromoteRequest = (bool, oneshot::Sender<Result<ShadowPromoteResponse, String>>);
@@ -74,10 +74,10 @@ impl Shadow {
         match tokio::time::timeout(READ_TIMEOUT, is_decided).await {
             Ok(Ok(now)) if now.reached > sent => Ok(()),
             Ok(_) => Err(
-                "this member is a shadow that does not follow its source now; a serializable read gets its old data",
+                "this member is a shadow that is not following its source; use a serializable read if stale data is acceptable",
             ),
             Err(_) => Err(
-                "this member is a shadow that is behind its source; a serializable read gets its old data",
+                "this member is a shadow that is behind its source; use a serializable read if stale data is acceptable",
             ),
         }
     }
@@ -120,7 +120,8 @@ pub(crate) fn start(args: &StartArgs<'_>) -> std::io::Result<Option<Running>> {
         && !args.handles.auth.is_enabled()
     {
         tracing::warn!(
-            "the shadow shows its source a certificate, and demands none from its own clients; all who reach it can read all keys"
+            "the shadow authenticates to its source with a certificate, but any client that reaches the shadow can read all keys; \
+             set --client-cert-auth"
         );
     }
     args.handles.view.set_shadow();

@@ -44,12 +44,12 @@ impl SnapshotGuard {
                 async { tokio::try_join!(self.member.status(), self.member.read_locally()) };
             let responses = tokio::time::timeout(BLOCKED_AFTER, calls).await;
             let (status, ()) = responses.map_err(
-                |_| "the source has stopped responding, perhaps for a defragmentation",
+                |_| "the source has stopped responding, possibly because it is being defragmented",
             )??;
             if status.db_size_in_use > self.limit_bytes {
                 let size = humanized(status.db_size_in_use.unsigned_abs());
                 return Err(format!(
-                    "the source has grown to {size} meanwhile, and could reach its quota; raise that quota, or use a faster link"
+                    "the source has grown to {size} during the download and could reach its quota; raise that quota"
                 ));
             }
         }

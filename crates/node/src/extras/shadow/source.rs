@@ -225,7 +225,7 @@ impl Source {
         match self.cluster_id.is_none_or(|id| id == header.cluster_id) {
             true => Ok(header),
             false => Err(format!(
-                "the cluster {:x} responds in place of the source",
+                "cluster {:x} responded instead of the source cluster; check --shadow-of",
                 header.cluster_id
             )),
         }
@@ -358,12 +358,12 @@ pub(super) fn describe(step: &str, error: &CallError) -> String {
         "etcdserver: user name is empty",
     ];
     match error {
-        CallError::NotConnected(cause) => format!("the source cannot be reached: {cause}"),
+        CallError::NotConnected(cause) => format!("the source is unreachable: {cause}"),
         error if NEEDS_ROOT.iter().any(|text| error.is(text)) => {
             format!(
-                "{step} has failed at the source: {error}; --shadow-user must name a user with the role root"
+                "{step} failed at the source: {error}; set --shadow-user to a user with the root role"
             )
         }
-        error => format!("{step} has failed at the source: {error}"),
+        error => format!("{step} failed at the source: {error}"),
     }
 }

@@ -60,27 +60,31 @@ pub enum Verdict {
 pub enum Refusal {
     /// See [`Findings::is_allowed`].
     #[error(
-        "the voter has neither --rejoin nor certificates for peers, and does not remove member {0} unasked; run \
+        "the voter has neither --rejoin nor peer certificate authentication, so it will not remove member {0} automatically; run \
          `quoratectl member replace {0} --peer-urls URL`"
     )]
     NotAllowed(MemberId),
     /// See [`Findings::follows_a_rejoin`].
     #[error(
-        "another member has lost its data within --rejoin-interval; if that was a missing volume, stop the rollout, and otherwise \
-         wait, or consent with `quoratectl member remove {0}`"
+        "another member has lost its data within --rejoin-interval; check for missing volumes before you skip the wait with \
+         `quoratectl member remove {0}`"
     )]
     TooSoon(MemberId),
     /// See [`Findings::is_at_its_place`].
-    #[error("its peer URLs do not lead to this process; another one may run there")]
+    #[error(
+        "this member's peer URLs do not lead to this process; check for another process at that address"
+    )]
     Elsewhere,
     /// See [`Findings::is_absent`].
-    #[error("the cluster has heard its old id, or has removed a member, a moment ago")]
+    #[error("the old member ID was active recently, or a member was just removed; retrying")]
     Heard,
     /// The cluster would stay smaller after the removal.
-    #[error("there is no room for another learner; raise --max-learners")]
+    #[error("the cluster has reached its learner limit; raise --max-learners")]
     NoRoom,
     /// An initial member that has founded its cluster again has the same cluster id.
-    #[error("the voter has never had its old id, and may have founded a second cluster")]
+    #[error(
+        "the voter has no record of the old member ID; check whether it has bootstrapped a second cluster"
+    )]
     Stranger,
 }
 

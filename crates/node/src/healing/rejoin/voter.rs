@@ -83,14 +83,14 @@ impl RejoinService {
         let request = request.ok_or_else(|| refusal("malformed request"))?;
         // Other applicants wait for their turn, because they would go on to the next voter otherwise.
         let turn = tokio::time::timeout(self.cluster.timeout, self.turn.lock()).await;
-        let _turn = turn.map_err(|_| refusal("another member rejoins"))?;
+        let _turn = turn.map_err(|_| refusal("another member is rejoining"))?;
         let read = self
             .cluster
             .local_client
             .request(|token| Submission::ReadIndex { token });
         if !matches!(read.await, SubmitResult::ReadReady) {
             return Err(refusal(
-                "the others have no majority without it; if most members are lost for good, use --survivor",
+                "the other members have no quorum without this one; start the members that are down",
             ));
         }
         let members = self.cluster.view.members();
@@ -185,7 +185,7 @@ impl RejoinService {
             is_learner: true,
         });
         let (id, members) = added.await?;
-        tracing::info!("remote-peer-id" = %id, "peer-urls" = urls, "added a learner that rejoins");
+        tracing::info!("remote-peer-id" = %id, "peer-urls" = urls, "added a rejoining member as a learner");
         Ok((id, members))
     }
 }
@@ -208,7 +208,7 @@ pub(crate) async fn watch_learner_limit(view: Arc<MemberStatus>, max_learners: u
         if full_for == LEARNER_STAY {
             tracing::warn!(
                 learners,
-                "no member can rejoin, because --max-learners has no room for it; raise it"
+                "no member can rejoin because the cluster has reached its learner limit; raise --max-learners"
             );
         }
         tokio::time::sleep(period).await;

@@ -156,7 +156,7 @@ impl RepairSource {
             .request(|token| Submission::ReadIndex { token });
         match read.await {
             SubmitResult::ReadReady => Ok(()),
-            _ => Err("it does not reach a majority".to_owned()),
+            _ => Err("it cannot reach a quorum".to_owned()),
         }
     }
 
@@ -179,7 +179,7 @@ impl RepairSource {
             }
             // Without a leader, the member must decide again whether it keeps its old file.
             if before.is_none() {
-                return Err("it has lost its leader meanwhile".to_owned());
+                return Err("it has lost its leader".to_owned());
             }
         }
     }
@@ -242,7 +242,7 @@ impl RepairSource {
             .as_ref()
             .is_some_and(|other| other.to != to && !other.chunks.is_closed())
         {
-            return Err("it repairs another member".to_owned());
+            return Err("it is repairing another member".to_owned());
         }
         let txn = self
             .cluster
@@ -250,7 +250,7 @@ impl RepairSource {
             .backend()
             .read()
             .map_err(|error| error.to_string())?;
-        tracing::warn!("remote-peer-id" = %MemberId(to), index = txn.applied().index, "sending the state to a member that repairs itself");
+        tracing::warn!("remote-peer-id" = %MemberId(to), index = txn.applied().index, "sending the state to a member under repair");
         let open =
             SnapshotEncoder::new(self.cluster.view.clone(), self.cluster.queue.clone()).opener(txn);
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD_MAX);
@@ -308,6 +308,6 @@ fn send_chunks(
         }
         sender
             .try_send(Ok(chunk.into()))
-            .map_err(|_| io::Error::other("the transfer was given up"))?;
+            .map_err(|_| io::Error::other("the transfer was aborted"))?;
     }
 }

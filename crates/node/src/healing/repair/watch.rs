@@ -139,7 +139,9 @@ impl DamageWatch {
                 continue;
             }
             if must_leave {
-                let why = format!("compactions free no space, and the quota is near: {damage}");
+                let why = format!(
+                    "the database is damaged and near its quota, and compactions free no space: {damage}"
+                );
                 return self.cluster.queue.push(Event::Fatal(Failure::Read(why)));
             }
             // The search for a source may take minutes.

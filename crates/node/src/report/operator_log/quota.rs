@@ -21,7 +21,7 @@ pub(super) fn to_record(event: &LogEvent) -> Option<Record> {
             own_limit_bytes,
         } => Record::new(
             Level::Warn,
-            "--quota-backend-bytes differs between members; the smallest quota stops the writes of all",
+            "--quota-backend-bytes differs between members, and the smallest quota blocks writes on all; set the same value everywhere",
         )
         .text("remote-member-id", MemberId(id).to_string())
         .int("remote-quota-size-bytes", limit_bytes)

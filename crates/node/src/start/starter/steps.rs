@@ -27,7 +27,7 @@ use crate::storage::disk_threads::free_space::has_room_to_start;
 /// Shortest time between two starts after a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(5);
 
-const UNREAD_ARCHIVE: &str = "with --backup-guard or --backup-restore, a cluster is founded only when its archive can be read";
+const UNREAD_ARCHIVE: &str = "with --backup-guard or --backup-restore, a cluster is bootstrapped only when its archive can be read";
 
 impl Round<'_> {
     /// Runs the steps of one decision. Returns the end of the start, or `None` if the next decision is due.
@@ -219,7 +219,8 @@ impl Round<'_> {
         };
         if machine.flags().first_state == FirstState::Named && has_begun_empty {
             tracing::warn!(
-                "the flags name a backup to start from, but this cluster has begun without it; they act only if all members are empty"
+                "ignoring the restore flags: this cluster was bootstrapped without the backup, and they apply only when all members \
+                 are empty"
             );
         }
         let (path, took) = (

@@ -188,7 +188,7 @@ impl Defragmenter {
         }
         tracing::info!(
             "format-version" = backend.format_version(),
-            "starting automatic defragment"
+            "starting automatic defragmentation"
         );
         log_started(&self.path, sizes);
         // Rows that a compaction deletes during the copy leave free space in it, which is no overhead.

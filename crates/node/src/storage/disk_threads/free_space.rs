@@ -75,13 +75,13 @@ fn log(fullness: Fullness, dir: &Path, free_bytes: u64) {
     match fullness {
         Fullness::Roomy => tracing::info!(%path, free, "the disk has free space again"),
         Fullness::Low => {
-            tracing::warn!(%path, free, "free-bytes" = free_bytes, "the disk is nearly full; free some space or enlarge it")
+            tracing::warn!(%path, free, "free-bytes" = free_bytes, "the disk is nearly full; free some space")
         }
         Fullness::Full => tracing::error!(
             %path,
             free,
             "free-bytes" = free_bytes,
-            "the disk is full, and this member stops when its reserve is used up; free some space or enlarge it"
+            "the disk is full, and this member will stop when its reserve is used up; free some space"
         ),
     }
 }

@@ -69,14 +69,14 @@ impl IncomingRows {
             return Ok(());
         }
         let why = self.finish_load().err();
-        Err(why.unwrap_or_else(|| io::Error::other("the database takes no more rows")))
+        Err(why.unwrap_or_else(|| io::Error::other("the database no longer accepts rows")))
     }
 
     /// Closes the queue of rows, waits for the loading thread, and returns the database with its key index. Fails if
     /// the loading has failed, or on a second call.
     fn finish_load(&mut self) -> io::Result<(BulkLoad, KeyIndexBuilder)> {
         self.row_sender = None;
-        let gone = || io::Error::other("the database is not made any more");
+        let gone = || io::Error::other("loading the database was aborted");
         let load_result = self.load_thread.take().ok_or_else(gone)?.join();
         load_result.map_err(|_| gone())?.map_err(io::Error::other)
     }

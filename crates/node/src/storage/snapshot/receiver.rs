@@ -78,7 +78,7 @@ impl SnapshotReceiver {
                 self.queue.push(Event::PeerSnapshot(Box::new(snapshot)));
             }
             Err(why) => {
-                tracing::warn!(error = %why, path = %image.display(), "refused a snapshot from the leader");
+                tracing::warn!(error = %why, path = %image.display(), "rejected a Raft snapshot from the leader");
                 if !SnapshotDir::is_database(image) {
                     self.queue.push(Event::SnapshotRejected(index));
                 }
@@ -145,7 +145,7 @@ impl SnapshotReceiver {
     /// Removes the received files of a snapshot that is no longer needed.
     pub(crate) fn discard_received(&self, index: u64) {
         let log_failure = move |e: io::Error| {
-            tracing::warn!(error = %e, index, "cannot remove the image of a snapshot");
+            tracing::warn!(error = %e, index, "cannot remove the database file of a Raft snapshot");
         };
         match self.snapshot_dir.rename_for_removal(index) {
             Ok(aside) if aside.is_empty() => {}

@@ -69,7 +69,7 @@ impl SnapshotEncoder {
         };
         while throttle.run(|| measure.step()).map_err(failed)? {
             if throttle.view.is_stopping() {
-                return Err(io::Error::other("the member stops"));
+                return Err(io::Error::other("the member is shutting down"));
             }
         }
         let stream = measure.finish().map_err(failed)?;

@@ -79,7 +79,7 @@ fn check_connections(config: &Config, urls: Vec<String>) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|e| format!("cannot ask other members: {e}"))?;
+        .map_err(|e| format!("cannot query other members: {e}"))?;
     let result = runtime.block_on(async {
         let client = PeerClient::with_tls(PROBE_TIMEOUT, config.links.local_address, Some(tls));
         let mut probes = JoinSet::new();
@@ -92,8 +92,8 @@ fn check_connections(config: &Config, urls: Vec<String>) -> Result<(), String> {
             let Err(error) = response else { return Ok(()) };
             if let Some(reason) = tls_failure(&error) {
                 failure = Err(format!(
-                    "this member could reach no other, and TLS fails with {url}: {reason}; correct the peer \
-                     certificates or --peer-trusted-ca-file first"
+                    "no other member is reachable, and TLS fails with {url}: {reason}; correct the peer certificates or \
+                     --peer-trusted-ca-file first"
                 ));
             }
         }

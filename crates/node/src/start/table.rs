@@ -6,6 +6,8 @@ use crate::data_dir::{Content, OldFiles};
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod troubleshooting_tests;
 
 /// Next step of a start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

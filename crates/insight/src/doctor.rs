@@ -29,7 +29,7 @@ const CLOCK_SKEW_S: f64 = 3_600.0;
 const CERTIFICATE_DAYS_MIN: f64 = 30.0;
 const FREE_BYTES_MIN: f64 = 512.0 * 1024.0 * 1024.0;
 const SCRUB_AGE_S_MAX: f64 = 7.0 * DAY_S;
-const FOREIGN_REMEDY: &str = "keep clients away from the wrong one, and stop it; the logs name it. See \"Two histories\" in the manual";
+const FOREIGN_REMEDY: &str = "stop the member that does not belong (the logs identify it), but do not delete its data; see \"Members have different lineages\" in the manual";
 
 /// Something that needs a person.
 #[derive(Debug, Serialize)]
@@ -125,7 +125,7 @@ impl Report {
                 }
                 None if examined.status.is_ok() => {
                     report.notes.push(format!(
-                        "{} serves no metrics at its client URL, so only its status is checked.",
+                        "{} does not serve metrics at its client URL, so only its status was checked.",
                         examined.label()
                     ));
                 }
@@ -149,12 +149,14 @@ impl Report {
             .then(|| spare.min(self.intact_voters.saturating_sub(1)))
     }
 
-    /// Returns the advice to replace a member on a `condition`. It is empty unless a majority of the voters works without it.
-    fn replacement(&self, condition: &str, examined: &Examined) -> String {
+    /// Returns the advice to replace a lost member. It is empty unless a majority of the voters works without it.
+    fn replacement(&self, examined: &Examined) -> String {
         let id = examined.member.id;
         let others = self.led_voters.iter().filter(|other| **other != id);
         match others.count() > self.voters / 2 {
-            true => format!("; {condition}, run: quoratectl member replace {id:x} --peer-urls URL"),
+            true => format!(
+                "; if it is permanently lost, run: quoratectl member replace {id:x} --peer-urls URL"
+            ),
             false => String::new(),
         }
     }
@@ -167,10 +169,14 @@ impl Report {
             let address = url.split_once("://").map_or(&url[..], |(_, rest)| rest);
             urls.entry(*leader).or_default().insert(address);
         }
-        let named = (urls.into_iter())
-            .map(|(id, urls)| format!("{id:x} leads at {}", Vec::from_iter(urls).join(", ")));
+        let named = (urls.into_iter()).map(|(id, urls)| {
+            format!(
+                "{id:x} is the leader at {}",
+                Vec::from_iter(urls).join(", ")
+            )
+        });
         let problem = format!(
-            "Clients get different data: the members are split. {}.",
+            "Clients get different data: the members have different leaders (split brain). {}.",
             Vec::from_iter(named).join("; ")
         );
         // The other findings of this kind have the same cause, and say more about it.
@@ -225,7 +231,7 @@ impl Report {
         for (file, days) in metrics.series("quorate_certificate_expiry_days") {
             if days < CERTIFICATE_DAYS_MIN {
                 let problem = format!(
-                    "the certificate in {} has {:.0} days left",
+                    "the certificate in {} has {:.0} days of validity left",
                     file.concat(),
                     days.max(0.0)
                 );
@@ -233,7 +239,7 @@ impl Report {
                     "certificate",
                     who,
                     problem,
-                    "replace the file; the member reads it again by itself",
+                    "renew the certificate; the member reloads the file automatically",
                 );
             }
         }
@@ -244,13 +250,8 @@ impl Report {
             .reduce(f64::min)
             .filter(|bytes| *bytes < FREE_BYTES_MIN)
         {
-            let problem = format!("its disk has {} free", humanized(bytes as u64));
-            self.add(
-                "space",
-                who,
-                problem,
-                "free some space, or enlarge the disk",
-            );
+            let problem = format!("only {} of disk space is free", humanized(bytes as u64));
+            self.add("space", who, problem, "free up disk space");
         }
     }
 
@@ -264,7 +265,7 @@ impl Report {
             let describe = |m: &Examined| Some(format!("{:x} at {}", id_of(m)?, m.endpoint));
             let ids = Vec::from_iter(members.iter().filter_map(describe)).join(", ");
             let problem = format!(
-                "Clients get different data: the URLs of the members lead into different clusters: {ids}."
+                "Clients get different data: the client URLs belong to different clusters: {ids}."
             );
             self.add("foreign", None, problem, FOREIGN_REMEDY)
                 .critical();
@@ -282,14 +283,19 @@ impl Report {
         let differing = placed.iter().find_map(|(one, (at, revision))| {
             let (other, (_, its)) = placed.iter().find(|(_, p)| p.0 == *at && p.1 > *revision)?;
             Some(format!(
-                "Clients get different data: after entry {}, {} has revision {revision}, and {} has {its}.",
+                "Clients get different data: at Raft index {}, {} is at revision {revision}, but {} is at {its}.",
                 at.2,
                 one.label(),
                 other.label()
             ))
         });
         if let Some(problem) = differing {
-            let finding = self.add("revision", None, problem, "find the member that differs");
+            let finding = self.add(
+                "revision",
+                None,
+                problem,
+                "compare hashes to find the diverged member",
+            );
             finding.critical().run("endpoint hashkv --cluster");
         }
     }
@@ -298,28 +304,27 @@ impl Report {
         let (who, label) = (Some(examined), examined.label());
         let scrub = "scrub --cluster";
         if metrics.value("quorate_repair_sending") > Some(0.0) {
-            self.notes.push(format!("A repair is under way: {label} sends its state to a member that is stopped meanwhile."));
+            self.notes.push(format!("A repair is in progress: {label} is sending its data to a member that is offline until the repair completes."));
         }
         for (fault, at_s) in metrics.series("quorate_repair_last_time_seconds") {
             // A time in the future is that of a clock which was wrong.
             if (-CLOCK_SKEW_S..DAY_S).contains(&(now_s - at_s)) {
                 let problem = match (fault.concat().as_str(), age(now_s - at_s)) {
-                    ("loss", age) => format!(
-                        "it has rejoined under a new id {age} ago, after the loss of its disk or log"
-                    ),
-                    (fault, age) => format!("it has repaired itself {age} ago, for {fault}"),
+                    ("loss", age) => {
+                        format!("rejoined under a new ID {age} ago after losing its disk or WAL")
+                    }
+                    (fault, age) => format!("repaired itself {age} ago after detecting {fault}"),
                 };
-                let replacement = self.replacement("if they fail", examined);
-                let remedy = format!("check its disk and memory{replacement}");
-                self.add("repair", who, problem, &remedy);
+                let remedy = "check its disk and memory for hardware errors";
+                self.add("repair", who, problem, remedy);
             }
         }
         if metrics.value("quorate_scrub_findings") > Some(0.0) {
             self.add(
                 "scrub",
                 who,
-                "its last scrub has found damage".to_owned(),
-                "see whether it is gone",
+                "the last scrub found damaged files".to_owned(),
+                "scrub again to check whether they have been repaired",
             )
             .run(scrub);
         }
@@ -329,11 +334,16 @@ impl Report {
         let started_s = metrics.value("process_start_time_seconds").unwrap_or(now_s);
         let text = match ended_s > 0.0 {
             true => format!("was last scrubbed {} ago", age(now_s - ended_s)),
-            false => "was never scrubbed".to_owned(),
+            false => "has never been scrubbed".to_owned(),
         };
         match now_s - ended_s > SCRUB_AGE_S_MAX && now_s - started_s > DAY_S {
             true => self
-                .add("scrub", who, format!("it {text}"), "let it read its files")
+                .add(
+                    "scrub",
+                    who,
+                    format!("this member {text}"),
+                    "run a scrub to check its files for corruption",
+                )
                 .run(scrub),
             false if ended_s > 0.0 => self.notes.push(format!("{label} {text}.")),
             false => {}
@@ -380,7 +390,7 @@ impl Report {
                     "settings",
                     None,
                     problem,
-                    "give all members the same value, and restart one at a time",
+                    "set the same value on all members, restarting them one at a time",
                 );
             }
         }

@@ -145,7 +145,7 @@ impl Limited {
                 self.rule
             ),
             (false, false) => format!(
-                "the prefix \"{prefix}\" has {used} {what}, and its limit of {limit} only warns ({})",
+                "the prefix \"{prefix}\" has {used} {what}, and its warn-only limit is {limit} ({})",
                 self.rule
             ),
         }
@@ -156,13 +156,11 @@ impl Limited {
     pub fn refusal(&self) -> String {
         let remedy = match self.reached {
             Some(Resource::HistoryBytes) if self.rule == GUARD_RULE => "compact the history",
-            _ if self.rule == GUARD_RULE => {
-                "delete some of its keys and compact, or raise the quota"
-            }
+            _ if self.rule == GUARD_RULE => "delete unneeded keys under it, then compact",
             Some(Resource::HistoryBytes) => {
-                "only few and small writes pass until the history is compacted"
+                "writes are throttled, and large ones rejected, until the history is compacted"
             }
-            _ => "this write does not fit, so delete some of its keys",
+            _ => "delete unneeded keys under it to make space for this write",
         };
         format!("{}; {remedy}", self.problem())
     }

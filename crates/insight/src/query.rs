@@ -52,7 +52,7 @@ impl Failure {
     pub fn needs_quorate() -> Self {
         Self {
             code: Self::UNIMPLEMENTED,
-            message: "this needs a member that runs this release of Quorate".to_owned(),
+            message: "this feature requires a member running this release of Quorate".to_owned(),
         }
     }
 }

@@ -22,7 +22,7 @@ pub const ACTIVITY_TOPIC: &str = "activity";
 /// Path of the service with the messages of [`operator`](crate::operator).
 pub const OPERATOR_PATH: &str = "/quorate.v1.Operator/";
 /// Error of a member that is asked about its shadow, and is none.
-pub const NO_SHADOW: &str = "this member is no shadow";
+pub const NO_SHADOW: &str = "this member is not a shadow";
 /// Topic of a [`RecordsRequest`].
 pub const RECORDS_TOPIC: &str = "records";
 

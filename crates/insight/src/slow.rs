@@ -40,7 +40,7 @@ impl Stages {
     pub fn named(&self) -> [(&'static str, u64); 7] {
         [
             ("admission", self.admission),
-            ("log sync", self.log_sync),
+            ("WAL fsync", self.log_sync),
             ("quorum", self.quorum),
             ("apply", self.apply),
             ("read index", self.read_index),

@@ -49,6 +49,11 @@ impl StatusError {
         status.errors.iter().any(|text| Self::of(text) == self)
     }
 
+    /// Returns true if an entry is an alarm of this kind for the member with this ID.
+    pub(crate) fn is_raised_for(self, text: &str, id: u64) -> bool {
+        Self::of(text) == self && text.starts_with(&format!("memberID:{id} "))
+    }
+
     /// Returns true for an alarm, which all members report alike.
     #[must_use]
     pub fn is_alarm(self) -> bool {

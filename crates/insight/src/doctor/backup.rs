@@ -3,7 +3,7 @@ use super::{Examined, Report, age};
 use crate::Metrics;
 
 const LAG_S_MAX: f64 = 60.0;
-const REMEDY: &str = "read the members' logs, and run: quoratectl backup status";
+const REMEDY: &str = "check the members' logs for backup errors";
 
 impl Report {
     pub(super) fn check_backup(&mut self, members: &[Examined], now_s: f64) {
@@ -22,14 +22,12 @@ impl Report {
         let newest_age_s = least("quorate_backup_newest_entry_age_seconds");
         match (least("quorate_backup_lag_seconds"), newest_age_s) {
             _ if is_broken => {
-                let problem = "the newest moment cannot be restored until a new base is stored";
+                let problem =
+                    "the latest state cannot be restored until a new base snapshot is uploaded";
                 self.add("backup", None, problem.to_owned(), REMEDY);
             }
             (Some(lag_s), _) if lag_s > LAG_S_MAX => {
-                let problem = format!(
-                    "the writes of the last {} are not in the backup",
-                    age(lag_s)
-                );
+                let problem = format!("the last {} of writes are not in the backup", age(lag_s));
                 self.add("backup", None, problem, REMEDY);
             }
             (_, Some(age_s)) => self.notes.push(format!(
@@ -38,7 +36,8 @@ impl Report {
             )),
             _ if least("quorate_backup_revision").is_some() => {
                 self.notes.push(
-                    "The backup stores its first base. Nothing can be restored yet.".to_owned(),
+                    "The backup is uploading its first base snapshot. Nothing can be restored yet."
+                        .to_owned(),
                 );
             }
             _ => self
@@ -56,9 +55,9 @@ impl Report {
             rehearsals
                 .max_by(|a, b| a.0.total_cmp(&b.0))
                 .map(|last| match last {
-                    (0.0, _) => "No rehearsal of a restore has succeeded yet.".to_owned(),
+                    (0.0, _) => "No restore rehearsal has succeeded yet.".to_owned(),
                     (time_s, took_s) => format!(
-                        "A restore was last rehearsed {} ago, and took {}.",
+                        "The last restore rehearsal was {} ago and took {}.",
                         age((now_s - time_s).max(0.0)),
                         age(took_s.ceil())
                     ),
@@ -69,14 +68,14 @@ impl Report {
     fn check_timeline(&mut self, metrics: &Metrics) {
         if let Some((labels, _)) = metrics.series("quorate_backup_needs_timeline").next() {
             let problem = format!(
-                "the archive has other timelines, so a restore of this cluster needs --timeline {}",
+                "the archive contains other timelines, so restoring this cluster needs --timeline {}",
                 labels.concat()
             );
             self.add(
                 "backup",
                 None,
                 problem,
-                "delete or move the timelines that you no longer need; `backup list` shows them",
+                "move the timelines you no longer need out of the archive; `backup list` shows them",
             );
         }
     }
@@ -100,8 +99,8 @@ mod tests {
         ];
         let notes = Report::of(&members, NOW_S).notes.join("\n");
         for part in [
-            "stores its first base",
-            "rehearsed 10 min ago, and took 3 s",
+            "uploading its first base",
+            "rehearsal was 10 min ago and took 3 s",
         ] {
             assert!(notes.contains(part), "{notes}");
         }

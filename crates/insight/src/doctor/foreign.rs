@@ -37,10 +37,10 @@ impl Report {
                     ["history"] if !peers.is_empty() => continue,
                     // Release 0.1.2 reports only the number.
                     ["history"] => {
-                        format!("a member that holds another history is connected to {label}")
+                        format!("a member with a different lineage is connected to {label}")
                     }
                     _ => format!(
-                        "a member of another cluster calls {label}, or has the address of one of its peers"
+                        "a member of another cluster is contacting {label} or using the address of one of its peers"
                     ),
                 };
                 let problem = format!("Clients may get different data: {cause}.");
@@ -60,34 +60,29 @@ impl Report {
             .and_then(|m| m.member.peer_ur_ls.first())
             .map_or(peer.url, String::as_str);
         let fact = format!(
-            "member {id:x} at {url} holds another history than {}",
+            "member {id:x} at {url} has a different lineage than {}",
             peer.reporters.join(", ")
         );
         if peer.is_running {
             let remedy = match members.iter().any(|m| m.has_leader() == Some(true)) {
                 true => FOREIGN_REMEDY,
                 false => {
-                    "if the members were restored from different snapshots, restore one file on all members"
+                    "if the members were restored from different snapshots, restore them all from the same one; writes that it lacks are lost"
                 }
             };
             self.add(
                 "foreign",
                 listed,
-                format!("Clients may get different data: {fact}, and is ignored."),
+                format!("Clients may get different data: {fact} and is being ignored."),
                 remedy,
             )
             .critical();
         } else if listed.is_some() {
-            let remedy = "keep its files, which may have writes that the cluster lacks, and follow the last line of its log";
-            self.add(
-                "foreign",
-                listed,
-                format!("{fact}, and has stopped"),
-                remedy,
-            );
+            let remedy = "follow the instructions at the end of its log; keep its files, which may contain writes that the cluster lacks";
+            self.add("foreign", listed, format!("{fact} and has stopped"), remedy);
         } else {
             self.notes
-                .push(format!("The unlisted {fact}, and has stopped."));
+                .push(format!("The unlisted {fact} and has stopped."));
         }
     }
 }

@@ -17,7 +17,7 @@ impl Report {
         };
         let has = |kind| members.iter().any(|m| is_quorate(m) == Some(kind));
         if has(true) && has(false) {
-            let note = "The data of the etcd members was not compared. Add --hashkv before you replace one.";
+            let note = "Data on the etcd members was not compared. Run doctor with --hashkv before you replace one.";
             self.notes.push(note.to_owned());
         }
     }
@@ -35,7 +35,7 @@ impl Report {
                     hashes.push((member.label(), hash));
                     continue;
                 }
-                Ok(_) => "another member responds at its URL",
+                Ok(_) => "a different member responds at its URL",
                 Err(error) => error,
             };
             let problem = format!("its HashKV was not compared: {reason}");
@@ -43,7 +43,7 @@ impl Report {
                 "hashkv",
                 Some(member),
                 problem,
-                "retry with its URL in --endpoints, and a longer --command-timeout",
+                "retry with its URL in --endpoints and a longer --command-timeout",
             );
         }
         if hashes

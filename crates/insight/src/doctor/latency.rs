@@ -9,13 +9,13 @@ const LATENCIES: [(&str, f64, &str, &str); 2] = [
         "etcd_disk_wal_fsync_duration_seconds",
         0.128,
         "disk",
-        "syncs of the log",
+        "WAL fsyncs",
     ),
     (
         "etcd_network_peer_round_trip_time_seconds",
         0.2048,
         "link",
-        "round trips to other members",
+        "peer round trips",
     ),
 ];
 /// Smallest number of slow observations that is no accident.
@@ -24,16 +24,15 @@ const SLOW_MIN: f64 = 5.0;
 impl Report {
     pub(super) fn check_latencies(&mut self, examined: &Examined, metrics: &Metrics) {
         let (before, time) = match &examined.earlier_metrics {
-            Some(earlier) => (earlier, "in the last minutes"),
-            None => (&Metrics::default(), "since its start"),
+            Some(earlier) => (earlier, "in the last few minutes"),
+            None => (&Metrics::default(), "since startup"),
         };
         for (histogram, bound, check, what) in LATENCIES {
             let (all, slow) = metrics.count_above(before, histogram, bound);
             if slow >= SLOW_MIN && slow > 0.01 * all {
                 let ms = bound * 1e3;
                 let problem = format!("{slow} of {all} {what} {time} took over {ms:.0} ms");
-                let replacement = self.replacement("to move it", examined);
-                let remedy = format!("see whether that lasts{replacement}");
+                let remedy = format!("check whether the {check} is still slow");
                 self.add(check, Some(examined), problem, &remedy).run("top");
             }
         }

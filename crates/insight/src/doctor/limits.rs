@@ -33,12 +33,12 @@ impl Report {
         {
             let remedy = match (row.rule == GUARD_RULE, row.is_enforced) {
                 (true, true) => {
-                    "stop its writer, delete its unwanted keys, and compact; delete many small keys in parts, since a deletion takes space until then"
+                    "stop the client that writes to this prefix; then delete unneeded keys in batches, compacting after each (this discards history)"
                 }
                 (true, false) => {
-                    "stop its writer, delete its unwanted keys, and compact; --quota-guard=enforce would block it"
+                    "stop the client that writes to this prefix (--quota-guard=enforce would block it automatically)"
                 }
-                (false, _) => "stop its writer, delete some of its keys, or raise the limit",
+                (false, _) => "check the prefix for keys or history that you no longer need",
             };
             self.add("limit", None, row.problem(), remedy).run("du");
         }
@@ -54,20 +54,25 @@ impl Report {
             rules.extend(reached.filter_map(|(labels, _)| labels.last().copied()));
             if metrics.value("quorate_limits_file_failing") > Some(0.0) {
                 let problem =
-                    "it has refused its --limits-file, and keeps the rules from before".to_owned();
+                    "could not load --limits-file and is still using the previous rules".to_owned();
                 self.add(
                     "limit",
                     Some(examined),
                     problem,
-                    "mend the file; the log has the line and the cause",
+                    "fix the error reported in the member's log",
                 );
             }
         }
         // Only root is told the prefixes.
         for rule in rules.into_iter().filter(|_| !has_names).take(PREFIXES_MAX) {
             let problem = format!("a prefix is at its limit ({rule})");
-            self.add("limit", None, problem, "see which one it is")
-                .run("du");
+            self.add(
+                "limit",
+                None,
+                problem,
+                "find the prefix (requires the root role)",
+            )
+            .run("du");
         }
         self.check_limit_settings(members);
     }
@@ -101,7 +106,7 @@ impl Report {
                 "limit",
                 None,
                 problem,
-                "give all members the same --limits-file and --quota-guard",
+                "set the same --limits-file and --quota-guard on all members",
             );
         }
         let has_limits = settings
@@ -110,14 +115,14 @@ impl Report {
             .any(|(rules, guard)| *rules != "none" || *guard == "enforce");
         if let Some(labels) = unable.filter(|_| has_limits) {
             let problem = format!(
-                "no limit holds for writes through etcd or an earlier release: {}",
+                "limits are not enforced by members that run etcd or an earlier release: {}",
                 labels.join(", ")
             );
             self.add(
                 "limit",
                 None,
                 problem,
-                "keep clients away from these members, or replace their program",
+                "upgrade these members to the current Quorate release",
             );
         }
     }

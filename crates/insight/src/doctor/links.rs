@@ -2,7 +2,7 @@
 
 use super::{Examined, Report};
 
-const REMEDY: &str = "check the links between their peer URLs, in both directions";
+const REMEDY: &str = "check the network between their peer URLs in both directions";
 
 impl Report {
     /// Returns false if a member fails reads, or if it is not connected to its leader and the cause may lie with itself. A member
@@ -27,24 +27,21 @@ impl Report {
         let label = examined.label();
         if reporters.iter().any(is_cut) {
             let problem = format!(
-                "{label} is cut off, and its clients get errors or old data. It has lost the connection to its leader."
+                "{label} is disconnected from the leader. Its clients get errors or stale data."
             );
-            let remedy = "send its clients to the others, and check its links in both directions";
+            let remedy = "check the network between this member and the leader in both directions";
             self.add("link", Some(examined), problem, remedy).critical();
         } else if examined.fails_reads {
-            let problem = format!("Reads time out at {label}, although it names a leader.");
-            let remedy = "check its links in both directions, and then its load and its disk";
+            let problem = format!("Reads time out on {label}, although it reports a leader.");
+            let remedy = "check that this member can reach the leader's peer URL";
             self.add("quorum", Some(examined), problem, remedy)
                 .critical();
         } else if let Some((dialer, missed)) = reporters.last() {
             // If both ends report it, the leader's report is the last one.
             let urls = missed.member.peer_ur_ls.join(",");
-            let problem = format!(
-                "it is not connected to {}, which dials it at {urls}",
-                dialer.label()
-            );
+            let problem = format!("unreachable from {} at {urls}", dialer.label());
             let remedy = format!(
-                "if its address has changed, run: quoratectl member update {:x} --peer-urls URL; otherwise {REMEDY}",
+                "{REMEDY}; if its address has changed, run: quoratectl member update {:x} --peer-urls URL",
                 missed.member.id,
             );
             self.add("link", Some(missed), problem, &remedy);
@@ -64,7 +61,7 @@ impl Report {
                 .iter()
                 .filter(|other| misses(one, other) || misses(other, one))
             {
-                let problem = format!("it is not connected to {}", other.label());
+                let problem = format!("not connected to {}", other.label());
                 self.add("link", Some(one), problem, REMEDY);
                 let are_voters = !one.member.is_learner && !other.member.is_learner;
                 self.unlinked_voters += usize::from(are_voters);
@@ -115,7 +112,7 @@ mod tests {
         (leader.release, moved.was_read) = (Some(String::new()), true);
         moved.member.peer_ur_ls.push("http://old:2380".to_owned());
         let report = Report::of(&[leader, moved], NOW_S);
-        assert_eq!(report.verdict().text, "Clients are served.");
+        assert_eq!(report.verdict().text, "The cluster is serving requests.");
         assert!(report.findings[0].problem.ends_with("http://old:2380"));
     }
 
@@ -143,8 +140,8 @@ mod tests {
         let (mut of_quorate, mut unready) = (member(3, cut), member(3, ""));
         (of_quorate.release, unready.fails_reads) = (Some(String::new()), true);
         for (third, start) in [
-            (of_quorate, "(3) is cut off"),
-            (unready, "Reads time out at (3)"),
+            (of_quorate, "(3) is disconnected from the leader"),
+            (unready, "Reads time out on (3)"),
         ] {
             let report = Report::of(&[member(1, ""), member(2, ""), third], NOW_S);
             assert!(report.verdict().text.starts_with(start));

@@ -7,8 +7,8 @@ const QUOTA_RATIO_MAX: f64 = 0.8;
 const STATUS: &str = "shadow status";
 
 /// The limits of a trial with a shadow.
-pub const SHADOW_PROVES: &str = "A shadow shows that Quorate holds the same data, at which size, and that it keeps up with the writes. \
-    It gets none of the source's reads and has no consensus, so it shows nothing about latency or CPU time.";
+pub const SHADOW_PROVES: &str = "A shadow shows whether Quorate holds the same data, how much space it needs, and whether it keeps up with writes. \
+    It does not receive the source's reads or replicate to peers, so it says nothing about latency or CPU usage.";
 
 /// The problem of a shadow that waits for a snapshot with passwords.
 pub const SHADOW_LACKS_PASSWORDS: &str =
@@ -37,14 +37,14 @@ impl Report {
                 "shadow",
                 who,
                 SHADOW_LACKS_PASSWORDS.to_owned(),
-                "wait for its next snapshot",
+                "wait for the shadow to copy the next snapshot",
             )
             .run(STATUS);
         }
         let ratio = value("quorate_shadow_quota_usage_ratio");
         if ratio > QUOTA_RATIO_MAX {
             let problem = format!(
-                "the data has {:.0} % of the quota that applies after a promotion",
+                "the data uses {:.0}% of the quota that will apply after promotion",
                 ratio * 100.0
             );
             self.add(
@@ -55,7 +55,7 @@ impl Report {
             );
         }
         let compared = match value("quorate_shadow_comparison_last_time_seconds") {
-            0.0 => "hashes of the shadow and its source were not found equal yet".to_owned(),
+            0.0 => "hashes of the shadow and its source have not been verified yet".to_owned(),
             time_s => format!(
                 "hashes of the shadow and its source were equal {} ago (comparisons: {})",
                 age(now_s - time_s),
@@ -68,7 +68,7 @@ impl Report {
                     "shadow",
                     who,
                     format!("a comparison is overdue: the {compared}"),
-                    "list a follower in --shadow-of, or set --shadow-compare-interval. If you have, see the cause",
+                    "check that --shadow-of includes a follower of the source cluster",
                 )
                 .run(STATUS),
             false => self.notes.push(format!("The {compared}.")),
@@ -96,17 +96,17 @@ impl Report {
         );
         let trouble = match state {
             "stopped" => Some((
-                "It has stopped following its source, and keeps its data.".to_owned(),
-                "find out which of the two has the right data",
+                "It has stopped following its source but has kept its data.".to_owned(),
+                "find out why it stopped before you trust either copy",
             )),
             "following" | "promoting" if lag_s <= LAG_S_MAX => None,
             "following" => Some((
                 format!("It is {revisions} revisions behind, so linearizable reads fail."),
-                "see the cause",
+                "check the shadow's status for the cause",
             )),
             state => Some((
                 format!("It is {state}, so linearizable reads fail."),
-                "see the cause",
+                "check the shadow's status for the cause",
             )),
         };
         if let Some((problem, remedy)) = trouble {

@@ -23,25 +23,20 @@ impl Report {
             let problem = error.trim_start_matches("warning: ").trim_end().to_owned();
             if kind == StatusError::Quota {
                 if !self.findings.iter().any(|known| known.problem == problem) {
-                    let remedy = "see what fills it; delete keys and compact, or raise --quota-backend-bytes";
+                    let remedy = "find the prefixes that use the most space";
                     self.add("status", None, problem, remedy).run("du");
                 }
             } else if kind == StatusError::Disk {
-                self.add(
-                    "status",
-                    who,
-                    problem,
-                    "free some space, or enlarge the disk",
-                );
+                self.add("status", who, problem, "free up disk space");
             } else {
-                let remedy = "read the member's log, which has the cause and the remedy";
+                let remedy = "check the member's log for the cause";
                 self.add("status", who, problem, remedy);
             }
         }
         let lag = committed.saturating_sub(status.raft_applied_index);
         if lag > LAG_ENTRIES_MAX && status.leader != 0 {
-            let problem = format!("it is {lag} entries behind");
-            self.add("lag", who, problem, "see whether it catches up")
+            let problem = format!("lagging {lag} entries behind the cluster");
+            self.add("lag", who, problem, "check whether the lag is shrinking")
                 .run("top");
         }
         let is_behind = StatusError::Behind.is_in(status);
@@ -57,7 +52,7 @@ impl Report {
         }
         if examined.is_only_connected {
             let note = format!(
-                "{} cannot be asked from here, and is connected to the others.",
+                "{} is unreachable from here but is connected to its peers.",
                 examined.label()
             );
             self.notes.push(note);
@@ -65,30 +60,27 @@ impl Report {
         }
         if member.client_ur_ls.is_empty() && !member.peer_ur_ls.is_empty() {
             let remedy = match has_quorum {
-                true => format!("start it, or run: quoratectl member remove {:x}", member.id),
-                false => "start it; a member can be removed only with a quorum".to_owned(),
+                true => format!(
+                    "start it; if it was added by mistake, run: quoratectl member remove {:x}",
+                    member.id
+                ),
+                false => "start it; it cannot be removed without a quorum".to_owned(),
             };
             self.add(
                 "member",
                 who,
-                "it was added, and has never started".to_owned(),
+                "was added but has never started".to_owned(),
                 &remedy,
             );
             return false;
         }
         // Only a cluster that works without it shows that the fault is with this member.
-        let replacement = self.replacement("if it is lost for good", examined);
+        let replacement = self.replacement(examined);
         let remedy = match !replacement.is_empty() {
-            true => format!("see whether it runs or repairs itself{replacement}"),
-            false => "see on its machine whether it runs; it may only be out of reach from here"
-                .to_owned(),
+            true => format!("check that it is running{replacement}"),
+            false => "check that it is running and reachable from this machine".to_owned(),
         };
-        self.add(
-            "member",
-            who,
-            format!("it does not respond here: {error}"),
-            &remedy,
-        );
+        self.add("member", who, format!("unreachable: {error}"), &remedy);
         false
     }
 }

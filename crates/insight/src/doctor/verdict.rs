@@ -54,7 +54,7 @@ impl Report {
                 text: self
                     .shadow
                     .clone()
-                    .unwrap_or_else(|| "Clients are served.".to_owned()),
+                    .unwrap_or_else(|| "The cluster is serving requests.".to_owned()),
                 remedy: String::new(),
                 command: None,
             },
@@ -76,8 +76,7 @@ impl Report {
         };
         if self.has_quorum == Some(false) {
             let problem = "Reads and writes fail: the cluster has no leader.".to_owned();
-            let remedy =
-                "start the members that are down, and check the links between the peer URLs";
+            let remedy = "check that a majority of the members are running and can reach each other's peer URLs";
             self.add("quorum", None, problem, remedy).critical();
         }
         self.check_alarms(members);
@@ -88,16 +87,16 @@ impl Report {
                 Some(true) => (
                     "link",
                     format!(
-                        "{label} is cut off, and its clients get errors or old data. {data} The others have a leader."
+                        "{label} is disconnected from the leader. Its clients get errors or stale data. {data} The rest of the cluster has a leader."
                     ),
-                    "send its clients to the others, and check the links to its peer URLs",
+                    "check that the other members can reach its peer URLs",
                 ),
                 None => (
                     "quorum",
                     format!(
-                        "Reads and writes fail at {label}: it is cut off, or most members are down. {data}"
+                        "Reads and writes fail on {label}: either it is partitioned or a majority of members are down. {data}"
                     ),
-                    "see on the other machines whether their members run. Start those that do not, and otherwise check the links",
+                    "check that the other members are running and reachable from this one",
                 ),
             };
             self.add(check, Some(examined), problem, remedy).critical();
@@ -108,19 +107,27 @@ impl Report {
         let statuses = || members.iter().filter_map(|m| m.status.as_ref().ok());
         let has_alarm = |kind: StatusError| statuses().any(|status| kind.is_in(status));
         if has_alarm(StatusError::Corrupt) {
-            let problem =
-                "Reads and writes are refused: the members have different data (alarm CORRUPT).";
+            let errors = || statuses().flat_map(|status| &status.errors);
+            let flagged = members.iter().filter(|m| {
+                errors().any(|text| StatusError::Corrupt.is_raised_for(text, m.member.id))
+            });
+            let names = String::from_iter(
+                flagged.map(|m| format!(" The alarm was raised for {}.", m.label())),
+            );
+            let problem = format!(
+                "Reads and writes are refused: the members have diverged (alarm CORRUPT).{names}"
+            );
             let finding = self.add(
                 "alarm",
                 None,
-                problem.to_owned(),
-                "find the member that differs",
+                problem,
+                "compare hashes to find the diverged member",
             );
             finding.critical().run("endpoint hashkv --cluster");
         }
         if has_alarm(StatusError::NoSpace) {
             let problem = "Writes are refused: the database is full (alarm NOSPACE).";
-            let remedy = "see what fills it. Then delete keys and run `quoratectl compaction REVISION`, or raise --quota-backend-bytes";
+            let remedy = "find the largest prefixes, then delete unneeded keys and run `quoratectl compaction REVISION`, which discards older history";
             self.add("alarm", None, problem.to_owned(), remedy)
                 .critical()
                 .run("du");
@@ -133,10 +140,10 @@ impl Examined {
         let header = self.status.as_ref().ok().and_then(|status| status.header);
         let written = self.newest_unix_ms.map_or_else(String::new, |ms| {
             let then_s = std::time::Duration::from_millis(ms).as_secs_f64();
-            format!(", which is {} old", age(now_s - then_s))
+            format!(" ({} old)", age(now_s - then_s))
         });
         format!(
-            "Its data ends at revision {}{written}.",
+            "Its data is at revision {}{written}.",
             header.unwrap_or_default().revision
         )
     }
@@ -166,14 +173,14 @@ mod tests {
     #[test]
     fn verdict_says_what_clients_feel_and_each_fault_appears_once() {
         for (states, has_quorum, start, findings) in [
-            ("LLL", Some(true), "Clients are served", 0),
-            ("L??", Some(true), "Clients are served", 2),
+            ("LLL", Some(true), "The cluster is serving requests", 0),
+            ("L??", Some(true), "The cluster is serving requests", 2),
             ("FFF", Some(true), "Writes are refused", 1),
-            ("nLL", Some(true), "(1) is cut off", 1),
+            ("nLL", Some(true), "(1) is disconnected from the leader", 1),
             ("nn?", Some(false), "Reads and writes fail: the cluster", 2),
             ("n", Some(false), "Reads and writes fail: the cluster", 1),
             ("nxx", Some(false), "Reads and writes fail: the cluster", 3),
-            ("n??", None, "Reads and writes fail at (1)", 3),
+            ("n??", None, "Reads and writes fail on (1)", 3),
         ] {
             let report = report(states);
             assert!(
@@ -186,6 +193,19 @@ mod tests {
                 "{states}"
             );
         }
+    }
+
+    #[test]
+    fn corrupt_alarm_names_its_member() {
+        let mut members = [1, 18].map(|id| member(id, ""));
+        let errors = &mut members[0].status.as_mut().unwrap().errors;
+        errors.push("memberID:18  alarm:CORRUPT".to_owned());
+        errors.push("memberID:1  alarm:NOSPACE".to_owned());
+        let text = Report::of(&members, NOW_S).verdict().text;
+        assert!(
+            text.ends_with("CORRUPT). The alarm was raised for (12)."),
+            "{text}"
+        );
     }
 
     #[test]

@@ -24,7 +24,7 @@ pub(super) async fn glimpse(
     let get = async |path| {
         let request = http_get_response(settings, endpoint, path, None, RESPONSE_BYTES_MAX);
         let response = tokio::time::timeout(timeout, request).await;
-        let silent = "no response in time; a member that starts responds only on --listen-metrics-urls until it has a leader";
+        let silent = "timed out; until it has a leader, a starting member responds only on --listen-metrics-urls";
         let response = response
             .map_err(|_| NoResponse::because(silent))?
             .map_err(|error| NoResponse {
@@ -37,7 +37,7 @@ pub(super) async fn glimpse(
     let (text, health) = (text?, health.unwrap_or_default());
     let metrics = Metrics::parse(&text);
     let Some(id) = ids(&metrics, "etcd_server_id").next() else {
-        let first = text.lines().next().unwrap_or("it has no metrics");
+        let first = text.lines().next().unwrap_or("empty response");
         return Err(NoResponse::because(String::from_iter(
             first.chars().take(500),
         )));

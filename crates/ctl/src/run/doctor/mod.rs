@@ -65,13 +65,10 @@ fn to_text(report: &Report) -> String {
     if report.voters > 0 {
         let count = format!("{} of {} voters", report.healthy_voters, report.voters);
         let _ = match (report.tolerated_failures(), report.has_quorum) {
-            (Some(spare), _) => writeln!(
-                text,
-                "{count} are healthy. Further failures that the cluster can take: {spare}."
-            ),
+            (Some(spare), _) => writeln!(text, "{count} are healthy. Failure tolerance: {spare}."),
             (None, Some(true)) => writeln!(
                 text,
-                "{} members are healthy. It is not known here which members vote.",
+                "{} members are healthy. Failure tolerance is unknown without the member list.",
                 report.healthy_voters
             ),
             (None, Some(false)) => {
@@ -79,7 +76,7 @@ fn to_text(report: &Report) -> String {
             }
             (None, None) => writeln!(
                 text,
-                "{count} are known to be healthy. Those that do not respond here may have a quorum."
+                "{count} are known to be healthy. The unreachable members may still have a quorum."
             ),
         };
     }

@@ -45,7 +45,7 @@ impl Responses {
         let Some((endpoint, status)) = found else {
             let error = match urls.first().and_then(|url| self.statuses.get(*url)) {
                 Some(Err(error)) => error.clone(),
-                _ => NoResponse::because("another member responds at its URL"),
+                _ => NoResponse::because("a different member responds at its URL"),
             };
             // Only a given endpoint is known to be meant for this machine.
             let is_given = |url: &String| endpoints.iter().any(|endpoint| url.ends_with(endpoint));

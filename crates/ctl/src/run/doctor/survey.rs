@@ -85,8 +85,8 @@ impl Survey {
         if report.findings.iter().all(|found| found.check != "member") {
             let endpoints = BTreeSet::from_iter(&self.settings.endpoints);
             for url in endpoints.into_iter().filter(|url| responses.is_silent(url)) {
-                let problem = format!("no member responds at the endpoint {url}");
-                let remedy = "see whether it belongs to this cluster, and whether its clients know";
+                let problem = format!("no member is reachable at {url}");
+                let remedy = "check that this endpoint still belongs to the cluster";
                 report.add("endpoint", None, problem, remedy);
             }
         }
@@ -131,10 +131,10 @@ impl Survey {
         let mut report = report_of_glimpses(&responses.glimpses);
         anonymous.check_leaders(&responses, &mut report).await;
         if report.has_quorum == Some(true) {
-            let problem = format!("only what needs no login was checked: {error}");
+            let problem = format!("checks that require authentication were skipped: {error}");
             let remedy = match self.settings.credentials {
-                Some(_) => "log in as root, at a voter that reaches its leader",
-                None => "give --user root, and an endpoint of a voter",
+                Some(_) => "retry as root against a voter that is connected to the leader",
+                None => "retry with --user root against a voter",
             };
             report.add("login", None, problem, remedy);
         }
@@ -256,9 +256,12 @@ fn report_of_glimpses(glimpses: &ByUrl<Examined>) -> Report {
     if members.is_empty() {
         let (mut report, problem) = (
             Report::default(),
-            format!("No member serves here. {}", reasons.join("; ")),
+            format!(
+                "No member is available at these endpoints. {}",
+                reasons.join("; ")
+            ),
         );
-        let remedy = "see whether the members run, and read their logs; check --endpoints and the certificates. A member that waits responds only on --listen-metrics-urls";
+        let remedy = "check that the members are running; to see why one is still starting, use its --listen-metrics-urls as the endpoint";
         report.add("member", None, problem, remedy).critical();
         return report;
     }
@@ -280,7 +283,7 @@ fn report_of_glimpses(glimpses: &ByUrl<Examined>) -> Report {
             is_refusing,
             ..Examined::unseen(
                 member,
-                "no member at --endpoints shows that it works".to_owned(),
+                "no member in --endpoints confirms that it is running".to_owned(),
             )
         }
     }));

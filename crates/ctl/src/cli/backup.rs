@@ -8,63 +8,60 @@ use super::flags::{Flag, Kind};
 macro_rules! with_archive {
     ([$($between:expr),*] $(, $after:expr)*) => {
         &[
-            Flag::text("backup-ca-file", "authorities of the S3 server's certificate"),
-            Flag::text("backup-endpoint", "URL of the S3 server, if it is not Amazon's"),
-            Flag::boolean("backup-instance-credentials", "ask the metadata address of the cloud for credentials"),
-            Flag::text("backup-key-file", "file with the keys of an encrypted archive"),
-            Flag::text("backup-proxy", "HTTP proxy on the way to the S3 server"),
-            Flag::text("backup-region", "region of the bucket"),
-            Flag::text("backup-url", "the same as --url"),
-            Flag::boolean("backup-virtual-hosted", "put the bucket in front of the S3 server's name"),
+            Flag::text("backup-ca-file", "CA bundle for verifying the S3 server"),
+            Flag::text("backup-endpoint", "URL of an S3-compatible server (default: Amazon S3)"),
+            Flag::boolean("backup-instance-credentials", "get credentials from the cloud's instance metadata service"),
+            Flag::text("backup-key-file", "key file for an encrypted archive"),
+            Flag::text("backup-proxy", "HTTP proxy for requests to the S3 server"),
+            Flag::text("backup-region", "S3 bucket region"),
+            Flag::text("backup-url", "alias for --url"),
+            Flag::boolean("backup-virtual-hosted", "use virtual-hosted-style S3 URLs (BUCKET.HOST)"),
             $($between,)*
-            Flag::text("url", "the archive: s3://BUCKET/PREFIX or file:///DIR (default: ETCD_BACKUP_URL)"),
+            Flag::text("url", "archive URL: s3://BUCKET/PREFIX or file:///DIR (default: ETCD_BACKUP_URL)"),
             $($after,)*
         ]
     };
 }
 
-const TIMELINE: Flag = Flag::text("timeline", "the timeline, as `backup list` shows it");
-const TO_REVISION: Flag = Flag::int(
-    "to-revision",
-    "the moment at which this revision was written",
-);
+const TIMELINE: Flag = Flag::text("timeline", "timeline ID, as shown by `backup list`");
+const TO_REVISION: Flag = Flag::int("to-revision", "target revision");
 const TO_TIME: Flag = Flag::text(
     "to-time",
-    "a time, such as '2026-12-26 14:05', '2026-12-26 14:05 +01:00' or '10m ago'",
+    "target time, such as '2026-12-26 14:05', '2026-12-26 14:05 +01:00' or '10m ago'",
 );
 const SKIP_DIGEST_CHECK: Flag = Flag::boolean(
     "skip-digest-check",
-    "go on if an entry has another effect than on the member that archived it",
+    "continue even if replaying an entry gives a different result than the original",
 );
 const BUMP_REVISION: Flag = Flag::new(
     "bump-revision",
     Kind::Int,
     "1000000000",
-    "raise the revision by so much above the archive's end, and mark it as compacted; 0 keeps revision and history",
+    "raise the revision this far above the archive's last one and mark it compacted; 0 keeps the revision and history",
 );
 const TARGET_VERSION: Flag = Flag::text(
     "target-version",
-    "write the file for this version of etcd: 3.5, 3.6 or 3.7; the default is that of the archived cluster",
+    "etcd version to write the snapshot for: 3.5, 3.6 or 3.7 (default: the archived cluster's version)",
 );
-const DRY_RUN: Flag = Flag::boolean("dry-run", "list all changes, and write nothing");
+const DRY_RUN: Flag = Flag::boolean("dry-run", "list all changes without writing them");
 const FROM_SNAPSHOT: Flag = Flag::text(
     "from-snapshot",
-    "take the keys from this snapshot file; --to-revision is then one of the file's",
+    "read the keys from this snapshot file; --to-revision then refers to the file",
 );
 const PREFIX_HEX: Flag = Flag::text(
     "prefix-hex",
-    "the prefix in hexadecimal, in place of the argument",
+    "prefix in hexadecimal, instead of the argument",
 );
 const UNTIL_REVISION: Flag = Flag::int(
     "until-revision",
-    "undo only the changes up to this revision, and leave the keys that were changed later",
+    "undo only changes up to this revision, and skip keys that changed later",
 );
-const YES: Flag = Flag::boolean("yes", "do not ask");
+const YES: Flag = Flag::boolean("yes", "skip the confirmation prompt");
 
 pub(super) const BACKUP: Command = command_group(
     CLUSTER,
     "backup <subcommand>",
-    "Examines and restores the archive of a continuous backup",
+    "Inspects and restores a continuous backup",
     &[
         subcommand(
             "delete",
@@ -80,7 +77,7 @@ pub(super) const BACKUP: Command = command_group(
         ),
         subcommand(
             "restore <filename>",
-            "Writes a snapshot file with the state of one moment; by default the newest",
+            "Restores a point in time (default: the latest) to a snapshot file",
             with_archive!([
                 BUMP_REVISION,
                 SKIP_DIGEST_CHECK,
@@ -99,7 +96,7 @@ pub(super) const BACKUP: Command = command_group(
         ),
         subcommand(
             "verify",
-            "Replays the archive, and names each object that is missing or damaged",
+            "Replays the archive and reports missing or corrupt objects",
             with_archive!([TIMELINE]),
             Action::BackupVerify,
         ),
@@ -109,7 +106,7 @@ pub(super) const BACKUP: Command = command_group(
 pub(super) const ROLLBACK: Command = top_level_command(
     CLUSTER,
     "rollback <prefix>",
-    "Puts the keys with a prefix back to a revision, a time or a snapshot",
+    "Rolls back a prefix to a revision, a point in time or a snapshot",
     with_archive!(
         [
             DRY_RUN,

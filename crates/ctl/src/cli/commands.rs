@@ -79,83 +79,76 @@ pub(super) const fn command_group(
 pub(crate) const GLOBAL: [Flag; 21] = [
     Flag::text(
         "auth-jwt-token",
-        "a JWT to authenticate with, in place of --user and --password",
+        "JWT for authentication, instead of --user and --password",
     ),
-    Flag::text(
-        "cacert",
-        "the CA bundle that servers' certificates are verified with",
-    ),
-    Flag::text("cert", "the TLS certificate file of this client"),
+    Flag::text("cacert", "CA bundle for verifying server certificates"),
+    Flag::text("cert", "TLS client certificate file"),
     Flag::new(
         "command-timeout",
         Kind::Duration,
         "5s",
-        "how long a short command may take, connecting apart",
+        "timeout for short commands, excluding the dial timeout",
     ),
-    Flag::boolean("debug", "print the settings in force and more logs"),
+    Flag::boolean("debug", "print the effective settings and debug logs"),
     Flag::new(
         "dial-timeout",
         Kind::Duration,
         "2s",
-        "how long connecting may take",
+        "timeout for connecting",
     ),
-    Flag::text(
-        "discovery-srv",
-        "the domain whose SRV records name the endpoints",
-    )
-    .short(b'd'),
+    Flag::text("discovery-srv", "domain to query for endpoint SRV records").short(b'd'),
     Flag::text(
         "discovery-srv-name",
-        "the service name suffix of those records",
+        "service name suffix for SRV discovery",
     ),
     Flag::new(
         "endpoints",
         Kind::List,
         "127.0.0.1:2379",
-        "where the servers listen",
+        "client URLs to connect to",
     ),
     Flag::boolean("hex", "print byte strings in hexadecimal"),
     Flag::new(
         "insecure-discovery",
         Kind::Bool,
         "true",
-        "accept SRV records of endpoints without TLS",
+        "accept SRV records for non-TLS endpoints",
     ),
     Flag::boolean(
         "insecure-skip-tls-verify",
-        "do not verify servers' certificates (for tests only)",
+        "skip server certificate verification (for testing only)",
     ),
     Flag::new(
         "insecure-transport",
         Kind::Bool,
         "true",
-        "do without TLS where nothing asks for it",
+        "connect without TLS unless a URL or flag requires it",
     ),
     Flag::new(
         "keepalive-time",
         Kind::Duration,
         "2s",
-        "the time between keep-alive pings",
+        "interval between keepalive pings",
     ),
     Flag::new(
         "keepalive-timeout",
         Kind::Duration,
         "6s",
-        "how long the answer to a ping may take",
+        "timeout for keepalive pings",
     ),
-    Flag::text("key", "the TLS key file of this client"),
+    Flag::text("key", "TLS client key file"),
     Flag::int(
         "max-recv-bytes",
-        "the largest response accepted in bytes (0 for 2147483647)",
+        "maximum response size in bytes (0 for 2147483647)",
     ),
     Flag::int(
         "max-request-bytes",
-        "the largest request sent in bytes (0 for 2 MiB)",
+        "maximum request size in bytes (0 for 2 MiB)",
     ),
-    Flag::text("password", "the password, --user is then only the name"),
+    Flag::text("password", "password; if set, --user is only the username"),
     Flag::text(
         "user",
-        "username[:password] to authenticate with, asked for when there is no password",
+        "username[:password] for authentication (prompts if the password is omitted)",
     ),
     WRITE_OUT,
 ];
@@ -182,7 +175,7 @@ pub(crate) static ROOT: Command = Command {
         command_group(
             CLUSTER,
             "alarm <subcommand>",
-            "Shows and clears alarms",
+            "Lists and clears alarms",
             ALARM,
         ),
         DEFRAG,
@@ -190,14 +183,14 @@ pub(crate) static ROOT: Command = Command {
         top_level_command(
             CLUSTER,
             "move-leader <transferee-member-id>",
-            "Hands the leadership to another member",
+            "Transfers leadership to another member",
             &[],
             Action::MoveLeader,
         ),
         command_group(
             CLUSTER,
             "snapshot <subcommand>",
-            "Saves, examines and restores backups of a member",
+            "Saves, inspects and restores snapshots",
             SNAPSHOT,
         ),
         WATCH,
@@ -211,32 +204,32 @@ pub(crate) static ROOT: Command = Command {
         top_level_command(
             CONCURRENCY,
             "lock <lockname> [exec-command arg1 arg2 ...]",
-            "Holds a lock, also while a command runs",
+            "Acquires a lock and optionally runs a command",
             &[Flag::new(
                 "ttl",
                 Kind::Int,
                 "10",
-                "seconds after which the lock is free if this program dies",
+                "seconds until the lock is released if this process dies",
             )],
             Action::Lock,
         ),
         top_level_command(
             CONCURRENCY,
             "elect <election-name> [proposal]",
-            "Takes part in an election, or shows its leaders",
-            &[Flag::boolean("listen", "show the leaders").short(b'l')],
+            "Campaigns in or observes a leader election",
+            &[Flag::boolean("listen", "only observe").short(b'l')],
             Action::Elect,
         ),
         command_group(
             CLUSTER,
             "member <subcommand>",
-            "Shows and changes the members of the cluster",
+            "Manages cluster membership",
             MEMBER,
         ),
         command_group(
             AUTH,
             "auth <enable or disable>",
-            "Turns authentication on and off",
+            "Manages authentication",
             AUTHENTICATION,
         ),
         command_group(AUTH, "user <subcommand>", "Manages users", USER),
@@ -244,13 +237,13 @@ pub(crate) static ROOT: Command = Command {
         command_group(
             CLUSTER,
             "downgrade <TARGET_VERSION>",
-            "Prepares a downgrade of the cluster",
+            "Manages a cluster downgrade",
             DOWNGRADE,
         ),
         top_level_command(
             UTILITY,
             "options",
-            "Lists the flags that every command takes",
+            "Lists the global flags",
             &[],
             Action::Options,
         ),
@@ -262,9 +255,9 @@ pub(crate) static ROOT: Command = Command {
     ..EMPTY_COMMAND
 };
 
-const PREV_KV: Flag = Flag::boolean("prev-kv", "show what was there before");
-const PREFIX: Flag = Flag::boolean("prefix", "take every key that begins with the given one");
-const FROM_KEY: Flag = Flag::boolean("from-key", "take the given key and every key after it");
+const PREV_KV: Flag = Flag::boolean("prev-kv", "return previous key-values");
+const PREFIX: Flag = Flag::boolean("prefix", "match all keys with the given prefix");
+const FROM_KEY: Flag = Flag::boolean("from-key", "match all keys from the given key onward");
 const CONSISTENCY: Flag = Flag::new(
     "consistency",
     Kind::Text,
@@ -280,21 +273,21 @@ pub(crate) const GET: Command = top_level_command(
     &[
         CONSISTENCY,
         Flag::boolean("count-only", "only count the keys"),
-        Flag::boolean("decode", "show objects of Kubernetes as YAML"),
+        Flag::boolean("decode", "show Kubernetes objects as YAML"),
         FROM_KEY,
-        Flag::boolean("keys-only", "leave the values out"),
-        Flag::int("limit", "the most results to return"),
-        Flag::int("max-create-rev", "the greatest create revision"),
-        Flag::int("max-mod-rev", "the greatest modification revision"),
-        Flag::int("min-create-rev", "the least create revision"),
-        Flag::int("min-mod-rev", "the least modification revision"),
+        Flag::boolean("keys-only", "return only the keys"),
+        Flag::int("limit", "maximum number of results"),
+        Flag::int("max-create-rev", "maximum create revision"),
+        Flag::int("max-mod-rev", "maximum modification revision"),
+        Flag::int("min-create-rev", "minimum create revision"),
+        Flag::int("min-mod-rev", "minimum modification revision"),
         Flag::text("order", "ASCEND or DESCEND (ASCEND by default)"),
         PREFIX,
         Flag::boolean(
             "print-value-only",
             "print only values in the \"simple\" format",
         ),
-        Flag::int("rev", "the revision to read at"),
+        Flag::int("rev", "revision to read at"),
         SHOW_MANAGED_FIELDS,
         SHOW_SECRETS,
         Flag::text("sort-by", "CREATE, KEY, MODIFY, VALUE, or VERSION"),
@@ -307,7 +300,7 @@ pub(crate) const GET: Command = top_level_command(
 pub(crate) const PUT: Command = Command {
     long: "Puts a key.
 
-A value that begins with '-' would be taken for a flag. '--' ends the flags:
+A value that begins with '-' is parsed as a flag unless it follows '--':
 
 $ put <key> -- <value>
 $ put -- <key> <value>
@@ -320,13 +313,13 @@ $ cat file | put <key>",
         "put [options] <key> <value> (<value> can also be given from stdin)",
         "Puts a key",
         &[
-            Flag::boolean("ignore-lease", "keep the lease that the key has"),
-            Flag::boolean("ignore-value", "keep the value that the key has"),
+            Flag::boolean("ignore-lease", "keep the key's current lease"),
+            Flag::boolean("ignore-value", "keep the key's current value"),
             Flag::new(
                 "lease",
                 Kind::Text,
                 "0",
-                "the lease to attach the key to (hexadecimal)",
+                "lease ID to attach the key to (hexadecimal)",
             ),
             PREV_KV,
         ],
@@ -343,14 +336,14 @@ pub(crate) const DEL: Command = top_level_command(
         FROM_KEY,
         PREFIX,
         PREV_KV,
-        Flag::boolean("range", "delete a range without the pause before it"),
+        Flag::boolean("range", "delete a range without the warning delay"),
     ],
     Action::Del,
 );
 
 const TXN: Command = Command {
-    long: "Runs one atomic transaction read from standard input: comparisons, an empty line, the requests for when all of them
-hold, an empty line, the requests for when not, an empty line.
+    long: "Runs one atomic transaction read from standard input: comparisons, an empty line, the requests to run on success,
+an empty line, the requests to run on failure, and an empty line.
 
 mod(\"key1\") > \"0\"
 
@@ -363,7 +356,7 @@ put key2 'and more'
         KV,
         "txn [options]",
         "Runs a transaction",
-        &[Flag::boolean("interactive", "prompt for the parts").short(b'i')],
+        &[Flag::boolean("interactive", "prompt for each part").short(b'i')],
         Action::Txn,
     )
 };
@@ -374,7 +367,7 @@ const COMPACTION: Command = top_level_command(
     "Discards the history before a revision",
     &[Flag::boolean(
         "physical",
-        "wait until the old revisions are gone from storage",
+        "wait until old revisions are removed from storage",
     )],
     Action::Compaction,
 );
@@ -383,7 +376,7 @@ const COMPACTION: Command = top_level_command(
 pub(crate) const WATCH: Command = top_level_command(
     KV,
     "watch [options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
-    "Shows changes of keys as they happen",
+    "Watches keys or prefixes for changes",
     &[
         Flag::boolean("interactive", "read watches from standard input").short(b'i'),
         PREFIX,
@@ -392,7 +385,7 @@ pub(crate) const WATCH: Command = top_level_command(
             "progress-notify",
             "show the server's progress notifications",
         ),
-        Flag::int("rev", "the revision to begin at"),
+        Flag::int("rev", "revision to start from"),
     ],
     Action::Watch,
 );
@@ -405,19 +398,19 @@ const ALARM: &[Command] = &[
 pub(super) const SNAPSHOT: &[Command] = &[
     subcommand(
         "restore <filename> --data-dir {output dir} [options]",
-        "Restores a backup to a new data directory",
+        "Restores a snapshot to a new data directory",
         &[
             Flag::int(
                 "bump-revision",
-                "how much to raise the revision (needs --mark-compacted)",
+                "amount to add to the revision (requires --mark-compacted)",
             ),
-            Flag::text("data-dir", "the new data directory"),
+            Flag::text("data-dir", "output data directory"),
             Flag::boolean("for-etcd", "write the data directory in etcd's format"),
             Flag::new(
                 "initial-advertise-peer-urls",
                 Kind::Text,
                 "http://localhost:2380",
-                "where the other members reach this one",
+                "peer URLs to advertise for this member",
             ),
             Flag::new(
                 "initial-cluster",
@@ -429,39 +422,36 @@ pub(super) const SNAPSHOT: &[Command] = &[
                 "initial-cluster-token",
                 Kind::Text,
                 "etcd-cluster",
-                "what tells the new cluster from others",
+                "unique token for the new cluster",
             ),
             Flag::new(
                 "initial-memory-map-size",
                 Kind::Int,
                 "10737418240",
-                "taken for etcd's sake, has no effect",
+                "ignored; accepted for compatibility",
             ),
-            Flag::boolean(
-                "mark-compacted",
-                "mark all before the raised revision as compacted",
-            ),
-            Flag::new("name", Kind::Text, "default", "the name of this member"),
+            Flag::boolean("mark-compacted", "mark the bumped revision as compacted"),
+            Flag::new("name", Kind::Text, "default", "name of this member"),
             Flag::boolean(
                 "skip-hash-check",
-                "do not look at the backup's hash (a copy of a data directory's file has none)",
+                "skip the integrity check (required for a file copied from a data directory)",
             ),
             Flag::text(
                 "wal-dir",
-                "the new log's directory, in --data-dir if not given",
+                "output WAL directory (default: inside --data-dir)",
             ),
         ],
         Action::SnapshotRestore,
     ),
     subcommand(
         "save <filename>",
-        "Saves a backup of a member to a file",
+        "Saves a member's snapshot to a file",
         &[],
         Action::SnapshotSave,
     ),
     subcommand(
         "status <filename>",
-        "Prints what a backup holds",
+        "Summarizes a snapshot file",
         &[],
         Action::SnapshotStatus,
     ),
@@ -477,7 +467,7 @@ const DEFRAG: Command = Command {
         "Defragments the storage of the given endpoints",
         &[Flag::text(
             "data-dir",
-            "the data directory of a member that does not run, to be defragmented in place of endpoints",
+            "defragment this data directory offline; the member must be stopped",
         )],
         Action::Defrag,
     )
@@ -488,24 +478,29 @@ const ENDPOINT: Command = Command {
     ..command_group(
         CLUSTER,
         "endpoint <subcommand>",
-        "Examines the given endpoints",
+        "Inspects the given endpoints",
         &[
             subcommand(
                 "hashkv",
                 "Prints the hash of the key history",
                 &[Flag::int(
                     "rev",
-                    "the last revision to hash (default: the newest)",
+                    "last revision to hash (default: the latest)",
                 )],
                 Action::EndpointHashKv,
             ),
             subcommand(
                 "health",
-                "Says whether they are healthy",
+                "Checks endpoint health",
                 &[],
                 Action::EndpointHealth,
             ),
-            subcommand("status", "Prints their status", &[], Action::EndpointStatus),
+            subcommand(
+                "status",
+                "Prints endpoint status",
+                &[],
+                Action::EndpointStatus,
+            ),
         ],
     )
 };
@@ -514,8 +509,8 @@ const LEASE: &[Command] = &[
     subcommand("grant <ttl>", "Grants a lease", &[], Action::LeaseGrant),
     subcommand(
         "keep-alive [options] <leaseID>",
-        "Renews a lease again and again",
-        &[Flag::boolean("once", "renew it once and end")],
+        "Keeps a lease alive",
+        &[Flag::boolean("once", "renew once and exit")],
         Action::LeaseKeepAlive,
     ),
     subcommand("list", "Lists all leases", &[], Action::LeaseList),
@@ -528,13 +523,13 @@ const LEASE: &[Command] = &[
     subcommand(
         "timetolive <leaseID> [options]",
         "Shows a lease",
-        &[Flag::boolean("keys", "show the attached keys too")],
+        &[Flag::boolean("keys", "also list attached keys")],
         Action::LeaseTimeToLive,
     ),
 ];
 
 pub(super) const PEER_URLS: Flag =
-    Flag::text("peer-urls", "the member's peer URLs, comma separated");
+    Flag::text("peer-urls", "comma-separated peer URLs of the member");
 
 const MEMBER: &[Command] = &[
     subcommand(
@@ -543,7 +538,7 @@ const MEMBER: &[Command] = &[
         &[
             Flag::boolean(
                 "auto-promote",
-                "add it as a learner that asks for its promotion once it has caught up",
+                "add a learner that promotes itself once it has caught up",
             ),
             Flag::boolean("learner", "add it as a learner"),
             PEER_URLS,
@@ -558,7 +553,7 @@ const MEMBER: &[Command] = &[
     ),
     subcommand(
         "promote <memberID>",
-        "Makes a learner a voting member",
+        "Promotes a learner to a voter",
         &[],
         Action::MemberPromote,
     ),
@@ -581,14 +576,14 @@ const MEMBER: &[Command] = &[
 const AUTHENTICATION: &[Command] = &[
     subcommand(
         "disable",
-        "Turns authentication off",
+        "Disables authentication",
         &[],
         Action::AuthDisable,
     ),
-    subcommand("enable", "Turns authentication on", &[], Action::AuthEnable),
+    subcommand("enable", "Enables authentication", &[], Action::AuthEnable),
     subcommand(
         "status",
-        "Says whether authentication is on",
+        "Shows the authentication status",
         &[],
         Action::AuthStatus,
     ),
@@ -598,7 +593,7 @@ const INTERACTIVE_PASSWORD: Flag = Flag::new(
     "interactive",
     Kind::Bool,
     "true",
-    "prompt for the password, else read a word from standard input",
+    "prompt for the password; if false, read it from standard input",
 );
 
 const USER: &[Command] = &[
@@ -632,7 +627,7 @@ const USER: &[Command] = &[
     ),
     subcommand(
         "grant-role <user name> <role name>",
-        "Gives a user a role",
+        "Grants a role to a user",
         &[],
         Action::UserGrantRole,
     ),
@@ -645,7 +640,7 @@ const USER: &[Command] = &[
     ),
     subcommand(
         "revoke-role <user name> <role name>",
-        "Takes a role from a user",
+        "Revokes a user's role",
         &[],
         Action::UserRevokeRole,
     ),
@@ -662,14 +657,14 @@ const ROLE: &[Command] = &[
     subcommand("get <role name>", "Shows a role", &[], Action::RoleGet),
     subcommand(
         "grant-permission [options] <role name> <permission type> <key> [endkey]",
-        "Gives a role a permission on keys",
+        "Grants a key permission to a role",
         &[FROM_KEY, PREFIX],
         Action::RoleGrantPermission,
     ),
     subcommand("list", "Lists all roles", &[], Action::RoleList),
     subcommand(
         "revoke-permission <role name> <key> [endkey]",
-        "Takes a permission from a role",
+        "Revokes a role's permission",
         &[FROM_KEY, PREFIX],
         Action::RoleRevokePermission,
     ),
@@ -678,19 +673,19 @@ const ROLE: &[Command] = &[
 const DOWNGRADE: &[Command] = &[
     subcommand(
         "cancel",
-        "Ends the downgrade under way",
+        "Cancels the current downgrade",
         &[],
         Action::DowngradeCancel,
     ),
     subcommand(
         "enable <TARGET_VERSION>",
-        "Begins a downgrade",
+        "Starts a downgrade",
         &[],
         Action::DowngradeEnable,
     ),
     subcommand(
         "validate <TARGET_VERSION>",
-        "Says whether a downgrade could begin",
+        "Checks that a downgrade is possible",
         &[],
         Action::DowngradeValidate,
     ),

@@ -77,9 +77,7 @@ fn candidates(program: &str, before: &[Vec<u8>], word: &str) -> Option<(String, 
                 .flags()
                 .into_iter()
                 .map(|flag| (format!("--{}", flag.name), flag.usage));
-            flags
-                .chain([("--help".to_owned(), "explain the command")])
-                .collect()
+            flags.chain([("--help".to_owned(), "show help")]).collect()
         }
         Some(Action::Completion) => SCRIPTS.map(|(shell, _)| (shell.to_owned(), "")).into(),
         Some(Action::Help) => return candidates(program, &chosen.args, word),

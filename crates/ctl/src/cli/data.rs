@@ -4,46 +4,40 @@ use super::command_tree::{Action, Command};
 use super::commands::{CLUSTER, command_group, subcommand};
 use super::flags::Flag;
 
-const WAL_DIR: Flag = Flag::text(
-    "wal-dir",
-    "the directory of the log, if the member has that flag",
-);
+const WAL_DIR: Flag = Flag::text("wal-dir", "WAL directory, if the member uses --wal-dir");
 const FLAGS: &[Flag] = &[WAL_DIR];
 
 pub(super) const DATA: Command = command_group(
     CLUSTER,
     "data <subcommand>",
-    "Examines and converts the data directory of a member",
+    "Inspects and converts a member's data directory",
     &[
         subcommand(
             "drop-etcd <data-dir>",
-            "Removes the files of etcd that were kept when the directory was taken over",
+            "Removes the etcd files that were kept after migration",
             FLAGS,
             Action::DataDropEtcd,
         ),
         subcommand(
             "export-log <data-dir>",
-            "Copies the log in the format of etcd, for tools that read it",
-            &[
-                Flag::text("to", "the directory that gets member/wal"),
-                WAL_DIR,
-            ],
+            "Exports the WAL in etcd's format, for use with etcd tools",
+            &[Flag::text("to", "output directory for member/wal"), WAL_DIR],
             Action::DataExportLog,
         ),
         subcommand(
             "inspect <data-dir>",
-            "Describes a data directory of etcd or Quorate, its damage, and the action of a start",
+            "Shows a data directory's contents, any corruption, and what startup would do",
             FLAGS,
             Action::DataInspect,
         ),
         subcommand(
             "salvage <data-dir>",
-            "Replaces a damaged database with its readable keys, and lists the lost ones",
+            "Rebuilds a corrupt database from its readable keys and lists the lost ones",
             &[
-                Flag::boolean("force", "do it although the cluster has other members"),
+                Flag::boolean("force", "salvage even if the cluster has other members"),
                 Flag::text(
                     "snapshot",
-                    "write the keys to this new snapshot file, and change nothing",
+                    "write the keys to a new snapshot file and leave the database unchanged",
                 ),
                 WAL_DIR,
             ],
@@ -51,7 +45,7 @@ pub(super) const DATA: Command = command_group(
         ),
         subcommand(
             "to-etcd <data-dir>",
-            "Converts the data directory of a stopped member to the format of etcd",
+            "Converts a stopped member's data directory to etcd's format",
             FLAGS,
             Action::DataToEtcd,
         ),

@@ -7,10 +7,10 @@ use super::flags::Flag;
 pub(super) const DOCTOR: Command = top_level_command(
     CLUSTER,
     "doctor",
-    "Reports what is wrong with the cluster, and how to mend it",
+    "Diagnoses cluster problems and suggests the next step",
     &[Flag::boolean(
         "hashkv",
-        "also compare the HashKV of all members, which reads all their data",
+        "also compare HashKV across members (reads all their data)",
     )],
     Action::Doctor,
 );
@@ -18,7 +18,7 @@ pub(super) const DOCTOR: Command = top_level_command(
 pub(super) const SCRUB: Command = top_level_command(
     CLUSTER,
     "scrub [options]",
-    "Makes members read all their files, and shows what they find",
+    "Checks members' files for corruption",
     &[Flag::boolean(
         "cluster",
         "scrub all members, not only the given endpoints",
@@ -28,28 +28,28 @@ pub(super) const SCRUB: Command = top_level_command(
 
 pub(super) const MEMBER_PRUNE: Command = subcommand(
     "prune [options]",
-    "Removes the members at these peer URLs, if there are any; can be repeated",
+    "Removes any members with the given peer URLs; safe to retry",
     &[
         Flag::int(
             "max-voters",
-            "remove nobody, and fail, if more voters would remain",
+            "fail without removing any member if more than this many voters would remain",
         ),
         Flag::text(
             "metrics-urls",
-            "URLs of the staying members, then of the others; do nothing if they show at most --max-voters members, or that the cluster is down",
+            "metrics URLs, starting with the members to keep; do nothing if they report at most --max-voters members or the cluster is down",
         ),
-        Flag::text("peer-urls", "comma separated peer URLs of the members"),
+        Flag::text("peer-urls", "comma-separated peer URLs of the members"),
     ],
     Action::MemberPrune,
 );
 
 pub(super) const MEMBER_REPLACE: Command = subcommand(
     "replace <memberID> [options]",
-    "Replaces a member with a new one; can be repeated",
+    "Replaces a member with a new one; safe to retry",
     &[
-        Flag::boolean("dry-run", "print the steps, and change nothing"),
+        Flag::boolean("dry-run", "print the steps without running them"),
         PEER_URLS,
-        Flag::boolean("yes", "do not ask"),
+        Flag::boolean("yes", "skip the confirmation prompt"),
     ],
     Action::MemberReplace,
 );

@@ -172,11 +172,11 @@ Usage:
   etcdctl del [options] <key> [range_end] [flags]
 
 Flags:
-      --from-key   take the given key and every key after it
+      --from-key   match all keys from the given key onward
   -h, --help       help for del
-      --prefix     take every key that begins with the given one
-      --prev-kv    show what was there before
-      --range      delete a range without the pause before it
+      --prefix     match all keys with the given prefix
+      --prev-kv    return previous key-values
+      --range      delete a range without the warning delay
 Use \"etcdctl options\" for a list of global command-line options (applies to all commands).
 "
         );
@@ -193,7 +193,7 @@ Usage:
 
 Flags:
   -h, --help      help for hashkv
-      --rev int   the last revision to hash (default: the newest)
+      --rev int   last revision to hash (default: the latest)
 
 Global Flags:
       --cluster   use the endpoints of all members
@@ -213,7 +213,7 @@ Usage:
 
 Available Commands:
   grant       Grants a lease
-  keep-alive  Renews a lease again and again
+  keep-alive  Keeps a lease alive
   list        Lists all leases
   revoke      Revokes a lease
   timetolive  Shows a lease
@@ -230,8 +230,8 @@ Use \"etcdctl options\" for a list of global command-line options (applies to al
     #[test]
     fn global_options_show_types_and_defaults() {
         let text = options();
-        assert!(text.contains("\n      --command-timeout duration     how long a short command may take, connecting apart (default 5s)\n"));
-        assert!(text.contains("\n      --endpoints strings            where the servers listen (default [127.0.0.1:2379])\n"));
+        assert!(text.contains("\n      --command-timeout duration     timeout for short commands, excluding the dial timeout (default 5s)\n"));
+        assert!(text.contains("\n      --endpoints strings            client URLs to connect to (default [127.0.0.1:2379])\n"));
         assert!(text.contains("\n  -w, --write-out string             the output format (fields, json, protobuf, simple, table) (default \"simple\")\n"));
     }
 }

@@ -4,11 +4,11 @@ use super::command_tree::{Action, Command};
 use super::commands::{CLUSTER, KV, top_level_command};
 use super::flags::{Flag, Kind};
 
-const LIMIT: Flag = Flag::new("limit", Kind::Int, "20", "the most results to show");
+const LIMIT: Flag = Flag::new("limit", Kind::Int, "20", "maximum number of results");
 
 pub(super) const SHOW_MANAGED_FIELDS: Flag = Flag::boolean(
     "show-managed-fields",
-    "keep the managedFields of objects of Kubernetes",
+    "show managedFields in Kubernetes objects",
 );
 pub(super) const SHOW_SECRETS: Flag =
     Flag::boolean("show-secrets", "show the data of decoded Secrets");
@@ -16,12 +16,12 @@ pub(super) const SHOW_SECRETS: Flag =
 pub(super) const DU: Command = top_level_command(
     KV,
     "du [options] [prefix]",
-    "Shows which prefixes fill the database",
+    "Shows database usage by prefix",
     &[
         LIMIT,
         Flag::boolean(
             "scan",
-            "read all keys, as against etcd, instead of asking the index",
+            "scan all keys instead of using the index (always done for etcd)",
         ),
     ],
     Action::Du,
@@ -30,7 +30,7 @@ pub(super) const DU: Command = top_level_command(
 pub(super) const HISTORY: Command = top_level_command(
     KV,
     "history [options] <key>",
-    "Shows the versions of a key, and their differences",
+    "Shows the versions of a key and what changed in each",
     &[LIMIT, SHOW_MANAGED_FIELDS, SHOW_SECRETS],
     Action::History,
 );
@@ -38,10 +38,15 @@ pub(super) const HISTORY: Command = top_level_command(
 pub(super) const SLOW: Command = top_level_command(
     CLUSTER,
     "slow [options]",
-    "Shows the slowest recent calls, with their time by stage",
+    "Shows the slowest recent requests and the time spent in each stage",
     &[
         LIMIT,
-        Flag::new("since", Kind::Duration, "15m0s", "leave out older calls"),
+        Flag::new(
+            "since",
+            Kind::Duration,
+            "15m0s",
+            "omit requests older than this",
+        ),
     ],
     Action::Slow,
 );
@@ -49,10 +54,15 @@ pub(super) const SLOW: Command = top_level_command(
 pub(super) const EVENTS: Command = top_level_command(
     CLUSTER,
     "events [options]",
-    "Shows elections, restarts, alarms, repairs, changes of members and large deletions",
+    "Shows elections, restarts, alarms, repairs, membership changes and large deletions",
     &[
-        Flag::new("limit", Kind::Int, "200", "the most events to show"),
-        Flag::new("since", Kind::Duration, "24h0m0s", "leave out older events"),
+        Flag::new("limit", Kind::Int, "200", "maximum number of events"),
+        Flag::new(
+            "since",
+            Kind::Duration,
+            "24h0m0s",
+            "omit events older than this",
+        ),
     ],
     Action::Events,
 );
@@ -60,14 +70,14 @@ pub(super) const EVENTS: Command = top_level_command(
 pub(super) const CONSOLE: Command = top_level_command(
     CLUSTER,
     "console [options]",
-    "Serves the console on this machine, with the rights of this command",
+    "Serves the web console locally, using this command's credentials",
     &[
         Flag::boolean("allow-edits", "let the console put and delete keys"),
         Flag::new(
             "listen",
             Kind::Text,
             "127.0.0.1:0",
-            "a loopback address and a port (0 for a free one)",
+            "loopback address and port to listen on (port 0 picks a free one)",
         ),
     ],
     Action::Console,

@@ -51,7 +51,7 @@ static ALL: [Command; ROOT.children.len() + ADDED.len()] = {
 
 pub(super) static ETCDUTL: Command = Command {
     usage: "etcdutl",
-    short: "Works on backups and on the files of a stopped member.",
+    short: "Operates on snapshots and on the files of a stopped member.",
     persistent: &[
         Flag::new(
             "timeout",
@@ -75,7 +75,7 @@ pub(super) static ETCDUTL: Command = Command {
         command_group(
             None,
             "snapshot <subcommand>",
-            "Examines and restores backups",
+            "Inspects and restores snapshots",
             RESTORE_AND_STATUS,
         ),
         without_group(VERSION),
@@ -93,15 +93,15 @@ const fn without_group(command: Command) -> Command {
     }
 }
 
-const DATA_DIR: Flag = Flag::text("data-dir", "the data directory of a stopped member");
+const DATA_DIR: Flag = Flag::text("data-dir", "data directory of a stopped member");
 
 const HASH_KV: Command = top_level_command(
     CLUSTER,
     "hashkv <filename>",
-    "Prints the hash of the key history in a backup or a data directory",
+    "Prints the hash of the key history in a snapshot or data directory",
     &[Flag::int(
         "rev",
-        "the last revision to hash (default: the newest)",
+        "last revision to hash (default: the latest)",
     )],
     Action::HashKv,
 );
@@ -112,8 +112,8 @@ const MIGRATE: Command = top_level_command(
     "Sets the storage version of a stopped member",
     &[
         DATA_DIR,
-        Flag::boolean("force", "set a version that is not supported"),
-        Flag::text("target-version", "the new version as X.Y, at least 3.5"),
+        Flag::boolean("force", "allow an unsupported version"),
+        Flag::text("target-version", "target version as X.Y (3.5 or later)"),
     ],
     Action::Migrate,
 );
@@ -121,7 +121,7 @@ const MIGRATE: Command = top_level_command(
 const TOP: Command = top_level_command(
     CLUSTER,
     "top [options] [members|keys|clients]",
-    "Shows members, or the keys or clients with the most traffic, live",
+    "Shows a live view of members, or of the busiest keys or clients",
     &[
         Flag::new(
             "cluster",
@@ -129,19 +129,14 @@ const TOP: Command = top_level_command(
             "true",
             "show all members, not only the given endpoints",
         ),
-        Flag::new(
-            "interval",
-            Kind::Duration,
-            "1s",
-            "the time between two updates",
-        ),
-        Flag::int("iterations", "the number of updates (0 for no limit)").short(b'n'),
-        Flag::boolean("once", "print one update, and end"),
+        Flag::new("interval", Kind::Duration, "1s", "time between updates"),
+        Flag::int("iterations", "number of updates (0 for no limit)").short(b'n'),
+        Flag::boolean("once", "print one update and exit"),
         Flag::new(
             "sort-by",
             Kind::Text,
             "ops",
-            "order keys and clients by ops, bytes, scanned or events",
+            "sort keys and clients by ops, bytes, scanned or events",
         ),
     ],
     Action::Top,

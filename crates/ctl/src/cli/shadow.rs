@@ -7,20 +7,20 @@ use super::flags::Flag;
 pub(super) const SHADOW: Command = command_group(
     CLUSTER,
     "shadow <subcommand>",
-    "Examines and promotes a member that follows another cluster",
+    "Manages a shadow, a read-only live copy of another cluster",
     &[
         subcommand(
             "promote [options]",
-            "Makes the shadow an ordinary member, once it is proven to have all that its source has",
+            "Promotes the shadow to a regular member after verifying that it matches its source",
             &[Flag::boolean(
                 "force",
-                "do not ask the source; its newest writes may be lost",
+                "promote without contacting the source; its latest writes may be lost",
             )],
             Action::ShadowPromote,
         ),
         subcommand(
             "status",
-            "Shows lag, comparisons and sizes; fails unless the shadow follows its source",
+            "Shows lag, hash comparisons and sizes; fails unless the shadow is following its source",
             &[],
             Action::ShadowStatus,
         ),

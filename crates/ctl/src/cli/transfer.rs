@@ -7,21 +7,21 @@ use super::flags::Flag;
 pub(super) const EXPORT: Command = top_level_command(
     KV,
     "export [options] <prefix>",
-    "Prints the keys with a prefix and their values, for import",
-    &[Flag::int(
-        "rev",
-        "the revision to export (default: the newest)",
-    )],
+    "Exports the keys and values under a prefix to standard output",
+    &[Flag::int("rev", "revision to export (default: the latest)")],
     Action::Export,
 );
 
 pub(super) const IMPORT: Command = top_level_command(
     KV,
     "import [options] <file>",
-    "Puts the keys of an export; the file - is standard input",
+    "Imports keys from an export file (- for standard input)",
     &[
-        Flag::boolean("overwrite", "also replace keys that exist"),
-        Flag::text("to-prefix", "the prefix that replaces that of the export"),
+        Flag::boolean("overwrite", "overwrite existing keys"),
+        Flag::text(
+            "to-prefix",
+            "import under this prefix instead of the original one",
+        ),
     ],
     Action::Import,
 );

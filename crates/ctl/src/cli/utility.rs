@@ -15,13 +15,13 @@ pub(super) const VERSION: Command = top_level_command(
 pub(super) const HELP: Command = top_level_command(
     UTILITY,
     "help [command]",
-    "Explains a command",
+    "Shows help for a command",
     &[],
     Action::Help,
 );
 
 pub(super) const COMPLETION: Command = Command {
-    long: "Prints a script that completes commands and flags in a shell. Load it with:
+    long: "Prints a shell completion script. Load it with:
 
 bash:        source <(quoratectl completion bash)
 zsh:         source <(quoratectl completion zsh)
@@ -30,7 +30,7 @@ PowerShell:  quoratectl completion powershell | Out-String | Invoke-Expression",
     ..top_level_command(
         UTILITY,
         "completion [bash|zsh|fish|powershell]",
-        "Prints a completion script for a shell",
+        "Prints a shell completion script",
         &[],
         Action::Completion,
     )
@@ -39,35 +39,38 @@ PowerShell:  quoratectl completion powershell | Out-String | Invoke-Expression",
 pub(super) const MAKE_MIRROR: Command = top_level_command(
     UTILITY,
     "make-mirror [options] <destination>",
-    "Copies keys to another cluster, and then all their changes",
+    "Continuously mirrors keys to another cluster",
     &[
-        Flag::text("dest-cacert", "the CA bundle for the destination"),
-        Flag::text("dest-cert", "the TLS certificate file for the destination"),
+        Flag::text("dest-cacert", "CA bundle for the destination"),
+        Flag::text(
+            "dest-cert",
+            "TLS client certificate file for the destination",
+        ),
         Flag::new(
             "dest-insecure-transport",
             Kind::Bool,
             "true",
-            "do without TLS to the destination where nothing asks for it",
+            "connect to the destination without TLS unless a URL or flag requires it",
         ),
-        Flag::text("dest-key", "the TLS key file for the destination"),
+        Flag::text("dest-key", "TLS client key file for the destination"),
         Flag::text(
             "dest-password",
-            "the password for the destination, --dest-user is then only the name",
+            "destination password; if set, --dest-user is only the username",
         ),
         Flag::text(
             "dest-prefix",
-            "the prefix that replaces --prefix in the destination",
+            "prefix that replaces --prefix in the destination",
         ),
         Flag::text("dest-user", "username[:password] for the destination"),
         Flag::new(
             "max-txn-ops",
             Kind::Int,
             "128",
-            "the most operations in one transaction",
+            "maximum operations per transaction",
         ),
         Flag::boolean("no-dest-prefix", "remove --prefix from the keys"),
-        Flag::text("prefix", "the prefix of the keys to mirror"),
-        Flag::int("rev", "copy only the changes from this revision on"),
+        Flag::text("prefix", "key prefix to mirror"),
+        Flag::int("rev", "mirror only changes, starting at this revision"),
     ],
     Action::MakeMirror,
 );
@@ -81,31 +84,26 @@ const fn check_flags(prefix: &'static str) -> [Flag; 4] {
             "load",
             Kind::Text,
             "s",
-            "the load: s(small), m(medium), l(large) or xl(xLarge)",
+            "workload size: s(small), m(medium), l(large) or xl(xLarge)",
         ),
-        Flag::new(
-            "prefix",
-            Kind::Text,
-            prefix,
-            "the prefix of the keys that are written",
-        ),
+        Flag::new("prefix", Kind::Text, prefix, "prefix for the test keys"),
     ]
 }
 
 pub(super) const CHECK: Command = command_group(
     UTILITY,
     "check <subcommand>",
-    "Checks a cluster under load",
+    "Runs load tests against a cluster",
     &[
         subcommand(
             "datascale [options]",
-            "Measures the memory that the first endpoint needs for keys",
+            "Measures the first endpoint's memory usage for a workload",
             &check_flags("/etcdctl-check-datascale/"),
             Action::CheckDatascale,
         ),
         subcommand(
             "perf [options]",
-            "Checks the rate and the latency of writes for a minute",
+            "Checks write throughput and latency for one minute",
             &check_flags("/etcdctl-check-perf/"),
             Action::CheckPerf,
         ),

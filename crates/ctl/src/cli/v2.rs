@@ -8,13 +8,13 @@ const PREFIX: Flag = Flag::new(
     "prefix",
     Kind::Text,
     quorate_v2::PREFIX_DEFAULT,
-    "the --v2-prefix of the members",
+    "the members' --v2-prefix",
 );
 
 pub(super) const V2: Command = command_group(
     CLUSTER,
     "v2 <subcommand>",
-    "Imports and exports the tree of the v2 API",
+    "Imports and exports v2 API data",
     &[
         subcommand(
             "export",
@@ -24,15 +24,12 @@ pub(super) const V2: Command = command_group(
         ),
         subcommand(
             "import <URL, data directory or file>",
-            "Fills the empty tree from an old cluster or from an export; - is standard input",
+            "Imports an old cluster or an export (- for standard input) into an empty v2 store",
             &[
-                Flag::text("from-cacert", "authority of the old cluster's certificates"),
-                Flag::text("from-cert", "certificate to show to the old cluster"),
-                Flag::text("from-key", "private key of --from-cert"),
-                Flag::text(
-                    "from-user",
-                    "name[:password] of a v2 user of the old cluster",
-                ),
+                Flag::text("from-cacert", "CA bundle for verifying the old cluster"),
+                Flag::text("from-cert", "TLS client certificate for the old cluster"),
+                Flag::text("from-key", "private key for --from-cert"),
+                Flag::text("from-user", "v2 username[:password] for the old cluster"),
                 Flag::new(
                     "hidden",
                     Kind::List,

@@ -27,15 +27,15 @@ pub(crate) fn split_words(line: &[u8]) -> Outcome<Vec<Vec<u8>>> {
             }
             _ => Some(rest.iter().take_while(|b| !is_blank(**b)).count()),
         };
-        let (word, after) = rest.split_at(len.ok_or_else(|| invalid("a quote is not closed"))?);
+        let (word, after) = rest.split_at(len.ok_or_else(|| invalid("missing closing quote"))?);
         if after.first().is_some_and(|next| !is_blank(*next)) {
-            return Err(invalid("a blank must follow a closing quote"));
+            return Err(invalid("a space must follow a closing quote"));
         }
         words.push(match first {
             b'\'' => word[1..word.len() - 1].to_vec(),
             b'"' => {
                 quote::scan(word)
-                    .map_err(|_| invalid("invalid syntax of an escape"))?
+                    .map_err(|_| invalid("invalid escape sequence"))?
                     .0
             }
             _ => word.to_vec(),
@@ -95,10 +95,10 @@ mod tests {
     #[test]
     fn invalid_quoting_is_rejected() {
         for (line, cause) in [
-            (r#""\q""#, "invalid syntax of an escape"),
-            (r#"a "open word"#, "a quote is not closed"),
-            ("a 'open", "a quote is not closed"),
-            ("'it''s'", "a blank must follow a closing quote"),
+            (r#""\q""#, "invalid escape sequence"),
+            (r#"a "open word"#, "missing closing quote"),
+            ("a 'open", "missing closing quote"),
+            ("'it''s'", "a space must follow a closing quote"),
         ] {
             let failure = Failure::invalid_input(format!("{cause}: {line}"));
             assert_eq!(split_words(line.as_bytes()), Err(failure));

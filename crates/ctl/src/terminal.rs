@@ -201,7 +201,7 @@ pub(crate) fn read_password_word() -> Outcome<String> {
     let mut words = line.split_whitespace();
     let password = words.next().unwrap_or_default();
     if words.next().is_some() {
-        let message = "with --interactive=false the password ends at its first blank";
+        let message = "with --interactive=false, the password is truncated at the first space";
         crate::log::write("warn", message, &[]);
     }
     Ok(password.to_owned())

@@ -52,7 +52,9 @@ impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Lease(end) => end.fmt(f),
-            Self::Deleted => f.write_str("its key was deleted, or its lease has ended"),
+            Self::Deleted => {
+                f.write_str("its key was deleted, or its lease expired or was revoked")
+            }
         }
     }
 }

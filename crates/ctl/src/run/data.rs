@@ -62,7 +62,7 @@ pub(super) fn salvage(invocation: &Invocation) -> Outcome {
         );
     }
     if salvaged.lacks_wal {
-        text += "The WAL is missing or unusable: if the member crashed, the writes of its last seconds may be lost\n";
+        text += "The WAL is missing or unusable: if the member crashed, the last few seconds of writes may be lost\n";
     }
     let (keys, revision) = (salvaged.keys, salvaged.revision);
     let _ = match salvaged.is_rebuilt {
@@ -78,7 +78,7 @@ pub(super) fn salvage(invocation: &Invocation) -> Outcome {
     let _ = match file.is_empty() {
         true => writeln!(
             text,
-            "Kept {}; remove it when the member runs",
+            "Kept {}; remove it once the member is running",
             salvaged.kept.display()
         ),
         false => writeln!(text, "Snapshot saved at {file}"),
@@ -130,12 +130,12 @@ pub(super) fn to_etcd(invocation: &Invocation) -> Outcome {
         let _ = writeln!(text, "It needs etcd {major}.{minor} or later");
     }
     if let Ok(file) = dirs.database(Format::Etcd).metadata() {
-        let _ = writeln!(text, "Its database has {}", show_etcd_size(file.len()));
+        let _ = writeln!(text, "Database size: {}", show_etcd_size(file.len()));
     }
     for files in quorate_etcd_data::kept_files(&RealDisk, &dirs).map_err(failure)? {
         let _ = writeln!(
             text,
-            "Kept {}; remove it when etcd runs",
+            "Kept {}; remove it once etcd is running",
             show_files(&files)
         );
     }
@@ -161,7 +161,7 @@ pub(super) fn drop_etcd(invocation: &Invocation) -> Outcome {
     let (_, dirs) = directories(invocation)?;
     let dropped = quorate_etcd_data::drop_etcd_files(&RealDisk, &dirs).map_err(failure)?;
     if dropped.is_empty() {
-        print(b"No files of etcd are kept\n");
+        print(b"No etcd files to remove\n");
     }
     for files in dropped {
         print(format!("Removed {}\n", show_files(&files)).as_bytes());
@@ -215,7 +215,7 @@ pub(super) fn check_is_not_inside(dir: &Path) -> Result<(), String> {
 fn check_owner(dir: &Path) -> Outcome {
     match std::fs::metadata(dir).map(|found| found.uid()) {
         Ok(owner) if owner != rustix::process::geteuid().as_raw() => Err(Failure::error(format!(
-            "{} belongs to the user with id {owner}; run this command as that user, so that the server can open the new files",
+            "{} is owned by user ID {owner}; run this command as that user so that the server can open the new files",
             dir.display()
         ))),
         _ => Ok(()),
@@ -257,7 +257,7 @@ fn start_action(start: &Result<StartAction, Error>) -> (&'static str, String) {
             torn_write,
         }) => {
             let size = humanized(*needed_bytes);
-            let mut text = format!("takes over the member of etcd, and needs {size} of free space");
+            let mut text = format!("takes over the etcd member, which needs {size} of free space");
             if let Some(torn) = torn_write {
                 let (offset, path) = (torn.offset, torn.path.display());
                 let _ = write!(
@@ -268,11 +268,11 @@ fn start_action(start: &Result<StartAction, Error>) -> (&'static str, String) {
             return ("take-over", text);
         }
         Ok(StartAction::Bootstrap) => ("bootstrap", "creates a new cluster or joins one"),
-        Ok(StartAction::Recover) => ("recover", "completes the database, and restarts the member"),
+        Ok(StartAction::Recover) => ("recover", "recovers the database and restarts the member"),
         Ok(StartAction::CompleteConversion) => ("complete", "completes an interrupted conversion"),
         Ok(StartAction::RestoreBackup) => (
             "restore",
-            "makes a new cluster of the backup, if --initial-cluster has one member",
+            "bootstraps a new cluster from the snapshot, if --initial-cluster lists one member",
         ),
         Ok(_) => ("restart", "restarts the member"),
         Err(error @ Error::InUse(_)) => return ("in-use", format!("is not possible now: {error}")),
@@ -290,8 +290,8 @@ fn describe(inspection: &Inspection) -> String {
             text => escape_line(text),
         };
         lines.extend([
-            ("cluster id", format!("{:x}", state.identity.cluster_id)),
-            ("member id", format!("{:x}", state.identity.member_id)),
+            ("cluster ID", format!("{:x}", state.identity.cluster_id)),
+            ("member ID", format!("{:x}", state.identity.member_id)),
             ("cluster version", version(&state.cluster_version)),
             ("storage version", version(&state.storage_version)),
             ("term", state.hard_state.term.to_string()),
@@ -306,7 +306,7 @@ fn describe(inspection: &Inspection) -> String {
     lines.push(("database size", humanized(inspection.database_bytes)));
     let etcd_size = inspection.etcd_database_bytes.map(show_etcd_size);
     lines.extend(etcd_size.map(|text| ("size for etcd", text)));
-    lines.push(("log size", humanized(inspection.log_bytes)));
+    lines.push(("WAL size", humanized(inspection.log_bytes)));
     lines.extend(
         inspection
             .kept
@@ -319,7 +319,7 @@ fn describe(inspection: &Inspection) -> String {
             .iter()
             .map(|text| ("damage", text.clone())),
     );
-    lines.push(("a start", start_action(&inspection.start).1));
+    lines.push(("startup", start_action(&inspection.start).1));
     let line = |(name, value): (&str, String)| format!("{:17}{value}\n", format!("{name}:"));
     lines.into_iter().map(line).collect()
 }

@@ -52,7 +52,7 @@ pub(crate) fn range(flags: &Flags, args: &[Vec<u8>]) -> Outcome<RangeRequest> {
     }
     if let Some(surplus) = args.get(2) {
         print_error(&format!(
-            "Warning: get takes a key and the end of a range; the arguments from {} on are ignored",
+            "Warning: get takes a key and a range end; ignoring {} and any later arguments",
             quote(surplus)
         ));
     }
@@ -162,7 +162,7 @@ pub(crate) fn put(flags: &Flags, args: &[Vec<u8>]) -> Outcome<PutRequest> {
     // Differs from etcd, which stores only the first word of a value that lacks its quotes.
     if args.len() > 2 {
         return Err(Failure::bad_args(format!(
-            "{PUT_ARGUMENTS}; put quotes around a value that has blanks"
+            "{PUT_ARGUMENTS}; quote a value that contains spaces"
         )));
     }
     let value = match args.get(1) {

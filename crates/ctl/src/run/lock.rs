@@ -84,7 +84,7 @@ async fn run_while_locked(s: &Connected, mut held: Holder<'_>, command: &[Vec<u8
                     return Err(if process_tree::stop(pid, kill_at).await {
                         lost(loss, "the command was stopped")
                     } else {
-                        lost(loss, "the command cannot be stopped, and may still run")
+                        lost(loss, "the command could not be stopped and may still be running")
                     });
                 }
             }
@@ -95,7 +95,7 @@ async fn run_while_locked(s: &Connected, mut held: Holder<'_>, command: &[Vec<u8
         .deadline()
         .map(|deadline| deadline.max(held.validity().end()));
     match held.release(deadline).await {
-        Ok(Err(loss)) => Err(lost(loss, "the command has run to its end")),
+        Ok(Err(loss)) => Err(lost(loss, "the command ran to completion")),
         released => to_outcome(&command[0], status).and(released.map(drop)),
     }
 }

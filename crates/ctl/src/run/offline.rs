@@ -265,10 +265,7 @@ fn open_data_dir(flags: &Flags) -> AnyResult<Backend> {
     check_is_not_inside(&dir)?;
     if etcd_directories(flags).is_some() {
         let dir = dir.display();
-        return Err(format!(
-            "{dir} still has the files of etcd; use etcd's etcdutl, or start Quorate on it first"
-        )
-        .into());
+        return Err(format!("{dir} is still in etcd's format; use etcd's etcdutl").into());
     }
     quorate_etcd_data::restore_link(&Directories::new(&dir, None))?;
     let path = backend_path(&dir);

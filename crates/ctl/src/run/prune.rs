@@ -49,7 +49,7 @@ pub(super) async fn prune(invocation: Invocation) -> Outcome {
         staying,
     ) {
         print_error(
-            "No member was removed: --metrics-urls show no surplus member, or a cluster that is down.",
+            "No member was removed: according to --metrics-urls, there are no extra members or the cluster is down.",
         );
         return Ok(());
     }

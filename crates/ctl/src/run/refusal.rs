@@ -38,23 +38,23 @@ impl Refusal {
     /// Returns the cause and the remedy, for a key that a request of this size writes with this lease.
     pub(super) fn explain(self, request_bytes: usize, lease: i64) -> String {
         match self {
-            Self::ChangedMeanwhile => "it was changed meanwhile".to_owned(),
-            Self::LeaseEnded => "its lease has ended".to_owned(),
+            Self::ChangedMeanwhile => "another client changed it".to_owned(),
+            Self::LeaseEnded => "its lease no longer exists".to_owned(),
             Self::TooLargeForClient => format!(
                 "it is too large for this client; add --max-request-bytes {request_bytes} or more"
             ),
             Self::TooLargeForCluster => format!(
-                "its transaction of {request_bytes} bytes is too large for the cluster; \
-                 raise --max-request-bytes of the members, or the limit of a proxy"
+                "its transaction of {request_bytes} bytes is too large for the cluster; raise --max-request-bytes on the members (and the limit of any proxy)"
             ),
             Self::TooManyOperations => {
-                "the cluster allows no transaction; raise --max-txn-ops of the members".to_owned()
+                "the cluster does not allow transactions; raise --max-txn-ops on the members"
+                    .to_owned()
             }
             Self::PermissionDenied if lease == 0 => {
-                "permission denied; use a user who may write it".to_owned()
+                "permission denied; retry as a user with write access to it".to_owned()
             }
             Self::PermissionDenied => format!(
-                "permission denied; use a user who may write it, and all keys of its lease {lease:016x}"
+                "permission denied; retry as a user with write access to it and to all keys of its lease {lease:016x}"
             ),
         }
     }

@@ -66,7 +66,7 @@ impl fmt::Display for LeaseEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotFound => f.write_str("its lease has expired or was revoked"),
-            Self::Unconfirmed => f.write_str("no member has renewed its lease in time"),
+            Self::Unconfirmed => f.write_str("no member renewed its lease in time"),
             Self::Refused(error) => write!(f, "its lease cannot be renewed: {error}"),
         }
     }

@@ -31,8 +31,8 @@ const PASSING_REFUSALS: [&str; 4] = [
 fn describe(step: Step) -> &'static str {
     match step {
         Step::Add => "add the new member as a learner",
-        Step::Promote => "wait until it has started and caught up, and promote it",
-        Step::Remove => "move leadership away from the old member if it leads, and remove it",
+        Step::Promote => "wait for it to start and catch up, then promote it",
+        Step::Remove => "remove the old member, transferring leadership first if needed",
     }
 }
 
@@ -57,7 +57,7 @@ pub(super) async fn replace(invocation: Invocation) -> Outcome {
     };
     if is_alive && old.as_ref().is_some_and(has_url) {
         return Err(Failure::error(
-            "the old member still runs at these peer URLs; stop it first",
+            "the old member is still running at these peer URLs; stop it first",
         ));
     }
     let steps = replacement_steps(old, is_alive, new);
@@ -66,11 +66,11 @@ pub(super) async fn replace(invocation: Invocation) -> Outcome {
     }
     let mut doubts = Vec::from_iter(doubt_about_pair(&s, id, old, new).await);
     if old.is_some() && !is_alive && is_active_peer(&s, id).await {
-        doubts.push(format!("Member {id:x} does not respond here, but the cluster hears it. It would be removed first."));
+        doubts.push(format!("Member {id:x} is unreachable from here but still connected to the cluster. It would be removed first."));
     }
     if new.is_none() && members.iter().any(|m| m.is_learner && m.id != id) {
         doubts.push(
-            "There is a learner already. Adding another fails unless --max-learners allows it."
+            "The cluster already has a learner. Adding another fails unless --max-learners allows it."
                 .to_owned(),
         );
     }
@@ -79,7 +79,7 @@ pub(super) async fn replace(invocation: Invocation) -> Outcome {
         return Ok(());
     }
     if !doubts.is_empty() {
-        confirm(&s.flags, &format!("{} Go on?", doubts.join(" "))).await?;
+        confirm(&s.flags, &format!("{} Continue?", doubts.join(" "))).await?;
     }
     let mut new_id = new.map_or(0, |new| new.id);
     let name = old
@@ -92,7 +92,7 @@ pub(super) async fn replace(invocation: Invocation) -> Outcome {
             Step::Remove => remove(&s, id, new_id).await?,
         }
     }
-    print(format!("Member {id:x} is replaced by {new_id:x}\n").as_bytes());
+    print(format!("Member {id:x} was replaced by {new_id:x}\n").as_bytes());
     Ok(())
 }
 
@@ -105,10 +105,9 @@ async fn doubt_about_pair(
 ) -> Option<String> {
     match (old, new) {
         (None, None) => Some(format!("There is no member {id:x}.")),
-        (Some(_), Some(new)) if !new.is_learner => Some(format!(
-            "The voter {:x} has these peer URLs already.",
-            new.id
-        )),
+        (Some(_), Some(new)) if !new.is_learner => {
+            Some(format!("Voter {:x} already uses these peer URLs.", new.id))
+        }
         (None, Some(new)) if new.is_learner && !new.client_ur_ls.is_empty() => {
             // Other learners refuse this call.
             let request = pb::MemberListRequest { linearizable: true };
@@ -142,20 +141,21 @@ async fn add(s: &Connected, urls: &[String], name: Option<&str>) -> Outcome<u64>
     let added: pb::MemberAddResponse = change(s, "Cluster/MemberAdd", request).await?;
     let id = added.member.map_or(0, |member| member.id);
     let settings = new_member_settings(s, name.unwrap_or(&format!("{id:x}")), &added.members, id);
-    print(format!("Added {id:x}. Start it with an empty data directory, and with --join or these settings:\n{settings}\n").as_bytes());
+    print(format!("Added {id:x}. Start it with an empty data directory and either --join or these settings:\n{settings}\n").as_bytes());
     Ok(id)
 }
 
 async fn promote(s: &Connected, id: u64) -> Outcome {
     print_error(&format!(
-        "Waiting for {id:x}. After an interruption, repeat the command."
+        "Waiting for {id:x}. If interrupted, run the same command again."
     ));
     let mut committed = u64::MAX;
     loop {
         let members = list(s).await?;
         let learner = members.iter().find(|member| member.id == id);
-        let learner =
-            learner.ok_or_else(|| Failure::error("the new member was removed meanwhile"))?;
+        let learner = learner.ok_or_else(|| {
+            Failure::error("the new member was removed before it could be promoted")
+        })?;
         if !learner.is_learner {
             return Ok(());
         }

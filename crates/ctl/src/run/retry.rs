@@ -33,7 +33,7 @@ pub(super) async fn recover(client: &Client, error: CallError) -> Result<(), Cal
 
 /// Returns the error for a stream that the server has ended without one.
 pub(super) fn stream_ended() -> CallError {
-    CallError::Status(Status::unavailable("the server has ended the stream"))
+    CallError::Status(Status::unavailable("the server closed the stream"))
 }
 
 /// Repeats a unary call until a server executes or refuses it. The call must do no harm if it runs twice.

@@ -23,12 +23,13 @@ pub(super) async fn scrub(invocation: Invocation) -> Outcome {
         show_progress("");
         match ended {
             Ok(None) => print(
-                format!("{name}: skipped, because it is etcd or an earlier release\n").as_bytes(),
+                format!("{name}: skipped, because it runs etcd or an older Quorate release\n")
+                    .as_bytes(),
             ),
             Ok(Some(status)) if status.findings.is_empty() => {
                 print(
                     format!(
-                        "{name}: read {}, and found no damage\n",
+                        "{name}: read {} and found no damage\n",
                         humanized(status.read_bytes)
                     )
                     .as_bytes(),
@@ -68,7 +69,7 @@ async fn scrub_member(s: &Connected, endpoint: &str) -> Result<Option<ScrubStatu
             .unwrap_or_default();
         match status.is_busy {
             false if status.ended_ms == first.ended_ms => {
-                return Err("the member has restarted meanwhile".to_owned());
+                return Err("the member restarted during the scrub".to_owned());
             }
             false => return Ok(Some(status)),
             true => {

@@ -34,7 +34,7 @@ pub(super) async fn status(invocation: Invocation) -> Outcome {
     print_either(&s, &status, || describe(&status));
     match status.state == "following" {
         true => Ok(()),
-        false => Err(Failure::error("the shadow does not follow its source")),
+        false => Err(Failure::error("the shadow is not following its source")),
     }
 }
 
@@ -65,7 +65,7 @@ pub(super) async fn promote(invocation: Invocation) -> Outcome {
 async fn connect(invocation: Invocation) -> Outcome<Connected> {
     if !invocation.args.is_empty() {
         return Err(Failure::bad_args(
-            "this command takes no argument; name the shadow with --endpoints",
+            "this command takes no arguments; specify the shadow with --endpoints",
         ));
     }
     invocation.connect().await
@@ -101,14 +101,14 @@ async fn wait_for_restart(s: &Connected, deadline: Deadline) -> Outcome {
             }
             Ok(status) if status.state != "promoting" => {
                 return Err(Failure::error(
-                    "the member has ended before it was promoted, and is a shadow again; see its log",
+                    "the member exited before the promotion finished and is still a shadow; check its log",
                 ));
             }
             _ => tokio::time::sleep(RESTART_POLL).await,
         }
     }
     Err(Failure::error(
-        "the promotion is decided, but the member does not serve yet; see its log",
+        "the promotion is committed, but the member is not serving yet; check its log",
     ))
 }
 
@@ -156,7 +156,7 @@ fn describe(status: &ShadowStatusResponse) -> String {
     }
     let source = escape_line(&source);
     format!(
-        "{text}\n{SHADOW_PROVES}\nTo examine the source, run `quoratectl --endpoints {source} doctor`.\n"
+        "{text}\n{SHADOW_PROVES}\nTo check the source, run `quoratectl --endpoints {source} doctor`.\n"
     )
 }
 
@@ -178,7 +178,7 @@ fn figures(status: &ShadowStatusResponse) -> [(&'static str, String); 6] {
         status.source_revision.to_string(),
     );
     let lag = format!(
-        "it has all that the source had {} ago",
+        "in sync with the source as of {} ago",
         ago(status.complete_unix_ms)
     );
     let (compared, time) = (status.compared_revision, ago(status.compared_unix_ms));
@@ -209,13 +209,11 @@ fn describe_promotion(promoted: ShadowPromoteResponse) -> String {
             "Promoted at revision {revision}, with the same hash as the source. History and watches continue."
         ),
         false => format!(
-            "Promoted by force after revision {copied}. The copy is {} old, and lacks what the source has written since.\n\
-             The revision is now {revision}, and all history is compacted, so clients read all keys again.",
+            "Promoted by force after revision {copied}. The copy is {} old and lacks any later writes to the source.\nThe revision is now {revision} and all history is compacted, so clients must read their keys again.",
             span(promoted.age_ms)
         ),
     };
     format!(
-        "{how}\nNothing fences the source: it takes writes until you stop it, and none of them arrives here.\n\
-         Remove --shadow-of from this member's flags, and start further members with --join.\n"
+        "{how}\nThe source accepts writes until you stop it, but they no longer reach this member.\nRemove --shadow-of from this member's flags, then add more members with --join.\n"
     )
 }

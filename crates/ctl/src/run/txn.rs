@@ -55,7 +55,7 @@ pub(super) async fn txn(invocation: Invocation) -> Outcome {
     let answer: TxnResponse = s.call("KV/Txn", request, None, retry).await?;
     if answer.succeeded && has_only_failure {
         print_error(
-            "Warning: no request has run: after two empty lines, requests run only if a comparison fails",
+            "Warning: no request ran: requests after two empty lines run only if a comparison fails",
         );
     }
     print(&s.printer.txn(&answer)?);
@@ -100,7 +100,7 @@ impl Reader {
         txn.failure = self.requests().await?;
         if txn.compare.is_empty() && txn.success.is_empty() && !txn.failure.is_empty() {
             return Err(Failure::invalid_input(format!(
-                "line {number}: the request can never run: after two empty lines, requests run only if a comparison fails, and there is none"
+                "line {number}: the request can never run: requests after two empty lines run only if a comparison fails, and there are no comparisons"
             )));
         }
         if !self.is_typed
@@ -131,8 +131,9 @@ impl Reader {
     async fn refuse_surplus(&mut self) -> Outcome {
         while let Some(line) = self.next().await? {
             if !line.text.is_empty() && !line.text.starts_with(b"#") {
-                return Err(line
-                    .invalid("the third empty line has ended the transaction, but more follows"));
+                return Err(line.invalid(
+                    "unexpected text after the third empty line, which ends the transaction",
+                ));
             }
         }
         Ok(())
@@ -177,7 +178,7 @@ async fn parse_request(line: &Line) -> Outcome<Request> {
         args.truncate(2);
     }
     if args.len() > 2 {
-        return Err(line.invalid("too many arguments; put quotes around one that has blanks"));
+        return Err(line.invalid("too many arguments; quote an argument that contains spaces"));
     }
     if chosen.command().action == Some(Action::Put)
         && args.len() == 1
@@ -213,7 +214,9 @@ fn parse_compare(line: &Line) -> Outcome<Compare> {
     })?;
     let (key, op, value, surplus) = parts;
     if !surplus.is_empty() && !surplus.starts_with(b"#") {
-        return Err(line.invalid("text follows the comparison; write each one on its own line"));
+        return Err(line.invalid(
+            "unexpected text after the comparison; write each comparison on its own line",
+        ));
     }
     let result = match op.as_slice() {
         b"=" => CompareResult::Equal,
@@ -343,7 +346,7 @@ mod tests {
         for (text, start) in [
             (
                 "\nput b \"hello world\n\n\n",
-                "line 2: a quote is not closed",
+                "line 2: missing closing quote",
             ),
             ("\nput b hello world\n\n\n", "line 2: too many arguments"),
             ("\nget a b c\n\n\n", "line 2: too many arguments"),
@@ -353,11 +356,11 @@ mod tests {
             ),
             (
                 "c(\"a\") = \"1\" && c(\"a\") = \"2\"\n\n\n\n",
-                "line 1: text follows",
+                "line 1: unexpected text after the comparison",
             ),
             (
                 "\nput a 1\n\n\n\nput b 2\n\n\n",
-                "line 6: the third empty line",
+                "line 6: unexpected text after the third empty line",
             ),
             ("\n\nput a 1\n\n", "line 3: the request can never run"),
             ("", "EOF"),

@@ -188,7 +188,7 @@ impl Described<'_> {
             line(
                 "suspect:",
                 format!(
-                    "the base at revision {}; its writer was found to differ",
+                    "base snapshot at revision {}; the member that wrote it had diverged",
                     base.end.revision
                 ),
             );
@@ -243,7 +243,7 @@ impl Described<'_> {
             line(
                 "rehearsed:",
                 format!(
-                    "revision {}, {} ago, in {took}",
+                    "revision {}, {} ago, took {took}",
                     done.revision,
                     age(done.time_ms)
                 ),

@@ -27,7 +27,7 @@ use crate::terminal::{print, print_error, show_progress};
 /// Runs a subcommand.
 pub(super) async fn run(invocation: Invocation, action: Action) -> Outcome {
     let Invocation { flags, args, .. } = invocation;
-    let location = Location::of(&flags)?.ok_or_else(|| Failure::bad_args("--url is missing"))?;
+    let location = Location::of(&flags)?.ok_or_else(|| Failure::bad_args("--url is required"))?;
     let is_json = flags.string("write-out") == "json";
     let show: fn(&Opened) -> Outcome<Vec<u8>> = match (action, &args[..]) {
         (Action::BackupRestore, [file]) => {
@@ -36,12 +36,12 @@ pub(super) async fn run(invocation: Invocation, action: Action) -> Outcome {
         }
         (Action::BackupRestore, _) => {
             return Err(Failure::bad_args(
-                "backup restore needs the name of one file",
+                "backup restore requires one output file name",
             ));
         }
         (_, [_, ..]) => {
             return Err(Failure::bad_args(
-                "this command takes no argument; the archive is --url",
+                "this command takes no arguments; specify the archive with --url",
             ));
         }
         (Action::BackupVerify, _) => return until_signal(verify(location)).await,
@@ -94,9 +94,7 @@ pub(super) async fn confirm(flags: &Flags, question: &str) -> Outcome {
     {
         Some(b"y" | b"yes") => Ok(()),
         Some(_) => Err(Failure::error("nothing was changed")),
-        None => Err(Failure::error(
-            "nothing was changed; --yes answers the question",
-        )),
+        None => Err(Failure::error("nothing was changed; use --yes to confirm")),
     }
 }
 
@@ -116,7 +114,7 @@ async fn restore(location: Location, flags: &Flags, file: PathBuf) -> Outcome {
         || fs::metadata(&file).is_ok_and(|m| !m.is_file())
     {
         return Err(Failure::bad_args(format!(
-            "{:?} is no regular file",
+            "{:?} is not a regular file",
             file.display()
         )));
     }
@@ -151,7 +149,7 @@ fn write_snapshot(
         print(understood(time_ms, plan.revision, applied_ms).as_bytes());
         if plan.is_past_end {
             print_error(
-                "Warning: the archive ends before that time; writes that it has not got are missing",
+                "Warning: the archive ends before that time; any later writes are not restored",
             );
         }
     }
@@ -184,8 +182,7 @@ fn write_snapshot(
         moment::format(end.time_ms),
     );
     if bump.is_some() {
-        summary +=
-            &format!("The store's revision is raised to {stored}, and marked as compacted\n");
+        summary += &format!("Bumped the revision to {stored} and marked it as compacted\n");
     }
     Ok(summary)
 }
@@ -206,7 +203,7 @@ async fn verify(location: Location) -> Outcome {
                 verified.matching_bases,
             );
             let mut text = format!(
-                "Timeline {id}: entries replayed: {entries}, bases equal to the replay: {bases}"
+                "Timeline {id}: entries replayed: {entries}, base snapshots verified: {bases}"
             );
             if let Some((revision, hash)) = verified.hash {
                 text += &format!(", HashKV at revision {revision}: {hash}");
@@ -223,13 +220,15 @@ async fn verify(location: Location) -> Outcome {
         opened.conclude(problems)
     };
     location.read(verify_all).await?;
-    print(b"The archive is sound\n");
+    print(b"The archive is intact\n");
     Ok(())
 }
 
 async fn delete(location: Location, flags: &Flags) -> Outcome {
     if !flags.is_given("timeline") || flags.string("timeline").contains('@') {
-        return Err(Failure::bad_args("--timeline must name one whole timeline"));
+        return Err(Failure::bad_args(
+            "--timeline must specify one entire timeline",
+        ));
     }
     let describe = |opened: &Opened| {
         let (named, mut text) = (selected(opened)?, String::new());
@@ -241,13 +240,13 @@ async fn delete(location: Location, flags: &Flags) -> Outcome {
         for timeline in listing::describe(opened)?.into_iter().filter(is_named) {
             text += &timeline.paragraph();
             if timeline.may_be_written() {
-                text += "A cluster may still write this timeline. It then has no backup until it has stored a new base.\n";
+                text += "A cluster may still be writing to this timeline. If so, it will have no backup until it uploads a new base snapshot.\n";
             }
         }
         Ok(text)
     };
     print(location.clone().read(describe).await?.as_bytes());
-    confirm(flags, "Delete this timeline for good?").await?;
+    confirm(flags, "Permanently delete this timeline?").await?;
     let delete = |opened: &Opened| {
         let delete = |catalog: &TimelineCatalog| {
             opened

@@ -15,7 +15,7 @@ pub(in crate::run) fn target(flags: &Flags) -> Outcome<Target> {
     match (flags.is_given("to-revision"), flags.is_given("to-time")) {
         (false, false) => Ok(Target::Latest),
         (true, true) => Err(Failure::bad_args(
-            "give --to-revision or --to-time, not both",
+            "specify --to-revision or --to-time, not both",
         )),
         (true, false) => match flags.int("to-revision") {
             ..1 => Err(Failure::bad_args("--to-revision must be at least 1")),

@@ -53,7 +53,7 @@ impl Location {
         let url = match (flags.is_given("url"), flags.is_given("backup-url")) {
             (true, true) if flags.bytes("url") != flags.bytes("backup-url") => {
                 return Err(Failure::bad_args(
-                    "--url and --backup-url name different archives",
+                    "--url and --backup-url refer to different archives",
                 ));
             }
             (true, _) => flags.string("url"),
@@ -74,7 +74,7 @@ impl Location {
         let selector = flags
             .is_given("timeline")
             .then(|| flags.string("timeline").parse());
-        let bad = |()| Failure::bad_args("--timeline must be an id as `backup list` shows it");
+        let bad = |()| Failure::bad_args("--timeline must be an ID shown by `backup list`");
         let location = Self {
             settings,
             selector: selector.transpose().map_err(bad)?,
@@ -99,7 +99,7 @@ impl Location {
         show_progress("");
         if catalog.timelines.is_empty() {
             return Err(Failure::error(format!(
-                "{} has no archive",
+                "no archive found at {}",
                 self.settings.url
             )));
         }
@@ -143,10 +143,10 @@ impl Opened {
         };
         let hint = match error {
             Error::Ambiguous(_) => "; choose one with --timeline",
-            Error::MissingEntries { .. } => "; choose a revision before that with --to-revision",
+            Error::MissingEntries { .. } => "; choose an earlier revision with --to-revision",
             Error::TimeUnknown { .. } => "; choose one with --to-revision",
             Error::NotCovered if is_elsewhere() => {
-                " for this cluster; name a timeline of another cluster with --timeline"
+                " for this cluster; select another cluster's timeline with --timeline"
             }
             Error::NotCovered | Error::NoTimeline(_) => "",
             error => return Err(failure(error)),
@@ -166,12 +166,12 @@ impl Opened {
         if let Err(error) = self.catalog.check_restorable(&self.archive, scope) {
             let hint = match error {
                 Error::Ambiguous(_) => {
-                    "; `quoratectl doctor` names the one that a running cluster writes"
+                    "; run `quoratectl doctor` to see which one the running cluster uses"
                 }
                 _ => "",
             };
             texts.push(format!(
-                "a restore of the newest moment fails: {error}{hint}"
+                "the latest state cannot be restored: {error}{hint}"
             ));
         }
         texts
@@ -187,10 +187,12 @@ impl Opened {
         show_progress("");
         let replay = replay.map_err(failure)?;
         for error in &replay.skipped {
-            print_error(&format!("Warning: {error}; an older base was used"));
+            print_error(&format!(
+                "Warning: {error}; an older base snapshot was used"
+            ));
         }
         if replay.is_suspect {
-            print_error(&format!("Warning: the base {}", Fault::Suspect));
+            print_error(&format!("Warning: the base snapshot {}", Fault::Suspect));
         }
         Ok(replay)
     }
@@ -230,8 +232,8 @@ pub(super) fn progress() -> impl Fn(Stage) {
         {
             shown.set(Some(Instant::now()));
             show_progress(&match stage {
-                Stage::Download(bytes) => format!("reading a base: {}", humanized(bytes)),
-                Stage::Load => "loading the base".to_owned(),
+                Stage::Download(bytes) => format!("reading a base snapshot: {}", humanized(bytes)),
+                Stage::Load => "loading the base snapshot".to_owned(),
                 Stage::Apply(revision) => format!("replaying: revision {revision}"),
                 Stage::Write(done, all) => {
                     format!("writing: {} of {}", humanized(done), humanized(all))
@@ -262,7 +264,7 @@ pub(in crate::run) async fn on_thread<T: Send + 'static>(
         .map_err(|error| Failure::error(error.to_string()))?;
     let result = result.await;
     show_progress("");
-    result.map_err(|_| Failure::error("the reader of the backup has failed"))?
+    result.map_err(|_| Failure::error("the backup reader failed"))?
 }
 
 /// Runs `work` until it ends or a signal arrives, so that temporary files are removed in both cases.
@@ -284,7 +286,9 @@ pub(super) fn failure(error: Error) -> Failure {
         | Error::Object {
             fault: Fault::Suspect,
             ..
-        } => "; --skip-digest-check goes on anyway",
+        } => {
+            "; use --skip-digest-check to continue, but the restored data may differ from the original"
+        }
         _ => "",
     };
     Failure::error(format!("{error}{hint}"))

@@ -40,12 +40,12 @@ pub(super) async fn run(variables: Variables, args: &[Vec<u8>]) -> Outcome {
     };
     if !status.success() {
         let code = status.code().and_then(|code| u8::try_from(code).ok());
-        let message = format!("the server has ended with {status}");
+        let message = format!("the server exited with {status}");
         return Err(Failure::new(code.unwrap_or(exit_status::ERROR), message));
     }
     if variables.is_yes("ETCD_ON_K8S") && !args.iter().any(|arg| is_question(arg)) {
         print_error(
-            "This member was removed. Unless its pod is deleted within two minutes, it joins again.",
+            "This member was removed. It will rejoin unless its pod is deleted within two minutes.",
         );
         let _ = tokio::time::timeout(REMOVED_PAUSE, interrupt.wait()).await;
     }

@@ -67,7 +67,7 @@ async fn get(settings: &Settings, endpoint: &str, path: &str) -> Reply {
         Ok(Ok(response)) => Reply::Unready(String::from_utf8_lossy(&response.body).into_owned()),
         Ok(Err(error)) if is_absent(&error) => Reply::Unready(error.to_string()),
         Ok(Err(error)) => Reply::Unknown(error.to_string()),
-        Err(_) => Reply::Unknown("it does not respond in time".to_owned()),
+        Err(_) => Reply::Unknown("the request timed out".to_owned()),
     }
 }
 

@@ -39,7 +39,7 @@ pub(super) async fn run(variables: &Variables) -> Outcome {
             Ok(outcome) => return outcome,
             Err(error) if Instant::now() >= end => {
                 return Err(Failure::error(format!(
-                    "cannot compare the members with the new size: {error}. If the size stays, upgrade with preUpgradeJob.enabled=false"
+                    "cannot compare the membership with the new cluster size: {error}. If the size is unchanged, upgrade with preUpgradeJob.enabled=false"
                 )));
             }
             Err(_) => sleep(PAUSE).await,
@@ -61,7 +61,7 @@ async fn prune(client: &Client, staying: &[(&str, String)]) -> Result<Outcome, C
         .await?;
     let Some(leaving) = leaving(&list.members, staying) else {
         return Ok(Err(Failure::error(
-            "ETCD_INITIAL_CLUSTER names no voter of this cluster; nobody was removed",
+            "ETCD_INITIAL_CLUSTER lists none of this cluster's voters; no member was removed",
         )));
     };
     for member in leaving {

@@ -150,7 +150,7 @@ impl Variables {
     fn check(&self, has_config_flag: bool) -> Result<(), String> {
         if self.get(PASSWORD).is_none() && !self.is_yes(ALLOW_OPEN) {
             return Err(format!(
-                "set {PASSWORD}, or {ALLOW_OPEN}=yes to give every client all rights"
+                "set {PASSWORD}, or {ALLOW_OPEN}=yes to give every client full access"
             ));
         }
         for (name, remedy) in [
@@ -165,15 +165,14 @@ impl Variables {
         ] {
             if self.is_yes(name) {
                 return Err(format!(
-                    "{name} is not supported, and no file was changed; turn it off, and {remedy}"
+                    "{name} is not supported, and no file was changed; disable it and {remedy}"
                 ));
             }
         }
         let is_config = |name: &String| name.starts_with("ETCD_CFG_") || name == "ETCD_CONFIG_FILE";
         let has_file = CONFIG_FILES.iter().any(|path| Path::new(path).exists());
         if has_config_flag || has_file || self.0.keys().any(is_config) {
-            let text = "a configuration file and ETCD_CFG_* are not supported, because the member would then ignore the root \
-                password. No file was changed; give each setting as an ETCD_* variable";
+            let text = "a configuration file and ETCD_CFG_* are not supported, because the member would ignore the root password. No file was changed; pass each setting as an ETCD_* variable";
             return Err(text.to_owned());
         }
         Ok(())

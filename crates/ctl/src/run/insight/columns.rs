@@ -81,7 +81,7 @@ pub(super) fn time(micros: u64) -> String {
 pub(in crate::run) fn missing(members: &[String]) -> String {
     members
         .iter()
-        .map(|member| format!("Not counted: {member}\n"))
+        .map(|member| format!("Not included: {member}\n"))
         .collect()
 }
 

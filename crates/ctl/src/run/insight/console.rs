@@ -82,7 +82,7 @@ pub(in crate::run) async fn console(invocation: Invocation) -> Outcome {
         .as_bytes(),
     );
     print_error(
-        "Open this address in a browser. It gives the rights of this command until you press Ctrl-C.",
+        "Open this URL in a browser. Anyone who uses it has this command's permissions until you press Ctrl-C.",
     );
     let mut connections = FuturesUnordered::new();
     loop {
@@ -119,7 +119,7 @@ impl Console<'_> {
         if difference != 0 || given.len() != self.secret.len() {
             return error_response(
                 StatusCode::UNAUTHORIZED,
-                "open the address that `quoratectl console` has printed",
+                "open the URL printed by `quoratectl console`",
             );
         }
         match Limited::new(body, BODY_BYTES_MAX).collect().await {

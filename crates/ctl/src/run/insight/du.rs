@@ -27,7 +27,7 @@ pub(in crate::run) async fn du(invocation: Invocation) -> Outcome {
         s.args.first().cloned().unwrap_or_default(),
         Remote::new(&s),
     );
-    show_progress("adding up the keys");
+    show_progress("scanning keys");
     let space_of = async |prefix: &[u8]| match s.flags.bool("scan") {
         true => scan_space(&cluster, prefix).await,
         false => space(&cluster, prefix).await,
@@ -87,7 +87,7 @@ fn to_text(space: &Space, rows: &[Node], limit: usize) -> String {
     let total = cells(
         &space.root,
         if rows.len() > limit {
-            format!("total, with {} more rows", rows.len() - limit)
+            format!("total, including {} more rows", rows.len() - limit)
         } else {
             "total".to_owned()
         },
@@ -150,15 +150,15 @@ fn limit_table(rows: &[Limited], limit: usize) -> String {
 fn remarks(space: &Space) -> String {
     let mut text = match space.has_history {
         true => format!(
-            "\nGrowth and written bytes are those of the last {}.\n",
+            "\nGrowth and bytes written cover the last {}.\n",
             time(space.window_ms * 1_000)
         ),
-        false => "\nThis is from a scan, which does not see history.\n".to_owned(),
+        false => "\nThese figures come from a key scan and exclude history.\n".to_owned(),
     };
     if space.file_bytes > 0 {
         let _ = writeln!(
             text,
-            "The database file has {}, of which {} are free.",
+            "The database file is {}, of which {} is free.",
             bytes(space.file_bytes),
             bytes(space.free_bytes)
         );
@@ -177,11 +177,11 @@ fn advice(space: &Space, flags: &str) -> String {
     let is_much = |size: i64| size >= ADVICE_BYTES_MIN && 2 * size >= space.file_bytes;
     if is_much(space.root.sizes.history_bytes) {
         format!(
-            "Most of it is history. `quoratectl compaction {}{flags}` drops that for good, and the server's\n--auto-compaction-retention does so regularly.\n",
+            "Most of it is history. Run `quoratectl compaction {}{flags}` to discard the history permanently.\nThe server flag --auto-compaction-retention does this automatically.\n",
             space.revision
         )
     } else if is_much(space.free_bytes) {
-        format!("`quoratectl defrag{flags}` returns the free part to the disk.\n")
+        format!("Run `quoratectl defrag{flags}` to release the free space.\n")
     } else {
         String::new()
     }

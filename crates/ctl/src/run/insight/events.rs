@@ -13,7 +13,7 @@ use crate::terminal::escape_line;
 
 pub(in crate::run) async fn events(invocation: Invocation) -> Outcome {
     if !invocation.args.is_empty() {
-        return Err(Failure::bad_args("events takes no argument"));
+        return Err(Failure::bad_args("events takes no arguments"));
     }
     let s = invocation.connect().await?;
     let (limit, cluster) = (limit(&s)?, Remote::new(&s));
@@ -35,9 +35,9 @@ pub(in crate::run) async fn events(invocation: Invocation) -> Outcome {
     }
     print_either(&s, &found, || {
         let head = match older {
-            _ if found.events.is_empty() => "Nothing has happened in that time.\n".to_owned(),
+            _ if found.events.is_empty() => "No events in this period.\n".to_owned(),
             0 => String::new(),
-            _ => format!("{older} older events are left out; raise --limit.\n"),
+            _ => format!("{older} older events are not shown; raise --limit.\n"),
         };
         head + &String::from_iter(found.events.iter().map(describe)) + &missing(&found.missing)
     });

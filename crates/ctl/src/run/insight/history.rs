@@ -15,7 +15,7 @@ use crate::run::backup::moment;
 
 pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
     if invocation.args.len() != 1 {
-        return Err(Failure::bad_args("history needs one key"));
+        return Err(Failure::bad_args("history requires one key"));
     }
     let s = invocation.connect().await?;
     let (wanted, cluster) = (limit(&s)?.saturating_add(1), Remote::new(&s));
@@ -90,7 +90,7 @@ fn version_text(shown: &Shown) -> String {
             ("", address) => format!("a client at {address}"),
             (user, address) => format!("{user} at {address}"),
         };
-        let _ = writeln!(text, "by {who}, with {}", author.method);
+        let _ = writeln!(text, "by {who}, using {}", author.method);
     }
     if let Some(manager) = shown.value.as_ref().and_then(|v| v.manager.as_ref()) {
         let _ = writeln!(text, "last managed by {manager}");
@@ -117,7 +117,7 @@ fn footer(history: &History, versions: &[Shown]) -> Option<String> {
     let lines = [
         versions
             .is_empty()
-            .then(|| "This key has no version.".to_owned()),
+            .then(|| "No versions found for this key.".to_owned()),
         history
             .has_more
             .then(|| "There are older versions; raise --limit.".to_owned()),
@@ -128,9 +128,10 @@ fn footer(history: &History, versions: &[Shown]) -> Option<String> {
             )
         }),
         (!history.has_deletions).then(|| {
-            "This server tells no times, no deletions, and nothing before a deletion.".to_owned()
+            "This server does not report timestamps, deletions, or versions before a deletion."
+                .to_owned()
         }),
-        is_hidden.then(|| "--show-secrets shows the data of the Secret.".to_owned()),
+        is_hidden.then(|| "Use --show-secrets to show the Secret's data.".to_owned()),
     ];
     Some(String::from_iter(
         lines.into_iter().flatten().map(|line| line + "\n"),

@@ -19,7 +19,7 @@ use crate::failure::{Failure, Outcome};
 use crate::print::Format;
 use crate::terminal::print;
 
-const STALE: &str = "this member is cut off, or the cluster has no leader, so the result may be outdated. See `quoratectl doctor`";
+const STALE: &str = "this member has no connection to a leader, so the result may be stale. Run `quoratectl doctor`";
 
 /// Returns `--limit`.
 fn limit(s: &Connected) -> Outcome<usize> {

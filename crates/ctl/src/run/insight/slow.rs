@@ -14,7 +14,7 @@ use crate::run::Invocation;
 
 pub(in crate::run) async fn slow(invocation: Invocation) -> Outcome {
     if !invocation.args.is_empty() {
-        return Err(Failure::bad_args("slow takes no argument"));
+        return Err(Failure::bad_args("slow takes no arguments"));
     }
     let s = invocation.connect().await?;
     let (limit, cluster) = (limit(&s)?, Remote::new(&s));
@@ -35,11 +35,12 @@ pub(in crate::run) async fn slow(invocation: Invocation) -> Outcome {
             .calls
             .iter()
             .map(|call| describe(call, age_ms(call)));
-        let none = found
-            .result
-            .calls
-            .is_empty()
-            .then(|| format!("No recent call took {} ms or more.\n", SLOW_MIN.as_millis()));
+        let none = found.result.calls.is_empty().then(|| {
+            format!(
+                "No recent request took {} ms or more.\n",
+                SLOW_MIN.as_millis()
+            )
+        });
         Vec::from_iter(calls.chain(none)).join("\n") + &missing(&found.missing)
     });
     Ok(())

@@ -43,7 +43,7 @@ impl Wanted {
         }
         if let Some(name) = NOT_WITH_SNAPSHOT.iter().find(|name| flags.is_given(name)) {
             return Err(Failure::bad_args(format!(
-                "give --from-snapshot or --{name}, not both"
+                "specify --from-snapshot or --{name}, not both"
             )));
         }
         let path = file_flag(flags, "from-snapshot");

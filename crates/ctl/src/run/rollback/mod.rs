@@ -35,11 +35,11 @@ pub(super) async fn rollback(invocation: Invocation) -> Outcome {
     let outcome = until_signal(run(&s, prefix, wanted, &mut report, &mut unfinished)).await;
     if let Some(revision) = unfinished {
         let moment = match s.flags.is_given("to-time") {
-            true => format!(" with --to-revision {revision} in place of --to-time"),
+            true => format!(" with --to-revision {revision} instead of --to-time"),
             false => String::new(),
         };
         print_error(&format!(
-            "The rollback is incomplete. To finish it, repeat the command{moment}"
+            "The rollback is incomplete. To finish it, rerun the command{moment}"
         ));
     }
     report.finish(outcome)
@@ -66,7 +66,7 @@ async fn run(
         }
     };
     let (revision, place) = (old.revision(), old.origin().description());
-    let heading = format!("Back to revision {revision}, from {place}:");
+    let heading = format!("Rollback to revision {revision}, from {place}:");
     report.text.line(&heading);
     let mut now = Pages::new(s, Origin::Current, prefix, 0);
     let changes = Changes::between(s, &mut old, until.as_mut(), &mut now, report).await?;
@@ -104,7 +104,9 @@ async fn until<'a>(
     if !s.flags.is_given("until-revision") {
         return Ok(None);
     } else if revision < back_to {
-        return Err(Failure::bad_args("--until-revision lies before the moment"));
+        return Err(Failure::bad_args(
+            "--until-revision is earlier than the rollback target",
+        ));
     }
     let pages = old_state::find(s, prefix, Target::Revision(revision), location).await?;
     Ok(Some(pages))

@@ -82,8 +82,7 @@ pub(super) async fn replay(
 
 pub(super) fn other_history() -> Failure {
     Failure::error(
-        "the shadow has archived another history than the cluster has now, which was probably restored; nothing was changed; \
-         to use that timeline all the same, name it with --timeline",
+        "the shadow's timeline has a different lineage than the cluster, which was probably restored; nothing was changed; to use that timeline anyway, select it with --timeline",
     )
 }
 
@@ -95,8 +94,7 @@ fn check_reached(opened: &Opened, plan: &Plan<'_>, now: ResponseHeader) -> Outco
         let (last, ended) = (end.revision, moment::format(end.time_ms));
         return Err(Failure::error(match is_live && current > last {
             true => format!(
-                "that time had one of the revisions {last} to {current}, and the archive does not reach it yet; \
-                 try again, or choose one with --to-revision"
+                "the archive has not reached that time yet; choose one of the revisions {last} to {current} with --to-revision"
             ),
             false => format!(
                 "the timeline ends before that time, with revision {last} at {ended}; choose a revision with --to-revision"
@@ -148,11 +146,9 @@ async fn has_revision(s: &Connected, prefix: &[u8], revision: i64) -> Outcome<bo
 fn needs_archive(target: Target) -> Failure {
     Failure::error(match target {
         Target::Revision(revision) => format!(
-            "revision {revision} is compacted; name the archive with --url, or a snapshot with --from-snapshot"
+            "revision {revision} is compacted; specify a backup with --url or --from-snapshot"
         ),
-        _ => "no endpoint knows the revision at that time: a member does not if it has started later, was catching up then, \
-            has another clock than this machine, or is etcd; \
-            add other members to --endpoints, name the archive with --url, or use --to-revision"
+        _ => "no endpoint knows the revision at that time (the member has restarted or was catching up then, its clock differs from this machine's, or it runs etcd); specify a revision with --to-revision, or an archive with --url"
             .to_owned(),
     })
 }

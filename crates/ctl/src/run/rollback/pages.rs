@@ -53,7 +53,7 @@ impl Origin {
 
     pub(super) fn description(&self) -> &'static str {
         match self {
-            Self::Current | Self::History(_) => "the history of the cluster",
+            Self::Current | Self::History(_) => "the cluster's history",
             Self::Archive(..) => "the archive",
             Self::Snapshot(_) => "the snapshot",
         }
@@ -150,10 +150,10 @@ impl<'a> Pages<'a> {
         let cause = format!("revision {revision} was compacted during the comparison");
         let location = location.take().ok_or_else(|| {
             Failure::error(format!(
-                "{cause}, and nothing was changed; name the archive with --url, or a snapshot with --from-snapshot"
+                "{cause}, and nothing was changed; specify a backup with --url or --from-snapshot"
             ))
         })?;
-        TextOutput::of(&self.s.flags).line(&format!("Going on from the archive: {cause}"));
+        TextOutput::of(&self.s.flags).line(&format!("Continuing from the archive: {cause}"));
         let now = header(self.s, &self.prefix).await?;
         let (replay, is_of_shadow) =
             old_state::replay(self.s, Target::Revision(revision), now, *location).await?;

@@ -97,7 +97,7 @@ impl Report {
         let line = format!("{created} to create, {changed} to change, {deleted} to delete");
         self.text.line(&line);
         for (count, why) in [
-            (counts.skipped, "their leases have ended"),
+            (counts.skipped, "their leases no longer exist"),
             (counts.superseded, "they were changed later"),
         ] {
             if count > 0 {

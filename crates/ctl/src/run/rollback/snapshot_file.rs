@@ -25,12 +25,12 @@ pub(super) async fn open(
     let reader = on_thread(move || load(&path).map_err(|e| Failure::error(e.to_string()))).await?;
     let (first, last) = (reader.compact_revision().max(1), reader.current_revision());
     text.line(&format!(
-        "{name} has revision {last}, and the history from revision {first} on"
+        "{name} is at revision {last}, with history since revision {first}"
     ));
     match revision.unwrap_or(last) {
         revision if (first..=last).contains(&revision) => Ok((revision, reader)),
         revision => Err(Failure::error(format!(
-            "{name} does not have revision {revision}, only {first} to {last}"
+            "{name} does not contain revision {revision}, only {first} to {last}"
         ))),
     }
 }
@@ -42,7 +42,8 @@ fn load(path: &Path) -> Result<Reader, Box<dyn Error>> {
         HashStatus::Whole => {}
         HashStatus::Broken => return Err(ImageError::BrokenSeal(path.to_owned()).into()),
         HashStatus::Absent => {
-            let why = "has no hash at its end: it is cut off, or is not from `snapshot save`";
+            let why =
+                "has no integrity hash: it is truncated or was not created by `snapshot save`";
             return Err(format!("{} {why}", path.display()).into());
         }
     }

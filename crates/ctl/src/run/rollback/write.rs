@@ -34,10 +34,10 @@ impl Left {
             match (self.refused, self.changed_meanwhile) {
                 (0, 0) => return Ok(()),
                 (0, count) => format!(
-                    "keys that were changed meanwhile, and left as they are: {count}; repeat the command to roll them back too"
+                    "keys skipped because another client changed them: {count}; rerun the command to overwrite those changes too"
                 ),
                 (refused, changed) => format!(
-                    "keys that could not be written, and are left as they are: {}; the lines that begin with `left` say what helps",
+                    "keys that could not be written: {}; see the lines that start with `left` for the reasons",
                     refused + changed
                 ),
             },

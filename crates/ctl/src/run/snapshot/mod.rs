@@ -18,7 +18,7 @@ pub(super) use status::status;
 fn check_is_plain(backup: &Path) -> Outcome {
     match backup.metadata() {
         Ok(metadata) if !metadata.is_file() => Err(Failure::error(format!(
-            "{} is no plain file: write the backup into one first",
+            "{} is not a regular file; save the snapshot to a file first",
             backup.display()
         ))),
         _ => Ok(()),

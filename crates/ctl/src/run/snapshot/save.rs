@@ -130,7 +130,7 @@ async fn choose_endpoint(s: &Connected, deadline: Deadline) -> Result<&str, Stri
         }
         log::write(
             "warn",
-            "no endpoint reaches a majority; the snapshot may lack the latest writes",
+            "no endpoint has a quorum; the snapshot may lack the latest writes",
             &[],
         );
     }
@@ -146,7 +146,7 @@ async fn connect(s: &Connected, deadline: Deadline) -> Result<&str, String> {
         .endpoint(dial_deadline.into_iter().chain(deadline).min());
     connected.await.map_err(|error| match error {
         CallError::NotConnected(cause) => format!("context deadline exceeded: {cause}"),
-        error => format!("{error}: no endpoint responds"),
+        error => format!("{error}: no endpoint is reachable"),
     })
 }
 

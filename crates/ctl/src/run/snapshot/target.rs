@@ -48,7 +48,7 @@ impl Target {
     /// Opening a pipe waits for its reader.
     pub(super) fn open(name: &Path) -> Result<Target, String> {
         if name.as_os_str().is_empty() {
-            return Err("the name of the file is empty".to_owned());
+            return Err("the file name is empty".to_owned());
         }
         let destination = if name == Path::new(STDOUT) {
             Destination::Descriptor(1, name.to_owned())
@@ -79,7 +79,7 @@ impl Target {
     fn for_stream(name: &Path, file: File) -> Result<Target, String> {
         if file.is_terminal() {
             return Err(format!(
-                "{} is a terminal: name a file, or send the backup into a pipe",
+                "{} is a terminal; write the snapshot to a file or a pipe",
                 name.display()
             ));
         }

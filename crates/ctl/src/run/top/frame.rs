@@ -114,7 +114,7 @@ fn render_to_fit(rows: &[Vec<String>], columns: usize) -> Vec<u8> {
 /// Returns the line about the cluster. `newest` is the status with the highest term and index, if any member responded.
 fn summary(members: &[Member], newest: Option<&StatusResponse>) -> String {
     let Some(status) = newest else {
-        return "no member responds\n".to_owned();
+        return "no member is reachable\n".to_owned();
     };
     let header = status.header.unwrap_or_default();
     let leader = match status.leader {

@@ -55,7 +55,11 @@ pub(super) async fn top(invocation: Invocation) -> Outcome {
         [name] if name == b"members" => View::Members,
         [name] if name == b"keys" => View::Keys,
         [name] if name == b"clients" => View::Clients,
-        _ => return Err(Failure::bad_args("top shows members, keys or clients")),
+        _ => {
+            return Err(Failure::bad_args(
+                "the argument of top must be members, keys or clients",
+            ));
+        }
     };
     let measure = MEASURES
         .iter()

@@ -35,12 +35,12 @@ pub(super) fn render(
     let (traffic, total) = (&all.result, all.result.total);
     let [reads, writes, bytes, _, events] = numbers(&total).map(|text| text.replace('-', "0"));
     let mut head = format!(
-        "Per second: {reads} reads, {writes} writes, {bytes} bytes, {events} events. By {}.\n",
+        "Per second: {reads} reads, {writes} writes, {bytes} bytes, {events} events. Sorted by {}.\n",
         MEASURES[measure]
     );
     if traffic.is_sampled || traffic.error >= 1.0 {
         head += &format!(
-            "These are estimates. A row may lack {} operations.\n",
+            "These are estimates. A row may be undercounted by up to {} operations.\n",
             rate(traffic.error.max(1.0))
         );
     }

@@ -102,7 +102,11 @@ impl Reader {
                 prefix,
                 ..
             }) => self.prefix = prefix.0,
-            _ => return Err(self.fault("this is not the start of an export of this release")),
+            _ => {
+                return Err(
+                    self.fault("the export header is missing or has an unsupported version")
+                );
+            }
         }
         Ok(())
     }
@@ -113,19 +117,19 @@ impl Reader {
             Some(Line::Key { key, value }) => (key.0, value.0),
             Some(Line::End { keys }) if keys != self.keys => {
                 return Err(self.fault(&format!(
-                    "the export had {keys} keys, and the file has {}",
+                    "expected {keys} keys, but the file contains {}",
                     self.keys
                 )));
             }
             Some(Line::End { .. }) if self.next_line()?.is_none() => return Ok(None),
             Some(_) => return Err(self.fault("a file can hold only one export")),
-            None => return Err(self.fault("the export is cut off")),
+            None => return Err(self.fault("the export is truncated")),
         };
         let Some(rest) = key
             .strip_prefix(&self.prefix[..])
             .filter(|_| key > self.last_key)
         else {
-            return Err(self.fault("the key is out of order, or lacks the prefix of the export"));
+            return Err(self.fault("the key is out of order or outside the exported prefix"));
         };
         let target = [self.to_prefix.as_ref().unwrap_or(&self.prefix), rest].concat();
         if target.is_empty() {
@@ -202,12 +206,12 @@ fn diagnose(line: &str) -> &'static str {
     if line == "{" {
         "the JSON is spread over several lines; join them with `jq -c .`"
     } else if line.starts_with(r#"{"header":"#) {
-        "this is the JSON of `get`; make the file with `quoratectl export`"
+        "this is JSON output from `get`; create the file with `quoratectl export`"
     } else if line.starts_with("Exported ") || line.starts_with(r#"{"level":"#) {
-        "this is a message from the standard error of `export`; remove the line"
+        "this is a message that `export` wrote to standard error; remove the line"
     } else if line.starts_with('{') && !line.ends_with('}') {
-        "the line is cut off"
+        "the line is truncated"
     } else {
-        "this is not a line of an export"
+        "the line is not in export format"
     }
 }

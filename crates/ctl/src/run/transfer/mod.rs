@@ -33,7 +33,7 @@ const BATCH_BYTES: usize = 256 << 10;
 pub(super) async fn export(invocation: Invocation) -> Outcome {
     if invocation.args.len() != 1 {
         return Err(Failure::bad_args(
-            "export needs one prefix; '' stands for all keys",
+            "export needs one prefix; '' means all keys",
         ));
     }
     let s = invocation.connect().await?;
@@ -77,7 +77,7 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
     }
     try_print(Line::End { keys }.to_text().as_bytes())?;
     print_error(&format!(
-        "Exported {keys} keys of revision {}. Left out {leased} with a lease.",
+        "Exported {keys} keys at revision {}. Skipped {leased} with a lease.",
         request.revision
     ));
     Ok(())
@@ -146,7 +146,7 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
     counts.write(&s, &batch).await?;
     print(
         format!(
-            "Wrote {} keys. {} had their value already.\n",
+            "Wrote {} keys. {} were already up to date.\n",
             counts.written, counts.equal
         )
         .as_bytes(),
@@ -154,7 +154,7 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
     match counts.first_different {
         None => Ok(()),
         Some(key) => Err(Failure::error(format!(
-            "{} keys exist with another value and were kept, such as {}; --overwrite replaces them",
+            "{} keys exist with a different value and were kept, such as {}; use --overwrite to replace them",
             counts.different,
             escape(&key)
         ))),

@@ -54,17 +54,17 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
     let s = invocation.connect().await?;
     if !commit(&s, import.begin).await? && !commit(&s, import.restart).await? {
         return Err(Failure::error(
-            "the cluster already has v2 keys, users or roles; an import needs an empty tree",
+            "the cluster already has v2 keys, users or roles; an import requires an empty v2 store",
         ));
     }
     for step in import.steps {
         let failure = match commit(&s, step).await {
             Ok(true) => continue,
-            Ok(false) => return Err(Failure::error("another import has begun")),
+            Ok(false) => return Err(Failure::error("another import has started")),
             Err(failure) => failure.message.unwrap_or_default(),
         };
         return Err(Failure::error(format!(
-            "{failure}; the v2 API serves no keys until the import is repeated"
+            "{failure}; the v2 API serves no keys until you rerun the import"
         )));
     }
     let (nodes, users, roles) = (dump.nodes.len(), dump.users.len(), dump.roles.len());

@@ -40,7 +40,7 @@ pub(super) async fn read(url: &str, flags: &Flags) -> Result<Dump, String> {
         warn_of_replaced_bytes(&dump);
         if paths.len() == 1 {
             print_error(
-                "Warning: nodes whose names begin with _ cannot be listed; name them with --hidden, or import the data directory",
+                "Warning: nodes whose names begin with _ cannot be listed; specify them with --hidden",
             );
         }
         if source
@@ -49,12 +49,12 @@ pub(super) async fn read(url: &str, flags: &Flags) -> Result<Dump, String> {
             .is_ok_and(|response| response.body.trim_ascii() == br#"{"enabled":true}"#)
         {
             print_error(
-                "Warning: authentication is on in the old cluster, and stays off here; only a data directory has users and roles",
+                "Warning: authentication is enabled in the old cluster but stays disabled here; import the data directory to keep users and roles",
             );
         }
         return Ok(dump);
     }
-    Err("the old cluster changes while it is read; stop its writers".to_owned())
+    Err("the old cluster changed during the import; stop its writers and retry".to_owned())
 }
 
 /// Warns if a node has the character that the old cluster sends in place of bytes that are not UTF-8.
@@ -66,7 +66,7 @@ fn warn_of_replaced_bytes(dump: &Dump) {
         is_marked(node.path.as_bytes()) || node.value.as_deref().is_some_and(is_marked)
     }) {
         print_error(&format!(
-            "Warning: the old cluster may have replaced bytes that are not UTF-8, first in {:?}; only a data directory has them",
+            "Warning: the old cluster may have replaced bytes that are not UTF-8, first in {:?}; import the data directory to preserve them",
             node.path
         ));
     }
@@ -76,7 +76,7 @@ impl<'a> Source<'a> {
     /// Prepares the requests to `url` from the `--from-*` flags. Prompts for the password if `--from-user` has none.
     fn new(url: &'a str, flags: &Flags) -> Result<Self, String> {
         if url.contains('@') {
-            return Err("the URL must not have a user; use --from-user".to_owned());
+            return Err("the URL must not contain a username; use --from-user".to_owned());
         }
         let mut security = Security::default();
         security.cacert = file_flag(flags, "from-cacert");
@@ -137,7 +137,7 @@ impl<'a> Source<'a> {
                 String::from_utf8_lossy(response.body.trim_ascii())
             ),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => "no response in time".to_owned(),
+            Err(_) => "the request timed out".to_owned(),
         };
         Err(format!("cannot get {}{path}: {reason}", self.url))
     }

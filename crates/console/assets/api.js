@@ -61,7 +61,7 @@ export async function call(name, fields = {}, signal) {
     body: JSON.stringify(fields),
     signal: AbortSignal.any(signals),
   }).catch(() => {
-    throw new CallError(0, "The server does not answer.");
+    throw new CallError(0, "The server is unreachable.");
   });
   const body = await response.json().catch(() => undefined);
   if (response.ok && body !== undefined) return body;

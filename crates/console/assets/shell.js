@@ -23,7 +23,7 @@ const VIEWS = [
   { name: "cluster", title: "Cluster", View: ClusterView, group: "Monitor" },
   { name: "space", title: "Space", View: SpaceView },
   { name: "traffic", title: "Traffic", View: TrafficView },
-  { name: "slow", title: "Slow calls", View: SlowView },
+  { name: "slow", title: "Slow requests", View: SlowView },
   { name: "day", title: "Last day", View: DayView },
   { name: "keys", title: "Keys", View: KeysView, group: "Browse" },
   { name: "leases", title: "Leases", View: LeasesView },
@@ -51,7 +51,7 @@ function Boundary({ children }) {
 }
 
 const Unknown = () => html`
-  <${Page} title="Not found"><${Empty} icon="search" title="There is no such view"><a href=${href("cluster")}>Go to the cluster</a><//><//>`;
+  <${Page} title="Not found"><${Empty} icon="search" title="Page not found"><a href=${href("cluster")}>Go to the cluster</a><//><//>`;
 
 /** @param {{session: Session, user: string, leave: () => void}} props */
 export function Shell({ session, user, leave }) {
@@ -74,7 +74,7 @@ export function Shell({ session, user, leave }) {
   }, [view]);
   return html`
     <div class="shell">
-      <button type="button" class="skip" onClick=${focusMain}>Skip to the content</button>
+      <button type="button" class="skip" onClick=${focusMain}>Skip to content</button>
       <aside class="sidebar">
         <a class="brand" href=${href("cluster")}><img src="icon.svg" alt="" width="28" height="28" />Quorate</a>
         <nav aria-label="Views">
@@ -92,7 +92,7 @@ export function Shell({ session, user, leave }) {
             <dt>Mode</dt><dd>${session.allows_edits ? "Edits allowed" : "Read-only"}</dd>
           </dl>
           <div class="row">
-            <button type="button" onClick=${toggleTheme} aria-label="Switch between light and dark"><${Icon} name="theme" />Theme</button>
+            <button type="button" onClick=${toggleTheme} aria-label="Toggle dark mode"><${Icon} name="theme" />Theme</button>
             ${session.has_login && html`<button type="button" onClick=${leave}>${user ? "Log out" : "Log in"}</button>`}
           </div>
         </footer>

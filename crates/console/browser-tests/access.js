@@ -42,7 +42,7 @@ export const tests = {
   async "login: root, a wrong password and logout"({ guarded, visit }) {
     const tab = await visit(guarded.console + address("users"));
     await logIn(tab, "root", "wrong");
-    await tab.sees("[role=alert]", "is wrong");
+    await tab.sees("[role=alert]", "Incorrect username or password");
     await logIn(tab, "root");
     await tab.sees("table[aria-label=Users]", USER);
     assert.deepEqual(await tab.run(() => [document.cookie, localStorage.length, sessionStorage.length]), ["", 0, 0]);
@@ -71,7 +71,7 @@ export const tests = {
     await tab.click("[role=treeitem]", "text");
     await tab.sees(".code", MARKUP);
     await tab.goTo(guarded.console + address("keys", { prefix: PREFIX, key: "/private/key" }));
-    await tab.sees(".empty", "may not read this key");
+    await tab.sees(".empty", "do not have permission to read this key");
   },
 
   async "edits: refused by default"({ open, visit }) {
@@ -93,7 +93,7 @@ export const tests = {
     await tab.click("button", "New key");
     await tab.fill("dialog input", TEXT_KEY);
     await submit();
-    await tab.sees("dialog [role=alert]", "exists already");
+    await tab.sees("dialog [role=alert]", "already exists");
     await tab.fill("dialog input", key);
     await tab.fill("dialog textarea", `\nmine${MARKUP}`);
     await submit();
@@ -202,7 +202,7 @@ export const tests = {
       }
 
       await tab.goTo(target.replace("127.0.0.1", FOREIGN_HOST));
-      await tab.sees("body", "not served under this host name");
+      await tab.sees("body", "not served at this host name");
       const host = new URL(target).host.replace("127.0.0.1", FOREIGN_HOST);
       const rebound = await post(`${target}api/put`, forged, { ...own, host, origin: `http://${host}`, "sec-fetch-site": "same-origin" });
       assert.equal(rebound.status, 421);
@@ -215,7 +215,7 @@ export const tests = {
   async "quoratectl console: with and without its secret"({ programs, open, visit }) {
     const proxy = await startProxy(programs.quoratectl, open);
     const stranger = await visit(proxy.console);
-    await stranger.sees("h1", "Open the printed address");
+    await stranger.sees("h1", "Open the full console URL");
     for (const headers of [{}, { authorization: "0".repeat(proxy.secret.length) }]) {
       assert.equal((await post(`${proxy.console}api/keys`, {}, headers)).status, 401);
     }

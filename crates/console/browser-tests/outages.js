@@ -34,7 +34,7 @@ export const tests = {
     const revision = await member.put("/app/config", "old");
     const tab = await visit(member.console + address("keys"));
     for (const { child } of others) child.kill("SIGSTOP");
-    await tab.sees(".verdict", `it is cut off, or most members are down. Its data ends at revision ${revision}`);
+    await tab.sees(".verdict", `either it is partitioned or a majority of members are down. Its data is at revision ${revision}`);
     await photograph(tab, "cut-off");
     for (const { child } of others) child.kill("SIGCONT");
     await until("the end of the banner", async () => (await tab.texts(".verdict")).length === 0);
@@ -62,7 +62,7 @@ export const tests = {
     await tab.sees("h1", "Traffic");
     member.token = (await member.call("auth/authenticate", { name: "root", password: PASSWORD })).token;
     await member.call("auth/user/changepw", { name: "root", password: "next" });
-    await tab.sees("[role=status]", "Your login has expired");
+    await tab.sees("[role=status]", "Your session has expired");
     await photograph(tab, "expired");
     await logIn(tab, "root", "next");
     await tab.sees("h1", "Traffic");

@@ -53,7 +53,7 @@ export const tests = {
       await tab.sees(".heat .name", PREFIX);
       await tab.sees("table[aria-label='Key or range']", `${PREFIX}*`);
       await tab.sees("table[aria-label=Client]", `agent${MARKUP}`);
-      await tab.sees("table[aria-label='Watchers that lag']", `agent${MARKUP}`);
+      await tab.sees("table[aria-label='Slow watchers']", `agent${MARKUP}`);
       await tab.click(".choice a", "Prefixes");
       await tab.click(".choice a", "Scanned");
       await tab.click(".choice a", "6 hours");
@@ -138,7 +138,7 @@ export const tests = {
 
     const key = `/live/${MARKUP}`;
     await tab.goTo(open.console + address("keys", { prefix: "/live/" }));
-    await tab.sees(".empty", "No key has this prefix");
+    await tab.sees(".empty", "No keys with this prefix");
     await during(() => open.put(key, "first"), () => tab.sees(".changes a", key));
     await tab.click(".changes a", key);
     await tab.sees(".code", "first");
@@ -169,7 +169,7 @@ export const tests = {
     await tab.click("nav a", "Backups");
     await tab.sees("table[aria-label=Ranges] td", " to ");
     await tab.goTo(open.console + address(MARKUP));
-    await tab.sees(".empty", "There is no such view");
+    await tab.sees(".empty", "Page not found");
   },
 
   async "empty states, and a member that ends"({ programs, visit }) {
@@ -183,9 +183,9 @@ export const tests = {
     await tab.click("nav a", "Cluster");
     await tab.sees("table", "Leader");
     await member.child.stop();
-    await tab.sees(".notice", "This is out of date");
+    await tab.sees(".notice", "This data is out of date");
     await tab.click("nav a", "Space");
-    await tab.sees(".failure", "The server does not answer");
+    await tab.sees(".failure", "The server is unreachable");
   },
 
   async "errors, findings and missing members are text too"({ open, visit }) {
@@ -198,8 +198,8 @@ export const tests = {
     const cases = [
       ["cluster", 200, cluster, `No quorum`],
       ["space", 503, { error: MARKUP }, MARKUP],
-      ["traffic", 501, { error: MARKUP }, "This needs Quorate"],
-      ["slow", 200, { calls: [], missing: [MARKUP] }, `not counted. ${MARKUP}`],
+      ["traffic", 501, { error: MARKUP }, "Requires Quorate"],
+      ["slow", 200, { calls: [], missing: [MARKUP] }, `is missing. ${MARKUP}`],
       ["backups", 200, { url: MARKUP, bytes: 0, ranges: [], problems: [MARKUP] }, "Nothing can be restored"],
     ];
     await tab.sees("table");
@@ -231,7 +231,7 @@ export const tests = {
   async "keyboard and themes"({ open, visit }) {
     const tab = await visit(open.console);
     await tab.sees("h1", "Cluster");
-    for (const [at, title] of ["Cluster", "Space", "Traffic", "Slow calls", "Last day", "Keys", "Leases", "Users and roles", "Backups"].entries()) {
+    for (const [at, title] of ["Cluster", "Space", "Traffic", "Slow requests", "Last day", "Keys", "Leases", "Users and roles", "Backups"].entries()) {
       await tab.press(String(at + 1));
       await tab.sees("h1", title);
       await tab.sees("nav [aria-current=page]", title);

@@ -67,7 +67,7 @@ impl Access {
         if !is_tls && !self.allows(authority) {
             return refusal(
                 StatusCode::MISDIRECTED_REQUEST,
-                "the console is not served under this host name; use an IP address, or a name in --host-whitelist",
+                "the console is not served at this host name; use an IP address, or add the name to --host-whitelist",
             );
         }
         let Some(name) = head.uri.path().strip_prefix(PATH) else {
@@ -97,10 +97,13 @@ impl Access {
         match head.method {
             _ if !is_own => refusal(
                 StatusCode::FORBIDDEN,
-                "pages of other origins may not call the console",
+                "the console does not accept cross-origin requests",
             ),
             Method::POST if is_json => Route::Api(call),
-            _ => refusal(StatusCode::METHOD_NOT_ALLOWED, "the API takes JSON by POST"),
+            _ => refusal(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "the API accepts only POST requests with a JSON body",
+            ),
         }
     }
 

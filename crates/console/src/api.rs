@@ -92,7 +92,9 @@ pub fn key_text(key: &[u8]) -> String {
 fn parse_key(text: &str) -> Result<Vec<u8>, Failure> {
     let key = Some(unescape(text)).filter(|key| key.len() <= KEY_BYTES_MAX);
     key.ok_or_else(|| {
-        Failure::invalid("the console opens no key or prefix of more than 8 KiB; use quoratectl")
+        Failure::invalid(
+            "the console cannot open a key or prefix longer than 8 KiB; use quoratectl",
+        )
     })
 }
 
@@ -252,7 +254,7 @@ async fn call(
     name: &str,
     fields: Fields,
 ) -> Result<Json, Failure> {
-    let unknown = || Failure::invalid("there is no such call");
+    let unknown = || Failure::invalid("unknown API method");
     let known = CALLS.iter().find(|(known, _)| *known == name);
     let (prefix, key) = (parse_key(&fields.prefix)?, parse_key(&fields.key)?);
     let extras = Extras {

@@ -314,7 +314,7 @@ pub fn describe(history: &History, extras: Extras, limits: &Limits) -> Vec<Shown
                     .is_empty()
                     .then(|| match versions[at].value == versions[at + 1].value {
                         true => "the value is the same",
-                        false => "the values differ only in what is not shown",
+                        false => "the values differ only in parts that are not shown",
                     });
             shown.diff = Some(lines);
             shown.is_diff_cut = old.is_cut || new.is_cut;

@@ -39,7 +39,7 @@ export function HeatMap({ heat, measure }) {
     const shade = (rate) => (rate > 0 ? Math.max(1, Math.ceil((SHADES * Math.log(rate / low)) / Math.log(high / low))) : 0);
     return rows.map(({ rates }) => rates.map((rate) => html`<i class="shade-${Math.min(SHADES, shade(rate))}" />`));
   }, [rows]);
-  if (rows.length === 0) return html`<${Empty} icon="traffic" title="No traffic of this kind">Members count from their start on.<//>`;
+  if (rows.length === 0) return html`<${Empty} icon="traffic" title="No matching traffic">Counters reset when a member restarts.<//>`;
 
   const timeOf = (/** @type {number} */ column) => clock(startMs + column * heat.column_ms);
   const nameOf = (/** @type {string | null} */ prefix) => (prefix === null ? "other prefixes" : prefix || "all keys");

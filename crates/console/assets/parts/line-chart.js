@@ -74,7 +74,7 @@ export function LineChart({ title, times, spanMs, series, format, least }) {
             ${series.map(draw)}
             ${pointed && html`<line class="cursor" x1=${x(pointed)} x2=${x(pointed)} y1=${TOP} y2=${floor} />`}
             ${known.length === 0 && html`
-              <text x=${(LEFT + width) / 2} y=${floor / 2 - 14} text-anchor="middle">${times.length < 2 ? "Collecting…" : "Nothing measured"}</text>`}`}
+              <text x=${(LEFT + width) / 2} y=${floor / 2 - 14} text-anchor="middle">${times.length < 2 ? "Collecting…" : "No data"}</text>`}`}
         </svg>
       </div>
       <div class="legend">

@@ -18,15 +18,15 @@ export const Waiting = () => html`<div class="empty waiting" role="status">Loadi
 /** @param {{error: import("../api.js").CallError, retry: () => void, denied?: unknown}} props */
 export function Failure({ error, retry, denied }) {
   if (error.status === 403) {
-    const advice = html`This needs the role <code>root</code>. You can still <a href=${href("keys")}>browse the keys</a> that you may read.`;
+    const advice = html`This page requires the <code>root</code> role. You can still <a href=${href("keys")}>browse the keys</a> you have access to.`;
     return html`<${Empty} icon="lock" title="Permission denied">${denied ?? advice}<//>`;
   }
   if (error.status === 501) {
-    return html`<${Empty} title="This needs Quorate">The member that answers is etcd or an earlier release, which does not collect this.<//>`;
+    return html`<${Empty} title="Requires Quorate">This member runs etcd or an older Quorate release, which does not collect this data.<//>`;
   }
   return html`
     <div class="empty failure" role="alert">
-      <${Icon} name="warning" /><h3>This could not be loaded</h3><p>${error.message}</p>
+      <${Icon} name="warning" /><h3>Failed to load</h3><p>${error.message}</p>
       <button type="button" onClick=${retry}>Try again</button>
     </div>`;
 }
@@ -40,9 +40,9 @@ export function Failure({ error, retry, denied }) {
  */
 export function whenLoaded({ data, error, reload }, show, denied) {
   if (data === undefined) return error ? html`<${Failure} error=${error} retry=${reload} denied=${denied} />` : html`<${Waiting} />`;
-  return html`${error && html`<${Notice} tone="bad"><b>This is out of date.</b> ${error.message}<//>`}${show(data)}`;
+  return html`${error && html`<${Notice} tone="bad"><b>This data is out of date.</b> ${error.message}<//>`}${show(data)}`;
 }
 
 /** Names the members that a result lacks. @param {{missing: string[]}} props */
 export const Missing = ({ missing }) =>
-  missing.length > 0 && html`<${Notice}><b>Some members are not counted.</b> ${missing.join("; ")}<//>`;
+  missing.length > 0 && html`<${Notice}><b>Data from some members is missing.</b> ${missing.join("; ")}<//>`;

@@ -28,6 +28,6 @@ export function VerdictBanner({ verdict: data, session }) {
   return data && html`
     <div class="notice bad verdict" role="alert">
       <${Icon} name="warning" />
-      <div><b>${data.text}</b><p>What to do: ${withCode(data.remedy)}.</p>${data.command && html`<${Command} command=${data.command} session=${session} />`}</div>
+      <div><b>${data.text}</b><p>Next step: ${withCode(data.remedy)}.</p>${data.command && html`<${Command} command=${data.command} session=${session} />`}</div>
     </div>`;
 }

@@ -96,7 +96,7 @@ export function ClusterCharts({ history }) {
     { title: "Operations", series: operations, format: rate, least: 2 },
     { title: "Request latency", series: requests, format: latency, least: 0.001 },
     { title: "Client traffic", series: network, format: byteRate, least: 2000 },
-    { title: "Log sync, 99th percentile", series: byMember((id) => percentiles("log_sync", 0.99, id)), format: latency, least: 0.001 },
+    { title: "WAL fsync, 99th percentile", series: byMember((id) => percentiles("log_sync", 0.99, id)), format: latency, least: 0.001 },
     { title: "Peer round trip, 99th percentile", series: byMember((id) => percentiles("round_trip", 0.99, id)), format: latency, least: 0.001 },
     { title: "CPU, share of one core", series: byMember((id) => rates("cpu_seconds", sum, id)), format: percent, least: 0.02 },
   ];

@@ -60,13 +60,13 @@ function Summary({ cluster: { members, doctor } }) {
   const leader = members.find(({ status }) => status?.is_leader) ?? members.find(({ id }) => members.some(({ status }) => status?.leader === id));
   const told = leader?.status ? leader : members.find(({ status }) => status);
   const { tolerated_failures: spare, has_quorum, verdict } = doctor;
-  const outage = has_quorum ? "Failing" : has_quorum === false ? "No quorum" : "No leader here";
+  const outage = has_quorum ? "Failing" : has_quorum === false ? "No quorum" : "Leader unreachable";
   const [tone, health] = { ok: ["good", "Healthy"], warning: ["warn", "Needs attention"], critical: ["bad", outage] }[verdict.severity];
   const status = told?.status;
   return html`
     <div class="stats">
       <${Stat} label="Status" tone=${tone} value=${health} note="${doctor.healthy_voters} of ${plural(doctor.voters, "voter")} ${has_quorum === null ? "seen " : ""}healthy" />
-      <${Stat} label="Survives" value=${spare === null ? NONE : plural(spare, "more failure")} note="Quorum is ${Math.floor(doctor.voters / 2) + 1}" />
+      <${Stat} label="Tolerates" value=${spare === null ? NONE : plural(spare, "more failure")} note="Quorum is ${Math.floor(doctor.voters / 2) + 1}" />
       <${Stat} label="Leader" value=${leader?.name ?? "None"}
         note=${status && `Term ${count(status.term)}`} />
       <${Stat} label="Keys" value=${count(told?.keys)} note=${status && `Revision ${status.revision}`} />

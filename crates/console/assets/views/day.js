@@ -21,7 +21,7 @@ const CHARTS = [
   { title: "Writes", of: (sample) => sample.writes, format: rate, least: 2 },
   { title: "Client traffic", of: (sample) => sample.bytes, format: byteRate, least: 2000 },
   { title: "Request latency, 99th percentile", of: (sample) => sample.request_p99, format: latency, least: 0.001 },
-  { title: "Log sync, 99th percentile", of: (sample) => sample.log_sync_p99, format: latency, least: 0.001 },
+  { title: "WAL fsync, 99th percentile", of: (sample) => sample.log_sync_p99, format: latency, least: 0.001 },
   { title: "CPU, share of one core", of: (sample) => sample.cpu, format: percent, least: 0.02 },
   { title: "Memory", of: (sample) => sample.memory_bytes, format: bytes, least: 1e6 },
   { title: "Database in use", of: (sample) => sample.database_bytes, format: bytes, least: 1e6 },
@@ -29,7 +29,7 @@ const CHARTS = [
 
 /** @param {{events: ClusterEvent[], session: Session}} props */
 const Events = ({ events, session }) => html`
-  <${Card} title="Events" foot="The newest is first. Events outlast a restart; the charts and the clients do not.">
+  <${Card} title="Events" foot="Newest first. Events persist across restarts; charts and client statistics do not.">
     ${table("Events", [...events].reverse(), [
       { title: "Time", cell: ({ unix_ms }) => dateTime(unix_ms) },
       { title: "Kind", cell: ({ kind }) => html`<${Badge} tone=${TONES[kind]}>${kind}<//>` },
@@ -41,7 +41,7 @@ const Events = ({ events, session }) => html`
 function Charts({ members }) {
   const byMinute = members.map(({ samples }) => new Map(samples.map((sample) => [Math.round(sample.unix_ms / MINUTE_MS) * MINUTE_MS, sample])));
   const known = byMinute.flatMap((samples) => [...samples.keys()]);
-  if (known.length === 0) return html`<div class="card"><${Empty} icon="traffic" title="No sample yet">Each member takes one a minute.<//></div>`;
+  if (known.length === 0) return html`<div class="card"><${Empty} icon="traffic" title="No samples yet">Each member takes one sample per minute.<//></div>`;
   const end = Math.max(...known);
   const spanMs = Math.min(DAY_MS, Math.max(10 * MINUTE_MS, end - Math.min(...known)));
   const times = Array.from({ length: spanMs / MINUTE_MS + 1 }, (_, at) => end - spanMs + at * MINUTE_MS);
@@ -79,7 +79,7 @@ function Clients({ members, chosen }) {
   }));
   const rows = [...sums.values()].sort((a, b) => b.reads + b.writes - a.reads - a.writes);
   return html`
-    <${Card} title="Top clients" tools=${tools} foot="Estimates. Each member keeps only its heaviest clients of each quarter of an hour.">
+    <${Card} title="Top clients" tools=${tools} foot="Estimates. Each member keeps only its busiest clients for each 15-minute period.">
       ${table("Top clients", rows, [{ title: "Client", kind: "wide", cell: (row) => html`<${ClientName} client=${row} />` }, ...numbers], 10)}
     <//>`;
 }
@@ -88,7 +88,7 @@ function Clients({ members, chosen }) {
 export function DayView({ query, session }) {
   const load = useLoad((signal) => call("day", {}, signal), [], MINUTE_MS);
   return html`
-    <${Page} title="Last day" about="What has happened, and who was there" tools=${html`<${Refresh} load=${load} />`}>
+    <${Page} title="Last day" about="Events, load and clients over the last 24 hours" tools=${html`<${Refresh} load=${load} />`}>
       ${whenLoaded(load, ({ events, members, missing }) => html`
         <${Missing} missing=${missing} /><${Events} events=${events} session=${session} /><${Charts} members=${members} />
         <${Clients} members=${members} chosen=${Number(query.period) || 0} />`)}

@@ -29,13 +29,13 @@ export function KeyChanges({ prefix }) {
           <${Badge} tone=${change.is_deletion ? "bad" : "accent"}>${change.is_deletion ? "delete" : "put"}<//>
           <span class="key clip">${change.key}</span><span class="count">${change.revision}</span>
         </a>`
-      : html`<div key=${id} class="gap">Some changes are left out here</div>`;
+      : html`<div key=${id} class="gap">Some changes are not shown</div>`;
   const none = html`<${Empty} icon="traffic" title="Waiting for changes">Puts and deletions appear here. Choose a key to see its value and history.<//>`;
   return html`
     <section class="card pane">
       <header><h2>Live changes</h2><div class="row"><${Live} loads=${[load]} /></div></header>
       ${whenLoaded(load, (revision) => html`
         <div class="changes fills">${rows.length > 0 ? rows.map(line) : none}</div>
-        <footer>Up to revision ${revision}. Times are those of arrival.</footer>`, DENIED)}
+        <footer>Up to revision ${revision}. Times show when the browser received each change.</footer>`, DENIED)}
     </section>`;
 }

@@ -17,7 +17,7 @@ export function DeletedKeys({ prefix, chosen }) {
         <a class="entry" href=${hrefWith({ key: name, revision: "", upto: "" })} aria-current=${name === chosen ? "true" : undefined}>
           <span class="key">${name}</span><span class="count" title="Revision of the deletion">${revision}</span>
         </a>`)}
-      ${keys.length === 0 && html`<${Empty} icon="keys" title="No deleted key here">A compaction removes them for good.<//>`}
+      ${keys.length === 0 && html`<${Empty} icon="keys" title="No deleted keys">Compaction removes deleted keys permanently.<//>`}
     </div>
     ${(from || next) && html`
       <footer>

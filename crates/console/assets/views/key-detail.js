@@ -41,7 +41,7 @@ const authorText = ({ user, address }) => (address ? `${user || "a client"} at $
 function Versions({ history: { versions, has_more, has_deletions, compact_revision }, shown, upTo }) {
   const oldest = versions.at(-1);
   const end = !has_deletions
-    ? "etcd tells nothing from before a deletion or a compaction."
+    ? "etcd does not report versions from before a deletion or compaction."
     : compact_revision > 0 && `History before revision ${compact_revision} is compacted.`;
   return html`
     <nav class="versions" aria-label="Versions">
@@ -78,7 +78,7 @@ function BaseChoice({ version, others, base }) {
   const choose = ({ currentTarget }) => go({ base: currentTarget.value });
   return html`
     <select aria-label="Compare with" value=${base ? String(base) : ""} onChange=${choose}>
-      <option value="">from the version before</option>
+      <option value="">from the previous version</option>
       ${revisions.map((revision) => html`<option value=${String(revision)}>from revision ${revision}</option>`)}
     </select>`;
 }
@@ -102,10 +102,10 @@ function Contents(props) {
       ${!value.has_hidden_data && html`<${TakeValue} key=${revision} name=${name} revision=${revision} value=${value} />`}
     </div>
     ${value.has_hidden_data && html`
-      <${Notice} tone="plain">The data of this Secret is hidden. <button type="button" class="link" onClick=${reveal}>Show it</button><//>`}
+      <${Notice} tone="plain">This Secret's data is hidden. <button type="button" class="link" onClick=${reveal}>Show it</button><//>`}
     ${(tab === "value" ? value.is_cut : !base && version.is_diff_cut) && html`
-      <${Notice} tone="plain">This is too long for the console, so only the beginning is ${tab === "value" ? "shown" : "compared"}.
-        ${" "}<code>quoratectl history</code> has all of it.<//>`}
+      <${Notice} tone="plain">This value is too long for the console, so only the beginning is ${tab === "value" ? "shown" : "compared"}.
+        ${" "}<code>quoratectl history</code> shows the full value.<//>`}
     ${tab === "value" ? html`<${ValueText} value=${value} />` : difference}`;
 }
 
@@ -118,7 +118,7 @@ function OmittedContents(props) {
     version?.revision === revision ? html`<${Contents} ...${props} version=${version} />` : html`<${NotStored} />`);
 }
 
-const NotStored = () => html`<${Empty} title="This version is not stored">It is compacted, or the key was not changed at that revision.<//>`;
+const NotStored = () => html`<${Empty} title="This version is not stored">It was compacted, or the key did not change at that revision.<//>`;
 
 /** @param {{name: string, query: import("../route.js").Query, round: number, allowsEdits: boolean, setEdit: (edit: import("../draft.js").Edit) => void}} props */
 export function KeyDetail({ name, query, round, allowsEdits, setEdit }) {
@@ -151,7 +151,7 @@ export function KeyDetail({ name, query, round, allowsEdits, setEdit }) {
   /** @param {KeyHistory} history */
   const show = (history) => {
     if (history.versions.length === 0 && !top) {
-      return html`<${Empty} icon="keys" title="There is no such key">It has never existed, or its history is gone.<//>`;
+      return html`<${Empty} icon="keys" title="Key not found">It never existed, or its history is no longer available.<//>`;
     }
     return html`
       <div class="detail fills">
@@ -171,13 +171,13 @@ export function KeyDetail({ name, query, round, allowsEdits, setEdit }) {
           ${revision || top ? html`<a class="button" href=${hrefWith({ revision: "", upto: "" })}>Follow</a>` : html`<${Live} loads=${[changes]} />`}
           ${showsSecrets && html`<button type="button" onClick=${() => setShowsSecrets(false)}>Hide data</button>`}
           ${allowsEdits && isCurrent && html`
-            <button type="button" disabled=${!isEditable} title=${isEditable ? undefined : "Only text and JSON that are shown whole, with plain line ends, can be edited"}
+            <button type="button" disabled=${!isEditable} title=${isEditable ? undefined : "Only untruncated text or JSON with LF line endings can be edited"}
               onClick=${() => begin("change")}>Edit</button>
             <button type="button" onClick=${() => begin("delete")}>Delete</button>`}
           ${allowsEdits && isOld && html`<button type="button" onClick=${restore}>Restore this version</button>`}
           <a class="button" href=${hrefWith({ key: "", revision: "", upto: "" })} aria-label="Close the key"><${Icon} name="close" /></a>
         </div>
       </header>
-      ${whenLoaded(load, show, "Your roles may not read this key.")}
+      ${whenLoaded(load, show, "You do not have permission to read this key.")}
     </section>`;
 }

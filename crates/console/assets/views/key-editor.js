@@ -17,10 +17,10 @@ const WORDS = {
 
 /** @param {import("../api.js").CallError} error @param {Edit["action"]} action */
 function explain({ status, message }, action) {
-  if (status === 409 && action === "create") return "This key exists already. Nothing was written.";
-  if (status === 409 && action === "change") return "The key has changed since it was shown. Nothing was written. Copy your text before you close this.";
-  if (status === 409) return "The key has changed since it was shown. Nothing was written. Close this to see its new version.";
-  return status === 0 || status === 503 ? `It is unknown whether this was written. ${message}` : message;
+  if (status === 409 && action === "create") return "This key already exists. Nothing was written.";
+  if (status === 409 && action === "change") return "The key has changed since it was loaded. Nothing was written. Copy your text before you close this dialog.";
+  if (status === 409) return "The key has changed since it was loaded. Nothing was written. Close this dialog to see the new version.";
+  return status === 0 || status === 503 ? `The write may or may not have succeeded. ${message}` : message;
 }
 
 /** Returns why a text that should be JSON is none, or else nothing. @param {Edit} edit */
@@ -82,7 +82,7 @@ export function KeyEditor({ begun, user, onDone, onClose }) {
         ${warning && html`<${Notice}>${warning}<//>`}
         ${problem && html`<${Notice} tone="bad">${problem}<//>`}
         <div class="row">
-          <span class="muted">${revision ? `Only if the key still has revision ${revision}.` : "Only if the key does not exist."}</span>
+          <span class="muted">${revision ? `Applies only if the key is still at revision ${revision}.` : "Applies only if the key does not exist."}</span>
           ${action === "change" && isReviewing && html`<button type="button" onClick=${() => setReviewing(false)}>Back</button>`}
           <button type="button" onClick=${() => dialog.current?.close()}>Cancel</button>
           <button type="submit" class=${action === "delete" ? "danger" : "primary"} disabled=${isBusy}>

@@ -47,10 +47,10 @@ export function KeySearch({ prefix, text, chosen }) {
           <span class="key">${marked(key, text)}</span>
         </a>`)}
       ${error && html`<${Failure} error=${error} retry=${() => setRunning(true)} denied=${DENIED} />`}
-      ${keys.length === 0 && next === null && html`<${Empty} icon="search" title="No key has this in its name" />`}
+      ${keys.length === 0 && next === null && html`<${Empty} icon="search" title="No matching keys" />`}
     </div>
     <footer>
       <span role="status">${count(keys.length)} found in ${next === null ? "all" : "the first"} ${plural(searched, "key")}</span>
-      ${next !== null && html`<button type="button" onClick=${() => setRunning(!isRunning)}>${isRunning ? "Stop" : "Search on"}</button>`}
+      ${next !== null && html`<button type="button" onClick=${() => setRunning(!isRunning)}>${isRunning ? "Stop" : "Continue search"}</button>`}
     </footer>`;
 }

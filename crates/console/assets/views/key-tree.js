@@ -18,7 +18,7 @@ import { useEffect, useRef, useState } from "../vendor/hooks.js";
  * @property {number} [keys]
  */
 
-export const DENIED = "Type a prefix that your roles may read, and press Enter.";
+export const DENIED = "Type a prefix you have permission to read, then press Enter.";
 
 /** @param {TreeRow} row */
 const idOf = ({ kind, name }) => `${kind} ${name}`;
@@ -82,7 +82,7 @@ export function KeyTree({ prefix, chosen, round }) {
   const list = useRef(/** @type {HTMLElement | null} */ (null));
   const { page, error } = levels.get(prefix) ?? {};
   if (!page) return error ? html`<${Failure} error=${error} retry=${() => open(prefix)} denied=${DENIED} />` : html`<${Waiting} />`;
-  if (page.entries.length === 0) return html`<${Empty} icon="keys" title=${prefix ? "No key has this prefix" : "There are no keys yet"} />`;
+  if (page.entries.length === 0) return html`<${Empty} icon="keys" title=${prefix ? "No keys with this prefix" : "There are no keys yet"} />`;
 
   const rows = rowsOf(levels, prefix, 0);
   const ids = rows.map(idOf);

@@ -42,7 +42,7 @@ const LINE_CLASSES = { "+": "added", "-": "removed", " ": "", "@": "skipped" };
 /** @param {{diff: DiffLine[], isSame: boolean}} props */
 function DiffLines({ diff, isSame }) {
   if (diff.length === 0) {
-    return html`<${Empty} title="No difference">${isSame ? "The value is the same." : "The values differ only in what is not shown."}<//>`;
+    return html`<${Empty} title="No difference">${isSame ? "The value is the same." : "The values differ only in parts that are not shown."}<//>`;
   }
   /** @param {DiffLine} line */
   const show = ([sign, text]) => html`<div class=${LINE_CLASSES[sign]} data-mark=${sign === "@" ? "⋯" : sign}>${text}</div>`;
@@ -52,7 +52,7 @@ function DiffLines({ diff, isSame }) {
 /** Shows the difference of a version from the one before it. @param {{version: Version}} props */
 export function Difference({ version: { diff, diff_note, change } }) {
   if (diff) return html`<${DiffLines} diff=${diff} isSame=${diff_note?.endsWith("same")} />`;
-  const reason = change === "created" ? "This version has created the key." : "The version before this one is no longer stored.";
+  const reason = change === "created" ? "This is the first version of the key." : "The previous version is no longer stored.";
   return html`<${Empty} title="Nothing to compare with">${reason}<//>`;
 }
 
@@ -60,7 +60,7 @@ export function Difference({ version: { diff, diff_note, change } }) {
 export function Comparison({ fields }) {
   const load = useLoad((signal) => call("compare", fields, signal), [fields]);
   return whenLoaded(load, ({ diff, is_same, is_cut }) => html`
-    ${is_cut && html`<${Notice} tone="plain">Only the beginnings are compared.<//>`}<${DiffLines} diff=${diff} isSame=${is_same} />`);
+    ${is_cut && html`<${Notice} tone="plain">Only the beginning of each value is compared.<//>`}<${DiffLines} diff=${diff} isSame=${is_same} />`);
 }
 
 /** Buttons that take the stored bytes of a version out of the console. @param {{name: string, revision: number, value: Value}} props */
@@ -78,7 +78,7 @@ export function TakeValue({ name, revision, value }) {
     return "";
   });
   const copy = take(async (bytes) => {
-    if (!navigator.clipboard) return "Without TLS this browser has no clipboard. Download the value.";
+    if (!navigator.clipboard) return "Copying requires HTTPS. Download the value instead.";
     await navigator.clipboard.writeText(value.format === "kubernetes" ? value.text : new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes));
     return "Copied";
   });

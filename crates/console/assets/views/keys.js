@@ -45,9 +45,9 @@ const ownRanges = (access) => (access && !access.is_root && !access.ranges.inclu
 const OwnRanges = ({ ranges }) => html`
   <div class="found fills" role="group" aria-label="Your keys">
     ${ranges.map((range) => html`<div class="entry"><${KeyRange} range=${range} /></div>`)}
-    ${ranges.length === 0 && html`<${Empty} icon="lock" title="Your roles may read no key" />`}
+    ${ranges.length === 0 && html`<${Empty} icon="lock" title="You do not have read access to any keys" />`}
   </div>
-  <footer>The keys that your roles may read</footer>`;
+  <footer>Keys you have permission to read</footer>`;
 
 /** @param {{query: import("../route.js").Query, session: Session, user: string, access?: Access}} props */
 export function KeysView({ query, session, user, access }) {
@@ -81,7 +81,7 @@ export function KeysView({ query, session, user, access }) {
         <section class="card pane" aria-label="Keys">
           <div class="fields">
             <${Field} id="prefix" label="Prefix" icon="folder" hint="Prefix, such as /registry/" value=${prefix} />
-            ${query.list !== "deleted" && html`<${Field} id="search" label="Search" icon="search" hint="Search the names of these keys" value=${search} />`}
+            ${query.list !== "deleted" && html`<${Field} id="search" label="Search" icon="search" hint="Search key names" value=${search} />`}
           </div>
           ${list()}
         </section>

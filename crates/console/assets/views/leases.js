@@ -33,7 +33,7 @@ export function LeasesView({ query, verdict }) {
           ? html`<${Empty} icon="leases" title="No leases on this page" />`
           : table("Leases", leases, [
               { title: "ID", cell: ({ id }) => html`<span class="key">${id}</span>` },
-              { title: "Expires in", kind: "number", cell: (lease) => verdict?.is_of_shadow ? "known to the source" : html`
+              { title: "Expires in", kind: "number", cell: (lease) => verdict?.is_of_shadow ? "tracked by the source" : html`
                 <span class="metered">${duration(lease.remaining_s)}<${Meter} share=${lease.remaining_s / lease.granted_s} /></span>` },
               { title: "Granted", kind: "number", cell: (lease) => duration(lease.granted_s) },
               { title: "Keys", kind: "number", cell: (lease) => count(lease.keys) },

@@ -14,9 +14,9 @@ export const Gate = ({ children }) => html`
 
 export const SecretNeeded = () => html`
   <${Gate}>
-    <h1>Open the printed address</h1>
-    <p>This page lacks the secret of <code>quoratectl console</code>, which keeps other users of this machine out.</p>
-    <p>Open the whole address that the command has printed. It ends in <code>#secret=…</code>, and is new at each start.</p>
+    <h1>Open the full console URL</h1>
+    <p>This URL is missing the secret from <code>quoratectl console</code>, which keeps other users of this machine out.</p>
+    <p>Open the full URL that the command printed. It ends in <code>#secret=…</code> and changes on every run.</p>
   <//>`;
 
 /** @param {{session: Session, hasExpired: boolean, enter: (name: string, token: string) => void}} props */
@@ -38,7 +38,7 @@ export function Login({ session, hasExpired, enter }) {
       enter(name, (await call("login", { name, password: form.get("password") })).token);
     } catch (thrown) {
       const { message } = asCallError(thrown);
-      setProblem(message.includes("authentication failed") ? "The user or the password is wrong." : message);
+      setProblem(message.includes("authentication failed") ? "Incorrect username or password." : message);
       setBusy(false);
     }
   };
@@ -46,8 +46,8 @@ export function Login({ session, hasExpired, enter }) {
     <${Gate}>
       <h1>Log in</h1>
       <${VerdictBanner} verdict=${verdict} session=${session} />
-      ${hasExpired && html`<${Notice} tone="plain">Your login has expired. Log in again to go on where you were.<//>`}
-      <p>Use a user of the cluster of <b>${session.source}</b>. A reload of the page logs you out.</p>
+      ${hasExpired && html`<${Notice} tone="plain">Your session has expired. Log in again to continue.<//>`}
+      <p>Enter your cluster credentials for <b>${session.source}</b>. Reloading the page logs you out.</p>
       <form onSubmit=${submit}>
         <label>User<input name="user" autocomplete="username" autocapitalize="off" required /></label>
         <label>Password<input name="password" type="password" autocomplete="current-password" /></label>

@@ -9,13 +9,13 @@ import { ClientName, KeyRange, table } from "../parts/table.js";
 
 /** @type {{name: Stage, title: string, about: string}[]} */
 const STAGES = [
-  { name: "admission", title: "Admission", about: "Checks of a write, and its turn" },
-  { name: "log_sync", title: "Log sync", about: "The disk of this member" },
-  { name: "quorum", title: "Quorum", about: "The leader and the other members" },
-  { name: "apply", title: "Apply", about: "This entry and those before it" },
-  { name: "read_index", title: "Read index", about: "The leader confirms a read" },
+  { name: "admission", title: "Admission", about: "Checking and queuing a write" },
+  { name: "log_sync", title: "WAL fsync", about: "Waiting for this member's disk" },
+  { name: "quorum", title: "Quorum", about: "Replicating to a quorum" },
+  { name: "apply", title: "Apply", about: "Applying this and earlier entries" },
+  { name: "read_index", title: "Read index", about: "Confirming a read with the leader" },
   { name: "read", title: "Read", about: "Reading the store" },
-  { name: "send", title: "Send", about: "The client takes the response" },
+  { name: "send", title: "Send", about: "Sending the response" },
 ];
 const ORDERS = [{ name: "slowest", title: "Slowest" }, { name: "newest", title: "Newest" }];
 
@@ -66,9 +66,9 @@ function callTable(calls) {
       <div class="long"><${Stack} calls=${[slow]} fullUs=${fullUs} /></div>
       ${longest && longest.us > 0 && html`<div class="second">${longest.title} ${took(longest.us)}</div>`}`;
   };
-  return table("Slow calls", calls, [
+  return table("Slow requests", calls, [
     { title: "Ended", cell: (slow) => clock(slow.unix_ms) },
-    { title: "Call", kind: "wide", cell: what },
+    { title: "Request", kind: "wide", cell: what },
     { title: "Member", cell: ({ member }) => html`<span class="clip short" title=${member}>${member}</span>` },
     { title: "Response", kind: "number", cell: (slow) => bytes(slow.response_bytes) },
     { title: "Took", kind: "number", cell: (slow) => html`<b>${took(slow.took_us)}</b>` },
@@ -83,13 +83,13 @@ export function SlowView({ query }) {
   /** @param {SlowCall[]} calls */
   const list = (calls) => html`
     <${Stages} calls=${calls} />
-    <${Card} title="The slowest ${plural(calls.length, "call")}" tools=${html`<${Choice} field="order" label="Order" chosen=${order} choices=${ORDERS} />`}
-      foot="Each member keeps its ten slowest calls of each half minute.">
+    <${Card} title="The slowest ${plural(calls.length, "request")}" tools=${html`<${Choice} field="order" label="Order" chosen=${order} choices=${ORDERS} />`}
+      foot="Each member keeps its ten slowest requests for each 30-second period.">
       ${callTable(order === "newest" ? [...calls].sort((a, b) => b.unix_ms - a.unix_ms) : calls)}
     <//>`;
-  const none = html`<div class="card"><${Empty} icon="check" title="No slow calls">No call of the last 15 minutes has taken 10 ms or more.<//></div>`;
+  const none = html`<div class="card"><${Empty} icon="check" title="No slow requests">No request took 10 ms or more in the last 15 minutes.<//></div>`;
   return html`
-    <${Page} title="Slow calls" about="Calls of the last 15 minutes that took 10 ms or more" tools=${html`<${Live} loads=${[load]} />`}>
+    <${Page} title="Slow requests" about="Requests that took 10 ms or more in the last 15 minutes" tools=${html`<${Live} loads=${[load]} />`}>
       ${whenLoaded(load, ({ calls, missing }) => html`<${Missing} missing=${missing} />${calls.length > 0 ? list(calls) : none}`)}
     <//>`;
 }

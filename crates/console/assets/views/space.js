@@ -63,7 +63,7 @@ function Report({ space, prefix }) {
     <${Swatch} color="live">Live<//>${has_history && html`<${Swatch} color="history">History<//>`}
     <a class="button" href=${href("keys", { prefix })}>Browse keys</a>`;
   return html`
-    ${!has_history && html`<${Notice} tone="plain">This comes from a scan of the keys, which sees neither history nor growth.<//>`}
+    ${!has_history && html`<${Notice} tone="plain">These figures come from a key scan and exclude history and growth.<//>`}
     <div class="stats">
       <${Stat} label="Keys" value=${count(root.keys)} note="At revision ${space.revision}" />
       <${Stat} label="Live" value=${bytes(root.live_bytes)} note="Current versions" />
@@ -80,7 +80,7 @@ function Report({ space, prefix }) {
         : html`<${Empty} icon="space" title="Nothing is stored here">There are no keys${prefix && " with this prefix"}.<//>`}
     <//>
     ${sizeOf(root) > 0 && html`
-      <${Card} title="Largest prefixes" foot=${has_history && `Growth of the live data and written bytes are those of the ${window}.`}>
+      <${Card} title="Largest prefixes" foot=${has_history && `Live data growth and bytes written cover the ${window}.`}>
         ${rowTable(space)}
       <//>`}`;
 }
@@ -89,7 +89,7 @@ function Report({ space, prefix }) {
 export function SpaceView({ query: { prefix = "" } }) {
   const load = useLoad((signal) => call("space", { prefix }, signal), [prefix]);
   return html`
-    <${Page} title="Space" about="What fills the database, by prefix" tools=${html`<${Refresh} load=${load} />`}>
+    <${Page} title="Space" about="Database usage by prefix" tools=${html`<${Refresh} load=${load} />`}>
       ${whenLoaded(load, (space) => html`<${Report} space=${space} prefix=${prefix} />`)}
     <//>`;
 }

@@ -1,4 +1,4 @@
-// Which keys are used, and by whom.
+// The busiest keys and clients.
 import { call } from "../api.js";
 import { amount, byteRate, bytes, NONE, plural, rate } from "../format.js";
 import { html } from "../html.js";
@@ -29,7 +29,7 @@ const CLIENT_GROUPS = [{ name: "clients", title: "Clients" }, { name: "connectio
  */
 function ranking(title, all, measure, name) {
   const rows = all.filter((row) => measure.of(row) > 0).sort((a, b) => measure.of(b) - measure.of(a));
-  if (rows.length === 0) return html`<${Empty} icon="traffic" title="No traffic of this kind in the last seconds" />`;
+  if (rows.length === 0) return html`<${Empty} icon="traffic" title="No matching traffic in the last few seconds" />`;
   const most = Math.max(...rows.map(measure.of));
   /** @param {string} heading @param {keyof Counts} field @param {(value: number) => string} format */
   const column = (heading, field, format) => ({
@@ -50,10 +50,10 @@ function ranking(title, all, measure, name) {
 
 /** @param {{watchers: LaggingWatcher[]}} props */
 const Lagging = ({ watchers }) => html`
-  <${Card} title="Watchers that lag">
+  <${Card} title="Slow watchers">
     ${watchers.length === 0
-      ? html`<${Empty} icon="check" title="All watchers keep up" />`
-      : table("Watchers that lag", watchers, [
+      ? html`<${Empty} icon="check" title="No watchers are lagging" />`
+      : table("Slow watchers", watchers, [
           { title: "Keys", kind: "wide", cell: ({ keys }) => html`<${KeyRange} range=${keys} />` },
           { title: "Client", kind: "wide", cell: ({ client }) => html`<${ClientName} client=${client} />` },
           { title: "Behind by", kind: "number", cell: ({ revisions }) => plural(revisions, "revision") },
@@ -71,9 +71,9 @@ export function TrafficView({ query }) {
   const show = (traffic) => {
     const { total, error, is_sampled } = traffic;
     const foot = [
-      "Averages of the last 10 to 15 seconds.",
-      is_sampled ? "They are estimated from a sample of the calls." : "",
-      error > 0 ? `A row may lack up to ${amount(error)} operations per second.` : "",
+      "Averages over the last 10 to 15 seconds.",
+      is_sampled ? "They are estimated from a sample of requests." : "",
+      error > 0 ? `A row may be undercounted by up to ${amount(error)} operations per second.` : "",
     ].join(" ");
     return html`
       <${Missing} missing=${traffic.missing} />
@@ -97,5 +97,5 @@ export function TrafficView({ query }) {
       <//>
       <${Lagging} watchers=${traffic.lagging_watchers} />`;
   };
-  return html`<${Page} title="Traffic" about="Which keys are used, and by whom" tools=${tools}>${whenLoaded(load, show)}<//>`;
+  return html`<${Page} title="Traffic" about="The busiest keys and clients" tools=${tools}>${whenLoaded(load, show)}<//>`;
 }

@@ -34,13 +34,13 @@ function permissions({ name, permissions: all, permission_count }) {
 }
 
 /** @param {number} shown @param {number} all */
-const cut = (shown, all) => shown < all && `These are the first ${count(shown)} of ${count(all)}.`;
+const cut = (shown, all) => shown < all && `Showing the first ${count(shown)} of ${count(all)}.`;
 
 /** @param {Responses["users"]} response */
 const show = ({ is_enabled, users, roles, user_count, role_count }) => html`
   <div class="stats">
     <${Stat} label="Authentication" value=${is_enabled ? "On" : "Off"} tone=${is_enabled ? "good" : ""}
-      note=${is_enabled ? "Roles limit what clients may do" : "Each client that can connect may do everything"} />
+      note=${is_enabled ? "Roles limit what clients may do" : "Any client that can connect has full access"} />
     <${Stat} label="Users" value=${count(user_count)} />
     <${Stat} label="Roles" value=${count(role_count)} />
   </div>
@@ -61,5 +61,5 @@ const show = ({ is_enabled, users, roles, user_count, role_count }) => html`
 
 export function UsersView() {
   const load = useLoad((signal) => call("users", {}, signal), []);
-  return html`<${Page} title="Users and roles" about="Who may do what" tools=${html`<${Refresh} load=${load} />`}>${whenLoaded(load, show)}<//>`;
+  return html`<${Page} title="Users and roles" about="Accounts and their permissions" tools=${html`<${Refresh} load=${load} />`}>${whenLoaded(load, show)}<//>`;
 }

@@ -194,7 +194,7 @@ pub(super) async fn edit(
         true => Ok(json!({"revision": response.header.unwrap_or_default().revision})),
         false => Err(Failure {
             code: ABORTED,
-            message: "the key has changed since it was shown; nothing was written".to_owned(),
+            message: "the key has changed since it was loaded; nothing was written".to_owned(),
         }),
     }
 }

@@ -60,7 +60,7 @@ pub(super) async fn value(
     let found = query::history(cluster, &request).await?.versions.pop();
     let put = found.filter(|found| found.revision == revision && found.version > 0);
     put.map(|put| put.value.0)
-        .ok_or_else(|| Failure::invalid(format!("no value of revision {revision} is stored")))
+        .ok_or_else(|| Failure::invalid(format!("no value is stored for revision {revision}")))
 }
 
 /// Compares the version at `before` with that at another revision, or with a draft if that revision is 0.

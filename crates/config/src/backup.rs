@@ -17,43 +17,43 @@ const DAY_NANOS: i64 = 24 * 3_600 * 1_000_000_000;
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
     flag("backup-url", Kind::Text, "", FlagSupport::Supported,
-        "Archive for a continuous backup: s3://BUCKET/PREFIX or file:///DIR; the same on all members."),
+        "Enables continuous backup to this archive: s3://BUCKET/PREFIX or file:///DIR. Use the same URL on all members."),
     flag("backup-endpoint", Kind::Text, "", FlagSupport::Supported,
-        "URL of the S3 server (default: AWS_ENDPOINT_URL, or Amazon's)."),
+        "URL of the S3 endpoint (default: AWS_ENDPOINT_URL, or Amazon S3)."),
     flag("backup-region", Kind::Text, "", FlagSupport::Supported,
         "Region of the bucket (default: AWS_REGION, or us-east-1)."),
     flag("backup-virtual-hosted", Kind::Bool, "false", FlagSupport::Supported,
-        "Puts the bucket in front of the S3 server's name, and not into the path."),
+        "Uses virtual-hosted-style S3 URLs instead of path-style URLs."),
     flag("backup-kms-key", Kind::Text, "", FlagSupport::Supported,
-        "Key with which the S3 server encrypts new objects (SSE-KMS)."),
+        "KMS key for server-side encryption of new objects (SSE-KMS)."),
     flag("backup-ca-file", Kind::Text, "", FlagSupport::Supported,
-        "Authorities of the S3 server's certificate (default: AWS_CA_BUNDLE, or those of the system)."),
+        "Path to the CA bundle for verifying the S3 server (default: AWS_CA_BUNDLE, or the system CAs)."),
     flag("backup-proxy", Kind::Text, "", FlagSupport::Supported,
-        "HTTP proxy on the way to the S3 server."),
+        "HTTP proxy for S3 requests."),
     flag("backup-instance-credentials", Kind::Bool, "false", FlagSupport::Supported,
-        "Asks the metadata address of the cloud for credentials, if the environment has none."),
+        "Fetches credentials from the cloud's instance metadata service if the environment provides none."),
     flag("backup-key-file", Kind::Text, "", FlagSupport::Supported,
-        "File with keys, one on each line. The first one encrypts the archive, and all decrypt it."),
+        "Path to a file of encryption keys, one per line. The first key encrypts new objects; all keys are used for decryption."),
     flag("backup-interval", Kind::Period, "5s", FlagSupport::Supported,
-        "Time between two uploads of new entries."),
+        "Interval between uploads of new entries."),
     flag("backup-retention", Kind::Period, "7d", FlagSupport::Supported,
-        "Time for which each moment can be restored; none deletes nothing."),
+        "Retention period for point-in-time restores ('none': keep everything)."),
     flag("backup-log-bytes", Kind::Bytes, "0", FlagSupport::Supported,
-        "Largest log that is kept while the archive is behind; then it gets a gap (0: 1GiB, or half the memory limit)."),
+        "Maximum size of the WAL retained while the backup lags. Exceeding it leaves a gap in the archive (0: 1GiB, or half the memory limit)."),
     flag("backup-restore", Kind::Bool, "false", FlagSupport::Supported,
-        "Starts a new cluster from the end of the archive. A member with peers needs --rejoin for that."),
+        "Bootstraps a new cluster from the archive, by default at its latest revision. Requires --rejoin if the member has peers."),
     flag("backup-guard", Kind::Bool, "false", FlagSupport::Supported,
-        "With --rejoin, empty members found no cluster while the archive has data; they wait for a restore."),
+        "Makes empty members wait for a restore instead of bootstrapping a new cluster if the archive contains data. Requires --rejoin."),
     flag("backup-restore-timeline", Kind::Text, "", FlagSupport::Supported,
-        "Timeline for --backup-restore, as `quoratectl backup list` shows it (default: the newest)."),
+        "Timeline for --backup-restore, as shown by `quoratectl backup list` (default: the newest)."),
     flag("backup-restore-revision", Kind::Uint, "0", FlagSupport::Supported,
         "Revision for --backup-restore (0: the newest)."),
     flag("backup-restore-time", Kind::Text, "", FlagSupport::Supported,
-        "Time for --backup-restore, such as '2026-12-26 14:05 +01:00'."),
+        "Point in time for --backup-restore, such as '2026-12-26 14:05 +01:00'."),
     flag("backup-rehearsal-interval", Kind::Period, "none", FlagSupport::Supported,
-        "Time after which one member restores the newest moment into scratch space, and compares it with the cluster."),
+        "Interval between rehearsals, in which one member restores the latest backup to a scratch directory and compares it with the cluster."),
     flag("backup-rehearsal-dir", Kind::Text, "", FlagSupport::Supported,
-        "Directory for that scratch space (default: the data directory)."),
+        "Scratch directory for rehearsals (default: the data directory)."),
 ];
 
 /// Options of the continuous backup. Empty texts and paths are not set.
@@ -115,14 +115,14 @@ impl BackupOptions {
         };
         let invalid = |text: &str| Err(Error::Invalid(text.to_owned()));
         match options.url.is_empty() {
-            true if options.restores => invalid("--backup-restore needs --backup-url"),
-            true if options.guards => invalid("--backup-guard needs --backup-url"),
+            true if options.restores => invalid("--backup-restore requires --backup-url"),
+            true if options.guards => invalid("--backup-guard requires --backup-url"),
             true if options.rehearsal_interval.is_some() => {
-                invalid("--backup-rehearsal-interval needs --backup-url")
+                invalid("--backup-rehearsal-interval requires --backup-url")
             }
             true => Ok(None),
             false if options.restore_revision.is_some() && options.restore_time_ms.is_some() => {
-                invalid("give --backup-restore-revision or --backup-restore-time, not both")
+                invalid("set --backup-restore-revision or --backup-restore-time, not both")
             }
             false if options.interval < INTERVAL_MIN => {
                 invalid("--backup-interval must be at least 100ms")
@@ -198,6 +198,6 @@ mod tests {
         for bad in ["7", "-1h", "1.5d", "d", "7 days"] {
             assert_eq!(parse_period(bad), None, "{bad}");
         }
-        assert!(output_text(&exit(&["--backup-restore"], &[])).contains("needs --backup-url"));
+        assert!(output_text(&exit(&["--backup-restore"], &[])).contains("requires --backup-url"));
     }
 }

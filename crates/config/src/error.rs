@@ -48,7 +48,7 @@ impl fmt::Display for Error {
                 write!(f, "{variable} is shadowed by its command-line flag")
             }
             Error::NotBuilt { flag, value, built } => {
-                write!(f, "{flag} is set to {value:?}, which is not built yet")?;
+                write!(f, "{flag} is set to {value:?}, which is not implemented")?;
                 if !built.is_empty() {
                     write!(f, " (built: {built})")?;
                 }

@@ -69,7 +69,7 @@ pub(crate) const SECTIONS: &[Section] = &[
         flags: crate::healing::FLAGS,
     },
     Section {
-        title: "On by default",
+        title: "Enabled by default",
         flags: crate::extras::FLAGS,
     },
     Section {
@@ -106,10 +106,10 @@ pub(crate) const SECTIONS: &[Section] = &[
 #[rustfmt::skip]
 const PROGRAM: &[Flag] = &[
     flag("config-file", Kind::Text, "", FlagSupport::Supported,
-        "Path to a YAML file with the configuration; flags and environment are then ignored. Durations in it are integers of nanoseconds.")
+        "Path to a YAML configuration file. If set, other flags and environment variables are ignored. Durations in the file are integers in nanoseconds.")
         .with_yaml_key(YamlKey::Absent),
     flag("check", Kind::Bool, "false", FlagSupport::Supported,
-        "Prints how the member would start with the other flags, changes nothing, and exits. The exit code is 1 if it would not start.")
+        "Dry run: prints how the member would start with the given flags, then exits without changing anything. Exits with 1 if it would not start.")
         .with_yaml_key(YamlKey::Absent),
     flag("version", Kind::Bool, "false", FlagSupport::Supported,
         "Prints the version and exits.")
@@ -149,7 +149,7 @@ pub(crate) const FILE_ONLY: &[Flag] = &[flag(
     Kind::List,
     "",
     FlagSupport::Supported,
-    "Common names, one of which a client certificate must carry.",
+    "Allowed common names (CN) for client certificates.",
 )];
 
 /// Returns the settings that the configuration file of etcd 3.7 may have, and the flags without a key.

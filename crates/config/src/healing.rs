@@ -12,31 +12,31 @@ use crate::url::Url;
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
     flag("join", Kind::Urls, "", FlagSupport::Supported,
-        "Peer URLs of running members. Without data, this one adds itself as a learner, in place of --initial-cluster."),
+        "Peer URLs of a running cluster to join as a learner if this member has no data. Replaces --initial-cluster."),
     flag("rejoin", Kind::Bool, "false", FlagSupport::Supported,
-        "A member that has lost its disk or its log has its old id removed, and joins under a new one. Set it on all members."),
+        "Automatically rejoins the cluster under a new member ID after losing the disk or the WAL, and removes the old ID. Set it on all members."),
     flag("follow-initial-cluster", Kind::Bool, "false", FlagSupport::Supported,
-        "With --rejoin, a member that --initial-cluster names adds itself to the running cluster of the others, also after its removal."),
+        "With --rejoin, lets a member listed in --initial-cluster add itself to the running cluster, even if it was removed."),
     flag("follow-limit", Kind::Uint, "0", FlagSupport::Supported,
-        "With --follow-initial-cluster, only this many members add themselves: the first ones by name. 0 means all."),
+        "Restricts --follow-initial-cluster to the first N members, ordered by name (0: all)."),
     flag("initial-snapshot", Kind::Text, "", FlagSupport::Supported,
-        "With --rejoin, a new cluster starts from this snapshot file. Set it on all members; the first one by name reads it."),
+        "Snapshot file to bootstrap a new cluster from. Requires --rejoin. Set it on all members; only the first member by name reads the file."),
     flag("rejoin-interval", Kind::Period, "5m", FlagSupport::Supported,
-        "Time after this member's rejoin in which no other member may rejoin without consent; may be none."),
+        "Time after this member rejoins during which no other member may rejoin automatically ('none': no wait)."),
     flag("survivor", Kind::Text, "", FlagSupport::Supported,
-        "After the loss of a majority, the member with this name goes on alone, and the others join it. Each value acts once; use NAME:TAG for a later loss."),
+        "Recovers from quorum loss: the named member becomes a single-member cluster, and the others join it. Writes that it has not received are lost. Each value works once; use NAME:TAG to recover again."),
     flag("set-aside", Kind::Text, "", FlagSupport::Supported,
-        "Id of a history, as a refused start prints it. A member that holds it against its cluster moves its files aside, and joins again."),
+        "ID of the lineage to abandon, as printed in the startup error. If this member has that lineage and its cluster does not, it moves its files aside and rejoins."),
     flag("auto-promote", Kind::Bool, "false", FlagSupport::Supported,
-        "A learner asks for its promotion once it has caught up. --join and --rejoin make it the default, unless --read-replica is set."),
+        "Promotes this learner automatically once it has caught up. Enabled by default with --join or --rejoin, unless --read-replica is set."),
     flag("read-replica", Kind::Bool, "false", FlagSupport::Supported,
-        "A learner serves the whole API, and is ready."),
+        "Lets this learner serve the full API and pass the readiness check."),
     flag("leader-priority", Kind::Int, "0", FlagSupport::Supported,
-        "Leadership moves to the healthy voter with the highest priority, which may be negative."),
+        "Leadership priority of this member, which may be negative. The healthy voting member with the highest priority becomes leader."),
     flag("repair", Kind::Bool, "true", FlagSupport::Supported,
-        "Replaces a damaged or diverged database with the state of a majority. Otherwise a diverged member stops."),
+        "Automatically replaces a damaged or diverged database with a healthy copy from the cluster. If disabled, a diverged member stops."),
     flag("scrub-interval", Kind::Period, "1d", FlagSupport::Supported,
-        "Time between two reads of all files in the background; none reads them only on request."),
+        "Interval between scrubs, which check all data files for corruption in the background ('none': scrub only on request)."),
 ];
 
 /// Options with which members look after themselves.
@@ -69,22 +69,22 @@ fn set_aside(flags: &FlagSet) -> Option<u64> {
 /// Rejects values that have no meaning.
 pub(crate) fn check(flags: &FlagSet) -> Result<(), Error> {
     if !flags.text("set-aside").is_empty() && set_aside(flags).is_none() {
-        let text = "--set-aside takes the id of a history: 16 hexadecimal digits";
+        let text = "--set-aside must be a lineage ID of 16 hexadecimal digits";
         return Err(Error::Invalid(text.to_owned()));
     }
     if !flags.text("survivor").is_empty() && flags.bool("force-new-cluster") {
-        let text = "--survivor replaces --force-new-cluster; give only one of them";
+        let text = "--survivor replaces --force-new-cluster; set only one of them";
         return Err(Error::Invalid(text.to_owned()));
     }
     let options = HealingOptions::from_flags(flags);
     let has_snapshot = options.initial_snapshot.is_some();
     if has_snapshot && flags.bool("backup-restore") {
-        let text = "give --initial-snapshot or --backup-restore, not both";
+        let text = "set --initial-snapshot or --backup-restore, not both";
         return Err(Error::Invalid(text.to_owned()));
     }
     // Only then do the members know that all of them are empty.
     if (has_snapshot || flags.bool("backup-guard")) && !options.rejoins {
-        let text = "--initial-snapshot and --backup-guard need --rejoin";
+        let text = "--initial-snapshot and --backup-guard require --rejoin";
         return Err(Error::Invalid(text.to_owned()));
     }
     Ok(())

@@ -15,9 +15,9 @@ Usage:
 
   quorate --cert-file FILE --key-file FILE --trusted-ca-file FILE --client-cert-auth \\
           --listen-client-urls https://ADDRESS:2379 --advertise-client-urls https://HOST:2379
-    Start a secured member: TLS, and only clients with a certificate. Between members, use https
+    Start a member with TLS and client certificate authentication. To secure peer traffic, use https
     peer URLs with --peer-cert-file, --peer-key-file and --peer-trusted-ca-file.
-    Without these flags, anyone who reaches a port can read and write all data.
+    Without these flags, anyone who can reach a port can read and write all data.
 
   quorate --version
     Show the version.
@@ -26,16 +26,16 @@ Usage:
     Show all flags.
 
   quorate --config-file PATH
-    Start a member from a YAML file; other flags and the environment are then ignored.
-    Durations in the file are integers of nanoseconds.
+    Start a member from a YAML file; other flags and environment variables are ignored.
+    Durations in the file are integers in nanoseconds.
 
   quorate gateway start [flags]
     Forward TCP connections to the members of a cluster. Add --help for its flags.
 
   quorate grpc-proxy start [flags]
-    Serve the API in front of a cluster, with shared watches and a cache. Add --help for its flags.
+    Run a gRPC proxy with shared watches and a cache. Add --help for its flags.
 
-Every flag of a member can be set by an environment variable too: --data-dir by ETCD_DATA_DIR.
+Member flags can also be set as environment variables, such as ETCD_DATA_DIR for --data-dir.
 ";
 
 /// Returns the help text for all flags.
@@ -46,7 +46,7 @@ pub(crate) fn flags() -> String {
         for flag in section.flags {
             let note = match flag.support {
                 FlagSupport::Supported => String::new(),
-                FlagSupport::Ignored(reason) => format!(" (No effect here: {reason}.)"),
+                FlagSupport::Ignored(reason) => format!(" (No effect in Quorate: {reason}.)"),
             };
             write!(
                 out,
@@ -61,7 +61,7 @@ pub(crate) fn flags() -> String {
             }
         }
     }
-    out.push_str("\nFlags of etcd 3.4 to 3.6, each with a warning:\n");
+    out.push_str("\nDeprecated flags from etcd 3.4 to 3.6 (accepted with a warning):\n");
     for old in old_flags::FLAGS {
         write!(out, "  --{}\n    {}\n", old.flag.name, old.help()).expect("a string takes all");
     }

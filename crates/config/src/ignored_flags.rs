@@ -33,7 +33,7 @@ pub(crate) fn warn_about_deprecated(flags: &FlagSet, notices: &mut Vec<Record>) 
     }
     if flags.is_given("v2-deprecation") {
         let effect = if is_v2_store_given_up(flags) {
-            "This value acts as --drop-v2-keys."
+            "This value implies --drop-v2-keys."
         } else {
             "The default value is enforced, ignoring user input."
         };

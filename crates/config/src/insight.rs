@@ -12,19 +12,19 @@ use crate::flag_set::FlagSet;
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
     flag("audit-log", Kind::Text, "", FlagSupport::Supported,
-        "File that gets a line of JSON for each call that this member receives."),
+        "Path to the audit log, which records requests to this member as JSON lines."),
     flag("audit-log-level", Kind::Text, "writes", FlagSupport::Supported,
-        "Calls that get a line: 'admin' for administration, 'writes' for changes of keys and leases too, or 'all'."),
+        "Requests to audit: 'admin' for administrative requests, 'writes' to add key and lease changes, or 'all'."),
     flag("audit-log-max-size", Kind::Uint, "100", FlagSupport::Supported,
         "Size in megabytes at which the audit log is rotated."),
     flag("audit-log-max-backups", Kind::Uint, "10", FlagSupport::Supported,
-        "Number of rotated audit logs that are kept; 0 keeps all."),
+        "Maximum number of rotated audit logs to retain (0: unlimited)."),
     flag("console", Kind::Bool, "true", FlagSupport::Supported,
-        "Serves the console under /console/ on the client URLs. Unless it is given, it follows --enable-grpc-gateway."),
+        "Serves the web console at /console/ on the client URLs. Defaults to the value of --enable-grpc-gateway."),
     flag("console-edits", Kind::Bool, "false", FlagSupport::Supported,
-        "Lets users of the console put and delete keys."),
+        "Allows console users to put and delete keys."),
     flag("console-cert-auth", Kind::Bool, "false", FlagSupport::Supported,
-        "With --client-cert-auth, the console acts as the user of a client certificate. So do all visitors of a proxy that has one."),
+        "With --client-cert-auth, logs console users in by client certificate. Everyone behind a proxy gets the permissions of the proxy's certificate."),
 ];
 
 /// Calls that get a line in the audit log.
@@ -70,7 +70,7 @@ impl InsightOptions {
         let path = Some(flags.text("audit-log")).filter(|path| !path.is_empty());
         if !flags.is_given("audit-log") && flags.is_given("audit-log-level") {
             return Err(Error::Invalid(
-                "--audit-log-level needs --audit-log".to_owned(),
+                "--audit-log-level requires --audit-log".to_owned(),
             ));
         }
         Ok(Self {

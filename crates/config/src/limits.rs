@@ -10,11 +10,11 @@ use crate::member_config::Config;
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
     flag("quota-guard", Kind::Text, "warn", FlagSupport::Supported,
-        "From 90 % of the quota, 'warn' names the dominant prefix, 'enforce' also blocks writes to it, and 'off' does neither."),
+        "Action when the database reaches 90% of its quota: 'warn' reports the dominant prefix, 'enforce' also blocks writes to it, and 'off' does neither."),
     flag("limits-file", Kind::Text, "", FlagSupport::Supported,
-        "YAML file with limits of live bytes, keys and history by prefix. It is read again when it changes."),
+        "Path to a YAML file with per-prefix limits on live bytes, keys and history. Reloaded when it changes."),
     flag("metrics-with-prefixes", Kind::Bool, "false", FlagSupport::Supported,
-        "Names a prefix that is at its limit in the metrics, and so in the alert. Metrics need no login."),
+        "Includes a prefix that has reached its limit in metric labels and alerts. Metrics can be read without authentication."),
 ];
 
 /// Options of the limits by prefix.

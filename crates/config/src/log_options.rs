@@ -88,7 +88,7 @@ fn read_outputs(texts: &[String], rotation: Option<&Rotation>) -> Result<Vec<Out
             "stdout" => Output::Stdout,
             "" => {
                 return Err(Error::Invalid(
-                    "--log-outputs names a file without a name".to_owned(),
+                    "--log-outputs contains an empty file name".to_owned(),
                 ));
             }
             path => match rotation {

@@ -6,9 +6,9 @@ use crate::flag_set::FlagSet;
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
     flag("drop-etcd-files", Kind::Bool, "false", FlagSupport::Supported,
-        "Removes the files of etcd after its data directory was taken over. Otherwise they are kept in subdirectories."),
+        "Deletes etcd's files after converting its data directory. By default, they are kept in subdirectories."),
     flag("drop-v2-keys", Kind::Bool, "false", FlagSupport::Supported,
-        "Takes over a data directory of etcd even if it has keys of the v2 API, without these keys."),
+        "Converts an etcd data directory even if it contains v2 keys, and discards those keys."),
 ];
 
 /// Options for a data directory of etcd.

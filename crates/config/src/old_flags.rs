@@ -51,7 +51,7 @@ const fn removed(name: &'static str, kind: Kind, reason: &'static str) -> OldFla
     old(name, kind, Successor::None(reason))
 }
 
-const NO_V2_PROXY: &str = "there is no v2 proxy";
+const NO_V2_PROXY: &str = "the v2 proxy is not supported";
 
 /// All old flags. The key of each in the configuration file is its name.
 #[rustfmt::skip]
@@ -84,11 +84,11 @@ pub(crate) const FLAGS: &[OldFlag] = &[
     gate("experimental-initial-corrupt-check", "InitialCorruptCheck"),
     gate("experimental-stop-grpc-service-on-defrag", "StopGRPCServiceOnDefrag"),
     gate("experimental-txn-mode-write-with-shared-buffer", "TxnModeWriteWithSharedBuffer"),
-    removed("discovery", Kind::Text, "there is no v2 discovery; a new cluster needs --discovery-endpoints, --discovery-srv or --initial-cluster"),
-    removed("discovery-proxy", Kind::Text, "there is no v2 discovery"),
-    removed("experimental-backend-bbolt-freelist-type", Kind::Text, "like its successor --backend-bbolt-freelist-type, it is about a free list that the database here does not have"),
-    removed("log-package-levels", Kind::Text, "--log-level applies to all of the log"),
-    removed("next-cluster-version-compatible", Kind::Bool, "a member runs in clusters of newer versions than 3.4 in any case"),
+    removed("discovery", Kind::Text, "v2 discovery is not supported; bootstrap with --discovery-endpoints, --discovery-srv or --initial-cluster"),
+    removed("discovery-proxy", Kind::Text, "v2 discovery is not supported"),
+    removed("experimental-backend-bbolt-freelist-type", Kind::Text, "the database does not use a bbolt freelist, so --backend-bbolt-freelist-type is also ignored"),
+    removed("log-package-levels", Kind::Text, "--log-level applies to all packages"),
+    removed("next-cluster-version-compatible", Kind::Bool, "cluster versions newer than 3.4 are always accepted"),
     removed("proxy", Kind::Text, NO_V2_PROXY),
     removed("proxy-dial-timeout", Kind::Uint, NO_V2_PROXY),
     removed("proxy-failure-wait", Kind::Uint, NO_V2_PROXY),
@@ -132,8 +132,7 @@ pub(crate) fn has_only_v2_discovery(flags: &FlagSet) -> bool {
 fn check_proxy(mode: &str) -> Result<(), Error> {
     match mode {
         "on" | "readonly" => Err(Error::Invalid(format!(
-            "--proxy={mode} asks for the v2 proxy, which etcd removed in 3.6; run `quorate gateway start` or \
-             `quorate grpc-proxy start` in its place, or remove the setting to run a member"
+            "--proxy={mode} enables the v2 proxy, which etcd removed in 3.6; run `quorate gateway start` or `quorate grpc-proxy start` instead, or remove the setting to run a member"
         ))),
         _ => Ok(()),
     }
@@ -167,7 +166,7 @@ impl OldFlag {
             }
         };
         if is_overridden {
-            return no_effect(name, &format!("its successor --{new} is set too"));
+            return no_effect(name, &format!("its replacement --{new} is also set"));
         }
         if let Some(value) = value {
             flags.put(new, value);
@@ -187,14 +186,18 @@ impl OldFlag {
             Successor::Flag(new) => format!("Same as --{new}."),
             Successor::Gate(gate) => format!("Same as the feature gate {gate}."),
             Successor::DebugLevel => "Same as --log-level=debug.".to_owned(),
-            Successor::None(reason) => format!("No effect here: {reason}."),
+            Successor::None(reason) => format!("No effect in Quorate: {reason}."),
         }
     }
 }
 
 /// Returns the warning about an old key or variable with an invalid value. etcd 3.7 starts with it.
 pub(crate) fn unreadable(error: &str) -> Record {
-    Record::new(Level::Warn, "ignored an invalid setting of an older etcd").text("error", error)
+    Record::new(
+        Level::Warn,
+        "ignored an invalid setting from an older etcd version",
+    )
+    .text("error", error)
 }
 
 fn no_effect(name: &str, reason: &str) -> Record {

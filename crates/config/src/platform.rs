@@ -11,15 +11,15 @@ use crate::version::Reported;
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
     flag("reported-version", Kind::OneOf(&["3.7", "3.8"]), "3.7", FlagSupport::Supported,
-        "Version of etcd that this member reports: 3.7 or 3.8. A cluster of 3.8 needs 3.8, which closes the way back to 3.7."),
+        "The etcd version that this member reports: 3.7 or 3.8. A 3.8 cluster requires 3.8, which prevents rolling back to 3.7."),
     flag("root-password", Kind::Text, "", FlagSupport::Supported,
-        "In a cluster without writes, creates the user root with this password and turns authentication on, before clients are served."),
+        "Creates the root user with this password and enables authentication before serving clients. Applies only to a cluster that has had no writes."),
     flag("root-password-file", Kind::Text, "", FlagSupport::Supported,
-        "File with that password. It wins over --root-password."),
+        "Path to a file containing the root password. Overrides --root-password."),
     flag("require-auth", Kind::Bool, "false", FlagSupport::Supported,
-        "The root password also turns authentication on in a cluster that has had writes."),
+        "Applies the root password and enables authentication even if the cluster has had writes."),
     flag("allow-rke2", Kind::Bool, "false", FlagSupport::Supported,
-        "Uses a data directory of RKE2 or k3s, although they open etcd's database themselves, and may fail without it."),
+        "Allows using an RKE2 or k3s data directory. Both open etcd's database directly and may fail without it."),
 ];
 
 /// Options for the platform that runs a member.

@@ -13,11 +13,11 @@ const COMMAND: &str = "QUORATE_REWRITE=1 cargo test -p quorate-config reference_
 const INTRODUCTION: &str = "\
 # Flags
 
-These are the flags of a member, as `quorate --help` lists them. `gateway` and `grpc-proxy` have [their own](proxies.md).
+This page lists the server flags, as shown by `quorate --help`. `gateway` and `grpc-proxy` have [their own flags](proxies.md).
 
-A setting comes from the command line or from its environment variable. With `--config-file`, all settings come from a YAML file
-instead. The key in the file is the flag's name without the leading dashes, unless the table names another. Dots in a key
-separate the sections of the file.
+Set each flag on the command line or through its environment variable. With `--config-file`, all settings come from a YAML file
+instead. The YAML key is the flag name without the leading dashes, unless the table lists a different key. Dots in a key
+indicate nested sections.
 ";
 
 fn page() -> String {
@@ -26,12 +26,12 @@ fn page() -> String {
     );
     for section in flag_table::SECTIONS {
         page += &format!(
-            "\n## {}\n\n| flag | variable | default | meaning |\n|---|---|---|---|\n",
+            "\n## {}\n\n| Flag | Variable | Default | Description |\n|---|---|---|---|\n",
             section.title
         );
         page.extend(section.flags.iter().map(row));
     }
-    page += "\n## Only in the file\n\n| key | meaning |\n|---|---|\n";
+    page += "\n## Configuration file only\n\n| Key | Description |\n|---|---|\n";
     for flag in flag_table::FILE_ONLY {
         page += &format!("| `{}` | {} |\n", flag.name, flag.help);
     }
@@ -48,15 +48,15 @@ fn row(flag: &Flag) -> String {
         meaning += &format!(" Values: {}.", code_list(words.iter().copied()));
     }
     if let FlagSupport::Ignored(reason) = flag.support {
-        meaning += &format!(" **No effect here**: {}.", prose(reason));
+        meaning += &format!(" **No effect in Quorate**: {}.", prose(reason));
     }
     match flag.yaml_key {
         YamlKey::Same => {}
         YamlKey::CommaString => {
-            meaning += " In the configuration file it is one string with commas."
+            meaning += " In the configuration file, use a comma-separated string."
         }
         YamlKey::At(key) => meaning += &format!(" Key: `{key}`."),
-        YamlKey::Absent => meaning += " Not in the configuration file.",
+        YamlKey::Absent => meaning += " Not available in the configuration file.",
     }
     format!(
         "| `--{}` | {variable} | {} | {meaning} |\n",
@@ -66,7 +66,7 @@ fn row(flag: &Flag) -> String {
 }
 
 fn feature_gates() -> String {
-    let mut section = "\n## Feature gates\n\nThese are the names for `--feature-gates`.\n\n| gate | stage | default |\n|---|---|---|\n".to_owned();
+    let mut section = "\n## Feature gates\n\nSet these gates with `--feature-gates`.\n\n| Gate | Stage | Default |\n|---|---|---|\n".to_owned();
     for (name, stage, default) in FeatureGates::default().stages() {
         section += &format!("| `{name}` | {} | `{default}` |\n", stage.to_lowercase());
     }
@@ -74,9 +74,9 @@ fn feature_gates() -> String {
 }
 
 fn old_names() -> String {
-    let mut section = "\n## Flags of older versions\n\n\
-        Flags of etcd 3.4 to 3.6 are accepted, each with a warning. They have variables and keys by the same rules.\n\n\
-        | old flag | successor |\n|---|---|\n".to_owned();
+    let mut section = "\n## Deprecated flags\n\n\
+        These flags from etcd 3.4 to 3.6 are accepted with a warning, as are their environment variables and YAML keys.\n\n\
+        | Deprecated flag | Replacement |\n|---|---|\n".to_owned();
     for old in old_flags::FLAGS {
         section += &format!("| `--{}` | {} |\n", old.flag.name, prose(&old.help()));
     }

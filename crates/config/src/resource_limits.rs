@@ -9,9 +9,9 @@ use crate::member_config::Config;
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
     flag("memory-limit", Kind::Bytes, "0", FlagSupport::Supported,
-        "Memory that the process may use, in bytes or with KiB, MiB, GiB or TiB (0: from GOMEMLIMIT and the cgroup)."),
+        "Memory limit for the process, in bytes or with a KiB, MiB, GiB or TiB suffix (0: detect from GOMEMLIMIT and the cgroup)."),
     flag("max-procs", Kind::Uint32, "0", FlagSupport::Supported,
-        "Number of processors to use (0: from GOMAXPROCS and the cgroup)."),
+        "Number of CPUs to use (0: detect from GOMAXPROCS and the cgroup)."),
 ];
 
 /// Values of the flags; `None` for 0.

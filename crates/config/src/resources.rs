@@ -77,7 +77,7 @@ impl Resources {
             tracing::warn!(
                 "memory-limit-bytes" = self.memory_bytes,
                 "memory-limit-source" = self.memory_source,
-                "the memory limit is below 64 MiB, so the member uses the budgets of 64 MiB; a number without a unit counts bytes"
+                "the memory limit is below 64 MiB, so the member assumes 64 MiB; check the unit (a plain number means bytes)"
             );
         }
     }

@@ -12,19 +12,19 @@ use crate::platform::Password;
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
     flag("shadow-of", Kind::Text, "", FlagSupport::Supported,
-        "Client URLs of a running cluster, with commas. This member copies it, follows it, and takes no writes."),
+        "Comma-separated client URLs of a source cluster. Runs this member as a shadow: a read-only copy that follows the source."),
     flag("shadow-cacert", Kind::Text, "", FlagSupport::Supported,
-        "Authorities of that cluster's certificates (default: those of the system)."),
+        "Path to the CA bundle for verifying the source cluster (default: the system CAs)."),
     flag("shadow-cert", Kind::Text, "", FlagSupport::Supported,
-        "Client certificate for that cluster."),
+        "Path to the client certificate for the source cluster."),
     flag("shadow-key", Kind::Text, "", FlagSupport::Supported,
-        "Key of that certificate."),
+        "Path to the private key for --shadow-cert."),
     flag("shadow-user", Kind::Text, "", FlagSupport::Supported,
-        "User of that cluster with the role root, as NAME or NAME:PASSWORD."),
+        "User with the root role on the source cluster, as NAME or NAME:PASSWORD."),
     flag("shadow-password-file", Kind::Text, "", FlagSupport::Supported,
-        "File with the password of that user."),
+        "Path to a file containing the password for --shadow-user."),
     flag("shadow-compare-interval", Kind::Period, "24h", FlagSupport::Supported,
-        "Time between two comparisons of hashes, each of which blocks the writes of one member of that cluster while it reads all data; may be none."),
+        "Interval between hash comparisons with the source cluster ('none': disabled). Each comparison blocks writes on one source member while it reads all data. If the only source endpoint is the leader and has more than 32 MiB in use, it is hashed only for a promotion or if you set this flag explicitly."),
 ];
 
 /// Flags that would give a shadow other data, members or users than those of its source.
@@ -86,7 +86,7 @@ impl ShadowOptions {
                 Some((flags.text("shadow-user").to_owned(), Password::File(file)))
             }
             _ => {
-                let text = "give --shadow-user NAME with --shadow-password-file, or --shadow-user NAME:PASSWORD";
+                let text = "set --shadow-user NAME with --shadow-password-file, or --shadow-user NAME:PASSWORD";
                 return Err(Error::Invalid(text.to_owned()));
             }
         };
@@ -113,12 +113,12 @@ fn endpoints(text: &str) -> Result<Vec<String>, &'static str> {
             .map(|url| url.split_once("://").unwrap_or_default().0),
     );
     match schemes.first() {
-        _ if text.contains('@') => Err("takes no password; use --shadow-user"),
+        _ if text.contains('@') => Err("must not contain a password; use --shadow-user"),
         Some(first) if schemes.iter().any(|scheme| scheme != first) => {
-            Err("has URLs with different schemes")
+            Err("contains URLs with different schemes")
         }
         Some(first) if SCHEMES.contains(first) => Ok(all),
-        _ => Err("takes client URLs, such as https://10.0.0.1:2379"),
+        _ => Err("must list client URLs, such as https://10.0.0.1:2379"),
     }
 }
 

@@ -48,7 +48,7 @@ impl Url {
         let socket = format!("{}{}{}", url.opaque(), url.host(), url.path());
         let (host, port) = match scheme {
             Scheme::Http | Scheme::Https => split_host_port(url.host()).unwrap_or_default(),
-            _ if socket.is_empty() => return Err(format!("URL names no socket: {text}")),
+            _ if socket.is_empty() => return Err(format!("URL has no socket path: {text}")),
             _ => (&socket[..], ""),
         };
         Ok(Url {
@@ -203,7 +203,7 @@ mod tests {
             ("http://a:b", "invalid port"),
             ("http://a:+1", "invalid port"),
             ("http://a\n:1", "invalid control character"),
-            ("unix://", "names no socket"),
+            ("unix://", "has no socket path"),
         ] {
             let error = Url::parse(text).unwrap_err();
             assert!(error.contains(needle), "{text:?}: {error}");

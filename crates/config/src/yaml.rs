@@ -144,7 +144,7 @@ fn parse(bytes: &[u8]) -> Result<(Mapping, Option<u64>), Error> {
         Yaml::Null => Ok((Mapping::new(), document.unread_from)),
         Yaml::Mapping(mapping) => Ok((mapping, document.unread_from)),
         other => Err(Error::Invalid(format!(
-            "error unmarshaling JSON: the configuration file holds {}, not a mapping with lines such as \"name: m1\"",
+            "error unmarshaling JSON: the configuration file contains {}, not a mapping with lines such as \"name: m1\"",
             other.kind()
         ))),
     }
@@ -163,7 +163,7 @@ fn check_fields(document: &Mapping) -> Result<(), Error> {
         {
             return Err(error_at(
                 entry,
-                format!("{key} is no key of this file: {wanted} is"),
+                format!("{key} is not a valid key; use {wanted}"),
             ));
         }
     }
@@ -236,7 +236,7 @@ fn value_of(flag: &Flag, path: &str, entry: &Entry, default: &Value) -> Result<V
         }
         Kind::Uint32 => Value::Uint(
             integer::<u32>(yaml)
-                .ok_or_else(|| expected("a whole number of 32 bits"))?
+                .ok_or_else(|| expected("a 32-bit whole number"))?
                 .into(),
         ),
         Kind::Bytes => match yaml {

@@ -5,29 +5,29 @@ use super::{Flag, FlagSupport, Kind, YamlKey, flag};
 #[rustfmt::skip]
 pub(super) const FLAGS: &[Flag] = &[
     flag("corrupt-check-time", Kind::Duration, "0s", FlagSupport::Supported,
-        "Time between comparisons of the members' data (0: never)."),
+        "Interval between corruption checks across members (0: disabled)."),
     flag("compact-hash-check-time", Kind::Duration, "1m0s", FlagSupport::Supported,
-        "Time between comparisons of the members' hashes of compactions."),
+        "Interval between checks of the members' compaction hashes."),
     flag("compaction-batch-limit", Kind::Int, "0", FlagSupport::Supported,
-        "Revisions removed in one step of a compaction (0: 1000)."),
+        "Maximum number of revisions deleted in each compaction batch (0: 1000)."),
     flag("compaction-sleep-interval", Kind::Duration, "0s", FlagSupport::Supported,
-        "Pause between steps of a compaction (0 or 10ms: only while it slows writes)."),
+        "Pause between compaction batches (0 or 10ms: pause only while compaction slows down writes)."),
     flag("watch-progress-notify-interval", Kind::Duration, "0s", FlagSupport::Supported,
-        "Time between progress notifications to idle watchers that want them (0: 10m; 100ms at least)."),
+        "Interval between progress notifications for idle watchers that request them (0: 10m; minimum: 100ms)."),
     flag("warning-apply-duration", Kind::Duration, "100ms", FlagSupport::Supported,
-        "Time above which applying or reading is logged as slow."),
+        "Logs a warning if an apply or a read takes longer than this."),
     flag("bootstrap-defrag-threshold-megabytes", Kind::Uint, "0", FlagSupport::Supported,
-        "Defragments at the start when that frees at least this much (0: never)."),
+        "Defragments at startup if that would free at least this many megabytes (0: disabled)."),
     flag("max-learners", Kind::Int, "1", FlagSupport::Supported,
-        "Most learners among the members."),
+        "Maximum number of learners in the cluster."),
     flag("downgrade-check-time", Kind::Duration, "5s", FlagSupport::Supported,
-        "Time between looks at whether a downgrade is complete (0: never)."),
+        "Interval between downgrade status checks (0: disabled)."),
 ];
 
 #[rustfmt::skip]
 pub(super) const UNSAFE: &[Flag] = &[
     flag("force-new-cluster", Kind::Bool, "false", FlagSupport::Supported,
-        "Makes this member the only one of its cluster."),
+        "Forces a single-member cluster by removing all other members."),
     flag("unsafe-no-fsync", Kind::Bool, "false", FlagSupport::Supported,
-        "Does not wait for the disk; a power loss costs acknowledged writes.").with_yaml_key(YamlKey::Same),
+        "Disables fsync. A power failure can lose acknowledged writes.").with_yaml_key(YamlKey::Same),
 ];

@@ -5,7 +5,7 @@ use super::{Flag, FlagSupport, Kind, flag};
 #[rustfmt::skip]
 pub(super) const FLAGS: &[Flag] = &[
     flag("enable-v2", Kind::Bool, "false", FlagSupport::Supported,
-        "Serves the v2 API of etcd 3.5 and older, from the v3 store."),
+        "Enables the v2 API of etcd 3.5 and older, backed by the v3 store."),
     flag("v2-prefix", Kind::Text, "/v2store", FlagSupport::Supported,
-        "Prefix of the v3 keys that hold the v2 tree; the same on all members."),
+        "The v3 key prefix under which v2 data is stored. Use the same prefix on all members."),
 ];

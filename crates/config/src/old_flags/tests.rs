@@ -194,7 +194,7 @@ fn successor_that_is_set_overrides_old_name() {
     assert!(!config.feature_gates.is_enabled(Gate::InitialCorruptCheck));
     assert!(config.feature_gates.is_enabled(Gate::CompactHashCheck));
     let warnings = warnings(&notices).concat();
-    assert_eq!(warnings.matches("is set too").count(), 2, "{warnings}");
+    assert_eq!(warnings.matches("is also set").count(), 2, "{warnings}");
     let (all, _) = self::config(&[
         "--feature-gates=AllAlpha=true",
         "--experimental-initial-corrupt-check=false",
@@ -211,7 +211,7 @@ fn v2_proxy_is_refused_with_its_cause() {
         with_file("proxy: on", |file| exit(&[file], &[])),
     ] {
         assert_eq!(exit.code, 1);
-        assert!(output_text(&exit).contains("asks for the v2 proxy"));
+        assert!(output_text(&exit).contains("enables the v2 proxy"));
     }
 }
 

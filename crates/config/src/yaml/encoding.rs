@@ -22,7 +22,7 @@ fn utf8(bytes: &[u8]) -> Result<String, String> {
     let text = std::str::from_utf8(bytes).map_err(|error| {
         let before = &bytes[..error.valid_up_to()];
         let line = 1 + before.iter().filter(|&&byte| byte == b'\n').count();
-        format!("line {line}: not UTF-8: save the file in this encoding")
+        format!("line {line}: not UTF-8; save the file as UTF-8")
     })?;
     Ok(text.to_owned())
 }
@@ -34,5 +34,7 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
     String::from_utf16(&units)
         .ok()
         .filter(|_| rest.is_empty())
-        .ok_or_else(|| "not UTF-16, as which its first two bytes mark the file".to_owned())
+        .ok_or_else(|| {
+            "not UTF-16, although the file starts with a UTF-16 byte order mark".to_owned()
+        })
 }

@@ -18,11 +18,11 @@ pub fn read_records(bytes: &[u8], key: &str) -> Result<Vec<Record>, String> {
     let parsed = Document::parse(&encoding::decode(bytes)?);
     let document = parsed.map_err(|error| format!("line {}: {}", error.line, error.problem))?;
     if let Some(line) = document.unread_from {
-        return Err(format!("line {line}: a second document begins"));
+        return Err(format!("line {line}: unexpected second document"));
     }
     let form = |node: &Node| {
         format!(
-            "line {}: the file must have the key \"{key}:\" alone, with a list; \"{key}: []\" is an empty one",
+            "line {}: the file must contain only the key \"{key}:\" with a list; use \"{key}: []\" for an empty list",
             node.line
         )
     };
@@ -55,14 +55,14 @@ fn record(document: &Document, node: &Node, merges_left: &mut usize) -> Result<R
             text(document, *name).unwrap_or_default(),
         );
         let value = text(document, *value)
-            .ok_or_else(|| format!("line {line}: {name:?} needs one value"))?;
+            .ok_or_else(|| format!("line {line}: {name:?} requires a single value"))?;
         Ok((line, name.to_owned(), value.to_owned()))
     };
     let pairs = match &node.content {
         Content::Mapping(pairs) if !pairs.is_empty() => pairs,
         _ => {
             return Err(format!(
-                "line {}: an item of the list must have lines such as \"name: value\"",
+                "line {}: each list item must consist of lines such as \"name: value\"",
                 node.line
             ));
         }

@@ -162,7 +162,7 @@ fn unknown_keys_get_warning_with_suggestion() {
     let key = |line: u64, key: &str, meant: &str| {
         let meant = match meant {
             "" => String::new(),
-            _ if meant.starts_with("the file") => format!(",\"reason\":\"{meant}\""),
+            _ if meant.starts_with("--") => format!(",\"reason\":\"{meant}\""),
             _ => format!(",\"did-you-mean\":\"{meant}\""),
         };
         format!("{{\"line\":{line},\"key\":\"{key}\"{meant}}}")
@@ -177,7 +177,7 @@ fn unknown_keys_get_warning_with_suggestion() {
             key(
                 6,
                 "raft-read-timeout",
-                "the file has no key for --raft-read-timeout"
+                "--raft-read-timeout cannot be set in the file"
             ),
             key(7, "cert-file", "client-transport-security.cert-file"),
             key(
@@ -237,10 +237,10 @@ fn ignored_content_after_settings_gets_warning() {
 #[test]
 fn go_field_names_with_text_values_are_rejected() {
     for (text, needle) in [
-        ("CORS: '*'", "line 1: CORS is no key of this file: cors is"),
+        ("CORS: '*'", "line 1: CORS is not a valid key; use cors"),
         (
             "a: 1\nlistenClientUrls: a",
-            "line 2: listenClientUrls is no key of this file: listen-client-urls is",
+            "line 2: listenClientUrls is not a valid key; use listen-client-urls",
         ),
     ] {
         let error = read_text(text).unwrap_err();
@@ -316,7 +316,7 @@ fn values_of_wrong_type_are_rejected_with_their_key() {
             "cipher-suites: [1]",
             "cipher-suites must be a list of strings",
         ),
-        ("max-concurrent-streams: 4294967296", "32 bits"),
+        ("max-concurrent-streams: 4294967296", "32-bit"),
         (
             "auto-compaction-retention: 5",
             "auto-compaction-retention must be a string",
@@ -335,7 +335,10 @@ fn values_of_wrong_type_are_rejected_with_their_key() {
             "client-transport-security: [a]",
             "invalid client-transport-security",
         ),
-        ("- a", "the configuration file holds a list, not a mapping"),
+        (
+            "- a",
+            "the configuration file contains a list, not a mapping",
+        ),
         ("a: [", "error converting YAML to JSON: yaml:"),
         ("a: b: c", "error converting YAML to JSON: yaml:"),
     ] {

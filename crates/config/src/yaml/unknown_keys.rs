@@ -51,7 +51,7 @@ pub(super) fn warnings(document: &Mapping) -> Vec<Record> {
         warnings.push(
             Record::new(
                 Level::Warn,
-                "ignored more unknown keys of the configuration file",
+                "ignored more unknown keys in the configuration file",
             )
             .uint("count", more as u64),
         );
@@ -63,14 +63,14 @@ fn warning(unknown: &UnknownKey) -> Record {
     let key: String = unknown.path.chars().take(KEY_CHARS_MAX).collect();
     let record = Record::new(
         Level::Warn,
-        "ignored an unknown key of the configuration file",
+        "ignored an unknown key in the configuration file",
     )
     .uint("line", unknown.line)
     .text("key", key);
     match suggest(&unknown.path) {
         Some(Suggestion::Key(path)) => record.text("did-you-mean", path),
         Some(Suggestion::Flag(name)) => {
-            record.text("reason", format!("the file has no key for --{name}"))
+            record.text("reason", format!("--{name} cannot be set in the file"))
         }
         None => record,
     }

@@ -27,13 +27,13 @@ use balancer::Balancer;
 
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
-    ("listen-addr", "127.0.0.1:23790", "Address on which clients connect."),
+    ("listen-addr", "127.0.0.1:23790", "Address to listen on for clients."),
     ("endpoints", "127.0.0.1:2379", "Comma-separated client addresses of the members."),
-    ("discovery-srv", "", "Domain whose SRV records name the endpoints."),
-    ("discovery-srv-name", "", "Suffix of the service name of the SRV records."),
-    ("insecure-discovery", "false", "Accept SRV records of endpoints without TLS, and verify no certificate."),
-    ("trusted-ca-file", "", "Authorities that must have issued the certificates of discovered endpoints."),
-    ("retry-delay", "1m", "Time after which a failed endpoint is checked again."),
+    ("discovery-srv", "", "DNS domain whose SRV records list the endpoints."),
+    ("discovery-srv-name", "", "Suffix of the SRV service name."),
+    ("insecure-discovery", "false", "Accept SRV records for endpoints without TLS, and skip certificate verification."),
+    ("trusted-ca-file", "", "Path to the CA bundle for verifying discovered endpoints."),
+    ("retry-delay", "1m", "Delay before retrying a failed endpoint."),
 ];
 
 /// Largest number of connections of clients; more wait in the kernel.

@@ -337,14 +337,14 @@ async fn unary(
     match responses.message().await? {
         Some(response) if responses.message().await?.is_none() => Ok(response),
         _ => Err(RawError::Interrupted(
-            "the call has not exactly one response".to_owned(),
+            "expected exactly one response".to_owned(),
         )),
     }
 }
 
 /// Returns the error for calls to a member that has not answered the health check.
 fn silence() -> RawError {
-    RawError::Interrupted("the member does not respond".to_owned())
+    RawError::Interrupted("the member is not responding".to_owned())
 }
 
 /// Creates the request channel of a call, with its first request already in it.

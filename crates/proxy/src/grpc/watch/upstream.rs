@@ -162,7 +162,7 @@ impl FeedTask {
         if !response.created {
             return Err(Status::new(
                 Code::Internal,
-                "grpc-proxy: the member has not created the watcher",
+                "grpc-proxy: the member did not create the watcher",
             ));
         }
         self.hub().handle_created(self.id, &response);

@@ -3,27 +3,25 @@ use crate::MetricKind::{Counter, Gauge, Histogram, Summary};
 use crate::family::{Family, etcd, own};
 
 // Reasons for the constant value of a placeholder.
-const ALLOCATOR: &str = "The allocator does not count calls.";
-const BBOLT: &str = "A step of a bbolt commit that redb does not have.";
-const ENCODED: &str = "The member passes on snapshots of the log in encoded form.";
+const ALLOCATOR: &str = "The allocator does not count allocations.";
+const BBOLT: &str = "This bbolt commit phase does not exist in redb.";
+const ENCODED: &str = "Raft snapshots are passed along already encoded.";
 const NO_GC: &str = "There is no garbage collector.";
-const NO_READ_TXN: &str =
-    "No read keeps a transaction of the database open between two of its steps.";
-const PROXY: &str = "Only `grpc-proxy` counts it, and has the real value.";
-const V2_STORE: &str =
-    "It belongs to the membership store of version 2, which etcd has removed too.";
+const NO_READ_TXN: &str = "Reads do not hold a database transaction open between steps.";
+const PROXY: &str = "Only `grpc-proxy` reports a real value.";
+const V2_STORE: &str = "Part of the v2 membership store, which etcd has also removed.";
 
 // Meanings that differ from etcd's.
 const BACKUP: &str = "Only with `--backup-url`.";
 const REHEARSAL: &str = "Only with `--backup-rehearsal-interval`.";
-const LIMITS: &str = "Only with rules, or while the guard names a prefix.";
+const LIMITS: &str = "Only if limit rules are set or the quota guard is reporting a prefix.";
 const SHADOW: &str = "Only on a shadow.";
-const IDLE: &str = "Mapped memory that is private and writable, and not resident.";
+const IDLE: &str = "Private writable memory that is mapped but not resident.";
 const NO_GO: &str = "The version is `none (rust)`.";
 const RESIDENT: &str = "Resident anonymous memory.";
-const STACK: &str = "The stack of the first thread.";
-const SYNC: &str = "Each sync of the database file.";
-const V2_API: &str = "Requests for keys of the v2 API.";
+const STACK: &str = "The main thread's stack.";
+const SYNC: &str = "Measures each fsync of the database file.";
+const V2_API: &str = "Counts v2 API key requests.";
 
 /// All metrics, sorted by name.
 ///
@@ -140,8 +138,8 @@ pub(crate) const FAMILIES: &[Family] = &[
     etcd("etcd_snap_fsync_duration_seconds", Histogram, &[], "The latency distributions of fsync called by snap."),
     etcd("go_gc_duration_seconds", Summary, &["quantile"], "A summary of the wall-time pause (stop-the-world) duration in garbage collection cycles.").placeholder(NO_GC),
     etcd("go_gc_gogc_percent", Gauge, &[], "Heap size target percentage configured by the user, otherwise 100. This value is set by the GOGC environment variable, and the runtime/debug.SetGCPercent function. Sourced from /gc/gogc:percent.").placeholder(NO_GC),
-    etcd("go_gc_gomemlimit_bytes", Gauge, &[], "Go runtime memory limit configured by the user, otherwise math.MaxInt64. This value is set by the GOMEMLIMIT environment variable, and the runtime/debug.SetMemoryLimit function. Sourced from /gc/gomemlimit:bytes.").note("Always the value for no limit."),
-    etcd("go_goroutines", Gauge, &[], "Number of goroutines that currently exist.").note("Threads, and the tasks of the connection threads."),
+    etcd("go_gc_gomemlimit_bytes", Gauge, &[], "Go runtime memory limit configured by the user, otherwise math.MaxInt64. This value is set by the GOMEMLIMIT environment variable, and the runtime/debug.SetMemoryLimit function. Sourced from /gc/gomemlimit:bytes.").note("Always reports no limit."),
+    etcd("go_goroutines", Gauge, &[], "Number of goroutines that currently exist.").note("Counts threads plus the tasks on connection threads."),
     etcd("go_info", Gauge, &["version"], "Information about the Go environment.").note(NO_GO),
     etcd("go_memstats_alloc_bytes", Gauge, &[], "Number of bytes allocated in heap and currently in use. Equals to /memory/classes/heap/objects:bytes.").note(RESIDENT),
     etcd("go_memstats_alloc_bytes_total", Counter, &[], "Total number of bytes allocated in heap until now, even if released already. Equals to /gc/heap/allocs:bytes.").placeholder(ALLOCATOR),
@@ -153,7 +151,7 @@ pub(crate) const FAMILIES: &[Family] = &[
     etcd("go_memstats_heap_inuse_bytes", Gauge, &[], "Number of heap bytes that are in use. Equals to /memory/classes/heap/objects:bytes + /memory/classes/heap/unused:bytes").note(RESIDENT),
     etcd("go_memstats_heap_objects", Gauge, &[], "Number of currently allocated objects. Equals to /gc/heap/objects:objects.").placeholder(ALLOCATOR),
     etcd("go_memstats_heap_released_bytes", Gauge, &[], "Number of heap bytes released to OS. Equals to /memory/classes/heap/released:bytes.").note(IDLE),
-    etcd("go_memstats_heap_sys_bytes", Gauge, &[], "Number of heap bytes obtained from system. Equals to /memory/classes/heap/objects:bytes + /memory/classes/heap/unused:bytes + /memory/classes/heap/released:bytes + /memory/classes/heap/free:bytes.").note("Mapped memory that is private and writable."),
+    etcd("go_memstats_heap_sys_bytes", Gauge, &[], "Number of heap bytes obtained from system. Equals to /memory/classes/heap/objects:bytes + /memory/classes/heap/unused:bytes + /memory/classes/heap/released:bytes + /memory/classes/heap/free:bytes.").note("Private writable memory mappings."),
     etcd("go_memstats_last_gc_time_seconds", Gauge, &[], "Number of seconds since 1970 of last garbage collection.").placeholder(NO_GC),
     etcd("go_memstats_mallocs_total", Counter, &[], "Total number of heap objects allocated, both live and gc-ed. Semantically a counter version for go_memstats_heap_objects gauge. Equals to /gc/heap/allocs:objects + /gc/heap/tiny/allocs:objects.").placeholder(ALLOCATOR),
     etcd("go_memstats_mcache_inuse_bytes", Gauge, &[], "Number of bytes in use by mcache structures. Equals to /memory/classes/metadata/mcache/inuse:bytes.").placeholder(NO_GC),
@@ -164,9 +162,9 @@ pub(crate) const FAMILIES: &[Family] = &[
     etcd("go_memstats_other_sys_bytes", Gauge, &[], "Number of bytes used for other system allocations. Equals to /memory/classes/other:bytes.").placeholder(NO_GC),
     etcd("go_memstats_stack_inuse_bytes", Gauge, &[], "Number of bytes obtained from system for stack allocator in non-CGO environments. Equals to /memory/classes/heap/stacks:bytes.").note(STACK),
     etcd("go_memstats_stack_sys_bytes", Gauge, &[], "Number of bytes obtained from system for stack allocator. Equals to /memory/classes/heap/stacks:bytes + /memory/classes/os-stacks:bytes.").note(STACK),
-    etcd("go_memstats_sys_bytes", Gauge, &[], "Number of bytes obtained from system. Equals to /memory/classes/total:byte.").note("Mapped memory that is private and writable, and the stack of the first thread."),
-    etcd("go_sched_gomaxprocs_threads", Gauge, &[], "The current runtime.GOMAXPROCS setting, or the number of operating system threads that can execute user-level Go code simultaneously. Sourced from /sched/gomaxprocs:threads.").note("Processors that the threads may use."),
-    etcd("go_threads", Gauge, &[], "Number of OS threads created.").note("Threads that exist now."),
+    etcd("go_memstats_sys_bytes", Gauge, &[], "Number of bytes obtained from system. Equals to /memory/classes/total:byte.").note("Private writable memory mappings plus the main thread's stack."),
+    etcd("go_sched_gomaxprocs_threads", Gauge, &[], "The current runtime.GOMAXPROCS setting, or the number of operating system threads that can execute user-level Go code simultaneously. Sourced from /sched/gomaxprocs:threads.").note("The number of usable CPUs."),
+    etcd("go_threads", Gauge, &[], "Number of OS threads created.").note("The current number of threads."),
     etcd("grpc_server_handled_total", Counter, &["grpc_code", "grpc_method", "grpc_service", "grpc_type"], "Total number of RPCs completed on the server, regardless of success or failure."),
     etcd("grpc_server_handling_seconds", Histogram, &["grpc_method", "grpc_service", "grpc_type"], "Histogram of response latency (seconds) of gRPC that had been application-level handled by the server.").note("Only with `--metrics=extensive`."),
     etcd("grpc_server_msg_received_total", Counter, &["grpc_method", "grpc_service", "grpc_type"], "Total number of RPC stream messages received on the server."),
@@ -185,52 +183,52 @@ pub(crate) const FAMILIES: &[Family] = &[
     etcd("process_virtual_memory_max_bytes", Gauge, &[], "Maximum amount of virtual memory available in bytes."),
     etcd("promhttp_metric_handler_requests_in_flight", Gauge, &[], "Current number of scrapes being served."),
     etcd("promhttp_metric_handler_requests_total", Counter, &["code"], "Total number of scrapes by HTTP status code."),
-    own("quorate_audit_dropped_lines_total", Counter, &[], "The total number of lines that the audit log has lost.").note("Only with `--audit-log`."),
+    own("quorate_audit_dropped_lines_total", Counter, &[], "The total number of dropped audit log lines.").note("Only with `--audit-log`."),
     own("quorate_backend_damaged_values", Gauge, &[], "Number of stored values that are known to be damaged."),
     own("quorate_backend_flush_duration_seconds", Histogram, &[], "The latency distribution of flushes of applied entries to the database file."),
-    own("quorate_backup_base_age_seconds", Gauge, &[], "Age of the newest base in the archive.").note(BACKUP),
-    own("quorate_backup_breaks_total", Counter, &[], "The total number of times that this member has found an object of the newest moment missing or unusable.").note(BACKUP),
-    own("quorate_backup_failing", Gauge, &[], "Whether the last request or deletion of this member has failed, or its key file lacks a key in use. 1 if so, 0 otherwise.").note(BACKUP),
-    own("quorate_backup_failures_total", Counter, &[], "The total number of failed attempts to reach or write the archive.").note(BACKUP),
-    own("quorate_backup_gaps_total", Counter, &[], "The total number of gaps in the archive that this member has closed with a base.").note(BACKUP),
+    own("quorate_backup_base_age_seconds", Gauge, &[], "Age of the newest base snapshot in the archive.").note(BACKUP),
+    own("quorate_backup_breaks_total", Counter, &[], "The total number of times this member found that an object needed to restore the latest revision was missing or unusable.").note(BACKUP),
+    own("quorate_backup_failing", Gauge, &[], "Whether this member's last archive request or deletion failed, or its key file is missing a key that is in use. 1 if so, 0 otherwise.").note(BACKUP),
+    own("quorate_backup_failures_total", Counter, &[], "The total number of failed attempts to reach or write to the archive.").note(BACKUP),
+    own("quorate_backup_gaps_total", Counter, &[], "The total number of archive gaps after which this member uploaded a new base snapshot.").note(BACKUP),
     own("quorate_backup_lag_seconds", Gauge, &[], "Age of the oldest applied entry that cannot be restored from the archive; 0 if there is none.").note(BACKUP),
-    own("quorate_backup_needs_timeline", Gauge, &["timeline"], "1 on the writer while a restore does not choose its timeline without --timeline. Otherwise it is absent.").note(BACKUP),
-    own("quorate_backup_newest_entry_age_seconds", Gauge, &[], "Age of the newest entry in the archive. It also grows while nobody writes.").note(BACKUP),
-    own("quorate_backup_rehearsal_duration_seconds", Gauge, &[], "Duration of the last rehearsal of a restore that has succeeded.").note(REHEARSAL),
-    own("quorate_backup_rehearsal_failing", Gauge, &[], "Whether the last rehearsal of this member has failed, or had no room. 1 if so, 0 otherwise.").note(REHEARSAL),
-    own("quorate_backup_rehearsal_last_time_seconds", Gauge, &[], "Time of the last rehearsal that has succeeded, in seconds since 1970; 0 if this member knows of none.").note(REHEARSAL),
-    own("quorate_backup_requests_total", Counter, &[], "The total number of requests to the store of the archive.").note(BACKUP),
+    own("quorate_backup_needs_timeline", Gauge, &["timeline"], "1 on the archive writer if restoring its timeline requires --timeline. Absent otherwise.").note(BACKUP),
+    own("quorate_backup_newest_entry_age_seconds", Gauge, &[], "Age of the newest entry in the archive. Also grows while the cluster is idle.").note(BACKUP),
+    own("quorate_backup_rehearsal_duration_seconds", Gauge, &[], "Duration of the last successful restore rehearsal.").note(REHEARSAL),
+    own("quorate_backup_rehearsal_failing", Gauge, &[], "Whether this member's last restore rehearsal failed or lacked free space. 1 if so, 0 otherwise.").note(REHEARSAL),
+    own("quorate_backup_rehearsal_last_time_seconds", Gauge, &[], "Unix time of the last successful restore rehearsal; 0 if this member knows of none.").note(REHEARSAL),
+    own("quorate_backup_requests_total", Counter, &[], "The total number of requests to the backup store.").note(BACKUP),
     own("quorate_backup_revision", Gauge, &[], "The newest revision that can be restored from the archive.").note(BACKUP),
-    own("quorate_backup_sent_bytes_total", Counter, &[], "The total number of bytes sent to the store of the archive.").note(BACKUP),
-    own("quorate_backup_writer", Gauge, &[], "Whether this member writes the archive. 1 if it does, 0 otherwise.").note(BACKUP),
+    own("quorate_backup_sent_bytes_total", Counter, &[], "The total number of bytes sent to the backup store.").note(BACKUP),
+    own("quorate_backup_writer", Gauge, &[], "Whether this member is the archive writer. 1 if so, 0 otherwise.").note(BACKUP),
     own("quorate_certificate_expiry_days", Gauge, &["file"], "Days until the first certificate in the file expires."),
-    own("quorate_disk_free_bytes", Gauge, &["dir"], "Free space of the disk with the data directory or the log, in bytes."),
-    own("quorate_foreign_peers", Gauge, &["kind"], "For history, the number of running members that hold another one. For cluster, 1 while a member of another one calls this member or has the address of its peer."),
-    own("quorate_grpc_proxy_upstream_watchers", Gauge, &[], "Number of watchers that the proxy has on members.").note("Only on `grpc-proxy`."),
-    own("quorate_ignored_peer_up", Gauge, &["id", "url"], "For each peer that holds another history, 1 while it runs and 0 after it has stopped.").note("Only with such a peer."),
-    own("quorate_limit_reached_prefixes", Gauge, &["mode", "prefix", "rule"], "Number of the prefixes of a rule that are at a limit. For the rule quota-guard, those that the guard has named. With --metrics-with-prefixes, prefix is one of them.").note(LIMITS),
-    own("quorate_limit_refused_writes_total", Counter, &["rule"], "The total number of writes that a rule has refused.").note(LIMITS),
-    own("quorate_limit_usage_ratio", Gauge, &["resource", "rule"], "Usage of the fullest prefix of a rule, divided by its limit.").note(LIMITS),
-    own("quorate_limits_file_failing", Gauge, &[], "Whether --limits-file was refused, so that older rules are in use. 1 if it was, 0 otherwise."),
-    own("quorate_limits_info", Gauge, &["guard", "rules"], "The mode of --quota-guard, and a digest of the rules in use, or none. The value is 1."),
-    own("quorate_refused_writes_total", Counter, &["client", "reason"], "The total number of writes that were not admitted, by client and reason."),
-    own("quorate_repair_last_time_seconds", Gauge, &["fault"], "Time of the last repair of this member since unix epoch in seconds; 0 if there was none."),
-    own("quorate_repair_sending", Gauge, &[], "Whether this member sends its state to one that repairs itself. 1 if it does, 0 otherwise."),
-    own("quorate_scrub_findings", Gauge, &[], "Number of damaged files that the last scrub since the start has found."),
-    own("quorate_scrub_last_time_seconds", Gauge, &[], "End of the last complete scrub since unix epoch in seconds; 0 if there was none."),
+    own("quorate_disk_free_bytes", Gauge, &["dir"], "Free space on the disk that holds the data directory or the WAL, in bytes."),
+    own("quorate_foreign_peers", Gauge, &["kind"], "For kind=history, the number of running members with a different lineage. For kind=cluster, 1 while a member of another cluster contacts this member or occupies a peer's address."),
+    own("quorate_grpc_proxy_upstream_watchers", Gauge, &[], "Number of watchers that the proxy has open on members.").note("Only on `grpc-proxy`."),
+    own("quorate_ignored_peer_up", Gauge, &["id", "url"], "Whether a peer with a different lineage is running. 1 if so, 0 once it has stopped.").note("Only if such a peer exists."),
+    own("quorate_limit_reached_prefixes", Gauge, &["mode", "prefix", "rule"], "Number of prefixes that have reached a limit, by rule. For rule=quota-guard, the number reported by the quota guard. With --metrics-with-prefixes, the prefix label shows one of them.").note(LIMITS),
+    own("quorate_limit_refused_writes_total", Counter, &["rule"], "The total number of writes rejected by a limit rule.").note(LIMITS),
+    own("quorate_limit_usage_ratio", Gauge, &["resource", "rule"], "Usage of a rule's fullest prefix as a fraction of its limit.").note(LIMITS),
+    own("quorate_limits_file_failing", Gauge, &[], "Whether --limits-file failed to reload, leaving the previous rules in effect. 1 if so, 0 otherwise."),
+    own("quorate_limits_info", Gauge, &["guard", "rules"], "The --quota-guard mode and a digest of the active rules (or none). Always 1."),
+    own("quorate_refused_writes_total", Counter, &["client", "reason"], "The total number of writes rejected by admission control, by client and reason."),
+    own("quorate_repair_last_time_seconds", Gauge, &["fault"], "Unix time of this member's last repair; 0 if there was none."),
+    own("quorate_repair_sending", Gauge, &[], "Whether this member is sending its state to repair another member. 1 if so, 0 otherwise."),
+    own("quorate_scrub_findings", Gauge, &[], "Number of damaged files found by the last scrub since startup."),
+    own("quorate_scrub_last_time_seconds", Gauge, &[], "Unix time at which the last full scrub finished; 0 if there was none."),
     own("quorate_server_quota_nearly_full", Gauge, &[], "Whether the database uses 90% of its quota or more. 1 if it does, 0 otherwise."),
-    own("quorate_setting_info", Gauge, &["name", "value"], "Settings that all members should share. The value is 1."),
-    own("quorate_shadow_comparison_last_time_seconds", Gauge, &[], "Time of the last comparison that has found equal hashes, in seconds since 1970; 0 if there was none.").note(SHADOW),
-    own("quorate_shadow_comparison_overdue", Gauge, &[], "Whether the hashes of shadow and source were not found equal for three times --shadow-compare-interval, and for ten minutes. 1 if so, 0 otherwise.").note(SHADOW),
-    own("quorate_shadow_comparisons_total", Counter, &[], "The total number of comparisons that have found equal hashes.").note(SHADOW),
-    own("quorate_shadow_copies_total", Counter, &[], "The total number of times that the shadow was filled from a snapshot of its source.").note(SHADOW),
+    own("quorate_setting_info", Gauge, &["name", "value"], "Settings that should be the same on all members. Always 1."),
+    own("quorate_shadow_comparison_last_time_seconds", Gauge, &[], "Unix time of the last hash comparison that matched the source cluster; 0 if there was none.").note(SHADOW),
+    own("quorate_shadow_comparison_overdue", Gauge, &[], "Whether no hash comparison has matched for three times --shadow-compare-interval (at least ten minutes). 1 if so, 0 otherwise.").note(SHADOW),
+    own("quorate_shadow_comparisons_total", Counter, &[], "The total number of hash comparisons that matched the source cluster.").note(SHADOW),
+    own("quorate_shadow_copies_total", Counter, &[], "The total number of times the shadow loaded a snapshot from the source cluster.").note(SHADOW),
     own("quorate_shadow_lacks_passwords", Gauge, &[], "Whether the source may have new users or passwords that the shadow has not copied yet.").note(SHADOW),
-    own("quorate_shadow_lag_revisions", Gauge, &[], "Number of revisions that the source was last seen to have, and that the shadow lacks.").note(SHADOW),
-    own("quorate_shadow_lag_seconds", Gauge, &[], "Time since the shadow was last proven to have all writes of its source. The source is asked every 0.4 seconds.").note(SHADOW),
-    own("quorate_shadow_quota_usage_ratio", Gauge, &[], "Size in use, divided by the quota that applies after a promotion; 0 if there is none. From 1 on a promotion is refused.").note(SHADOW),
-    own("quorate_shadow_source_info", Gauge, &["cluster_id", "endpoints"], "The cluster id and the endpoints of the source. The value is 1.").note(SHADOW),
-    own("quorate_shadow_state", Gauge, &["state"], "1 for the state of the shadow, and 0 for the others: following, disconnected, copying, stopped and promoting.").note(SHADOW),
-    own("quorate_unserved_calls_total", Counter, &["work"], "The total number of calls that ended while they waited for a processor, by work."),
+    own("quorate_shadow_lag_revisions", Gauge, &[], "Number of revisions by which the shadow lags behind the last known revision of the source cluster.").note(SHADOW),
+    own("quorate_shadow_lag_seconds", Gauge, &[], "Time since the shadow was last confirmed to be up to date. The source cluster is polled every 0.4 seconds.").note(SHADOW),
+    own("quorate_shadow_quota_usage_ratio", Gauge, &[], "Database size in use as a fraction of the quota that applies after promotion; 0 without a quota. Promotion is rejected at 1 or above.").note(SHADOW),
+    own("quorate_shadow_source_info", Gauge, &["cluster_id", "endpoints"], "The ID and endpoints of the source cluster. Always 1.").note(SHADOW),
+    own("quorate_shadow_state", Gauge, &["state"], "1 for the shadow's current state, 0 for the others. The states are following, disconnected, copying, stopped and promoting.").note(SHADOW),
+    own("quorate_unserved_calls_total", Counter, &["work"], "The total number of requests that ended while waiting for a CPU, by type of work."),
 ];
 
 /// Returns the metric with a name.

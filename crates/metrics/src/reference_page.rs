@@ -6,24 +6,24 @@ const INTRODUCTION: &str = "\
 <!-- Generated from crates/metrics/src/families.rs by `QUORATE_REWRITE=1 cargo test -p quorate-metrics`. -->
 # Metrics
 
-A member serves these metrics at `/metrics`, in the text format of Prometheus. There are three kinds:
+A member serves these metrics at `/metrics`, in the Prometheus text format. There are three kinds:
 
-- [Quorate's own](#quorates-own-metrics) begin with `quorate_`.
-- [etcd's](#etcds-metrics) have the names, types, labels and help texts of etcd 3.7, so its dashboards and alerts work.
-- [Placeholders](#placeholders) are metrics of etcd that are always 0 here.
+- [Quorate's own metrics](#quorates-own-metrics) begin with `quorate_`.
+- [etcd's metrics](#etcds-metrics) have the names, types, labels and help texts of etcd 3.7, so its dashboards and alerts work.
+- [Placeholders](#placeholders) are etcd metrics that are always 0 in Quorate.
 
-A metric with labels may be absent until it has a value. The meaning is the help text of the scrape. *Italics* add to it, or say
-what Quorate measures where it differs from etcd.
+A metric with labels may be absent until it has a value. Each description is the metric's help text. Notes in *italics*
+add details or explain how Quorate differs from etcd.
 ";
 
 /// Headings for etcd's metrics, with beginnings of names. A metric stands under the longest beginning that fits it.
 #[rustfmt::skip]
 const SECTIONS: &[(&str, &[&str])] = &[
-    ("Member and raft", &["etcd_server_", "etcd_cluster_", "etcd_debugging_server_", "etcd_debugging_auth_"]),
+    ("Member and Raft", &["etcd_server_", "etcd_cluster_", "etcd_debugging_server_", "etcd_debugging_auth_"]),
     ("Keys, watches and leases", &["etcd_mvcc_", "etcd_debugging_mvcc_", "etcd_debugging_store_", "etcd_debugging_lease_", "etcd_debugging_server_lease_", "etcd_debugging_server_watch_"]),
     ("Disk", &["etcd_disk_", "etcd_snap_", "etcd_debugging_disk_", "etcd_debugging_snap_"]),
     ("Network", &["etcd_network_"]),
-    ("Calls", &["grpc_", "promhttp_"]),
+    ("Requests", &["grpc_", "promhttp_"]),
     ("Process", &["process_", "os_", "go_"]),
 ];
 
@@ -54,7 +54,7 @@ fn section(name: &str) -> Option<&'static str> {
 }
 
 fn table<'a>(families: impl Iterator<Item = &'a Family>) -> String {
-    let mut table = "\n| metric | type | labels | meaning |\n|---|---|---|---|\n".to_owned();
+    let mut table = "\n| Metric | Type | Labels | Description |\n|---|---|---|---|\n".to_owned();
     for family in families {
         let note = family.note.map(|note| format!(" *{note}*"));
         table += &row(
@@ -76,8 +76,8 @@ fn row(family: &Family, text: &str) -> String {
 }
 
 fn placeholders() -> String {
-    let mut section = "\n## Placeholders\n\nA member has nothing to count for these. They exist so that dashboards and alerts find them by name.\n\n\
-        | metric | type | labels | reason |\n|---|---|---|---|\n".to_owned();
+    let mut section = "\n## Placeholders\n\nThese metrics are always 0. They are exported so that existing dashboards and alerts keep working.\n\n\
+        | Metric | Type | Labels | Reason |\n|---|---|---|---|\n".to_owned();
     for family in FAMILIES {
         if let Origin::Placeholder(reason) = family.origin {
             section += &row(family, reason);

@@ -22,7 +22,7 @@ pub enum Error {
     },
     /// No segment has these entries, although later ones exist.
     #[error(
-        "the segment {}/log/{first:016x}-* is missing: nothing has the entries {first} to {last}",
+        "the segment {}/log/{first:016x}-* is missing: no object contains entries {first} to {last}",
         timeline.dir()
     )]
     MissingEntries {
@@ -34,7 +34,7 @@ pub enum Error {
         last: u64,
     },
     /// A base is missing that other objects need or name. The text is the pattern of its name.
-    #[error("the base {0} is missing, or its upload has not finished")]
+    #[error("the base snapshot {0} is missing, or its upload has not finished")]
     MissingBase(String),
     /// The archive has no base.
     #[error("the archive is empty")]
@@ -43,11 +43,11 @@ pub enum Error {
     #[error("the archive has no timeline {0} that can be restored")]
     NoTimeline(TimelineId),
     /// No history has the requested revision or time.
-    #[error("the archive does not have that moment")]
+    #[error("the archive does not cover that point in time")]
     NotCovered,
     /// The entries around the requested time were archived by a member that has not applied them in time.
     #[error(
-        "that time had one of the revisions {first} to {last}; the member that has archived them was behind or restarted, or its clock has jumped"
+        "that time corresponds to one of the revisions {first} to {last}; the member that archived them was lagging or restarting, or its clock jumped"
     )]
     TimeUnknown {
         /// Lowest possible revision.
@@ -73,7 +73,7 @@ pub enum Error {
     #[error("cannot write a local file: {0}")]
     Local(#[source] io::Error),
     /// The caller has ended a replay.
-    #[error("the restore was given up")]
+    #[error("the restore was canceled")]
     GivenUp,
     /// The member cannot give its entries or its state.
     #[error("{0}")]
@@ -88,34 +88,34 @@ pub enum Fault {
     #[error("is missing")]
     Missing,
     /// It ends too early.
-    #[error("is cut off")]
+    #[error("is truncated")]
     Cut,
     /// Its bytes are not those that were written.
     #[error("is damaged: {0}")]
     Changed(String),
     /// It was written under this other name.
-    #[error("is swapped: it has the content of {0:?}")]
+    #[error("is swapped: it contains the data of {0:?}")]
     Swapped(String),
     /// It has this version of the format.
-    #[error("is damaged, or has the format {0} of a newer release")]
+    #[error("is damaged, or uses format {0} from a newer release")]
     Newer(u32),
     /// It is encrypted with the key of this id, which the reader lacks.
     #[error("is encrypted with the key {0:016x}, which is not in the key file")]
     UnknownKey(u64),
     /// It is encrypted, and the reader has no keys.
-    #[error("is encrypted; name the key file")]
+    #[error("is encrypted; specify the key file")]
     NoKeys,
     /// It is not encrypted, and the reader has keys. Anybody with access to the store could have written it.
-    #[error("is not encrypted, and so not authenticated; leave out the key file to read it")]
+    #[error("is not encrypted, so it cannot be authenticated; omit the key file to read it")]
     NotEncrypted,
     /// The state in this base is not the result of the entries before it, in this part.
     #[error("differs from the replay of the entries before it: {0}")]
     Differs(String),
     /// It is a base with the state of a member that was later found to differ from the others.
-    #[error("is suspect: its writer was later found to have another state than the other members")]
+    #[error("is suspect: the member that wrote it was later found to have diverged")]
     Suspect,
     /// It is a base that, with the entries after it, has other keys at this revision than a running member.
-    #[error("and the entries after it have another HashKV at revision {0} than this member")]
+    #[error("and the entries after it do not match this member's HashKV at revision {0}")]
     NotTheClusters(i64),
 }
 
@@ -143,7 +143,7 @@ impl Fault {
         if found_bytes < stored_bytes {
             Self::Cut
         } else {
-            Self::changed("it is larger than it was stored")
+            Self::changed("it is larger than when it was stored")
         }
     }
 

@@ -58,7 +58,7 @@ pub trait Store: Send + Sync {
     /// The system has no random numbers.
     fn fill_random(&self, bytes: &mut [u8]) -> Result<(), StoreError> {
         aws_lc_rs::rand::fill(bytes)
-            .map_err(|_| StoreError::Failed("the system has no random numbers".to_owned()))
+            .map_err(|_| StoreError::Failed("cannot generate random numbers".to_owned()))
     }
 }
 

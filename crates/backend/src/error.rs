@@ -66,13 +66,13 @@ pub enum Error {
         source: io::Error,
     },
     /// Another defragmentation is already in progress.
-    #[error("the database is being defragmented already")]
+    #[error("defragmentation is already in progress")]
     Defragmenting,
     /// Too many rows changed between two steps of a defragmentation. The database was not changed.
-    #[error("the database changes faster than it is defragmented")]
+    #[error("the database is changing faster than it can be defragmented")]
     Overtaken,
     /// Another file replaces this one, so its defragmentation was stopped.
-    #[error("the database was replaced while it was defragmented")]
+    #[error("the database was replaced during defragmentation")]
     Replaced,
     /// An earlier write failed. Nothing more becomes durable until the file is opened again.
     #[error("an earlier write to the database failed")]

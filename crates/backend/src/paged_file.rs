@@ -466,7 +466,7 @@ impl PagedFile {
         if end.is_none_or(|end| end > self.len.load(Ordering::Acquire)) {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
-                format!("{len} bytes at {offset} lie behind the end"),
+                format!("{len} bytes at {offset} are past the end of the file"),
             ));
         }
         let aligned = offset.is_multiple_of(PAGE_BYTES) && len.is_multiple_of(PAGE_LEN);
@@ -631,7 +631,7 @@ fn choose_superblock(
                 if copy == 0 && is_bbolt(&bytes) {
                     return Err(Error::ForeignFile {
                         path: path.to_path_buf(),
-                        found: "a bbolt database, as etcd writes it",
+                        found: "a bbolt database in etcd's format",
                     });
                 }
             }

@@ -11,7 +11,7 @@ pub(crate) enum Failure {
     #[error("{0}")]
     Final(String),
     /// The server says in the words of S3 that the object does not exist.
-    #[error("the server refuses: NoSuchKey")]
+    #[error("the server returned NoSuchKey")]
     NoSuchKey,
 }
 

@@ -107,7 +107,7 @@ pub(crate) async fn next_piece(
 ) -> Result<Option<Bytes>, Failure> {
     let frame = tokio::time::timeout(silence, body.frame()).await;
     let frame =
-        frame.map_err(|_| Failure::Transient("the server has stopped sending".to_owned()))?;
+        frame.map_err(|_| Failure::Transient("the server stopped sending data".to_owned()))?;
     let frame = (frame.transpose()).map_err(|error| Failure::of(&error, Failure::Transient))?;
     Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
 }

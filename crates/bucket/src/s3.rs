@@ -105,7 +105,7 @@ impl S3 {
         runtime.block_on(async {
             tokio::select! {
                 biased;
-                () = self.usage.cancelled() => failed("the member stops"),
+                () = self.usage.cancelled() => failed("the member is shutting down"),
                 result = call => result,
                 () = tokio::time::sleep(timeout) => failed("the server is too slow"),
             }

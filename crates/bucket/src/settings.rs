@@ -121,8 +121,7 @@ fn bucket_and_prefix(text: &str) -> Result<(&str, &str), SettingsError> {
     let (bucket, prefix) = text.split_once('/').unwrap_or((text, ""));
     if !is_plain(bucket) || prefix.contains(['?', '#', '@']) {
         return Err(error(
-            "the backup URL must be s3://BUCKET/PREFIX and nothing else; the server is --backup-endpoint, and the \
-             credentials are AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+            "the backup URL must be s3://BUCKET/PREFIX and nothing else; set the server with --backup-endpoint, and the credentials with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
         ));
     }
     Ok((bucket, prefix.trim_matches('/')))

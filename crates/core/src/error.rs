@@ -27,7 +27,7 @@ pub enum Error {
     #[error("no space")]
     NoSpace,
     /// The request was applied, but its response would need too much memory.
-    #[error("the request was applied, but its answer is too large")]
+    #[error("the request was applied, but its response is too large")]
     AnswerTooLarge,
     /// A CORRUPT alarm is active.
     #[error("corrupt cluster")]
@@ -97,7 +97,7 @@ pub enum Error {
     #[error("not a primary lessor")]
     NotPrimaryLessor,
     /// The member is a shadow, and has no other members.
-    #[error("a shadow takes no members before `quoratectl shadow promote`")]
+    #[error("cannot add members to a shadow; run `quoratectl shadow promote` first")]
     Shadow,
     /// The member is stopping.
     #[error("server stopped")]

@@ -36,19 +36,19 @@ pub struct FeedId(u64);
 #[non_exhaustive]
 pub enum FeedError {
     /// The reader is further behind than its limit allows, or than the disk has room for. The feed has ended.
-    #[error("the reader of the feed is more than {lag_bytes_max} bytes behind")]
+    #[error("the feed reader is more than {lag_bytes_max} bytes behind")]
     TooFarBehind {
         /// The limit that was exceeded.
         lag_bytes_max: u64,
     },
     /// The member does not have the entry: it was released before the feed was opened, or a snapshot took its place.
-    #[error("entry {index} is not in the log")]
+    #[error("entry {index} is not in the WAL")]
     Unavailable {
         /// Index of the entry.
         index: u64,
     },
     /// The write-ahead log cannot be read.
-    #[error("cannot read the log: {0}")]
+    #[error("cannot read the WAL: {0}")]
     Log(#[source] quorate_wal::Error),
     /// The member has [`FEEDS_MAX`] open feeds.
     #[error("too many feeds are open")]

@@ -47,17 +47,17 @@ impl fmt::Display for RejectReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NotForUs => "addressed to another member",
-            Self::NoSender => "sent by nobody",
+            Self::NoSender => "without a sender",
             Self::RemovedSender => "sent by a removed member",
             Self::UnknownType => "of an unknown type",
-            Self::BadEntries => "with entries that make no sense",
+            Self::BadEntries => "with invalid entries",
             Self::BadChange => "with a configuration change that cannot be applied",
-            Self::BadTerm => "with a term that makes no sense",
-            Self::BadSnapshot => "with a snapshot that makes no sense",
-            Self::Ahead => "about entries that were never here",
-            Self::Conflict => "against what is committed",
+            Self::BadTerm => "with an invalid term",
+            Self::BadSnapshot => "with an invalid snapshot",
+            Self::Ahead => "about entries that this member never had",
+            Self::Conflict => "in conflict with committed entries",
             Self::Busy => "while a snapshot is installed or a removal is stored",
-            Self::UnknownSender => "sent by a member that was never added here",
+            Self::UnknownSender => "sent by an unknown member",
             Self::OtherHistory => "sent by a member that holds another history",
         })
     }

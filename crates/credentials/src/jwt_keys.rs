@@ -111,7 +111,7 @@ fn warn_about_unused_keys(file: &Path, bytes: &[u8]) {
         tracing::warn!(
             file = %file.display(),
             line,
-            "ignored a PEM block; only the first private and the first public key of a file count, and none that is commented out"
+            "ignored a PEM block; only the first private key and first public key that are not commented out are used"
         );
     }
 }

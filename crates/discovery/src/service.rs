@@ -308,10 +308,10 @@ impl<'a> Discovery<'a> {
                 .message()
                 .await
                 .map_err(|status| CallError::Status(status).to_string())?;
-            let response = response.ok_or("the server has ended the watch")?;
+            let response = response.ok_or("the server closed the watch")?;
             if response.canceled || response.compact_revision != 0 {
                 return Err(format!(
-                    "the server has canceled the watch: {:?}",
+                    "the server canceled the watch: {:?}",
                     response.cancel_reason
                 ));
             }

@@ -24,10 +24,7 @@ pub fn explain(path: &Path, error: io::Error) -> io::Error {
             ),
             None => error,
         },
-        ErrorKind::ReadOnlyFilesystem => append_hint(
-            &error,
-            "mount it writable, or choose a directory on another one",
-        ),
+        ErrorKind::ReadOnlyFilesystem => append_hint(&error, "remount the file system read-write"),
         ErrorKind::StorageFull => {
             let nearest = nearest_existing(path).map(|(nearest, _)| nearest);
             match nearest.and_then(|nearest| rustix::fs::statvfs(&nearest).ok()) {
@@ -52,7 +49,7 @@ pub(crate) fn explain_lock(error: io::Error) -> io::Error {
     match error.kind() {
         ErrorKind::Unsupported => append_hint(
             &error,
-            "its file system has no locks, and without one a second process could destroy the data",
+            "its file system does not support locks, which keep a second process from corrupting the data",
         ),
         _ => error,
     }
@@ -108,8 +105,7 @@ impl Ownership {
                 "run it as user {user}, or give user {own_user} access with chown or chmod"
             );
         } else if self.mode & needed == needed {
-            text += "that would do, so look for a flag of the file (lsattr), a security module such as SELinux, or an NFS server \
-                     that does not trust this user";
+            text += "these permissions are sufficient, so check for file attributes (lsattr), a security module such as SELinux, or an NFS server that does not trust this user";
         } else {
             text += if self.is_dir {
                 "change the mode with chmod u+rwx"
@@ -126,7 +122,7 @@ fn space_left(stats: &StatVfs) -> String {
     let bytes = stats.f_bavail.saturating_mul(stats.f_frsize);
     if stats.f_files > 0 && stats.f_favail == 0 {
         return format!(
-            "no inodes are left, and {bytes} bytes; remove files, or enlarge the file system"
+            "no inodes are left ({bytes} bytes are free); remove files, or enlarge the file system"
         );
     }
     format!("{bytes} bytes are left; remove files, or enlarge the file system")

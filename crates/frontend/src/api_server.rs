@@ -37,7 +37,7 @@ const ACCEPTED_QUEUE_MAX: usize = 1_024;
 ///
 /// Source: grpc-go v1.82.1 server.go, `connectionTimeout`.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(120);
-const HANDSHAKE_TOO_LONG: &str = "the handshake takes too long";
+const HANDSHAKE_TOO_LONG: &str = "the handshake timed out";
 
 /// Interval at which a full server closes connections without a known protocol.
 const PERMIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -334,7 +334,7 @@ async fn serve_connection<S: Service>(
     });
     let detected = tokio::select! {
         greeting = tokio::time::timeout(HANDSHAKE_TIMEOUT, greeting) => greeting,
-        () = evicted.notified() => return log_close("no request yet, and another connection needs the room"),
+        () = evicted.notified() => return log_close("evicted before its first request to admit another connection"),
         _ = stop.wait_for(|stop| *stop) => return,
     };
     drop(evicted);
@@ -348,11 +348,11 @@ async fn serve_connection<S: Service>(
     // The boxes keep each connection from paying for the state of the other protocol.
     match protocol {
         Protocol::Http1 if client.traffic == Traffic::Grpc => {
-            log_close("HTTP/1.1 on a port for gRPC")
+            log_close("HTTP/1.1 on a gRPC-only port")
         }
         // Without TLS, HTTP/2 is only for gRPC.
         Protocol::Http2 if client.traffic == Traffic::Http && !client.is_tls => {
-            log_close("gRPC on a port for HTTP")
+            log_close("gRPC on an HTTP-only port")
         }
         Protocol::Http1 => {
             let _live = thread.begin_connection();
@@ -408,7 +408,7 @@ async fn accept(
             Err(_) => {
                 log.waiting(
                     None,
-                    "accepting fails; the process may have too many open files",
+                    "accept failed; the process may have too many open files",
                 );
                 pending_handshakes.close_oldest();
                 tokio::time::sleep(pause).await;
@@ -421,7 +421,7 @@ async fn accept(
         if limit.available_permits() == 0 {
             log.waiting(
                 remote,
-                "too many connections; the limit of open files (ulimit -n) sets their number",
+                "too many connections; raise the open file limit (ulimit -n)",
             );
         }
         let permit = loop {
@@ -436,7 +436,7 @@ async fn accept(
         };
         next = next.wrapping_add(1);
         if !dispatch(&queues, next, (incoming, traffic, permit)) {
-            log.closed(remote, "too many new connections wait for their threads");
+            log.closed(remote, "too many new connections are waiting for a thread");
         }
     }
 }

@@ -176,9 +176,9 @@ async fn wait_for_request<T: AsyncRead + Unpin>(
 /// Logs an error for which hyper has closed the connection, unless the client has gone by itself.
 fn log_error(log: &ClientLog, error: &hyper::Error) {
     if error.is_timeout() {
-        log.closed("the header of a request takes too long");
+        log.closed("timed out reading the request header");
     } else if error.is_parse_too_large() {
-        log.closed("the header of a request is too large");
+        log.closed("the request header is too large");
     } else if error.is_parse() {
         log.closed("a malformed request");
     }

@@ -69,7 +69,7 @@ impl RequestHead {
                 _ => return Err("an unknown pseudo-header field"),
             };
             if slot.replace(value).is_some() {
-                return Err("a pseudo-header field that comes twice");
+                return Err("a duplicate pseudo-header field");
             }
         }
         let (Some(method), Some(scheme), Some(path)) = (method, scheme, path) else {
@@ -97,7 +97,7 @@ fn content_length(fields: &[Field]) -> Result<Option<u64>, &'static str> {
     };
     let text = std::str::from_utf8(&field.value).ok();
     let parsed = text.and_then(|text| text.parse().ok());
-    parsed.map(Some).ok_or("a content-length that is no number")
+    parsed.map(Some).ok_or("a non-numeric content-length")
 }
 
 /// Validates the fields after the pseudo-header fields, or those of trailers.
@@ -114,7 +114,7 @@ pub(crate) fn check_fields(fields: &[Field]) -> Result<(), &'static str> {
         }
         let is_te = &name[..] == b"te" && &value[..] != b"trailers";
         if is_te || CONNECTION_FIELDS.contains(&&name[..]) {
-            return Err("a field that speaks of the connection");
+            return Err("a connection-specific header field");
         }
     }
     Ok(())

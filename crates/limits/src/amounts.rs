@@ -7,8 +7,8 @@ const UNITS: &str = "kmgt";
 /// Parses a size such as `500MB`, `1.5 GiB` or `64Mi`, or else a count such as `100,000` or `100k`.
 pub(crate) fn parse(text: &str, is_size: bool) -> Result<i64, &'static str> {
     let form = match is_size {
-        true => "is no size; write it like 500MB or 1.5GiB",
-        false => "is no count; write it like 100000 or 100k",
+        true => "is not a size; use a value such as 500MB or 1.5GiB",
+        false => "is not a count; use a value such as 100000 or 100k",
     };
     let text = text.trim().to_lowercase();
     let text = without_exponent(&text).unwrap_or(text);
@@ -23,9 +23,7 @@ pub(crate) fn parse(text: &str, is_size: bool) -> Result<i64, &'static str> {
         || fraction.len() == 3 && whole != "0"
         || !fraction.is_empty() && factor == 1
     {
-        return Err(
-            "can be read in two ways; write a whole number with a smaller unit, such as 1500MB",
-        );
+        return Err("is ambiguous; use a whole number with a smaller unit, such as 1500MB");
     }
     let digits = whole.replace(SEPARATORS, "") + fraction;
     if !is_grouped || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -36,7 +34,7 @@ pub(crate) fn parse(text: &str, is_size: bool) -> Result<i64, &'static str> {
         i64::try_from(digits.parse::<i128>().ok()?.checked_mul(factor)? / divisor).ok()
     };
     match amount() {
-        Some(0) => Err("would refuse everything; for no limit, leave the line out"),
+        Some(0) => Err("would reject every write; omit the line for no limit"),
         amount => amount
             .filter(|amount| *amount < 1 << 60)
             .ok_or("is too large"),
@@ -98,7 +96,7 @@ mod tests {
     fn amounts_with_a_doubt_are_refused() {
         for text in ["1,5GB", "1,500MB", "1.500 MB", "1.5", "10,00"] {
             assert!(
-                parse(text, true).unwrap_err().contains("two ways"),
+                parse(text, true).unwrap_err().contains("ambiguous"),
                 "{text}"
             );
         }

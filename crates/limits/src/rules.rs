@@ -49,7 +49,7 @@ impl Rule {
             set.map_err(|why| format!("line {line}: {why}"))?;
             if !seen.insert(name.clone()) {
                 return Err(format!(
-                    "line {line}: the rule has {name} twice; begin each rule with \"- \""
+                    "line {line}: the rule sets {name} twice; begin each rule with \"- \""
                 ));
             }
         }
@@ -67,7 +67,7 @@ impl Rule {
         match name {
             "prefix" if value.contains(SUSPECT) || ["null", "~"].contains(&value) => {
                 return Err(format!(
-                    "the prefix {value:?} looks like a mistake; if it is none, write such characters as bytes, like \\x20"
+                    "the prefix {value:?} looks like a mistake; if it is intended, escape special characters as bytes, such as \\x20"
                 ));
             }
             "prefix" => {
@@ -75,7 +75,7 @@ impl Rule {
                 (self.head, self.tails) = (parts.next().unwrap_or_default(), parts.collect());
                 if self.tails.iter().any(Vec::is_empty) {
                     return Err(format!(
-                        "in {value:?}, write \"*/\" for a limit of each child, or no \"*\" for one of all keys"
+                        "in {value:?}, use \"*/\" to limit each child separately, or omit \"*\" to limit all keys together"
                     ));
                 }
             }
@@ -84,7 +84,7 @@ impl Rule {
             "keys" => self.limits.keys = amount(false)?,
             "mode" if value.eq_ignore_ascii_case("warn") => self.only_warns = true,
             "mode" if value.eq_ignore_ascii_case("enforce") => {}
-            "mode" => return Err(format!("the mode is warn or enforce, not {value:?}")),
+            "mode" => return Err(format!("the mode must be warn or enforce, not {value:?}")),
             "name"
                 if (1..=NAME_CHARS_MAX).contains(&value.len()) && value.chars().all(is_plain) =>
             {
@@ -92,12 +92,12 @@ impl Rule {
             }
             "name" => {
                 return Err(format!(
-                    "a name has up to {NAME_CHARS_MAX} letters, digits, '-', '_' and '.', unlike {value:?}"
+                    "invalid name {value:?}; use up to {NAME_CHARS_MAX} letters, digits, '-', '_' and '.'"
                 ));
             }
             _ => {
                 return Err(format!(
-                    "{name:?} is unknown; a rule has prefix, live-bytes, keys, history-bytes, mode and name"
+                    "{name:?} is unknown; valid fields are prefix, live-bytes, keys, history-bytes, mode and name"
                 ));
             }
         }
@@ -139,7 +139,7 @@ impl Rules {
             let (rule, line) = (Rule::parse(number, fields)?, line_of(fields));
             if let Some(earlier) = prefixes.insert((rule.head.clone(), rule.tails.clone()), line) {
                 return Err(format!(
-                    "line {line}: the rule in line {earlier} has the same prefix"
+                    "line {line}: the rule on line {earlier} has the same prefix"
                 ));
             } else if !names.insert(rule.name.clone()) {
                 return Err(format!("line {line}: the name {} is taken", rule.name));
@@ -258,7 +258,7 @@ mod tests {
         assert_eq!(
             warnings(&["prefix=/*/events/", "prefix=/web/", "prefix=/payments/"]),
             [
-                "keys such as \"/payments/events/\" count for rule-1; up to release 0.1.2 they counted for rule-3"
+                "keys such as \"/payments/events/\" count toward rule-1; up to release 0.1.2 they counted toward rule-3"
             ]
         );
         assert_eq!(warnings(&["prefix=/a/,/b/", "prefix=^/a/.*/"]).len(), 2);
@@ -269,11 +269,11 @@ mod tests {
         for (second, cause) in [
             ("keys=1", "no prefix"),
             ("prefix=/a/", "line 1 has the same prefix"),
-            ("prefix=/b/*", "for a limit of each child"),
+            ("prefix=/b/*", "to limit each child"),
             ("prefix=/b/ keys:1", "looks like a mistake"),
             ("prefix=/b/;bytes=1", "\"bytes\" is unknown"),
             ("prefix=/b/;keys=1;keys=2", "twice"),
-            ("prefix=/b/;keys=many", "is no count"),
+            ("prefix=/b/;keys=many", "is not a count"),
             ("prefix=/b/;mode=on", "warn or enforce"),
             ("prefix=/b/;name=rule-1", "is taken"),
             ("prefix=/b/;name=a\"b", "letters"),

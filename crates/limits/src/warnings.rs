@@ -49,7 +49,7 @@ impl Rules {
         let (new, key) = (&self.all()[self.find(key)?.0].name, escape(key));
         (old != new).then(|| {
             format!(
-                "keys such as \"{key}\" count for {new}; up to release 0.1.2 they counted for {old}"
+                "keys such as \"{key}\" count toward {new}; up to release 0.1.2 they counted toward {old}"
             )
         })
     }

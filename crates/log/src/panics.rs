@@ -37,7 +37,7 @@ fn write(logger: &Logger, info: &PanicHookInfo<'_>) {
         .map_or(Caller::new("", 0), |at| Caller::new(at.file(), at.line()));
     let message = info
         .payload_as_str()
-        .unwrap_or("panic with a payload that is not a text");
+        .unwrap_or("panic with a non-string payload");
     logger.write_fields(Level::Panic, None, caller, message, &fields);
 }
 

@@ -241,7 +241,7 @@ impl Follower {
             Reply::Lease(id, ttl_s) => {
                 // No request changes the TTL of a lease with keys.
                 if !self.leases.handle_ttl(id, ttl_s, self.options.min_ttl_s) {
-                    self.fall_behind(format!("the source has another TTL for the lease {id:x}"));
+                    self.fall_behind(format!("lease {id:x} has a different TTL on the source"));
                 }
             }
             Reply::Leases(ids) => self.handle_lease_list(ids),

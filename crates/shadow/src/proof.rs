@@ -65,7 +65,7 @@ impl Origin {
             .saturating_sub(STATUS_SKEW_MAX);
         if later.revision > self.revision && later.index < self.index.saturating_add(entries) {
             return Err(format!(
-                "the source was restored: it has revision {} after {} entries of its log, and had revision {} after {}",
+                "the source was restored: it reports revision {} at Raft index {}, but earlier reported revision {} at index {}",
                 later.revision, later.index, self.revision, self.index
             ));
         }
@@ -149,7 +149,7 @@ fn agrees(kv: &KeyValue, compacted: i64, copy: &Reader) -> Result<bool, Error> {
 
 pub(crate) fn other_data(revision: i64) -> String {
     format!(
-        "the source has other data than the shadow at revision {revision}; it was probably restored"
+        "the source's data differs from the shadow's at revision {revision}; it was probably restored"
     )
 }
 

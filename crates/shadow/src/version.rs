@@ -13,7 +13,7 @@ const OLDEST: Version = Version { major: 3, minor: 5 };
 pub fn check_version(status: &StatusResponse) -> Result<(), String> {
     match Version::parse(&status.version) {
         Some(version) if version < OLDEST => Err(format!(
-            "the source runs etcd {}, and a shadow needs 3.5 or later",
+            "the source runs etcd {}, but a shadow requires 3.5 or later",
             status.version
         )),
         _ => Ok(()),

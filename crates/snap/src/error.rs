@@ -38,13 +38,13 @@ pub enum Error {
         found: Identity,
     },
     /// The file is a snapshot file of etcd.
-    #[error("{path} is a snapshot file of etcd")]
+    #[error("{path} is an etcd snapshot file")]
     NotASnapshot {
         /// The file.
         path: PathBuf,
     },
     /// The file is not a database image of etcd.
-    #[error("{path} is not a database image of etcd")]
+    #[error("{path} is not an etcd database file")]
     NotAnImage {
         /// The file.
         path: PathBuf,

@@ -214,7 +214,7 @@ impl Snapshotter {
                 found,
             }),
             Decoded::Whole(_, snapshot) if snapshot.id != id => Ok(Err(Damage {
-                what: "term or index is not that of the name",
+                what: "term or index does not match the file name",
                 offset: 32,
                 expected: id.index,
                 found: snapshot.id.index,

@@ -54,10 +54,7 @@ pub fn check_cipher_suites(names: &[String]) -> Result<(), Error> {
     let numbers = numbers(names)?;
     for (name, number) in names.iter().zip(numbers) {
         if !has_suite(number) {
-            tracing::warn!(
-                "cipher-suite" = name,
-                "left out a cipher suite that is not secure"
-            );
+            tracing::warn!("cipher-suite" = name, "ignored an insecure cipher suite");
         }
     }
     provider(names).map(drop)

@@ -45,8 +45,7 @@ pub(crate) async fn read_hello<IO: AsyncRead + AsyncWrite + Unpin>(
     let name = find_server_name(&kept).unwrap_or_default();
     *server_name = String::from_utf8_lossy(name.get(..NAME_BYTES_MAX).unwrap_or(name)).into_owned();
     let text = format!(
-        "tls: the server name (SNI) {server_name:?} is no valid host name; let the client send a host name without a port, or no \
-         name (in HAProxy: sni req.hdr(host),field(1,:))"
+        "tls: the server name (SNI) {server_name:?} is not a valid host name; configure the client to send a host name without a port (in HAProxy: sni req.hdr(host),field(1,:))"
     );
     Err(io::Error::new(io::ErrorKind::InvalidData, text))
 }

@@ -69,7 +69,7 @@ pub(crate) fn warn_unused(path: &Path, block: &Block) {
         file = %path.display(),
         line = block.line,
         "type" = block.label,
-        "ignored a PEM block that has no use in this file"
+        "ignored a PEM block that does not belong in this file"
     );
 }
 
@@ -82,15 +82,14 @@ pub(crate) fn unreadable(path: &Path, block: &Block, wanted: &str) -> Error {
         }
         _ => format!("remove it, or convert it to {wanted:?}"),
     };
-    let reason =
-        format!("a PEM block of the type {label:?} cannot be used (line {line}); {remedy}");
+    let reason = format!("a PEM block of type {label:?} cannot be used (line {line}); {remedy}");
     Error::of_file(path, reason)
 }
 
 /// Returns the error for a certificate that cannot be parsed.
 pub(crate) fn malformed(path: &Path, block: &Block, error: &Malformed) -> Error {
     let line = block.line;
-    let reason = format!("{error} (malformed certificate in line {line}); create it again");
+    let reason = format!("{error} (malformed certificate on line {line}); reissue it");
     Error::of_file(path, reason)
 }
 
@@ -102,7 +101,7 @@ pub(crate) fn no_certificate(path: &Path, blocks: &[Block]) -> Error {
     let reason = match blocks.first() {
         None => "tls: failed to find any PEM data in certificate input; convert the certificate to PEM (openssl x509)".to_owned(),
         Some(block) if block.is_private_key() => "tls: failed to find certificate PEM data in certificate input, but did find a private key; PEM inputs may have been switched".to_owned(),
-        Some(block) => format!("tls: failed to find \"CERTIFICATE\" PEM block in certificate input, but did find {:?}; name a file with a certificate", block.label),
+        Some(block) => format!("tls: failed to find \"CERTIFICATE\" PEM block in certificate input, but did find {:?}; specify a certificate file", block.label),
     };
     Error::of_file(path, reason)
 }
@@ -114,13 +113,13 @@ fn read(path: &Path) -> Result<Vec<u8>, Error> {
         File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
     let reason = match result {
         Ok(_) if bytes.len() as u64 <= FILE_BYTES_MAX => return Ok(bytes),
-        Ok(_) => "the file is larger than 64 MiB; name a file with certificates or keys".to_owned(),
+        Ok(_) => "the file is larger than 64 MiB; specify a certificate or key file".to_owned(),
         Err(error) => match error.kind() {
             ErrorKind::NotFound => "no such file or directory; check the path".to_owned(),
             ErrorKind::PermissionDenied => {
-                "permission denied; let the user of this process read the file".to_owned()
+                "permission denied; make the file readable by this process".to_owned()
             }
-            ErrorKind::IsADirectory => "is a directory; name a file in it".to_owned(),
+            ErrorKind::IsADirectory => "is a directory; specify a file".to_owned(),
             _ => format!("cannot be read: {error}"),
         },
     };

@@ -53,7 +53,7 @@ impl Identity {
         }
         let Some(leaf) = leaf else {
             let reason = format!(
-                "tls: private key does not match public key; name the key of this certificate instead of {}",
+                "tls: private key does not match public key; specify this certificate's key instead of {}",
                 key_file.display()
             );
             return Err(Error::of_file(cert_file, reason));
@@ -64,7 +64,7 @@ impl Identity {
         let validity = Validity::of(cert_file, &chain);
         let mut chain: Vec<_> = chain.into_iter().map(|one| one.der.into()).collect();
         for (error, der) in rejected {
-            tracing::warn!(error = %error, "members and clients in Go will reject this chain");
+            tracing::warn!(error = %error, "etcd members and Go clients will reject this chain");
             chain.push(der.into());
         }
         Ok(Self {
@@ -128,10 +128,10 @@ fn private_key(files: &Files, path: &Path) -> Result<Arc<dyn SigningKey>, Error>
                 "tls: failed to find any PEM data in key input; convert the key to PEM (openssl pkey)"
             }
             Some(block) if block.label == "CERTIFICATE" => {
-                "tls: found a certificate rather than a key in the PEM for the private key; name the file with the key"
+                "tls: found a certificate rather than a key in the PEM for the private key; specify the key file"
             }
             Some(_) => {
-                "tls: failed to find PEM block with type ending in \"PRIVATE KEY\" in key input; name the file with the key"
+                "tls: failed to find PEM block with type ending in \"PRIVATE KEY\" in key input; specify the key file"
             }
         });
     };
@@ -145,8 +145,9 @@ fn private_key(files: &Files, path: &Path) -> Result<Arc<dyn SigningKey>, Error>
     key.and_then(|der| any_supported_type(&der).ok())
         .ok_or_else(|| {
             let fault = rsa_fault(&block.der);
-            let fault =
-                fault.unwrap_or_else(|| format!("it is damaged or of another kind; {KEY_REMEDY}"));
+            let fault = fault.unwrap_or_else(|| {
+                format!("it is damaged or of an unsupported type; {KEY_REMEDY}")
+            });
             Error::of_file(path, format!("tls: failed to parse private key: {fault}"))
         })
 }
@@ -167,6 +168,6 @@ fn rsa_fault(der: &[u8]) -> Option<String> {
         return Some(format!("the RSA key has {bits} bits; {KEY_REMEDY}"));
     }
     let reason =
-        "the RSA key has more than two primes; create a key with two, and a certificate for it";
+        "the RSA key has more than two primes; reissue the certificate with a two-prime key";
     (version == 1).then(|| reason.to_owned())
 }

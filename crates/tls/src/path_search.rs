@@ -56,7 +56,7 @@ impl ChainError {
             SignatureError::Wrong(reason) => Self::UnknownAuthority(hint(reason)),
             SignatureError::Rejected(reason) => Self::RejectedSignature(hint(&reason)),
             SignatureError::Unsupported(reason) => Self::Invalid(format!(
-                "cannot verify a signature of the authority {name:?}: {reason}"
+                "cannot verify a signature from CA {name:?}: {reason}"
             )),
         }
     }

@@ -20,7 +20,7 @@ impl Revocations {
     /// Parses the file `path` of `files`: revocation lists that are all in DER, or all in PEM.
     pub(crate) fn new(files: &Files, path: &Path) -> Result<Self, Error> {
         let malformed = |place: &str| {
-            let remedy = "name a file with whole revocation lists, all in DER or all in PEM";
+            let remedy = "specify a file of complete revocation lists, all in DER or all in PEM";
             Error::of_file(path, format!("x509: malformed crl{place}; {remedy}"))
         };
         if let Some(serials) = read_lists(files.bytes(path)) {

@@ -57,7 +57,7 @@ impl Validity {
     fn problem(&self, now: Duration) -> Option<(&'static str, &'static str)> {
         const RENEW: &str = "write a renewed certificate to this file; no restart is needed";
         if now < self.not_before {
-            let remedy = "check the clock of this machine, and of the one that issued it";
+            let remedy = "check the clocks of this machine and the issuer";
             Some(("certificate is not yet valid", remedy))
         } else if now > self.not_after {
             Some(("certificate has expired", RENEW))

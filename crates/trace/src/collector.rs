@@ -133,7 +133,7 @@ impl Collector {
         body: Bytes,
     ) -> Result<ExportTracePartialSuccess, Failure> {
         let result = tokio::time::timeout(CALL_TIMEOUT, self.call(body)).await;
-        result.map_err(|_| retryable("the collector does not respond"))?
+        result.map_err(|_| retryable("the collector is not responding"))?
     }
 
     /// Makes one export call without a time limit. Connects if needed, and keeps the connection only after a success.
@@ -183,7 +183,7 @@ async fn read_response(
     let (head, mut stream) = response.into_parts();
     if head.status != http::StatusCode::OK {
         return Err(Failure {
-            message: format!("the collector responds with HTTP status {}", head.status),
+            message: format!("the collector returned HTTP status {}", head.status),
             is_retryable: matches!(head.status.as_u16(), 429 | 502..=504),
         });
     }
@@ -191,7 +191,7 @@ async fn read_response(
     while let Some(data) = stream.data().await {
         let data = data.map_err(retryable)?;
         if body.len() + data.len() > RESPONSE_BYTES_MAX as usize {
-            return Err(permanent("the response of the collector is too large"));
+            return Err(permanent("the collector's response is too large"));
         }
         stream
             .flow_control()

@@ -41,10 +41,11 @@ impl Identity {
     /// [`Error::Malformed`] if a version or URL of the configuration is not valid in a header.
     pub(crate) fn new(config: &Config) -> Result<Self, Error> {
         let value = |text: String| {
-            HeaderValue::from_str(&text).map_err(|_| Error::Malformed("setting fits no header"))
+            HeaderValue::from_str(&text)
+                .map_err(|_| Error::Malformed("setting is not a valid header"))
         };
         let version =
-            |text: &str| Version::parse(text).ok_or(Error::Malformed("setting is no version"));
+            |text: &str| Version::parse(text).ok_or(Error::Malformed("setting is not a version"));
         let server_version = value(config.server_version.clone())?;
         let cluster = value(config.cluster_id.to_string())?;
         let mut headers = HeaderMap::new();

@@ -323,7 +323,7 @@ impl StreamWriter {
         );
         if lost > 0 {
             self.peer
-                .deactivate("write", self.kind.name(), &"messages are lost");
+                .deactivate("write", self.kind.name(), &"messages were dropped");
         }
         // Bytes in the socket's buffer may be lost as well, so raft gets a report even if the queue was empty.
         self.peer.report_lost(lost);

@@ -117,7 +117,7 @@ impl WriteTimeout {
         std::task::ready!(Pin::new(stalled).poll(cx));
         Poll::Ready(Err(io::Error::new(
             io::ErrorKind::TimedOut,
-            "the other side takes no bytes",
+            "the peer stopped reading",
         )))
     }
 }

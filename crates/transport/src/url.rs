@@ -37,7 +37,7 @@ impl PeerUrl {
             && authority.parse::<http::uri::Authority>().is_ok();
         let socket_path = match url.scheme() {
             "http" | "https" if !matches!(url.path(), "" | "/") => {
-                return Err(wrong("is more than scheme, host and port"));
+                return Err(wrong("must contain only a scheme, host and port"));
             }
             "http" | "https" if !is_complete => return Err(wrong("has no host and port")),
             "http" | "https" => None,
@@ -46,7 +46,7 @@ impl PeerUrl {
             _ => return Err(wrong("has a scheme that is not http, https, unix or unixs")),
         };
         if socket_path.as_ref().is_some_and(String::is_empty) {
-            return Err(wrong("names no socket"));
+            return Err(wrong("has no socket path"));
         }
         Ok(Self {
             text: text.to_owned(),

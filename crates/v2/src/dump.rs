@@ -156,7 +156,9 @@ impl Dump {
         for (path, node) in &self.nodes {
             let parent = path.parent();
             if !parent.is_root() && !self.nodes.get(&parent).is_some_and(|parent| parent.is_dir) {
-                return Err(invalid(format!("{path:?} has no directory as its parent")));
+                return Err(invalid(format!(
+                    "the parent of {path:?} is not a directory"
+                )));
             }
             if node.created_index.max(node.modified_index) > self.index {
                 return Err(invalid(format!(

@@ -56,8 +56,7 @@ impl KeyPath {
     /// request.
     pub(crate) fn check_removable(&self) -> Result<(), Error> {
         if self.depth() * self.0.len() > DEPTH_TIMES_BYTES_MAX {
-            let cause =
-                format!("the levels of the key times its length exceed {DEPTH_TIMES_BYTES_MAX}");
+            let cause = format!("the key's depth times its length exceeds {DEPTH_TIMES_BYTES_MAX}");
             return Err(Error::key(ErrorCode::InvalidField, cause));
         }
         Ok(())

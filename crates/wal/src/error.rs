@@ -29,13 +29,13 @@ pub enum Error {
         bytes_max: u64,
     },
     /// The directory contains no log.
-    #[error("no log in {dir}")]
+    #[error("no WAL in {dir}")]
     NotFound {
         /// The directory.
         dir: PathBuf,
     },
     /// The directory already contains a log.
-    #[error("{dir} holds a log already")]
+    #[error("{dir} already contains a WAL")]
     AlreadyExists {
         /// The directory.
         dir: PathBuf,
@@ -47,7 +47,7 @@ pub enum Error {
         path: PathBuf,
     },
     /// A file has the name of a segment but is no segment of Quorate, for example a segment of etcd.
-    #[error("{path} is not a segment of a quorate log")]
+    #[error("{path} is not a Quorate WAL segment")]
     NotALog {
         /// The file.
         path: PathBuf,
@@ -105,7 +105,7 @@ pub enum Error {
         source: io::Error,
     },
     /// An earlier write or sync failed. The process must stop; the next opening recovers the log.
-    #[error("an earlier write or sync of the log failed")]
+    #[error("an earlier WAL write or sync failed")]
     Poisoned,
 }
 

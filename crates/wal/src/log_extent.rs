@@ -69,7 +69,7 @@ impl LogExtent {
     pub(crate) fn push(&mut self, index: u64, term: u64) -> Result<Truncation, OutOfOrder> {
         if index <= self.mark.index {
             return Err(OutOfOrder {
-                what: "entry is not behind the snapshot mark",
+                what: "entry is not after the snapshot mark",
                 bound: self.mark.index,
                 found: index,
             });
@@ -99,7 +99,7 @@ impl LogExtent {
     pub(crate) fn set_mark(&mut self, mark: SnapshotMark) -> Result<Truncation, OutOfOrder> {
         if mark.index < self.mark.index || mark.index == u64::MAX {
             return Err(OutOfOrder {
-                what: "snapshot mark goes back",
+                what: "snapshot mark decreases",
                 bound: self.mark.index,
                 found: mark.index,
             });

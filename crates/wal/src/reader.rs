@@ -132,7 +132,7 @@ impl LogReader {
                 None => Err(position.corrupt(
                     path,
                     synced,
-                    "log ends before a committed entry",
+                    "WAL ends before a committed entry",
                     synced,
                     0,
                 )),
@@ -297,7 +297,7 @@ impl Search<'_> {
         match end {
             _ if self.has(index, term) => Ok(self.runs),
             Some((path, end)) if !self.runs.is_empty() => {
-                let (what, next) = ("log ends before a committed entry", self.next());
+                let (what, next) = ("WAL ends before a committed entry", self.next());
                 Err(end.corrupt(&path, next, what, index, next - 1))
             }
             _ => Err(missing(self.dir, self.first, index)),

@@ -171,7 +171,7 @@ fn read_segment_headers(
                 path,
                 0,
                 header.next_index,
-                "sequence number in the head is not that of the name",
+                "sequence number does not match the file name",
                 *sequence,
                 header.sequence,
             ));
@@ -317,7 +317,7 @@ impl<'a> Reader<'a> {
         if (end.end, end.chain) != (next_header.previous_end, next_header.previous_chain) {
             return Err(self.corrupt(
                 &scanner,
-                "segment does not end as the next one says",
+                "segment end does not match the next one",
                 u64::from(next_header.previous_chain),
                 u64::from(end.chain),
             ));
@@ -346,7 +346,7 @@ impl<'a> Reader<'a> {
         if let Some(proof) =
             record::find_durability_proof(bytes, scanner.position, scanner.seed, end.end)
         {
-            let what = "bytes that were durable are missing before a valid record";
+            let what = "synced bytes are missing before a valid record";
             return Err(self.corrupt(&scanner, what, proof.synced_to, end.end));
         }
         Ok(end)
@@ -576,7 +576,7 @@ fn repair(
     drop(segment);
     if !all_zero(&unproven) {
         file.write_all_at(&unproven, end.durable)
-            .map_err(io_context("write again the end of", &path))?;
+            .map_err(io_context("rewrite the end of", &path))?;
     }
     if torn_len > 0 {
         file.write_all_at(&vec![0; torn_len], end.end)

@@ -569,12 +569,12 @@ impl<'a> Plan<'a> {
     fn set_hard_state(&mut self, state: HardState) -> Result<(), Error> {
         if state.term < self.hard_state.term {
             let bound = self.hard_state.term;
-            return Err(out_of_order("term goes back", bound, state.term));
+            return Err(out_of_order("term decreases", bound, state.term));
         }
         if state.commit >= self.extent.next() {
             let bound = self.extent.next() - 1;
             return Err(out_of_order(
-                "commit lies behind the last entry",
+                "commit is beyond the last entry",
                 bound,
                 state.commit,
             ));

@@ -117,7 +117,7 @@ impl<R: Read> Decryptor<R> {
         }
         let nonce = nonce(self.pieces, len < whole);
         if (self.key.open_in_place(nonce, Aad::empty(), &mut piece)).is_err() {
-            return Err(Fault::changed("it was changed, cut off or swapped").into());
+            return Err(Fault::changed("it was modified, truncated or swapped").into());
         }
         piece.truncate(len - TAG_BYTES);
         self.piece = io::Cursor::new(piece);
@@ -141,7 +141,7 @@ pub(crate) fn read_header(input: &mut impl Read) -> io::Result<([u8; HEADER_BYTE
     let mut header = [0; HEADER_BYTES];
     input.read_exact(&mut header)?;
     let Some(mut fields) = header.strip_prefix(MAGIC) else {
-        return Err(Fault::changed("it does not begin like an encrypted object").into());
+        return Err(Fault::changed("its encryption header is invalid").into());
     };
     match (fields.get_u32_le(), fields.get_u64_le()) {
         (VERSION, id) => Ok((header, id)),

@@ -97,11 +97,11 @@ impl<R: Read> ContentReader<R> {
         let Hashed { inner, hash } = self.decoder.get_mut();
         let stored = read_skippable_frame(inner, TRAILER_FRAME, HASH_BYTES)?;
         if stored[..] != hash.finalize_reset()[..] {
-            return Err(Fault::changed("its checksum differs").into());
+            return Err(Fault::changed("its checksum does not match").into());
         }
         match inner.fill_buf()? {
             [] => Ok(()),
-            _ => Err(Fault::changed("bytes follow its end").into()),
+            _ => Err(Fault::changed("it has trailing bytes").into()),
         }
     }
 }

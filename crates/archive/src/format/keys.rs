@@ -21,11 +21,11 @@ pub(crate) struct Key([u8; KEY_BYTES]);
 pub enum KeyFileError {
     /// The line with this number is no key.
     #[error(
-        "line {0} is not a key of 32 bytes in hexadecimal or base64; `openssl rand -hex 32` makes one"
+        "line {0} is not a 32-byte key in hexadecimal or base64; generate one with `openssl rand -hex 32`"
     )]
     Line(usize),
     /// There is no key.
-    #[error("it has no key; `openssl rand -hex 32` makes one")]
+    #[error("it contains no key; generate one with `openssl rand -hex 32`")]
     Empty,
 }
 

@@ -115,7 +115,7 @@ impl Segment {
                 .ok_or_else(|| Fault::changed("a record is malformed"))?;
         }
         if position != name.end.position {
-            return Err(Fault::changed("its entries are not those of its name"));
+            return Err(Fault::changed("its entries do not match its name"));
         }
         while let (Ok(index), Ok(since_ms)) = (metadata.try_get_u64_le(), metadata.try_get_u64_le())
         {

@@ -194,7 +194,7 @@ impl Replay {
         match import_image_through(&image, &backend, import, &mut { options }) {
             Err(_) if !(options.goes_on)() => return Err(Error::GivenUp),
             Ok(info) if info.consistent_index == index => {}
-            Ok(_) => return Err(Fault::changed("its index is not that of its name").of(&path)),
+            Ok(_) => return Err(Fault::changed("its index does not match its name").of(&path)),
             Err(error @ (ImageError::Backend(_) | ImageError::Io { .. })) => {
                 return Err(error.into());
             }

@@ -43,7 +43,7 @@ impl BaseJob {
     }
 
     fn store(self, pause: &mut dyn FnMut() -> bool) -> Result<(), Error> {
-        let given_up = || SourceError::Failed("the base was given up".to_owned());
+        let given_up = || SourceError::Failed("the base snapshot was canceled".to_owned());
         let applied = self.snapshot.txn.applied();
         let metadata = Metadata {
             term: applied.term,

@@ -322,10 +322,10 @@ impl Check<'_> {
             .unwrap_or(own);
         let unusable = |why: &str| Ok(Some(Finding::Unusable(why.to_owned())));
         if catalog.is_suspect(&own) {
-            return unusable("its newest base is from a member that was found to differ");
+            return unusable("its newest base snapshot is from a diverged member");
         }
         if self.doubts.failed_base_ms == Some(own.end.time_ms) {
-            return unusable("a rehearsal has failed with its newest base");
+            return unusable("its newest base snapshot failed a rehearsal");
         }
         if newest != own {
             archive.metadata(timeline, newest)?;

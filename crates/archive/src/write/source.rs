@@ -44,7 +44,7 @@ pub trait Source {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum SourceError {
     /// The log no longer has an entry.
-    #[error("the log no longer has the entries that the archive lacks")]
+    #[error("the WAL no longer contains the entries that the archive needs")]
     Gone,
     /// Anything else.
     #[error("{0}")]

@@ -173,7 +173,7 @@ impl Writer {
         match outcome.expiry {
             None | Some(Ok(Expiry::Deleted(0))) => {}
             Some(Ok(Expiry::Deleted(count))) => self.notices.push(Notice::Deleted(count)),
-            Some(Ok(Expiry::Forked)) => self.leave(timeline, "another cluster writes into it"),
+            Some(Ok(Expiry::Forked)) => self.leave(timeline, "another cluster is writing to it"),
             Some(Err(error)) => self.notices.push(Notice::NotDeleted(error)),
         }
     }
@@ -409,7 +409,8 @@ impl Writer {
                 (self.session, self.next_base) = (None, None);
                 (
                     *end,
-                    "its newest base, or a segment after it, is missing or cut off".to_owned(),
+                    "its newest base snapshot or a later segment is missing or truncated"
+                        .to_owned(),
                 )
             }
             Some(Finding::Unusable(reason)) => (Checkpoint::default(), reason.clone()),

@@ -65,7 +65,7 @@ fn object_that_is_cut_is_replaced_also_by_a_writer_that_has_not_stored_it() {
             member
                 .restore(Target::Latest)
                 .unwrap_err()
-                .contains("is cut off")
+                .contains("is truncated")
         );
         if restarts {
             member.restart("", OPTIONS);
@@ -184,7 +184,10 @@ fn rehearsal_finds_another_state_and_its_report_brings_a_base() {
     };
     assert_eq!(rehearse(&member).unwrap(), Some(revision));
     let error = rehearse(&other).unwrap_err().to_string();
-    assert!(error.contains("another HashKV"), "{error}");
+    assert!(
+        error.contains("do not match this member's HashKV"),
+        "{error}"
+    );
     assert_eq!(member.names(".suspect").len(), 1);
     member.writer.hear(&Report {
         failed_base_ms: Some(member.archived().base_time_ms),

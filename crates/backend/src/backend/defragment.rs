@@ -362,7 +362,8 @@ impl Shared {
         let path = file.file.pages().path().to_path_buf();
         let (found, expected) = (state.rows_bytes, file.state.rows_bytes);
         if found != expected {
-            let what = format!("rows of {found} bytes were copied, state row says {expected}");
+            let what =
+                format!("copied {found} bytes of rows, but the state row records {expected}");
             return Err(corrupt(&path, None, what));
         }
         let snapshot = Arc::new(copy.file.snapshot()?);

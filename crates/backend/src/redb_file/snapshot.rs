@@ -326,7 +326,7 @@ impl Snapshot {
             None => Err(corrupt(
                 self.file.pages().path(),
                 None,
-                format!("{:02x?} in table key is no revision", key.value()),
+                format!("{:02x?} in table key is not a revision", key.value()),
             )),
         }
     }
@@ -342,7 +342,7 @@ impl Snapshot {
                 self.file.pages().path(),
                 None,
                 format!(
-                    "{:?} in table meta is no number",
+                    "{:?} in table meta is not a number",
                     Bytes::copy_from_slice(key)
                 ),
             )
@@ -352,7 +352,7 @@ impl Snapshot {
 
 /// Returns the revision in a key of table `key`, and true if its row is a tombstone.
 fn parse_revision(key: &[u8]) -> Result<(Revision, bool), redb::Error> {
-    let damage = || redb::Error::Corrupted(format!("{key:02x?} in table key is no revision"));
+    let damage = || redb::Error::Corrupted(format!("{key:02x?} in table key is not a revision"));
     Revision::from_table_key(key).ok_or_else(damage)
 }
 

@@ -54,7 +54,7 @@ impl Root {
         let gone = |what: &str| {
             let path = self.path.display();
             Err(StoreError::Failed(format!(
-                "the directory {path} {what}; mount it again, or restart if that is intended"
+                "the directory {path} {what}; mount it again, or restart the member if the change is intended"
             )))
         };
         let before = self.seen().clone();
@@ -72,7 +72,7 @@ impl Root {
         let mount = mount_of(&real, &String::from_utf8_lossy(&table));
         let mount = mount.unwrap_or_else(|| found.dev().to_string());
         if before.is_some_and(|before| before.mount != mount) {
-            return gone("is on another file system than before");
+            return gone("is now on a different file system");
         }
         *self.seen() = Some(Seen { id, mount });
         Ok(())

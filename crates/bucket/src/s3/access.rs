@@ -32,8 +32,7 @@ const VARIABLES: [(&str, Key); 9] = [
     ("AWS_CONTAINER_CREDENTIALS_FULL_URI", Key::ContainerCredentialsFullUri),
     ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", Key::ContainerAuthorizationTokenFile),
 ];
-const NO_CREDENTIALS: &str = "there are no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or \
-    --backup-instance-credentials to ask the metadata address of the cloud";
+const NO_CREDENTIALS: &str = "no credentials found; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or use --backup-instance-credentials on a cloud instance";
 const DEFAULT_REGION: &str = "us-east-1";
 
 /// Everything that a request to a bucket needs.
@@ -68,7 +67,7 @@ pub(super) fn read(
     let region = variables.or(&settings.region, &["AWS_REGION", "AWS_DEFAULT_REGION"]);
     let region = region.unwrap_or_else(|| DEFAULT_REGION.to_owned());
     if !is_plain(&region) {
-        return Err(error(format!("{region:?} is no region")));
+        return Err(error(format!("{region:?} is not a valid region")));
     }
     check_printable("--backup-kms-key", &settings.kms_key)?;
     let endpoint = variables.or(
@@ -182,7 +181,7 @@ pub(super) fn is_printable(text: &str) -> bool {
 
 fn check_printable(name: &str, value: &str) -> Result<(), SettingsError> {
     let checked = is_printable(value).then_some(());
-    checked.ok_or_else(|| error(format!("{name} has a space or a special character")))
+    checked.ok_or_else(|| error(format!("{name} contains a space or a special character")))
 }
 
 fn endpoint_url(text: Option<String>, what: &str) -> Result<Option<Url>, SettingsError> {
@@ -190,7 +189,7 @@ fn endpoint_url(text: Option<String>, what: &str) -> Result<Option<Url>, Setting
         return Ok(None);
     };
     if text.contains('@') {
-        return Err(error(format!("{what} must not have credentials")));
+        return Err(error(format!("{what} must not contain credentials")));
     }
     server_url(&text, what)?;
     let url = Url::parse(&text).map_err(|e| error(format!("{what}: {e}")))?;

@@ -17,7 +17,9 @@ pub(super) fn bucket_url(
     if is_virtual_hosted {
         let host = url.domain().map(|domain| format!("{bucket}.{domain}"));
         let named = host.and_then(|host| url.set_host(Some(&host)).ok());
-        named.ok_or_else(|| error("--backup-virtual-hosted needs an endpoint with a host name"))?;
+        named.ok_or_else(|| {
+            error("--backup-virtual-hosted requires an endpoint with a host name")
+        })?;
     } else {
         url.set_path(&format!("{}/{bucket}", url.path().trim_end_matches('/')));
     }
@@ -50,7 +52,7 @@ fn amazon_url(service: &str, region: &str) -> Result<Url, SettingsError> {
     let url = Url::parse(&format!(
         "https://{service}.{region}.amazonaws.com{country}"
     ));
-    url.map_err(|_| error(format!("{region:?} is no region")))
+    url.map_err(|_| error(format!("{region:?} is not a valid region")))
 }
 
 fn is_amazon(url: &Url) -> bool {

@@ -164,9 +164,7 @@ impl Client {
                 to => return Err(self.failure(&response, to)),
             }
         }
-        Err(Failure::Final(
-            "the server redirects again and again".to_owned(),
-        ))
+        Err(Failure::Final("too many redirects".to_owned()))
     }
 
     /// Reads the body of a response that is no object.
@@ -186,11 +184,11 @@ impl Client {
         let region = header(response, "x-amz-bucket-region").filter(|r| *r != self.access.region);
         match (status.as_u16(), region, location) {
             (300..=400, Some(region), _) => Failure::Final(format!(
-                "the bucket is in the region {region}, see --backup-region; {}",
+                "the bucket is in region {region} (set --backup-region); {}",
                 refusal(response)
             )),
             (300..400, _, Some(to)) => Failure::Final(format!(
-                "the redirect ({status}) to {} is not followed, see --backup-endpoint",
+                "not following the redirect ({status}) to {}; check --backup-endpoint",
                 to.origin().ascii_serialization()
             )),
             _ => refusal(response),

@@ -61,7 +61,7 @@ impl<'a> Download<'a> {
     async fn receive(&mut self) -> Result<Option<Bytes>, Failure> {
         while self.done_bytes < self.body.size_bytes {
             let piece = next_piece(&mut self.body.pieces, self.client.limits().silence).await?;
-            let cut = || Failure::Transient("the response ends before the object".to_owned());
+            let cut = || Failure::Transient("the response is truncated".to_owned());
             let mut piece = piece.ok_or_else(cut)?;
             // A server that ignores the range sends the known bytes again.
             let known = usize::try_from(self.done_bytes - self.body.offset).unwrap_or(usize::MAX);
@@ -82,7 +82,7 @@ impl<'a> Download<'a> {
         let body = Body::of(self.client.send(&request).await?, self.done_bytes)?;
         if body.entity_tag != self.body.entity_tag || body.size_bytes != self.body.size_bytes {
             return Err(Failure::Final(
-                "the object was replaced meanwhile".to_owned(),
+                "the object was replaced during the download".to_owned(),
             ));
         }
         self.body = body;

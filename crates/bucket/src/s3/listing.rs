@@ -85,7 +85,8 @@ impl<'a> Listing<'a> {
             .iter()
             .map(|object| (&object.key, object.size));
         let dirs = page.common_prefixes.iter().map(|dir| (&dir.prefix, 0));
-        let foreign = || Failure::Final("the server lists a name without this prefix".to_owned());
+        let foreign =
+            || Failure::Final("the server listed an object outside this prefix".to_owned());
         let mut names = Vec::new();
         for (key, size) in objects.chain(dirs) {
             let name = key.strip_prefix(self.prefix).ok_or_else(foreign)?;
@@ -115,7 +116,7 @@ impl<'a> Listing<'a> {
                 Next::Marker
             }
             (true, _) => {
-                let text = "the server cuts the listing short, and does not continue it";
+                let text = "the server truncated the listing and did not continue it";
                 return Err(Failure::Final(text.to_owned()));
             }
         };

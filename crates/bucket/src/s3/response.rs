@@ -115,7 +115,7 @@ pub(super) fn refusal(response: &Response<Vec<u8>>) -> Failure {
         return not_understood(status);
     };
     let Cause { code, message } = cause;
-    let text = format!("the server refuses: {code}: {message}");
+    let text = format!("the server returned {code}: {message}");
     match status.as_u16() {
         404 if code == "NoSuchKey" => Failure::NoSuchKey,
         408 | 429 | 500 | 502.. => Failure::Transient(text),
@@ -126,7 +126,7 @@ pub(super) fn refusal(response: &Response<Vec<u8>>) -> Failure {
 
 /// Returns the failure for a response that is not in the words of S3. A proxy may send such while its server restarts.
 pub(super) fn not_understood(status: StatusCode) -> Failure {
-    let text = format!("the response with the status {status} is not understood");
+    let text = format!("unexpected response with status {status}");
     match status.as_u16() {
         200..300 | 404 | 408 | 429 | 500 | 502.. => Failure::Transient(text),
         _ => Failure::Final(text),

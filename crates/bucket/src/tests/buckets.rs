@@ -55,7 +55,7 @@ fn an_object_that_is_not_deleted_is_named() {
     let deleted = open(&mock.url, NO_REPETITION).delete(&["a", "b", "c"].map(str::to_owned));
     assert_fails(
         deleted,
-        "cannot delete s3://bucket/p/b: the server refuses: AccessDenied",
+        "cannot delete s3://bucket/p/b: the server returned AccessDenied",
     );
     assert_eq!(mock.state().requests.len(), 2);
 }
@@ -79,11 +79,11 @@ fn a_temporary_redirect_is_followed_on_the_same_host() {
     assert_eq!(back.state().requests.len(), 4);
 
     redirect(&front, 307, back.url.replace("127.0.0.1", "localhost"));
-    assert_all_fail(&store, "is not followed");
+    assert_all_fail(&store, "not following the redirect");
     redirect(&front, 302, back.url.clone());
-    assert_all_fail(&store, "is not followed");
+    assert_all_fail(&store, "not following the redirect");
     redirect(&front, 307, front.url.clone());
-    assert_all_fail(&store, "again and again");
+    assert_all_fail(&store, "too many redirects");
     assert_eq!(back.state().requests.len(), 4);
 }
 
@@ -97,10 +97,7 @@ fn the_region_of_a_bucket_is_named() {
         mock.handle(move |_, _| {
             Response::error(status, code).header("x-amz-bucket-region", "eu-west-3")
         });
-        assert_all_fail(
-            &open(&mock.url, Patience::READER),
-            "in the region eu-west-3",
-        );
+        assert_all_fail(&open(&mock.url, Patience::READER), "in region eu-west-3");
     }
 }
 
@@ -167,7 +164,7 @@ fn bad_credentials_of_sts_fail_at_once() {
     let (mock, variable) = (with_sts("line\nbreak"), ("UNRELATED", ""));
     assert_fails(
         list_as("forged", &mock, variable),
-        "cannot get credentials: the server refuses: InvalidIdentityToken",
+        "cannot get credentials: the server returned InvalidIdentityToken",
     );
     assert_fails(list_as("identity", &mock, variable), "malformed");
     assert_eq!(mock.state().requests.len(), 2);

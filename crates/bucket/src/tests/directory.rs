@@ -47,5 +47,5 @@ fn a_root_on_another_file_system_is_an_error() {
     fs::remove_file(&root).unwrap();
     // This one needs no right to mount, and takes no file.
     symlink("/proc/self", &root).unwrap();
-    assert_all_fail(&store, "another file system");
+    assert_all_fail(&store, "different file system");
 }

@@ -124,7 +124,7 @@ fn repetitions_end_with_the_window_for_all_objects() {
     for result in results {
         assert_fails(
             result,
-            "cannot read s3://bucket/p/a: the server refuses: SlowDown",
+            "cannot read s3://bucket/p/a: the server returned SlowDown",
         );
     }
     assert!(mock.state().requests.len() < 200);
@@ -183,6 +183,6 @@ fn cancelling_ends_a_patient_call() {
         usage.cancel();
         stream
     });
-    assert_all_fail(&store, "the member stops");
+    assert_all_fail(&store, "the member is shutting down");
     server.join().unwrap();
 }

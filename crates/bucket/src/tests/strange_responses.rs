@@ -33,7 +33,7 @@ fn the_response_of_a_proxy_fails_each_call() {
     ];
     for response in responses {
         mock.handle(move |_, _| response());
-        assert_all_fail(&store, "is not understood");
+        assert_all_fail(&store, "unexpected response");
     }
     mock.handle(|_, _| Response::error(404, "NoSuchBucket"));
     assert_all_fail(&store, "NoSuchBucket");
@@ -46,7 +46,7 @@ fn only_a_read_can_find_that_an_object_does_not_exist() {
     mock.handle(|_, _| Response::error(404, "NoSuchKey"));
     assert_fails(
         store.dirs(""),
-        "cannot list s3://bucket/p/: the server refuses: NoSuchKey",
+        "cannot list s3://bucket/p/: the server returned NoSuchKey",
     );
     assert_fails(put(&store, "a", b""), "cannot write s3://bucket/p/a");
     store.delete(&["a".to_owned()]).unwrap();
@@ -60,15 +60,15 @@ fn a_listing_that_may_be_incomplete_is_an_error() {
     let mock = Mock::start();
     let store = open(&mock.url, NO_REPETITION);
     let cases: [(&str, &[&str], &str, usize); 6] = [
-        (CUT, &["p/d/a", "p/d/b"], "cuts the listing short", 2),
-        (CUT, &["p/d/b", "p/d/a"], "cuts the listing short", 1),
-        (CUT, &[], "cuts the listing short", 1),
-        (STUCK, &["p/d/a"], "cuts the listing short", 2),
-        ("", &["p/d/a"], "is not understood", 1),
+        (CUT, &["p/d/a", "p/d/b"], "truncated the listing", 2),
+        (CUT, &["p/d/b", "p/d/a"], "truncated the listing", 1),
+        (CUT, &[], "truncated the listing", 1),
+        (STUCK, &["p/d/a"], "truncated the listing", 2),
+        ("", &["p/d/a"], "unexpected response", 1),
         (
             "<IsTruncated>false</IsTruncated>",
             &["q/a"],
-            "without this prefix",
+            "outside this prefix",
             1,
         ),
     ];
@@ -84,7 +84,7 @@ fn a_listing_that_may_be_incomplete_is_an_error() {
             .truncate(response.body.len() - "</ListBucketResult>".len());
         response
     });
-    assert_fails(list(&store, "d", ""), "is not understood");
+    assert_fails(list(&store, "d", ""), "unexpected response");
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn each_step_of_an_upload_in_parts_must_be_confirmed() {
         let mut upload = store.create("a", 0).unwrap();
         // A write that has failed must not be forgotten.
         let _ = upload.write_all(&bytes);
-        assert_fails(upload.finish(), "is not understood");
+        assert_fails(upload.finish(), "unexpected response");
     }
     mock.handle(move |request, bucket| match completes(request) {
         true => Response::error(200, "InternalError"),

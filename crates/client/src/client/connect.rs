@@ -106,7 +106,7 @@ impl Client {
         // A call without a deadline never fails, so the user would not learn why nothing happens.
         if waits_forever && error.is_handshake() {
             (self.settings.warn)(&Warning {
-                message: "retrying to connect",
+                message: "retrying the connection",
                 fields: &[
                     ("target", &self.settings.endpoints.join(",")),
                     ("error", &error.to_string()),

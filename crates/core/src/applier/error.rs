@@ -19,7 +19,7 @@ pub enum ApplyError {
         after_term: u64,
     },
     /// The entry has another effect than it had at its source: the stores have another state or another history.
-    #[error("the digest after entry {index} is {found:x}, and not {expected:x}")]
+    #[error("the digest after entry {index} is {found:x}, expected {expected:x}")]
     Diverged {
         /// Index of the entry.
         index: u64,
@@ -30,7 +30,7 @@ pub enum ApplyError {
     },
     /// The request of the entry cannot be decoded.
     #[error(
-        "cannot apply entry {index}: {why}; added to its cluster anew, the member gets the state instead"
+        "cannot apply entry {index}: {why}; replace this member so that it gets a fresh copy of the data"
     )]
     DamagedRequest {
         /// Index of the entry.
@@ -47,13 +47,15 @@ pub enum ApplyError {
         source: prost::DecodeError,
     },
     /// This release does not know the request.
-    #[error("cannot apply entry {index}: it holds a request of a newer version; run that one")]
+    #[error(
+        "cannot apply entry {index}: it contains a request from a newer version; upgrade this member"
+    )]
     UnknownRequest {
         /// Index of the entry.
         index: u64,
     },
     /// This release does not know the type of the configuration change.
-    #[error("cannot apply entry {index}: it is a configuration change of a newer version")]
+    #[error("cannot apply entry {index}: it is a configuration change from a newer version")]
     UnknownChange {
         /// Index of the entry.
         index: u64,
@@ -90,6 +92,6 @@ pub enum ApplyError {
     #[error("cannot compact the database: {0}")]
     Compaction(#[source] quorate_mvcc::Error),
     /// An earlier call has failed. The stores must be restored again.
-    #[error("an earlier batch of entries has failed")]
+    #[error("an earlier batch of entries failed")]
     Poisoned,
 }

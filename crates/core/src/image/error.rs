@@ -21,10 +21,12 @@ pub enum ImageError {
     #[error("received state is {0}")]
     State(&'static str),
     /// The image has a bucket that this version does not know.
-    #[error("snapshot is foreign or newer: bucket {0:?} is not known")]
+    #[error(
+        "snapshot contains unknown bucket {0:?}; it may be from a newer version or another product"
+    )]
     UnknownBucket(String),
     /// A newer version wrote the image. Contains its storage version.
-    #[error("snapshot has storage version {0}, which is newer")]
+    #[error("snapshot has storage version {0}, which is newer than this release supports")]
     NewerStorage(String),
     /// The hash at the end of the image does not match.
     #[error("snapshot {0} is damaged: its sha256 does not match")]
@@ -42,7 +44,7 @@ pub enum ImageError {
     #[error("couldn't find local name \"{0}\" in the initial cluster configuration")]
     UnknownMember(String),
     /// The bumped revision would be too large.
-    #[error("revision is too large to be bumped so far")]
+    #[error("the bumped revision would be too large")]
     RevisionOverflow,
     /// A directory or file cannot be used.
     #[error("cannot use {path}: {source}")]

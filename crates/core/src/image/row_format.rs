@@ -242,7 +242,7 @@ impl RowDecoder {
             return Err(damaged("cut short"));
         }
         if info.consistent_index == 0 || info.term == 0 {
-            return Err(damaged("without a place in the log"));
+            return Err(damaged("missing its Raft index or term"));
         }
         if !self.has_members {
             return Err(damaged("without members"));
@@ -267,7 +267,7 @@ impl RowDecoder {
                 return Ok(false);
             }
             if !self.buffer.starts_with(MAGIC) {
-                return Err(damaged("not a state that is known"));
+                return Err(damaged("in an unknown format"));
             }
             self.buffer.advance(MAGIC.len());
             self.has_begun = true;
@@ -276,11 +276,11 @@ impl RowDecoder {
             return Ok(false);
         };
         match *kind {
-            _ if self.has_ended => Err(damaged("longer than it says")),
+            _ if self.has_ended => Err(damaged("longer than declared")),
             TABLE => self.parse_table(),
             ROW => self.parse_row(),
             END => self.parse_end(),
-            _ => Err(damaged("no record")),
+            _ => Err(damaged("malformed: unknown record type")),
         }
     }
 
@@ -300,7 +300,7 @@ impl RowDecoder {
         let unknown = || ImageError::UnknownBucket(String::from_utf8_lossy(&name).into_owned());
         let table = known.ok_or_else(unknown)?;
         if self.table >= Some(table) {
-            return Err(damaged("of tables that are out of order"));
+            return Err(damaged("malformed: tables are out of order"));
         }
         self.table = Some(table);
         self.last_key = Bytes::new();
@@ -316,20 +316,20 @@ impl RowDecoder {
         let mut size = || usize::try_from(sizes.get_u32_le()).unwrap_or(usize::MAX);
         let (key_bytes, value_bytes) = (size(), size());
         if key_bytes == 0 || key_bytes > KEY_BYTES_MAX || value_bytes > VALUE_BYTES_MAX {
-            return Err(damaged("of rows too large"));
+            return Err(damaged("malformed: a row is too large"));
         }
         let bytes = ROW_HEADER_BYTES + key_bytes + value_bytes;
         if self.buffer.len() < bytes {
             return Ok(false);
         }
         let Some(table) = self.table else {
-            return Err(damaged("a row without a table"));
+            return Err(damaged("malformed: a row has no table"));
         };
         let mut key = self.buffer.split_to(bytes).freeze();
         let value = key.split_off(ROW_HEADER_BYTES + key_bytes);
         key.advance(ROW_HEADER_BYTES);
         if key <= self.last_key {
-            return Err(damaged("of keys that are out of order"));
+            return Err(damaged("malformed: keys are out of order"));
         }
         self.info.add_row(table, &key, &value)?;
         self.last_key = key.clone();
@@ -350,7 +350,7 @@ impl RowDecoder {
             return Ok(false);
         };
         if record != self.info.rows.to_le_bytes() {
-            return Err(damaged("without all of its rows"));
+            return Err(damaged("missing rows"));
         }
         self.buffer.advance(END_BYTES);
         self.has_ended = true;

@@ -96,7 +96,7 @@ fn truncated_row_snapshot_is_rejected_and_leaves_no_file() {
         assert_eq!(names(&disk), ["db"]);
     }
     let more = [&state[..], b"x"].concat();
-    assert!(decode_error(&more).contains("longer than it says"));
+    assert!(decode_error(&more).contains("longer than declared"));
 }
 
 #[test]
@@ -175,32 +175,23 @@ fn malformed_row_snapshots_are_rejected() {
     let of = |records: &[Vec<u8>]| [b"QUORROW\x01", &records.concat()[..]].concat();
     let end = |rows: u64| [&[3][..], &rows.to_le_bytes()].concat();
     for (records, why) in [
-        (vec![row(b"a")], "a row without a table"),
-        (vec![table("auth"), table("auth")], "tables that are out of"),
-        (
-            vec![table("auth"), table("alarm")],
-            "tables that are out of",
-        ),
-        (vec![table("authx")], "is not known"),
-        (
-            vec![table("auth"), row(b"b"), row(b"a")],
-            "keys that are out",
-        ),
-        (
-            vec![table("auth"), row(b"b"), row(b"b")],
-            "keys that are out",
-        ),
-        (vec![table("auth"), row(b"")], "rows too large"),
-        (vec![table("auth"), row(&[1; 40_000])], "rows too large"),
+        (vec![row(b"a")], "a row has no table"),
+        (vec![table("auth"), table("auth")], "tables are out of"),
+        (vec![table("auth"), table("alarm")], "tables are out of"),
+        (vec![table("authx")], "unknown bucket"),
+        (vec![table("auth"), row(b"b"), row(b"a")], "keys are out"),
+        (vec![table("auth"), row(b"b"), row(b"b")], "keys are out"),
+        (vec![table("auth"), row(b"")], "row is too large"),
+        (vec![table("auth"), row(&[1; 40_000])], "row is too large"),
         (vec![table("key"), row(b"a")], "not a revision"),
-        (vec![table("auth"), row(b"a"), end(2)], "all of its rows"),
-        (vec![table("auth"), row(b"a"), end(1)], "a place in the log"),
-        (vec![vec![9]], "no record"),
+        (vec![table("auth"), row(b"a"), end(2)], "missing rows"),
+        (vec![table("auth"), row(b"a"), end(1)], "Raft index or term"),
+        (vec![vec![9]], "unknown record type"),
     ] {
         let text = decode_error(&of(&records));
         assert!(text.contains(why), "{text} instead of {why}");
     }
-    assert!(decode_error(b"QUORROW\x02").contains("not a state that is known"));
+    assert!(decode_error(b"QUORROW\x02").contains("in an unknown format"));
     assert!(
         RowDecoder::is_row_format(b"QUORROW\x02"),
         "refused, not stored as an image"

@@ -17,7 +17,7 @@ impl Member {
         if !self.has_failed() && self.stores.backend.is_unreadable() {
             self.fail_member(
                 FailureKind::Unreadable,
-                "the database cannot be read any more".to_owned(),
+                "the database is no longer readable".to_owned(),
             );
         }
     }

@@ -61,7 +61,7 @@ const LIST_WAIT_MS: u64 = 5_000;
 /// Number of election timeouts without a message after which that time begins again. A candidate is silent for up to two.
 const SILENT_ELECTIONS_MAX: u64 = 3;
 /// Advice for the operator.
-pub const ADVICE: &str = "data was lost; remove this member and add it anew";
+pub const ADVICE: &str = "data was lost; remove this member and add it again";
 
 /// Evidence for lost data, and the members that are ignored because of another history.
 #[derive(Debug)]
@@ -415,7 +415,7 @@ impl Member {
         let own = self.config.member_id.0;
         let has_run = |m: &pb::Member| m.id == own && m.has_started();
         if self.data_loss.is_unpublished && members.iter().any(has_run) {
-            let what = "knows that this one has run before, and nothing of that is stored here";
+            let what = "reports that this member has run before, but its data is missing";
             return MemberListVerdict::DataLost(what.to_owned());
         }
         let is_removed = |m: &pb::Member| cluster.is_removed(m.id);
@@ -426,9 +426,11 @@ impl Member {
         let loss = members.iter().filter(|m| !is_removed(m)).find_map(|m| {
             let id = MemberId(m.id);
             match cluster.member(m.id) {
-                None => Some(format!("knows member {id}, which was never added here")),
+                None => Some(format!(
+                    "lists member {id}, which is unknown to this member"
+                )),
                 Some(known) if !known.has_started() && m.has_started() => Some(format!(
-                    "knows that member {id} has run, which it never did here"
+                    "reports that member {id} has run, but this member has no record of it"
                 )),
                 Some(_) => None,
             }
@@ -455,13 +457,13 @@ impl Member {
         let last = self.node.raft.raft_log.last_index();
         let what = match why {
             RejectReason::Ahead if self.is_leader() => {
-                format!("a follower has committed more than this leader's log holds, which ends at {last}")
+                format!("a follower has committed past the end of this leader's Raft log at {last}")
             }
             RejectReason::Ahead => format!(
-                "the leader knows of entries that were stored here, but the log lacks them; it ends at {last}"
+                "entries that this member acknowledged are missing from its WAL, which ends at {last}"
             ),
             RejectReason::Conflict => {
-                "the leader's log contradicts what is committed here (if most of the others lost their data, keep this member's)"
+                "the leader's Raft log contradicts this member's committed entries (if most other members lost their data, keep this member's data)"
                     .to_owned()
             }
             _ => return,

@@ -72,7 +72,7 @@ impl Member {
         if self.node.raft.leader_id != 0 {
             self.leader_due_ms = None;
         } else if self.leader_due_ms.is_some_and(|ms| self.now_ms >= ms) {
-            let why = "the members that respond elect no leader".to_owned();
+            let why = "the reachable members elected no leader".to_owned();
             self.fail_member(FailureKind::NoLeader, why);
         }
     }

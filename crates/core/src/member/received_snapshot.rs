@@ -195,7 +195,7 @@ impl Member {
             self.fail_member(
                 FailureKind::Snapshot,
                 format!(
-                    "what was received for snapshot {} holds the state of entry {}",
+                    "Raft snapshot {} was received with the state of entry {}",
                     position.index, applied.index
                 ),
             );

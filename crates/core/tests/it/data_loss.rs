@@ -11,7 +11,7 @@ use crate::harness::{Harness, MEMBER, config};
 use crate::leading::{LeaderHarness, OTHER};
 
 /// Part of the error with which a member stops after a loss of data.
-const LOST: &str = "data was lost; remove this member and add it anew";
+const LOST: &str = "data was lost; remove this member and add it again";
 
 /// Returns a member of another member's list. It has client URLs only if it has run.
 fn listed_member(id: u64, has_run: bool) -> pb::Member {

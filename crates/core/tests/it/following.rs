@@ -247,7 +247,7 @@ fn member_that_stops_within_batch_answers_no_reads() {
     assert!(replies.is_empty(), "{replies:?}");
     let why = fatal.unwrap();
     assert!(
-        why.contains("it holds a request of a newer version"),
+        why.contains("it contains a request from a newer version"),
         "{why}"
     );
 }

@@ -96,7 +96,7 @@ fn member_stops_after_database_read_error_even_without_writes() {
     harness.now_ms += 100;
     harness.member.handle_tick(harness.now_ms);
     let fatal = harness.member.take_actions().fatal;
-    assert_eq!(fatal.unwrap(), "the database cannot be read any more");
+    assert_eq!(fatal.unwrap(), "the database is no longer readable");
 }
 
 #[test]

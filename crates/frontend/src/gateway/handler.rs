@@ -129,9 +129,9 @@ impl<S: Service> Gateway<S> {
         };
         let reason = match code {
             CloseCode::Again => {
-                Some("a websocket stopped in a message while others waited for its memory")
+                Some("a websocket stalled mid-message while others waited for memory")
             }
-            CloseCode::Size => Some("a message of a websocket is too large"),
+            CloseCode::Size => Some("a websocket message is too large"),
             _ => None,
         };
         if let Some(reason) = reason {

@@ -58,7 +58,7 @@ pub(crate) fn read_message(
         return Ok(Bytes::new());
     }
     if json.len() > DEPTH_MAX && is_too_deep(json) {
-        let text = format!("more than {DEPTH_MAX} objects and lists within one another");
+        let text = format!("objects and lists are nested more than {DEPTH_MAX} levels deep");
         return Err(Status::new(Code::InvalidArgument, text));
     }
     let mut source = serde_json::Deserializer::from_slice(json);
@@ -195,7 +195,7 @@ impl Visitor<'_> for FieldNameSeed {
     type Value = FieldName;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the name of a field")
+        f.write_str("a field name")
     }
 
     fn visit_str<E: Error>(self, name: &str) -> Result<Self::Value, E> {

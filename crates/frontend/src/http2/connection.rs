@@ -213,7 +213,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         while let Poll::Ready(Some(())) = Pin::new(&mut self.calls).poll_next(cx) {}
         self.http2.http2().detach_unread_data();
         if self.client.unsent.has_exceeded_hard_limit() {
-            self.state.close("the responses of a stream pile up unread");
+            self.state.close("too many unread responses on a stream");
         }
         self.watch_waiting_requests(cx);
         if !self.defer_flush() && matches!(self.poll_flush(cx), Poll::Ready(Err(_))) {
@@ -356,7 +356,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         if let Err(error) = received {
             self.state.log.closed(match error {
                 Error::Violation { reason, .. } => reason,
-                _ => "no preface of HTTP/2",
+                _ => "missing HTTP/2 preface",
             });
             return Err(End::Closing);
         }

@@ -135,7 +135,7 @@ impl ConnectionState {
         self.unsent.wake_if_resumed();
         let closing_since_ms = self.closing_since_ms.get();
         if closing_since_ms.is_some_and(|since| now_ms >= since + CLOSE_MS) {
-            return self.close("the client does not close its side");
+            return self.close("the client did not close its side");
         }
         self.reclaim_memory(now_ms, options, memory);
         if let Task::Http2(connection) = &self.task
@@ -174,7 +174,7 @@ impl ConnectionState {
         if memory.is_short && stalled_ms >= options.stall_ms
             || is_blocking && stalled_ms >= BLOCKING_STALL_MS
         {
-            return self.close("the client reads nothing while memory for responses is short");
+            return self.close("the client stopped reading while response memory was low");
         }
         // The limit decreases while reads wait, so the clients that are furthest behind come first.
         if memory.slow_limit.is_some_and(|limit| slow >= limit) {

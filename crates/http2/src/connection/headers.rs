@@ -35,7 +35,7 @@ impl<B: Buf> Connection<B> {
         payload: &[u8],
     ) -> Result<(), Error> {
         if header.stream_id.is_multiple_of(2) {
-            return Err(Error::protocol("a client's stream has an odd number"));
+            return Err(Error::protocol("client stream IDs must be odd"));
         }
         let mut fragment = strip_padding(header, payload)?;
         if header.has(flag::PRIORITY) {

@@ -231,7 +231,7 @@ impl<B: Buf> Connection<B> {
             HEADER_TABLE_SIZE => self
                 .encoder
                 .set_table_size_max(usize::try_from(value).unwrap_or(usize::MAX)),
-            ENABLE_PUSH if value > 1 => return Err(Error::protocol("ENABLE_PUSH is 0 or 1")),
+            ENABLE_PUSH if value > 1 => return Err(Error::protocol("ENABLE_PUSH must be 0 or 1")),
             INITIAL_WINDOW_SIZE if value > WINDOW_MAX_BYTES => {
                 return Err(Error::flow_control("a window that is too large"));
             }
@@ -266,7 +266,7 @@ impl<B: Buf> Connection<B> {
             return Err(Error::protocol("PING on a stream"));
         }
         if payload.len() != 8 {
-            return Err(Error::frame_size("PING has eight bytes"));
+            return Err(Error::frame_size("PING must be eight bytes"));
         }
         if !header.has(flag::ACK) {
             self.control.pings = self.control.pings.saturating_add(1);
@@ -301,14 +301,14 @@ impl<B: Buf> Connection<B> {
 
     fn receive_window_update(&mut self, header: FrameHeader, payload: &[u8]) -> Result<(), Error> {
         let Ok(bytes) = <[u8; 4]>::try_from(payload) else {
-            return Err(Error::frame_size("WINDOW_UPDATE has four bytes"));
+            return Err(Error::frame_size("WINDOW_UPDATE must be four bytes"));
         };
         let increment = i64::from(u32::from_be_bytes(bytes) & WINDOW_MAX_BYTES);
         let id = header.stream_id;
         if id == 0 {
             self.send_window += increment;
             return if increment == 0 {
-                Err(Error::protocol("a window that grows by nothing"))
+                Err(Error::protocol("a window increment of zero"))
             } else if self.send_window > i64::from(WINDOW_MAX_BYTES) {
                 Err(Error::flow_control("a window that is too large"))
             } else {
@@ -334,7 +334,7 @@ impl<B: Buf> Connection<B> {
     /// accepted costs less than one that is served. A client whose calls time out during a pause of the server sends thousands.
     fn receive_reset(&mut self, header: FrameHeader, payload: &[u8]) -> Result<(), Error> {
         if payload.len() != 4 {
-            return Err(Error::frame_size("RST_STREAM has four bytes"));
+            return Err(Error::frame_size("RST_STREAM must be four bytes"));
         }
         let id = header.stream_id;
         self.check_is_opened(id)?;

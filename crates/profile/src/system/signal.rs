@@ -74,7 +74,7 @@ impl SampleReader {
     /// signal would end the process.
     pub(crate) fn start() -> io::Result<Self> {
         if !cfg!(any(target_arch = "x86_64", target_arch = "aarch64")) {
-            let text = "CPU profiles need an x86-64 or AArch64 processor";
+            let text = "CPU profiles require x86-64 or AArch64";
             return Err(io::Error::new(io::ErrorKind::Unsupported, text));
         }
         let stacks = match STACKS.get() {

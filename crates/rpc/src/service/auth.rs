@@ -20,7 +20,10 @@ const NAME_BYTES_MAX: usize = 32_768;
 pub(super) fn random_bytes<const N: usize>() -> Result<[u8; N], Status> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).map_err(|error| {
-        Status::new(Code::Unknown, format!("cannot draw random bytes: {error}"))
+        Status::new(
+            Code::Unknown,
+            format!("cannot generate random bytes: {error}"),
+        )
     })?;
     Ok(bytes)
 }

@@ -16,7 +16,7 @@ const PLAIN_TEXT: (&str, &str) = ("content-type", "text/plain; charset=utf-8");
 const NO_SNIFF: (&str, &str) = ("x-content-type-options", "nosniff");
 /// Reason of a failed check. It names no key, because anybody may ask.
 const DAMAGED_VALUE: &str =
-    "the value of a key is damaged; the log has its position and the remedy";
+    "the value of a key is damaged; see the member's log for its location and the fix";
 
 /// Largest difference from a client's clock at which a time is turned into a revision, in milliseconds.
 const CLOCK_DIFFERENCE_MS_MAX: u64 = 5_000;
@@ -121,7 +121,7 @@ fn revision_at(context: &Context, time_ms: u64, query: &str) -> HttpResponse {
     let times = context.handles.view.applied_times();
     let client_ms = query.strip_prefix("now=").and_then(|ms| ms.parse().ok());
     if client_ms.is_some_and(|ms| times.now_ms().abs_diff(ms) > CLOCK_DIFFERENCE_MS_MAX) {
-        return error(404, &[], "the clocks of member and client differ");
+        return error(404, &[], "the member and client clocks differ");
     }
     match times.revision_at(time_ms) {
         Some(mark) => response(
@@ -132,7 +132,7 @@ fn revision_at(context: &Context, time_ms: u64, query: &str) -> HttpResponse {
         None => error(
             404,
             &[],
-            "the member has started after that time, or was behind",
+            "the member started after that time, or was lagging",
         ),
     }
 }

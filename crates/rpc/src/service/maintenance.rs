@@ -19,7 +19,7 @@ use crate::raft_client::unexpected_result_status;
 
 /// Entry among the errors of a status while a value is known to be damaged, also an old one.
 const DAMAGE_WARNING: &str =
-    "warning: the database has a damaged value; the log has its position and the remedy";
+    "warning: the database has a damaged value; see the member's log for its location and the fix";
 /// Free space below which a status has [`DISK_WARNING`].
 const DISK_ROOM_BYTES_MIN: u64 = 16 << 20;
 

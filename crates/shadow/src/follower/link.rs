@@ -112,7 +112,9 @@ impl Follower {
                     .is_some_and(|ms| now_ms >= ms + silence_ms) =>
             {
                 link.silences += 1;
-                self.fail("the watch of the source does not send its newest revisions".to_owned());
+                self.fail(
+                    "the watch on the source is not delivering the latest revisions".to_owned(),
+                );
             }
             Phase::Behind
                 if is_written
@@ -154,7 +156,7 @@ impl Follower {
         match probe.found {
             _ if probe.has_compacted_revision => {
                 self.halt(
-                    "the source has history again that it had compacted; it was probably restored"
+                    "compacted history has reappeared on the source; it was probably restored"
                         .to_owned(),
                 );
             }
@@ -167,7 +169,7 @@ impl Follower {
             }
             Found::Key(_) | Found::Future => self.halt(other_data(revision)),
             Found::Compacted => self.fall_behind(format!(
-                "the source has compacted revision {revision}, at which the shadow ends"
+                "the source has compacted revision {revision}, the shadow's latest revision"
             )),
         }
     }
@@ -186,7 +188,7 @@ impl Follower {
             self.options.replay_revisions_max,
             source_bytes,
         ) {
-            self.fall_behind(format!("the shadow is {gap} revisions behind, and replaying them would block the source; an archive will have a gap"));
+            self.fall_behind(format!("the shadow is {gap} revisions behind, and replaying them would block the source; its backup archive, if any, will have a gap"));
         }
     }
 
@@ -214,7 +216,9 @@ impl Follower {
         if !self.check_cluster(header) {
             return false;
         } else if revision < known {
-            self.halt(format!("the revision of the source has fallen from {known} to {revision}; it was probably restored"));
+            self.halt(format!(
+                "the source's revision dropped from {known} to {revision}; it was probably restored"
+            ));
             return false;
         }
         self.source.revision = revision;
@@ -225,7 +229,7 @@ impl Follower {
     pub(super) fn check_cluster(&mut self, header: ResponseHeader) -> bool {
         let (own, other) = (self.record.cluster_id, header.cluster_id);
         if own != other {
-            self.fail(format!("the shadow is a copy of the cluster {own:x}, and the cluster {other:x} responds in its place"));
+            self.fail(format!("the shadow is a copy of cluster {own:x}, but the source endpoint now belongs to cluster {other:x}"));
         }
         own == other
     }
@@ -247,12 +251,12 @@ impl Follower {
     pub(super) fn handle_watched(&mut self, message: WatchMessage) {
         if message.compact_revision != 0 {
             return self.fail(format!(
-                "a compaction of the source at revision {} has ended the watch",
+                "the source canceled the watch after compacting at revision {}",
                 message.compact_revision
             ));
         } else if message.canceled {
             return self.fail(format!(
-                "the source has ended the watch: {}",
+                "the source canceled the watch: {}",
                 message.cancel_reason
             ));
         } else if message.events.is_empty()
@@ -267,11 +271,11 @@ impl Follower {
             Err(Break::Full) => self.close_watch(),
             Err(Break::TooLarge) => self.give_up_revision(),
             Err(Break::Malformed) => {
-                self.fail("the watch of the source has sent a malformed event".to_owned())
+                self.fail("the source sent a malformed watch event".to_owned())
             }
             Err(Break::Disorder { expected, found }) => {
                 self.fail(format!(
-                    "the watch of the source has sent revision {found} in place of {expected}"
+                    "the source sent revision {found} instead of {expected}"
                 ));
             }
         }
@@ -287,7 +291,7 @@ impl Follower {
     fn give_up_revision(&mut self) {
         let revision = self.queue.received().saturating_add(1);
         self.fall_behind(format!(
-            "revision {revision} is too large for the memory of the shadow"
+            "revision {revision} is too large for the shadow's memory"
         ));
     }
 
@@ -303,7 +307,7 @@ impl Follower {
             .link
             .copy_failure
             .take()
-            .map(|error| format!("; the last attempt has failed: {error}"));
+            .map(|error| format!("; the last attempt failed: {error}"));
         self.disconnect(Phase::Behind, reason + &failure.unwrap_or_default());
         let pause_ms = self.record.attempts.checked_sub(1).map_or(0, |failures| {
             backoff(COPY_PAUSE_MS.0, failures, COPY_PAUSE_MS.1)
@@ -349,7 +353,7 @@ impl Follower {
     }
 
     pub(super) fn disconnect(&mut self, phase: Phase, reason: String) {
-        self.refuse_planned(|| format!("the shadow does not follow its source: {reason}"));
+        self.refuse_planned(|| format!("the shadow is not following its source: {reason}"));
         (self.link.phase, self.link.is_verified, self.link.failure) = (phase, false, reason);
         self.polls.abort();
         self.leases.abort();

@@ -51,7 +51,7 @@ impl Follower {
         }));
         if self.progress().is_cut_off {
             let reason = self.reason().to_owned();
-            self.refuse_planned(|| format!("the shadow does not follow its source: {reason}"));
+            self.refuse_planned(|| format!("the shadow is not following its source: {reason}"));
         }
     }
 
@@ -63,7 +63,7 @@ impl Follower {
             && first != revision
         {
             self.refuse_planned(|| {
-                format!("the source has gone from revision {first} to {revision}; stop its clients, and let their short leases end")
+                format!("the source advanced from revision {first} to {revision}; stop its clients and wait for their short leases to expire")
             });
         }
     }

@@ -159,6 +159,6 @@ impl Follower {
         self.local = Local::Unsettled {
             due_ms: self.now.ms + self.link.retry_pause_ms(),
         };
-        self.fail(format!("the shadow cannot write its copy: {error}"));
+        self.fail(format!("the shadow cannot write its data: {error}"));
     }
 }

@@ -169,7 +169,7 @@ impl Bucket {
             page,
             (BUCKET_BYTES..=BUCKET_ROW_BYTES_MAX).contains(&row.len()),
         ) else {
-            return Err(source.damage("row is no bucket", 0));
+            return Err(source.damage("row is not a bucket", 0));
         };
         // The bytes are copied, so that the page can be freed.
         Ok(Bucket {
@@ -241,14 +241,14 @@ impl Source {
             ..
         } = self.meta;
         if !page_bytes.is_power_of_two() || !PAGE_BYTES_READ.contains(&page_bytes) {
-            return Err(self.damage("pages have an impossible size", 24));
+            return Err(self.damage("page size is invalid", 24));
         }
         let whole = pages.checked_mul(u64::from(page_bytes));
         if whole.is_none_or(|whole| whole > self.len) {
             return Err(Error::ImageDamaged {
                 path: self.path.clone(),
                 damage: Damage {
-                    what: "file is cut short",
+                    what: "file is truncated",
                     offset: 56,
                     expected: whole.unwrap_or(u64::MAX),
                     found: self.len,

@@ -151,7 +151,7 @@ impl<'a> Rows<'a> {
                 if (element.flags == BUCKET_FLAG) != self.rows_are_buckets
                     || element.flags & !BUCKET_FLAG != 0
                 {
-                    return Err(self.source.damage("row is of another kind", offset));
+                    return Err(self.source.damage("row has the wrong type", offset));
                 }
                 self.last_key = Some(element.key.clone());
                 return Ok(Some((element.key, element.value)));
@@ -254,7 +254,7 @@ impl Page {
             return Err(Error::ImageDamaged {
                 path: source.path().to_owned(),
                 damage: Damage {
-                    what: "page has another number",
+                    what: "page number does not match",
                     offset,
                     expected: number,
                     found: header.page,
@@ -263,7 +263,7 @@ impl Page {
         }
         let count = u64::from(header.overflow) + 1;
         if count > source.pages() - number || count * page_bytes > RUN_BYTES_MAX {
-            return Err(source.damage("page does not end in time", offset));
+            return Err(source.damage("page extends out of bounds", offset));
         }
         if count > 1 {
             bytes = ahead.read(source, offset, count * page_bytes)?;
@@ -277,7 +277,7 @@ impl Page {
             PageHeader::decode(&bytes).ok_or_else(|| source.damage("bucket has no page", 0))?;
         let page = Page::from_parts(source, 0, header, bytes)?;
         if page.kind != PageKind::Leaf {
-            return Err(source.damage("page in a row is no leaf", 0));
+            return Err(source.damage("inline page is not a leaf", 0));
         }
         Ok(page)
     }
@@ -303,7 +303,7 @@ impl Page {
     }
 
     fn element(&self, source: &Source, position: usize) -> Result<Element, Error> {
-        let damage = || source.damage("element is out of its page", self.offset);
+        let damage = || source.damage("element is outside its page", self.offset);
         self.try_element(position).ok_or_else(damage)
     }
 

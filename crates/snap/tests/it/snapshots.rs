@@ -112,7 +112,7 @@ fn nothing_is_loaded_if_all_snapshots_are_damaged() {
         .iter()
         .map(|aside| aside.damage.what)
         .collect();
-    let named = "term or index is not that of the name";
+    let named = "term or index does not match the file name";
     assert_eq!(whats, ["checksum", "file is too short", named, "magic"]);
     assert_eq!(snapshotter.list().unwrap(), []);
 }

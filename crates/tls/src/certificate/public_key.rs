@@ -135,7 +135,7 @@ fn ecdsa_kind(parameters: &[u8], point: &[u8]) -> Result<KeyKind, &'static str> 
     let is_valid = point.len() == len
         && point.starts_with(&[4])
         && algorithm.is_none_or(|algorithm| ParsedPublicKey::new(algorithm, point).is_ok());
-    (is_valid.then_some(kind)).ok_or("the ECDSA public key is compressed, or no point of its curve")
+    (is_valid.then_some(kind)).ok_or("the ECDSA public key is compressed or not on its curve")
 }
 
 fn dsa_kind(parameters: &[u8], key: &[u8]) -> Option<KeyKind> {

@@ -150,10 +150,10 @@ impl Scheme {
                 return rejected("crypto/rsa: public exponent too large".to_owned());
             }
             (Self::Pkcs1(_) | Self::Pss(_), Rsa(_)) | (Self::Ecdsa(_), P224) => {
-                let reason = format!("its key is {key}; create the authority again, and {KEY_REMEDY}");
+                let reason = format!("its key is {key}; recreate the CA, and {KEY_REMEDY}");
                 return Err(SignatureError::Unsupported(reason));
             }
-            _ => return Err(SignatureError::Wrong("x509: signature algorithm does not fit the public key")),
+            _ => return Err(SignatureError::Wrong("x509: signature algorithm does not match the public key")),
         })
     }
 }

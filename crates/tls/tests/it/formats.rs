@@ -81,7 +81,7 @@ fn errors_say_the_file_the_reason_and_the_remedy() {
         (
             certificate,
             include_str!("../data/v1.pem"),
-            "a.crt: tls: private key does not match public key; name the key",
+            "a.crt: tls: private key does not match public key; specify this certificate's key",
         ),
         (
             certificate,
@@ -91,7 +91,7 @@ fn errors_say_the_file_the_reason_and_the_remedy() {
         (
             certificate,
             include_str!("../data/rsa-three-primes.pem"),
-            "a.key: tls: failed to parse private key: the RSA key has more than two primes; create",
+            "a.key: tls: failed to parse private key: the RSA key has more than two primes; reissue",
         ),
         (
             &certificate[..certificate.len() - 40],

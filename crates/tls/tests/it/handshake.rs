@@ -73,7 +73,7 @@ async fn server_name_that_is_no_host_name_is_logged_with_a_remedy() {
     ] {
         let (_, error, server_name) = send(&hello(name, X25519, &[])).await;
         assert_eq!(server_name, name);
-        let reason = format!("the server name (SNI) {name:?} is no valid host name; let");
+        let reason = format!("the server name (SNI) {name:?} is not a valid host name; configure");
         assert!(error.contains(&reason), "{error}");
     }
 }

@@ -194,7 +194,7 @@ impl Decoder {
                 return Ok(Some(StartResult::Heartbeat));
             }
             TYPE_ENTRIES if self.term == 0 => {
-                return Err(Error::Malformed("entries continue no message"));
+                return Err(Error::Malformed("entries without a preceding message"));
             }
             TYPE_ENTRIES => self.state = State::EntryCount,
             TYPE_MSG_APP => self.state = State::MessageLength,
@@ -321,7 +321,7 @@ pub(crate) fn decode_message(
         let (field, wire_type) = decode_key(&mut rest).map_err(malformed)?;
         match field {
             FIELD_ENTRIES => memory += ENTRY_OVERHEAD_BYTES,
-            FIELD_RESPONSES => return Err(Error::Malformed("a message with answers inside")),
+            FIELD_RESPONSES => return Err(Error::Malformed("a message with nested responses")),
             _ => {}
         }
         skip_field(wire_type, field, &mut rest, DecodeContext::default()).map_err(malformed)?;

@@ -65,9 +65,7 @@ pub(super) async fn exchange(shared: &Arc<Shared>, request: Request<Incoming>) -
 /// than the first one to finish gets a timeout as its response.
 async fn handle_lease_requests(shared: &Arc<Shared>, body: Bytes) -> Result<Bytes, RejectReason> {
     let Some(requests) = decode_requests(body) else {
-        return Err(RejectReason::Other(
-            "malformed questions about leases".to_owned(),
-        ));
+        return Err(RejectReason::Other("malformed lease requests".to_owned()));
     };
     let handle = |request: LeaseRequest| handle_lease_request(&*shared.service, request);
     let answers = join_except_stragglers(requests.into_iter().map(handle).collect()).await;

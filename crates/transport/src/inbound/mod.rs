@@ -71,7 +71,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, listener: ActiveListener) {
             }
             Err(error) => {
                 if failures.is_multiple_of(ACCEPT_FAILURES_PER_LOG) {
-                    tracing::warn!(error = %error, "failed to accept a connection of a peer");
+                    tracing::warn!(error = %error, "failed to accept a peer connection");
                 }
                 failures = failures.wrapping_add(1);
                 shared.connection_slots.evict_idle();
@@ -125,7 +125,7 @@ async fn serve_connection(
     let mut serving = std::pin::pin!(serving);
     let ended = tokio::select! {
         ended = &mut serving => Some(ended),
-        () = slot.wait_for_eviction() => return tracing::debug!(address, "a silent connection makes room for another"),
+        () = slot.wait_for_eviction() => return tracing::debug!(address, "closed an idle connection to admit another"),
         () = wait_until_stopped(&mut stopped) => None,
     };
     let ended = match ended {
@@ -138,7 +138,7 @@ async fn serve_connection(
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(address, error = %error, "a connection of a peer broke off");
+        tracing::debug!(address, error = %error, "a peer connection was interrupted");
     }
 }
 

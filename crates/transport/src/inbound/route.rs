@@ -148,7 +148,7 @@ pub(super) fn add_remote_with_id(
         return;
     }
     if let Err(error) = add_remote(shared, id, &urls) {
-        tracing::debug!("remote-peer-id" = %id, error = %error, "a peer's address is of no use");
+        tracing::debug!("remote-peer-id" = %id, error = %error, "ignored an unusable peer URL");
     }
 }
 
@@ -185,7 +185,7 @@ pub(super) async fn read_body(
     };
     timeout(BODY_TIMEOUT, reading)
         .await
-        .unwrap_or(Err(Error::TimedOut("the body does not end")))
+        .unwrap_or(Err(Error::TimedOut("the body is incomplete")))
 }
 
 /// Waits for the next bytes of a body, and fails if none arrive within `silence_max`. Returns `None` at its end.
@@ -196,7 +196,7 @@ pub(super) async fn next_data(
     loop {
         let frame = timeout(silence_max, body.frame())
             .await
-            .ok_or(Error::TimedOut("the body does not go on"))?;
+            .ok_or(Error::TimedOut("the body stalled"))?;
         match frame {
             None => return Ok(None),
             Some(frame) => {

@@ -310,7 +310,7 @@ fn write(
             None => {
                 return Err(io::Error::new(
                     io::ErrorKind::UnexpectedEof,
-                    "the image breaks off",
+                    "the snapshot is truncated",
                 ));
             }
         }

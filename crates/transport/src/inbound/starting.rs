@@ -152,7 +152,7 @@ pub async fn serve_as_newcomer(
     newcomer: Arc<Newcomer>,
 ) -> Result<Infallible, Error> {
     let version = HeaderValue::from_str(server_version)
-        .map_err(|_| Error::Malformed("setting fits no header"))?;
+        .map_err(|_| Error::Malformed("setting is not a valid header"))?;
     serve(listener, move |request| {
         let mut response = newcomer.respond_to(request);
         // A response without a version would look like that of a member that is too old.

@@ -86,9 +86,9 @@ impl PeerClient {
             expect_ok(reply)?;
             let cluster = reply.headers.get(CLUSTER_ID);
             let cluster = cluster.and_then(|id| parse_id(id.to_str().ok()?));
-            let cluster = cluster.ok_or(Error::Malformed("cluster id in an answer"))?;
+            let cluster = cluster.ok_or(Error::Malformed("cluster ID in a response"))?;
             let members =
-                json::parse_members(&reply.body).ok_or(Error::Malformed("list of members"))?;
+                json::parse_members(&reply.body).ok_or(Error::Malformed("member list"))?;
             Ok((ClusterId(cluster.0), members))
         })
         .await
@@ -158,7 +158,7 @@ impl PeerClient {
             match reply.text().as_str() {
                 "true" => Ok(true),
                 "false" => Ok(false),
-                _ => Err(Error::Malformed("answer that is neither true nor false")),
+                _ => Err(Error::Malformed("non-boolean response")),
             }
         })
         .await
@@ -185,7 +185,7 @@ impl PeerClient {
         let json_type = HeaderValue::from_static("application/json");
         call.headers.insert(CONTENT_TYPE, json_type);
         let id = HeaderValue::from_str(&cluster.to_string())
-            .map_err(|_| Error::Malformed("id of a cluster"))?;
+            .map_err(|_| Error::Malformed("cluster ID"))?;
         call.headers.insert(CLUSTER_ID, id);
         call.body = Bytes::from(json::write_hash_request(revision));
         self.try_each_url(urls, &call, |reply| {
@@ -245,7 +245,7 @@ impl PeerClient {
             }
             _ => {
                 expect_ok(reply)?;
-                json::parse_members(&reply.body).ok_or(Error::Malformed("list of members"))
+                json::parse_members(&reply.body).ok_or(Error::Malformed("member list"))
             }
         })
         .await
@@ -272,9 +272,9 @@ impl PeerClient {
         self.try_each_url(urls, &call, |reply| {
             expect_lease_ok(reply)?;
             let answer = LeaseKeepAliveResponse::decode(&reply.body[..])
-                .map_err(|_| Error::Malformed("answer about a lease"))?;
+                .map_err(|_| Error::Malformed("lease response"))?;
             if answer.id != id.0 {
-                return Err(Error::Malformed("answer about another lease"));
+                return Err(Error::Malformed("response for the wrong lease"));
             }
             Ok(answer.ttl)
         })
@@ -306,14 +306,14 @@ impl PeerClient {
         self.try_each_url(urls, &call, |reply| {
             expect_lease_ok(reply)?;
             let answer = LeaseInternalResponse::decode(&reply.body[..])
-                .map_err(|_| Error::Malformed("answer about a lease"))?;
+                .map_err(|_| Error::Malformed("lease response"))?;
             match answer.lease_time_to_live_response {
                 Some(lease) if lease.id == id.0 => Ok(TimeToLive {
                     ttl_s: lease.ttl,
                     granted_ttl_s: lease.granted_ttl,
                     keys: lease.keys,
                 }),
-                _ => Err(Error::Malformed("answer about another lease")),
+                _ => Err(Error::Malformed("response for the wrong lease")),
             }
         })
         .await
@@ -340,7 +340,7 @@ impl PeerClient {
                 Ok(answer) => return Ok(answer),
                 Err(refused @ Error::Refused(_)) => return Err(refused),
                 Err(error) => {
-                    tracing::debug!(address = %url, path = %call.path, error = %error, "failed to ask a member");
+                    tracing::debug!(address = %url, path = %call.path, error = %error, "failed to query a member");
                     failed = error;
                 }
             }

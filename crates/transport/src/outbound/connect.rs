@@ -36,7 +36,7 @@ pub(crate) async fn connect(
         (Some(host), Some(tls)) => Ok(Stream::connect_tls(socket, tls, host).await?),
         (Some(_), None) => Err(Error::Url {
             url: url.to_string(),
-            what: "wants TLS, for which there are no settings",
+            what: "requires TLS, which is not configured",
         }),
     }
 }

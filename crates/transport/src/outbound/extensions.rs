@@ -81,7 +81,7 @@ pub(crate) async fn exchange(
     timeout: Duration,
 ) -> Result<Bytes, Error> {
     if !peer.is_quorate() {
-        let text = "the member does not know this request".to_owned();
+        let text = "the member does not support this request".to_owned();
         return Err(RejectReason::Other(text).into());
     }
     exchange_with_any(shared, peer, topic, body, timeout).await
@@ -127,7 +127,7 @@ pub(super) fn read_response(reply: &PeerResponse) -> Result<Bytes, Error> {
         StatusCode::OK if reply.headers.get(CHECKSUM) == Some(&checksum_of(&reply.body)) => {
             Ok(reply.body.clone())
         }
-        StatusCode::OK => Err(Error::Malformed("checksum of an answer")),
+        StatusCode::OK => Err(Error::Malformed("response checksum")),
         StatusCode::CONFLICT => Err(RejectReason::Other(reply.text()).into()),
         _ => Err(reply.unexpected_status()),
     }
@@ -160,7 +160,7 @@ pub(crate) async fn run_lease_batches(
                 }
             }
             Err(error) => {
-                tracing::debug!("remote-peer-id" = %peer.id, error = %error, "failed to ask about leases");
+                tracing::debug!("remote-peer-id" = %peer.id, error = %error, "failed to query leases");
                 for (_, waiter) in batch.drain(..) {
                     let _ = waiter.send(Err(Error::Closed));
                 }
@@ -226,7 +226,7 @@ pub(crate) fn encode_responses(answers: &[Result<LeaseTtl, RejectReason>]) -> By
 /// Decodes the responses to a batch of `count` lease requests. The outer error means that the length is wrong.
 fn decode_responses(mut bytes: Bytes, count: usize) -> Result<Vec<Result<LeaseTtl, Error>>, Error> {
     if bytes.len() != count * RESPONSE_BYTES {
-        return Err(Error::Malformed("answers about leases"));
+        return Err(Error::Malformed("lease responses"));
     }
     let mut read = || {
         let code = bytes.get_u8();

@@ -97,7 +97,7 @@ pub(super) async fn probe(
     if reply.status != StatusCode::OK {
         return Err(reply.unexpected_status());
     }
-    let theirs = json::parse_probe(&reply.body).ok_or(Error::Malformed("answer to a probe"))?;
+    let theirs = json::parse_probe(&reply.body).ok_or(Error::Malformed("probe response"))?;
     let half = i64::try_from(round_trip.as_nanos() / 2).unwrap_or(i64::MAX);
     let ours = now_ns().saturating_sub(half);
     Ok((round_trip, theirs.saturating_sub(ours)))

@@ -232,13 +232,13 @@ async fn post(
     let answer = tokio::select! {
         answer = &mut answer => answer?,
         () = wait_for_store_timeout(ended, store_timeout) => {
-            return Err(Error::TimedOut("the snapshot is not acknowledged"));
+            return Err(Error::TimedOut("the snapshot was not acknowledged"));
         }
     };
     let (parts, body) = answer.into_parts();
     let body = timeout(RESPONSE_TIMEOUT, read_whole(body, RESPONSE_BYTES_MAX))
         .await
-        .unwrap_or(Err(Error::TimedOut("the answer does not end")))?;
+        .unwrap_or(Err(Error::TimedOut("the response is incomplete")))?;
     let reply = PeerResponse {
         status: parts.status,
         headers: parts.headers,
@@ -354,7 +354,7 @@ fn read_piece(image: &mut dyn Read, left: Option<u64>) -> io::Result<Bytes> {
     if left.is_some_and(is_wrong) {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            "the image is not as long as announced",
+            "the snapshot size differs from the announced size",
         ));
     }
     piece.truncate(filled);

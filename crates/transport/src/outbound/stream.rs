@@ -153,8 +153,8 @@ async fn request_stream(
     url: &PeerUrl,
 ) -> Result<OpenedStream, Error> {
     let mut headers = shared.identity.request_headers();
-    let to = HeaderValue::from_str(&peer.id.to_string())
-        .map_err(|_| Error::Malformed("id of a member"))?;
+    let to =
+        HeaderValue::from_str(&peer.id.to_string()).map_err(|_| Error::Malformed("member ID"))?;
     headers.insert(RAFT_TO, to);
     if shared.config.checksums {
         set_checksum(&mut headers, CRC32);
@@ -181,7 +181,7 @@ async fn request_stream(
                 Some(value) if *value == CRC32 => true,
                 // A Quorate peer always uses checksums. The response was changed on the way, or etcd has replaced the peer.
                 None if peer.record_plain_stream() => false,
-                _ => return Err(Error::Malformed("answer of a peer that has checksums")),
+                _ => return Err(Error::Malformed("response from a peer that uses checksums")),
             };
             if checksummed {
                 peer.set_quorate();
@@ -261,7 +261,7 @@ async fn read_stream(
         }
         let is_under_way = !(decoder.is_between_messages() && batch_decoder.is_between_batches());
         if progress.detect_stall(frame_bytes, is_under_way) {
-            return Error::TimedOut("a message does not come to its end");
+            return Error::TimedOut("a message is incomplete");
         }
     }
 }

@@ -169,7 +169,7 @@ impl Transport {
     ) -> Result<T, Error> {
         let timed_request = async move {
             let result = crate::timeout::timeout(timeout, request).await;
-            result.unwrap_or(Err(Error::TimedOut("no answer about a lease")))
+            result.unwrap_or(Err(Error::TimedOut("no response to a lease request")))
         };
         run_on_runtime(&self.shared.handle, timed_request).await
     }

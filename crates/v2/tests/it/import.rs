@@ -84,8 +84,8 @@ fn interrupted_import_serves_nothing_and_can_be_repeated() {
 #[test]
 fn dump_that_is_no_tree_is_rejected() {
     for (nodes, reason) in [
-        (r#"{"key":"/a/b"}"#, "has no directory"),
-        (r#"{"key":"/a"},{"key":"/a/b"}"#, "has no directory"),
+        (r#"{"key":"/a/b"}"#, "is not a directory"),
+        (r#"{"key":"/a"},{"key":"/a/b"}"#, "is not a directory"),
         (r#"{"key":"/a","modifiedIndex":2}"#, "has an index above"),
     ] {
         let dump =

@@ -119,7 +119,7 @@ impl SegmentFile {
         if (end.end, end.chain) == expected {
             return Ok(());
         }
-        let what = "segment does not end as the next one says";
+        let what = "segment end does not match the next one";
         Err(end.corrupt(path, index, what, expected.0, end.end))
     }
 

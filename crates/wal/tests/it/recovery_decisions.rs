@@ -199,7 +199,7 @@ fn old_copy_of_segment_is_detected() {
         panic!("another version of a segment was taken");
     };
     assert_eq!(&corruption.path, path);
-    assert_eq!(corruption.what, "segment does not end as the next one says");
+    assert_eq!(corruption.what, "segment end does not match the next one");
 }
 
 #[test]

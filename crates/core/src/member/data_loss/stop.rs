@@ -24,7 +24,7 @@ impl Member {
             };
             if must_stop && !self.data_loss.is_new_history && !self.has_failed() {
                 self.schedule_failure(&format!(
-                    "member {} {} (if this cluster was founded anew on purpose, stop that member instead)", MemberId(id), evidence.description
+                    "member {} {} (if you bootstrapped this cluster again on purpose, stop that member instead)", MemberId(id), evidence.description
                 ));
             }
         }

@@ -45,7 +45,8 @@ pub(super) struct VerifiedPasswords(BTreeMap<String, [u8; 20]>);
 
 /// Returns the error for a request that the v3 user of the v2 API may not make.
 pub(super) fn denied_by_v3() -> Error {
-    let cause = format!("v3 authentication is on, and the v3 user {V3_USER} lacks the permission");
+    let cause =
+        format!("v3 authentication is enabled, and the v3 user {V3_USER} lacks the permission");
     Error::key(ErrorCode::Unauthorized, cause)
 }
 
@@ -134,7 +135,7 @@ impl Api {
         let pool = self.context.pool(&exchange.call);
         let is_right = pool.hash_password(move || password::verify(&password, hash.as_bytes()));
         if !is_right.await.map_err(cluster_error)? {
-            tracing::warn!("user-name" = name, "incorrect password of a v2 user");
+            tracing::warn!("user-name" = name, "incorrect password for a v2 user");
             return Err(denied());
         }
         let verified = &mut self.passwords.borrow_mut().0;
@@ -165,13 +166,13 @@ pub(super) async fn warn_of_weak_settings(api: Rc<Api>) {
         let has_v2_auth = api.read(|tree| tree.is_auth_enabled()).unwrap_or(false);
         let warning = match (has_v2_auth, api.context.auth().is_enabled()) {
             (true, false) => Some(
-                "v2 authentication is on, but v3 authentication is off; every v3 client can read and change all v2 keys, users and password hashes",
+                "v2 authentication is enabled, but v3 authentication is disabled; every v3 client can read and change all v2 keys, users and password hashes",
             ),
             (_, true) if api.check_v3_permission().is_err() => Some(
-                "v3 authentication is on, and the v3 user v2-api may not read the v2 keys; the v2 API rejects all requests",
+                "v3 authentication is enabled, and the v3 user v2-api may not read the v2 keys; the v2 API rejects all requests",
             ),
             (false, true) => Some(
-                "v3 authentication is on, but v2 authentication is off; every v2 client can use all v2 keys",
+                "v3 authentication is enabled, but v2 authentication is disabled; every v2 client can use all v2 keys",
             ),
             _ => None,
         };

@@ -252,7 +252,7 @@ async fn change_members(api: &Api, change: MemberChange, name: &str) -> Result<M
         } else {
             tracing::warn!(
                 error = status.message(),
-                "failed to change the members through the v2 API"
+                "failed to change membership through the v2 API"
             );
             Error::message(500, "Internal Server Error")
         }

@@ -36,8 +36,7 @@ const MONITOR_INTERVAL: Duration = Duration::from_millis(500);
 /// not after any status.
 const AGENTS_THAT_IGNORE_STATUS: [&str; 2] = ["python-urllib3/", "Patroni/"];
 
-const CAUSE: &str =
-    "members of etcd 3.5 or older may be in the cluster, and have another v2 tree; use one of them";
+const CAUSE: &str = "the cluster may include members running etcd 3.5 or older, which have a separate v2 store; use one of them";
 
 /// Presence of members with a v2 store of their own in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -172,14 +171,14 @@ pub(super) async fn monitor(api: Rc<Api>) {
                 api.shared.refusal_began.notify_waiters();
                 tracing::warn!(
                     "cluster-version" = &*version,
-                    "refusing v2 requests for keys and users until the cluster version is 3.6 or higher; members of etcd 3.5 or older have another v2 tree"
+                    "refusing v2 requests for keys and users until the cluster version is 3.6 or higher; members running etcd 3.5 or older have a separate v2 store"
                 );
             }
             (OldMembers::None, true) => {
                 was_refusing = false;
                 tracing::info!(
                     "cluster-version" = &*version,
-                    "serving v2 requests; the keys of former members of etcd 3.5 or older are not in this tree"
+                    "serving v2 requests; v2 keys from former members running etcd 3.5 or older are not included"
                 );
             }
             _ => {}

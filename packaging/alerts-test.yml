@@ -57,7 +57,7 @@ tests:
           - {labels: '{alertname="QuorateLimitsFileRefused"}', value: 1}
           - {labels: '{alertname="QuorateAuditLinesDropped"}', value: 1}
           - {labels: '{alertname="QuorateCertificateNotRenewed"}', value: 1}
-  - name: the alert of a limit names the prefix if the metric has it
+  - name: the limit alert includes the prefix if the metric does
     input_series:
       - {series: 'quorate_limit_reached_prefixes{job="a", rule="quota-guard", mode="warn", prefix="/wild/"}', values: 1x2}
       - {series: 'quorate_limit_reached_prefixes{job="b", rule="teams", mode="enforce"}', values: 1x2}
@@ -69,6 +69,19 @@ tests:
             exp_annotations: {summary: "The prefix /wild/ in a is at its limit (quota-guard, warn). Run `quoratectl doctor`."}
           - exp_labels: {severity: warning, job: b, rule: teams, mode: enforce}
             exp_annotations: {summary: "A prefix in b is at its limit (teams, enforce). Run `quoratectl doctor`."}
+  - name: the foreign peer alert distinguishes lineages from clusters
+    interval: 5m
+    input_series:
+      - {series: 'quorate_foreign_peers{instance="a", kind="history"}', values: 1x10}
+      - {series: 'quorate_foreign_peers{instance="b", kind="cluster"}', values: 1x10}
+    alert_rule_test:
+      - alertname: QuorateForeignPeer
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, kind: history}
+            exp_annotations: {summary: "a detected a peer from a different lineage. Run `quoratectl doctor`."}
+          - exp_labels: {severity: critical, instance: b, kind: cluster}
+            exp_annotations: {summary: "b detected a peer from a different cluster. Run `quoratectl doctor`."}
   - name: after a week, only the member whose scrubs have stopped has an alert
     interval: 5m
     input_series:

@@ -1,4 +1,4 @@
-# Alert rules of Prometheus for Quorate's own metrics. Add this file to `rule_files`. Each cluster needs a `job` of its own.
+# Prometheus alerting rules for Quorate's own metrics. Add this file to `rule_files`. Each cluster needs its own `job`.
 groups:
   - name: quorate-backup
     rules:
@@ -8,32 +8,32 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Writes of {{ $labels.job }} cannot be restored from the archive for {{ $value | humanizeDuration }}."
+          summary: "The continuous backup of {{ $labels.job }} is {{ $value | humanizeDuration }} behind. Run `quoratectl doctor`."
       - alert: QuorateBackupFailing
         expr: avg_over_time(quorate_backup_failing[10m]) > 0.2
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} cannot use the archive. `quoratectl doctor` and its log have the cause."
+          summary: "{{ $labels.instance }} cannot use the backup archive. Run `quoratectl doctor`."
       - alert: QuorateBackupGap
         expr: increase(quorate_backup_gaps_total[1h]) > 0
         labels:
           severity: warning
         annotations:
-          summary: "The archive of {{ $labels.job }} has a gap. `quoratectl backup list` shows what can be restored."
+          summary: "The backup archive of {{ $labels.job }} has a gap. Run `quoratectl backup list` to see what can be restored."
       - alert: QuorateBackupBroken
         expr: increase(quorate_backup_breaks_total[1h]) > 0
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has found an object of the archive missing or unusable, and stores a new base. Find out why."
+          summary: "{{ $labels.instance }} found a missing or unusable object in the backup archive and is uploading a new base snapshot. Check its log."
       - alert: QuorateBackupRehearsalFailing
         expr: quorate_backup_rehearsal_failing == 1
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} cannot rehearse a restore. Its log has the cause."
+          summary: "The restore rehearsal on {{ $labels.instance }} failed. Check its log for the cause."
   - name: quorate-shadow
     rules:
       - alert: QuorateShadowStopped
@@ -41,28 +41,28 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} has other data than its source, and has stopped following. `quoratectl shadow status` has the reason."
+          summary: "Shadow {{ $labels.instance }} stopped following its source cluster because their data differs. Run `quoratectl shadow status`."
       - alert: QuorateShadowBehind
         expr: quorate_shadow_lag_seconds > 60 unless on (job, instance) quorate_shadow_state{state="stopped"} == 1
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "The data of the shadow {{ $labels.instance }} is {{ $value | humanizeDuration }} old. `quoratectl shadow status` has the reason."
+          summary: "Shadow {{ $labels.instance }} is {{ $value | humanizeDuration }} behind its source cluster. Run `quoratectl shadow status`."
       - alert: QuorateShadowNotCompared
         expr: quorate_shadow_comparison_overdue == 1 and on (job, instance) quorate_shadow_state{state="following"} == 1
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} cannot compare its hash with that of its source. `quoratectl shadow status` has its last failure."
+          summary: "Shadow {{ $labels.instance }} is overdue for a hash comparison with its source cluster. Run `quoratectl shadow status`."
       - alert: QuorateShadowNearQuota
         expr: quorate_shadow_quota_usage_ratio > 0.9
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the quota that applies after a promotion. Raise its --quota-backend-bytes."
+          summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of the quota that applies after promotion. Raise its --quota-backend-bytes."
   - name: quorate-healing
     rules:
       - alert: QuorateMemberRepaired
@@ -70,34 +70,34 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has repaired itself for {{ $labels.fault }}. Check its disk and memory."
+          summary: "{{ $labels.instance }} was repaired automatically (fault: {{ $labels.fault }}). Check its disk and memory."
       - alert: QuorateScrubFoundDamage
         expr: quorate_scrub_findings > 0
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has a damaged file. Its log has the remedy."
+          summary: "{{ $labels.instance }} has a damaged file. Check its log for the fix."
       - alert: QuorateMemberRejoined
         expr: time() - quorate_repair_last_time_seconds{fault="loss"} < 86400
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has lost its disk or its log, and has rejoined under a new id."
+          summary: "{{ $labels.instance }} lost its disk or WAL and rejoined under a new member ID. Check its storage."
       - alert: QuorateForeignPeer
         expr: quorate_foreign_peers > 0
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} meets a member of another {{ $labels.kind }}. Run `quoratectl doctor`."
+          summary: "{{ $labels.instance }} detected a peer from a different {{ if eq $labels.kind `history` }}lineage{{ else }}cluster{{ end }}. Run `quoratectl doctor`."
       - alert: QuorateValuesDamaged
         expr: quorate_backend_damaged_values > 0
         for: 15m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value }} damaged values and has not repaired itself. Its log has the remedy."
-      # A member that was never scrubbed may have scrubs turned off. Raise the limit for a `--scrub-interval` of a week or more.
+          summary: "{{ $labels.instance }} has {{ $value }} damaged values and has not repaired itself. Check its log for the fix."
+      # A member that was never scrubbed may have scrubs disabled. Raise the limit for a `--scrub-interval` of a week or more.
       - alert: QuorateScrubOverdue
         expr: |
           time() - (quorate_scrub_last_time_seconds > 0) > 7 * 86400
@@ -118,22 +118,22 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B free for {{ $labels.dir }}."
+          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B left on its {{ $labels.dir }} disk. Free up disk space."
       - alert: QuorateDiskFull
         expr: quorate_disk_free_bytes < 32 * 2^20
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B free for {{ $labels.dir }}, and is about to refuse puts."
+          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B left on its {{ $labels.dir }} disk and is about to reject puts. Free up disk space."
       - alert: QuorateQuotaNearlyFull
         expr: quorate_server_quota_nearly_full == 1
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} uses 90% of its quota or more. Compact, delete keys, or raise the quota."
-      # It has the prefix if the members have `--metrics-with-prefixes`.
+          summary: "{{ $labels.instance }} is using at least 90% of its quota. Run `quoratectl du` to see what takes up the space."
+      # The alert includes the prefix if the members run with `--metrics-with-prefixes`.
       - alert: QuoratePrefixAtLimit
         expr: max by (job, rule, mode, prefix) (quorate_limit_reached_prefixes) > 0
         labels:
@@ -146,14 +146,14 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A prefix in {{ $labels.job }} has {{ $value | humanizePercentage }} of its {{ $labels.resource }} ({{ $labels.rule }}). `quoratectl du` names it."
+          summary: "A prefix in {{ $labels.job }} is using {{ $value | humanizePercentage }} of its {{ $labels.resource }} limit ({{ $labels.rule }}). Run `quoratectl du` to find it."
       - alert: QuorateLimitsFileRefused
         expr: quorate_limits_file_failing == 1
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has refused its --limits-file, and would not start with it. Its log has the line and the cause."
+          summary: "{{ $labels.instance }} rejected its --limits-file and would fail to restart. Fix the error shown in its log."
   - name: quorate-security
     rules:
       - alert: QuorateAuditLinesDropped
@@ -161,8 +161,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has dropped lines of its audit log."
-      # A short-lived certificate is in order while it has a quarter of its time left.
+          summary: "{{ $labels.instance }} dropped audit log lines. Check the disk that holds the audit log."
+      # A short-lived certificate does not trigger the alert while a quarter of its lifetime remains.
       - alert: QuorateCertificateNotRenewed
         expr: |
           quorate_certificate_expiry_days < 7
@@ -171,4 +171,4 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The certificate in {{ $labels.file }} of {{ $labels.instance }} has {{ $value | humanize }} days left."
+          summary: "The certificate in {{ $labels.file }} on {{ $labels.instance }} expires in {{ $value | humanize }} days. Renew it."

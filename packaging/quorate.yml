@@ -1,5 +1,5 @@
-# Sample for `quorate --config-file`. With such a file, flags and ETCD_* variables are ignored.
-# The keys are those of etcd's configuration file. Durations are integers of nanoseconds.
+# Sample for `quorate --config-file`. When a configuration file is used, flags and ETCD_* variables are ignored.
+# The keys are the same as in etcd's configuration file. Durations are integers in nanoseconds.
 name: m1
 data-dir: /var/lib/quorate/default
 
@@ -13,7 +13,7 @@ initial-cluster-state: new
 auto-compaction-mode: periodic
 auto-compaction-retention: 1h
 
-# For https URLs. Without TLS, anyone who reaches a port can read and write all data.
+# For https URLs. Without TLS, anyone who can reach a port can read and write all data.
 #client-transport-security:
 #  cert-file: /etc/quorate/server.pem
 #  key-file: /etc/quorate/server.key

@@ -193,7 +193,7 @@ fn follower_with_smaller_quota_warns_and_its_alarm_ends_without_an_operator() {
 
 /// Returns the commands that the documentation lists for this case, as a script.
 fn documented_recovery() -> String {
-    let page = include_str!("../../../docs/operate/operations.md");
+    let page = include_str!("../../../docs/operate/alarms.md");
     let block = page.split("```").find(|text| text.contains("alarm disarm"));
     let commands = block.unwrap().strip_prefix("sh\n").unwrap();
     format!("etcdctl() {{ \"$QUORATECTL\" \"$@\"; }}\n{commands}")

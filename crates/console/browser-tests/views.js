@@ -80,7 +80,7 @@ export const tests = {
 
   async "last day: events, charts and clients"({ open, visit }) {
     const tab = await visit(open.console + address("day"));
-    await tab.sees("table[aria-label=Events]", `${MEMBER_NAME} has started`);
+    await tab.sees("table[aria-label=Events]", `${MEMBER_NAME} started`);
     await tab.sees("table[aria-label='Top clients']", "127.0.0.1");
     const day = JSON.parse((await post(`${open.console}api/day`, {})).text);
     const sample = (minute) => ({ unix_ms: Date.now() - minute * 60_000, reads: 77, writes: minute % 60, bytes: 0, request_p99: 0, log_sync_p99: 0, cpu: 0, memory_bytes: 1, database_bytes: 1 });

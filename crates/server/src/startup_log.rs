@@ -62,6 +62,6 @@ mod tests {
             format!("listen tcp {address}: bind: address already in use")
         );
         let refused = listen_error("tcp", "h:80", &io::ErrorKind::PermissionDenied.into());
-        assert!(refused.starts_with("listen tcp h:80: bind: permission denied: low ports"));
+        assert!(refused.starts_with("listen tcp h:80: bind: permission denied: privileged ports"));
     }
 }

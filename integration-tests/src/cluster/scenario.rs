@@ -416,7 +416,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "rejoin",
         rows: "D6: an emptied member rejoins, also if it is interrupted",
         args: &["ETCD_REJOIN=true", "ETCD_REJOIN_INTERVAL=none"],
-        logged: Some("rejoining the cluster under a new id"),
+        logged: Some("rejoining the cluster under a new"),
         steps: &[
             Lead(Runs(Program::Last)),
             Writes(50),

@@ -108,7 +108,7 @@ async fn second_process_on_same_data_directory_waits_until_first_exits() {
     let mut second = twin.spawn().unwrap();
     while !twin
         .log()
-        .contains("another process uses the data directory")
+        .contains("the data directory is in use by another process")
     {
         assert!(second.poll().unwrap().is_none(), "{}", twin.log());
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -105,7 +105,7 @@ fn member_with_data_keeps_it_when_the_majority_has_none() {
         cluster.begin_start(1).unwrap();
         if cluster.binaries().len() == 1 {
             assert_eq!(cluster.end_stop(1).unwrap().code(), Some(1));
-            wait_for_line(cluster, 1, &["holds another history", "keeps its files"]);
+            wait_for_line(cluster, 1, &["holds another history", "its files are unchanged"]);
             for place in [0, 2] {
                 eventually("a put", || Ok(put(cluster, place, "c")?));
             }

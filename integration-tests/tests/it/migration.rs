@@ -135,7 +135,7 @@ fn recorded_members_answer_as_etcd_did_also_after_the_way_back() {
         let setup = setup_on(&quorate(), dir.path());
         assert_answers(&setup, &expected);
         let log = setup.log();
-        assert!(log.contains("took over the data directory") && log.contains("member/snap/etcd.1"));
+        assert!(log.contains("converted the etcd data directory") && log.contains("member/snap/etcd.1"));
         if name == "no-keys-3.4" {
             // Its log has entries that etcd 3.7 cannot apply. A clean stop stores their effects.
             setup.start().unwrap().terminate().unwrap();
@@ -164,7 +164,7 @@ fn data_commands_describe_convert_and_clean_up() {
     assert!(
         try_ctl(&["data", "to-etcd", path])
             .1
-            .contains("holds no member of Quorate")
+            .contains("contains no Quorate member")
     );
     assert!(
         !try_ctl(&[
@@ -236,7 +236,7 @@ fn v2_discovery_is_needed_only_by_a_member_without_data() {
     let args = ["--initial-cluster=", "--discovery=http://127.0.0.1:1/token"];
     let setup = ServerSetup::new(&quorate()).unwrap().with_args(&args);
     let (_, log) = setup.start_refused().unwrap();
-    assert!(log.contains("asks for the v2 discovery"), "{log}");
+    assert!(log.contains("uses v2 discovery"), "{log}");
     let (dir, expected) = recorded("killed-3.5");
     assert_answers(&setup.with_data_dir(dir.path()), &expected);
 }
@@ -477,7 +477,7 @@ fn members_converted_at_different_indexes_under_load_agree() {
     for place in 0..MEMBERS {
         rolling.restart(place, &quorate(), true, place == 1);
         let log = fs::read_to_string(rolling.cluster.member(place).log_path()).unwrap();
-        assert!(log.contains("took over the data directory"));
+        assert!(log.contains("converted the etcd data directory"));
     }
     rolling.finish();
 }

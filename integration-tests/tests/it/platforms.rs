@@ -41,7 +41,7 @@ fn root_password_closes_a_cluster_with_writes_only_on_request() {
     let open = with_password(&base, "secret");
     let server = open.start().unwrap();
     assert_has(&ctl(&open.endpoint(), "get k"), &["kept"]);
-    wait_for("authentication is off", || open.log());
+    wait_for("authentication is disabled", || open.log());
     drop(server);
 
     let dir = tempfile::tempdir().unwrap();
@@ -114,7 +114,7 @@ fn member_follows_its_initial_cluster_into_the_running_one_also_after_a_removal(
     wait_for("Some", || format!("{:?}", excluded.poll().unwrap()));
     assert_has(
         &excluded.log_since_start(),
-        &["has no place under another id"],
+        &["cannot rejoin under a new ID"],
     );
     assert!(!ctl(&first.endpoint(), "member list").contains(&second_url));
 }
@@ -221,7 +221,7 @@ fn exported_log_of_a_running_member_has_the_entries_before_its_snapshots() {
     assert_has(&String::from_utf8_lossy(&segment), &["FIRST", "SECOND"]);
     assert_has(
         &ctl(&setup.endpoint(), &export),
-        &["has a log already", "exit 1"],
+        &["already contains a WAL", "exit 1"],
     );
 }
 
@@ -234,7 +234,7 @@ fn password_file_loses_its_byte_order_mark_and_blanks_get_a_warning() {
         fs::write(&path, text).unwrap();
         let member = setup().with_args(&[&file, "--bcrypt-cost=4"]);
         let _server = member.start().unwrap();
-        wait_for("turning authentication on", || member.log());
+        wait_for("enabling authentication because", || member.log());
         assert_eq!(member.log().contains("part of the password"), has_blanks);
         let login = ctl(&member.endpoint(), "--user=root:secret get k");
         assert_eq!(login.ends_with("exit 0"), !has_blanks, "{login}");

@@ -22,7 +22,7 @@ const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(15);
 const REMEDY_TIMEOUT: Duration = Duration::from_secs(30);
 const FORCE: &str = "--force-new-cluster";
 /// Words with which a refusal for another history names the flags for its two choices.
-const KEEP_OWN: &str = "start all with `";
+const KEEP_OWN: &str = "start all members with `";
 const KEEP_CLUSTER: &str = "start this member with `";
 
 /// A mistake that is made with some of the voters.

@@ -38,7 +38,7 @@ fn lost_objects_are_a_problem_of_the_status_until_the_member_has_mended_them() {
         site.wait_archived(revision);
     }
     fs::remove_dir_all(site.files("bases")[0].parent().unwrap()).unwrap();
-    wait_for("a new base mends that", || member.log());
+    wait_for("the next base snapshot will fix this", || member.log());
     site.wait_archived(3);
     site.backup("restore out.db").unwrap();
     server.terminate().unwrap();
@@ -115,7 +115,7 @@ fn rehearsal_without_room_says_so_and_the_backup_goes_on() {
         site.ctl(&member.endpoint(), line)
             .unwrap_or_else(|text| text)
     };
-    wait_for("no room for its rehearsal", || ctl("doctor"));
+    wait_for("too little space or memory for its rehearsal", || ctl("doctor"));
     ctl("put /a 1");
     site.wait_archived(2);
 }

@@ -79,13 +79,13 @@ fn outage_beyond_the_log(restarts: bool, notice: &str) -> String {
 
 #[test]
 fn a_gap_is_reported_and_closed_by_a_base() {
-    let status = outage_beyond_the_log(false, "a gap, which a new base has closed");
+    let status = outage_beyond_the_log(false, "a gap; a new base snapshot was stored");
     assert!(status.contains("gap"), "{status}");
 }
 
 #[test]
 fn a_gap_across_a_restart_begins_a_timeline() {
-    let status = outage_beyond_the_log(true, "so a new one begins");
+    let status = outage_beyond_the_log(true, "starting a new timeline");
     assert_eq!(status.matches("newest entry").count(), 2, "{status}");
 }
 

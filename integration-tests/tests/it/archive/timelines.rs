@@ -150,7 +150,7 @@ fn stop_of_a_member_without_a_lasting_disk_outlasts_a_hiccup_of_the_store() {
     site.ctl(&member.endpoint(), "put /last 1").unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| server.terminate().unwrap());
-        wait_for("the stop waits", || member.log());
+        wait_for("delaying shutdown", || member.log());
         fs::rename(site.path("away"), site.path("archive")).unwrap();
     });
     assert_eq!(site.restart_empty(&member, &[]).1, "/last");

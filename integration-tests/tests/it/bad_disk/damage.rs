@@ -205,7 +205,7 @@ fn damaged_log_is_left_behind_with_a_forced_start() {
         .for_each(|path| flip_marks(path));
     let report = [
         ".wal is corrupt at byte",
-        "move the log away",
+        "move the WAL away",
         "--force-new-cluster",
     ];
     let log = setup.start_refused().unwrap().1;
@@ -219,7 +219,7 @@ fn damaged_log_is_left_behind_with_a_forced_start() {
         &report,
     );
     fs::remove_dir_all(&wal_dir).unwrap();
-    assert_refused(&setup, &["snapshot restore --skip-hash-check"]);
+    assert_refused(&setup, &["no write-ahead log", "check that --wal-dir"]);
     let forced = setup
         .with_same_data()
         .unwrap()

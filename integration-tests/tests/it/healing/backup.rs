@@ -136,7 +136,7 @@ fn three_members_start_from_a_snapshot_file_only_while_all_are_empty() {
     site.expect_key(&ALL, "later");
     site.kill(&[1]);
     site.serve(&[1], &["--rejoin", &flag]);
-    assert!(!site.log(1).contains("has begun without it"));
+    assert!(!site.log(1).contains("was bootstrapped without the backup"));
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn snapshot_file_on_some_members_brings_no_empty_cluster() {
     site.start(&[0], &["--rejoin"]);
     site.start(&[1, 2], &["--rejoin", &flag]);
     for n in [1, 2] {
-        site.wait_logged(n, "another one has begun without any");
+        site.wait_logged(n, "another member has started empty");
     }
     site.kill(&ALL);
     site.take_volumes(&[0], "begun");
@@ -161,5 +161,5 @@ fn snapshot_file_on_some_members_brings_no_empty_cluster() {
     site.serve(&ALL, &[]);
     site.kill(&[1]);
     site.serve(&[1], &["--rejoin", &flag]);
-    site.wait_logged(1, "has begun without it");
+    site.wait_logged(1, "was bootstrapped without the backup");
 }

@@ -18,7 +18,7 @@ fn check_prints_the_plan_and_changes_nothing() {
     };
     let mut site = Site::new();
     let (code, text) = check(&mut site, &[]);
-    assert_has(&text, &["Plan: found the cluster", "Not checked: "]);
+    assert_has(&text, &["Plan: bootstrap the cluster", "Not checked: "]);
     assert!(code == Some(0) && !site.data_dir(0).exists());
 
     site.serve(&ALL, &[]);
@@ -27,11 +27,11 @@ fn check_prints_the_plan_and_changes_nothing() {
     let before = files(&site.data_dir(0));
     assert_has(
         &check(&mut site, &[]).1,
-        &["Plan: restart", "The files open"],
+        &["Plan: restart", "The data directory can be opened"],
     );
     assert_has(
         &check(&mut site, &["--force-new-cluster"]).1,
-        &["Plan: go on as the only member"],
+        &["Plan: become a single-member cluster"],
     );
     assert_eq!(files(&site.data_dir(0)), before);
 
@@ -44,7 +44,7 @@ fn check_prints_the_plan_and_changes_nothing() {
     site.kill(&[1, 2]);
     assert_has(
         &check(&mut site, &[]).1,
-        &["Plan: restart", "The files open"],
+        &["Plan: restart", "The data directory can be opened"],
     );
     site.serve(&[1, 2], &[]);
 
@@ -74,9 +74,9 @@ fn check_makes_the_checks_of_a_take_over_while_etcd_runs() {
     assert_has(
         &text,
         &[
-            "Plan: take the files over",
-            "etcd runs on this directory",
-            "take-over pass",
+            "Plan: convert the etcd files",
+            "etcd is running on this data directory",
+            "can be converted",
             "Not checked: ",
         ],
     );

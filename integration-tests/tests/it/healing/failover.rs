@@ -22,7 +22,7 @@ fn write_after_the_end_of_the_leader(binaries: Vec<Binary>) {
     let term = cluster.status(0).unwrap().raft_term;
     cluster.kill(2).unwrap();
     // A put that is forwarded before this is lost with the leader.
-    wait_for("the leader's process has ended", || log(&cluster, 0));
+    wait_for("the leader's process has exited", || log(&cluster, 0));
     assert_eq!(ctl(&cluster.member(0).endpoint(), "put a 1"), "OK\nexit 0");
     assert_eq!(cluster.status(0).unwrap().raft_term, term + 1);
 }
@@ -55,7 +55,7 @@ fn reset_connections_cause_no_election() {
     }
     for place in cluster.places() {
         assert_eq!(cluster.status(place).unwrap().raft_term, term);
-        assert!(!log(&cluster, place).contains("the leader's process has ended"));
+        assert!(!log(&cluster, place).contains("the leader's process has exited"));
     }
 }
 
@@ -96,7 +96,7 @@ fn leader_with_a_full_disk_hands_over_survives_and_catches_up() {
     let (full, other) = leader_and_follower(&cluster);
     super::wait_for_reserve(&cluster, full);
     cluster.fill_disk(full, true).unwrap();
-    wait_for("leadership is handed over", || log(&cluster, full));
+    wait_for("; transferring leadership", || log(&cluster, full));
     let put = format!("put a {}", "x".repeat(100_000));
     for _ in 0..20 {
         wait_for("exit 0", || ctl(&cluster.member(other).endpoint(), &put));

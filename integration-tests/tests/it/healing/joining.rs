@@ -65,7 +65,7 @@ fn learner_that_the_leader_cannot_reach_is_not_promoted() {
     );
     let setup = joiner(&format!("http://{}", first.peer_endpoint()), &[&wrong]);
     let _learner = setup.start().unwrap();
-    wait_for("does not reach it at its peer URLs", || setup.log());
+    wait_for("cannot reach this learner at its peer URLs", || setup.log());
     assert_eq!(voters(&first.endpoint()), "1 voters");
 }
 

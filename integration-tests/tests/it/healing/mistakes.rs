@@ -73,7 +73,7 @@ fn members_that_are_restored_again_one_after_the_other_form_a_cluster() {
         site.restore(n, &backup);
         site.start(&[n], &[]);
         if n < 2 {
-            site.wait_logged(n, "a member of the history before this one");
+            site.wait_logged(n, "a member from a previous lineage");
         }
     }
     site.expect_key(&ALL, "real");
@@ -324,7 +324,7 @@ fn second_rejoin_within_minutes_waits_for_consent_and_stays_alive() {
     site.take_volumes(&[2], "missing");
     site.serve(&[2], REJOIN);
     site.expect_three_voters();
-    assert!(!site.server(2).log_since_start().contains("is not promoted"));
+    assert!(!site.server(2).log_since_start().contains("its promotion failed"));
 
     site.kill(&[1]);
     site.take_volumes(&[1], "missing");
@@ -347,7 +347,7 @@ fn second_rejoin_within_minutes_waits_for_consent_and_stays_alive() {
     assert_has(&get("/readyz"), &[" 503 "]);
 
     let log = site.server(1).log_since_start();
-    let consent = printed_flags(&log, "or consent with")[1..].join(" ");
+    let consent = printed_flags(&log, "skip the wait with")[1..].join(" ");
     wait_for("exit 0", || site.ctl(0, &consent));
     site.expect_key(&[1], "real");
 }

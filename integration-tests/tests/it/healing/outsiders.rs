@@ -39,7 +39,7 @@ fn expect_exit(site: &Site, setup: &ServerSetup, outsider: &mut Server) {
     assert_eq!(status.code(), Some(1));
     assert_has(
         &outsider.log_since_start(),
-        &["holds another history", "keeps its files"],
+        &["holds another history", "its files are unchanged"],
     );
     site.expect_key(&ALL, "new");
     wait_for(
@@ -164,7 +164,7 @@ fn log_says_why_members_of_different_snapshots_elect_nobody() {
     }
     drop(source);
     site.start(&ALL, &[]);
-    site.wait_logged(0, "restore one file on all members");
+    site.wait_logged(0, "choose the member whose data you want");
 }
 
 #[test]

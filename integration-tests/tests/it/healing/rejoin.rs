@@ -85,7 +85,7 @@ fn rejoin_with_a_damaged_log(binaries: Vec<Binary>) {
     assert_rejoins(&mut cluster, 0);
     assert_has(
         &log(&cluster, 0),
-        &["cannot go on under its id", "checksum"],
+        &["needs a new ID", "checksum"],
     );
     assert!(
         wal.join("replaced")
@@ -152,7 +152,7 @@ fn two_empty_members_of_three_found_no_cluster_and_evict_nobody() {
         });
     }
     cluster.begin_start(2).unwrap();
-    wait_for("no majority without it", || {
+    wait_for("no quorum without", || {
         log(&cluster, 0) + &log(&cluster, 1)
     });
     assert!(!cluster.member(0).data_dir().join("member").exists());

@@ -129,7 +129,7 @@ fn damage_that_only_a_scrub_finds_is_repaired() {
     );
     assert_has(
         &found,
-        &["differ from their checksums", "repairs itself", "exit 1"],
+        &["checksum mismatches", "defragment this member", "exit 1"],
     );
     assert_repaired(&mut cluster, pid);
 }

@@ -35,5 +35,5 @@ fn cluster_with_all_flags_of_the_manual_does_nothing_by_itself() {
     assert!(!cluster.member(0).data_dir().join("member/reserve").exists());
     cluster.kill(0).unwrap();
     let next = cluster.wait_leader().unwrap();
-    assert!(!log(&cluster, next).contains("an election begins at once"));
+    assert!(!log(&cluster, next).contains("starting an election immediately"));
 }

@@ -93,7 +93,7 @@ fn two_members_with_different_damage_are_repaired_while_the_leader_keeps_its_quo
     damage(&cluster, 2);
     assert_has(
         &ctl(&cluster.member(1).endpoint(), "scrub"),
-        &["differ from their checksums"],
+        &["checksum mismatches"],
     );
     assert_repaired(&mut cluster, 1);
     assert_repaired(&mut cluster, 2);
@@ -128,7 +128,7 @@ fn comparison_and_compaction_do_not_stop_a_damaged_member_that_the_quorum_needs(
     for line in ["compaction 100 --physical", "put after 1", "get c00000"] {
         assert_has(&ctl(&damaged, line), &["exit 0"]);
     }
-    assert!(!log(&cluster, 1).contains("cannot go on"));
+    assert!(!log(&cluster, 1).contains("cannot continue"));
     assert_has(&readiness(&damaged), &[" 200 "]);
     cluster.start_with(2, &[]).unwrap();
     assert_repaired(&mut cluster, 1);

@@ -29,12 +29,12 @@ fn events_of_a_cluster_appear_once_and_outlast_a_crash_of_all() {
     site.serve(&ALL, &["--quota-backend-bytes=2000000"]);
     let text = site.ctl(2, "events");
     let once = [
-        "m0 has started (",
-        "m1 has started after a crash",
+        "m0 started (",
+        "m1 started after an unclean shutdown",
         "was added as a learner at http://127.0.0.1:1",
-        "has deleted 2 keys in revision 5: /a/*",
+        "deleted 2 keys in revision 5: /a/*",
         "to undo it: quoratectl rollback '/a/' --to-revision 4",
-        "the alarm NOSPACE of m2 was raised",
+        "the NOSPACE alarm on m2 was raised",
     ];
     assert_eq!(
         once.map(|part| text.matches(part).count()),
@@ -43,7 +43,7 @@ fn events_of_a_cluster_appear_once_and_outlast_a_crash_of_all() {
     );
     let terms = text
         .lines()
-        .filter_map(|line| line.split_once("leads in term"));
+        .filter_map(|line| line.split_once("became leader in term"));
     let terms = Vec::from_iter(terms.map(|(_, term)| term.trim().parse::<u64>().unwrap()));
     assert!(
         terms.len() >= 2 && terms.is_sorted_by(|a, b| a < b),
@@ -51,7 +51,7 @@ fn events_of_a_cluster_appear_once_and_outlast_a_crash_of_all() {
     );
 
     site.kill(&[0, 1]);
-    wait_for("m2 has lost its leader", || {
+    wait_for("m2 lost its leader", || {
         site.ctl(2, "events --since 5s")
     });
     assert_has(
@@ -74,9 +74,9 @@ fn damaged_list_of_events_begins_anew() {
     let _server = setup.start().unwrap();
     assert_has(
         &ctl(&setup.endpoint(), "events"),
-        &["has started (", "exit 0"],
+        &["started (", "exit 0"],
     );
-    assert_has(&setup.log(), &["begins anew"]);
+    assert_has(&setup.log(), &["starting a new event list"]);
 }
 
 #[test]

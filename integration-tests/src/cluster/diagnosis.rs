@@ -79,7 +79,7 @@ impl Planted {
 /// Checks that a report has no finding about the present. A small disk never has enough room.
 pub(super) fn check_clear(report: &str, disk: DiskKind) -> Outcome {
     let is_true = |finding: &&Value| {
-        let is_of_room = finding["remedy"] == "free some space, or enlarge the disk";
+        let is_of_room = finding["remedy"] == "free up disk space";
         LASTING.iter().any(|check| finding["check"] == *check)
             || disk == DiskKind::Small && is_of_room
     };

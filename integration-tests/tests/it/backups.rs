@@ -220,7 +220,7 @@ fn backup_can_be_saved_to_pipe_or_stdout() {
     }
     let (status, _, errors) = run(&quoratectl(), &["snapshot", "status", "/dev/null"]);
     assert_eq!(status, 1);
-    assert!(errors.contains("is no plain file"), "{errors}");
+    assert!(errors.contains("is not a regular file"), "{errors}");
 }
 
 #[test]

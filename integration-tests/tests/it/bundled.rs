@@ -149,7 +149,7 @@ fn job_removes_the_members_beyond_the_new_size_and_they_stay_away() {
                 .env("ETCD_INITIAL_CLUSTER", staying),
         )
     };
-    assert_has(&job("other"), &["nobody was removed", "exit 1"]);
+    assert_has(&job("other"), &["no member was removed", "exit 1"]);
     assert_has(&job("m0"), &["Removed member", "exit 0"]);
     assert_eq!(job("m0"), "exit 0");
     wait_for("refused", || second.run("healthcheck.sh"));

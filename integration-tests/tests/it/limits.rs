@@ -229,7 +229,7 @@ fn file_limits_each_route_and_is_read_again() {
     assert_has(&ctl(&endpoint, "put /a/more 1"), &["its limit is 50"]);
     assert_has(
         &ctl(&endpoint, "doctor"),
-        &["has refused its --limits-file"],
+        &["could not load --limits-file"],
     );
     write_rules(
         &path,
@@ -316,5 +316,5 @@ fn members_with_other_rules_keep_equal_data_and_are_named() {
 #[ignore = "needs a real etcd"]
 fn members_of_etcd_keep_equal_data_and_are_named() {
     let report = write_with_rules_on_one_member(direct_cluster(among_etcd(false), &[]));
-    assert_has(&report, &["no limit holds for writes through etcd"]);
+    assert_has(&report, &["limits are not enforced by members that run etcd"]);
 }

@@ -186,7 +186,7 @@ fn data_commands_describe_convert_and_clean_up() {
             .contains("stop the member first")
     );
     assert!(data("drop-etcd", dir).contains("member/wal/etcd.1"));
-    assert_eq!(data("drop-etcd", dir), "No files of etcd are kept\n");
+    assert_eq!(data("drop-etcd", dir), "No etcd files to remove\n");
     server.kill().unwrap();
     let json = ctl(&["data", "inspect", path, "-w", "json"]);
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();

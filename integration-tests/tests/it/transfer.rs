@@ -46,11 +46,11 @@ fn move_a_prefix(binary: &Binary) {
     let lines = Vec::from_iter(export.lines());
     assert_has(
         &import(&lines[..lines.len() - 1].join("\n"), ""),
-        &["cut off", "exit 1"],
+        &["truncated", "exit 1"],
     );
     assert_has(
         &import(&[&lines[..3], &lines[4..]].concat().join("\n"), ""),
-        &["had 41 keys", "exit 1"],
+        &["expected 41 keys", "exit 1"],
     );
     assert_eq!(ctl(&endpoint, "get /b/ --prefix"), "exit 0");
 
@@ -63,12 +63,12 @@ fn move_a_prefix(binary: &Binary) {
     run(&[b"put", b"/b/7", b"newer", b"--lease", lease.as_bytes()]);
     assert_has(
         &import(&export, ""),
-        &["Wrote 0 keys. 40 had", "such as /b/7", "exit 1"],
+        &["Wrote 0 keys. 40 were already", "such as /b/7", "exit 1"],
     );
     assert_has(&ctl(&endpoint, "get /b/7"), &["newer"]);
     assert_has(
         &import(&export, " --overwrite"),
-        &["Wrote 1 keys. 40 had", "exit 0"],
+        &["Wrote 1 keys. 40 were already", "exit 0"],
     );
     let attached = ctl(&endpoint, &format!("lease timetolive {lease} --keys"));
     assert_has(&attached, &["/b/7"]);
@@ -116,7 +116,7 @@ fn import_reads_a_pipe_and_names_the_cause_of_a_refusal() {
             "ctl export /app/ 2>&1 | ctl import -",
             "line 4: this is a message",
         ),
-        ("ctl get /app/a -w json | ctl import -", "the JSON of `get`"),
+        ("ctl get /app/a -w json | ctl import -", "JSON output from `get`"),
         ("echo { | ctl import -", "jq -c"),
         ("head -c 9000000 /dev/zero | ctl import -", "/missing"),
     ] {
@@ -144,7 +144,7 @@ fn largest_values_move_and_replace_nothing_unasked() {
     );
     assert_has(
         &import("--to-prefix /b/ --overwrite"),
-        &["Wrote 1 keys. 5 had"],
+        &["Wrote 1 keys. 5 were already"],
     );
     assert_has(
         &import("--to-prefix /c/ --max-request-bytes 1000"),

@@ -99,7 +99,7 @@ fn another_member_than_the_writer_rehearses_and_all_commands_say_so() {
         .filter(|place| *place != writer);
     let logs = String::from_iter(others.map(|place| log(&cluster, place)));
     assert!(logs.contains("rehearsed a restore"));
-    wait_for("A restore was last rehearsed", || {
+    wait_for("The last restore rehearsal was", || {
         site.ctl(&endpoint, "doctor").unwrap_or_else(|text| text)
     });
 }

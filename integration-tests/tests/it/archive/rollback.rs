@@ -87,7 +87,7 @@ fn a_deletion_is_undone_by_time_from_history_and_from_the_archive() {
     };
     let listed = ctl(&format!("{} --dry-run", by_time())).unwrap();
     assert!(
-        listed.contains("is revision 5;") && listed.contains("history of the cluster"),
+        listed.contains("is revision 5;") && listed.contains("the cluster's history"),
         "{listed}"
     );
     assert!(
@@ -166,7 +166,7 @@ fn the_archive_of_another_cluster_is_read_only_if_its_timeline_is_named() {
         ctl(line).unwrap();
     }
     let refused = ctl("rollback / --yes --to-revision 2").unwrap_err();
-    assert!(refused.contains("of another cluster"), "{refused}");
+    assert!(refused.contains("another cluster's timeline"), "{refused}");
     assert!(!refused.contains("retrying"), "{refused}");
     let named = |moment| ctl(&format!("rollback / --yes --timeline {timeline} {moment}"));
     let refused = named("--to-time 1ms~ago").unwrap_err();
@@ -194,7 +194,7 @@ fn leaves_a_key_that_is_changed_meanwhile(binary: &Binary) {
     child.stdin.take().unwrap().write_all(b"y\n").unwrap();
     output.read_to_string(&mut text).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(1));
-    assert!(text.contains("/b: it was changed meanwhile"), "{text}");
+    assert!(text.contains("/b: another client changed it"), "{text}");
     assert_eq!(ctl("get --prefix /"), "/a\n1\n/b\nmine\n/c\n3\n");
 }
 

@@ -65,7 +65,7 @@ fn start_minio(has_tls: bool) -> (Minio, Site) {
     site.set("AWS_ACCESS_KEY_ID", "tester");
     site.set("AWS_SECRET_ACCESS_KEY", SECRET);
     wait_for("Ok", || format!("{:?}", TcpStream::connect(&address)));
-    wait_for("has no archive", || site.backup("status").unwrap_err());
+    wait_for("no archive found at", || site.backup("status").unwrap_err());
     (minio, site)
 }
 
@@ -125,7 +125,7 @@ fn old_objects_expire_and_a_timeline_is_deleted() {
         .to_owned();
     site.backup(&format!("delete --timeline {timeline} --yes"))
         .unwrap();
-    assert!(site.backup("list").unwrap_err().contains("has no archive"));
+    assert!(site.backup("list").unwrap_err().contains("no archive found at"));
 }
 
 #[test]

@@ -183,7 +183,7 @@ fn damaged_small_value_fails_inspection_and_start_until_it_is_salvaged() {
     fails(
         &setup,
         &format!("data inspect {dir}"),
-        &["a start:         fails", report[0]],
+        &["startup:         fails", report[0]],
     );
     assert_has(&setup.start_refused().unwrap().1, &report);
     assert_has(

@@ -88,7 +88,7 @@ fn command_is_stopped_if_no_renewal_is_confirmed() {
     hangs.store(true, Ordering::SeqCst);
     assert_ends(
         &running.finish(),
-        "lock lost: no member has renewed its lease in time; the command was stopped\nexit 1",
+        "lock lost: no member renewed its lease in time; the command was stopped\nexit 1",
     );
 }
 

@@ -78,7 +78,7 @@ fn value_without_its_quotes_is_refused() {
     let ctl = Program::new("etcdctl").with("ENDPOINTS", &format!("127.0.0.1:{}", free_port()));
     assert_ends(
         &ctl.run("put k hello world"),
-        "a value that has blanks\nexit 128",
+        "a value that contains spaces\nexit 128",
     );
 }
 

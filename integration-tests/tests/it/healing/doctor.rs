@@ -16,7 +16,7 @@ fn members_behind_a_port_forward_are_asked_through_their_peers() {
     wait_for("3 of 3 voters are healthy", || site.ctl(0, DOCTOR));
     let report = site.ctl(0, DOCTOR);
     assert!(
-        report.starts_with("Clients are served.") && !report.contains("replace"),
+        report.starts_with("The cluster is serving requests.") && !report.contains("replace"),
         "{report}"
     );
 }
@@ -29,11 +29,11 @@ fn loss_of_the_quorum_is_named_although_no_login_succeeds() {
     wait_for("3 members are healthy", || site.ctl(0, DOCTOR));
     assert_has(
         &site.ctl(0, DOCTOR),
-        &["Clients are served.", "needs no login", "exit 1"],
+        &["The cluster is serving requests.", "require authentication were skipped", "exit 1"],
     );
     site.kill(&[1, 2]);
     let root = format!("{DOCTOR} --user=root:secret");
-    wait_for("it is cut off, or most members are down", || {
+    wait_for("either it is partitioned or a majority of members are down", || {
         site.ctl(0, &root)
     });
     let report = site.ctl(0, &root);
@@ -42,7 +42,7 @@ fn loss_of_the_quorum_is_named_although_no_login_succeeds() {
         "{report}"
     );
     site.kill(&[0]);
-    assert!(site.ctl(0, &root).starts_with("No member serves here."));
+    assert!(site.ctl(0, &root).starts_with("No member is available at these endpoints."));
 }
 
 #[test]
@@ -91,6 +91,6 @@ fn endpoints_with_different_leaders_or_without_a_member_are_named() {
     assert!(report.starts_with("Clients get different data"), "{report}");
     assert_has(&report, &[&one.endpoint(), &other.endpoint(), "exit 1"]);
     drop(second);
-    let silent = format!("no member responds at the endpoint {}", other.endpoint());
-    assert_has(&ctl(&both, DOCTOR), &["Clients are served.", &silent]);
+    let silent = format!("no member is reachable at {}", other.endpoint());
+    assert_has(&ctl(&both, DOCTOR), &["The cluster is serving requests.", &silent]);
 }

@@ -129,7 +129,7 @@ fn replace_first(cluster: &Cluster, first_step: &str) {
         let command = scope.spawn(|| ctl(&endpoint, &line));
         wait_for("unstarted", || ctl(&endpoint, "member list"));
         let _server = setup.start().unwrap();
-        assert_has(&command.join().unwrap(), &["is replaced by", "exit 0"]);
+        assert_has(&command.join().unwrap(), &["was replaced by", "exit 0"]);
         let list = ctl(&endpoint, "member list");
         assert!(
             list.contains("new") && !list.contains(&format!("{id:x}")),
@@ -176,7 +176,7 @@ fn replacement_that_may_do_harm_is_not_begun_unasked() {
     cluster.start_with(0, &[&hidden]).unwrap();
     assert_has(
         &replace(cluster.id(0), &unused),
-        &["the cluster hears it", "nothing was changed"],
+        &["still connected to the cluster", "nothing was changed"],
     );
     assert_eq!(voters(&endpoint), "3 voters");
 }
@@ -187,5 +187,5 @@ fn dead_member_is_removed_before_its_successor_is_added() {
     let mut cluster = direct_cluster(quorate(), &[]);
     lead(&cluster, 1);
     cluster.kill(0).unwrap();
-    replace_first(&cluster, "1. move leadership away");
+    replace_first(&cluster, "1. remove the old member");
 }

@@ -43,7 +43,7 @@ fn expect_exit(site: &Site, setup: &ServerSetup, outsider: &mut Server) {
     );
     site.expect_key(&ALL, "new");
     wait_for(
-        &format!("{} holds another history", setup.peer_endpoint()),
+        &format!("{} has a different lineage", setup.peer_endpoint()),
         || site.ctl(0, "doctor"),
     );
     assert!(
@@ -177,7 +177,7 @@ fn forgotten_etcd_learner_stops_no_rebuilt_cluster() {
     site.take_volumes(&ALL, "old");
     site.serve(&ALL, &[]);
     wait_for(
-        &format!("{} holds another history", setup.peer_endpoint()),
+        &format!("{} has a different lineage", setup.peer_endpoint()),
         || site.ctl(0, "doctor"),
     );
     site.put(0, "new");

@@ -64,7 +64,7 @@ fn lose_and_return(path: &str) {
     assert_rejoins(&mut cluster, 0);
     assert_has(
         &ctl(&cluster.member(0).endpoint(), "doctor"),
-        &["3 of 3 voters", "has rejoined"],
+        &["3 of 3 voters", "rejoined under a new ID"],
     );
 
     cluster.kill(0).unwrap();

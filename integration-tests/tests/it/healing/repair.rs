@@ -60,8 +60,8 @@ fn assert_repaired(cluster: &mut Cluster, pid: u32) {
         &report,
         &[
             "3 of 3 voters",
-            "can take: 1",
-            "has repaired itself",
+            "Failure tolerance: 1",
+            "repaired itself",
             "exit 1",
         ],
     );

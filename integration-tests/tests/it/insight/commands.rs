@@ -81,7 +81,7 @@ fn history_has_times_deletions_and_differences_and_hides_secrets() {
         &[
             "revision 5, about 20",
             ": created\nby a client at 127.0.0.1:",
-            "with Put\n    again",
+            "using Put\n    again",
             ": deleted",
             "-   \"b\": 2\n  +   \"b\": 3",
         ],
@@ -148,7 +148,7 @@ fn top_adds_up_all_members_and_names_those_that_are_missing() {
     cluster.kill(2).unwrap();
     assert_has(
         &ctl(&endpoints[0], "top clients --once"),
-        &["127.0.0.1", "Not counted: m2", "exit 0"],
+        &["127.0.0.1", "Not included: m2", "exit 0"],
     );
 }
 
@@ -220,7 +220,7 @@ fn slow_names_the_stage_that_was_delayed() {
     assert_eq!(longest_stage("put c 1", "c"), "log_sync");
     assert_has(
         &ctl(&endpoint, "slow"),
-        &["Put c -> ", "log sync", "on m0, from 127.0.0.1:"],
+        &["Put c -> ", "WAL fsync", "on m0, from 127.0.0.1:"],
     );
 }
 
@@ -230,14 +230,14 @@ fn du_and_history_work_against_etcd() {
     let setup = ServerSetup::new(&Binary::etcd().unwrap()).unwrap();
     let (_server, endpoint) = (setup.start().unwrap(), setup.endpoint());
     (0..40).for_each(|number| run(&endpoint, &[&format!("put /a/{} {number}", number % 20)]));
-    assert_has(&ctl(&endpoint, "du"), &["20", "from a scan", "exit 0"]);
+    assert_has(&ctl(&endpoint, "du"), &["20", "from a key scan", "exit 0"]);
     assert_has(
         &ctl(&endpoint, "history /a/1"),
-        &["- 1\n  + 21", "no deletions", "exit 0"],
+        &["- 1\n  + 21", "does not report timestamps, deletions", "exit 0"],
     );
     assert_has(
         &ctl(&endpoint, "slow"),
-        &["needs a member that runs this release", "exit 1"],
+        &["requires a member running this release", "exit 1"],
     );
 }
 
@@ -249,7 +249,7 @@ fn commands_find_the_quorate_member_among_etcd() {
     let endpoint = cluster.member(2).endpoint();
     run(&endpoint, &["put k 1", "del k"]);
     assert_has(&ctl(&endpoint, "history k"), &["deleted"]);
-    wait_for("Not counted: m1: it is etcd", || {
+    wait_for("Not included: m1: it is etcd", || {
         ctl(&endpoint, "top keys --once")
     });
 }

@@ -56,11 +56,11 @@ fn events_of_a_cluster_appear_once_and_outlast_a_crash_of_all() {
     });
     assert_has(
         &site.ctl(2, "history real"),
-        &["revision 2", "may be outdated", "exit 1"],
+        &["revision 2", "may be stale", "exit 1"],
     );
     assert_has(
         &site.ctl(2, "du"),
-        &["Writes are refused", "may be outdated"],
+        &["Writes are refused", "may be stale"],
     );
 }
 

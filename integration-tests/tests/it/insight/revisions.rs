@@ -120,7 +120,7 @@ fn write_whose_client_has_gone_is_claimed_by_its_own_member_alone() {
     assert_eq!(lines, ["2  Put k0, 5  Put late", "3  Put k1", "4  Put k2"]);
     assert_has(
         &site.ctl(2, "history late"),
-        &["by a client at 127.0.0.1:", "with Put"],
+        &["by a client at 127.0.0.1:", "using Put"],
     );
     assert_has(
         &claims(&paths[0])[1]["address"].to_string(),

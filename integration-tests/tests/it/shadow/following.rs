@@ -98,7 +98,7 @@ pub(super) fn shadow_has_revisions_and_leases_of_its_source_through_restarts(bin
     assert_eq!(pair.wait_equal()["copies"], 1);
     assert_eq!(index(), before, "the shadow has written to its source");
 
-    let limits = "nothing about latency or CPU time";
+    let limits = "nothing about latency or CPU usage";
     assert_has(
         &run(&pair.shadow, "shadow status"),
         &["following", "equal at revision", "size in use", limits],
@@ -116,7 +116,7 @@ pub(super) fn shadow_has_revisions_and_leases_of_its_source_through_restarts(bin
     );
     assert_has(
         &ctl(&pair.source.endpoint(), "shadow status"),
-        &["no shadow", "exit 1"],
+        &["not a shadow", "exit 1"],
     );
 }
 
@@ -359,7 +359,7 @@ pub(super) fn restore_while_the_shadow_is_down_changes_neither_side(binary: &Bin
         let rollback = format!("rollback /old/ --to-revision {moment} --url {url} --yes");
         assert_has(
             &ctl(&pair.source.endpoint(), &rollback),
-            &["another history", "exit 1"],
+            &["a different lineage", "exit 1"],
         );
     }
     assert_eq!(pair.revision(), 24);

@@ -52,7 +52,7 @@ pub(super) fn planned_promotion_continues_history_watches_and_leases(binary: &Bi
     let (unused, last) = (grant(&pair.source, 500), pair.revision() + 1);
     run(&pair.source, &format!("put /last 1 --lease {lease}"));
     let text = run(&pair.shadow, "shadow promote");
-    assert_has(&text, &[&format!("at revision {last},"), "Nothing fences"]);
+    assert_has(&text, &[&format!("at revision {last},"), "The source accepts writes until you stop it"]);
     assert_eq!(
         json(&pair.shadow, "put /first 1")["header"]["revision"],
         last + 1
@@ -71,7 +71,7 @@ pub(super) fn planned_promotion_continues_history_watches_and_leases(binary: &Bi
     // Its old flags do not make it a shadow again.
     pair.shadow_server.kill().unwrap();
     pair.shadow_server = pair.shadow.start().unwrap();
-    pair.assert_refused("shadow status", "no shadow");
+    pair.assert_refused("shadow status", "not a shadow");
     let second = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
     let second = second.with_args(&[
         "--name=second",
@@ -103,7 +103,7 @@ pub(super) fn forced_promotion_raises_the_revision(binary: &Binary) {
             "after revision 5.",
             "s old",
             "now 1000000005",
-            "Nothing fences",
+            "The source accepts writes until you stop it",
         ],
     );
     assert_eq!(run(&pair.shadow, "get /leased"), "/leased\n1\n");
@@ -166,7 +166,7 @@ pub(super) fn shadow_above_its_quota_follows_and_says_that_it_cannot_be_promoted
         ))
     });
     pair.wait_equal();
-    wait_for("of the quota that applies after a promotion", || {
+    wait_for("of the quota that will apply after promotion", || {
         ctl(&pair.shadow.endpoint(), "doctor")
     });
     pair.assert_refused("shadow promote", "exceeds the quota");

@@ -59,7 +59,7 @@ fn tree_moves_from_a_data_directory_and_on_through_a_file_and_over_http() {
         first
             .ctl(&["v2", "import", &source])
             .unwrap_err()
-            .contains("needs an empty tree")
+            .contains("requires an empty v2 store")
     );
 
     let dir = tempfile::tempdir().unwrap();

@@ -79,7 +79,7 @@ fn goes_on_after_keys_that_are_refused(binary: &Binary) {
         "{leased}"
     );
     assert!(leased.ends_with(&format!("lease {lease:016x}")), "{leased}");
-    assert!(large.starts_with(&long) && large.contains("--max-request-bytes of the members"));
+    assert!(large.starts_with(&long) && large.contains("--max-request-bytes on the members"));
 
     let (code, report) = rollback("--user root:r --max-request-bytes 10000");
     assert_eq!((code, &report["written"]), (1, &1.into()), "{report}");
@@ -128,7 +128,7 @@ fn a_refusal_that_concerns_all_keys_ends_the_command() {
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(
-        text.contains("To finish it, repeat the command\n"),
+        text.contains("To finish it, rerun the command\n"),
         "{text}"
     );
     assert!(
@@ -180,8 +180,8 @@ fn after_a_compaction_the_comparison_goes_on_from_the_archive() {
     site.wait_archived(5);
     let text = compact_meanwhile(&member, &format!("--url {} --until-revision 5", site.url));
     for part in [
-        "Going on from the archive: revision 3 was compacted",
-        "Going on from the archive: revision 5 was compacted",
+        "Continuing from the archive: revision 3 was compacted",
+        "Continuing from the archive: revision 5 was compacted",
         "Keys rolled back: 250\nTo undo this: quoratectl rollback '/' --to-revision 6 ",
     ] {
         assert!(text.contains(part), "{text}");
@@ -197,7 +197,7 @@ fn a_compaction_without_an_archive_is_explained() {
     fill(&member, "good");
     fill(&member, "bad");
     let text = compact_meanwhile(&member, "");
-    let error = "Error: revision 3 was compacted during the comparison, and nothing was changed; name the archive";
+    let error = "Error: revision 3 was compacted during the comparison, and nothing was changed; specify a backup";
     assert!(text.contains(error), "{text}");
 }
 
@@ -273,7 +273,7 @@ fn a_signal_during_the_writes_says_how_to_finish() {
     );
     let text = String::from_utf8(output.stderr).unwrap();
     assert!(
-        text.contains("To finish it, repeat the command\n"),
+        text.contains("To finish it, rerun the command\n"),
         "{text}"
     );
 }

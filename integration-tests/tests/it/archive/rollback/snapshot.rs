@@ -40,7 +40,7 @@ fn brings_a_prefix_back(from: &Binary, into: &Binary) {
     assert_eq!(all(), "/app/c new /other new ");
 
     let text = ctl("rollback /app/ --yes --from-snapshot a.db --to-revision 3").unwrap();
-    let heading = "a.db has revision 5, and the history from revision 3 on\nBack to revision 3, from the snapshot:";
+    let heading = "a.db is at revision 5, with history since revision 3\nRollback to revision 3, from the snapshot:";
     assert!(text.starts_with(heading), "{text}");
     assert_eq!(all(), "/app/a 1 /app/b 2 /other new ");
 }
@@ -73,7 +73,7 @@ fn damaged_files_and_contradicting_flags_are_refused() {
     fs::write(site.path("changed.db"), bytes).unwrap();
     for (flags, error) in [
         ("changed.db", "its sha256 does not match"),
-        ("bare.db", "has no hash"),
+        ("bare.db", "has no integrity hash"),
         ("missing.db", "no such file"),
         (".", "not a regular file"),
         ("a.db --to-revision 2", "only 3 to 5"),

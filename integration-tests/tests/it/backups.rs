@@ -261,8 +261,12 @@ fn restore_rejects_invalid_backups_and_flags_and_creates_no_files() {
         &[],
         "snapshot missing hash but --skip-hash-check=false",
     );
-    refused(&whole[..20_480], &["--skip-hash-check"], "cut short");
-    refused(&[7; 20_000], &["--skip-hash-check"], "not a database image");
+    refused(&whole[..20_480], &["--skip-hash-check"], "truncated");
+    refused(
+        &[7; 20_000],
+        &["--skip-hash-check"],
+        "not an etcd database file",
+    );
     let mut newer = whole[..whole.len() - 32].to_vec();
     let at = newer
         .windows(19)

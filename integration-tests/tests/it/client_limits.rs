@@ -74,7 +74,7 @@ async fn few_descriptors_serve_as_many_clients_as_with_etcd_and_the_limit_is_log
         sockets.push(socket);
     }
     let _waiting = connect(&setup, request);
-    wait_for_line(&server, &["client connections wait", "limit of open files"]).await;
+    wait_for_line(&server, &["client connections wait", "open file limit"]).await;
 }
 
 #[tokio::test]

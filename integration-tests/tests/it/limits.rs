@@ -227,10 +227,7 @@ fn file_limits_each_route_and_is_read_again() {
     write_rules(&path, "- prefix: /*/\n  key: 60\n");
     wait_for(r#"line 3: \"key\" is unknown"#, || setup.log());
     assert_has(&ctl(&endpoint, "put /a/more 1"), &["its limit is 50"]);
-    assert_has(
-        &ctl(&endpoint, "doctor"),
-        &["could not load --limits-file"],
-    );
+    assert_has(&ctl(&endpoint, "doctor"), &["could not load --limits-file"]);
     write_rules(
         &path,
         "- {prefix: /a/, keys: 51}\n- {prefix: '', live-bytes: 1}\n",
@@ -316,5 +313,8 @@ fn members_with_other_rules_keep_equal_data_and_are_named() {
 #[ignore = "needs a real etcd"]
 fn members_of_etcd_keep_equal_data_and_are_named() {
     let report = write_with_rules_on_one_member(direct_cluster(among_etcd(false), &[]));
-    assert_has(&report, &["limits are not enforced by members that run etcd"]);
+    assert_has(
+        &report,
+        &["limits are not enforced by members that run etcd"],
+    );
 }

@@ -13,7 +13,7 @@ use crate::machine::{lock_machine, share_machine};
 use crate::operators::wait_for_line;
 
 /// Last log message of such a member.
-const LOST: &str = "data was lost; remove this member and add it anew";
+const LOST: &str = "data was lost; remove this member and add it again";
 
 /// Runs a test on a cluster of Quorate members. If etcd is available, runs it again on a cluster in which every second member is
 /// etcd.
@@ -105,7 +105,11 @@ fn member_with_data_keeps_it_when_the_majority_has_none() {
         cluster.begin_start(1).unwrap();
         if cluster.binaries().len() == 1 {
             assert_eq!(cluster.end_stop(1).unwrap().code(), Some(1));
-            wait_for_line(cluster, 1, &["holds another history", "its files are unchanged"]);
+            wait_for_line(
+                cluster,
+                1,
+                &["holds another history", "its files are unchanged"],
+            );
             for place in [0, 2] {
                 eventually("a put", || Ok(put(cluster, place, "c")?));
             }

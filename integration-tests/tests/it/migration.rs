@@ -135,7 +135,9 @@ fn recorded_members_answer_as_etcd_did_also_after_the_way_back() {
         let setup = setup_on(&quorate(), dir.path());
         assert_answers(&setup, &expected);
         let log = setup.log();
-        assert!(log.contains("converted the etcd data directory") && log.contains("member/snap/etcd.1"));
+        assert!(
+            log.contains("converted the etcd data directory") && log.contains("member/snap/etcd.1")
+        );
         if name == "no-keys-3.4" {
             // Its log has entries that etcd 3.7 cannot apply. A clean stop stores their effects.
             setup.start().unwrap().terminate().unwrap();

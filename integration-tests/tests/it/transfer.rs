@@ -116,7 +116,10 @@ fn import_reads_a_pipe_and_names_the_cause_of_a_refusal() {
             "ctl export /app/ 2>&1 | ctl import -",
             "line 4: this is a message",
         ),
-        ("ctl get /app/a -w json | ctl import -", "JSON output from `get`"),
+        (
+            "ctl get /app/a -w json | ctl import -",
+            "JSON output from `get`",
+        ),
         ("echo { | ctl import -", "jq -c"),
         ("head -c 9000000 /dev/zero | ctl import -", "/missing"),
     ] {

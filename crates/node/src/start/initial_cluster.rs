@@ -57,7 +57,7 @@ pub(crate) fn ask_others(
         tracing::error!(
             "local-member-id" = %member_id,
             "cluster-id" = %cluster_id,
-            "data was lost; remove this member and add it anew"
+            "data was lost; remove this member and add it again"
         );
     }
     start.map_err(StartError::Join)

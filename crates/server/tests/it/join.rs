@@ -145,7 +145,7 @@ fn member_that_lost_its_data_cannot_join_again() {
     for state in ["existing", "new"] {
         let (code, text) = JoiningMember::start_in(state, OWN, known).wait_for_exit();
         assert_eq!(code, Some(1), "{text}");
-        let advice = "data was lost; remove this member and add it anew";
+        let advice = "data was lost; remove this member and add it again";
         assert!(text.contains(advice), "{text}");
     }
 }

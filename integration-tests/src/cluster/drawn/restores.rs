@@ -23,7 +23,7 @@ const TIMES: usize = 10;
 /// Error of a time that the manual allows, in microseconds.
 const TIME_ERROR_US: u64 = 1_500_000;
 /// Part of the error for a time that no member knows, and the text before the timelines that fit.
-const TIME_UNKNOWN: &str = "that time had one of the revisions";
+const TIME_UNKNOWN: &str = "that time corresponds to one of the revisions";
 pub(super) const SEVERAL: &str = "several timelines have that moment: ";
 /// Warning for a time after the end of a timeline.
 const ENDS_BEFORE: &str = "the archive ends before that time";
@@ -32,7 +32,7 @@ const LOST: [&str; 4] = [
     ENDS_BEFORE,
     "is missing",
     "which is not in the key file",
-    "does not have that moment",
+    "does not cover that point in time",
 ];
 /// Log messages with which a member says that moments cannot be restored.
 const HOLES: [&str; 2] = [

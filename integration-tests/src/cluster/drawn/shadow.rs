@@ -102,7 +102,7 @@ pub(super) fn check(site: &mut Site, revision: i64, may_differ: bool) -> Outcome
             .find_map(|line| line[line.find('{')?..].parse().ok());
         let status: Value = json.unwrap_or_default();
         let is_equal = status["state"] == "following" && status["compared_revision"] == revision;
-        let refuses = status["state"] == "stopped" || text.contains("responds in its place");
+        let refuses = status["state"] == "stopped" || text.contains("now belongs to cluster");
         (is_equal || may_differ && refuses)
             .then_some(())
             .ok_or(Failure::new(text))

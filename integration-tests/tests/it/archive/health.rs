@@ -115,7 +115,9 @@ fn rehearsal_without_room_says_so_and_the_backup_goes_on() {
         site.ctl(&member.endpoint(), line)
             .unwrap_or_else(|text| text)
     };
-    wait_for("too little space or memory for its rehearsal", || ctl("doctor"));
+    wait_for("too little space or memory for its rehearsal", || {
+        ctl("doctor")
+    });
     ctl("put /a 1");
     site.wait_archived(2);
 }

@@ -182,7 +182,7 @@ fn restore_before_deletion(site: &Site, restorer: &Binary) {
     assert!(
         site.backup("restore x.db --to-revision 7")
             .unwrap_err()
-            .contains("does not have")
+            .contains("does not cover")
     );
 }
 
@@ -207,7 +207,7 @@ fn stored_samples_of_format_1_are_restored() {
             assert!(
                 site.backup("verify")
                     .unwrap_err()
-                    .contains("name the key file")
+                    .contains("specify the key file")
             );
             site.set(
                 "ETCD_BACKUP_KEY_FILE",
@@ -248,7 +248,7 @@ fn verify_names_objects_that_are_missing_cut_swapped_or_changed() {
         changed[sound.len() - 50] ^= 1;
         let other = fs::read(&segments[segments.len() - 1]).unwrap();
         for (bytes, fault) in [
-            (&sound[..sound.len() - 1], "cut off"),
+            (&sound[..sound.len() - 1], "truncated"),
             (&changed, "is "),
             (&other, "swapped"),
         ] {

@@ -72,7 +72,7 @@ fn outage_beyond_the_log(restarts: bool, notice: &str) -> String {
     site.wait_archived(154);
     site.backup("restore out.db --to-revision 2").unwrap();
     let refused = site.backup("restore out.db --to-revision 80").unwrap_err();
-    assert!(refused.contains("does not have"), "{refused}");
+    assert!(refused.contains("does not cover"), "{refused}");
     site.backup("verify").unwrap();
     site.backup("status").unwrap()
 }

@@ -91,7 +91,7 @@ fn wrong_settings_are_logged_with_their_cause_while_the_member_serves() {
     for (url, secret, cause) in [
         ("s3://other", SECRET, "NoSuchBucket"),
         ("s3://bucket", "a-wrong-secret", "SignatureDoesNotMatch"),
-        ("s3://bucket", "", "there are no credentials"),
+        ("s3://bucket", "", "no credentials found"),
     ] {
         url.clone_into(&mut site.url);
         site.set("AWS_SECRET_ACCESS_KEY", secret);
@@ -125,7 +125,11 @@ fn old_objects_expire_and_a_timeline_is_deleted() {
         .to_owned();
     site.backup(&format!("delete --timeline {timeline} --yes"))
         .unwrap();
-    assert!(site.backup("list").unwrap_err().contains("no archive found at"));
+    assert!(
+        site.backup("list")
+            .unwrap_err()
+            .contains("no archive found at")
+    );
 }
 
 #[test]

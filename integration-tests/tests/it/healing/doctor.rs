@@ -29,20 +29,28 @@ fn loss_of_the_quorum_is_named_although_no_login_succeeds() {
     wait_for("3 members are healthy", || site.ctl(0, DOCTOR));
     assert_has(
         &site.ctl(0, DOCTOR),
-        &["The cluster is serving requests.", "require authentication were skipped", "exit 1"],
+        &[
+            "The cluster is serving requests.",
+            "require authentication were skipped",
+            "exit 1",
+        ],
     );
     site.kill(&[1, 2]);
     let root = format!("{DOCTOR} --user=root:secret");
-    wait_for("either it is partitioned or a majority of members are down", || {
-        site.ctl(0, &root)
-    });
+    wait_for(
+        "either it is partitioned or a majority of members are down",
+        || site.ctl(0, &root),
+    );
     let report = site.ctl(0, &root);
     assert!(
         report.starts_with("Reads and writes fail") && !report.contains("replace"),
         "{report}"
     );
     site.kill(&[0]);
-    assert!(site.ctl(0, &root).starts_with("No member is available at these endpoints."));
+    assert!(
+        site.ctl(0, &root)
+            .starts_with("No member is available at these endpoints.")
+    );
 }
 
 #[test]
@@ -92,5 +100,8 @@ fn endpoints_with_different_leaders_or_without_a_member_are_named() {
     assert_has(&report, &[&one.endpoint(), &other.endpoint(), "exit 1"]);
     drop(second);
     let silent = format!("no member is reachable at {}", other.endpoint());
-    assert_has(&ctl(&both, DOCTOR), &["The cluster is serving requests.", &silent]);
+    assert_has(
+        &ctl(&both, DOCTOR),
+        &["The cluster is serving requests.", &silent],
+    );
 }

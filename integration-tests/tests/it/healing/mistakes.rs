@@ -297,7 +297,7 @@ fn survivor_goes_on_alone_if_the_majority_that_it_finds_elects_nobody() {
     }
     site.start(&[2], &["--survivor=m2"]);
     site.start(&[0], &["--survivor=m2"]);
-    site.wait_logged(2, "elect no leader");
+    site.wait_logged(2, "elected no leader");
     site.expect_key(&[2], "new");
 }
 
@@ -324,7 +324,12 @@ fn second_rejoin_within_minutes_waits_for_consent_and_stays_alive() {
     site.take_volumes(&[2], "missing");
     site.serve(&[2], REJOIN);
     site.expect_three_voters();
-    assert!(!site.server(2).log_since_start().contains("its promotion failed"));
+    assert!(
+        !site
+            .server(2)
+            .log_since_start()
+            .contains("its promotion failed")
+    );
 
     site.kill(&[1]);
     site.take_volumes(&[1], "missing");

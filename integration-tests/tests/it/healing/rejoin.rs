@@ -83,10 +83,7 @@ fn rejoin_with_a_damaged_log(binaries: Vec<Binary>) {
         .unwrap();
     flip_marks(&segment);
     assert_rejoins(&mut cluster, 0);
-    assert_has(
-        &log(&cluster, 0),
-        &["needs a new ID", "checksum"],
-    );
+    assert_has(&log(&cluster, 0), &["needs a new ID", "checksum"]);
     assert!(
         wal.join("replaced")
             .join(segment.file_name().unwrap())
@@ -152,9 +149,7 @@ fn two_empty_members_of_three_found_no_cluster_and_evict_nobody() {
         });
     }
     cluster.begin_start(2).unwrap();
-    wait_for("no quorum without", || {
-        log(&cluster, 0) + &log(&cluster, 1)
-    });
+    wait_for("no quorum without", || log(&cluster, 0) + &log(&cluster, 1));
     assert!(!cluster.member(0).data_dir().join("member").exists());
 
     cluster.kill(1).unwrap();

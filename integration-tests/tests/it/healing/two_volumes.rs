@@ -30,7 +30,10 @@ fn database_that_returns_to_the_log_of_an_interim_cluster_is_kept_as_it_is() {
     site.kill(&[0]);
     site.return_volumes(&[0], "real");
     site.start(&[0], &flags);
-    assert_has(&site.wait_exit(0).1, &["has a different lineage than the database"]);
+    assert_has(
+        &site.wait_exit(0).1,
+        &["has a different lineage than the database"],
+    );
 
     fs::remove_dir_all(site.shelf("log")).unwrap();
     fs::rename(site.shelf("real-log"), site.shelf("log")).unwrap();
@@ -53,5 +56,8 @@ fn old_log_is_not_applied_to_a_restored_database() {
     );
     assert_has(&site.ctl(0, &restore), &["exit 0"]);
     site.start(&[0], &flags.each_ref().map(String::as_str));
-    assert_has(&site.wait_exit(0).1, &["has a different lineage than the database"]);
+    assert_has(
+        &site.wait_exit(0).1,
+        &["has a different lineage than the database"],
+    );
 }

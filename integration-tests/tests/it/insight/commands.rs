@@ -233,7 +233,11 @@ fn du_and_history_work_against_etcd() {
     assert_has(&ctl(&endpoint, "du"), &["20", "from a key scan", "exit 0"]);
     assert_has(
         &ctl(&endpoint, "history /a/1"),
-        &["- 1\n  + 21", "does not report timestamps, deletions", "exit 0"],
+        &[
+            "- 1\n  + 21",
+            "does not report timestamps, deletions",
+            "exit 0",
+        ],
     );
     assert_has(
         &ctl(&endpoint, "slow"),

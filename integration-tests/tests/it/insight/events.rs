@@ -51,17 +51,12 @@ fn events_of_a_cluster_appear_once_and_outlast_a_crash_of_all() {
     );
 
     site.kill(&[0, 1]);
-    wait_for("m2 lost its leader", || {
-        site.ctl(2, "events --since 5s")
-    });
+    wait_for("m2 lost its leader", || site.ctl(2, "events --since 5s"));
     assert_has(
         &site.ctl(2, "history real"),
         &["revision 2", "may be stale", "exit 1"],
     );
-    assert_has(
-        &site.ctl(2, "du"),
-        &["Writes are refused", "may be stale"],
-    );
+    assert_has(&site.ctl(2, "du"), &["Writes are refused", "may be stale"]);
 }
 
 #[test]
@@ -72,10 +67,7 @@ fn damaged_list_of_events_begins_anew() {
     assert_has(&fs::read_to_string(&path).unwrap(), &["was stopped"]);
     fs::write(&path, "[{").unwrap();
     let _server = setup.start().unwrap();
-    assert_has(
-        &ctl(&setup.endpoint(), "events"),
-        &["started (", "exit 0"],
-    );
+    assert_has(&ctl(&setup.endpoint(), "events"), &["started (", "exit 0"]);
     assert_has(&setup.log(), &["starting a new event list"]);
 }
 

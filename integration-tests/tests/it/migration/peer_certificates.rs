@@ -101,6 +101,10 @@ fn members_that_trust_only_the_authority_of_each_other_are_converted() {
     });
     let setups = cluster(files.each_ref());
     let _servers = start_all(&setups);
-    assert!(setups[0].log().contains("converted the etcd data directory"));
+    assert!(
+        setups[0]
+            .log()
+            .contains("converted the etcd data directory")
+    );
     assert_eq!(ctl_at(&setups[0], "get key"), "key\nvalue\n");
 }

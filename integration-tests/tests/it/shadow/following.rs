@@ -219,7 +219,7 @@ pub(super) fn shadow_behind_a_compaction_copies_again(binary: &Binary) {
     let in_gap = format!("rollback /old --to-revision 7 --url {url} --yes");
     assert_has(
         &ctl(&pair.source.endpoint(), &in_gap),
-        &["does not have that moment\n", "exit 1"],
+        &["does not cover that point in time\n", "exit 1"],
     );
 }
 
@@ -255,7 +255,7 @@ pub(super) fn snapshot_of_a_wiped_source_replaces_no_copy(binary: &Binary) {
         .spawn_with(&["--initial-cluster-token=other"])
         .unwrap();
     pair.shadow_server = pair.shadow.start().unwrap();
-    wait_for("responds in its place", || {
+    wait_for("now belongs to cluster", || {
         ctl(&pair.shadow.endpoint(), "shadow status")
     });
     pair.shadow_server.kill().unwrap();
@@ -324,7 +324,7 @@ pub(super) fn shadow_of_a_restored_source_stops_and_keeps_its_data(binary: &Bina
             run(&pair.shadow, "get /ot /q --consistency s"),
             "/precious\n1\n"
         );
-        pair.assert_refused("shadow promote", "does not follow its source");
+        pair.assert_refused("shadow promote", "is not following its source");
         pair.shadow_server.kill().unwrap();
     }
     // The archive has another revision 5 than the source has had since.

@@ -52,7 +52,13 @@ pub(super) fn planned_promotion_continues_history_watches_and_leases(binary: &Bi
     let (unused, last) = (grant(&pair.source, 500), pair.revision() + 1);
     run(&pair.source, &format!("put /last 1 --lease {lease}"));
     let text = run(&pair.shadow, "shadow promote");
-    assert_has(&text, &[&format!("at revision {last},"), "The source accepts writes until you stop it"]);
+    assert_has(
+        &text,
+        &[
+            &format!("at revision {last},"),
+            "The source accepts writes until you stop it",
+        ],
+    );
     assert_eq!(
         json(&pair.shadow, "put /first 1")["header"]["revision"],
         last + 1
@@ -94,7 +100,7 @@ pub(super) fn forced_promotion_raises_the_revision(binary: &Binary) {
         run(&pair.shadow, "get /leased --consistency s"),
         "/leased\n1\n"
     );
-    pair.assert_refused("shadow promote", "does not follow its source");
+    pair.assert_refused("shadow promote", "is not following its source");
 
     let text = run(&pair.shadow, "shadow promote --force");
     assert_has(

@@ -76,7 +76,7 @@ fn roles_decide_about_keys() {
         member
             .server
             .log_since_start()
-            .contains("but v3 authentication is off")
+            .contains("but v3 authentication is disabled")
     });
 }
 

@@ -127,10 +127,7 @@ fn a_refusal_that_concerns_all_keys_ends_the_command() {
         .unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_eq!(output.status.code(), Some(1));
-    assert!(
-        text.contains("To finish it, rerun the command\n"),
-        "{text}"
-    );
+    assert!(text.contains("To finish it, rerun the command\n"), "{text}");
     assert!(
         text.ends_with("database space exceeded\n") && !text.contains("left"),
         "{text}"
@@ -272,8 +269,5 @@ fn a_signal_during_the_writes_says_how_to_finish() {
             .contains("--to-revision 3 ")
     );
     let text = String::from_utf8(output.stderr).unwrap();
-    assert!(
-        text.contains("To finish it, rerun the command\n"),
-        "{text}"
-    );
+    assert!(text.contains("To finish it, rerun the command\n"), "{text}");
 }

@@ -190,7 +190,7 @@ fn short_data_is_stored_as_image_and_unknown_row_format_is_rejected() {
     let (_, mut newer) = state(FIRST);
     newer[7] = 2;
     let refused = fixture.receive(&newer, FIRST).unwrap_err().to_string();
-    assert!(refused.contains("not a state that is known"), "{refused}");
+    assert!(refused.contains("in an unknown format"), "{refused}");
     fixture.assert_clean("another version");
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_proto::MemberId;
 
 /// Message with which a diverged member stops.
-pub const DIVERGED_MESSAGE: &str = "this member holds another state than a majority of the cluster at the same Raft index, so it has diverged; remove it, delete its data, and add it again";
+pub const DIVERGED_MESSAGE: &str = "this member holds another state than a majority of the cluster at the same Raft index, so it has diverged; move its data aside and replace it with `quoratectl member replace`";
 
 /// Number of consecutive comparisons that must have the same result before the member acts, so that one response is never enough.
 const CONFIRMATIONS: u32 = 2;

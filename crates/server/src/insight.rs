@@ -64,7 +64,10 @@ impl<F: Fn() -> Result<Option<Backups>, String> + Send + Sync> InsightLink for L
         let transport = self.transport.clone();
         Box::pin(async move {
             if transport.active_since(id).is_none() {
-                return Err(MemberError::Other("it is not connected".to_owned()));
+                let cause = transport.last_error(id);
+                return Err(MemberError::Other(
+                    cause.unwrap_or_else(|| "no connection yet".to_owned()),
+                ));
             }
             transport
                 .exchange(id, topic, body, MEMBER_TIMEOUT)

@@ -35,6 +35,8 @@ pub(crate) struct PeerState {
     snapshot_failed: AtomicBool,
     /// Time since which a connection to the peer works; `None` if there is none.
     active_since: Mutex<Option<Instant>>,
+    /// Cause of the last failed connection, for messages.
+    last_error: Mutex<Option<String>>,
 }
 
 /// Number of consecutive streams without checksums after which a Quorate peer counts as a member of etcd.
@@ -60,6 +62,7 @@ impl PeerState {
             takes_checksums: AtomicBool::new(false),
             snapshot_failed: AtomicBool::new(false),
             active_since: Mutex::new(None),
+            last_error: Mutex::new(None),
         })
     }
 
@@ -142,6 +145,10 @@ impl PeerState {
         self.quorate.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn last_error(&self) -> Option<String> {
+        self.last_error.lock().clone()
+    }
+
     pub(crate) fn active_since(&self) -> Option<Instant> {
         *self.active_since.lock()
     }
@@ -160,6 +167,7 @@ impl PeerState {
     ///
     /// Source: etcd v3.7.1 server/etcdserver/api/rafthttp/peer_status.go `deactivate`.
     pub(crate) fn deactivate(&self, action: &str, source: &str, reason: &dyn std::fmt::Display) {
+        *self.last_error.lock() = Some(reason.to_string());
         let was_active = self.active_since.lock().take().is_some();
         let id = self.id;
         if was_active {

@@ -241,6 +241,13 @@ impl Transport {
         peers.get(&id).and_then(|peer| peer.state.active_since())
     }
 
+    /// Returns the cause of the last failed connection to the peer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_error(&self, id: MemberId) -> Option<String> {
+        self.shared.peers.read().get(&id)?.state.last_error()
+    }
+
     /// Returns the time at which a member of another cluster last called this one, or responded at the address of a peer.
     #[doc(hidden)]
     #[must_use]

@@ -54,12 +54,6 @@ impl Launch<'_> {
         mut command: Command,
         complete: impl FnOnce(&mut Command),
     ) -> Outcome<Server> {
-        let log_path = self.dir.join("log");
-        let log = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(&log_path)?;
-        let log_start = log.metadata()?.len();
         command
             .current_dir(self.dir)
             .arg(format!("--name={}", self.name))
@@ -68,25 +62,14 @@ impl Launch<'_> {
             .arg(format!("--advertise-client-urls={}", self.client_url))
             .arg(format!("--listen-peer-urls={}", self.listen_peer_url))
             .arg(format!("--initial-advertise-peer-urls={}", self.peer_url))
-            .arg(format!("--initial-cluster={}", self.initial_cluster))
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log);
+            .arg(format!("--initial-cluster={}", self.initial_cluster));
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("ETCD_") {
                 command.env_remove(name);
             }
         }
         complete(&mut command);
-        let child = command
-            .spawn()
-            .map_err(|e| Failure::from(e).during("starting the server"))?;
-        Ok(Server {
-            child,
-            log_path,
-            log_start,
-            ended: None,
-        })
+        Server::spawn(&mut command, self.dir.join("log"))
     }
 }
 
@@ -101,6 +84,30 @@ pub struct Server {
 }
 
 impl Server {
+    /// Starts a complete command, and appends its output to a file.
+    ///
+    /// # Errors
+    /// The process cannot be started.
+    pub fn spawn(command: &mut Command, log_path: PathBuf) -> Outcome<Server> {
+        let log = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(&log_path)?;
+        let log_start = log.metadata()?.len();
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log)
+            .spawn()
+            .map_err(|e| Failure::from(e).during("starting the server"))?;
+        Ok(Server {
+            child,
+            log_path,
+            log_start,
+            ended: None,
+        })
+    }
+
     pub(crate) fn is_ready(&self) -> bool {
         self.log_since_start().contains(READY)
     }

@@ -3,24 +3,19 @@
 use std::fs::{self, File};
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
-use std::process::Command;
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{env, thread};
 
-use quorate_integration_tests::{Binary, skip};
+use quorate_integration_tests::skip;
 use rustix::process::{Pid, Signal, kill_process_group};
 
+use super::page::all_blocks;
+use super::site::shell;
 use crate::machine::lock_machine;
 
-const PAGE: &str = include_str!("../../../docs/start/tour.md");
+const PAGE: &str = include_str!("../../../../docs/start/tour.md");
 const PORTS: [u16; 6] = [23791, 23792, 23793, 23801, 23802, 23803];
 const TIMEOUT: Duration = Duration::from_secs(120);
-
-/// Returns the page's blocks of one language.
-fn blocks(language: &str) -> impl Iterator<Item = &'static str> {
-    let blocks = PAGE.split("```").skip(1).step_by(2);
-    blocks.filter_map(move |block| block.strip_prefix(language)?.strip_prefix('\n'))
-}
 
 #[test]
 fn commands_of_the_tour_succeed_and_print_what_it_shows() {
@@ -31,13 +26,11 @@ fn commands_of_the_tour_succeed_and_print_what_it_shows() {
     {
         return skip("the tour: one of its ports is in use").unwrap();
     }
-    let (dir, binary) = (tempfile::tempdir().unwrap(), Binary::quorate().unwrap());
-    let programs = binary.path().parent().unwrap().display();
+    let (dir, blocks) = (tempfile::tempdir().unwrap(), all_blocks(PAGE));
     let output = File::create(dir.path().join("output")).unwrap();
-    let mut shell = Command::new("bash");
-    shell.args(["-e", "-c", &String::from_iter(blocks("sh"))]);
-    shell.current_dir(&dir).env_clear().process_group(0);
-    shell.env("PATH", format!("{programs}:{}", env::var("PATH").unwrap()));
+    let script = String::from_iter(blocks.iter().map(|block| block.script));
+    let mut shell = shell(dir.path(), &script);
+    shell.process_group(0);
     shell.stdout(output.try_clone().unwrap()).stderr(output);
     let (mut shell, deadline) = (shell.spawn().unwrap(), Instant::now() + TIMEOUT);
     while shell.try_wait().unwrap().is_none() && Instant::now() < deadline {
@@ -49,7 +42,7 @@ fn commands_of_the_tour_succeed_and_print_what_it_shows() {
     let output = fs::read_to_string(dir.path().join("output")).unwrap();
     assert!(status.success(), "{status}\n{output}");
     let mut printed = output.lines();
-    for shown in blocks("text").flat_map(str::lines) {
+    for shown in blocks.iter().flat_map(|block| block.shown.lines()) {
         assert!(
             printed.any(|line| line == shown),
             "no {shown:?} in\n{output}"

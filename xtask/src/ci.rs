@@ -13,7 +13,9 @@ use crate::reference::Reference;
 use crate::test_programs::{self, Test};
 use crate::test_runner::Runner;
 use crate::workspace::{cargo, root, run_command};
-use crate::{Outcome, dependencies, features, layers, optional, promises, sim, tidy, upgrade};
+use crate::{
+    Outcome, book, dependencies, features, layers, optional, promises, sim, tidy, upgrade,
+};
 
 /// Manifest of the code generator. It is outside of the workspace.
 const PROTOGEN: &str = "tools/protogen/Cargo.toml";
@@ -100,6 +102,7 @@ const FIRST: &[Step] = &[
     step("layers", |_| layers::run(&[])),
     step("features", |_| features::run(&[])),
     step("fmt", |_| fmt()),
+    step("book", |_| book::run(&[])),
     step("build", build),
 ];
 

@@ -5,6 +5,7 @@
     reason = "a tool for the terminal"
 )]
 
+mod book;
 mod ci;
 mod dependencies;
 mod evidence;
@@ -77,6 +78,11 @@ const COMMANDS: &[Command] = &[
         name: "dependencies",
         usage: "dependencies         licences, sources and advisories of all dependencies, by cargo-deny",
         run: dependencies::run,
+    },
+    Command {
+        name: "book",
+        usage: "book                 the manual in target/book, with a check of all links",
+        run: book::run,
     },
     Command {
         name: "promises",

@@ -1,4 +1,4 @@
-"""The cases of docs/deploy/helm.md. Each has a namespace of its own, and they run side by side."""
+"""Tests the procedures in docs/deploy/{helm,helm-maintenance,bitnami}.md, in parallel and in separate namespaces."""
 
 import copy
 import json

@@ -99,10 +99,10 @@ fn code_list<'a>(words: impl Iterator<Item = &'a str>) -> String {
     words.map(code).collect::<Vec<_>>().join(", ")
 }
 
-/// Returns a help text in Markdown. Flags, settings with `=` and the wildcard are set as code.
+/// Returns a help text in Markdown. Flags, URLs, settings with `=` and the wildcard are set as code.
 fn prose(text: &str) -> String {
     let words = text.split(' ').map(|word| {
-        if !word.starts_with("--") && !word.contains(['=', '*']) {
+        if !word.starts_with("--") && !word.contains(['=', '*']) && !word.contains("://") {
             return word.to_owned();
         }
         let end = word

@@ -80,7 +80,7 @@ const Findings = ({ doctor: { findings, notes }, verdict, session }) => html`
   <${Card} title="Doctor">
     <ul class="findings">
       ${findings.length === 0 && html`<li class="good"><${Icon} name="check" /><div>All checks pass.</div></li>`}
-      ${findings.filter(({ remedy }) => remedy !== verdict?.remedy).map(({ check, severity, member, problem, remedy, command }) => html`
+      ${findings.filter(({ problem }) => problem !== verdict?.text).map(({ check, severity, member, problem, remedy, command }) => html`
         <li class=${severity === "critical" ? "bad" : "warn"}>
           <${Icon} name="warning" />
           <div>

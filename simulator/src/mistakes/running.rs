@@ -385,7 +385,10 @@ impl Run {
                 let text = format!("m{number} follows m{leader}, and has other keys");
                 return Err(Violation::new("histories do not mix", text));
             }
-            self.fail(number, LastFailure::Divergence, "its state differs")?;
+            let [own, its] = [number, leader]
+                .map(|n| self.hosts[&n].member().map(|m| m.history_summary().history));
+            let why = format!("its state differs; it has {own:?}, and m{leader} has {its:?}");
+            self.fail(number, LastFailure::Divergence, &why)?;
         }
         Ok(())
     }

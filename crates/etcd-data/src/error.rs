@@ -42,8 +42,8 @@ pub enum Error {
     Refused(String),
     /// A newer etcd wrote the directory.
     #[error(
-        "{path} has version {version}, which is newer than the one that this member reports; set --reported-version=3.8 (a later \
-         version must first be downgraded with etcd)"
+        "{path} has version {version}, which is newer than the one that this member reports; set --reported-version=3.8 (this \
+         prevents rolling back to 3.7; a later version must first be downgraded with etcd)"
     )]
     NewerVersion {
         /// File with the version.
@@ -161,7 +161,7 @@ pub enum Error {
     /// A salvage would make this member differ from the other members of its cluster.
     #[error(
         "the cluster has other members, which still have the lost keys; replace this member instead (use --force and then \
-         --force-new-cluster only if they are permanently lost)"
+         --force-new-cluster only if those members are permanently lost)"
     )]
     NotAlone,
     /// The damage is in a part of the database without which it is of no use.

@@ -2,7 +2,8 @@
 use std::fmt;
 
 /// Advice for a database without its log.
-pub const LOST_LOG: &str = "check that --wal-dir is correct and that its volume is mounted";
+pub const LOST_LOG: &str = "check that --wal-dir is correct and that its volume is mounted; if the WAL is lost, replace this member \
+    (in a single-member cluster, see \"The only member lost its WAL\" in the manual)";
 /// Advice for a log that is damaged or incomplete.
 pub const DAMAGED_LOG: &str = "replace this member (in a single-member cluster, move the WAL away and start with \
     --force-new-cluster, which loses the writes that were only in the WAL)";

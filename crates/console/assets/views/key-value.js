@@ -52,7 +52,7 @@ function DiffLines({ diff, isSame }) {
 /** Shows the difference of a version from the one before it. @param {{version: Version}} props */
 export function Difference({ version: { diff, diff_note, change } }) {
   if (diff) return html`<${DiffLines} diff=${diff} isSame=${diff_note?.endsWith("same")} />`;
-  const reason = change === "created" ? "This is the first version of the key." : "The previous version is no longer stored.";
+  const reason = change === "created" ? "This version created the key." : "The previous version is no longer stored.";
   return html`<${Empty} title="Nothing to compare with">${reason}<//>`;
 }
 

@@ -40,7 +40,7 @@ impl Report {
                         format!("a member with a different lineage is connected to {label}")
                     }
                     _ => format!(
-                        "a member of another cluster is contacting {label} or using the address of one of its peers"
+                        "a member of another cluster calls {label} or uses the address of one of its peers"
                     ),
                 };
                 let problem = format!("Clients may get different data: {cause}.");

@@ -6,7 +6,7 @@ const AWAITS_RESTORE: &str = "all members are empty, and the first one by name r
 const GUARDED: &str = "all members are empty, but the archive has data, so --backup-guard blocks the bootstrap; restore the data \
     with --backup-restore";
 const BEGUN_EMPTY: &str = "this member expects restored data, but another member has started empty; restart that member on an empty \
-    data directory with the same restore flags";
+    data directory with the same restore flags and backup, which discards any writes that it has accepted";
 
 /// Returns true if the member restores a backup where it would found a cluster. `has_archive` is true if the archive has data, once
 /// that is known.

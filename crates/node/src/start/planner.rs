@@ -17,8 +17,8 @@ use crate::start::Voter;
 use crate::start::applicant::{LISTEN_ELECTIONS, Step};
 
 /// Advice for a member that waits for a majority.
-const WITHOUT_MAJORITY: &str =
-    "the other members have no quorum without this one; start the members that are down";
+const WITHOUT_MAJORITY: &str = "the other members have no quorum without this one; start the members that are down. If this member \
+    has since run on another data directory, restart it on that one. Otherwise see \"Quorum is lost\" in the manual";
 
 /// Number of election timeouts in which a majority with the member of `--survivor` must elect a leader.
 const SURVIVOR_ELECTIONS: u64 = 20;

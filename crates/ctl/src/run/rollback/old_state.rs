@@ -94,7 +94,7 @@ fn check_reached(opened: &Opened, plan: &Plan<'_>, now: ResponseHeader) -> Outco
         let (last, ended) = (end.revision, moment::format(end.time_ms));
         return Err(Failure::error(match is_live && current > last {
             true => format!(
-                "the archive has not reached that time yet; choose one of the revisions {last} to {current} with --to-revision"
+                "the archive has not reached that time yet; retry, or choose one of the revisions {last} to {current} with --to-revision"
             ),
             false => format!(
                 "the timeline ends before that time, with revision {last} at {ended}; choose a revision with --to-revision"

@@ -40,7 +40,7 @@ pub(super) async fn read(url: &str, flags: &Flags) -> Result<Dump, String> {
         warn_of_replaced_bytes(&dump);
         if paths.len() == 1 {
             print_error(
-                "Warning: nodes whose names begin with _ cannot be listed; specify them with --hidden",
+                "Warning: nodes whose names begin with _ cannot be listed; specify them with --hidden, or import the data directory",
             );
         }
         if source

@@ -161,7 +161,7 @@ pub enum Error {
     /// A salvage would make this member differ from the other members of its cluster.
     #[error(
         "the cluster has other members, which still have the lost keys; replace this member instead (use --force and then \
-         --force-new-cluster only if those members are permanently lost)"
+         --survivor only if those members are permanently lost)"
     )]
     NotAlone,
     /// The damage is in a part of the database without which it is of no use.

@@ -114,9 +114,8 @@ impl Report {
             let names = String::from_iter(
                 flagged.map(|m| format!(" The alarm was raised for {}.", m.label())),
             );
-            let problem = format!(
-                "Reads and writes are refused: the members have diverged (alarm CORRUPT).{names}"
-            );
+            let problem =
+                format!("Writes are refused: the members have diverged (alarm CORRUPT).{names}");
             let finding = self.add(
                 "alarm",
                 None,

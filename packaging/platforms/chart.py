@@ -125,6 +125,23 @@ def failed_shrink(kubelet: Kubelet, kind: type[Release] = Release) -> None:
         release.expect("k", "v")
 
 
+def stale_volumes(kubelet: Kubelet) -> None:
+    """The first pod bootstraps again after a shrink that removed no member. The old volumes must not serve beside it."""
+    release = RenderedRelease(kubelet, "stale-volumes")
+    release.upgrade(OPEN)
+    release.apply((OPEN, "replicaCount=1", "preUpgradeJob.enabled=false"))
+    wait_for("the shrink", lambda: not any(release.get(f"pods/quorate-{number}").get("spec") for number in (1, 2)), pause_s=1)
+    release.delete_pods(0, with_volumes=True)
+    release.settle()
+    release.ctl("put", "k", "new")
+    time.sleep(DNS_CACHE_S)
+    release.change()
+    release.stays_unready([1, 2], 2 * DNS_CACHE_S)
+    release.delete_pods(1, 2, with_volumes=True)
+    release.settle()
+    release.expect("k", "new")
+
+
 def rollback_when_down(kubelet: Kubelet) -> None:
     release = begin(kubelet, "rollback-when-down", "replicaCount=1")
     for values in ((BROKEN,), (BROKEN,), (BROKEN, "replicaCount=3")):
@@ -281,7 +298,7 @@ def name_of(case: Callable[[Kubelet], None]) -> str:
 
 
 BOTH_WAYS = (volumes, snapshot, failed_shrink, earlier_chart)
-BY_HELM = (rolling, kills, backup, sizes, tls, scaled, one_down, refusals, rollback, rollback_when_down, rendered, spread)
+BY_HELM = (rolling, kills, backup, sizes, tls, scaled, one_down, refusals, rollback, rollback_when_down, stale_volumes, rendered, spread)
 CASES: dict[str, Callable[[Kubelet], None]] = {
     **{f"{name_of(case)}-rendered": partial(case, kind=RenderedRelease) for case in BOTH_WAYS},
     **{name_of(case): case for case in BOTH_WAYS + BY_HELM},

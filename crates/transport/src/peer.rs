@@ -1,13 +1,12 @@
 //! Connections to one peer, and the tasks that serve them.
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::{Message, MessageType};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 
-use crate::Error;
-use crate::OpenSnapshot;
 use crate::codec::StreamKind;
 use crate::metrics::PeerStatus;
 use crate::outbound::{
@@ -18,6 +17,7 @@ use crate::peer_state::PeerState;
 use crate::shared::Shared;
 use crate::stream_writer::{PushResult, StreamWriter};
 use crate::url::{PeerUrl, Picker};
+use crate::{Error, OpenSnapshot};
 
 /// Other member of the cluster.
 pub(crate) struct Peer {
@@ -31,9 +31,11 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Returns true if the peer is connected, but has opened no stream to this member.
+    /// Returns true if the peer, or a member of another cluster at its URLs, responds but has opened no stream to this member.
     pub(crate) fn is_one_way(&self) -> bool {
-        self.state.active_since().is_some() && !self.message_writer.is_attached()
+        let responds =
+            self.state.active_since().is_some() || self.state.is_foreign.load(Ordering::Relaxed);
+        responds && !self.message_writer.is_attached()
     }
 
     /// Starts the tasks that connect to the peer and send to it.

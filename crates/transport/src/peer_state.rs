@@ -35,6 +35,8 @@ pub(crate) struct PeerState {
     snapshot_failed: AtomicBool,
     /// Time since which a connection to the peer works; `None` if there is none.
     active_since: Mutex<Option<Instant>>,
+    /// True if a member of another cluster rejected the last stream that failed.
+    pub(crate) is_foreign: AtomicBool,
     /// Cause of the last failed connection, for messages.
     last_error: Mutex<Option<String>>,
 }
@@ -62,6 +64,7 @@ impl PeerState {
             takes_checksums: AtomicBool::new(false),
             snapshot_failed: AtomicBool::new(false),
             active_since: Mutex::new(None),
+            is_foreign: AtomicBool::new(false),
             last_error: Mutex::new(None),
         })
     }

@@ -2,6 +2,8 @@
 //!
 //! A new pod has a new address, and its peers dial the old one until their DNS cache expires. Meanwhile the member follows its leader
 //! over its own connections, but two such members could not form a quorum. So a rollout must wait.
+//!
+//! A member of another cluster at a voter's URLs never reaches this one either. So one Service does not get pods of two clusters.
 use quorate_proto::MemberId;
 
 use super::ClusterClient;

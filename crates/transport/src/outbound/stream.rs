@@ -1,6 +1,7 @@
 //! Reads the messages of a peer from a stream that this member opens.
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -97,6 +98,8 @@ pub(crate) async fn run_stream(shared: Arc<Shared>, peer: Arc<PeerState>, kind: 
                 }
             }
             Err(error) => {
+                let is_foreign = matches!(error, Error::ClusterMismatch);
+                peer.is_foreign.store(is_foreign, Ordering::Relaxed);
                 let why = match error {
                     Error::IncompatibleVersion => Some("server version incompatibility"),
                     Error::ClusterMismatch => {

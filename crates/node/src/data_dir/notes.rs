@@ -41,8 +41,29 @@ const BYTES_MAX: u64 = 2 << 20;
 pub struct Forced {
     /// Last value of `--survivor` with which the member has run.
     pub survivor: Option<String>,
+    /// The values before it, newest first. A rollback of the configuration can bring any of them back.
+    pub earlier_survivors: Vec<String>,
     /// True if `--force-new-cluster` has been set ever since the member had no data.
     pub has_joined_with_flag: bool,
+}
+
+/// Number of earlier values of `--survivor` that are kept.
+const EARLIER_SURVIVORS_MAX: usize = 64;
+
+impl Forced {
+    /// Returns true if the member has run with this value of `--survivor`.
+    pub(crate) fn has_used(&self, survivor: &String) -> bool {
+        self.survivor.as_ref() == Some(survivor) || self.earlier_survivors.contains(survivor)
+    }
+
+    /// Records that the member runs with this value of `--survivor`.
+    pub(crate) fn record_survivor(&mut self, survivor: &String) {
+        if !self.has_used(survivor) {
+            let last = self.survivor.replace(survivor.clone());
+            self.earlier_survivors.splice(..0, last);
+            self.earlier_survivors.truncate(EARLIER_SURVIVORS_MAX);
+        }
+    }
 }
 
 /// A note that holds only for the member with these ids.

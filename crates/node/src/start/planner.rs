@@ -132,17 +132,16 @@ impl Planner {
     /// new log.
     pub(super) fn forced(flags: &Flags, facts: &Facts, is_new: bool) -> Forced {
         let had_no_data = matches!(facts.content, Content::Empty | Content::Unused);
+        let mut forced = facts.forced.clone();
         // Any other member may still have to join the survivor.
-        let survivor = flags
-            .survivor
-            .clone()
-            .filter(|_| is_new || flags.is_survivor());
-        Forced {
-            survivor: survivor.or(facts.forced.survivor.clone()),
-            has_joined_with_flag: flags.forces
-                && flags.follows
-                && (had_no_data || facts.forced.has_joined_with_flag),
+        if let Some(survivor) = &flags.survivor
+            && (is_new || flags.is_survivor())
+        {
+            forced.record_survivor(survivor);
         }
+        forced.has_joined_with_flag =
+            flags.forces && flags.follows && (had_no_data || forced.has_joined_with_flag);
+        forced
     }
 
     /// Takes in that the directory is open, and the member runs.
@@ -353,7 +352,7 @@ impl Planner {
 
     /// Returns true if `--survivor` has not had its effect on this member yet.
     fn has_new_survivor(flags: &Flags, facts: &Facts) -> bool {
-        flags.survivor.is_some() && flags.survivor != facts.forced.survivor
+        (flags.survivor.as_ref()).is_some_and(|survivor| !facts.forced.has_used(survivor))
     }
 
     /// Returns true if `--survivor` names this member, and may still make it go on alone.

@@ -273,6 +273,11 @@ fn survivor_acts_once_where_all_share_their_flags() {
     site.serve(&ALL, &flags);
     site.expect_key(&ALL, "real");
     site.expect_three_voters();
+    // A later recovery does not make the first value new again.
+    site.kill(&ALL);
+    site.take_volumes(&[0, 2], "lost-again");
+    site.serve(&ALL, &[SHARED, &["--survivor=m1:again"]].concat());
+    site.expect_three_voters();
     let members = site.ctl(0, "member list");
     site.kill(&ALL);
     site.start(&[1], &flags);

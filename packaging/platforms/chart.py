@@ -151,6 +151,17 @@ def rollback_when_down(kubelet: Kubelet) -> None:
         release.helm("rollback", "quorate")
         release.settle()
         release.expect("k", "v")
+    # The first revision has too few pods for the quorum of three members. The job must not block the recovery from that.
+    release.upgrade("replicaCount=3")
+    release.change(BROKEN)
+    release.delete_pods(0, 1, 2)
+    release.helm("rollback", "quorate", "1", "--no-hooks")
+    release.delete_pods(0)
+    release.stays_unready([0], DNS_CACHE_S + 5)
+    release.change("survivor=quorate-0:a")
+    release.delete_pods(0)
+    release.settle()
+    release.expect("k", "v")
 
 
 def tls(kubelet: Kubelet) -> None:

@@ -1,5 +1,6 @@
 //! The command `member prune`. The chart runs it before each upgrade and rollback, so it must not need a cluster that is down.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -25,6 +26,8 @@ enum State {
     Leaderless(usize),
     /// It does not vote: it does not run, has not started yet, or is a learner without a leader.
     Absent,
+    /// DNS does not have its name, so it has no pod.
+    Gone,
     Unknown,
 }
 
@@ -69,7 +72,8 @@ pub(super) async fn prune(invocation: Invocation) -> Outcome {
     Ok(())
 }
 
-/// Returns true if nobody has to leave, or if the cluster is down and the members that stay can bring it back. Their states come first.
+/// Returns true if nobody has to leave, or if the cluster is down and no pod that it needs would be deleted. The states of the
+/// members that stay come first.
 fn may_skip(states: &[State], staying: usize) -> bool {
     let sizes = states.iter().filter_map(|state| match state {
         State::Led(size) => Some(*size),
@@ -81,7 +85,9 @@ fn may_skip(states: &[State], staying: usize) -> bool {
     let surplus = states.get(staying..).unwrap_or_default();
     let needs_surplus =
         |state: &State| matches!(state, State::Leaderless(size) if size / 2 >= staying);
-    !surplus.is_empty() && !surplus.contains(&State::Unknown) && !states.iter().any(needs_surplus)
+    let deletes_pods = surplus.iter().any(|state| *state != State::Gone);
+    let prevents_quorum = deletes_pods && states.iter().any(needs_surplus);
+    !surplus.is_empty() && !surplus.contains(&State::Unknown) && !prevents_quorum
 }
 
 /// The peer URL reveals a member that runs without this metrics URL.
@@ -90,6 +96,7 @@ async fn state_at(metrics_url: &str, peer_url: Option<&String>) -> State {
     let request = http_get_response(&settings, metrics_url, "/metrics", None, METRICS_BYTES_MAX);
     match timeout(METRICS_TIMEOUT, request).await {
         Ok(Ok(response)) => state_of(&Metrics::parse(&String::from_utf8_lossy(&response.body))),
+        Ok(Err(error)) if error.kind() == ErrorKind::NotFound => State::Gone,
         Ok(Err(error)) if is_absent(&error) => {
             let address = peer_url
                 .and_then(|url| url.split_once("://"))
@@ -115,7 +122,7 @@ fn state_of(metrics: &Metrics) -> State {
 
 #[cfg(test)]
 mod tests {
-    use super::State::{Absent, Leaderless, Led, Unknown};
+    use super::State::{Absent, Gone, Leaderless, Led, Unknown};
     use super::*;
 
     #[test]
@@ -127,6 +134,8 @@ mod tests {
             (&[Absent, Absent, Leaderless(3)], 2, true),
             (&[Absent, Leaderless(3)], 1, false),
             (&[Leaderless(2), Absent], 1, false),
+            (&[Leaderless(3), Gone, Gone], 1, true),
+            (&[Led(3), Gone, Gone], 1, false),
             (&[Led(1), Led(3)], 1, false),
             (&[Absent, Unknown], 1, false),
             (&[Absent], 1, false),

@@ -76,8 +76,8 @@
 {{- fail "a shrink has to remove members. Set preUpgradeJob.enabled=true" }}
 {{- end }}
 
-{{- if and (lt $count $size) (eq (int $ready) 0) }}
-{{- fail "no pod is ready, so no member can be removed. Recover the cluster at its present size first" }}
+{{- if and (lt $count $size) (lt (int $ready) (int (min $count (add1 (div $size 2))))) }}
+{{- fail "too few pods are ready to remove members. Recover the cluster at its current size first" }}
 {{- end }}
 
 {{- /* Helm 4 would refuse the new size only after the job has removed the members. */}}

@@ -187,6 +187,7 @@ def refusals(kubelet: Kubelet) -> None:
     release.kubectl("delete", "statefulset", "--cascade=orphan", "quorate")
     release.upgrade("persistence.size=16Gi")
     assert release.pod(0).starts == 1
+    release.begin_shrink("replicaCount=1", "image.tag=missing")
     release.uninstall()
     assert "replicaCount=3" in release.refusal("replicaCount=1")
     release.upgrade()

@@ -9,6 +9,6 @@ metadata:
 data:
   size: {{ quote .Values.replicaCount }}
   surplus: {{ join "," $surplus | quote }}
-  # Pods of chart 0.1.2 read these two until the rollout replaces them. A new installation compares its size with the list.
+  # Pods of chart 0.1.2 read these two until the rollout replaces them.
   initial-cluster: {{ include "quorate.initialCluster" . | quote }}
   state: existing

@@ -183,6 +183,7 @@ def refusals(kubelet: Kubelet) -> None:
     assert "peer URLs" in release.refusal("clusterDomain=other.local")
     assert "--cascade=orphan" in release.refusal("persistence.size=16Gi")
     assert "persistence" in release.refusal("persistence.enabled=false")
+    assert "empty cluster" in release.refusal("nameOverride=other")
     assert "user passwd" in release.refusal("auth.rbac.rootPassword=new")
     release.kubectl("delete", "statefulset", "--cascade=orphan", "quorate")
     release.upgrade("persistence.size=16Gi")

@@ -67,6 +67,7 @@ def our_chart(release: Release, chart: Path, values: tuple[str, ...] = ()) -> No
     if ACCOUNT in values:
         assert "serviceAccount.create" in release.refusal(*values)
         values += ("serviceAccount.create=true",)
+    assert is_rendered or "nameOverride=etcd" in release.refusal(*values, "nameOverride=")
     assert is_rendered or "replicaCount=3" in release.refusal(*values, "replicaCount=5")
     replace_etcd(release, *values)
 

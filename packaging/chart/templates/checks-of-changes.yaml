@@ -90,6 +90,13 @@
 {{- end }}
 
 {{- else }}
+{{- if and .Release.IsUpgrade .Chart.IsRoot }}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+{{- if eq $.Release.Name (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) }}
+{{- fail (printf "this upgrade would replace the StatefulSet %s with an empty cluster. Set nameOverride=%s,fullnameOverride=%s" .metadata.name (get .spec.selector.matchLabels "app.kubernetes.io/name") .metadata.name) }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- /* The hook's list may be that of a failed resize. It counts only for chart 0.1.2, which has no other. */}}
 {{- $list := "" }}
 {{- range list "-members" "-peers" }}

@@ -4,6 +4,8 @@ A job that runs quoratectl as root. Takes the root context, the name, the hooks,
 */}}
 {{- define "quorate.job" -}}
 {{- $ := first . -}}
+{{- /* Helm renders a job before the checks. */ -}}
+{{- if not (hasKey $.Values "alwaysPrune") }}{{ fail "--reuse-values omits this chart's defaults. Use --reset-then-reuse-values" }}{{ end -}}
 {{- $metadata := dict "labels" (merge dict $.Values.podLabels $.Values.commonLabels) "annotations" $.Values.podAnnotations | toJson -}}
 {{- $pod := include "quorate.clientPod" . -}}
 {{- $hash := ternary "" (print $metadata $pod | sha256sum | trunc 4 | print "-") (and $.Values.alwaysPrune (eq (index . 1) "prune")) -}}

@@ -77,7 +77,7 @@ def one_down(kubelet: Kubelet) -> None:
     release = begin(kubelet, "one-down", OPEN)
     kubelet.held.add(release.pod(0).name)
     release.delete_pods(0)
-    assert "would take the majority away" in release.refusal("logLevel=warn")
+    assert "would lose the quorum" in release.refusal("logLevel=warn")
     kubelet.held.remove(release.pod(0).name)
     release.settle()
     # A rollout that hangs at its first pod can be taken back by another one.

@@ -31,14 +31,14 @@
 
 {{- if hasKey $env "MY_POD_NAME" }}
 {{- if ne $size $count }}
-{{- fail (printf "take the cluster over with replicaCount=%d, and change its size afterwards" $size) }}
+{{- fail (printf "a migration cannot change the size. Migrate with replicaCount=%d, and scale afterward" $size) }}
 {{- end }}
 {{- end }}
 
 {{- $before := get $env "ETCD_INITIAL_ADVERTISE_PEER_URLS" | replace "MY_POD_NAME" "POD_NAME" }}
 {{- range (first (fromYaml $template).spec.containers).env }}
 {{- if and $before (eq .name "ETCD_INITIAL_ADVERTISE_PEER_URLS") (ne $before (default $before .value)) }}
-{{- fail (printf "the peer URLs would change from %s to %s, and the members would lose each other. Restore a backup into a new release instead" $before .value) }}
+{{- fail (printf "the peer URLs would change from %s to %s, and the members could no longer reach each other. Restore a backup into a new release instead" $before .value) }}
 {{- end }}
 {{- end }}
 
@@ -68,12 +68,12 @@
 {{- end }}
 {{- /* The controller replaces the pods from the last to the first, and does not look at those that it has not reached. */}}
 {{- if and $isDownFirst (eq (int $ready) (int (add1 (div $size 2)))) }}
-{{- fail (printf "%s is not ready, so a rollout would take the majority away. Mend that pod first, or set updateStrategy.type=OnDelete and delete the pods yourself" $down) }}
+{{- fail (printf "%s is not ready, so a rollout would lose the quorum. Fix that pod first" $down) }}
 {{- end }}
 {{- end }}
 
 {{- if and (lt $count $size) (not (dig "enabled" true (default dict $.Values.preUpgradeJob))) }}
-{{- fail "a shrink has to remove members. Set preUpgradeJob.enabled=true" }}
+{{- fail "scaling down needs the Job that removes members. Set preUpgradeJob.enabled=true" }}
 {{- end }}
 
 {{- if and (lt $count $size) (lt (int $ready) (int (min $count (add1 (div $size 2))))) }}
@@ -84,7 +84,7 @@
 {{- if and (lt $count $size) (semverCompare ">=4.0.0-0" $.Capabilities.HelmVersion.Version) }}
 {{- range $index, $fields := .metadata.managedFields }}
 {{- if eq (default "" $fields.subresource) "scale" }}
-{{- fail (printf "%s has scaled the StatefulSet. Give its size back to Helm: %s patch statefulset %s --type=json -p '[{\"op\":\"remove\",\"path\":\"/metadata/managedFields/%d\"}]'" $fields.manager $kubectl $name $index) }}
+{{- fail (printf "%s has scaled the StatefulSet. Return its replica count to Helm: %s patch statefulset %s --type=json -p '[{\"op\":\"remove\",\"path\":\"/metadata/managedFields/%d\"}]'" $fields.manager $kubectl $name $index) }}
 {{- end }}
 {{- end }}
 {{- end }}

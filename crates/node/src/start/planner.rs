@@ -345,7 +345,8 @@ impl Planner {
         decision
     }
 
-    /// Returns true if the WAL may have committed entries that a source lacks. After a divergence, equal summaries prove nothing.
+    /// Returns true if the WAL may have committed entries that a source lacks. After a divergence, equal summaries prove nothing:
+    /// a member that does not know the beginning of its history can mix with another one, and then takes that one's beginning.
     fn may_differ_from(&self, survey: Survey<'_>, source: &Answer) -> bool {
         self.last == LastFailure::Divergence || !survey.is_in_line_with(source)
     }

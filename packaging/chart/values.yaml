@@ -1,4 +1,4 @@
-# A value that Bitnami's chart for etcd has too means the same here. Its other values are refused by name.
+# Values that also exist in Bitnami's etcd chart have the same meaning. Its other values are rejected by name.
 # Unknown values are refused too, unless the chart is a dependency.
 
 # Number of members, from 1 to 9. Change it only with Helm.
@@ -8,7 +8,7 @@ preUpgradeJob:
   enabled: true
 # Gives that job a name without a hash, for `kubectl wait`.
 alwaysPrune: false
-# After the loss of most volumes: the pod whose data goes on, with a new tag for each loss, such as quorate-1:2027-03-01.
+# After quorum loss: the pod to rebuild the cluster from, with a new tag for each loss, such as quorate-1:2027-03-01.
 survivor: ""
 # False for a release that began with a Bitnami chart before version 9. The selector of a StatefulSet cannot change.
 selectByComponent: true
@@ -18,7 +18,7 @@ clusterDomain: cluster.local
 initialClusterToken: etcd-cluster-k8s
 commonLabels: {}
 commonAnnotations: {}
-# Of `global`, these count: imageRegistry, imagePullSecrets, storageClass, defaultStorageClass,
+# Supported `global` values: imageRegistry, imagePullSecrets, storageClass, defaultStorageClass,
 # and compatibility.openshift.adaptSecurityContext.
 
 image:
@@ -26,7 +26,7 @@ image:
   repository: quorate/etcd
   # Empty: the appVersion of the chart.
   tag: ""
-  # Takes the place of the tag.
+  # Overrides the tag.
   digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
@@ -46,7 +46,7 @@ auth:
   client:
     secureTransport: false
     useAutoTLS: false
-    # Requires certificates of clients.
+    # Requires client certificates.
     enableAuthentication: false
     existingSecret: ""
     certFilename: cert.pem
@@ -90,7 +90,7 @@ backup:
   # `restore` starts the cluster from the archive, and `startEmpty` without data.
   restore: false
   startEmpty: false
-  # The moment of that restore; they count only with it. Empty: the newest one. After a restore of an earlier moment, name a timeline.
+  # The point in time for `restore`. Empty: the latest state. Set `timeline` if the archive has several for that time.
   timeline: ""
   revision: ""
   time: ""
@@ -126,7 +126,7 @@ logLevel: info
 # Any other setting, as ETCD_* variables or as flags.
 extraEnvVars: []
 extraArgs: []
-# A config map and a secret with further variables. The chart's own come first.
+# A config map and a secret with further variables. The chart's own take precedence.
 extraEnvVarsCM: ""
 extraEnvVarsSecret: ""
 extraVolumes: []
@@ -138,7 +138,7 @@ service:
   type: ClusterIP
   # For clients. The pods listen on 2379 in any case.
   port: 2379
-  # `client` takes the place of `port`.
+  # `client` overrides `port`.
   ports: {}
   # `client` is the port on the nodes.
   nodePorts: {}
@@ -195,10 +195,10 @@ nodeAffinityPreset:
   type: ""
   key: ""
   values: []
-# Takes the place of both presets.
+# Overrides both presets.
 affinity: {}
 topologySpreadConstraints: []
-# Extra wait of a rollout after each pod. A pod is ready only when its peers reach it, so none is needed.
+# Extra delay after each pod in a rollout. A pod is ready only when its peers reach it, so none is needed.
 minReadySeconds: 0
 updateStrategy:
   type: RollingUpdate

@@ -173,6 +173,8 @@ fn restart_leader(cluster: &mut Cluster) {
 #[test]
 fn initial_member_without_data_stops_as_already_bootstrapped() {
     on_clusters(&[], |cluster| {
+        // Each peer must list the member as started, or it exits later and with another message.
+        cluster.converge().unwrap();
         let (leader, other) = leader_and_follower(cluster);
         cluster.kill(other).unwrap();
         fs::remove_dir_all(cluster.member(other).data_dir()).unwrap();

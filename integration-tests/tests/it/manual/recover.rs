@@ -64,7 +64,7 @@ fn survivor_rebuilds_a_lost_quorum() {
     });
 }
 
-/// Restores `backup.db` on all members, and expects the first value.
+/// Restores a snapshot on all members, and expects the first value.
 fn restore_cluster(mut site: Site, [restore, start, verify]: [Block; 3]) {
     site.stop_all();
     site.set("TOKEN", "restored");

@@ -43,7 +43,7 @@ pub enum Error {
     #[error("the archive has no timeline {0} that can be restored")]
     NoTimeline(TimelineId),
     /// No history has the requested revision or time.
-    #[error("the archive does not cover that point in time")]
+    #[error("the archive does not cover that time or revision")]
     NotCovered,
     /// The entries around the requested time were archived by a member that has not applied them in time.
     #[error(

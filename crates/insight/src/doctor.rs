@@ -29,7 +29,7 @@ const CLOCK_SKEW_S: f64 = 3_600.0;
 const CERTIFICATE_DAYS_MIN: f64 = 30.0;
 const FREE_BYTES_MIN: f64 = 512.0 * 1024.0 * 1024.0;
 const SCRUB_AGE_S_MAX: f64 = 7.0 * DAY_S;
-const FOREIGN_REMEDY: &str = "stop the member that does not belong (the logs identify it), but do not delete its data; see \"Members have different lineages\" in the manual";
+const FOREIGN_REMEDY: &str = "stop the member that does not belong (the logs identify it), but do not delete its data; see \"Lineage checks\" in the manual";
 
 /// Something that needs a person.
 #[derive(Debug, Serialize)]

@@ -31,7 +31,7 @@ const PASSING_REFUSALS: [&str; 4] = [
 fn describe(step: Step) -> &'static str {
     match step {
         Step::Add => "add the new member as a learner",
-        Step::Promote => "wait for it to start and catch up, then promote it",
+        Step::Promote => "wait for the new member to start and catch up, then promote it",
         Step::Remove => "remove the old member, transferring leadership first if needed",
     }
 }

@@ -76,7 +76,8 @@ impl Report {
         };
         if self.has_quorum == Some(false) {
             let problem = "Reads and writes fail: the cluster has no leader.".to_owned();
-            let remedy = "check that a majority of the members are running and can reach each other's peer URLs";
+            let remedy = "check that a majority of the members are running and can reach each other's peer URLs; if they are permanently \
+                          lost, see \"Quorum is lost\" in the manual";
             self.add("quorum", None, problem, remedy).critical();
         }
         self.check_alarms(members);

@@ -468,6 +468,12 @@ impl Planner {
                 };
             }
         };
-        (place, voters, WITHOUT_MAJORITY.to_owned())
+        let advice = match flags.is_survivor() {
+            true => {
+                "--survivor names this member, but it has no usable data; name a member that has data"
+            }
+            false => WITHOUT_MAJORITY,
+        };
+        (place, voters, advice.to_owned())
     }
 }

@@ -32,7 +32,7 @@ const LOST: [&str; 4] = [
     ENDS_BEFORE,
     "is missing",
     "which is not in the key file",
-    "does not cover that point in time",
+    "does not cover that time or revision",
 ];
 /// Log messages with which a member says that moments cannot be restored.
 const HOLES: [&str; 2] = [

@@ -217,7 +217,7 @@ fn stored_samples_of_format_1_are_restored() {
         assert!(
             site.backup("verify")
                 .unwrap()
-                .contains("base snapshots verified: 1")
+                .contains("base snapshots matched by the replay: 1")
         );
         let (restored, _server) = site.start_restored(&Binary::quorate().unwrap(), "");
         assert_eq!(

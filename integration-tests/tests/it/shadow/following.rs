@@ -219,7 +219,7 @@ pub(super) fn shadow_behind_a_compaction_copies_again(binary: &Binary) {
     let in_gap = format!("rollback /old --to-revision 7 --url {url} --yes");
     assert_has(
         &ctl(&pair.source.endpoint(), &in_gap),
-        &["does not cover that point in time\n", "exit 1"],
+        &["does not cover that time or revision\n", "exit 1"],
     );
 }
 

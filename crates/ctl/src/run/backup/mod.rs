@@ -203,7 +203,7 @@ async fn verify(location: Location) -> Outcome {
                 verified.matching_bases,
             );
             let mut text = format!(
-                "Timeline {id}: entries replayed: {entries}, base snapshots verified: {bases}"
+                "Timeline {id}: entries replayed: {entries}, base snapshots matched by the replay: {bases}"
             );
             if let Some((revision, hash)) = verified.hash {
                 text += &format!(", HashKV at revision {revision}: {hash}");

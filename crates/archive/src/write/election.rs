@@ -55,6 +55,8 @@ pub struct Election {
     /// The last report of each other member, with the time of its arrival.
     others: BTreeMap<u64, (u64, Report)>,
     candidate_since_ms: Option<u64>,
+    /// Applied index at which this member had caught up with the writer; 0 if there was none. Its WAL may lack earlier entries.
+    caught_up_index: Option<u64>,
 }
 
 impl Election {
@@ -110,6 +112,31 @@ impl Election {
         let ends = peers.filter_map(|writer| writer.archived);
         Duty::StandBy(ends.max_by_key(|archived| archived.end.position.index))
     }
+
+    /// Returns the report that the other members get. A member that has caught up, perhaps by a snapshot, counts as lagging until a
+    /// healthy writer has archived all earlier entries. Otherwise that writer would yield to it, and leave a gap.
+    pub fn report_for_peers(&mut self, own: &Report, applied: u64) -> Report {
+        let is_writer =
+            |other: &&Report| other.is_writing && other.leader != 0 && !other.has_failed;
+        let writer = self.peers(own).find(is_writer).copied();
+        let end = writer
+            .and_then(|writer| writer.archived)
+            .map(|archived| archived.end.position.index);
+        if own.leader == 0 || applied == 0 {
+            self.caught_up_index = None;
+        } else if writer.is_none() {
+            self.caught_up_index = Some(0);
+        } else if end.is_some_and(|end| applied >= end) {
+            self.caught_up_index.get_or_insert(applied);
+        }
+        let can_continue = self
+            .caught_up_index
+            .is_some_and(|index| end.unwrap_or(0) >= index);
+        match writer.is_none() || own.is_writing || can_continue {
+            true => *own,
+            false => Report { leader: 0, ..*own },
+        }
+    }
 }
 
 impl Report {
@@ -141,6 +168,36 @@ mod tests {
         }
         let writers = members.iter().filter(|(_, report)| report.is_writing);
         writers.map(|(_, report)| report.member_id).collect()
+    }
+
+    #[test]
+    fn leader_yields_to_a_new_follower_only_after_its_snapshot_is_archived() {
+        let follower = Report {
+            member_id: 2,
+            leader: 1,
+            ..Report::default()
+        };
+        let (mut of_leader, mut of_follower) = (Election::default(), Election::default());
+        let leader_writes = |(archived_index, applied)| {
+            let mut end = crate::Checkpoint::default();
+            end.position.index = archived_index;
+            let archived = Some(Archived {
+                timeline: crate::TimelineId(1),
+                end,
+                base_time_ms: 0,
+            });
+            let leader = Report {
+                member_id: 1,
+                is_writing: true,
+                archived,
+                ..follower
+            };
+            of_follower.handle_report(0, leader);
+            of_leader.handle_report(0, of_follower.report_for_peers(&follower, applied));
+            of_leader.decide(0, &leader, false) == Duty::Write
+        };
+        let rounds = [(10, 0), (10, 20), (19, 25), (20, 30)];
+        assert_eq!(rounds.map(leader_writes), [true, true, true, false]);
     }
 
     #[test]

@@ -60,7 +60,8 @@ pub(super) async fn run(
                 "this member's role as archive writer changed"
             );
         }
-        *report.encoded.lock() = serde_json::to_vec(&own).unwrap_or_default().into();
+        let sent = election.report_for_peers(&own, shared.view.applied());
+        *report.encoded.lock() = serde_json::to_vec(&sent).unwrap_or_default().into();
         publish(&shared, &election, &own, duty);
         update_warning(&shared, own.has_failed);
         tokio::time::sleep(tasks::BACKUP_ELECTION.period).await;

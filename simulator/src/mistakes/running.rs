@@ -392,6 +392,20 @@ impl Run {
         }
         Ok(())
     }
+
+    /// Returns true if a leader has lost the note of its origin, and still awaits the first start of a member. If that cluster was
+    /// restored, an empty member cannot know it.
+    pub(super) fn has_cluster_without_origin(&self) -> bool {
+        let members = self.hosts.values().filter_map(|host| host.member());
+        members.filter(|member| member.leads()).any(|leader| {
+            let awaits = leader
+                .status()
+                .members()
+                .iter()
+                .any(|m| m.client_ur_ls.is_empty());
+            awaits && leader.history_summary().history.origin.is_none()
+        })
+    }
 }
 
 fn write_files(running: &mut RunningMember, actions: Actions) -> Result<(), String> {

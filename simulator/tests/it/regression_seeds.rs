@@ -83,3 +83,9 @@ fn time_before_a_mark_from_a_wrong_clock_is_refused() {
 fn diverged_member_keeps_a_copy_of_its_wal() {
     assert_reaches(4_000_000_002_873, "member was repaired after a mistake");
 }
+
+/// The restored members have lost their history files before the empty one starts.
+#[test]
+fn empty_member_of_a_cluster_without_origin_is_repaired() {
+    assert_reaches(4_000_000_015_804, "member was repaired after a mistake");
+}

@@ -96,6 +96,14 @@ impl Handshakes {
             .ok_or(RejectReason::NotCaughtUp)
     }
 
+    /// Waits until a new history has its first branch, which identifies it. That is when the first member publishes itself.
+    pub(crate) async fn wait_for_first_branch(&self) {
+        let has_begun =
+            |history: &History| history.origin.is_none() || !history.branches.is_empty();
+        // This value owns a sender, so the channel stays open.
+        let _ = self.unstored.subscribe().wait_for(has_begun).await;
+    }
+
     /// Passes a request to the member, and responds.
     pub(crate) fn respond(&self, member: &mut Member, request: HandshakeRequest) {
         if let Some(summary) = &request.summary {

@@ -62,7 +62,10 @@ impl Source for MemberSource {
     fn catch_up(&mut self) -> Result<u64, SourceError> {
         let (sender, result) = std::sync::mpsc::sync_channel(1);
         let client = self.cluster.local_client.clone();
+        let handshakes = self.handshakes.clone();
         let read = async move {
+            // A timeline that begins without a branch cannot be recognized by its successor.
+            let _ = tokio::time::timeout(TIMEOUT / 2, handshakes.wait_for_first_branch()).await;
             sender.send(
                 client
                     .request(|token| Submission::ReadIndex { token })

@@ -51,6 +51,8 @@ struct Run {
     is_upgraded: bool,
     /// True once two histories may be unknown to each other.
     may_mix: bool,
+    /// Number of volumes on which the operator has restored the backup.
+    restores: u64,
     /// True if the operator makes only the mistakes of [`Focus::DamagedForks`].
     has_focus: bool,
     mistakes: u64,
@@ -112,6 +114,7 @@ impl Run {
             isolated: BTreeSet::new(),
             shelf: Shelf::default(),
             may_mix: false,
+            restores: 0,
             has_focus: Focus::of_seed(seed).is_some(),
             mistakes: 0,
             acknowledged: BTreeSet::new(),

@@ -270,6 +270,7 @@ impl Run {
             ..RestoreConfig::default()
         };
         restore_backup(&(Arc::new(disk.clone()) as Arc<dyn Disk>), &restore).ok()?;
+        self.restores += 1;
         Some(disk)
     }
 

@@ -2,7 +2,7 @@
 use std::path::Path;
 
 use quorate_core::{
-    Actions, ApplyResult, FailureKind, HasStarted as _, Introduction, Member, Proposal, Request,
+    Actions, ApplyResult, FailureKind, HasStarted, Introduction, Member, Proposal, Request,
     SnapshotSource, Submission, SubmitResult, Token,
 };
 use quorate_node::Failure;
@@ -398,11 +398,11 @@ impl Run {
     pub(super) fn has_cluster_without_origin(&self) -> bool {
         let members = self.hosts.values().filter_map(|host| host.member());
         members.filter(|member| member.leads()).any(|leader| {
-            let awaits = leader
+            let awaits = !leader
                 .status()
                 .members()
                 .iter()
-                .any(|m| m.client_ur_ls.is_empty());
+                .all(HasStarted::has_started);
             awaits && leader.history_summary().history.origin.is_none()
         })
     }

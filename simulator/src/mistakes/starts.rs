@@ -417,7 +417,8 @@ impl Run {
         }
         // An old copy has never seen a member that has joined later.
         self.may_mix |= self.is_upgraded && matches!(plan, Plan::Rejoin(_) | Plan::AddItself);
-        self.may_mix |= plan == Plan::Bootstrap && self.has_cluster_without_origin();
+        self.may_mix |=
+            plan == Plan::Bootstrap && self.restores > 0 && self.has_cluster_without_origin();
         match plan {
             Plan::Rejoin(_) if self.hosts[&number].has_refused_state => self
                 .coverage

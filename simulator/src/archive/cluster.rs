@@ -115,7 +115,7 @@ impl Cluster {
             .members
             .iter()
             .filter(|m| runs(m) && now_ms >= self.deaf_until_ms);
-        let reports = Vec::from_iter(heard.map(|member| member.report));
+        let reports = Vec::from_iter(heard.filter_map(|member| member.sent));
         let (leader, is_alone) = (
             self.members[self.leader].machine.id,
             self.members.len() == 1,

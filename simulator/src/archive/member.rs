@@ -29,6 +29,8 @@ pub(super) struct Machine {
 pub(super) struct Member {
     pub(super) machine: Machine,
     pub(super) report: Report,
+    /// The report that the other members get, from its first step on.
+    pub(super) sent: Option<Report>,
     /// Time until which its process stands still.
     pub(super) stalled_until_ms: u64,
     election: Election,
@@ -60,6 +62,7 @@ impl Member {
                 diverged: machine.diverged.map(|index| (machine.id, index)),
                 ..Report::default()
             },
+            sent: None,
             stalled_until_ms: 0,
             election: Election::default(),
             writer: Writer::new(machine.archive.clone(), options),
@@ -141,6 +144,7 @@ impl Member {
         own.has_failed = self.writer.has_failed();
         own.is_busy = self.writer.is_base_running();
         own.archived = self.writer.archived();
+        self.sent = Some(self.election.report_for_peers(own, history.last_index()));
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) struct PeerState {
     server_version: Mutex<Option<Version>>,
     /// True if the peer has requested checksums.
     takes_checksums: AtomicBool,
-    /// True if the last snapshot to the peer failed. The next one then uses a format that every member accepts.
+    /// True if the last snapshot to the peer failed.
     snapshot_failed: AtomicBool,
     /// Time since which a connection to the peer works; `None` if there is none.
     active_since: Mutex<Option<Instant>>,
@@ -134,8 +134,8 @@ impl PeerState {
         self.takes_checksums.load(Ordering::Relaxed) || self.has_checksummed_stream()
     }
 
-    /// Records whether a snapshot arrived. After a failure the next one is an image, so that the peer can catch up: the format
-    /// for Quorate members can fail because the peer has another version, or because of a bug.
+    /// Records whether a snapshot arrived. After a failure, the transport asks for an image, which every member accepts. The caller
+    /// can still choose rows: `quorate-node` does so for a Quorate peer.
     pub(crate) fn record_snapshot_result(&self, ok: bool) {
         self.snapshot_failed.store(!ok, Ordering::Relaxed);
     }

@@ -17,7 +17,8 @@ const ROWS_MAX: usize = 4_096;
 const SHOWN_KEY_BYTES_MAX: usize = 256;
 
 /// Advice for damage that a member cannot get around.
-pub(crate) const REMEDY: &str = "if another member has the data, start it so that this one can be repaired or replaced; otherwise restore the continuous backup, or run `quoratectl data salvage` if there is none (both can lose writes)";
+pub(crate) const REMEDY: &str = "follow \"A file is corrupt\" in the manual (`quoratectl data salvage` is the last resort, and can lose writes)";
+
 /// Advice for a damaged value.
 const VALUE_REMEDY: &str =
     "put or delete the key if this is its current value, and then compact; or replace this member";

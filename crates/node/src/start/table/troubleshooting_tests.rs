@@ -7,6 +7,7 @@ const PAGE: &str = "docs/operate/troubleshooting.md";
 
 /// Files whose string literals are reasons to exit or wait. Reading the source finds a new variant or branch without a list of samples.
 const MESSAGE_FILES: &[&str] = &[
+    "crates/backend/src/error.rs",
     "crates/etcd-data/src/error.rs",
     "crates/node/src/data_dir/bootstrap/error.rs",
     "crates/node/src/data_dir/recovery.rs",
@@ -20,15 +21,26 @@ const MESSAGE_FILES: &[&str] = &[
     "crates/node/src/start/refusal.rs",
     "crates/node/src/start/survey.rs",
     "crates/server/src/error.rs",
+    "crates/snap/src/error.rs",
+    "crates/wal/src/error.rs",
 ];
 
-/// Messages in those files that only `quoratectl data` or the embedding API returns.
+/// Literals in those files that are no reason to exit or wait.
 const EXEMPT: &[&str] = &[
+    // Parts of other messages.
+    "at byte {offset}",
+    // A defragmentation fails, and the member keeps running.
+    "defragmentation is already",
+    "faster than it can be defragmented",
+    "replaced during defragmentation",
+    // Only `quoratectl data` or the embedding API returns these.
     "contains no {format} member",
     "still have the lost keys",
     "can be salvaged",
     "the member is not ready",
 ];
+/// Part of another message. It is compared exactly, because real reasons contain it.
+const NO_OWNER: &str = "no member";
 
 fn read(path: &str) -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
@@ -59,7 +71,8 @@ fn assert_documented(mut messages: Vec<String>) {
     let (_, tables) = page.split_once("\n## A member exits").unwrap();
     let cells = tables.lines().filter_map(|line| line.split('|').nth(1));
     let phrases: Vec<&str> = cells.flat_map(|cell| quoted(cell, '`')).collect();
-    messages.retain(|text| !phrases.iter().any(|phrase| text.contains(*phrase)));
+    let has = |text: &str, phrase: &str| phrase.split(" ... ").all(|part| text.contains(part));
+    messages.retain(|text| !phrases.iter().any(|phrase| has(text, phrase)));
     assert!(messages.is_empty(), "add to {PAGE}: {messages:#?}");
 }
 
@@ -80,7 +93,7 @@ fn each_error_refusal_and_wait_has_an_entry() {
     for file in MESSAGE_FILES {
         let mut messages = messages_in(&read(file));
         assert!(!messages.is_empty(), "{file} has no messages");
-        messages.retain(|text| !EXEMPT.iter().any(|part| text.contains(*part)));
+        messages.retain(|text| text != NO_OWNER && !EXEMPT.iter().any(|part| text.contains(*part)));
         assert_documented(messages);
     }
 }

@@ -23,7 +23,10 @@ BROKEN = "extraArgs={--unknown}"
 ARCHIVE = ("backup.url=file:///backup", "backup.existingClaim=archive")
 # Three intervals of the backup.
 ARCHIVED_S = 15
-SIDE_BY_SIDE_MAX = 20
+# With more, two processors cannot start pods in time.
+SIDE_BY_SIDE_MAX = 10
+# These take longest, so they start first.
+LONG_CASES = ("kills", "rolling")
 
 
 def begin(kubelet: Kubelet, namespace: str, *values: str, kind: type[Release] = Release) -> Release:
@@ -311,10 +314,11 @@ def name_of(case: Callable[[Kubelet], None]) -> str:
 
 
 BOTH_WAYS = (volumes, snapshot, failed_shrink, earlier_chart)
-BY_HELM = (rolling, kills, backup, sizes, tls, scaled, one_down, refusals, rollback, rollback_when_down, stale_volumes, rendered, spread)
+BY_HELM = (rolling, kills, backup, sizes, tls, scaled, one_down, refusals, rollback, rollback_when_down, rendered, spread)
 CASES: dict[str, Callable[[Kubelet], None]] = {
     **{f"{name_of(case)}-rendered": partial(case, kind=RenderedRelease) for case in BOTH_WAYS},
     **{name_of(case): case for case in BOTH_WAYS + BY_HELM},
+    "chart-stale-volumes-rendered": stale_volumes,
     **chart_bitnami.CASES,
 }
 
@@ -329,8 +333,11 @@ def check(machine: Machine, names: list[str]) -> None:
         except Exception:
             print(f"check: {name} FAILED\n{traceback.format_exc()}", flush=True)
             return False
+        finally:
+            # A case's namespace has its name. Idle members would take the processors from later cases.
+            kubelet.kubernetes.plane.kubectl(f"--namespace={name.removeprefix('chart-')}", "delete", "statefulsets", "--all", "--wait=false")
         print(f"check: {name} passed in {time.monotonic() - begun:.0f} s", flush=True)
         return True
 
     with ThreadPoolExecutor(SIDE_BY_SIDE_MAX) as pool:
-        assert all(list(pool.map(passes, names)))
+        assert all(list(pool.map(passes, sorted(names, key=lambda name: not name.endswith(LONG_CASES)))))

@@ -15,6 +15,7 @@ impl World {
     pub(super) fn run_actions(&mut self, number: u64) {
         while let Some(running) = self.running(number) {
             let mut actions = running.member.take_actions();
+            let introductions = running.member.take_introductions();
             let fatal = actions.fatal.take();
             let writes_here = running.member.status().reads_are_linearizable()
                 && !actions.persist.is_empty()
@@ -23,7 +24,7 @@ impl World {
                 && fatal.is_none();
             let writes_here = writes_here && self.random.one_in(2);
             self.run_actions_once(number, actions, writes_here);
-            self.begin_handshakes(number);
+            self.begin_handshakes(number, introductions);
             if self.machines.get(&number).is_some_and(|m| !m.has_power()) {
                 return self.lose_power(number);
             }

@@ -14,9 +14,8 @@ const EXCHANGE_MS: u64 = 1;
 
 impl World {
     /// Sends the requests that a member wants.
-    pub(super) fn begin_handshakes(&mut self, number: u64) {
-        let due = self.running(number).map(|r| r.member.take_introductions());
-        for id in due.into_iter().flatten() {
+    pub(super) fn begin_handshakes(&mut self, number: u64, peers: Vec<MemberId>) {
+        for id in peers {
             self.after(EXCHANGE_MS, number, Event::Introduce(id));
         }
     }

@@ -68,7 +68,7 @@ pub enum FailureKind {
     Contradicted,
     /// A peer holds another history, and this member is the one that must give way.
     OtherHistory,
-    /// No leader has come in the time of [`Member::expect_leader`](crate::Member::expect_leader).
+    /// No leader has come within [`MemberOptions::leader_within_ms`](crate::MemberOptions::leader_within_ms).
     NoLeader,
     /// The database cannot be read any more.
     Unreadable,

@@ -75,8 +75,10 @@ mod member_changes;
 mod message_series;
 mod metrics;
 mod nospace_alarm;
+mod options;
 mod outgoing_messages;
 mod outgoing_snapshots;
+mod output;
 mod own_proposals;
 mod own_revisions;
 mod pause_detection;
@@ -97,6 +99,8 @@ pub use data_loss::ADVICE as LOSS_ADVICE;
 pub use introductions::Introduction;
 pub use lease_lists::ListJob;
 pub use metrics::Stopwatch;
+pub use options::MemberOptions;
+pub use output::Output;
 pub use own_revisions::{Author, OwnRevision, SkippedRevisions};
 pub use raft_start::RecoveredLog;
 pub use received_snapshot::update_snapshot_metadata;
@@ -184,22 +188,29 @@ impl Member {
         logger: &slog::Logger,
         now_ms: u64,
     ) -> raft::Result<Self> {
-        Self::with_authors(config, log, stores, logger, now_ms, false)
+        Self::with_options(
+            config,
+            MemberOptions::default(),
+            log,
+            stores,
+            logger,
+            now_ms,
+        )
     }
 
-    /// Does the same. If `keeps_authors` is true, the driver must call [`Self::take_own_revisions`] after each input.
+    /// Does the same with optional features. The driver must then call [`Self::take_output`] after each input.
     #[doc(hidden)]
     #[expect(
         clippy::too_many_lines,
         reason = "it names each field once, and does little else"
     )]
-    pub fn with_authors(
+    pub fn with_options(
         config: Config,
+        options: MemberOptions,
         log: RecoveredLog,
         stores: Stores,
         logger: &slog::Logger,
         now_ms: u64,
-        keeps_authors: bool,
     ) -> raft::Result<Self> {
         config.bounds.check();
         let applied = stores.backend.applied();
@@ -266,7 +277,7 @@ impl Member {
             introductions: None,
             leader_due_ms: None,
             callers: Callers::default(),
-            own_revisions: keeps_authors.then(OwnRevisions::default),
+            own_revisions: None,
             pending_proposals: PendingProposals::default(),
             binding_peers: BTreeSet::new(),
             stalled_writes: StalledWrites::default(),
@@ -288,7 +299,7 @@ impl Member {
             request_timer: metrics::RequestTimer::default(),
             failure: None,
         };
-        member.start();
+        member.start_with(options);
         Ok(member)
     }
 

@@ -2,7 +2,7 @@
 use std::path::Path;
 
 use quorate_core::{
-    Actions, ApplyResult, FailureKind, HasStarted, Introduction, Member, Proposal, Request,
+    Actions, ApplyResult, FailureKind, HasStarted, Introduction, Member, Output, Proposal, Request,
     SnapshotSource, Submission, SubmitResult, Token,
 };
 use quorate_node::Failure;
@@ -15,7 +15,7 @@ use quorate_proto::raftpb::{Message, MessageType};
 use super::holdings::{Entries, value_of};
 use super::{CheckResult, Run};
 use crate::check::Violation;
-use crate::node::{DATA_DIR, RunningMember, make_image};
+use crate::node::{DATA_DIR, RunningMember, make_image, run_jobs};
 
 /// Time between two requests for the list of the same member, in milliseconds.
 const LIST_RETRY_MS: u64 = 2_000;
@@ -80,11 +80,11 @@ impl Run {
     fn store_notes(&mut self, number: u64) {
         let host = self.host(number);
         let (own, dir) = (host.identity(), Path::new(DATA_DIR));
-        let Some(member) = host.member_mut() else {
+        let Some(running) = host.machine.running.as_mut() else {
             return;
         };
-        let (history, members) = (member.take_unstored_history(), member.status().members());
-        if let Some(history) = history {
+        let members = running.member.status().members();
+        if let Some(history) = running.take_unstored_history() {
             let _ = store_history(&host.machine.disk, dir, own, &history);
         }
         let others = members
@@ -205,9 +205,23 @@ impl Run {
         let Some(running) = self.host(number).machine.running.as_mut() else {
             return Ok(false);
         };
-        let mut actions = running.member.take_actions();
-        let due = running.member.take_introductions();
-        let is_busy = !(actions.send.is_empty() && actions.persist.is_empty() && due.is_empty());
+        // This world has no feeds, and checks neither authors nor times.
+        let Output {
+            mut actions,
+            key_index,
+            long_write,
+            list_job,
+            introductions,
+            unstored_history,
+            own_revisions: _,
+            skipped_revisions: _,
+            feed_replies: _,
+            missed_since_ms: _,
+        } = running.member.take_output();
+        running.install = actions.install.map(|install| (install, key_index));
+        running.is_history_unstored |= unstored_history.is_some();
+        let is_busy = run_jobs(&mut running.member, long_write, list_job)
+            || !(actions.send.is_empty() && actions.persist.is_empty() && introductions.is_empty());
         let removed = actions.take_removed_peers();
         (actions.peers.drain(..)).for_each(|change| running.change_peer(change));
         running.is_ready |= actions.ready;
@@ -223,7 +237,9 @@ impl Run {
             let image = (message.r#type() == MessageType::MsgSnap).then(|| images.next());
             self.send(number, message, image.flatten());
         }
-        due.into_iter().for_each(|id| self.introduce(number, id));
+        for id in introductions {
+            self.introduce(number, id);
+        }
         for (token, result) in actions.replies.drain(..) {
             if let Some((_, slot)) = self.awaited.as_mut().filter(|(own, _)| *own == token) {
                 *slot = Some(result);
@@ -421,8 +437,8 @@ fn write_files(running: &mut RunningMember, actions: Actions) -> Result<(), Stri
         running.snapshots_to_save.push_back(snapshot);
         running.save_snapshot()?;
     }
-    if let Some(install) = actions.install {
-        let stores = running.restore(install)?;
+    if let Some((install, key_index)) = running.install.take() {
+        let stores = running.restore(install, key_index)?;
         drop(running.member.handle_installed(stores));
     }
     Ok(())

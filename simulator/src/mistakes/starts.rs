@@ -376,16 +376,9 @@ impl Run {
             Start::Join { members, .. } => members,
             Start::Restart | Start::Found { .. } => Vec::new(),
         };
-        if let Err(why) = host.machine.run_opened(opened, remotes, now_ms) {
+        let (history, within_ms) = (has_handshakes.then_some(history), decision.leader_within_ms);
+        if let Err(why) = (host.machine).run_opened(opened, history, remotes, within_ms, now_ms) {
             return self.fail(number, LastFailure::Fatal, &why);
-        }
-        if let Some(running) = host.machine.running.as_mut().filter(|_| has_handshakes) {
-            running
-                .member
-                .expect_introductions(history, &running.remotes);
-        }
-        if let Some(member) = host.member_mut() {
-            member.expect_leader(decision.leader_within_ms);
         }
         host.state.handle_run();
         host.lists_asked_ms.clear();

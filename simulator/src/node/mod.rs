@@ -21,7 +21,7 @@ mod start;
 
 pub(crate) use incoming_snapshot::Chunking;
 pub(crate) use recovery_drills::REVISION_BUMP;
-pub(crate) use running_member::RunningMember;
+pub(crate) use running_member::{RunningMember, run_jobs};
 pub(crate) use snapshot_data::{
     SnapshotData, SnapshotEnd, read_snapshot_data as make_image, with_older_voters,
 };

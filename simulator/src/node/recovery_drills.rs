@@ -4,14 +4,16 @@ use std::io::Read as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use quorate_core::{BboltEncoder, ImageHash, InitialMember, Member, RestoreConfig, restore_backup};
+use quorate_core::{
+    BboltEncoder, ImageHash, InitialMember, Member, Output, RestoreConfig, restore_backup,
+};
 use quorate_disk::{CrashPolicy, Disk, SimDisk};
 use quorate_mvcc::Reader;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_server::bootstrap::{self, Opened, Start};
 
-use super::{Machine, peer_url};
+use super::{Machine, peer_url, run_jobs};
 
 /// Number of ticks within which the only member must serve.
 const TICKS_MAX: u64 = 200;
@@ -146,22 +148,37 @@ impl Machine {
         (config.member_id, config.cluster_id) = (member_id, cluster_id);
         let (tick_ms, mut own_ms) = (config.tick_ms, self.clock.at(now_ms));
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let mut member = Member::new(config, log, stores, &logger, own_ms)
+        let options = self.member_options(None, &[], true, None);
+        let mut member = Member::with_options(config, options, log, stores, &logger, own_ms)
             .map_err(|e| format!("cannot start raft: {e}"))?;
         for _ in 0..TICKS_MAX {
             own_ms += tick_ms;
             member.handle_time(own_ms);
             member.handle_tick(own_ms);
             loop {
-                let actions = member.take_actions();
+                // This member has no peers, clients or feeds.
+                let Output {
+                    actions,
+                    key_index: _,
+                    long_write,
+                    list_job,
+                    introductions: _,
+                    unstored_history: _,
+                    own_revisions: _,
+                    skipped_revisions: _,
+                    feed_replies: _,
+                    missed_since_ms: _,
+                } = member.take_output();
                 if let Some(why) = actions.fatal {
                     return Err(why);
                 }
-                if actions.persist.is_empty() {
+                let had_job = run_jobs(&mut member, long_write, list_job);
+                if !actions.persist.is_empty() {
+                    let synced = wal.append(&actions.persist).map_err(|e| e.to_string())?;
+                    member.handle_synced(&synced);
+                } else if !had_job {
                     break;
                 }
-                let synced = wal.append(&actions.persist).map_err(|e| e.to_string())?;
-                member.handle_synced(&synced);
             }
             if member.leads() && member.status().reads_are_linearizable() {
                 return Ok(member);

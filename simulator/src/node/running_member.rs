@@ -3,11 +3,11 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quorate_backend::{DefragmentJob, FlushJob};
 use quorate_core::{
-    CurrentStores, Member, MemberComparison, PeerChange, SnapshotInstall, SnapshotToSave, Stores,
-    Submission, Token,
+    CurrentStores, ListJob, LongWriteJob, Member, MemberComparison, PeerChange, SnapshotInstall,
+    SnapshotToSave, Stores, Submission, Token,
 };
 use quorate_disk::File;
-use quorate_mvcc::{CompactionJob, CompactionProgress, Reader, WatchHub};
+use quorate_mvcc::{CompactionJob, CompactionProgress, KeyIndexBuilder, Reader, WatchHub};
 use quorate_node::CacheTrimmer;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
@@ -56,7 +56,9 @@ pub(crate) struct RunningMember {
     /// Result of a long write that the member does not have yet.
     pub(crate) long_write: Option<quorate_core::LongWriteResult>,
     pub(crate) segment_job: Option<PrepareJob>,
-    pub(crate) install: Option<SnapshotInstall>,
+    pub(crate) install: Option<(SnapshotInstall, Option<KeyIndexBuilder>)>,
+    /// True if the next tick stores the history.
+    pub(crate) is_history_unstored: bool,
     pub(crate) incoming_snapshots: IncomingSnapshots,
     /// Machines of the known members, by member id.
     pub(crate) peers: BTreeMap<MemberId, u64>,
@@ -171,8 +173,11 @@ impl RunningMember {
     ///
     /// # Errors
     /// The reason why the member must stop.
-    pub(crate) fn restore(&mut self, install: SnapshotInstall) -> Result<Stores, String> {
-        let key_index = self.member.take_key_index(install);
+    pub(crate) fn restore(
+        &self,
+        install: SnapshotInstall,
+        key_index: Option<KeyIndexBuilder>,
+    ) -> Result<Stores, String> {
         let restored = self
             .snapshot_dir
             .install(install.index)
@@ -183,6 +188,11 @@ impl RunningMember {
                     .map_err(|e| e.to_string())
             });
         restored.map_err(|why| format!("cannot install a snapshot: {why}"))
+    }
+
+    /// Returns the history if it must be stored.
+    pub(crate) fn take_unstored_history(&mut self) -> Option<quorate_core::History> {
+        std::mem::take(&mut self.is_history_unstored).then(|| self.member.history_summary().history)
     }
 
     pub(crate) fn change_peer(&mut self, change: PeerChange) {
@@ -280,4 +290,20 @@ impl super::Machine {
         }
         Ok(())
     }
+}
+
+/// Runs jobs of a member at once, for the worlds without an event queue. Returns true if there was one.
+pub(crate) fn run_jobs(
+    member: &mut Member,
+    long_write: Option<LongWriteJob>,
+    list_job: Option<ListJob>,
+) -> bool {
+    let has_job = long_write.is_some() || list_job.is_some();
+    if let Some(job) = long_write {
+        member.handle_long_write(job.run());
+    }
+    if let Some((token, result)) = list_job.map(ListJob::run) {
+        member.handle_listed(token, result);
+    }
+    has_job
 }

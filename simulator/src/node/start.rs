@@ -2,7 +2,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_core::{Config, Member, ROWS_SUFFIX, RecoveredLog, Stores, has_new_history, rows_file};
+use quorate_core::{
+    Config, History, Member, MemberOptions, ROWS_SUFFIX, RecoveredLog, Stopwatch, Stores,
+    has_new_history, rows_file,
+};
 use quorate_disk::{Disk, SimDisk};
 use quorate_mvcc::WatchHub;
 use quorate_node::CacheTrimmer;
@@ -90,14 +93,10 @@ impl Machine {
             Start::Join { members, .. } => members,
             Start::Restart | Start::Found { .. } => Vec::new(),
         };
-        let mut report =
-            (self.run_opened(opened, remotes, now_ms)).map_err(|why| (LastFailure::Fatal, why))?;
+        let history = has_handshakes.then_some(history);
+        let mut report = (self.run_opened(opened, history, remotes, None, now_ms))
+            .map_err(|why| (LastFailure::Fatal, why))?;
         report.received = received;
-        if let Some(running) = self.running.as_mut().filter(|_| has_handshakes) {
-            running
-                .member
-                .expect_introductions(history, &running.remotes);
-        }
         Ok(report)
     }
 
@@ -144,27 +143,22 @@ impl Machine {
     pub(crate) fn run_opened(
         &mut self,
         opened: Opened,
+        history: Option<History>,
         remotes: Vec<pb::Member>,
+        leader_within_ms: Option<u64>,
         now_ms: u64,
     ) -> Result<StartReport, String> {
-        let Opened {
-            wal,
-            log,
-            stores,
-            snapshotter,
-            is_new,
-            torn_tail,
-            place,
-            lock,
-            ..
-        } = opened;
-        let report = self.start_report(&log, &stores, is_new, torn_tail.is_some());
+        let (log, stores) = (opened.log, opened.stores);
+        let report = self.start_report(&log, &stores, opened.is_new, opened.torn_tail.is_some());
         let applied = stores.backend.applied().index;
         self.durable.reset(&log);
         let mark = log.snapshot.index;
         self.log = log.entries.iter().map(CommittedEntry::of).collect();
         let own_ms = self.clock.at(now_ms);
-        let member = self.start_member(log, stores, now_ms)?;
+        let is_new_history =
+            has_new_history(&self.disk, Path::new(DATA_DIR)).map_err(|e| e.to_string())?;
+        let options = self.member_options(history, &remotes, is_new_history, leader_within_ms);
+        let member = self.start_member(options, log, stores, now_ms)?;
         let current_stores = member.current_stores();
         let options = self.limits.watch_options(self.random.number());
         self.links.clear();
@@ -187,12 +181,13 @@ impl Machine {
             keep_snapshots: self.limits.snapshots_kept,
             has_released: false,
             long_write: None,
+            is_history_unstored: false,
             proposing_comparison: None,
             member,
-            wal,
-            snapshotter,
-            snapshot_dir: place,
-            _lock: lock,
+            wal: opened.wal,
+            snapshotter: opened.snapshotter,
+            snapshot_dir: opened.place,
+            _lock: opened.lock,
             unwritten: Vec::new(),
             writing: Vec::new(),
             is_writing: false,
@@ -221,6 +216,7 @@ impl Machine {
 
     fn start_member(
         &mut self,
+        options: MemberOptions,
         log: RecoveredLog,
         stores: Stores,
         now_ms: u64,
@@ -232,18 +228,36 @@ impl Machine {
         self.version = next.unwrap_or_else(|| self.version_for(&stores));
         let config = self.config(now_ms);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let mut member = Member::new(config, log, stores, &logger, self.clock.at(now_ms))
-            .map_err(|e| format!("cannot start raft: {e}"))?;
-        let has_new_history = has_new_history(&self.disk, Path::new(DATA_DIR));
-        member.expect_member_lists();
-        if let Some(keys) = self.limits.long_write_keys {
-            member.enable_long_writes(keys);
+        Member::with_options(config, options, log, stores, &logger, self.clock.at(now_ms))
+            .map_err(|e| format!("cannot start raft: {e}"))
+    }
+
+    /// Returns the options of the member. The arguments are the results of its startup.
+    pub(super) fn member_options(
+        &self,
+        history: Option<History>,
+        remotes: &[pb::Member],
+        is_new_history: bool,
+        leader_within_ms: Option<u64>,
+    ) -> MemberOptions {
+        let limits = &self.limits;
+        MemberOptions {
+            history,
+            remotes: remotes.to_vec(),
+            is_new_history,
+            expects_member_lists: true,
+            leader_within_ms,
+            keeps_authors: false,
+            has_priority_requests: false,
+            hands_over_leadership: true,
+            disarms: true,
+            is_read_replica: false,
+            has_leader_in_headers: false,
+            small_flush_interval_ms: limits.small_flush_ms,
+            long_write_keys: limits.long_write_keys,
+            has_list_jobs: false,
+            stopwatch: Stopwatch::default(),
         }
-        member.set_small_flush_interval(self.limits.small_flush_ms);
-        if has_new_history.map_err(|e| e.to_string())? {
-            member.set_new_history();
-        }
-        Ok(member)
     }
 
     /// Returns the version to start: the target of a downgrade if the stored data allows it, otherwise the usual version.

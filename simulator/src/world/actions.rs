@@ -1,5 +1,5 @@
 //! Execution of a member's actions, like in the server's raft loop and its threads.
-use quorate_core::{Actions, LogEvent, SubmitResult, Token};
+use quorate_core::{Actions, LogEvent, LongWriteJob, Output, SubmitResult, Token};
 
 use super::events::split_machine;
 use super::trace_format::format_log_event;
@@ -14,8 +14,22 @@ impl World {
     /// Executes the actions of a member until it has no more that can be done immediately.
     pub(super) fn run_actions(&mut self, number: u64) {
         while let Some(running) = self.running(number) {
-            let mut actions = running.member.take_actions();
-            let introductions = running.member.take_introductions();
+            let Output {
+                mut actions,
+                key_index,
+                long_write,
+                list_job: _,
+                introductions,
+                unstored_history,
+                own_revisions: _,
+                skipped_revisions: _,
+                feed_replies: _,
+                missed_since_ms: _,
+            } = running.member.take_output();
+            if let Some(install) = actions.install {
+                running.install = Some((install, key_index));
+            }
+            running.is_history_unstored |= unstored_history.is_some();
             let fatal = actions.fatal.take();
             let writes_here = running.member.status().reads_are_linearizable()
                 && !actions.persist.is_empty()
@@ -23,7 +37,7 @@ impl World {
                 && running.unwritten.is_empty()
                 && fatal.is_none();
             let writes_here = writes_here && self.random.one_in(2);
-            self.run_actions_once(number, actions, writes_here);
+            self.run_actions_once(number, actions, long_write, writes_here);
             self.begin_handshakes(number, introductions);
             if self.machines.get(&number).is_some_and(|m| !m.has_power()) {
                 return self.lose_power(number);
@@ -65,7 +79,13 @@ impl World {
 
     /// Executes one batch of a member's actions: messages, log writes, responses and disk work. If `appends_inline`,
     /// the caller writes the log itself, so no write is scheduled.
-    fn run_actions_once(&mut self, number: u64, mut actions: Actions, appends_inline: bool) {
+    fn run_actions_once(
+        &mut self,
+        number: u64,
+        mut actions: Actions,
+        long_write: Option<LongWriteJob>,
+        appends_inline: bool,
+    ) {
         let counts = !self.has_empty_disk(number);
         let Some((machine, running)) = split_machine(self.machines.get_mut(&number)) else {
             return;
@@ -116,7 +136,7 @@ impl World {
         if actions.published {
             self.schedule_watches(number);
         }
-        self.schedule_disk_work(number, &mut actions);
+        self.schedule_disk_work(number, &mut actions, long_write);
         self.handle_status_changes(number, actions);
     }
 
@@ -158,7 +178,12 @@ impl World {
         ms + stall_ms
     }
 
-    fn schedule_disk_work(&mut self, number: u64, actions: &mut Actions) {
+    fn schedule_disk_work(
+        &mut self,
+        number: u64,
+        actions: &mut Actions,
+        long_write: Option<LongWriteJob>,
+    ) {
         let Some(running) = self.running(number) else {
             return;
         };
@@ -171,12 +196,8 @@ impl World {
         let compact = actions.compact.is_some();
         running.compaction = actions.compact.take().or(running.compaction.take());
         let install = actions.install.is_some();
-        running.install = actions.install.take().or(running.install.take());
         // The job runs at once, so that readers meet its unpublished changes in the index.
-        let written = running
-            .member
-            .take_long_write()
-            .map(quorate_core::LongWriteJob::run);
+        let written = long_write.map(LongWriteJob::run);
         let long_write = written.is_some();
         running.long_write = written.or(running.long_write.take());
         let work = [

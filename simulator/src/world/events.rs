@@ -382,7 +382,7 @@ impl World {
         let Some(running) = self.running(number) else {
             return Ok(());
         };
-        let Some(install) = running.install.take() else {
+        let Some((install, key_index)) = running.install.take() else {
             return Ok(());
         };
         let (compacts, flushes) = (running.compaction.is_some(), running.flush.is_some());
@@ -390,7 +390,7 @@ impl World {
         let watches = running.hub.stats().watchers > 0;
         let received = running.snapshot_dir.snap_dir.join(rows_file(install.index));
         let is_received = running.snapshot_dir.disk.exists(&received).unwrap_or(false);
-        let stores = running.restore(install)?;
+        let stores = running.restore(install, key_index)?;
         drop(running.member.handle_installed(stores));
         running.compared_index = install.index - 1;
         if running.member.digest_at(install.index).is_none() {

@@ -46,7 +46,7 @@ impl Machine {
     /// Stores the history of the member if it has changed. A failure only means that the next start knows less.
     pub(super) fn store_history(&mut self) {
         let running = self.running.as_mut();
-        if let Some(history) = running.and_then(|r| r.member.take_unstored_history()) {
+        if let Some(history) = running.and_then(|r| r.take_unstored_history()) {
             let _ = store_history(&self.disk, Path::new(DATA_DIR), self.identity(), &history);
         }
     }

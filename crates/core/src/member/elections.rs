@@ -62,12 +62,6 @@ impl Member {
         }
     }
 
-    /// Makes the member stop unless it has had a leader `within_ms` from now, if that is given.
-    #[doc(hidden)]
-    pub fn expect_leader(&mut self, within_ms: Option<u64>) {
-        self.leader_due_ms = within_ms.map(|ms| self.now_ms + ms);
-    }
-
     pub(super) fn fail_if_leader_overdue(&mut self) {
         if self.node.raft.leader_id != 0 {
             self.leader_due_ms = None;

@@ -25,8 +25,8 @@ pub(super) struct Failover {
     heard_ms: u64,
     /// Last time at which it has sent entries or a commit index.
     append_ms: u64,
-    /// See [`Member::take_missed_since_ms`].
-    missed_since_ms: Option<u64>,
+    /// See [`super::Output::missed_since_ms`].
+    pub(super) missed_since_ms: Option<u64>,
     early_election: Option<EarlyElection>,
     lost_calls: Option<LostCalls>,
 }
@@ -92,14 +92,6 @@ impl Member {
             false if self.node.raft.leader_id == INVALID_ID => Contact::None,
             false => Contact::Follows(committed, self.failover.heard_ms),
         }
-    }
-
-    /// Returns the time since which the cluster may have had entries that this member has only just heard of, and forgets it.
-    ///
-    /// A leader sends only heartbeats to a follower whose responses it does not get, and these look like those of a quiet cluster.
-    #[doc(hidden)]
-    pub fn take_missed_since_ms(&mut self) -> Option<u64> {
-        self.failover.missed_since_ms.take()
     }
 
     /// Notes an append of the leader, before raft gets it. A follower that keeps up has each entry before it is committed.

@@ -19,7 +19,7 @@ impl Member {
         self.feeds.open(first, lag_bytes_max, self.applied.index)
     }
 
-    /// Requests the entries from `next` on, and stops keeping earlier ones for this feed. [`Self::take_feed_reply`] returns
+    /// Requests the entries from `next` on, and stops keeping earlier ones for this feed. [`Self::take_output`] returns
     /// one reply, once there is an entry or the feed has ended.
     pub fn request_feed(&mut self, id: FeedId, next: u64) {
         self.feeds.request(id, next);
@@ -36,8 +36,8 @@ impl Member {
         self.feeds.close(id);
     }
 
-    /// Returns the next reply to [`Self::request_feed`], if there is one. Call it whenever you take the actions.
-    pub fn take_feed_reply(&mut self) -> Option<(FeedId, Result<FeedReply, FeedError>)> {
+    /// Returns the next reply to [`Self::request_feed`], if there is one.
+    pub(super) fn take_feed_reply(&mut self) -> Option<(FeedId, Result<FeedReply, FeedError>)> {
         let (id, first) = self.feeds.take_request(self.applied.index)?;
         Some((id, first.map(|first| FeedReply(self.locate_entries(first)))))
     }

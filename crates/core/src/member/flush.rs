@@ -6,15 +6,14 @@ const IDLE_FLUSH_MS: u64 = 5_000;
 /// Number of unflushed bytes from which the configured flush interval applies. Smaller flushes wait longer: each flush
 /// needs several disk syncs, which slow down the log, and the log already makes the data durable.
 const FLUSH_SOON_BYTES: u64 = 4 << 20;
-/// Milliseconds between flushes of fewer bytes than [`FLUSH_SOON_BYTES`], unless the driver sets another time.
-const SMALL_FLUSH_MS: u64 = 1_000;
 
 /// State of the last flush.
 #[derive(Debug)]
 pub(super) struct FlushState {
     is_running: bool,
     started_ms: u64,
-    small_interval_ms: u64,
+    /// Milliseconds between flushes of little data.
+    pub(super) small_interval_ms: u64,
 }
 
 impl FlushState {
@@ -22,18 +21,12 @@ impl FlushState {
         Self {
             is_running: false,
             started_ms: now_ms,
-            small_interval_ms: SMALL_FLUSH_MS,
+            small_interval_ms: 0,
         }
     }
 }
 
 impl Member {
-    /// Sets the milliseconds between flushes of less than 4 MiB.
-    #[doc(hidden)]
-    pub fn set_small_flush_interval(&mut self, interval_ms: u64) {
-        self.flush.small_interval_ms = interval_ms;
-    }
-
     /// Starts a flush if the backend has unflushed entries and the interval since the last flush is over. The interval
     /// is longer if few or no rows are unflushed, unless a compaction waits. A forced snapshot does not wait for it.
     pub(super) fn flush_when_due(&mut self) {

@@ -115,9 +115,8 @@ impl Introductions {
 
 #[doc(hidden)]
 impl Member {
-    /// Announces that the caller asks the peers of [`Self::take_introductions`] for their history summaries. `history` reaches at least as far
-    /// as the entries that are applied. `remotes` are the members of a cluster that this one joins. Call it before the first message.
-    pub fn expect_introductions(&mut self, mut history: History, remotes: &[pb::Member]) {
+    /// Starts the exchange of history summaries. `remotes` are the members of a cluster that this one joins.
+    pub(super) fn expect_introductions(&mut self, mut history: History, remotes: &[pb::Member]) {
         let others = remotes.iter().filter(|m| m.id != self.config.member_id.0);
         history.owner = self.config.member_id.0;
         history.skip_to(self.applied.index, self.applied.term);
@@ -131,13 +130,13 @@ impl Member {
     }
 
     /// Returns the peers to which the caller must send [`Self::history_summary`]. It reports each result with [`Self::handle_introduction`].
-    pub fn take_introductions(&mut self) -> Vec<MemberId> {
+    pub(super) fn take_introductions(&mut self) -> Vec<MemberId> {
         let state = self.introductions.as_mut();
         state.map_or_else(Vec::new, |state| std::mem::take(&mut state.due))
     }
 
     /// Returns the history if the caller should store it for the next start. That need not be durable at once.
-    pub fn take_unstored_history(&mut self) -> Option<History> {
+    pub(super) fn take_unstored_history(&mut self) -> Option<History> {
         let state = self.introductions.as_mut()?;
         std::mem::take(&mut state.is_unstored).then(|| state.history.clone())
     }
@@ -163,7 +162,7 @@ impl Member {
         }
     }
 
-    /// Takes the result of a request to a peer of [`Self::take_introductions`].
+    /// Takes the result of a request to a peer of [`super::Output::introductions`].
     pub fn handle_introduction(&mut self, id: MemberId, introduction: Introduction) {
         let state = self.introductions.as_mut();
         let Some(peer) = state.and_then(|state| state.peers.get_mut(&id.0)) else {

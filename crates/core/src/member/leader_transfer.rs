@@ -94,12 +94,6 @@ impl Member {
         }
     }
 
-    /// Keeps leadership here whatever happens to the disk, as etcd does.
-    #[doc(hidden)]
-    pub fn keep_leadership(&mut self) {
-        self.hands_over = false;
-    }
-
     /// Transfers leadership before this member stops, to the voter with the oldest connection, a fit one if possible.
     /// Returns its id, or `None` if there is no such voter or this member does not lead.
     ///

@@ -26,7 +26,7 @@ impl ListJob {
 /// Jobs for long lists. One runs at a time.
 #[derive(Default)]
 pub(super) struct ListJobs {
-    is_enabled: bool,
+    pub(super) is_enabled: bool,
     waiting: Vec<ListJob>,
     is_running: bool,
     /// Caller of the running job, unless it has left.
@@ -34,6 +34,16 @@ pub(super) struct ListJobs {
 }
 
 impl ListJobs {
+    /// Returns the oldest waiting job, unless one is running.
+    pub(super) fn start_next(&mut self) -> Option<ListJob> {
+        if self.is_running || self.waiting.is_empty() {
+            return None;
+        }
+        let job = self.waiting.remove(0);
+        (self.is_running, self.caller) = (true, Some(job.token));
+        Some(job)
+    }
+
     /// Removes a caller that disconnected.
     pub(super) fn cancel(&mut self, token: Token) {
         self.waiting.retain(|job| job.token != token);
@@ -54,12 +64,7 @@ impl Member {
     pub fn take_list_job(&mut self) -> Option<ListJob> {
         let jobs = &mut self.callers.list_jobs;
         jobs.is_enabled = true;
-        if jobs.is_running || jobs.waiting.is_empty() {
-            return None;
-        }
-        let job = jobs.waiting.remove(0);
-        (jobs.is_running, jobs.caller) = (true, Some(job.token));
-        Some(job)
+        jobs.start_next()
     }
 
     /// Replies with the result of [`ListJob::run`], unless its caller has left. The next job can then be taken.

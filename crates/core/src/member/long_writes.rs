@@ -38,16 +38,8 @@ impl LongWrites {
 }
 
 impl Member {
-    /// Turns each request that may read or delete `keys_min` keys into a job. The driver must then call
-    /// [`Self::take_long_write`] after each input.
-    #[doc(hidden)]
-    pub fn enable_long_writes(&mut self, keys_min: usize) {
-        self.long_writes.keys_min = Some(keys_min);
-    }
-
     /// Returns the job to run next. There is one at a time.
-    #[doc(hidden)]
-    pub fn take_long_write(&mut self) -> Option<LongWriteJob> {
+    pub(super) fn take_long_write(&mut self) -> Option<LongWriteJob> {
         self.long_writes.running.as_mut()?.job.take()
     }
 

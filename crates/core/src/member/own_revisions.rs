@@ -92,8 +92,7 @@ impl Member {
     }
 
     /// Returns the revisions of this member's requests since the last call, and the ones that it has skipped.
-    #[doc(hidden)]
-    pub fn take_own_revisions(&mut self) -> (Vec<OwnRevision>, Option<SkippedRevisions>) {
+    pub(super) fn take_own_revisions(&mut self) -> (Vec<OwnRevision>, Option<SkippedRevisions>) {
         use std::mem::take;
         let own = self.own_revisions.as_mut();
         own.map(|own| (take(&mut own.applied), take(&mut own.skipped)))

@@ -59,7 +59,7 @@ pub(super) struct QuotaMonitor {
     proposed_index: u64,
     alarm: AlarmState,
     /// True if this member leaves NOSPACE alarms to the operator.
-    keeps_alarms: bool,
+    pub(super) keeps_alarms: bool,
 }
 
 /// Observations during the current NOSPACE alarm.
@@ -98,12 +98,6 @@ impl QuotaMonitor {
 }
 
 impl Member {
-    /// Leaves NOSPACE alarms to the operator while this member leads, as etcd does.
-    #[doc(hidden)]
-    pub fn keep_nospace_alarms(&mut self) {
-        self.quota_monitor.keeps_alarms = true;
-    }
-
     /// Returns the members whose [`QuotaUsage`] and condition the driver must request now, if this member needs them.
     /// Call it after a tick, and pass the responses to [`Self::handle_member_quotas`] and `handle_member_conditions`.
     #[doc(hidden)]

@@ -106,8 +106,7 @@ impl Member {
     }
 
     /// Takes the key index that came with the snapshot to install.
-    #[doc(hidden)]
-    pub fn take_key_index(&mut self, install: SnapshotInstall) -> Option<KeyIndexBuilder> {
+    pub(super) fn take_key_index(&mut self, install: SnapshotInstall) -> Option<KeyIndexBuilder> {
         let kept = &mut self.received_snapshot.key_index;
         let (_, key_index) = kept.take_if(|(index, _)| *index == install.index)?;
         Some(key_index)

@@ -25,6 +25,8 @@ struct Feed {
     id: FeedId,
     next: u64,
     log: LogReader,
+    /// Last index up to which the member has released its log during a read.
+    released: Option<u64>,
 }
 
 impl Feed {
@@ -32,6 +34,7 @@ impl Feed {
         Self {
             id: harness.member.open_feed(first, lag_bytes_max).unwrap(),
             next: first,
+            released: None,
             log: LogReader::new(Arc::new(harness.disk.clone()), Path::new("/d/wal")),
         }
     }
@@ -39,7 +42,9 @@ impl Feed {
     /// Returns the entries of one reply; none if there is no reply yet.
     fn read(&mut self, member: &mut Member) -> Result<Vec<CommittedEntry>, FeedError> {
         member.request_feed(self.id, self.next);
-        let Some((id, reply)) = member.take_feed_reply() else {
+        let mut output = member.take_output();
+        self.released = output.actions.release_log.or(self.released);
+        let Some((id, reply)) = output.feed_replies.pop() else {
             return Ok(Vec::new());
         };
         assert_eq!(id, self.id);
@@ -307,8 +312,7 @@ fn the_log_is_held_until_the_reader_has_moved_on_or_left() {
 
     let entries = feed.read_all(&mut harness.member);
     assert!(entries.len() >= 60 && entries.iter().all(|entry| entry.digest.is_some()));
-    harness.run_actions();
-    assert_eq!(harness.released, first + 29);
+    assert_eq!(feed.released, Some(first + 29));
     harness.member.close_feed(slower.id);
     harness.run_actions();
     assert_eq!((harness.released, segment_count(&harness)), (snapshot, 1));
@@ -378,10 +382,12 @@ fn feeds_are_limited_in_number_and_end_with_their_member() {
     member.close_feed(ids[0]);
     let id = member.open_feed(next, NO_LIMIT).unwrap();
     member.request_feed(id, next);
-    assert!(member.take_feed_reply().is_none());
+    assert!(member.take_output().feed_replies.is_empty());
     member.stop();
-    assert!(matches!(member.take_feed_reply(), Some((of, Err(FeedError::Stopped))) if of == id));
-    assert!(member.take_feed_reply().is_none());
+    assert!(
+        matches!(member.take_output().feed_replies.pop(), Some((of, Err(FeedError::Stopped))) if of == id)
+    );
+    assert!(member.take_output().feed_replies.is_empty());
 }
 
 /// Passes a message to a follower, and writes what follows from it to its log.
@@ -420,6 +426,7 @@ fn a_follower_hands_out_no_entry_that_may_be_overwritten_or_that_a_snapshot_skip
     let mut feed = Feed {
         id,
         next: 1,
+        released: None,
         log: no_log,
     };
     let mut terms = |member: &mut Member| -> Vec<u64> {
@@ -463,5 +470,5 @@ fn a_follower_hands_out_no_entry_that_may_be_overwritten_or_that_a_snapshot_skip
         feed.read(&mut member),
         Err(FeedError::Unavailable { index: 6 })
     ));
-    assert_eq!(member.take_actions().release_log, Some(9));
+    assert_eq!(feed.released, Some(9));
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_backend::Backend;
-use quorate_core::{Config, Member, RecoveredLog, Submission, SubmitResult, Token};
+use quorate_core::{Config, Member, MemberOptions, RecoveredLog, Submission, SubmitResult, Token};
 use quorate_disk::{Disk, SimDisk};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
@@ -32,16 +32,25 @@ pub(crate) fn follower_with_entries(
     config: Config,
     entries: Vec<quorate_wal::Entry>,
 ) -> (Member, Wal) {
+    follower_with_options(config, MemberOptions::default(), entries)
+}
+
+pub(crate) fn follower_with_options(
+    config: Config,
+    options: MemberOptions,
+    entries: Vec<quorate_wal::Entry>,
+) -> (Member, Wal) {
     let conf_state = ConfState {
         voters: vec![MEMBER, LEADER, 3],
         ..ConfState::default()
     };
-    member_of(conf_state, config, entries)
+    member_of(conf_state, config, options, entries)
 }
 
 fn member_of(
     conf_state: ConfState,
     config: Config,
+    features: MemberOptions,
     entries: Vec<quorate_wal::Entry>,
 ) -> (Member, Wal) {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
@@ -71,7 +80,8 @@ fn member_of(
         conf_state,
     };
     let logger = slog::Logger::root(slog::Discard, slog::o!());
-    let member = Member::new(config, log, restore(&backend), &logger, 0).unwrap();
+    let member =
+        Member::with_options(config, features, log, restore(&backend), &logger, 0).unwrap();
     (member, wal)
 }
 
@@ -92,7 +102,7 @@ fn learner_forgets_a_silent_leader_and_follows_it_again() {
         learners: vec![MEMBER],
         ..ConfState::default()
     };
-    let (mut member, _) = member_of(conf_state, config(), Vec::new());
+    let (mut member, _) = member_of(conf_state, config(), MemberOptions::default(), Vec::new());
     let (tick_ms, timeout_ticks) = (config().tick_ms, config().election_ticks);
     let mut now_ms = 0;
     let mut leader_after = |member: &mut Member, ticks| {
@@ -171,7 +181,7 @@ fn follower_notices_entries_that_were_committed_before_it_got_them() {
             commit: Some(commit),
             ..from_leader(MessageType::MsgApp)
         }]);
-        member.take_missed_since_ms()
+        member.take_output().missed_since_ms
     };
     assert_eq!(missed_since_ms(100, 1, 0), None);
     assert_eq!(missed_since_ms(5_000, 2, 1), None);

@@ -7,7 +7,8 @@ use quorate_auth::TokenProvider;
 use quorate_backend::{Backend, Table};
 use quorate_core::{
     Actions, Alarms, ApplyResult, Bounds, CONF_STATE_KEY, Cluster, ClusterMember, Config, LogEvent,
-    Member, Proposal, RecoveredLog, Request, Stores, Submission, SubmitResult, Token,
+    Member, MemberOptions, Proposal, RecoveredLog, Request, Stores, Submission, SubmitResult,
+    Token,
 };
 use quorate_disk::{CrashPolicy, Disk, SimDisk};
 use quorate_proto::etcdserverpb as pb;
@@ -156,12 +157,13 @@ impl Harness {
         };
         let _synced = wal.append(&[batch]).unwrap();
         drop(wal);
-        Self::open(disk, config, 0, restore)
+        Self::open(disk, config, MemberOptions::default(), 0, restore)
     }
 
     fn open(
         disk: SimDisk,
         config: Config,
+        features: MemberOptions,
         now_ms: u64,
         restore: impl FnOnce(&Backend) -> Stores,
     ) -> Self {
@@ -203,7 +205,9 @@ impl Harness {
             );
         }
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let member = Member::new(config, log, restore(&backend), &logger, now_ms).unwrap();
+        let member =
+            Member::with_options(config, features, log, restore(&backend), &logger, now_ms)
+                .unwrap();
         let mut harness = Self {
             disk,
             member,
@@ -228,14 +232,20 @@ impl Harness {
     /// Stops the member and its machine, and restarts it with the data that the crash left on the disk.
     pub(crate) fn crash(self, policy: &CrashPolicy, config: Config) -> Self {
         let disk = self.disk.crash(policy);
-        Self::open(disk, config, self.now_ms, restore)
+        Self::open(disk, config, MemberOptions::default(), self.now_ms, restore)
+    }
+
+    /// Restarts the member with these options.
+    pub(crate) fn restart_with(self, options: MemberOptions) -> Self {
+        let disk = self.disk.crash(&CrashPolicy::KeepAll);
+        Self::open(disk, config(), options, self.now_ms, restore)
     }
 
     /// Starts a copy of the member that has no token provider.
     pub(crate) fn copy_without_tokens(&self, config: Config) -> Self {
         let disk = self.disk.crash(&CrashPolicy::KeepAll);
         let restore = |backend: &Backend| restore_with(backend, TokenProvider::Noop);
-        Self::open(disk, config, self.now_ms, restore)
+        Self::open(disk, config, MemberOptions::default(), self.now_ms, restore)
     }
 
     /// Executes the member's actions, except the writes of the log.

@@ -2,12 +2,13 @@
 use prost::Message as _;
 use quorate_core::{
     Cluster, ClusterMember, FailureKind, History, HistorySummary, Introduction, Member,
+    MemberOptions,
 };
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{ConfChange, EntryType, Message, MessageType};
 
-use crate::following::{LEADER, follower, follower_with_entries, from_leader};
+use crate::following::{LEADER, follower_with_options, from_leader};
 use crate::harness::{Harness, config};
 
 /// Returns a history with one branch.
@@ -17,17 +18,27 @@ fn history(branch: u64, is_blank: bool) -> History {
     serde_json::from_str(&text).unwrap()
 }
 
+fn options_with(history: History) -> MemberOptions {
+    MemberOptions {
+        history: Some(history),
+        ..MemberOptions::default()
+    }
+}
+
 /// Returns a follower that is connected to the leader, and has not heard its history summary.
 fn stranger(history: History) -> Member {
-    let (mut member, _) = follower();
-    member.expect_introductions(history, &[]);
+    stranger_with(options_with(history))
+}
+
+fn stranger_with(options: MemberOptions) -> Member {
+    let (mut member, _) = follower_with_options(config(), options, Vec::new());
     member.set_active_peers([(MemberId(LEADER), 0)].into());
     assert!(!responds(&mut member));
-    assert_eq!(member.take_introductions(), [MemberId(LEADER)]);
+    assert_eq!(member.take_output().introductions, [MemberId(LEADER)]);
     member
 }
 
-fn follower_that_lists_the_leader() -> Member {
+fn follower_that_lists_the_leader(history: History) -> Member {
     let leader = ClusterMember {
         id: LEADER,
         peer_urls: vec!["http://leader:1".to_owned()],
@@ -44,7 +55,9 @@ fn follower_that_lists_the_leader() -> Member {
         kind: EntryType::EntryConfChange as u8,
         data: change.encode_to_vec().into(),
     };
-    let (mut member, _) = follower_with_entries(config(), vec![entry]);
+    let (mut member, _) = follower_with_options(config(), options_with(history), vec![entry]);
+    assert!(!responds(&mut member));
+    member.handle_introduction(MemberId(LEADER), Introduction::Untold);
     member.handle_messages(vec![Message {
         commit: Some(1),
         ..from_leader(MessageType::MsgHeartbeat)
@@ -102,17 +115,18 @@ fn peer_without_a_connection_is_asked_again_after_an_election_timeout() {
     harness.run_ms(1_000);
     let own = harness.member.status().members();
     assert_eq!(own.len(), 1, "a member that joins asks in any case");
-    harness
-        .member
-        .expect_introductions(history(1, false), &[listed]);
+    let mut harness = harness.restart_with(MemberOptions {
+        remotes: vec![listed],
+        ..options_with(history(1, false))
+    });
     let half_ms = config().tick_ms * config().election_ticks as u64 / 2;
     for _ in 0..3 {
-        assert_eq!(harness.member.take_introductions(), [peer]);
+        assert_eq!(harness.member.take_output().introductions, [peer]);
         harness
             .member
             .handle_introduction(peer, Introduction::Failed);
         harness.run_ms(half_ms);
-        assert_eq!(harness.member.take_introductions(), []);
+        assert_eq!(harness.member.take_output().introductions, []);
         harness.run_ms(half_ms);
     }
 }
@@ -131,8 +145,7 @@ fn member_with_another_history_ignores_the_leader_and_stops_when_it_stays_outvot
 
 #[test]
 fn only_a_member_without_writes_gives_way_at_once() {
-    let mut member = follower_that_lists_the_leader();
-    member.expect_introductions(history(1, true), &[]);
+    let mut member = follower_that_lists_the_leader(history(1, true));
     hear(&mut member, history(2, false));
     assert_eq!(member.failure_kind(), Some(FailureKind::OtherHistory));
 
@@ -151,8 +164,10 @@ fn only_a_member_without_writes_gives_way_at_once() {
 #[test]
 fn member_that_expects_a_leader_stops_unless_it_has_had_one() {
     for (has_leader, failure) in [(true, None), (false, Some(FailureKind::NoLeader))] {
-        let mut member = stranger(history(1, false));
-        member.expect_leader(Some(1_000));
+        let mut member = stranger_with(MemberOptions {
+            leader_within_ms: Some(1_000),
+            ..options_with(history(1, false))
+        });
         hear(&mut member, history(1, false));
         assert!(!has_leader || responds(&mut member));
         member.handle_tick(900);

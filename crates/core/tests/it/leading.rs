@@ -25,18 +25,21 @@ impl LeaderHarness {
     }
 
     pub(crate) fn elected_with(config: Config) -> Self {
-        let mut leading = Self::with(config);
+        Self::elect(follower_with(config))
+    }
+
+    pub(crate) fn elect(follower: (Member, Wal)) -> Self {
+        let mut leading = Self::of(follower);
         leading.win_election();
         leading.commit();
         leading
     }
 
     fn new() -> Self {
-        Self::with(config())
+        Self::of(follower_with(config()))
     }
 
-    fn with(config: Config) -> Self {
-        let (member, wal) = follower_with(config);
+    fn of((member, wal): (Member, Wal)) -> Self {
         Self {
             member,
             wal,

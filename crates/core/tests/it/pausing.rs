@@ -1,10 +1,14 @@
 //! Tests of a leader whose process or machine is paused for some time.
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_core::{History, Proposal, Request, Submission, SubmitResult, Token};
+use quorate_core::{
+    History, Introduction, MemberOptions, Proposal, Request, Submission, SubmitResult, Token,
+};
+use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{Entry, Message, MessageType};
 
+use crate::following::{follower_with_options, from_leader};
 use crate::harness::{config, put};
 use crate::leading::{LeaderHarness, OTHER, heartbeat_contexts, heartbeat_response};
 
@@ -78,15 +82,25 @@ fn requests_to_leader_after_pause_are_forwarded_to_new_leader() {
 /// The paused member follows the first message of the new leader, before that one has asked for its history.
 #[test]
 fn new_leader_takes_the_writes_of_a_member_that_was_paused() {
-    let mut leading = LeaderHarness::elected();
+    let options = MemberOptions {
+        history: Some(History::default()),
+        remotes: vec![pb::Member {
+            id: OTHER,
+            ..pb::Member::default()
+        }],
+        ..MemberOptions::default()
+    };
+    let (mut member, wal) = follower_with_options(config(), options, Vec::new());
+    member.handle_introduction(MemberId(OTHER), Introduction::Untold);
+    let mut leading = LeaderHarness::elect((member, wal));
     let term = leading.member.status().term();
-    leading.member.expect_introductions(History::default(), &[]);
     for bound_term in [0, term + 1, term] {
         let write = Message {
             term: Some(bound_term),
-            ..peer_proposal()
+            entries: peer_proposal().entries,
+            ..from_leader(MessageType::MsgProp)
         };
-        leading.deliver(MessageType::MsgProp, write);
+        leading.member.handle_messages(vec![write]);
         let is_appended = !leading.member.take_actions().persist.is_empty();
         assert_eq!(is_appended, bound_term == term);
     }

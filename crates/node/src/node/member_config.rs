@@ -1,14 +1,20 @@
 //! Converts the configuration to that of the member.
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use quorate_core::{History, MemberOptions, has_new_history};
+use quorate_disk::RealDisk;
 use quorate_net::ms;
+use quorate_proto::etcdserverpb as pb;
 
 use crate::config::{AutoCompaction, Config, Gate, MemoryBudgets};
 use crate::data_dir::bootstrap::Opened;
 use crate::data_dir::options::snapshot_log_bytes;
+use crate::error::StartError;
+use crate::extras::insight::RevisionLog;
+use crate::report::metrics;
 
 /// Number of keys that a request may read or delete, from which it is worth two switches between threads.
-pub(crate) const LONG_WRITE_KEYS: usize = 512;
+const LONG_WRITE_KEYS: usize = 512;
 
 /// Unflushed bytes that start a flush at once.
 const FLUSH_BYTES: u64 = 8 << 20;
@@ -22,7 +28,7 @@ const BATCH_BYTES: u64 = 1 << 20;
 const UNFLUSHED_FLUSHES_MIN: u64 = 4;
 
 /// Returns the milliseconds between flushes of little data.
-pub(crate) fn small_flush_interval_ms(config: &Config) -> u64 {
+fn small_flush_interval_ms(config: &Config) -> u64 {
     let interval_ms = ms(config.backend_batch_interval).saturating_mul(SMALL_FLUSH_INTERVALS);
     interval_ms.min(SMALL_FLUSH_MS_MAX)
 }
@@ -80,6 +86,33 @@ pub(crate) fn member_config(
         cluster_version: config.platform().version.cluster.to_owned(),
         bounds: bounds(config, budgets),
     }
+}
+
+/// Builds the member's options from the flags and the results of the startup.
+pub(crate) fn member_options(
+    config: &Config,
+    history: History,
+    remotes: &[pb::Member],
+    leader_within_ms: Option<u64>,
+) -> Result<MemberOptions, StartError> {
+    Ok(MemberOptions {
+        history: Some(history),
+        remotes: remotes.to_vec(),
+        is_new_history: has_new_history(&RealDisk, &config.data_dir)
+            .map_err(StartError::FindHistoryMark)?,
+        expects_member_lists: true,
+        leader_within_ms,
+        keeps_authors: RevisionLog::is_wanted(config),
+        has_priority_requests: config.feature_gates.is_enabled(Gate::PriorityRequest),
+        hands_over_leadership: config.extras().hands_over_leadership,
+        disarms: config.extras().disarms,
+        is_read_replica: config.healing().is_read_replica,
+        has_leader_in_headers: !config.platform().version.server.starts_with("3.7."),
+        small_flush_interval_ms: small_flush_interval_ms(config),
+        long_write_keys: Some(LONG_WRITE_KEYS),
+        has_list_jobs: true,
+        stopwatch: metrics::stopwatch(config),
+    })
 }
 
 /// Returns the limits inside the raft loop.

@@ -3,10 +3,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use quorate_core::{
-    Handles, Member, RecoveredLog, ReplySink, Stores, backend_path, has_new_history,
-};
-use quorate_disk::RealDisk;
+use quorate_core::{Handles, Member, MemberOptions, RecoveredLog, ReplySink, Stores, backend_path};
 use quorate_insight::Insight;
 use quorate_net::{Clock, RuntimeThread};
 use quorate_proto::TXN_STACK_BYTES;
@@ -21,12 +18,12 @@ use crate::error::{ExitReason, Failure, StartError};
 use crate::extras::insight::{RevisionLog, SharedInsight};
 use crate::extras::{self, RunningExtras};
 use crate::healing::scrub;
-use crate::node::member_config::member_config;
+use crate::node::member_config::{member_config, member_options};
 use crate::queue::{LocalClient, Queue, ReplyRouter};
 use crate::raft_loop::{RaftLoop, SharedRaftLoop};
 use crate::report::operator_log::OperatorLog;
 use crate::report::raft_logger::RaftLogger;
-use crate::report::{metrics, startup_log};
+use crate::report::startup_log;
 use crate::start::OpenedDir;
 use crate::storage::disk_threads::{DiskThreadOptions, DiskThreads};
 use crate::storage::feed::{FeedChannels, Feeds};
@@ -44,9 +41,9 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
     let operator_log = startup_log::operator_log(config, logger, &opened);
     let (is_shadow, clock) = (dir.shadow.is_some(), Clock::start());
     let member_config = member_config(config, &options.budgets, &opened, is_shadow);
-    let mut member = start_member(&options, member_config, opened.log, opened.stores, clock)?;
-    member.expect_introductions(dir.history, &dir.remotes);
-    member.expect_leader(dir.leader_within_ms);
+    let features = member_options(config, dir.history, &dir.remotes, dir.leader_within_ms)?;
+    let (log, stores) = (opened.log, opened.stores);
+    let member = start_member(&options, member_config, features, log, stores, clock)?;
     let queue = Queue::with_message_bytes_max(options.budgets.uncommitted);
     let (handles, workers) = (handles_of(&member, &queue), Workers::new(&queue));
     let (place, recovery, restore) = (opened.place, dir.recovery, options.restore);
@@ -207,47 +204,15 @@ fn start_raft_loop<R: ReplySink + Send + 'static>(
 /// Creates the member, which applies the committed entries of its log.
 fn start_member<R>(
     options: &Options<'_, R>,
-    member_config: quorate_core::Config,
+    config: quorate_core::Config,
+    features: MemberOptions,
     log: RecoveredLog,
     stores: Stores,
     clock: Clock,
 ) -> Result<Member, StartError> {
-    let config = options.config;
-    let has_new_history =
-        has_new_history(&RealDisk, &config.data_dir).map_err(StartError::FindHistoryMark)?;
-    let raft_logger = RaftLogger::new_slog_logger(options.logger, member_config.member_id);
-    let mut member = Member::with_authors(
-        member_config,
-        log,
-        stores,
-        &raft_logger,
-        clock.now_ms(),
-        RevisionLog::is_wanted(config),
-    )
-    .map_err(|e| StartError::Raft(e.into()))?;
-    member.set_stopwatch(metrics::stopwatch(config));
-    if config.feature_gates.is_enabled(Gate::PriorityRequest) {
-        member.enable_priority_requests();
-    }
-    member.set_small_flush_interval(crate::node::member_config::small_flush_interval_ms(config));
-    member.expect_member_lists();
-    member.enable_long_writes(crate::node::member_config::LONG_WRITE_KEYS);
-    if !config.platform().version.server.starts_with("3.7.") {
-        member.status().enable_leader_in_headers();
-    }
-    if !config.extras().hands_over_leadership {
-        member.keep_leadership();
-    }
-    if !config.extras().disarms {
-        member.keep_nospace_alarms();
-    }
-    member
-        .status()
-        .set_read_replica(config.healing().is_read_replica);
-    if has_new_history {
-        member.set_new_history();
-    }
-    Ok(member)
+    let logger = RaftLogger::new_slog_logger(options.logger, config.member_id);
+    Member::with_options(config, features, log, stores, &logger, clock.now_ms())
+        .map_err(|e| StartError::Raft(e.into()))
 }
 
 fn handles_of(member: &Member, queue: &Queue) -> Handles {

@@ -8,6 +8,7 @@ use quorate_backend::crc32c_append;
 use quorate_core::{History, HistorySummary, Introduction, Member, MemberStatus};
 use quorate_disk::Disk;
 use quorate_metrics::TextEncoder;
+use quorate_proto::MemberId;
 use quorate_transport::{RejectReason, Transport};
 use quorate_wal::Identity;
 use tokio::sync::{Semaphore, oneshot, watch};
@@ -113,9 +114,9 @@ impl Handshakes {
         let _ = request.response.send(self.encode(member));
     }
 
-    /// Sends the requests that the member wants, and has its history stored.
-    pub(crate) fn send_due(&self, member: &mut Member) {
-        for id in member.take_introductions() {
+    /// Sends the member's history summary to these peers.
+    pub(crate) fn send(&self, member: &Member, peers: Vec<MemberId>) {
+        for id in peers {
             let (this, body) = (self.clone(), self.encode(member));
             self.cluster.spawn(async move {
                 let response = this.cluster.transport.exchange_with_any(
@@ -136,9 +137,11 @@ impl Handshakes {
                     .push(Event::Introduced(id, Box::new(introduction)));
             });
         }
-        if let Some(history) = member.take_unstored_history() {
-            self.unstored.send_replace(history);
-        }
+    }
+
+    /// Passes a history to the task that stores it.
+    pub(crate) fn store_later(&self, history: History) {
+        self.unstored.send_replace(history);
     }
 
     /// Returns the member's history, as of its newest branch.

@@ -2,7 +2,7 @@
 //!
 //! 1. `run_once` passes a batch from the [`Queue`] to the member: submissions of the connection threads, messages of other
 //!    members, and events of the disk threads. The member turns writes into log entries (`core/src/member/replication.rs`).
-//! 2. `perform` sends these entries to the other members, and to the log's thread. That thread appends and syncs all waiting
+//! 2. `perform` in `output.rs` sends these entries to the other members, and to the log's thread. That thread appends and syncs all waiting
 //!    batches at once, and queues an [`Event::Synced`].
 //! 3. With that event and the acknowledgements, the member applies what is committed (`core/src/member/apply.rs`).
 //! 4. `perform` delivers its replies to the connection threads, and wakes those that have watchers.
@@ -11,9 +11,8 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorate_core::{Actions, Member, ReplySink, SubmitResult, Token};
+use quorate_core::{Member, ReplySink};
 use quorate_net::Clock;
-use quorate_wal::Synced;
 use stopping::Stopping;
 
 use crate::error::{ExitReason, Failure};
@@ -21,11 +20,12 @@ use crate::extras::insight::{RevisionLog, SharedInsight};
 use crate::peers::{PeerConnections, pass_reports, quotas};
 use crate::queue::{Event, InboxBatch, InlineRunner, Queue};
 use crate::report::operator_log::OperatorLog;
-use crate::storage::disk_threads::{BackendCommand, BackgroundJob, DiskThreads};
+use crate::storage::disk_threads::DiskThreads;
 use crate::storage::feed::FeedChannels;
 use crate::storage::snapshot::SnapshotReceiver;
-use crate::storage::wal_thread::{InlineAppend, WalCommand};
+use crate::storage::wal_thread::WalCommand;
 
+mod output;
 mod shutdown;
 mod stopping;
 pub(crate) mod times;
@@ -369,132 +369,5 @@ impl<O: ReplySink> RaftLoop<O> {
             quotas::ask_quotas_when_due(&self.peers.cluster, &mut self.member);
         }
         ticks > 0
-    }
-
-    /// Executes the member's actions, and repeats that as long as it syncs the log on this thread, which leads to new
-    /// actions. Returns a fatal reason if the member or the log has failed. `is_own_thread` is true on the raft thread.
-    fn perform_all(&mut self, is_own_thread: bool) -> Option<ExitReason> {
-        loop {
-            if let Some(job) = self.member.take_list_job() {
-                let queue = self.queue.clone();
-                let run = move || queue.push(Event::Listed(Box::new(job.run())));
-                self.peers.cluster.runtime.spawn_blocking(run);
-            }
-            self.peers.handshakes.send_due(&mut self.member);
-            let mut actions = self.member.take_actions();
-            (self.revision_log).record(&mut self.member, actions.flush.is_some());
-            if let Some(why) = actions.fatal.take() {
-                self.perform(actions);
-                let kind = self.member.failure_kind().expect("it has failed");
-                return Some(ExitReason::Fatal(Failure::Member(kind, why)));
-            }
-            match self.perform_and_append(actions, is_own_thread) {
-                Err(why) => return Some(ExitReason::Fatal(why)),
-                Ok(Some(synced)) => self.member.handle_synced(&synced),
-                Ok(None) => {
-                    // Until it is ready, the member applies entries from before its start.
-                    if self.on_ready.is_none() {
-                        (self.times).record(&mut self.member, &self.peers.cluster, &self.clock);
-                    }
-                    self.feeds.deliver_replies(&mut self.member);
-                    return None;
-                }
-            }
-        }
-    }
-
-    /// Executes the actions.
-    ///
-    /// Returns the sync if it has appended to the log on this thread, and `None` if any append went to the WAL thread.
-    /// It appends here only if nothing else waits: neither clients, nor other members of a cluster, which must hear
-    /// from this one even if its disk is slow.
-    fn perform_and_append(
-        &mut self,
-        mut actions: Actions,
-        is_own_thread: bool,
-    ) -> Result<Option<Synced>, Failure> {
-        if !is_own_thread
-            || actions.persist.is_empty()
-            || !self.member.status().reads_are_linearizable()
-            || !self.member.is_single_member()
-            || !self.queue.is_empty()
-        {
-            self.perform(actions);
-            return Ok(None);
-        }
-        let batches = std::mem::take(&mut actions.persist);
-        self.perform(actions);
-        match self.disk_threads.wal.try_append_inline(batches)? {
-            InlineAppend::Synced(synced) => Ok(Some(synced)),
-            InlineAppend::NotAppended(batches) => {
-                self.disk_threads.wal.send(WalCommand::Append(batches));
-                Ok(None)
-            }
-        }
-    }
-
-    /// Executes the actions: sends messages, delivers replies, logs events, and hands disk work to the other threads.
-    fn perform(&mut self, mut actions: Actions) {
-        // If no message carries entries, the replies to clients go first, because they have waited longest.
-        if !actions.send.iter().any(|m| !m.entries.is_empty()) {
-            self.deliver(std::mem::take(&mut actions.replies));
-        }
-        self.peers.perform(&mut actions);
-        // A thread that is gone has reported the reason in a fatal event, which ends the loop in its next iteration.
-        if !actions.persist.is_empty() {
-            self.disk_threads
-                .wal
-                .send(WalCommand::Append(actions.persist));
-        }
-        self.deliver(actions.replies);
-        if actions.published {
-            self.reply_sink.published();
-        }
-        if let Some(job) = self.member.take_long_write() {
-            let _ = self.disk_threads.long_writes.send(job);
-        }
-        if let Some(job) = actions.flush {
-            let _ = self.disk_threads.backend.send(BackendCommand::Flush(job));
-        }
-        if let Some(job) = actions.compact {
-            let _ = self.disk_threads.backend.send(BackendCommand::Compact(job));
-        }
-        for snapshot in actions.save_snapshots {
-            let _ = self
-                .disk_threads
-                .background_jobs
-                .send(BackgroundJob::Save(snapshot));
-        }
-        if let Some(index) = actions.release_log {
-            self.disk_threads.wal.send(WalCommand::Release(index));
-        }
-        if let Some(install) = actions.install {
-            let key_index = self.member.take_key_index(install);
-            self.snapshot_receiver.install(install.index, key_index);
-        }
-        for index in actions.unused_images {
-            self.snapshot_receiver.discard_received(index);
-        }
-        for notice in &actions.notices {
-            self.operator_log
-                .log(notice, &self.member.status().ignored_peers());
-            self.insight
-                .note(&self.member, notice, self.on_ready.is_none());
-        }
-        if actions.removed {
-            self.removed_ms = self.removed_ms.or(Some(self.clock.now_ms()));
-        }
-        if actions.ready
-            && let Some(on_ready) = self.on_ready.take()
-        {
-            on_ready();
-        }
-    }
-
-    /// Delivers the results of requests to their callers.
-    fn deliver(&mut self, replies: Vec<(Token, SubmitResult)>) {
-        if !replies.is_empty() {
-            self.reply_sink.deliver(replies);
-        }
     }
 }

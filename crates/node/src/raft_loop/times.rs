@@ -13,6 +13,8 @@ pub(crate) struct Times {
     cluster_clock: ClusterClock,
     /// Result of the read that the keeper has requested.
     read: Option<oneshot::Receiver<bool>>,
+    /// Earliest report of missed entries that the keeper does not have yet.
+    missed_since_ms: Option<u64>,
     /// The follower of a shadow, whose entries are in time only while it keeps up with its source.
     shadow: Option<Shadow>,
 }
@@ -32,13 +34,19 @@ impl Times {
             keeper,
             cluster_clock,
             read: None,
+            missed_since_ms: None,
             shadow: shadow.map(|running| running.handle.clone()),
         }
     }
 
+    /// Keeps the member's report of missed entries for the next [`Self::record`].
+    pub(super) fn note_missed(&mut self, since_ms: Option<u64>) {
+        self.missed_since_ms = self.missed_since_ms.or(since_ms);
+    }
+
     /// Records the time of the member's applied index.
-    pub(super) fn record(&mut self, member: &mut Member, cluster: &ClusterClient, clock: &Clock) {
-        if let Some(since_ms) = member.take_missed_since_ms() {
+    pub(super) fn record(&mut self, member: &Member, cluster: &ClusterClient, clock: &Clock) {
+        if let Some(since_ms) = self.missed_since_ms.take() {
             self.keeper.handle_missed_entries(since_ms);
         }
         let status = member.status();

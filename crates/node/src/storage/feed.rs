@@ -165,8 +165,8 @@ impl FeedChannels {
     }
 
     /// Passes the member's replies to the readers. Never waits: a reader has at most one open request.
-    pub(crate) fn deliver_replies(&self, member: &mut Member) {
-        while let Some((id, reply)) = member.take_feed_reply() {
+    pub(crate) fn deliver_replies(&self, replies: Vec<(FeedId, Reply)>) {
+        for (id, reply) in replies {
             if let Some(reader) = self.replies.get(&id) {
                 let _ = reader.try_send(reply);
             }

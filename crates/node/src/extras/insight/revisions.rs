@@ -3,7 +3,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use quorate_core::{Member, OwnRevision, Request};
+use quorate_core::{Member, OwnRevision, Request, SkippedRevisions};
 use quorate_insight::audit::{AuditLog, KEY_BYTES_MAX, KEYS_MAX, Level, Line, last_revision};
 use quorate_insight::text::{escape_start, range_text};
 use quorate_insight::traffic::address_text;
@@ -38,9 +38,14 @@ impl RevisionLog {
         config.extras().keeps_statistics || config.insight().audit.is_some()
     }
 
-    /// Takes the member's new revisions. `begins_flush` is true if a restart may soon not apply them again.
-    pub(crate) fn record(&mut self, member: &mut Member, begins_flush: bool) {
-        let (revisions, skipped) = member.take_own_revisions();
+    /// Records the member's new revisions. `begins_flush` is true if a restart may soon not apply them again.
+    pub(crate) fn record(
+        &mut self,
+        member: &Member,
+        revisions: Vec<OwnRevision>,
+        skipped: Option<SkippedRevisions>,
+        begins_flush: bool,
+    ) {
         let statistics = &self.insight.statistics;
         let audit = statistics.audit.as_ref();
         if let Some(log) = audit.filter(|log| log.level >= Level::Writes) {

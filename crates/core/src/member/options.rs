@@ -1,0 +1,113 @@
+//! Settings of a member beyond [`Config`](crate::Config), which is exhaustive and cannot gain fields.
+use quorate_proto::etcdserverpb as pb;
+
+use super::{Member, Stopwatch};
+use crate::History;
+
+/// Optional features of a member. The default enables none that needs more than [`Member::take_actions`].
+///
+/// The server and the simulator name every field, so that neither can miss a new one.
+#[derive(Debug)]
+pub struct MemberOptions {
+    /// History that covers at least the applied entries; `None` if the driver exchanges no history summaries.
+    pub history: Option<History>,
+    /// Members of the cluster that this one joins.
+    pub remotes: Vec<pb::Member>,
+    /// See [`Member::set_new_history`].
+    pub is_new_history: bool,
+    /// See [`Member::expect_member_lists`].
+    pub expects_member_lists: bool,
+    /// Milliseconds after which the member stops unless it has had a leader.
+    pub leader_within_ms: Option<u64>,
+    /// True if the member reports the revisions of its own requests, with their authors.
+    pub keeps_authors: bool,
+    /// See [`Member::enable_priority_requests`].
+    pub has_priority_requests: bool,
+    /// True if a leader transfers leadership while its disk is stalled or full, or its database is damaged.
+    pub hands_over_leadership: bool,
+    /// True if a leader clears NOSPACE alarms itself. etcd leaves them to the operator.
+    pub disarms: bool,
+    /// True if the member is a read replica.
+    pub is_read_replica: bool,
+    /// True if response headers name the leader.
+    pub has_leader_in_headers: bool,
+    /// Milliseconds between flushes of little data.
+    pub small_flush_interval_ms: u64,
+    /// Number of keys that a request may read or delete, from which it becomes a job; `None` if none does.
+    pub long_write_keys: Option<usize>,
+    /// True if long lists of leases and of their keys become jobs.
+    pub has_list_jobs: bool,
+    /// Clock for measurements.
+    pub stopwatch: Stopwatch,
+}
+
+impl Default for MemberOptions {
+    fn default() -> Self {
+        Self {
+            history: None,
+            remotes: Vec::new(),
+            is_new_history: false,
+            expects_member_lists: false,
+            leader_within_ms: None,
+            keeps_authors: false,
+            has_priority_requests: false,
+            hands_over_leadership: true,
+            disarms: true,
+            is_read_replica: false,
+            has_leader_in_headers: false,
+            small_flush_interval_ms: 1_000,
+            long_write_keys: None,
+            has_list_jobs: false,
+            stopwatch: Stopwatch::default(),
+        }
+    }
+}
+
+impl Member {
+    /// Applies the options, and the committed entries of the recovered log.
+    pub(super) fn start_with(&mut self, options: MemberOptions) {
+        let MemberOptions {
+            history,
+            remotes,
+            is_new_history,
+            expects_member_lists,
+            leader_within_ms,
+            keeps_authors,
+            has_priority_requests,
+            hands_over_leadership,
+            disarms,
+            is_read_replica,
+            has_leader_in_headers,
+            small_flush_interval_ms,
+            long_write_keys,
+            has_list_jobs,
+            stopwatch,
+        } = options;
+        self.leader_due_ms = leader_within_ms.map(|ms| self.now_ms + ms);
+        self.own_revisions = keeps_authors.then(Default::default);
+        self.has_priority_requests = has_priority_requests;
+        self.hands_over = hands_over_leadership;
+        self.quota_monitor.keeps_alarms = !disarms;
+        self.flush.small_interval_ms = small_flush_interval_ms;
+        self.callers.list_jobs.is_enabled = has_list_jobs;
+        self.shared_status.set_read_replica(is_read_replica);
+        if has_leader_in_headers {
+            self.shared_status.enable_leader_in_headers();
+        }
+
+        self.start();
+
+        // The recovered entries are applied without jobs or measurements, and the history checks need their result.
+        self.long_writes.keys_min = long_write_keys;
+        self.set_stopwatch(stopwatch);
+        if expects_member_lists {
+            self.expect_member_lists();
+        }
+        if is_new_history {
+            self.set_new_history();
+        }
+        if let Some(history) = history {
+            self.expect_introductions(history, &remotes);
+        }
+    }
+}

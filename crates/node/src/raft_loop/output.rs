@@ -1,0 +1,161 @@
+//! Executes the member's output: sends messages, delivers replies, and passes jobs to other threads.
+use quorate_core::{Actions, Output, ReplySink, SubmitResult, Token};
+use quorate_wal::Synced;
+
+use super::RaftLoop;
+use crate::error::{ExitReason, Failure};
+use crate::queue::Event;
+use crate::storage::disk_threads::{BackendCommand, BackgroundJob};
+use crate::storage::wal_thread::{InlineAppend, WalCommand};
+
+impl<O: ReplySink> RaftLoop<O> {
+    /// Executes the member's actions, and repeats that as long as it syncs the log on this thread, which leads to new
+    /// actions. Returns a fatal reason if the member or the log has failed. `is_own_thread` is true on the raft thread.
+    pub(super) fn perform_all(&mut self, is_own_thread: bool) -> Option<ExitReason> {
+        // A feed reader looks up the times of its entries, so these are recorded before it gets a reply.
+        let mut undelivered = Vec::new();
+        loop {
+            let Output {
+                mut actions,
+                key_index,
+                long_write,
+                list_job,
+                introductions,
+                unstored_history,
+                own_revisions,
+                skipped_revisions,
+                feed_replies,
+                missed_since_ms,
+            } = self.member.take_output();
+            if let Some(job) = list_job {
+                let queue = self.queue.clone();
+                let run = move || queue.push(Event::Listed(Box::new(job.run())));
+                self.peers.cluster.runtime.spawn_blocking(run);
+            }
+            if let Some(job) = long_write {
+                let _ = self.disk_threads.long_writes.send(job);
+            }
+            if let Some(install) = actions.install {
+                self.snapshot_receiver.install(install.index, key_index);
+            }
+            self.peers.handshakes.send(&self.member, introductions);
+            if let Some(history) = unstored_history {
+                self.peers.handshakes.store_later(history);
+            }
+            let begins_flush = actions.flush.is_some();
+            (self.revision_log).record(
+                &self.member,
+                own_revisions,
+                skipped_revisions,
+                begins_flush,
+            );
+            self.times.note_missed(missed_since_ms);
+            undelivered.extend(feed_replies);
+            if let Some(why) = actions.fatal.take() {
+                self.perform(actions);
+                let kind = self.member.failure_kind().expect("it has failed");
+                return Some(ExitReason::Fatal(Failure::Member(kind, why)));
+            }
+            match self.perform_and_append(actions, is_own_thread) {
+                Err(why) => return Some(ExitReason::Fatal(why)),
+                Ok(Some(synced)) => self.member.handle_synced(&synced),
+                Ok(None) => {
+                    // Until it is ready, the member applies entries from before its start.
+                    if self.on_ready.is_none() {
+                        (self.times).record(&self.member, &self.peers.cluster, &self.clock);
+                    }
+                    self.feeds.deliver_replies(undelivered);
+                    return None;
+                }
+            }
+        }
+    }
+
+    /// Executes the actions.
+    ///
+    /// Returns the sync if it has appended to the log on this thread, and `None` if any append went to the WAL thread.
+    /// It appends here only if nothing else waits: neither clients, nor other members of a cluster, which must hear
+    /// from this one even if its disk is slow.
+    fn perform_and_append(
+        &mut self,
+        mut actions: Actions,
+        is_own_thread: bool,
+    ) -> Result<Option<Synced>, Failure> {
+        if !is_own_thread
+            || actions.persist.is_empty()
+            || !self.member.status().reads_are_linearizable()
+            || !self.member.is_single_member()
+            || !self.queue.is_empty()
+        {
+            self.perform(actions);
+            return Ok(None);
+        }
+        let batches = std::mem::take(&mut actions.persist);
+        self.perform(actions);
+        match self.disk_threads.wal.try_append_inline(batches)? {
+            InlineAppend::Synced(synced) => Ok(Some(synced)),
+            InlineAppend::NotAppended(batches) => {
+                self.disk_threads.wal.send(WalCommand::Append(batches));
+                Ok(None)
+            }
+        }
+    }
+
+    /// Executes the actions: sends messages, delivers replies, logs events, and hands disk work to the other threads.
+    fn perform(&mut self, mut actions: Actions) {
+        // If no message carries entries, the replies to clients go first, because they have waited longest.
+        if !actions.send.iter().any(|m| !m.entries.is_empty()) {
+            self.deliver(std::mem::take(&mut actions.replies));
+        }
+        self.peers.perform(&mut actions);
+        // A thread that is gone has reported the reason in a fatal event, which ends the loop in its next iteration.
+        if !actions.persist.is_empty() {
+            self.disk_threads
+                .wal
+                .send(WalCommand::Append(actions.persist));
+        }
+        self.deliver(actions.replies);
+        if actions.published {
+            self.reply_sink.published();
+        }
+        if let Some(job) = actions.flush {
+            let _ = self.disk_threads.backend.send(BackendCommand::Flush(job));
+        }
+        if let Some(job) = actions.compact {
+            let _ = self.disk_threads.backend.send(BackendCommand::Compact(job));
+        }
+        for snapshot in actions.save_snapshots {
+            let _ = self
+                .disk_threads
+                .background_jobs
+                .send(BackgroundJob::Save(snapshot));
+        }
+        if let Some(index) = actions.release_log {
+            self.disk_threads.wal.send(WalCommand::Release(index));
+        }
+        for index in actions.unused_images {
+            self.snapshot_receiver.discard_received(index);
+        }
+        for notice in &actions.notices {
+            self.operator_log
+                .log(notice, &self.member.status().ignored_peers());
+            self.insight
+                .note(&self.member, notice, self.on_ready.is_none());
+        }
+        if actions.removed {
+            self.removed_ms = self.removed_ms.or(Some(self.clock.now_ms()));
+        }
+        if actions.ready
+            && let Some(on_ready) = self.on_ready.take()
+        {
+            on_ready();
+        }
+    }
+
+    /// Delivers the results of requests to their callers.
+    fn deliver(&mut self, replies: Vec<(Token, SubmitResult)>) {
+        if !replies.is_empty() {
+            self.reply_sink.deliver(replies);
+        }
+    }
+}

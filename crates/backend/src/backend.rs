@@ -25,6 +25,7 @@ mod bulk_load;
 mod damaged_file;
 mod defragment;
 mod file_writer;
+mod memory_only;
 mod replaced_file;
 mod usage;
 
@@ -33,6 +34,8 @@ pub use defragment::{
     COPY_SUFFIX, DefragmentJob, DefragmentOptions, DefragmentResult, DefragmentStep,
 };
 use file_writer::FileWriter;
+pub use memory_only::forbid_file_reads;
+pub(crate) use memory_only::{FileAccess, debug_assert_may_block};
 
 /// The storage backend: tables in a file, and the batches that were applied since the last flush.
 ///
@@ -40,6 +43,7 @@ use file_writer::FileWriter;
 #[derive(Clone)]
 pub struct Backend {
     shared: Arc<Shared>,
+    access: FileAccess,
 }
 
 /// State that all handles share.
@@ -124,6 +128,7 @@ impl Backend {
                 disk,
                 options,
             }),
+            access: FileAccess::Allowed,
         };
         backend.shared.recall_damage()?;
         Ok(backend)
@@ -178,6 +183,7 @@ impl Backend {
     /// # Errors
     /// None today. Errors of the file occur in the reads themselves.
     pub fn read(&self) -> Result<ReadTxn, Error> {
+        self.access.check()?;
         Ok(self.shared.read())
     }
 
@@ -186,7 +192,10 @@ impl Backend {
     /// # Errors
     /// [`Error::Corrupt`] or [`Error::Io`] if the file cannot be read.
     pub fn value(&self, rev: Revision) -> Result<Option<Bytes>, Error> {
-        self.shared.value(rev)
+        match self.shared.value_in_memory(rev) {
+            Some(value) => Ok(Some(value)),
+            None => self.access.check().and_then(|()| self.shared.value(rev)),
+        }
     }
 
     /// Returns the records of many revisions, in the given order, like [`value`](Backend::value). Reads neighbouring revisions
@@ -202,7 +211,7 @@ impl Backend {
         revisions: &[Revision],
         bytes_max: usize,
     ) -> Result<Vec<Option<Bytes>>, Error> {
-        self.shared.values(revisions, bytes_max)
+        self.shared.values(self.access, revisions, bytes_max)
     }
 
     /// Returns the lengths of the records of many revisions in bytes, in the given order; `None` if a revision has no record. Reads
@@ -213,7 +222,10 @@ impl Backend {
     pub fn value_lens(&self, revisions: &[Revision]) -> Result<Vec<Option<usize>>, Error> {
         let len = |rev: &Revision| match self.shared.value_in_memory(*rev) {
             Some(value) => Ok(Some(value.len())),
-            None => self.shared.read_file(|snapshot| snapshot.record_len(*rev)),
+            None => {
+                self.access.check()?;
+                self.shared.read_file(|snapshot| snapshot.record_len(*rev))
+            }
         };
         revisions.iter().map(len).collect()
     }
@@ -255,7 +267,7 @@ impl Backend {
     /// until the file is opened again.
     #[must_use]
     pub fn is_unreadable(&self) -> bool {
-        self.shared.snapshot().file().pages().damage().is_fatal()
+        self.snapshot().file().pages().damage().is_fatal()
     }
 
     /// Returns the format version of the file. A defragmentation converts it to [`FORMAT_VERSION`](crate::FORMAT_VERSION).
@@ -374,6 +386,7 @@ impl Shared {
 
     fn values(
         &self,
+        access: FileAccess,
         revisions: &[Revision],
         bytes_max: usize,
     ) -> Result<Vec<Option<Bytes>>, Error> {
@@ -390,6 +403,7 @@ impl Shared {
         if missing.is_empty() {
             return Ok(values);
         }
+        access.check()?;
         missing.sort_unstable();
         missing.dedup_by_key(|(rev, _)| *rev);
         let wanted: Vec<Revision> = missing.iter().map(|(rev, _)| *rev).collect();

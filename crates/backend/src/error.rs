@@ -77,6 +77,10 @@ pub enum Error {
     /// An earlier write failed. Nothing more becomes durable until the file is opened again.
     #[error("an earlier write to the database failed")]
     Poisoned,
+    /// A memory-only handle needs the file. Repeat the read with another handle, on a thread that may block.
+    #[doc(hidden)]
+    #[error("the data is not in memory")]
+    WouldBlock,
 }
 
 fn owner(identity: &Option<crate::Identity>) -> String {

@@ -169,6 +169,8 @@ pub use bytes;
 pub use quorate_disk;
 
 pub use apply::ApplyTxn;
+#[doc(hidden)]
+pub use backend::forbid_file_reads;
 pub use backend::{
     Backend, COPY_SUFFIX, DefragmentJob, DefragmentOptions, DefragmentResult, DefragmentStep,
 };

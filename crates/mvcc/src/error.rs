@@ -75,3 +75,11 @@ pub enum Error {
     #[error("backend failed: {0}")]
     Backend(#[from] quorate_backend::Error),
 }
+
+impl Error {
+    /// Returns true if a [memory-only](crate::Reader::memory_only) reader needs the file. Nothing has failed then.
+    #[doc(hidden)]
+    pub fn would_block(&self) -> bool {
+        matches!(self, Error::Backend(quorate_backend::Error::WouldBlock))
+    }
+}

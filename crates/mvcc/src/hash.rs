@@ -182,7 +182,7 @@ pub(crate) fn hash_kv(shared: &Shared, revision: i64) -> Result<HashKv, Error> {
             revision: shared.revisions.current(),
         });
     }
-    shared.read_pinned(|view, pin| {
+    shared.read_pinned(&shared.backend, |view, pin| {
         if revision > 0 && revision < pin.compact {
             return Err(Error::Compacted.into());
         }

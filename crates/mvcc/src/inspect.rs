@@ -133,7 +133,7 @@ impl Reader {
         rows_max: usize,
         bytes_max: usize,
     ) -> Result<Vec<EventRecord>, Error> {
-        let txn = self.shared.backend.read()?;
+        let txn = self.backend.read()?;
         if from.main < self.compact_revision() {
             return Err(Error::Compacted);
         }
@@ -173,7 +173,7 @@ impl Reader {
             if changes.len() == count_max || changes.len() >= 2 && bytes >= bytes_max {
                 return Ok((changes, true));
             }
-            let record = match put.map(|_| shared.backend.value(revision)).transpose()? {
+            let record = match put.map(|_| self.backend.value(revision)).transpose()? {
                 // A compaction that began before the pin has removed it.
                 Some(None) => break,
                 record => record.flatten(),

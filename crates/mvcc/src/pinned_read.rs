@@ -56,7 +56,7 @@ impl PinnedRead {
         limit: ReadLimit,
     ) -> Result<PinnedRead, Error> {
         let budget = Budget::new(limit);
-        shared.read_pinned(|view, pin| {
+        shared.read_pinned(&shared.backend, |view, pin| {
             let view = View {
                 budget: Some(&budget),
                 ..*view

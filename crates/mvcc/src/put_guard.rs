@@ -38,7 +38,7 @@ impl Reader {
             return Ok(Some(guarded));
         };
         let budget = Budget::new(limit);
-        self.shared().read_pinned(|view, pin| {
+        self.shared().read_pinned(&self.backend, |view, pin| {
             let view = View {
                 budget: Some(&budget),
                 ..*view

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_backend::Revision;
+use quorate_backend::{Backend, Revision};
 use quorate_proto::etcdserverpb::{RangeRequest, TxnRequest};
 
 use crate::hash::{CompactionHash, HashKv, hash, hash_kv};
@@ -24,11 +24,31 @@ use crate::{Error, EventKind, EventLog, EventRecord, History, RevisionEvents};
 #[derive(Clone, Debug)]
 pub struct Reader {
     pub(crate) shared: Arc<Shared>,
+    /// The store's backend, or a memory-only handle of it.
+    pub(crate) backend: Backend,
 }
 
 impl Reader {
     pub(crate) fn new(shared: Arc<Shared>) -> Reader {
-        Reader { shared }
+        let backend = shared.backend.clone();
+        Reader { shared, backend }
+    }
+
+    /// Returns a reader that [fails](Error::would_block) instead of reading the file. Hashes and pinned reads still read it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn memory_only(&self) -> Reader {
+        Reader {
+            shared: Arc::clone(&self.shared),
+            backend: self.backend.memory_only(),
+        }
+    }
+
+    /// Returns a reader of the same store that may wait for the disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn blocking(&self) -> Reader {
+        Reader::new(Arc::clone(&self.shared))
     }
 
     pub(crate) fn shared(&self) -> &Shared {
@@ -124,7 +144,7 @@ impl Reader {
         limit: ReadLimit,
     ) -> Result<TxnResult, Error> {
         let budget = Budget::new(limit);
-        self.shared.read_pinned(|view, pin| {
+        self.shared.read_pinned(&self.backend, |view, pin| {
             let view = View {
                 budget: Some(&budget),
                 ..*view
@@ -160,7 +180,7 @@ impl Reader {
     /// The backend fails.
     #[doc(hidden)]
     pub fn record_len(&self, key: &[u8]) -> Result<usize, Error> {
-        self.shared.read(|view, current, _| {
+        self.shared.read(&self.backend, |view, current, _| {
             let version = view.get(key, current)?;
             Ok(version.map_or(0, |version| version.record_bytes as usize))
         })
@@ -211,7 +231,7 @@ impl Reader {
         bytes_max: usize,
     ) -> Result<Vec<Arc<RevisionEvents>>, Error> {
         let to = to.min(self.current_revision().saturating_add(1));
-        let txn = self.shared.backend.read()?;
+        let txn = self.backend.read()?;
         // The compact revision moves before any row is removed. So if `from` is not compacted now, this transaction has all of
         // its rows.
         if from < self.compact_revision() {
@@ -275,7 +295,7 @@ impl Reader {
     /// The backend fails.
     pub fn value_before(&self, key: &[u8], revision: i64) -> Result<Option<Bytes>, Error> {
         let at = revision.saturating_sub(1);
-        let read = self.shared.read(|view, current, compact| {
+        let read = self.shared.read(&self.backend, |view, current, compact| {
             if at < compact || at > current {
                 return Ok(None);
             }
@@ -303,7 +323,7 @@ impl Reader {
 
     /// Charges the reads of a writing transaction to a budget.
     fn measure(&self, request: &TxnRequest, budget: &Budget) -> Result<(), Error> {
-        self.shared.read_pinned(|view, pin| {
+        self.shared.read_pinned(&self.backend, |view, pin| {
             let view = View {
                 budget: Some(budget),
                 ..*view
@@ -318,7 +338,7 @@ impl Reader {
         count_mode: CountMode,
         limit: ReadLimit,
     ) -> Result<RangeResult, Error> {
-        self.shared.read(|view, current, compact| {
+        self.shared.read(&self.backend, |view, current, compact| {
             let budget = Budget::new(limit);
             let view = View {
                 budget: Some(&budget),
@@ -367,7 +387,7 @@ impl History for Reader {
             return Ok(Vec::new());
         }
         let read = || {
-            let txn = self.shared.backend.read()?;
+            let txn = self.backend.read()?;
             Ok(txn.revisions(from, to, rows_max.max(1), bytes_max)?)
         };
         // A damaged value also fails the transactions that others have open at that moment.
@@ -392,7 +412,7 @@ impl History for Reader {
     }
 
     fn is_damaged_value(&self, error: &Error) -> bool {
-        matches!(error, Error::Backend(error) if self.shared.backend.gets_around(error))
+        matches!(error, Error::Backend(error) if self.backend.gets_around(error))
     }
 }
 

@@ -39,28 +39,30 @@ impl Shared {
     /// meanwhile, calls it again while compactions are blocked.
     pub(crate) fn read<R>(
         &self,
+        backend: &Backend,
         read: impl Fn(&View<'_>, i64, i64) -> Result<R, ReadError>,
     ) -> Result<R, Error> {
         let (current, compact) = (self.revisions.current(), self.revisions.compact());
         // The two revisions are not read atomically, so `compact` may be above `current`.
         if compact <= current {
-            let view = self.view(&self.backend, Some(&self.revisions));
+            let view = self.view(backend, Some(&self.revisions));
             match read(&view, current, compact) {
                 Ok(result) => return Ok(result),
                 Err(ReadError::Failed(error)) => return Err(error),
                 Err(ReadError::Overtaken) => {}
             }
         }
-        self.read_pinned(|view, pin| read(view, pin.current, pin.compact))
+        self.read_pinned(backend, |view, pin| read(view, pin.current, pin.compact))
     }
 
     /// Calls `read` while a pin keeps compactions from removing any revision that is readable now.
     pub(crate) fn read_pinned<R>(
         &self,
+        backend: &Backend,
         read: impl FnOnce(&View<'_>, &RevisionPin<'_>) -> Result<R, ReadError>,
     ) -> Result<R, Error> {
         let pin = self.revisions.pin();
-        let view = self.view(&self.backend, None);
+        let view = self.view(backend, None);
         read(&view, &pin).map_err(ReadError::into_error)
     }
 
@@ -190,7 +192,7 @@ mod tests {
         let busy = RefCell::new(BusyStore::new());
         let shared = busy.borrow().store.reader().shared;
         let attempts = Cell::new(0);
-        let result = shared.read(|view, current, compact| {
+        let result = shared.read(&shared.backend, |view, current, compact| {
             if attempts.replace(attempts.get() + 1) == 0 {
                 busy.borrow_mut().overtake();
             }
@@ -206,7 +208,7 @@ mod tests {
         let busy = RefCell::new(BusyStore::new());
         let shared = busy.borrow().store.reader().shared;
         let first = Cell::new(true);
-        let result = shared.read(|view, current, compact| {
+        let result = shared.read(&shared.backend, |view, current, compact| {
             if first.replace(false) {
                 busy.borrow_mut().overtake();
             }
@@ -220,7 +222,7 @@ mod tests {
         let busy = RefCell::new(BusyStore::new());
         let shared = busy.borrow().store.reader().shared;
         let attempts = Cell::new(0);
-        let revision = shared.read(|view, current, _| {
+        let revision = shared.read(&shared.backend, |view, current, _| {
             let version = view.get(b"a", current)?.unwrap();
             if attempts.replace(attempts.get() + 1) == 0 {
                 busy.borrow_mut().overtake();
@@ -239,7 +241,7 @@ mod tests {
         let busy = RefCell::new(BusyStore::new());
         let shared = busy.borrow().store.reader().shared;
         let job = RefCell::new(None);
-        let result = shared.read_pinned(|view, pin| {
+        let result = shared.read_pinned(&shared.backend, |view, pin| {
             busy.borrow_mut().write(4);
             let mut started = busy.borrow_mut().compact();
             assert_eq!(started.run().unwrap(), CompactionProgress::Blocked);

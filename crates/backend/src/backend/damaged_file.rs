@@ -26,24 +26,14 @@ impl Backend {
     /// Returns the stored values that reads have found damaged, also before the file was opened.
     #[must_use]
     pub fn damaged_values(&self) -> Vec<DamagedValue> {
-        let snapshot = self.shared.snapshot();
-        let damage = snapshot.file().pages().damage();
-        let mut values = damage.values();
-        values.retain(|value| {
-            let is_deleted = matches!(snapshot.record_len(value.revision), Ok(None));
-            if is_deleted {
-                damage.remove_value(value.revision);
-            }
-            !is_deleted
-        });
-        values
+        self.snapshot().file().pages().damage().values()
     }
 
     /// Returns the text of the first failed read outside a large value. The rows of that page are missing, so the file cannot be
     /// copied or compacted, and a member does not start on it.
     #[must_use]
     pub fn damaged_page(&self) -> Option<String> {
-        self.shared.snapshot().file().pages().damage().page()
+        self.snapshot().file().pages().damage().page()
     }
 
     /// Describes a [damaged page](Self::damaged_page) or a [damaged value](Self::damaged_values), if reads have found one.
@@ -67,7 +57,7 @@ impl Backend {
     /// Returns true if the file may have a damaged page, even an unused one. Only a defragmentation removes it.
     #[must_use]
     pub fn has_damage(&self) -> bool {
-        self.shared.snapshot().file().pages().damage().is_found()
+        self.snapshot().file().pages().damage().is_found()
     }
 
     /// Compares some pages of the file with their checksums, past all caches. The first step has the position 0. A step in a
@@ -88,20 +78,20 @@ impl Backend {
 
     /// Notes that the file [may have a damaged page](Self::has_damage).
     pub fn suspect_damage(&self) {
-        self.shared.snapshot().file().pages().damage().set_found();
+        self.snapshot().file().pages().damage().set_found();
     }
 
     /// Returns a text for each damage that was found since the last call, and that the backend gets around.
     #[must_use]
     pub fn take_damage_reports(&self) -> Vec<String> {
-        let snapshot = self.shared.snapshot();
+        let snapshot = self.snapshot();
         snapshot.file().pages().damage().take_reports()
     }
 
     /// Returns the text of the error that has made the file [unreadable](Self::is_unreadable).
     #[must_use]
     pub fn read_failure(&self) -> Option<String> {
-        self.shared.snapshot().file().pages().damage().fatal()
+        self.snapshot().file().pages().damage().fatal()
     }
 }
 
@@ -171,6 +161,16 @@ impl Shared {
                 guard.disarm();
             }
             Err(error) => damage.set_fatal(&error),
+        }
+    }
+}
+
+/// Forgets the damaged values that a compaction has deleted. A reader of an older snapshot may have added one since.
+pub(super) fn forget_deleted_values(snapshot: &Snapshot) {
+    let damage = snapshot.file().pages().damage();
+    for value in damage.values() {
+        if matches!(snapshot.record_len(value.revision), Ok(None)) {
+            damage.remove_value(value.revision);
         }
     }
 }

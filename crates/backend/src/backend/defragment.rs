@@ -297,6 +297,7 @@ impl DefragmentJob {
     fn backend(&self) -> Backend {
         Backend {
             shared: Arc::clone(&self.shared),
+            access: super::FileAccess::Allowed,
         }
     }
 

@@ -1,5 +1,6 @@
 //! Commits to the file: flushes and maintenance transactions.
 
+use super::damaged_file::forget_deleted_values;
 use super::{NOTHING_PENDING, Shared};
 use crate::error::Error;
 use crate::maintenance::MaintenanceWork;
@@ -112,6 +113,7 @@ impl Shared {
         let (guard, snapshot) = self.write_file(&mut file, |engine, state| {
             engine.flush(memtables, applied, state)
         })?;
+        forget_deleted_values(&snapshot);
         if let Some(changed_rows) = &mut file.changed_rows {
             changed_rows.add_memtables(memtables);
         }
@@ -146,6 +148,7 @@ impl Shared {
         );
         let (guard, snapshot) =
             self.write_file(&mut file, |engine, state| engine.maintain(work, state))?;
+        forget_deleted_values(&snapshot);
         if let Some(changed_rows) = &mut file.changed_rows {
             changed_rows.add_work(work);
         }

@@ -2,6 +2,7 @@
 
 use super::chunks::{CHUNKS, ChunkReader, Chunks, StoredRow};
 use super::{RedbFile, definition};
+use crate::backend::debug_assert_may_block;
 use crate::block::{Block, ROW_OVERHEAD_BYTES, ReadAround};
 use crate::damage::{PageDamage, cause};
 use crate::error::Error;
@@ -103,10 +104,16 @@ impl Snapshot {
         &self.file
     }
 
+    /// Returns a table. Every read begins here.
+    fn rows(&self, table: Table) -> &Rows {
+        debug_assert_may_block();
+        &self.tables[table.slot()]
+    }
+
     /// Returns the value of a key.
     pub(crate) fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let read = || -> Result<_, redb::Error> {
-            let row = self.tables[table.slot()].get(key)?;
+            let row = self.rows(table).get(key)?;
             row.map(|row| self.reader(table).into_record(key, row.value()))
                 .transpose()
         };
@@ -252,7 +259,8 @@ impl Snapshot {
         redb::Error,
     > {
         let reader = self.reader(Table::Key);
-        Ok(self.tables[Table::Key.slot()]
+        Ok(self
+            .rows(Table::Key)
             .range::<&[u8]>(bounds)?
             .map(move |row| {
                 let (key, stored) = row?;
@@ -265,7 +273,7 @@ impl Snapshot {
         &self,
         rev: Revision,
     ) -> Result<Option<AccessGuard<'static, &'static [u8]>>, redb::Error> {
-        let rows = &self.tables[Table::Key.slot()];
+        let rows = self.rows(Table::Key);
         Ok(match rows.get(rev.table_key(false).as_bytes())? {
             None => rows.get(rev.table_key(true).as_bytes())?,
             found => found,
@@ -286,7 +294,7 @@ impl Snapshot {
         mut row: impl FnMut(&[u8], &[u8]) -> Visited,
     ) -> Result<(), Error> {
         let mut visit = || -> Result<(), redb::Error> {
-            for found in self.tables[table.slot()].range::<&[u8]>((from, Bound::Unbounded))? {
+            for found in self.rows(table).range::<&[u8]>((from, Bound::Unbounded))? {
                 let (key, stored) = found?;
                 if row(key.value(), stored.value())?.is_break() {
                     break;
@@ -315,7 +323,8 @@ impl Snapshot {
     }
 
     pub(super) fn last_revision(&self) -> Result<Option<Revision>, Error> {
-        let last = self.tables[Table::Key.slot()]
+        let last = self
+            .rows(Table::Key)
             .last()
             .map_err(|error| self.file.storage.convert_read_error(error))?;
         let Some((key, _)) = last else {

@@ -11,6 +11,7 @@ mod damage;
 mod defragment;
 mod guards;
 mod large_values;
+mod memory_only;
 mod model;
 mod open_cost;
 mod renamed;

@@ -1,0 +1,64 @@
+//! Handles for threads that must not wait for the disk.
+//!
+//! Such a handle reads only the memtables and the value cache. It cannot try the kernel's page cache, because redb fails every
+//! operation after one failed read.
+
+use super::Backend;
+use crate::error::Error;
+use crate::redb_file::Snapshot;
+use std::cell::Cell;
+use std::sync::Arc;
+
+/// Permission of a handle to read the file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FileAccess {
+    Allowed,
+    Denied,
+}
+
+impl FileAccess {
+    pub(super) fn check(self) -> Result<(), Error> {
+        match self {
+            FileAccess::Allowed => Ok(()),
+            FileAccess::Denied => Err(Error::WouldBlock),
+        }
+    }
+}
+
+impl Backend {
+    /// Returns a handle whose reads fail with [`Error::WouldBlock`] if they need the file. It cannot begin a read transaction.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn memory_only(&self) -> Backend {
+        Backend {
+            shared: Arc::clone(&self.shared),
+            access: FileAccess::Denied,
+        }
+    }
+
+    /// Returns the snapshot of the last commit. Only a handle with access to the file first recovers from a failed read.
+    pub(super) fn snapshot(&self) -> Arc<Snapshot> {
+        match self.access {
+            FileAccess::Allowed => self.shared.snapshot(),
+            FileAccess::Denied => Arc::clone(&self.shared.view.read().snapshot),
+        }
+    }
+}
+
+thread_local! {
+    /// Only the debug assertion reads this.
+    static MAY_BLOCK: Cell<bool> = const { Cell::new(true) };
+}
+
+/// Makes each later read of a database file on this thread fail a debug assertion.
+#[doc(hidden)]
+pub fn forbid_file_reads() {
+    MAY_BLOCK.set(false);
+}
+
+pub(crate) fn debug_assert_may_block() {
+    debug_assert!(
+        MAY_BLOCK.get(),
+        "this thread must not read the database file"
+    );
+}

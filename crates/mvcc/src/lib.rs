@@ -147,6 +147,8 @@ pub use restore::KeyIndexBuilder;
 pub use store::Store;
 pub use txn::{OpResult, TxnResult, is_read_only, is_serializable};
 pub use view::ReadLimit;
+#[doc(hidden)]
+pub use watch::FileRead;
 pub use watch::{
     DeferredResponse, EventBatch, History, ResponsePart, StreamId, WatchCreate, WatchHub,
     WatchOptions, WatchResponse, WatchStats,

@@ -59,12 +59,8 @@ impl BatchEncoder {
                 self.budget.spend(builder.len_bytes());
                 return Ok(defer(source, range, filter, span));
             }
-            let prev = if filter.prev_kv {
-                self.prev_kvs.cached_or_read(source, at, event_at(at))?
-            } else {
-                None
-            };
-            builder.push(event_at(at), prev.as_ref());
+            self.prev_kvs
+                .push(source, filter, (at, event_at(at)), &mut builder)?;
         }
         self.budget.spend(builder.len_bytes());
         Ok(builder.finish())

@@ -29,6 +29,8 @@ pub struct DeferredResponse {
     stage: Stage,
     /// True if one of the events cannot be read.
     is_damaged: bool,
+    /// Set by a load whose events are not used yet; true if they are the last ones.
+    loaded: Option<bool>,
 }
 
 /// Result of [`WatchHub::read_deferred`].
@@ -143,6 +145,7 @@ impl DeferredResponse {
             builder: BatchBuilder::default(),
             stage: Stage::Collecting,
             is_damaged: false,
+            loaded: None,
         })
     }
 
@@ -151,7 +154,22 @@ impl DeferredResponse {
         self.stage == Stage::Done
     }
 
-    /// Reads the next events from the backend and encodes those that the watcher wants. Returns true if none are left.
+    /// Reads the events for the next [`WatchHub::read_deferred`]. Call it with a blocking reader if that call would block.
+    ///
+    /// # Errors
+    /// Same as [`WatchHub::read_deferred`].
+    #[doc(hidden)]
+    pub fn load(&mut self, source: &impl History, options: &WatchOptions) -> Result<(), Error> {
+        if self.loaded.is_none() && !self.is_done() {
+            let read = self.read(source, options);
+            self.is_damaged = read.as_ref().is_err_and(|e| source.is_damaged_value(e));
+            self.loaded =
+                Some(read.map_err(|e| if self.is_damaged { Error::Compacted } else { e })?);
+        }
+        Ok(())
+    }
+
+    /// Reads the next events from the log or the backend, and encodes those that the watcher wants. Returns true if none are left.
     fn read(&mut self, source: &impl History, options: &WatchOptions) -> Result<bool, Error> {
         let DeferredEvents {
             range,
@@ -159,16 +177,15 @@ impl DeferredResponse {
             revisions,
             ..
         } = &*self.events;
-        let mut events = source.events(
-            self.next..revisions.end,
-            options.stretch_rows,
-            options.stretch_bytes,
-        )?;
+        let rest = self.next..revisions.end;
+        let logged = read_log(source.event_log(), rest.clone(), options);
+        // The log has no previous key-values.
+        let needs_backend = logged.is_none() || filter.prev_kv;
+        let stored = || source.events(rest, options.stretch_rows, options.stretch_bytes);
+        let events = logged.map_or_else(stored, Ok)?;
         // The compact revision moves before rows are removed.
-        if self.next.main < source.compact_revision() {
-            // The log has no previous key-values.
-            let logged = read_log(source.event_log(), self.next..revisions.end, options);
-            events = logged.filter(|_| !filter.prev_kv).ok_or(Error::Compacted)?;
+        if needs_backend && self.next.main < source.compact_revision() {
+            return Err(Error::Compacted);
         }
         let bytes_max = self
             .builder
@@ -194,30 +211,15 @@ impl DeferredResponse {
 
     /// Takes the full fragments out of the events read so far; with `is_end`, also the final message.
     fn take_messages(&mut self, fragment_bytes: usize, is_end: bool) -> Vec<WatchResponse> {
-        let limit_bytes = if self.head.fragment {
-            fragment_bytes
-        } else {
-            usize::MAX
-        };
-        let bytes = self.builder.len_bytes();
-        if bytes == 0 || (!is_end && bytes < limit_bytes) {
-            return Vec::new();
+        let (bytes, mut messages) = (self.builder.len_bytes(), Vec::new());
+        if bytes > 0 && (is_end || self.head.fragment && bytes >= fragment_bytes) {
+            let mut response = self.head.clone();
+            response.events = std::mem::take(&mut self.builder).finish();
+            response.split(fragment_bytes, |part| messages.push(part));
         }
-        let mut parts = std::mem::take(&mut self.builder)
-            .finish()
-            .fragments(limit_bytes);
-        let last = parts.pop().unwrap_or_default();
-        let message = |events, fragment| WatchResponse {
-            events,
-            fragment,
-            ..self.head.clone()
-        };
-        let mut messages: Vec<_> = parts.into_iter().map(|part| message(part, true)).collect();
-        if is_end {
-            messages.push(message(last, false));
-        } else {
-            // Only later events show whether this part is the last one.
-            self.builder.extend(&last);
+        // Only later events show whether this part is the last one.
+        if let Some(last) = messages.pop_if(|_| !is_end) {
+            self.builder.extend(&last.events);
         }
         messages
     }
@@ -304,14 +306,8 @@ impl<H: History> WatchHub<H> {
         &mut self,
         response: &mut DeferredResponse,
     ) -> Result<ResponsePart, Error> {
-        let is_end = response.is_done()
-            || match response.read(&self.source, &self.options) {
-                Err(error) if self.source.is_damaged_value(&error) => {
-                    response.is_damaged = true;
-                    return Err(Error::Compacted);
-                }
-                read => read?,
-            };
+        response.load(&self.source, &self.options)?;
+        let is_end = response.loaded.take().unwrap_or(true);
         // Any number of streams may be reading, so each keeps little.
         let bytes_max = self.response_bytes_max.unwrap_or(usize::MAX);
         let bytes_max = bytes_max.min(self.options.stretch_bytes);
@@ -345,7 +341,7 @@ impl<H: History> WatchHub<H> {
         if !is_removed && let Some(&watcher) = self.streams.at(at).watchers.get(&watch_id) {
             self.make_compacted(watcher);
         }
-        self.resume_victims(at);
+        self.resume_stream(at);
         let compact_revision = match response.is_damaged {
             true => self.synced_revision + 1,
             false => self.source.compact_revision(),

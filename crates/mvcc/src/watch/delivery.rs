@@ -4,14 +4,12 @@
 //! their key ranges, encodes each distinct set of events once, and queues a response on each watcher's stream. The owner of the
 //! hub gets these streams from [`WatchHub::take_ready`], and their responses from [`WatchHub::take`].
 //!
-//! As in etcd, a watcher is *synced* if it has all events up to the cursor, *unsynced* while it catches up with older ones, and
-//! a *victim* while its stream is full. Synced watchers of the same key range form a *group*.
-//!
 //! `large_delivery.rs` takes over if a batch of revisions is too much work for one step.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::batch_encoder::BatchEncoder;
+use super::catch_up_queue::Line;
 use super::encode::EventBatch;
 use super::history::History;
 use super::hub::WatchHub;
@@ -24,12 +22,6 @@ use super::watcher::Watcher;
 use super::watcher_group::{Member, WatchFilter};
 use crate::event_log::{LogRead, approximate_bytes};
 use crate::{Error, EventRecord, RevisionEvents};
-
-/// Most bytes of revisions read from the log in one step.
-const STEP_BYTES_MAX: usize = 4 << 20;
-
-/// Most responses queued in one step. Once it is reached, the step sends no more revisions.
-pub(super) const STEP_RESPONSES_MAX: usize = 16 << 10;
 
 /// Events of several revisions for the synced watchers of one filter group.
 #[derive(Debug)]
@@ -48,20 +40,30 @@ impl<H: History> WatchHub<H> {
     /// # Errors
     /// The backend cannot be read. No watcher has skipped any events, and a later call tries again.
     pub fn advance(&mut self) -> Result<bool, Error> {
-        self.step_synced()?;
+        // Watchers that have waited get the room of a stream before new events do.
+        let caught_up = match self.large_delivery {
+            None => self.step_catch_up(),
+            Some(_) => Ok(()),
+        };
+        self.step_synced().and(caught_up)?;
         if self.large_delivery.is_none() {
-            self.step_catch_up()?;
             self.step_progress();
         }
         self.step_close();
         let log = self.source.event_log();
         let is_behind = self.synced_revision < log.last_revision();
-        self.log_hold = (is_behind || self.slow_count > 0).then(|| log.hold());
-        Ok(is_behind
-            || !self.unsynced.is_empty()
-            || !self.narrow.unsynced.is_empty()
+        self.log_hold = (is_behind || self.queue.len() > 0).then(|| log.hold());
+        Ok(is_behind || self.has_work())
+    }
+
+    /// Returns true if [`advance`](WatchHub::advance) has work besides new revisions, or if reads are due.
+    #[doc(hidden)]
+    pub fn has_work(&self) -> bool {
+        self.queue.has_turns()
+            || !self.reads.due.is_empty()
+            || !self.reads.finished.is_empty()
             || !self.progress_rounds.is_empty()
-            || !self.closing_streams.is_empty())
+            || !self.closing_streams.is_empty()
     }
 
     /// Returns the streams that have new responses, or responses left after [`take`](WatchHub::take), since the last call.
@@ -72,12 +74,20 @@ impl<H: History> WatchHub<H> {
     /// Takes responses off a stream's queue: as many as `bytes_max` allows, but at least one if there is one, and none after a
     /// deferred one. Watchers that waited for the stream to drain resume with the next [`advance`](WatchHub::advance).
     pub fn take(&mut self, stream: StreamId, bytes_max: usize) -> Vec<WatchResponse> {
-        let mut out = Vec::new();
-        if let Some(at) = self.streams.resolve(stream) {
-            self.streams.take(at, bytes_max, &mut out);
-            self.resume_victims(at);
+        let Some(at) = self.streams.resolve(stream) else {
+            return Vec::new();
+        };
+        let responses = self.streams.take(at, bytes_max);
+        self.resume_stream(at);
+        responses
+    }
+
+    /// Continues the work of a stream after responses have left its queue.
+    pub(super) fn resume_stream(&mut self, at: u32) {
+        self.read_previous_values(at);
+        if !self.streams.at(at).is_full {
+            self.queue.wake(Line::Stream(at));
         }
-        out
     }
 
     /// Sends the next revisions of the log to the synced watchers, until the step's limit is reached or a stream becomes half
@@ -102,7 +112,7 @@ impl<H: History> WatchHub<H> {
             self.synced_revision + 1,
             i64::MAX,
             revisions_max,
-            STEP_BYTES_MAX,
+            self.options.step_bytes_max(),
             &mut revisions,
         );
         if read == LogRead::Forgotten {
@@ -121,7 +131,8 @@ impl<H: History> WatchHub<H> {
                 return self.step_large_delivery();
             };
             responses += count;
-            if self.streams.take_half_full_flag() || responses >= STEP_RESPONSES_MAX {
+            if self.streams.take_half_full_flag() || responses >= self.options.step_responses_max()
+            {
                 break;
             }
             rest = later;
@@ -163,21 +174,20 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Queues events of the revisions after the cursor for the members of their groups. Watchers whose stream is full become
-    /// victims. Returns the number of responses, including those that did not fit.
+    /// unsynced. Returns the number of responses, including those that did not fit.
     pub(super) fn send_batches(&mut self, batches: &[WatcherBatch]) -> usize {
         let first = self.synced_revision + 1;
         let (mut full, mut response_count) = (Vec::new(), 0);
         for batch in batches {
             let send = |watchers: &mut Slab<Watcher>, member: &Member| {
                 response_count += 1;
-                if self.streams.at(member.stream).owes_victims()
-                    || self.streams.send(
-                        member.stream,
-                        member.watch_id,
-                        member.fragment,
-                        batch.revision,
-                        &batch.events,
-                    ) == SendResult::Full
+                if self.streams.send(
+                    member.stream,
+                    member.watch_id,
+                    member.fragment,
+                    batch.revision,
+                    &batch.events,
+                ) == SendResult::Full
                 {
                     full.push(member.watcher);
                 } else if member.notify {
@@ -188,7 +198,8 @@ impl<H: History> WatchHub<H> {
                 .for_each_member(&mut self.watchers, (batch.group, batch.filter), send);
         }
         for watcher in full {
-            self.make_victim(watcher, first);
+            self.leave_state(watcher);
+            self.enter_queue(watcher, first);
         }
         response_count
     }
@@ -199,8 +210,7 @@ impl<H: History> WatchHub<H> {
             if next > self.synced_revision + 1 {
                 break;
             }
-            self.leave_state(watcher);
-            self.enter_state(watcher, next);
+            self.move_cursor(watcher, next);
         }
     }
 

@@ -1,11 +1,12 @@
 //! Protobuf encoding of watch events in batches, and the splitting of a batch into fragments.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::deferred::DeferredEvents;
-use crate::{EventKind, EventRecord};
+use super::history::History;
+use crate::{Error, EventKind, EventRecord};
 
 /// Encoded events, shared by all watchers that get the same ones. Cheap to clone.
 ///
@@ -22,6 +23,34 @@ enum Content {
     },
     /// Events that are not read yet.
     Deferred(Arc<DeferredEvents>),
+    /// Events that stay in the queue of their stream until they are complete.
+    Incomplete(Arc<IncompleteBatch>),
+}
+
+/// Events some of whose previous key-values are only in the file.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct IncompleteBatch {
+    builder: BatchBuilder,
+    /// Set by the first stream that requests the read.
+    pub(super) claim: OnceLock<()>,
+    pub(super) completed: OnceLock<EventBatch>,
+}
+
+impl IncompleteBatch {
+    /// Reads the previous key-values, and fills the gaps.
+    pub(super) fn complete(&self, source: &impl History) -> Result<(), Error> {
+        let (mut whole, mut copied) = (BatchBuilder::with_capacity(self.builder.len_bytes()), 0);
+        for &(offset, ref event) in &self.builder.gaps {
+            whole.bytes.put_slice(&self.builder.bytes[copied..offset]);
+            let prev = source.value_before(&event.key, event.revision.main)?;
+            whole.push(event, prev.as_ref());
+            copied = offset;
+        }
+        whole.bytes.put_slice(&self.builder.bytes[copied..]);
+        whole.count = self.builder.count;
+        self.completed.get_or_init(|| whole.finish());
+        Ok(())
+    }
 }
 
 impl Default for EventBatch {
@@ -53,7 +82,7 @@ impl EventBatch {
         static NONE: Bytes = Bytes::new();
         match &self.0 {
             Content::Encoded { bytes, .. } => bytes,
-            Content::Deferred(_) => &NONE,
+            Content::Deferred(_) | Content::Incomplete(_) => &NONE,
         }
     }
 
@@ -83,13 +112,21 @@ impl EventBatch {
 
     pub(super) fn into_deferred(self) -> Option<Arc<DeferredEvents>> {
         match self.0 {
-            Content::Encoded { .. } => None,
+            Content::Encoded { .. } | Content::Incomplete(_) => None,
             Content::Deferred(events) => Some(events),
+        }
+    }
+
+    pub(super) fn as_incomplete(&self) -> Option<&Arc<IncompleteBatch>> {
+        match &self.0 {
+            Content::Encoded { .. } | Content::Deferred(_) => None,
+            Content::Incomplete(batch) => Some(batch),
         }
     }
 
     fn count(&self) -> u32 {
         match self.0 {
+            Content::Incomplete(ref batch) => batch.builder.count,
             Content::Encoded { count, .. } => count,
             Content::Deferred(_) => 0,
         }
@@ -99,6 +136,7 @@ impl EventBatch {
     pub(super) fn queued_bytes(&self) -> usize {
         match &self.0 {
             Content::Encoded { bytes, .. } => bytes.len(),
+            Content::Incomplete(batch) => batch.builder.len_bytes(),
             Content::Deferred(events) => size_of::<DeferredEvents>() + events.range.len_bytes(),
         }
     }
@@ -138,23 +176,26 @@ impl EventBatch {
     }
 
     /// Returns true if a response with these events and the largest possible header has at least `limit_bytes` bytes.
-    pub(super) fn is_larger_than(&self, limit_bytes: usize) -> bool {
+    fn is_larger_than(&self, limit_bytes: usize) -> bool {
         self.bytes().len() + RESPONSE_FIXED_BYTES_MAX >= limit_bytes
     }
 }
 
 /// Encodes events into a batch.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct BatchBuilder {
     bytes: BytesMut,
     count: u32,
+    /// Events that are left out, each after its offset in `bytes`.
+    gaps: Vec<(usize, EventRecord)>,
+    gap_bytes: usize,
 }
 
 impl BatchBuilder {
     pub(super) fn with_capacity(bytes: usize) -> BatchBuilder {
         BatchBuilder {
             bytes: BytesMut::with_capacity(bytes),
-            count: 0,
+            ..BatchBuilder::default()
         }
     }
 
@@ -210,12 +251,26 @@ impl BatchBuilder {
         self.count += 1;
     }
 
+    /// Adds an event whose previous key-value, of `prev_bytes` bytes, is read later.
+    pub(super) fn push_gap(&mut self, event: &EventRecord, prev_bytes: usize) {
+        self.gaps.push((self.bytes.len(), event.clone()));
+        self.gap_bytes += Self::event_bytes_max(event) + field_len(field_len(prev_bytes));
+        self.count += 1;
+    }
+
     pub(super) fn len_bytes(&self) -> usize {
-        self.bytes.len()
+        self.bytes.len() + self.gap_bytes
     }
 
     pub(super) fn finish(self) -> EventBatch {
-        EventBatch::encoded(self.bytes.freeze(), self.count)
+        if self.gaps.is_empty() {
+            return EventBatch::encoded(self.bytes.freeze(), self.count);
+        }
+        EventBatch(Content::Incomplete(Arc::new(IncompleteBatch {
+            builder: self,
+            claim: OnceLock::new(),
+            completed: OnceLock::new(),
+        })))
     }
 }
 

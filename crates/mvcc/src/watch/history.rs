@@ -1,11 +1,16 @@
 //! The trait through which a hub reads events, and caches of past events and previous key-values.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::iter::from_fn;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::encode::BatchBuilder;
+use super::packed_range::PackedRange;
+use super::span_search::SpanSearch;
+use super::watcher_group::WatchFilter;
 use crate::event_log::approximate_bytes;
 use crate::{Error, EventKind, EventLog, EventRecord, Reader, Revision, RevisionEvents};
 
@@ -85,6 +90,10 @@ pub(super) struct EventRange {
     /// Exclusive.
     pub(super) to: i64,
     pub(super) revisions: Vec<Arc<RevisionEvents>>,
+    /// Parts of the last revision that some ranges watch, in place of `revisions`, if it is too large for the memory.
+    pub(super) spans: Option<Box<SpanSearch>>,
+    /// Approximate memory.
+    pub(super) bytes: usize,
 }
 
 impl EventRange {
@@ -97,9 +106,28 @@ impl EventRange {
         EventRange {
             from,
             to,
+            bytes: revisions.iter().map(|one| approximate_bytes(one)).sum(),
             revisions,
+            spans: None,
         }
     }
+
+    /// Returns the work of reading and matching the events: one for each, and one for each KiB.
+    pub(super) fn work(&self) -> usize {
+        let counts = self.revisions.iter().map(|one| one.events.len());
+        counts.sum::<usize>() + self.bytes / 1024
+    }
+}
+
+/// Groups ordered events by their main revision.
+pub(super) fn into_revisions(events: Vec<EventRecord>) -> Vec<Arc<RevisionEvents>> {
+    let (mut rest, mut revisions) = (events.into_iter().peekable(), Vec::new());
+    while let Some(first) = rest.next() {
+        let (main, mut events) = (first.revision.main, vec![first]);
+        events.extend(from_fn(|| rest.next_if(|one| one.revision.main == main)));
+        revisions.push(Arc::new(RevisionEvents { main, events }));
+    }
+    revisions
 }
 
 /// The event ranges that were last read from the backend. Many watchers need the same ones, one after another.
@@ -112,25 +140,20 @@ impl EventRangeCache {
     /// Most bytes in the cache, whatever the number of event ranges is.
     const BYTES_MAX: usize = 8 << 20;
 
-    /// Returns a cached event range that contains the revision.
-    pub(super) fn find(&self, revision: i64) -> Option<Arc<EventRange>> {
-        let contains_revision =
-            |stretch: &&Arc<EventRange>| (stretch.from..stretch.to).contains(&revision);
-        self.ranges.iter().find(contains_revision).cloned()
+    /// Returns a cached event range that has the events of a key range at a revision.
+    pub(super) fn find(&self, revision: i64, keys: &PackedRange) -> Option<Arc<EventRange>> {
+        let has_keys = |spans: &SpanSearch| spans.span(keys, WatchFilter::default()).is_some();
+        let has_events = |one: &&Arc<EventRange>| {
+            (one.from..one.to).contains(&revision) && one.spans.as_deref().is_none_or(has_keys)
+        };
+        self.ranges.iter().find(has_events).cloned()
     }
 
     /// Adds an event range, then drops the oldest ones, and if needed the new one, to stay within `ranges_max` and `BYTES_MAX`.
     pub(super) fn insert(&mut self, range: &Arc<EventRange>, ranges_max: usize) {
-        let bytes = |stretch: &Arc<EventRange>| -> usize {
-            stretch
-                .revisions
-                .iter()
-                .map(|revision| approximate_bytes(revision))
-                .sum()
-        };
         self.ranges.push_front(Arc::clone(range));
         self.ranges.truncate(ranges_max);
-        while self.ranges.iter().map(bytes).sum::<usize>() > Self::BYTES_MAX {
+        while self.ranges.iter().map(|one| one.bytes).sum::<usize>() > Self::BYTES_MAX {
             self.ranges.pop_back();
         }
     }
@@ -154,6 +177,28 @@ impl PrevKvCache {
     /// Most bytes of previous key-values for events that are encoded together. A single deletion may remove every key of the
     /// store.
     pub(super) const BYTES_MAX: usize = 128 << 20;
+
+    /// Adds the event with the number `at` to a batch, with its previous key-value if the filter wants it. Leaves a gap for the
+    /// event if that read would block.
+    pub(super) fn push(
+        &mut self,
+        source: &impl History,
+        filter: WatchFilter,
+        (at, event): (u32, &EventRecord),
+        builder: &mut BatchBuilder,
+    ) -> Result<(), Error> {
+        let read = || self.cached_or_read(source, at, event);
+        match (filter.prev_kv.then(read).transpose(), source.as_reader()) {
+            (Err(error), Some(reader)) if error.would_block() => {
+                let before = reader.key_state(&event.key, Revision::new(event.revision.main, 0));
+                let bytes = usize::try_from(before.live).unwrap_or(0);
+                self.returned_bytes += bytes;
+                builder.push_gap(event, bytes);
+            }
+            (prev, _) => builder.push(event, prev?.flatten().as_ref()),
+        }
+        Ok(())
+    }
 
     /// Returns the previous key-value of an event, cached under the event's number `at`. Returns `None` if the event created
     /// the key, if the previous revision is compacted, or if `BYTES_MAX` bytes were already returned.

@@ -7,13 +7,10 @@ use super::deferred::{EncodeBudget, revision_after};
 use super::encode::{BatchBuilder, EventBatch};
 use super::history::{EventRange, History, PrevKvCache};
 use super::indexed_events::IndexedEvents;
-use super::options::{BACKLOG_RESPONSES_MAX, WatchOptions};
+use super::options::WatchOptions;
 use super::packed_range::PackedRange;
 use super::watcher_group::WatchFilter;
 use crate::{Error, EventRecord};
-
-/// Most ranges that are compared with each key one by one. For more ranges, the events are sorted by key.
-const RANGES_COMPARED_MAX: usize = 4;
 
 /// Events that a watcher needs next.
 #[derive(Clone, Copy)]
@@ -38,6 +35,7 @@ pub(super) struct HistoryBatch {
 /// Encodes batches of events from an event range. Each batch is encoded only once.
 pub(super) struct HistoryEncoder<'a> {
     pub(super) range: &'a EventRange,
+    options: &'a WatchOptions,
     /// All events of the range, in order.
     events: Vec<&'a EventRecord>,
     /// The same events by key, once many groups have asked for theirs.
@@ -53,9 +51,14 @@ pub(super) struct HistoryEncoder<'a> {
 }
 
 impl<'a> HistoryEncoder<'a> {
-    pub(super) fn new(range: &'a EventRange, budget: EncodeBudget) -> HistoryEncoder<'a> {
+    pub(super) fn new(
+        range: &'a EventRange,
+        options: &'a WatchOptions,
+        budget: EncodeBudget,
+    ) -> HistoryEncoder<'a> {
         HistoryEncoder {
             range,
+            options,
             events: range
                 .revisions
                 .iter()
@@ -75,7 +78,7 @@ impl<'a> HistoryEncoder<'a> {
         if self.matches.contains_key(&group) {
             return;
         }
-        let positions: Vec<u32> = if self.matches.len() < RANGES_COMPARED_MAX {
+        let positions: Vec<u32> = if self.matches.len() < self.options.ranges_compared_max() {
             let events = (0..).zip(&self.events);
             let watched = events.filter(|(_, event)| range.contains(&event.key));
             watched.map(|(at, _)| at).collect()
@@ -88,7 +91,7 @@ impl<'a> HistoryEncoder<'a> {
         self.matches.insert(group, positions);
     }
 
-    /// Counts the revisions of the range in which a watcher lacks events, up to one more than `BACKLOG_RESPONSES_MAX`.
+    /// Counts the revisions of the range in which a watcher lacks events, up to one more than `backlog_responses_max`.
     pub(super) fn backlog(&mut self, need: Need<'_>) -> usize {
         self.match_group(need.group, need.range);
         let first = self.matches_before(need.group, need.next);
@@ -100,7 +103,7 @@ impl<'a> HistoryEncoder<'a> {
             .filter(|event| {
                 std::mem::replace(&mut last, event.revision.main) != event.revision.main
             })
-            .take(BACKLOG_RESPONSES_MAX + 1)
+            .take(self.options.backlog_responses_max() + 1)
             .count()
     }
 
@@ -115,7 +118,6 @@ impl<'a> HistoryEncoder<'a> {
     pub(super) fn next_batch(
         &mut self,
         source: &impl History,
-        options: &WatchOptions,
         need: Need<'_>,
         merged_max: i64,
     ) -> Result<HistoryBatch, Error> {
@@ -143,8 +145,8 @@ impl<'a> HistoryEncoder<'a> {
             }
             if event.revision.main != current {
                 let is_full = is_deferred
-                    || revisions >= options.batch_revisions_max
-                    || builder.len_bytes() >= options.batch_bytes;
+                    || revisions >= self.options.batch_revisions_max
+                    || builder.len_bytes() >= self.options.batch_bytes;
                 if revisions > 0 && (is_full || event.revision.main > merged_max) {
                     next_cursor = event.revision.main;
                     break;
@@ -161,12 +163,8 @@ impl<'a> HistoryEncoder<'a> {
             if is_deferred {
                 continue;
             }
-            let prev = if filter.prev_kv {
-                self.prev_kvs.cached_or_read(source, at, event)?
-            } else {
-                None
-            };
-            builder.push(event, prev.as_ref());
+            self.prev_kvs
+                .push(source, filter, (at, event), &mut builder)?;
         }
         self.budget.spend(builder.len_bytes());
         let events = match span.filter(|_| is_deferred) {

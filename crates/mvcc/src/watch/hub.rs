@@ -6,14 +6,15 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 use quorate_random::SplitMix64;
 
-use super::catch_up::CatchUpCursors;
+use super::batch_encoder::IndexedEncoder;
+use super::catch_up_queue::CatchUpQueue;
+use super::file_read::Reads;
 use super::history::{EventRangeCache, History};
 use super::large_delivery::LargeDelivery;
-use super::large_revision::LargeRevisions;
 use super::message::{StreamId, WatchCreate, WatchResponse};
-use super::narrow_catch_up::NarrowWatchers;
 use super::options::WatchOptions;
 use super::progress::ProgressRound;
+use super::range_changes::ChangeLists;
 use super::slab::Slab;
 use super::stream::Streams;
 use super::watcher::{State, Watcher};
@@ -32,6 +33,8 @@ use crate::{KeyRange, Reader};
 /// A stream queues a limited number of bytes. If it is full, its watchers keep only their cursors, and continue from the log or
 /// the store after it has drained. Responses to requests are always queued. So the owner must accept no more requests from a
 /// client while [`has_room`](WatchHub::has_room) returns false.
+///
+/// **Invariant:** if `advance` returns false and the queues of all streams are empty, every watcher has been sent all its events.
 ///
 /// ```
 /// # use std::{path::Path, sync::Arc};
@@ -77,21 +80,19 @@ pub struct WatchHub<H = Reader> {
     pub(super) groups: WatcherGroups,
     /// Watchers that wait for a future revision, ordered by it.
     pub(super) future_watchers: BTreeSet<(i64, u32)>,
-    /// Watchers that need history and whose streams are not full, ordered by the first revision that they need.
+    /// The unsynced watchers.
     ///
-    /// **Invariant:** that revision is at most `synced_revision`, or the next one during a large delivery.
-    pub(super) unsynced: BTreeSet<(i64, u32)>,
-    /// Such watchers that are not in `unsynced`, because they use the key index.
-    pub(super) narrow: NarrowWatchers,
+    /// **Invariant:** the next revision of each is at most `synced_revision`, or the next one during a large delivery.
+    pub(super) queue: CatchUpQueue,
+    pub(super) reads: Reads,
+    pub(super) change_lists: ChangeLists,
     /// Oldest revision of the event log, as of the last step with slow watchers.
     pub(super) log_first: i64,
-    /// Number of unsynced and victim watchers.
-    pub(super) slow_count: usize,
     /// Hold on the event log, while a watcher lacks published events.
     pub(super) log_hold: Option<LogHold>,
-    pub(super) catch_up_cursors: CatchUpCursors,
     pub(super) event_ranges: EventRangeCache,
-    pub(super) large_revisions: LargeRevisions,
+    /// Encoders of large revisions for unsynced watchers, each after its revision, the newest encoder first.
+    pub(super) large_encoders: VecDeque<(i64, IndexedEncoder)>,
     pub(super) progress_rounds: VecDeque<ProgressRound>,
     /// Time of the next progress notifications of each stream, in milliseconds.
     progress_deadlines: BTreeSet<(u64, u32)>,
@@ -127,8 +128,6 @@ const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 /// Most steps that a request runs to send the events published before it.
 const REQUEST_STEPS_MAX: usize = 16;
-/// Most watchers that resume when their stream has drained.
-const RESUMED_VICTIMS_MAX: usize = 1024;
 
 impl<H: History> WatchHub<H> {
     /// Creates a hub without streams.
@@ -141,14 +140,13 @@ impl<H: History> WatchHub<H> {
             watchers: Slab::new(),
             groups: WatcherGroups::new(options.seed),
             future_watchers: BTreeSet::new(),
-            unsynced: BTreeSet::new(),
-            narrow: NarrowWatchers::default(),
+            queue: CatchUpQueue::default(),
+            reads: Reads::default(),
+            change_lists: ChangeLists::default(),
             log_first: 0,
-            slow_count: 0,
             log_hold: None,
-            catch_up_cursors: CatchUpCursors::default(),
             event_ranges: EventRangeCache::default(),
-            large_revisions: LargeRevisions::default(),
+            large_encoders: VecDeque::new(),
             progress_rounds: VecDeque::new(),
             progress_deadlines: BTreeSet::new(),
             closing_streams: VecDeque::new(),
@@ -268,6 +266,9 @@ impl<H: History> WatchHub<H> {
         let compact_revision = self.source.compact_revision();
         if start_revision > 0 && start_revision < compact_revision {
             self.cancel_as_compacted(watcher, compact_revision);
+        } else if next <= self.synced_revision {
+            // Its history should reach the store's revision in one response. The next `advance` returns any error.
+            let _ = self.step_synced();
         }
     }
 
@@ -355,10 +356,10 @@ impl<H: History> WatchHub<H> {
     /// Replaces the store after a snapshot was installed. Watchers keep their cursors. They get newer events of the new store as
     /// history, and no event is sent again.
     pub fn replace_source(&mut self, source: H) {
-        self.narrow.forget_lists();
+        self.change_lists = ChangeLists::default();
         self.source = source;
         self.event_ranges.clear();
-        self.large_revisions = LargeRevisions::default();
+        self.large_encoders.clear();
         self.move_synced_revision(self.source.event_log().last_revision());
     }
 
@@ -367,7 +368,7 @@ impl<H: History> WatchHub<H> {
         WatchStats {
             streams: self.streams.open_count,
             watchers: self.watchers.len(),
-            slow_watchers: self.slow_count,
+            slow_watchers: self.queue.len(),
             pending_events: self.streams.pending_events,
             pending_bytes: self.streams.pending_bytes,
             events_sent: self.streams.events_sent,
@@ -388,28 +389,14 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Sends synced watchers the events that were published before the current request, so that its response follows them.
-    /// Stops early after `REQUEST_STEPS_MAX` steps or an error.
+    /// Stops early after a few steps or an error.
     fn deliver_published(&mut self) {
         let published = self.source.event_log().last_revision();
-        for _ in 0..REQUEST_STEPS_MAX {
+        for _ in 0..self.options.watchers_per_step.clamp(1, REQUEST_STEPS_MAX) {
             // An error is dropped here: the next `advance` fails in the same way and returns it.
             if self.synced_revision >= published || self.step_synced().is_err() {
                 return;
             }
-        }
-    }
-
-    /// Lets up to `RESUMED_VICTIMS_MAX` victims of a stream catch up again, if its queue is at most half full.
-    pub(super) fn resume_victims(&mut self, at: u32) {
-        if !self.streams.at(at).has_drained() {
-            return;
-        }
-        for _ in 0..RESUMED_VICTIMS_MAX {
-            let Some(&(_, watcher)) = self.streams.at(at).victims.first() else {
-                return;
-            };
-            let next = self.leave_state(watcher);
-            self.enter_state(watcher, next);
         }
     }
 
@@ -436,6 +423,8 @@ impl<H: History> WatchHub<H> {
         if self.watchers.len() == 0 {
             self.large_delivery = None;
         }
+        self.change_lists
+            .drop_unused(watcher.subject(true), &self.queue);
         self.groups.release(watcher.group);
         self.streams
             .remove_watcher(watcher.stream, watcher.watch_id);

@@ -34,7 +34,7 @@ impl<H: History> WatchHub<H> {
         let stream = Some(self.streams.at(self.streams.resolve(stream)?))
             .filter(|stream| stream.slow_count > 0)?;
         let next = |watcher: &Watcher| match watcher.state {
-            State::Unsynced { next } | State::Victim { next, .. } => Some((next, watcher.group)),
+            State::Unsynced { next, .. } => Some((next, watcher.group)),
             _ => None,
         };
         let (next, group) = stream

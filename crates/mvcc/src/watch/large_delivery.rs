@@ -81,13 +81,12 @@ impl<H: History> WatchHub<H> {
             State::Synced { .. } if delivery.has_served(watcher.group) => {
                 Some((at, delivery.last + 1))
             }
-            State::Unsynced { next } if next > self.synced_revision => Some((at, next)),
+            State::Unsynced { next, .. } if next > self.synced_revision => Some((at, next)),
             _ => None,
         };
         let cursors: Vec<(u32, i64)> = self.watchers.iter().filter_map(cursor).collect();
         for (watcher, next) in cursors {
-            self.leave_state(watcher);
-            self.enter_state(watcher, next);
+            self.move_cursor(watcher, next);
         }
     }
 

@@ -87,6 +87,22 @@ impl WatchResponse {
         size_of::<WatchResponse>() + self.events.queued_bytes() + self.cancel_reason.len()
     }
 
+    /// Passes the response on, split into fragments of less than `limit_bytes` if it has `fragment` set. Deferred and incomplete
+    /// events keep that flag, and are split when they are read.
+    pub(super) fn split(self, limit_bytes: usize, mut out: impl FnMut(WatchResponse)) {
+        if !self.fragment || self.events.bytes().is_empty() {
+            return out(self);
+        }
+        let mut parts = self.events.fragments(limit_bytes).into_iter();
+        while let Some(events) = parts.next() {
+            out(WatchResponse {
+                fragment: parts.len() > 0,
+                events,
+                ..self.clone()
+            });
+        }
+    }
+
     /// Returns the response that cancels a watcher because revisions that it needs are compacted.
     pub(super) fn compacted(watch_id: i64, compact_revision: i64) -> WatchResponse {
         WatchResponse {

@@ -7,10 +7,12 @@
 //!
 //! A hub has one cursor, `synced_revision`, for all its **synced** watchers: they have been sent every event up to it. Synced
 //! watchers are grouped by the range they watch and by their filter. So an event is matched once per range and encoded once per
-//! group, however many watchers there are. A watcher that needs older events is **unsynced** and has its own cursor. A watcher
-//! whose stream is full is **a victim** until the stream drains, and then unsynced. Unsynced watchers read the log, or the
-//! backend for older events, in limited event ranges until they reach `synced_revision`. Watchers whose cursors are in the same
-//! event range share it. A **narrow** watcher, which has few keys, reads only the events that the key index lists for them.
+//! group, however many watchers there are. A watcher that needs older events, or whose stream was full, is **unsynced** and has its
+//! own cursor. Unsynced watchers take turns in one fair queue until they reach `synced_revision`. A turn reads a limited range of
+//! events from the log or the backend, for all watchers that need it. A watcher of few keys reads only what the key index lists.
+//!
+//! A hub with a memory-only reader never waits for the disk: its owner runs each `FileRead` on another thread. A response whose
+//! previous key-values are being read is **incomplete**, and holds up only its own stream.
 //!
 //! Many events under many ranges are sorted by key, so that a range finds its events by a binary search, and are delivered in
 //! several steps.
@@ -25,19 +27,20 @@
 
 mod batch_encoder;
 mod catch_up;
+mod catch_up_queue;
 mod deferred;
 mod delivery;
 mod encode;
+mod file_read;
 mod history;
+mod history_delivery;
 mod history_encoder;
 mod hub;
 mod indexed_events;
 mod interval_tree;
 mod lag;
 mod large_delivery;
-mod large_revision;
 mod message;
-mod narrow_catch_up;
 mod options;
 mod packed_range;
 mod progress;
@@ -52,6 +55,7 @@ mod watcher_state;
 
 pub use deferred::{DeferredResponse, ResponsePart};
 pub use encode::EventBatch;
+pub use file_read::FileRead;
 pub use history::History;
 pub use hub::{WatchHub, WatchStats};
 pub use message::{StreamId, WatchCreate, WatchResponse};

@@ -1,12 +1,7 @@
 //! Options of a watch hub, and their defaults.
 
-/// Number of responses that etcd queues for a stream before it merges revisions.
-///
-/// Source: etcd v3.7.1 `server/storage/mvcc/watchable_store.go` `chanBufLen`.
-pub(super) const BACKLOG_RESPONSES_MAX: usize = 128;
-
 /// Limits and intervals of a [`WatchHub`](crate::WatchHub). The defaults are for production. Tests use small limits, so that edge
-/// cases are common.
+/// cases are common. The hub's internal limits follow from these.
 #[derive(Clone, Debug)]
 pub struct WatchOptions {
     /// Responses of at least this many bytes are split if their watcher allows fragments. The default is the largest request plus
@@ -56,6 +51,33 @@ impl WatchOptions {
     pub(super) fn step_work_max(&self) -> usize {
         self.watchers_per_step.max(1).saturating_mul(8)
     }
+
+    /// Returns the number of queued responses after which a step ends.
+    pub(super) fn step_responses_max(&self) -> usize {
+        self.step_work_max() / 2
+    }
+
+    /// Returns the most bytes that a step reads from the log for synced watchers, or from one revision through the key index.
+    pub(super) fn step_bytes_max(&self) -> usize {
+        self.stretch_bytes.saturating_mul(16)
+    }
+
+    /// Returns the work after which a step gives unsynced watchers no further turn.
+    pub(super) fn catch_up_work_max(&self) -> usize {
+        self.watchers_per_step.clamp(1, 256)
+    }
+
+    /// Returns the most ranges that are compared with each key of an event range. For more, the events are sorted by key.
+    pub(super) fn ranges_compared_max(&self) -> usize {
+        (self.watchers_per_step / 2).min(4)
+    }
+
+    /// Returns the number of responses that a stream may be behind before revisions are merged.
+    ///
+    /// Source: etcd v3.7.1 `server/storage/mvcc/watchable_store.go` `chanBufLen`.
+    pub(super) fn backlog_responses_max(&self) -> usize {
+        self.step_responses_max().min(128)
+    }
 }
 
 impl Default for WatchOptions {
@@ -70,7 +92,7 @@ impl Default for WatchOptions {
             live_batch_bytes: 0,
             stretch_rows: 1000,
             stretch_bytes: 256 << 10,
-            stretches_kept: 8,
+            stretches_kept: 32,
             watchers_per_step: 4096,
             batch_revisions_max: 1000,
             batch_bytes: 32 << 10,

@@ -1,31 +1,34 @@
-//! The past changes of a range of keys, as the key index lists them.
+//! The past changes of a range of keys, as the key index lists them. With them, a watcher of few keys reads only its own events.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::history::EventRange;
-use super::large_revision::into_revisions;
+use super::catch_up_queue::{CatchUpQueue, Subject};
+use super::history::{EventRange, History, into_revisions};
 use super::options::WatchOptions;
 use super::packed_range::PackedRange;
 use crate::index::WalkProgress;
 use crate::reader::event_of;
-use crate::{Reader, Revision};
+use crate::{Error, Reader, Revision};
 
-/// Most keys of a range whose changes are listed, including deleted ones.
-const KEYS_MAX: usize = 16 << 10;
-/// Most such keys for each revision that a scan would read instead.
+/// Most keys of a listed range for each revision that a scan would read instead.
 const KEYS_PER_REVISION_MAX: usize = 64;
-/// Number of changes at which a list drops its newer half.
-const CHANGES_MAX: usize = 32 << 10;
 /// Number of keys that are visited in the time that one event takes to be read and sent.
 const KEYS_PER_WORK: usize = 16;
-/// Most bytes of records that are read from one revision.
-const REVISION_BYTES_MAX: usize = 4 << 20;
+/// Most changes that are kept between turns, in lists of the largest size.
+const KEPT_LISTS_MAX: usize = 4;
+
+/// Lists that watchers have not read to their end, by subject and first revision.
+#[derive(Debug, Default)]
+pub(super) struct ChangeLists {
+    lists: BTreeMap<(Subject, i64), RangeChanges>,
+    change_count: usize,
+}
 
 /// All changes of a range, or only its deletions, in some main revisions.
 #[derive(Debug)]
 pub(super) struct RangeChanges {
-    pub(super) range: PackedRange,
-    pub(super) revisions: Range<i64>,
+    revisions: Range<i64>,
     /// Ordered by revision.
     changes: Vec<Change>,
 }
@@ -38,19 +41,63 @@ struct Change {
     bytes: usize,
 }
 
-impl RangeChanges {
-    /// Lists the changes of a range in the first of these revisions, and adds its effort to `work`. Returns `None` if the range
-    /// has too many keys. Changes below the compact revision may be missing.
-    pub(super) fn list(
+impl ChangeLists {
+    /// Returns the first changes of a subject in `revisions`, of up to `room_bytes`. Returns `None` if it needs a scan.
+    pub(super) fn next_changes(
+        &mut self,
         reader: &Reader,
-        range: &PackedRange,
-        no_put: bool,
-        mut revisions: Range<i64>,
+        watched @ (subject, _): (Subject, &PackedRange),
+        revisions: Range<i64>,
+        (options, room_bytes): (&WatchOptions, usize),
         work: &mut usize,
     ) -> Option<RangeChanges> {
+        let from = revisions.start;
+        let mut kept = self.lists.range((subject, 0)..=(subject, from));
+        if let Some((_, list)) = kept.find(|(_, list)| from < list.revisions.end) {
+            return list.part(from, options, room_bytes);
+        }
+        let list = RangeChanges::list(reader, watched, revisions, options.step_work_max(), work)?;
+        let part = list.part(from, options, room_bytes)?;
+        if part.revisions.end < list.revisions.end {
+            // With so many changes, one scan for all is cheaper than a new list for each turn.
+            if (self.change_count + list.changes.len()) / KEPT_LISTS_MAX > options.step_work_max() {
+                return None;
+            }
+            self.change_count += list.changes.len();
+            self.lists.insert((subject, from), list);
+        }
+        Some(part)
+    }
+
+    /// Drops the lists of a subject that no watcher needs next.
+    pub(super) fn drop_unused(&mut self, subject: Subject, queue: &CatchUpQueue) {
+        let is_unused = |&(_, from): &(Subject, i64), list: &mut RangeChanges| {
+            let mut watchers = queue.sharing((subject, from, 0), list.revisions.clone());
+            watchers.next().is_none()
+        };
+        let own = (subject, 0)..(subject, i64::MAX);
+        for (_, list) in self.lists.extract_if(own, is_unused) {
+            self.change_count -= list.changes.len();
+        }
+    }
+}
+
+impl RangeChanges {
+    /// Lists fewer than `changes_max` changes of a range in the first of these revisions, and adds its effort to `work`. Returns
+    /// `None` if the range has more than half as many keys, including deleted ones. Compacted changes may be missing.
+    fn list(
+        reader: &Reader,
+        (subject, range): (Subject, &PackedRange),
+        mut revisions: Range<i64>,
+        changes_max: usize,
+        work: &mut usize,
+    ) -> Option<RangeChanges> {
+        let no_put = matches!(subject, Subject::Range { no_put: true, .. });
         let (shared, mut rest) = (reader.shared(), range.unpack());
         let behind = usize::try_from(revisions.end - revisions.start).ok()?;
-        let keys_max = behind.saturating_mul(KEYS_PER_REVISION_MAX).min(KEYS_MAX);
+        let keys_max = behind
+            .saturating_mul(KEYS_PER_REVISION_MAX)
+            .min(changes_max / 2);
         shared
             .index
             .read()
@@ -76,7 +123,7 @@ impl RangeChanges {
                             is_deletion: bytes.is_none(),
                             bytes: bytes.map_or(key.0.len() + key.1.len(), |bytes| bytes as usize),
                         });
-                        if changes.len() == CHANGES_MAX {
+                        if changes.len() == changes_max {
                             revisions.end = drop_newer_half(&mut changes);
                         }
                     }
@@ -89,58 +136,46 @@ impl RangeChanges {
         *work += (keys + changes.len()) / KEYS_PER_WORK;
         (keys <= keys_max && !revisions.is_empty()).then(|| {
             changes.sort_unstable_by_key(|change| change.revision);
-            RangeChanges {
-                range: range.clone(),
-                revisions,
-                changes,
-            }
+            RangeChanges { revisions, changes }
         })
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.changes.len()
-    }
-
-    /// Reads the next events from revision `from` on. Returns `None` if they are compacted or unreadable, or if their first
-    /// revision is too large.
-    pub(super) fn read(
-        &self,
-        reader: &Reader,
-        from: i64,
-        options: &WatchOptions,
-    ) -> Option<EventRange> {
-        let rest = &self.changes[self
-            .changes
-            .partition_point(|change| change.revision.main < from)..];
-        let (mut count, mut bytes) = (0, 0);
+    /// Returns the whole revisions from `from` on that one turn reads, or `None` if the first one is too large.
+    fn part(&self, from: i64, options: &WatchOptions, room_bytes: usize) -> Option<RangeChanges> {
+        let first = self.changes.partition_point(|one| one.revision.main < from);
+        let (rest, mut count, mut bytes) = (&self.changes[first..], 0, 0);
+        let mut bytes_max = options.step_bytes_max();
         for revision in rest.chunk_by(|a, b| a.revision.main == b.revision.main) {
             bytes += revision.iter().map(|change| change.bytes).sum::<usize>();
-            if count == 0 && (bytes > REVISION_BYTES_MAX || revision.len() > options.stretch_rows) {
-                return None;
-            }
-            if count > 0
-                && (count + revision.len() > options.stretch_rows || bytes > options.stretch_bytes)
-            {
+            if count + revision.len() > options.stretch_rows || bytes > bytes_max {
                 break;
             }
             count += revision.len();
+            bytes_max = options.stretch_bytes.min(room_bytes);
         }
-        let wanted = Vec::from_iter(rest[..count].iter().map(|change| change.revision));
-        let records = reader.shared().backend.values(&wanted, usize::MAX).ok()?;
-        let events = rest
-            .iter()
-            .zip(records)
-            .map(|(change, record)| event_of(change.revision, change.is_deletion, record?).ok());
-        let revisions = into_revisions(events.collect::<Option<_>>()?);
-        let to = rest
-            .get(count)
-            .map_or(self.revisions.end, |next| next.revision.main);
-        // The compact revision moves before the index or the backend lose anything.
-        (from >= reader.compact_revision()).then_some(EventRange {
-            from,
-            to,
-            revisions,
+        let next = rest.get(count).map(|next| next.revision.main);
+        (count > 0 || rest.is_empty()).then(|| RangeChanges {
+            revisions: from..next.unwrap_or(self.revisions.end),
+            changes: rest[..count].to_vec(),
         })
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.changes.iter().map(|change| change.bytes).sum()
+    }
+
+    /// Reads the events. Returns `None` if a record is missing or invalid.
+    pub(super) fn read(&self, source: &impl History) -> Result<Option<EventRange>, Error> {
+        let reader = source.as_reader().expect("it has listed the changes");
+        let wanted = Vec::from_iter(self.changes.iter().map(|change| change.revision));
+        let records = reader.backend.values(&wanted, usize::MAX)?;
+        let events = (self.changes.iter().zip(records))
+            .map(|(change, record)| event_of(change.revision, change.is_deletion, record?).ok());
+        let Range { start, end } = self.revisions;
+        Ok(events.collect::<Option<_>>().map(|events| EventRange {
+            to: end,
+            ..EventRange::new(start, end, into_revisions(events))
+        }))
     }
 }
 

@@ -10,7 +10,7 @@ const CHUNK_SLOTS: u32 = 1024;
 ///
 /// It grows and shrinks by chunks, so that no insertion moves many values. Unlike the slab of `quorate-lease`, it can look up
 /// numbers that may be free, such as that of a canceled watcher.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Slab<T> {
     chunks: Vec<Chunk<T>>,
     /// Positions of the chunks that are not full. The first one is filled first, so that later ones can become empty.

@@ -5,12 +5,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::deferred::revision_after;
+use super::history::{EventRange, History};
 use super::indexed_events::IndexedEvents;
 use super::interval_tree::Ranges;
+use super::options::WatchOptions;
 use super::packed_range::PackedRange;
 use super::range_index::RangeIndex;
 use super::watcher_group::WatchFilter;
-use crate::{EventKind, EventRecord, Revision, RevisionEvents};
+use crate::{Error, EventKind, Revision, RevisionEvents};
 
 /// Revisions from the first to the last of some events; `None` if there are none.
 type Span = Option<Range<Revision>>;
@@ -19,7 +21,7 @@ type Span = Option<Range<Revision>>;
 #[derive(Debug)]
 pub(super) struct SpanSearch {
     /// Revision at which the search continues.
-    pub(super) next: Revision,
+    next: Revision,
     ranges: Vec<PackedRange>,
     index: RangeIndex,
     /// For each range, the spans of its puts and of its deletions so far.
@@ -33,14 +35,14 @@ impl Ranges for Vec<PackedRange> {
 }
 
 impl SpanSearch {
-    /// Creates a search of the revision `main`. A range may be given several times.
+    /// Creates a search of the revision `main`, for the first ranges of `watched`. A range may be given several times.
     pub(super) fn new<'a>(
         main: i64,
         watched: impl Iterator<Item = &'a PackedRange>,
-        seed: u64,
+        options: &WatchOptions,
     ) -> SpanSearch {
-        let (mut ranges, mut index) = (Vec::new(), RangeIndex::new(seed));
-        for range in watched {
+        let (mut ranges, mut index) = (Vec::new(), RangeIndex::new(options.seed));
+        for range in watched.take(options.step_work_max()) {
             if index.find(&ranges, range).is_none() {
                 let number = u32::try_from(ranges.len()).expect("fewer than 2^32 watchers");
                 ranges.push(range.clone());
@@ -55,10 +57,19 @@ impl SpanSearch {
         }
     }
 
-    /// Adds the next events of the revision.
-    pub(super) fn add(&mut self, events: Vec<EventRecord>) {
-        self.next = events.last().map_or(self.next, revision_after);
+    /// Searches the next rows. Returns the revision if it may have more.
+    pub(super) fn step(
+        &mut self,
+        source: &impl History,
+        options: &WatchOptions,
+    ) -> Result<Option<i64>, Error> {
         let main = self.next.main;
+        let rest = self.next..Revision::new(main + 1, 0);
+        let events = source.events(rest, options.stretch_rows, options.stretch_bytes)?;
+        let Some(last) = events.last() else {
+            return Ok(None);
+        };
+        self.next = revision_after(last);
         let events = IndexedEvents::new(vec![Arc::new(RevisionEvents { main, events })]);
         let mut found = BTreeSet::new();
         for rank in 0..events.len() {
@@ -79,6 +90,15 @@ impl SpanSearch {
                 *span = join(span.take(), events.span(selection, &mut 0));
             }
         }
+        Ok(Some(main))
+    }
+
+    /// Returns the result for watchers from revision `from` on. No events may lie between it and the searched revision.
+    pub(super) fn finish(self: Box<Self>, from: i64) -> EventRange {
+        let mut events = EventRange::new(from, self.next.main + 1, Vec::new());
+        events.bytes = size_of_val(&self.spans[..]) + size_of_val(&self.ranges[..]);
+        events.spans = Some(self);
+        events
     }
 
     /// Returns the span of the events in a range that pass a filter, or `None` if the range was not searched.

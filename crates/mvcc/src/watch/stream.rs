@@ -1,22 +1,27 @@
 //! Watch streams and their bounded queues of responses.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
-use super::encode::EventBatch;
+use super::encode::{EventBatch, IncompleteBatch};
 use super::message::{StreamId, WatchResponse};
-use super::options::{BACKLOG_RESPONSES_MAX, WatchOptions};
+use super::options::WatchOptions;
 use super::slab::Slab;
 
 /// The streams of a hub and their queued responses.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Streams {
     streams: Slab<Stream>,
-    limits: OutboxLimits,
-    /// Size of all queues up to which each stream may queue `BACKLOG_RESPONSES_MAX` responses, in bytes.
+    options: WatchOptions,
+    /// Size of all queues up to which each stream may queue `backlog_responses_max` responses, in bytes.
     pub(super) backlog_bytes_max: usize,
     generation: u32,
     /// Streams with new responses since the last [`take_ready`](Streams::take_ready).
     ready: Vec<u32>,
+    /// Streams whose next response waits for previous key-values.
+    incomplete: BTreeSet<u32>,
+    /// Sum of the bytes that are reserved in all streams.
+    reserved_bytes: usize,
     /// True if a stream has become half full since the last [`take_half_full_flag`](Streams::take_half_full_flag).
     became_half_full: bool,
     /// Number of events queued on all streams.
@@ -31,36 +36,31 @@ pub(super) struct Streams {
     pub(super) open_count: usize,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct OutboxLimits {
-    fragment_bytes: usize,
-    bytes_per_watcher: usize,
-    bytes_max: usize,
-}
-
 /// A client's watch stream: its watchers by watch id, and a queue of responses.
 ///
 /// **Invariant:** `outbox_bytes <= limit_bytes`. Exceptions are a single response with events, a backlog within
 /// `backlog_bytes_max`, and responses to requests: the caller accepts no requests while the stream is full.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Stream {
     generation: u32,
     pub(super) open: bool,
     ready: bool,
-    /// True if the outbox is more than half full.
-    is_half_full: bool,
+    /// True from the moment that events do not fit until the outbox is half empty. No watcher is sent events meanwhile.
+    ///
+    /// **Invariant:** false if the stream is open and its outbox is empty.
+    pub(super) is_full: bool,
+    /// Room for events that are being read from the file.
+    reserved_bytes: usize,
     outbox_bytes: usize,
     limit_bytes: usize,
     outbox: VecDeque<WatchResponse>,
     pub(super) watchers: BTreeMap<i64, u32>,
-    /// Watchers that wait for the stream to drain, each after its ticket: in the order in which they began to wait.
-    pub(super) victims: BTreeSet<(u32, u32)>,
     /// Watchers with periodic progress notifications, by watch id.
     pub(super) notified: BTreeMap<i64, u32>,
     /// Number of watchers by their start revision, for those that had not reached it when they were created.
     future_starts: BTreeMap<i64, usize>,
     next_watch_id: i64,
-    /// Number of unsynced and victim watchers.
+    /// Number of unsynced watchers.
     pub(super) slow_count: usize,
     /// Number of watchers that were cancelled by a compaction and not yet by the client.
     pub(super) compacted: usize,
@@ -85,21 +85,8 @@ const OUTBOX_KEPT: usize = 16;
 impl Streams {
     pub(super) fn new(options: &WatchOptions) -> Streams {
         Streams {
-            streams: Slab::new(),
-            limits: OutboxLimits {
-                fragment_bytes: options.fragment_bytes,
-                bytes_per_watcher: options.outbox_bytes_per_watcher,
-                bytes_max: options.outbox_bytes_max,
-            },
-            backlog_bytes_max: 0,
-            generation: 0,
-            ready: Vec::new(),
-            became_half_full: false,
-            pending_events: 0,
-            pending_bytes: 0,
-            events_sent: 0,
-            responses_queued: 0,
-            open_count: 0,
+            options: options.clone(),
+            ..Streams::default()
         }
     }
 
@@ -110,26 +97,17 @@ impl Streams {
         let slot = self.streams.insert(Stream {
             generation: self.generation,
             open: true,
-            ready: false,
-            is_half_full: false,
-            outbox_bytes: 0,
-            limit_bytes: self.limits.bytes_per_watcher.min(self.limits.bytes_max),
-            outbox: VecDeque::new(),
-            watchers: BTreeMap::new(),
-            victims: BTreeSet::new(),
-            notified: BTreeMap::new(),
-            future_starts: BTreeMap::new(),
-            next_watch_id: 0,
-            slow_count: 0,
-            compacted: 0,
+            limit_bytes: limit_bytes(&self.options, 0),
             tick_at_ms,
             tick_period_ms,
-            in_progress_round: false,
+            ..Stream::default()
         });
-        StreamId {
-            slot,
-            generation: self.generation,
-        }
+        self.id_of(slot)
+    }
+
+    pub(super) fn id_of(&self, slot: u32) -> StreamId {
+        let generation = self.streams[slot].generation;
+        StreamId { slot, generation }
     }
 
     /// Returns the slot of a stream if it is still open.
@@ -142,6 +120,7 @@ impl Streams {
     pub(super) fn close(&mut self, at: u32) {
         let stream = &mut self.streams[at];
         stream.open = false;
+        self.incomplete.remove(&at);
         self.open_count -= 1;
         let events: usize = stream
             .outbox
@@ -172,7 +151,7 @@ impl Streams {
     pub(super) fn add_watcher(&mut self, at: u32, watch_id: i64, watcher: u32) {
         let stream = &mut self.streams[at];
         stream.watchers.insert(watch_id, watcher);
-        stream.limit_bytes = self.limits.for_watchers(stream.watchers.len());
+        stream.limit_bytes = limit_bytes(&self.options, stream.watchers.len());
     }
 
     /// Removes a watcher from a stream.
@@ -180,7 +159,7 @@ impl Streams {
         let stream = &mut self.streams[at];
         stream.watchers.remove(&watch_id);
         stream.notified.remove(&watch_id);
-        stream.limit_bytes = self.limits.for_watchers(stream.watchers.len());
+        stream.limit_bytes = limit_bytes(&self.options, stream.watchers.len());
     }
 
     /// Returns true if the queue of a stream has room for another response without events.
@@ -190,11 +169,41 @@ impl Streams {
 
     /// Returns true if the queue of a stream has room for a response of `bytes` bytes.
     fn fits(&self, at: u32, bytes: usize) -> bool {
+        self.streams[at].outbox.is_empty() || bytes <= self.room_bytes(at, (0, 0))
+    }
+
+    /// Returns the free bytes of a stream's queue, if so many are reserved in it and in all queues.
+    fn room_bytes(&self, at: u32, reserved: (usize, usize)) -> usize {
         let stream = &self.streams[at];
-        stream.outbox.is_empty()
-            || stream.outbox_bytes + bytes <= stream.limit_bytes
-            || (stream.outbox.len() < BACKLOG_RESPONSES_MAX
-                && self.pending_bytes + bytes <= self.backlog_bytes_max)
+        let own = (stream.limit_bytes).saturating_sub(stream.outbox_bytes + reserved.0);
+        let shared = (self.backlog_bytes_max).saturating_sub(self.pending_bytes + reserved.1);
+        match stream.outbox.len() < self.options.backlog_responses_max() {
+            true => own.max(shared),
+            false => own,
+        }
+    }
+
+    /// Returns the bytes to read for an unsynced watcher, or `None` if its stream must first be read, or a reservation released.
+    pub(super) fn room_for_turn(&mut self, at: u32) -> Option<usize> {
+        let room = self.room_bytes(at, (self.streams[at].reserved_bytes, self.reserved_bytes));
+        let stream = &mut self.streams[at];
+        let is_empty = stream.outbox_bytes + stream.reserved_bytes == 0;
+        let has_room = is_empty || room > stream.limit_bytes / 2;
+        // Synced watchers must wait too, or the stream might never drain.
+        stream.is_full |= !has_room && stream.reserved_bytes == 0;
+        (has_room && stream.open && !stream.is_full).then_some(room)
+    }
+
+    pub(super) fn reserve(&mut self, at: u32, bytes: usize) {
+        self.reserved_bytes += bytes;
+        self.streams[at].reserved_bytes += bytes;
+    }
+
+    pub(super) fn release(&mut self, id: StreamId, bytes: usize) {
+        self.reserved_bytes -= bytes;
+        if let Some(at) = self.resolve(id) {
+            self.streams[at].reserved_bytes -= bytes;
+        }
     }
 
     /// Queues a response, even if the stream is full. Drops it if the stream is closed.
@@ -206,16 +215,43 @@ impl Streams {
         self.responses_queued += 1;
         self.pending_events += response.events.len();
         self.pending_bytes += response.queued_bytes();
+        let was_half_full = stream.is_half_full();
         stream.outbox_bytes += response.queued_bytes();
         stream.outbox.push_back(response);
-        if !stream.ready {
+        self.became_half_full |= !was_half_full && stream.is_half_full();
+        self.mark_ready(at);
+    }
+
+    /// Reports a stream as ready if its next response can be taken, or if nobody has requested its previous key-values yet.
+    fn mark_ready(&mut self, at: u32) {
+        let stream = &mut self.streams[at];
+        if !stream.ready && !stream.outbox.is_empty() && !self.incomplete.contains(&at) {
             stream.ready = true;
             self.ready.push(at);
         }
-        if !stream.is_half_full && stream.outbox_bytes > stream.limit_bytes / 2 {
-            stream.is_half_full = true;
-            self.became_half_full = true;
+    }
+
+    /// Reports the streams whose next response no longer waits for previous key-values.
+    pub(super) fn wake_completed(&mut self) {
+        let is_complete = |&at: &u32| !self.streams[at].awaits_values();
+        for at in Vec::from_iter(self.incomplete.extract_if(.., is_complete)) {
+            self.mark_ready(at);
         }
+    }
+
+    /// If a stream waits for a batch that nobody has claimed, claims it and the others among the next `bytes_max` bytes.
+    pub(super) fn claim_incomplete(&self, at: u32, bytes_max: usize) -> Vec<Arc<IncompleteBatch>> {
+        let (stream, mut claimed, mut bytes) = (&self.streams[at], Vec::new(), 0);
+        for response in &stream.outbox {
+            bytes += response.queued_bytes();
+            let batch = response.events.as_incomplete();
+            let batch = batch.filter(|_| claimed.is_empty() || bytes <= bytes_max);
+            claimed.extend(batch.filter(|batch| batch.claim.set(()).is_ok()).cloned());
+            if claimed.is_empty() || bytes > bytes_max {
+                break;
+            }
+        }
+        claimed
     }
 
     /// Queues events for a watcher, in fragments if they are large and `fragment` is set. Returns `Full` and queues nothing if
@@ -234,37 +270,19 @@ impl Streams {
         let response = WatchResponse {
             watch_id,
             revision,
+            fragment,
+            events: events.clone(),
             ..WatchResponse::default()
         };
-        if self.streams[at].is_behind()
-            || !self.fits(at, response.queued_bytes() + events.queued_bytes())
-        {
+        let fits = self.fits(at, response.queued_bytes());
+        let (stream, backlog_max) = (&mut self.streams[at], self.options.backlog_responses_max());
+        // Beyond so many responses, revisions are merged as in etcd. A client needs more time for a response than for an event.
+        stream.is_full |=
+            !fits || stream.outbox.len() >= stream.watchers.len().max(2 * backlog_max);
+        if stream.is_full {
             return SendResult::Full;
         }
-        if fragment && !events.is_deferred() && events.is_larger_than(self.limits.fragment_bytes) {
-            let parts = events.fragments(self.limits.fragment_bytes);
-            let last = parts.len() - 1;
-            for (number, events) in parts.into_iter().enumerate() {
-                self.push(
-                    at,
-                    WatchResponse {
-                        fragment: number < last,
-                        events,
-                        ..response.clone()
-                    },
-                );
-            }
-        } else {
-            self.push(
-                at,
-                WatchResponse {
-                    events: events.clone(),
-                    // Deferred events are split when they are read.
-                    fragment: fragment && events.is_deferred(),
-                    ..response
-                },
-            );
-        }
+        response.split(self.options.fragment_bytes, |part| self.push(at, part));
         SendResult::Queued
     }
 
@@ -288,9 +306,7 @@ impl Streams {
             !is_dropped
         });
         self.pending_events -= events;
-        self.pending_bytes -= bytes;
-        stream.outbox_bytes -= bytes;
-        stream.is_half_full = stream.outbox_bytes > stream.limit_bytes / 2;
+        self.finish_removal(at, bytes);
         is_removed
     }
 
@@ -303,76 +319,74 @@ impl Streams {
     /// Returns the open streams that have new responses, or responses left after `take`, since the last call.
     pub(super) fn take_ready(&mut self) -> Vec<StreamId> {
         let mut ready = Vec::with_capacity(self.ready.len());
-        for at in self.ready.drain(..) {
+        for at in std::mem::take(&mut self.ready) {
             // The stream may be closed, and a new stream may use its slot.
             let Some(stream) = self.streams.get_mut(at) else {
                 continue;
             };
             if std::mem::take(&mut stream.ready) && stream.open {
-                ready.push(StreamId {
-                    slot: at,
-                    generation: stream.generation,
-                });
+                ready.push(self.id_of(at));
             }
         }
         ready
     }
 
-    /// Moves as many responses to `out` as fit into `bytes_max` bytes, but at least one if there is one. Stops after a deferred
-    /// response.
-    pub(super) fn take(&mut self, at: u32, bytes_max: usize, out: &mut Vec<WatchResponse>) {
-        let stream = &mut self.streams[at];
-        let mut bytes = 0;
-        while let Some(response) = stream.outbox.front() {
-            let next = response.queued_bytes();
-            if bytes > 0 && bytes + next > bytes_max {
-                break;
-            }
-            bytes += next;
+    /// Takes as many responses as fit into `bytes_max` bytes, but at least one if there is one. Stops before an incomplete
+    /// response, and after a deferred one.
+    pub(super) fn take(&mut self, at: u32, bytes_max: usize) -> Vec<WatchResponse> {
+        let (stream, mut out, mut bytes) = (&mut self.streams[at], Vec::new(), 0);
+        while !stream.awaits_values()
+            && let Some(mut response) = (stream.outbox)
+                .pop_front_if(|next| bytes == 0 || bytes + next.queued_bytes() <= bytes_max)
+        {
+            bytes += response.queued_bytes();
             self.pending_events -= response.events.len();
             self.events_sent += response.events.len() as u64;
-            let is_deferred = response.events.is_deferred();
-            out.extend(stream.outbox.pop_front());
-            if is_deferred {
+            let batch = response.events.as_incomplete();
+            if let Some(events) = batch.and_then(|batch| batch.completed.get()) {
+                response.events = events.clone();
+                response.split(self.options.fragment_bytes, |part| out.push(part));
+            } else if out.push_mut(response).events.is_deferred() {
                 break;
             }
         }
+        self.finish_removal(at, bytes);
+        out
+    }
+
+    /// Updates a stream after responses of `bytes` bytes have left its queue.
+    fn finish_removal(&mut self, at: u32, bytes: usize) {
+        let stream = &mut self.streams[at];
         self.pending_bytes -= bytes;
         stream.outbox_bytes -= bytes;
-        stream.is_half_full = stream.outbox_bytes > stream.limit_bytes / 2;
+        stream.is_full &=
+            stream.is_half_full() || stream.outbox.len() > self.options.backlog_responses_max();
         if stream.outbox.is_empty() {
             stream.outbox.shrink_to(OUTBOX_KEPT);
-        } else if !stream.ready {
-            stream.ready = true;
-            self.ready.push(at);
         }
+        match stream.awaits_values() {
+            true => self.incomplete.insert(at),
+            false => self.incomplete.remove(&at),
+        };
+        self.mark_ready(at);
     }
 }
 
-impl OutboxLimits {
-    /// Returns the most bytes that a stream with this many watchers may queue.
-    fn for_watchers(self, watchers: usize) -> usize {
-        self.bytes_per_watcher
-            .saturating_mul(watchers.max(1))
-            .min(self.bytes_max)
-    }
+/// Returns the most bytes that a stream with this many watchers may queue.
+fn limit_bytes(options: &WatchOptions, watchers: usize) -> usize {
+    let bytes = (options.outbox_bytes_per_watcher).saturating_mul(watchers.max(1));
+    bytes.min(options.outbox_bytes_max)
 }
 
 impl Stream {
-    /// Returns true if the queue is at most half full, so that victims may resume.
-    pub(super) fn has_drained(&self) -> bool {
-        !self.is_half_full && self.outbox.len() <= BACKLOG_RESPONSES_MAX
+    fn is_half_full(&self) -> bool {
+        self.outbox_bytes > self.limit_bytes / 2
     }
 
-    /// Returns true if victims wait for the queue to drain. Other watchers must then wait too, or it might never drain.
-    pub(super) fn owes_victims(&self) -> bool {
-        !self.victims.is_empty() && !self.has_drained()
-    }
-
-    /// Returns true if so many responses wait that further revisions should be merged, as they are in etcd. A client needs much
-    /// more time for a response than for an event.
-    fn is_behind(&self) -> bool {
-        self.outbox.len() >= self.watchers.len().max(2 * BACKLOG_RESPONSES_MAX)
+    /// Returns true if the next response is not complete yet.
+    fn awaits_values(&self) -> bool {
+        let batch = (self.outbox.front()).and_then(|next| next.events.as_incomplete());
+        batch.is_some_and(|batch| batch.completed.get().is_none())
     }
 
     /// Chooses the watch id of a new watcher: `wanted`, or the next free id if `wanted` is 0. Returns `None` if

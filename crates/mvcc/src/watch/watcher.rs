@@ -1,5 +1,6 @@
 //! Fields and states of a watcher.
 
+use super::catch_up_queue::Subject;
 use super::watcher_group::WatchFilter;
 
 /// A watcher on a stream.
@@ -24,6 +25,16 @@ pub(super) struct Watcher {
     pub(super) state: State,
 }
 
+impl Watcher {
+    pub(super) fn subject(&self, uses_index: bool) -> Subject {
+        let (group, no_put) = (self.group, self.filter.no_put);
+        match uses_index {
+            true => Subject::Range { group, no_put },
+            false => Subject::All,
+        }
+    }
+}
+
 /// State of a watcher. `next` is the first revision whose events have not been sent to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
@@ -32,9 +43,7 @@ pub(super) enum State {
     /// Waits for `next`, which is at least two revisions after the hub's cursor.
     Future { next: i64 },
     /// Needs history from `next` on, which is not after the hub's cursor.
-    Unsynced { next: i64 },
-    /// Like `Unsynced`, but its stream is full. `ticket` is its position in the stream's queue of victims.
-    Victim { next: i64, ticket: u32 },
+    Unsynced { next: i64, uses_index: bool },
     /// Was canceled because revisions that it needs are compacted. It keeps its watch id until the client cancels it.
     Compacted,
 }

@@ -117,8 +117,13 @@ impl WatcherGroups {
             self.index.insert(&self.groups, group);
             group
         });
-        self.groups[group].watchers += 1;
+        self.retain(group);
         group
+    }
+
+    /// Adds a reference to a group.
+    pub(super) fn retain(&mut self, group: u32) {
+        self.groups[group].watchers += 1;
     }
 
     /// Releases a reference. The group is removed with its last reference.

@@ -1,8 +1,9 @@
 //! Transitions between the states of a watcher.
 
+use super::catch_up_queue::{Line, Subject};
 use super::history::History;
 use super::hub::WatchHub;
-use super::narrow_catch_up::Subject;
+use super::message::WatchResponse;
 use super::watcher::State;
 
 impl<H: History> WatchHub<H> {
@@ -16,8 +17,8 @@ impl<H: History> WatchHub<H> {
         let is_moved = |state: State| match state {
             State::Synced { .. } => true,
             State::Future { next } => next <= revision + 1,
-            State::Unsynced { next } => next > revision,
-            State::Victim { .. } | State::Compacted => false,
+            State::Unsynced { next, .. } => next > revision,
+            State::Compacted => false,
         };
         let moved: Vec<u32> = self
             .watchers
@@ -51,20 +52,9 @@ impl<H: History> WatchHub<H> {
                 self.future_watchers.remove(&(next, at));
                 next
             }
-            State::Unsynced { next } => {
-                self.unsynced.remove(&(next, at));
-                self.narrow
-                    .unsynced
-                    .remove(&(Subject::of(watcher), next, at));
-                self.slow_count -= 1;
+            State::Unsynced { next, uses_index } => {
+                self.queue.remove((watcher.subject(uses_index), next, at));
                 self.streams.at_mut(stream).slow_count -= 1;
-                next
-            }
-            State::Victim { next, ticket } => {
-                self.slow_count -= 1;
-                let stream = self.streams.at_mut(stream);
-                stream.slow_count -= 1;
-                stream.victims.remove(&(ticket, at));
                 next
             }
             State::Compacted => {
@@ -85,17 +75,23 @@ impl<H: History> WatchHub<H> {
                 position: self.groups.add_member(&self.watchers, at),
             }
         } else {
-            if self.may_use_index(at, next) {
-                self.narrow
-                    .unsynced
-                    .insert((Subject::of(&self.watchers[at]), next, at));
-            } else {
-                self.unsynced.insert((next, at));
-            }
-            self.slow_count += 1;
-            self.streams.at_mut(self.watchers[at].stream).slow_count += 1;
-            State::Unsynced { next }
+            return self.enter_queue(at, next);
         };
+    }
+
+    /// Makes a watcher unsynced, at the end of its stream's line.
+    pub(super) fn enter_queue(&mut self, at: u32, next: i64) {
+        let (subject, stream) = (self.subject_of(at, next), self.watchers[at].stream);
+        self.queue.insert((subject, next, at), Line::Stream(stream));
+        self.streams.at_mut(stream).slow_count += 1;
+        let uses_index = subject != Subject::All;
+        self.watchers[at].state = State::Unsynced { next, uses_index };
+    }
+
+    /// Sets the next revision that a watcher needs.
+    pub(super) fn move_cursor(&mut self, at: u32, next: i64) {
+        self.leave_state(at);
+        self.enter_state(at, next);
     }
 
     /// Stops all events and progress notifications of a watcher, because revisions that it needs are compacted.
@@ -106,26 +102,13 @@ impl<H: History> WatchHub<H> {
         self.streams.at_mut(watcher.stream).compacted += 1;
     }
 
-    /// Makes an unsynced watcher a victim if others already wait for its stream to drain, so that nothing is read for it in vain.
-    /// Returns true if it did.
-    pub(super) fn join_victims(&mut self, at: u32, next: i64) -> bool {
-        let is_full = self.streams.at(self.watchers[at].stream).owes_victims();
-        if is_full {
-            self.make_victim(at, next);
-        }
-        is_full
-    }
-
-    /// Makes a watcher wait until its stream drains. It then continues at revision `next`.
-    pub(super) fn make_victim(&mut self, at: u32, next: i64) {
-        self.leave_state(at);
-        let watcher = &mut self.watchers[at];
-        self.slow_count += 1;
-        let stream = self.streams.at_mut(watcher.stream);
-        stream.slow_count += 1;
-        let last = stream.victims.last();
-        let ticket = last.map_or(0, |&(ticket, _)| ticket.saturating_add(1));
-        stream.victims.insert((ticket, at));
-        watcher.state = State::Victim { next, ticket };
+    /// Cancels a watcher because revisions that it needs are compacted. It keeps its watch id until the client cancels it.
+    ///
+    /// Source: etcd v3.7.1 `server/storage/mvcc/watcher_group.go` `chooseAll`.
+    pub(super) fn cancel_as_compacted(&mut self, watcher: u32, compact_revision: i64) {
+        self.make_compacted(watcher);
+        let found = &self.watchers[watcher];
+        let response = WatchResponse::compacted(found.watch_id, compact_revision);
+        self.streams.push(found.stream, response);
     }
 }

@@ -370,3 +370,31 @@ fn all_watchers_of_a_slow_stream_keep_up_through_merged_responses() {
     }
     assert!(events.iter().all(|count| *count >= 90), "{events:?}");
 }
+
+#[test]
+fn narrow_watcher_reads_only_what_fits_into_its_stream() {
+    let db = aged(100, 10, 600);
+    let read_for = |outbox_bytes_per_watcher| {
+        let options = WatchOptions {
+            outbox_bytes_per_watcher,
+            ..WatchOptions::default()
+        };
+        bytes_read(&db, 0, |store, _| {
+            let mut hub = WatchHub::new(store.reader(), options);
+            let (key, range_end, stream) = (bytes("k"), bytes("l"), hub.open_stream(0));
+            hub.create(
+                stream,
+                WatchCreate {
+                    key,
+                    range_end,
+                    start_revision: 1,
+                    ..Default::default()
+                },
+            );
+            while hub.advance().unwrap() {}
+            assert!(hub.stats().pending_events > 0);
+        })
+    };
+    let (little, all) = (read_for(64 << 10), read_for(4 << 20));
+    assert!(little < all / 4, "{little} against {all} bytes");
+}

@@ -21,6 +21,7 @@ mod put_guard;
 mod quirks;
 mod random;
 mod renamed;
+mod watch_fairness;
 mod watch_faults;
 mod watch_grouping;
 mod watch_growth;

@@ -21,25 +21,30 @@ struct Run {
     compacted: usize,
 }
 
+/// Draws each limit of a hub, mostly small.
+pub(crate) fn draw_options(random: &mut SplitMix64) -> WatchOptions {
+    WatchOptions {
+        fragment_bytes: *random.pick(&[1, 200, 400, 1 << 20]),
+        progress_interval_ms: 1000,
+        seed: random.below(1000),
+        outbox_bytes_per_watcher: *random.pick(&[0, 300, 2000, 1 << 20]),
+        outbox_bytes_max: *random.pick(&[300, 5000, 1 << 20]),
+        live_revisions_per_step: *random.pick(&[1, 3, 256]),
+        live_batch_bytes: *random.pick(&[0, 500, 1 << 20]),
+        stretch_rows: *random.pick(&[1, 5, 1000]),
+        stretch_bytes: *random.pick(&[1, 300, 1 << 20]),
+        stretches_kept: *random.pick(&[0, 1, 8]),
+        watchers_per_step: *random.pick(&[1, 2, 5, 4096]),
+        batch_revisions_max: *random.pick(&[1, 2, 1000]),
+        batch_bytes: *random.pick(&[1, 200, 1 << 20]),
+    }
+}
+
 impl Run {
     fn new(seed: u64) -> Run {
         let mut random = SplitMix64::new(seed);
         let log_bytes_max = *random.pick(&[0, 600, 3000, 1 << 20]);
-        let options = WatchOptions {
-            fragment_bytes: *random.pick(&[1, 200, 400, 1 << 20]),
-            progress_interval_ms: 1000,
-            seed,
-            outbox_bytes_per_watcher: *random.pick(&[0, 300, 2000, 1 << 20]),
-            outbox_bytes_max: *random.pick(&[300, 5000, 1 << 20]),
-            live_revisions_per_step: *random.pick(&[1, 3, 256]),
-            live_batch_bytes: *random.pick(&[0, 500, 1 << 20]),
-            stretch_rows: *random.pick(&[1, 5, 1000]),
-            stretch_bytes: *random.pick(&[1, 300, 1 << 20]),
-            stretches_kept: *random.pick(&[0, 1, 8]),
-            watchers_per_step: *random.pick(&[1, 2, 4096]),
-            batch_revisions_max: *random.pick(&[1, 2, 1000]),
-            batch_bytes: *random.pick(&[1, 200, 1 << 20]),
-        };
+        let options = draw_options(&mut random);
         let store = TestStore::new(log_bytes_max);
         let hub = WatchHub::new(store.clone(), options);
         Run {
@@ -185,7 +190,10 @@ impl Run {
             let has_more = self.hub.advance().unwrap();
             let ready = self.hub.take_ready();
             for (id, client) in &mut self.streams {
-                // A stream that the hub never reported as ready must have no responses.
+                // Reading a stream that the hub has not reported could hide a lost wake-up.
+                if !ready.contains(id) {
+                    continue;
+                }
                 let responses = self.hub.take(*id, 1 << 20);
                 for response in &responses {
                     client.receive(&self.store, response);

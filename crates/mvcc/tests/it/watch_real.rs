@@ -4,15 +4,15 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_disk::CrashPolicy;
 use quorate_mvcc::{
-    CompactionJob, CompactionProgress, DeferredResponse, Error, Options, Reader, ResponsePart,
-    StreamId, WatchCreate, WatchHub, WatchOptions, WatchResponse,
+    CompactionJob, CompactionProgress, DeferredResponse, Error, FileRead, Options, Reader,
+    ResponsePart, StreamId, WatchCreate, WatchHub, WatchOptions, WatchResponse,
 };
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{self as pb, DeleteRangeRequest, PutRequest};
 use quorate_random::SplitMix64;
 
 use crate::harness::{Db, op, small_options, txn};
-use crate::watch_model::KEYS;
+use crate::watch_model::{KEYS, draw_options};
 use crate::watch_store::{Client, TestStore, Write, decode};
 
 /// The real store, and a test store that keeps its full history.
@@ -23,23 +23,30 @@ struct Pair {
     streams: Vec<(StreamId, Client)>,
     jobs: Vec<CompactionJob>,
     deferred_count: usize,
+    options: WatchOptions,
+    /// File reads that wait to be run, and those that wait to be finished. `None` if the hub reads the file itself.
+    reads: Option<[Vec<FileRead>; 2]>,
+    read_count: usize,
+}
+
+fn reader_of(db: &Db, is_memory_only: bool) -> Reader {
+    match is_memory_only {
+        true => db.reader().memory_only(),
+        false => db.reader(),
+    }
 }
 
 impl Pair {
-    fn new(seed: u64) -> Pair {
+    fn new(random: &mut SplitMix64) -> Pair {
         let db = Db::new(small_options());
-        let options = WatchOptions {
-            seed,
-            outbox_bytes_per_watcher: 2000,
-            stretch_rows: if seed < 40 { 4 } else { 1 },
-            fragment_bytes: 200,
-            watchers_per_step: if seed % 4 == 1 { 1 } else { 4096 },
-            stretches_kept: usize::from(seed.is_multiple_of(2)),
-            ..WatchOptions::default()
-        };
-        let mut hub = WatchHub::new(db.reader(), options);
-        if seed >= 40 {
-            hub = hub.with_deferred_events(if seed.is_multiple_of(3) { 300 } else { 80 });
+        let (options, reads) = (
+            draw_options(random),
+            random.one_in(2).then(Default::default),
+        );
+        let mut hub = WatchHub::new(reader_of(&db, reads.is_some()), options.clone())
+            .with_backlog_bytes(*random.pick(&[0, 0, 3000]));
+        if random.one_in(2) {
+            hub = hub.with_deferred_events(*random.pick(&[80, 300]));
         }
         let streams = (0..3)
             .map(|_| (hub.open_stream(0), Client::default()))
@@ -51,6 +58,9 @@ impl Pair {
             streams,
             jobs: Vec::new(),
             deferred_count: 0,
+            options,
+            reads,
+            read_count: 0,
         }
     }
 
@@ -124,19 +134,53 @@ impl Pair {
         self.jobs.clear();
         self.db.flush();
         self.db = Db::open(self.db.disk.crash(&CrashPolicy::KeepNone), small_options());
-        self.hub.replace_source(self.db.reader());
+        self.hub
+            .replace_source(reader_of(&self.db, self.reads.is_some()));
     }
 
-    /// Passes responses of a stream to its client. Returns true if there were any.
-    fn receive(&mut self, stream: usize, bytes_max: usize) -> bool {
+    /// Finishes one file read and runs another, in any order. Returns true if there was one.
+    fn read_file(&mut self, random: &mut SplitMix64) -> bool {
+        let Some([due, done]) = &mut self.reads else {
+            return false;
+        };
+        due.extend(self.hub.take_reads());
+        let has_reads = due.len() + done.len() > 0;
+        if !done.is_empty() {
+            self.hub
+                .finish_read(done.swap_remove(random.index(done.len())));
+            self.read_count += 1;
+        }
+        if !due.is_empty() {
+            done.push(due.swap_remove(random.index(due.len())).run());
+        }
+        has_reads
+    }
+
+    /// Cancels a watcher or replaces its stream, so that numbers pass to others while reads are running.
+    fn remove(&mut self, random: &mut SplitMix64) {
+        let stream = &mut self.streams[random.index(3)];
+        if random.one_in(4) {
+            self.hub.close_stream(stream.0);
+            *stream = (self.hub.open_stream(0), Client::default());
+        } else {
+            self.hub.cancel(stream.0, random.below(8).cast_signed());
+        }
+    }
+
+    /// Passes responses of a stream to its client.
+    fn receive(&mut self, stream: usize, bytes_max: usize) {
         let (id, client) = &mut self.streams[stream];
         let mut responses = self.hub.take(*id, bytes_max);
-        let has_responses = !responses.is_empty();
         if let Some(last) = responses.pop_if(|last| last.events.is_deferred()) {
             self.deferred_count += 1;
             let mut deferred = DeferredResponse::new(last, false).unwrap();
             while !deferred.is_done() {
-                match self.hub.read_deferred(&mut deferred) {
+                let mut part = self.hub.read_deferred(&mut deferred);
+                if part.as_ref().is_err_and(Error::would_block) {
+                    let loaded = deferred.load(&self.db.reader(), &self.options);
+                    part = loaded.and_then(|()| self.hub.read_deferred(&mut deferred));
+                }
+                match part {
                     Ok(ResponsePart::Messages(messages)) => responses.extend(messages),
                     Err(Error::Compacted) => {
                         responses.push(self.hub.cancel_deferred(*id, &mut deferred).unwrap());
@@ -148,19 +192,23 @@ impl Pair {
         for response in &responses {
             client.receive(&self.mirror, response);
         }
-        has_responses
     }
 
-    fn drain_and_check(&mut self) {
-        loop {
-            let mut has_more = self.hub.advance().unwrap();
-            for stream in 0..self.streams.len() {
-                has_more |= self.receive(stream, 1 << 20);
+    /// Runs a quiet phase, without writes or requests. Only the streams that the hub reports are read.
+    fn drain_and_check(&mut self, random: &mut SplitMix64) {
+        for round in 0.. {
+            assert!(round < 100_000, "the hub does not come to rest");
+            let has_more = self.hub.advance().unwrap();
+            for id in self.hub.take_ready() {
+                let stream = self.streams.iter().position(|stream| stream.0 == id);
+                self.receive(stream.unwrap(), 1 << 20);
             }
-            if !has_more {
+            let is_drained = self.hub.stats().pending_bytes == 0;
+            if !self.read_file(random) && !has_more && !self.hub.has_work() && is_drained {
                 break;
             }
         }
+        assert_eq!(self.hub.stats().slow_watchers, 0);
         for (_, client) in &mut self.streams {
             client.check_complete(&self.mirror);
         }
@@ -169,13 +217,12 @@ impl Pair {
 
 #[test]
 fn watchers_of_real_store_lose_repeat_or_reorder_no_events() {
-    let (mut compacted, mut deferred) = (0, 0);
-    // From seed 40 on, the hub defers events.
-    for seed in 0..60 {
+    let (mut compacted, mut deferred, mut reads) = (0, 0, 0);
+    for seed in 0..300 {
         let mut random = SplitMix64::new(seed);
-        let mut pair = Pair::new(seed);
-        for _ in 0..200 {
-            match random.index(16) {
+        let mut pair = Pair::new(&mut random);
+        for _ in 0..250 {
+            match random.index(20) {
                 0..6 => pair.write(&mut random),
                 6..9 => {
                     pair.hub.advance().unwrap();
@@ -188,13 +235,17 @@ fn watchers_of_real_store_lose_repeat_or_reorder_no_events() {
                 }
                 13 if random.one_in(4) => pair.compact(&mut random),
                 14 => pair.compact_further(),
-                15 if random.one_in(10) => pair.drain_and_check(),
+                15 if random.one_in(10) => pair.drain_and_check(&mut random),
                 15 if random.one_in(10) => pair.restore(),
+                16 | 17 => drop(pair.read_file(&mut random)),
+                18 if random.one_in(2) => pair.remove(&mut random),
+                19 => pair.db.backend.trim_cache(*random.pick(&[0, 0, 1 << 20])),
                 _ => {}
             }
         }
-        pair.drain_and_check();
+        pair.drain_and_check(&mut random);
         deferred += pair.deferred_count;
+        reads += pair.read_count;
         let watchers = pair
             .streams
             .iter()
@@ -203,6 +254,7 @@ fn watchers_of_real_store_lose_repeat_or_reorder_no_events() {
     }
     assert!(compacted > 20, "{compacted} compacted watchers");
     assert!(deferred > 200, "{deferred} deferred responses");
+    assert!(reads > 2000, "{reads} file reads");
 }
 
 const DELETED_KEYS: usize = 300;

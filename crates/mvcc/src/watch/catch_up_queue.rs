@@ -1,0 +1,102 @@
+//! The fair queue of unsynced watchers.
+//!
+//! Each of them waits in one *line*. The lines take turns, and a turn serves the watcher that has waited longest in its line. A line
+//! that cannot use its turn sleeps until its stream is read, or until a file read ends.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+
+/// Events that are read for a watcher. Watchers with the same subject can share a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Subject {
+    /// All events, from the log or by a scan of the backend.
+    All,
+    /// The events that the key index lists for the range of a group.
+    Range { group: u32, no_put: bool },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Line {
+    /// Watchers of a stream.
+    Stream(u32),
+    /// Watchers that need the file. Each subject has one file read at a time.
+    File(Subject),
+}
+
+/// Subject, next revision and number of an unsynced watcher.
+pub(super) type Position = (Subject, i64, u32);
+
+#[derive(Debug, Default)]
+pub(super) struct CatchUpQueue {
+    /// Line and ticket of each watcher. It gets a new ticket whenever it is served.
+    places: BTreeMap<Position, (Line, u64)>,
+    lines: BTreeMap<(Line, u64), Position>,
+    /// The lines in `awake`, each with the last ticket at the time when it began to wait.
+    turns: VecDeque<(Line, u64)>,
+    awake: BTreeSet<Line>,
+    last_ticket: u64,
+}
+
+impl CatchUpQueue {
+    pub(super) fn len(&self) -> usize {
+        self.places.len()
+    }
+
+    pub(super) fn has_turns(&self) -> bool {
+        !self.turns.is_empty()
+    }
+
+    /// Adds a watcher at the end of a line. One that moves from another line keeps its ticket.
+    pub(super) fn insert(&mut self, position: Position, line: Line) {
+        self.last_ticket += 1;
+        let ticket = self.remove(position).unwrap_or(self.last_ticket);
+        self.places.insert(position, (line, ticket));
+        self.lines.insert((line, ticket), position);
+        self.wake(line);
+    }
+
+    /// Removes a watcher, and returns its ticket.
+    pub(super) fn remove(&mut self, position: Position) -> Option<u64> {
+        let place = self.places.remove(&position)?;
+        self.lines.remove(&place);
+        Some(place.1)
+    }
+
+    /// Lets a line wait for a turn, unless it is empty.
+    pub(super) fn wake(&mut self, line: Line) {
+        if !self.awake.contains(&line) && self.line(line).next().is_some() {
+            self.awake.insert(line);
+            self.turns.push_back((line, self.last_ticket));
+        }
+    }
+
+    /// Returns the next line, which then sleeps, and its first watcher.
+    pub(super) fn next_turn(&mut self) -> Option<(Line, Position)> {
+        loop {
+            let (line, since) = self.turns.pop_front()?;
+            self.awake.remove(&line);
+            // A line has had its turn if all its watchers were served by the reads of others.
+            match self.lines.range((line, 0)..=(line, since)).next() {
+                Some((_, &position)) => return Some((line, position)),
+                None => self.wake(line),
+            }
+        }
+    }
+
+    /// Iterates over the watchers of a line, from its head.
+    pub(super) fn line(&self, line: Line) -> impl Iterator<Item = Position> {
+        let watchers = self.lines.range((line, 0)..(line, u64::MAX));
+        watchers.map(|(_, &position)| position)
+    }
+
+    /// Iterates over the watchers that have the subject of `first`, and need one of `revisions` next. It begins at `first`.
+    pub(super) fn sharing(
+        &self,
+        first: Position,
+        revisions: Range<i64>,
+    ) -> impl Iterator<Item = Position> {
+        let later = self.places.range(first..(first.0, revisions.end, 0));
+        let earlier = self.places.range((first.0, revisions.start, 0)..first);
+        later.chain(earlier).map(|(&position, _)| position)
+    }
+}

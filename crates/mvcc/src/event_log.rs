@@ -1,8 +1,8 @@
 //! Bounded buffer of recent events in memory, between the store and the watch hubs.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
@@ -12,6 +12,9 @@ use crate::{EventRecord, RevisionEvents};
 ///
 /// The store's thread appends events when it publishes. Each hub reads from its own cursor on. Old events are removed and must be
 /// read from the backend. So the log limits memory, but not the events that a watcher can get.
+///
+/// Revisions that a hub has not read yet may exceed the limit for a while. Otherwise a burst and a compaction would cancel even
+/// the watchers that have no events.
 ///
 /// **Invariant:** the log has no gaps between revisions, and its newest one is [`last_revision`](EventLog::last_revision) unless
 /// it is empty.
@@ -30,10 +33,40 @@ pub struct EventLog {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct LogHold(Arc<()>);
 
+/// Revision up to which a hub has read the log.
 #[derive(Debug)]
+pub(crate) struct LogCursor(Arc<AtomicI64>);
+
+impl LogCursor {
+    /// Moves the cursor. `None` means that the hub needs no events.
+    pub(crate) fn set(&self, revision: Option<i64>) {
+        self.0
+            .store(revision.unwrap_or(i64::MAX), Ordering::Release);
+    }
+}
+
+#[derive(Debug, Default)]
 struct Inner {
     revisions: VecDeque<Entry>,
     bytes: usize,
+    /// Like `bytes`, but no revision counts for more than the limit of the log.
+    capped_bytes: usize,
+    cursors: Vec<Weak<AtomicI64>>,
+}
+
+impl Inner {
+    /// Returns the revision up to which all hubs have read the log.
+    fn read_revision(&self) -> i64 {
+        let cursors = self.cursors.iter().filter_map(Weak::upgrade);
+        cursors.fold(i64::MAX, |min, one| min.min(one.load(Ordering::Acquire)))
+    }
+
+    fn pop_oldest(&mut self, bytes_max: usize) -> Option<Entry> {
+        let oldest = self.revisions.pop_front()?;
+        self.bytes -= oldest.bytes;
+        self.capped_bytes -= oldest.bytes.min(bytes_max);
+        Some(oldest)
+    }
 }
 
 #[derive(Debug)]
@@ -45,6 +78,8 @@ struct Entry {
 
 /// Most revisions in the log, whatever their size is.
 const REVISIONS_MAX: usize = 1 << 17;
+/// Limit for revisions that a hub has not read, as a multiple of the limit of the log.
+const UNREAD_FACTOR: usize = 4;
 /// Memory of an event without its record, in bytes.
 const EVENT_OVERHEAD_BYTES: usize = size_of::<EventRecord>();
 /// Memory of a revision without its events, in bytes.
@@ -73,10 +108,7 @@ impl EventLog {
         revisions_max: usize,
     ) -> EventLog {
         EventLog {
-            inner: Mutex::new(Inner {
-                revisions: VecDeque::new(),
-                bytes: 0,
-            }),
+            inner: Mutex::default(),
             last: AtomicI64::new(current_revision),
             bytes_max,
             revisions_max,
@@ -105,16 +137,16 @@ impl EventLog {
                 assert!(!revision.events.is_empty(), "revision {main} has no events");
                 let bytes = approximate_bytes(&revision);
                 inner.bytes += bytes;
+                inner.capped_bytes += bytes.min(self.bytes_max);
                 inner.revisions.push_back(Entry { bytes, revision });
             }
+            let read = inner.read_revision();
             while inner.revisions.len() > 1
                 && (inner.bytes > self.bytes_max || inner.revisions.len() > self.revisions_max)
+                && (inner.revisions[0].revision.main <= read
+                    || inner.capped_bytes / UNREAD_FACTOR >= self.bytes_max)
             {
-                let Some(oldest) = inner.revisions.pop_front() else {
-                    break;
-                };
-                inner.bytes -= oldest.bytes;
-                forgotten.push(oldest);
+                forgotten.extend(inner.pop_oldest(self.bytes_max));
             }
             self.last.store(newest, Ordering::Release);
         }
@@ -127,15 +159,13 @@ impl EventLog {
     #[doc(hidden)]
     pub fn forget_before(&self, revision: i64, bytes_min: usize) {
         let revision = revision.min(self.last_revision());
+        let revision = revision.min(self.inner.lock().read_revision().saturating_add(1));
         // Each is freed without the lock, for which the store may wait.
         let take_oldest = || {
             let mut inner = self.inner.lock();
             let may_shrink = inner.bytes > bytes_min && Arc::strong_count(&self.holds) == 1;
-            let oldest = inner
-                .revisions
-                .pop_front_if(|oldest| may_shrink && oldest.revision.main < revision)?;
-            inner.bytes -= oldest.bytes;
-            Some(oldest)
+            let is_old = inner.revisions.front()?.revision.main < revision;
+            (may_shrink && is_old).then(|| inner.pop_oldest(self.bytes_max))
         };
         while take_oldest().is_some() {}
     }
@@ -143,6 +173,14 @@ impl EventLog {
     /// Keeps [`forget_before`](EventLog::forget_before) from removing events until the result is dropped.
     pub(crate) fn hold(&self) -> LogHold {
         LogHold(Arc::clone(&self.holds))
+    }
+
+    /// Registers the cursor of a hub, which needs no events at first.
+    pub(crate) fn cursor(&self) -> LogCursor {
+        let (cursor, mut inner) = (Arc::new(AtomicI64::new(i64::MAX)), self.inner.lock());
+        inner.cursors.retain(|one| one.strong_count() > 0);
+        inner.cursors.push(Arc::downgrade(&cursor));
+        LogCursor(cursor)
     }
 
     /// Returns the limit for the memory of the log, in bytes.
@@ -252,6 +290,20 @@ mod tests {
             log.forget_before(before, bytes_min);
             assert_eq!(log.first_revision(), first);
         }
+    }
+
+    #[test]
+    fn unread_revisions_exceed_the_limit_only_up_to_a_bound() {
+        let log = EventLog::new(1, 1000);
+        let cursor = log.cursor();
+        cursor.set(Some(1));
+        let append = |main| {
+            log.append(vec![revision(main, 100_000)]);
+            log.first_revision()
+        };
+        assert_eq!([2, 3, 4, 5, 6].map(append), [2, 2, 2, 3, 4]);
+        cursor.set(Some(6));
+        assert_eq!(append(7), 7);
     }
 
     #[test]

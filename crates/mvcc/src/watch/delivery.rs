@@ -51,9 +51,10 @@ impl<H: History> WatchHub<H> {
         }
         self.step_close();
         let log = self.source.event_log();
-        let is_behind = self.synced_revision < log.last_revision();
-        self.log_hold = (is_behind || self.queue.len() > 0).then(|| log.hold());
-        Ok(is_behind || self.has_work())
+        self.log_hold = (self.queue.len() > 0).then(|| log.hold());
+        let cursor = (self.watchers.len() > 0).then_some(self.synced_revision);
+        self.log_cursor.set(cursor);
+        Ok(self.synced_revision < log.last_revision() || self.has_work())
     }
 
     /// Returns true if [`advance`](WatchHub::advance) has work besides new revisions, or if reads are due.

@@ -19,7 +19,7 @@ use super::slab::Slab;
 use super::stream::Streams;
 use super::watcher::{State, Watcher};
 use super::watcher_group::{WatchFilter, WatcherGroups};
-use crate::event_log::LogHold;
+use crate::event_log::{LogCursor, LogHold};
 use crate::{KeyRange, Reader};
 
 /// Manages the watchers of all streams on one thread. It accepts their requests and returns their responses.
@@ -88,7 +88,8 @@ pub struct WatchHub<H = Reader> {
     pub(super) change_lists: ChangeLists,
     /// Oldest revision of the event log, as of the last step with slow watchers.
     pub(super) log_first: i64,
-    /// Hold on the event log, while a watcher lacks published events.
+    pub(super) log_cursor: LogCursor,
+    /// Hold on the event log, while a watcher is unsynced.
     pub(super) log_hold: Option<LogHold>,
     pub(super) event_ranges: EventRangeCache,
     /// Encoders of large revisions for unsynced watchers, each after its revision, the newest encoder first.
@@ -144,6 +145,7 @@ impl<H: History> WatchHub<H> {
             reads: Reads::default(),
             change_lists: ChangeLists::default(),
             log_first: 0,
+            log_cursor: source.event_log().cursor(),
             log_hold: None,
             event_ranges: EventRangeCache::default(),
             large_encoders: VecDeque::new(),
@@ -234,6 +236,7 @@ impl<H: History> WatchHub<H> {
         if self.watchers.len() == 0 {
             // The first watcher does not need the events before it was created.
             self.synced_revision = current;
+            self.log_cursor.set(Some(current));
         }
         let watcher = self.watchers.insert(Watcher {
             watch_id,
@@ -357,6 +360,7 @@ impl<H: History> WatchHub<H> {
     /// history, and no event is sent again.
     pub fn replace_source(&mut self, source: H) {
         self.change_lists = ChangeLists::default();
+        self.log_cursor = source.event_log().cursor();
         self.source = source;
         self.event_ranges.clear();
         self.large_encoders.clear();

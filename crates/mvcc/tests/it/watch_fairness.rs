@@ -143,3 +143,15 @@ fn file_reads_hold_up_only_the_streams_that_need_them() {
     assert_eq!((responses[1].watch_id, responses[1].revision), (-1, 3));
     assert_eq!(settle(&mut hub), 1 + 2);
 }
+
+#[test]
+fn idle_watcher_survives_a_large_revision_that_is_compacted_before_the_hub_runs() {
+    let store = TestStore::new(10_000);
+    let mut hub = WatchHub::new(store.clone(), WatchOptions::default());
+    open(&mut hub, from("idle", 0));
+    store.put("other", "");
+    store.put("other", &"v".repeat(1 << 20));
+    store.compact(store.put("other", ""));
+    store.put("idle", "");
+    assert_eq!(settle(&mut hub), 1);
+}

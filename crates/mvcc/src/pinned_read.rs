@@ -110,7 +110,7 @@ impl PinnedRead {
 
     /// Returns the approximate memory in bytes that a cursor needs to sort its keys, for the range that needs the most.
     pub fn sort_bytes(&self) -> usize {
-        let bytes = |range| sort_bytes(range, self.0.shared.options.index_chunk_keys);
+        let bytes = |range| sort_bytes(range, &self.0.shared.options);
         self.0.ranges.iter().map(bytes).max().unwrap_or(0)
     }
 

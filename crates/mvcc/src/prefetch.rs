@@ -11,9 +11,6 @@ use crate::range::has_revision_filters;
 use crate::record::KeyVersion;
 use crate::shared::Shared;
 
-/// Most keys of one prefetch, and most bytes.
-const KEYS_MAX: usize = 32 << 10;
-const BYTES_MAX: u64 = 64 << 20;
 /// Sizes of the records that gain from it, in bytes. Smaller ones are cached with their page, and larger ones fill their chunks.
 const RECORD_BYTES: std::ops::Range<u32> = 512..64 << 10;
 
@@ -29,11 +26,12 @@ pub(crate) fn prefetch(
     if request.keys_only || request.count_only || has_revision_filters(request) {
         return usize::MAX;
     }
-    let bytes_max = BYTES_MAX.min(shared.backend.cache_free_bytes() / 2);
+    let (keys_max, bytes_max) = shared.options.prefetch_max();
+    let bytes_max = bytes_max.min(shared.backend.cache_free_bytes() / 2);
     let (mut revisions, mut count, mut bytes) = (Vec::new(), 0, 0);
     let visitor = |_: (&[u8], &[u8]), version: KeyVersion| {
         bytes += u64::from(version.record_bytes);
-        if count == wanted.min(KEYS_MAX) || bytes > bytes_max {
+        if count == wanted.min(keys_max) || bytes > bytes_max {
             return ControlFlow::Break(());
         }
         count += 1;

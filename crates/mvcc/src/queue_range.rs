@@ -34,7 +34,8 @@ pub(crate) fn read_queue_end(
         return Ok(None);
     }
     let count = view.lock(at)?.count(range, at);
-    let Some(count) = count.filter(|count| *count > (view.chunk_keys / 8).max(1)) else {
+    let Some(count) = count.filter(|count| *count > (view.options.index_chunk_keys / 8).max(1))
+    else {
         return Ok(None);
     };
     let other_filters = [
@@ -51,7 +52,9 @@ pub(crate) fn read_queue_end(
                 0 => at,
                 revision => revision.min(at),
             };
-            view.lock(at)?.youngest_of_several(range, at, created_max)
+            let changes_max = view.options.index_chunk_keys.saturating_mul(2);
+            view.lock(at)?
+                .youngest_of_several(range, at, created_max, changes_max)
         }
         _ => None,
     };

@@ -13,8 +13,8 @@ use crate::prefetch::prefetch;
 use crate::range::{fetch_limit, limit, order, passes_filters, target, to_i64, without_value};
 use crate::record::{KeyVersion, Record, encode_without_value};
 use crate::value_order::sort_by_value;
-use crate::view::{RECORDS_PER_READ, ReadError, View};
-use crate::{Error, KeyRange, RangeSummary};
+use crate::view::{ReadError, View};
+use crate::{Error, KeyRange, Options, RangeSummary};
 
 /// Position in one range of a [`PinnedRead`]. It returns the same key-values as [`Reader::range`](crate::Reader::range), a
 /// few at a time.
@@ -76,12 +76,8 @@ pub(crate) struct KeyBytes {
 
 /// Number of index chunks that one batch in key order examines.
 const CHUNKS_PER_BATCH: usize = 8;
-/// Most bytes of keys in a batch in key order.
-const BATCH_BYTES_MAX: usize = 256 << 10;
 /// Smallest size of a sorted batch with short keys, in index chunks.
 const CHUNKS_PER_SORTED_BATCH_MIN: usize = 128;
-/// Most bytes of keys in a sorted batch, unless the range would need more than [`SORTED_BATCHES_MAX`] batches.
-const SORTED_BATCH_BYTES_MAX: usize = 4 << 20;
 /// Most sorted batches of a range. Each needs two walks over the range.
 const SORTED_BATCHES_MAX: usize = 16;
 /// Approximate memory for each key of a sorted batch without the key itself, in bytes.
@@ -234,18 +230,22 @@ impl RangeCursor {
             };
             (self.batch, self.position) = (batch.into(), position);
         }
-        Ok(self.batch.len().min(self.left).min(RECORDS_PER_READ))
+        Ok(self
+            .batch
+            .len()
+            .min(self.left)
+            .min(view.options.records_per_read()))
     }
 }
 
 /// Returns the approximate memory in bytes that a cursor needs to sort a range.
-pub(crate) fn sort_bytes(range: &PinnedRange, chunk_keys: usize) -> usize {
+pub(crate) fn sort_bytes(range: &PinnedRange, options: &Options) -> usize {
     let fetched = range.count.min(fetch_limit(&range.request));
     let keys = match sort_target(range) {
         _ if range.request.count_only => 0,
         None => 0,
         Some(SortTarget::Value) => fetched,
-        Some(_) => (sorted_batch_len(range, chunk_keys).min(fetched)).min(limit(&range.request)),
+        Some(_) => (sorted_batch_len(range, options).min(fetched)).min(limit(&range.request)),
     };
     let KeyBytes { longest, total } = range.key_bytes;
     let key_bytes = keys.saturating_mul(longest).min(total);
@@ -306,8 +306,11 @@ fn in_key_order(
 ) -> Result<(Vec<Entry>, Position), ReadError> {
     let keys = position.rest_of(range);
     let (mut batch, mut next) = (Vec::new(), Position::End);
-    let mut keys_left = view.chunk_keys.saturating_mul(CHUNKS_PER_BATCH);
-    let mut bytes_left = BATCH_BYTES_MAX;
+    let mut keys_left = view
+        .options
+        .index_chunk_keys
+        .saturating_mul(CHUNKS_PER_BATCH);
+    let mut bytes_left = view.options.cursor_batch_bytes();
     let visitor = |key: KeyParts<'_>, version| {
         if passes_filters(&range.request, &version) {
             batch.push(entry(range, key, &version));
@@ -348,7 +351,7 @@ fn in_rank_order(
         Position::AfterRank(rank) => Some(*rank),
         _ => None,
     };
-    let len = sorted_batch_len(range, view.chunk_keys).min(wanted);
+    let len = sorted_batch_len(range, view.options).min(wanted);
     let last = if range.count > len {
         nth_rank(view, range, after, len)?
     } else {
@@ -366,9 +369,11 @@ fn in_rank_order(
 }
 
 /// Returns the number of keys in one batch of a sorted range: enough for at most `SORTED_BATCHES_MAX` batches.
-fn sorted_batch_len(range: &PinnedRange, chunk_keys: usize) -> usize {
-    let least = chunk_keys.saturating_mul(CHUNKS_PER_SORTED_BATCH_MIN);
-    let fitting = SORTED_BATCH_BYTES_MAX / range.key_bytes.longest.max(1);
+fn sorted_batch_len(range: &PinnedRange, options: &Options) -> usize {
+    let least = options
+        .index_chunk_keys
+        .saturating_mul(CHUNKS_PER_SORTED_BATCH_MIN);
+    let fitting = options.scan_batch_bytes / range.key_bytes.longest.max(1);
     let least = least.min(fitting).max(1);
     range.count.div_ceil(SORTED_BATCHES_MAX).max(least)
 }

@@ -23,11 +23,6 @@ pub(crate) struct Restored {
     pub(crate) leases: Vec<(Bytes, LeaseId)>,
 }
 
-/// Most rows in a batch. A batch is inserted into the index in key order, so that neighbours are inserted one after another.
-const BATCH_ROWS_MAX: usize = 1 << 16;
-/// Most bytes of keys in a batch.
-const BATCH_KEY_BYTES_MAX: usize = 16 << 20;
-
 /// Restores the store's state. Uses the given index if it was built from the rows that the backend has. Otherwise it reads the
 /// revision table once, in order, without large values. Besides the index, memory use is limited.
 ///
@@ -79,6 +74,8 @@ pub struct KeyIndexBuilder {
     leases: HashMap<Bytes, i64>,
     keys: Vec<u8>,
     batch: Vec<BatchRow>,
+    /// Most rows in a batch, and most bytes of keys. It is inserted in key order, so that neighbours follow each other.
+    batch_max: (usize, usize),
 }
 
 // The only lock in the index guards a cache of searches, and a builder does not search.
@@ -109,6 +106,7 @@ impl KeyIndexBuilder {
             leases: HashMap::new(),
             keys: Vec::new(),
             batch: Vec::new(),
+            batch_max: options.restore_batch_max(),
         }
     }
 
@@ -200,7 +198,7 @@ impl KeyIndexBuilder {
             end: self.keys.len(),
             row,
         });
-        if self.batch.len() >= BATCH_ROWS_MAX || self.keys.len() >= BATCH_KEY_BYTES_MAX {
+        if self.batch.len() >= self.batch_max.0 || self.keys.len() >= self.batch_max.1 {
             self.insert_batch()?;
         }
         Ok(())

@@ -76,7 +76,7 @@ impl Shared {
         View {
             index: &self.index,
             record_source: values,
-            chunk_keys: self.options.index_chunk_keys,
+            options: &self.options,
             overtaken_by,
             budget: None,
         }

@@ -10,7 +10,7 @@ use quorate_backend::{ApplyTxn, Backend, Revision};
 use crate::index::{KeyIndex, KeyParts, WalkProgress};
 use crate::record::KeyVersion;
 use crate::visible_revisions::VisibleRevisions;
-use crate::{Error, KeyRange};
+use crate::{Error, KeyRange, Options};
 
 /// The store as one reader sees it: the index and the source of the records.
 ///
@@ -18,7 +18,7 @@ use crate::{Error, KeyRange};
 pub(crate) struct View<'a> {
     pub(crate) index: &'a RwLock<KeyIndex>,
     pub(crate) record_source: &'a dyn RecordSource,
-    pub(crate) chunk_keys: usize,
+    pub(crate) options: &'a Options,
     /// VisibleRevisions to check for a compaction that overtakes the reader; `None` if a pin blocks compactions.
     pub(crate) overtaken_by: Option<&'a VisibleRevisions>,
     /// Remaining budget of the read; `None` if it has no limit.
@@ -63,13 +63,6 @@ impl RecordSource for ApplyTxn {
         Ok(vec![None; revisions.len()])
     }
 }
-
-/// Most records that are read at once.
-pub(crate) const RECORDS_PER_READ: usize = 1024;
-/// Smallest number of records that are read at once. Fewer are read one by one.
-const RECORDS_PER_READ_MIN: usize = 8;
-/// Most bytes of records that are read before they are charged to the budget.
-const READ_AHEAD_BYTES_MAX: usize = 4 << 20;
 
 /// Approximate memory of a record in a response without its own bytes.
 const RECORD_OVERHEAD_BYTES: usize = 64;
@@ -181,7 +174,7 @@ impl View<'_> {
         revisions: &[Revision],
         bytes_max: usize,
     ) -> Result<Vec<Option<Bytes>>, ReadError> {
-        let bytes_max = bytes_max.min(READ_AHEAD_BYTES_MAX);
+        let bytes_max = bytes_max.min(self.options.scan_batch_bytes);
         Ok(self.record_source.records(revisions, bytes_max)?)
     }
 
@@ -206,21 +199,21 @@ impl View<'_> {
         out: &mut Vec<Bytes>,
     ) -> Result<(), ReadError> {
         out.reserve(revisions.len());
-        if revisions.len() < RECORDS_PER_READ_MIN {
+        if revisions.len() < self.options.records_per_read_min() {
             for revision in revisions {
                 out.push(self.record(revision)?);
             }
             return Ok(());
         }
         let mut revisions = revisions.peekable();
-        let mut part = Vec::with_capacity(revisions.len().min(RECORDS_PER_READ));
+        let mut part = Vec::with_capacity(revisions.len().min(self.options.records_per_read()));
         while revisions.peek().is_some() {
             part.clear();
-            part.extend(revisions.by_ref().take(RECORDS_PER_READ));
+            part.extend(revisions.by_ref().take(self.options.records_per_read()));
             let left = self.budget.map_or(usize::MAX, |budget| budget.bytes.get());
             let records = self
                 .record_source
-                .records(&part, left.min(READ_AHEAD_BYTES_MAX))?;
+                .records(&part, left.min(self.options.scan_batch_bytes))?;
             for (revision, record) in part.iter().zip(records) {
                 out.push(match record {
                     Some(record) => {
@@ -277,13 +270,13 @@ impl View<'_> {
             let walk = self.lock(main)?.visit(
                 rest.as_ref().unwrap_or(range),
                 main,
-                self.chunk_keys,
+                self.options.index_chunk_keys,
                 count,
             );
             // A full chunk has examined `chunk_keys` keys, including those that did not exist then.
             let examined = match walk {
                 WalkProgress::Done => seen,
-                WalkProgress::After(_) => self.chunk_keys,
+                WalkProgress::After(_) => self.options.index_chunk_keys,
             };
             self.charge_keys(examined)?;
             if between()?.is_break() {

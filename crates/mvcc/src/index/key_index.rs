@@ -28,9 +28,6 @@ pub(crate) struct KeyIndex {
     pub(crate) past_counts: Mutex<PastCounts>,
 }
 
-/// Most recent changes that a search for the youngest key of a range examines, while it holds the lock.
-const CHANGES_SEARCHED_MAX: usize = 1024;
-
 /// A key that a deletion removed, and its last version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Removed<'a> {
@@ -263,10 +260,11 @@ impl KeyIndex {
         range: &KeyRange,
         main: i64,
         created_max: i64,
+        changes_max: usize,
     ) -> Option<(Bytes, KeyVersion)> {
         let mut youngest: Option<(&[u8], KeyVersion)> = None;
         let changes = self.recent_changes.newest_up_to(created_max);
-        for (changed, key) in changes.take(CHANGES_SEARCHED_MAX) {
+        for (changed, key) in changes.take(changes_max) {
             let version = range.contains(key).then(|| self.get(key, main)).flatten();
             let Some(version) = version.filter(|version| version.create_revision == changed) else {
                 continue;

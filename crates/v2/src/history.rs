@@ -2,7 +2,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use quorate_mvcc::{EventKind, LogRead, Reader, RevisionEvents};
+use quorate_mvcc::{EventKind, LogRead, Reader, Revision, RevisionEvents};
 
 use crate::form::decimal;
 use crate::layout::{Indexes, Part, decode};
@@ -64,7 +64,7 @@ pub struct HistorySearch<'a> {
 }
 
 /// Past changes of a watch, and the state of the search for them.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Past {
     pub(crate) changes: Vec<Change>,
     /// True if the watch takes no more changes.
@@ -121,6 +121,54 @@ impl<'a> HistorySearch<'a> {
     }
 }
 
+/// State of a [`HistorySearch`] that can move to another thread. A step leaves it unchanged, so it can be repeated.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct SearchState {
+    past: Option<Past>,
+    /// Revision of the tree at the last step.
+    revision: i64,
+}
+
+impl SearchState {
+    /// Returns the state after one more batch of revisions.
+    ///
+    /// # Errors
+    /// Those of [`HistorySearch::advance`].
+    pub fn step(&self, tree: &Tree<'_>, watch: &Watch) -> Result<Self, Error> {
+        let (past, revision) = (self.past.clone(), tree.revision);
+        let mut past = HistorySearch { watch, past }.resume(tree, revision + 1)?;
+        if past.spans.is_empty() {
+            past.extend(tree, revision + 1)?;
+        }
+        past.step(tree, watch)?;
+        Ok(Self {
+            past: Some(past),
+            revision,
+        })
+    }
+
+    /// Returns the search and the current tree without a read, unless more steps are needed.
+    pub fn finished<'a>(
+        &self,
+        layout: &'a Layout,
+        reader: &'a Reader,
+        watch: &'a Watch,
+    ) -> Option<(HistorySearch<'a>, Tree<'a>)> {
+        let past = self.past.as_ref().filter(|past| past.spans.is_empty())?;
+        let (revision, indexes, past) =
+            (reader.current_revision(), past.indexes, Some(past.clone()));
+        let import = |at: i64| reader.key_state(&layout.import, Revision::new(at + 1, 0));
+        let tree = Tree {
+            layout,
+            reader,
+            revision,
+            indexes,
+        };
+        (import(self.revision) == import(revision)).then_some((HistorySearch { watch, past }, tree))
+    }
+}
+
 impl Past {
     /// Adds the revisions before `end` to those that are to be searched.
     fn extend(&mut self, tree: &Tree<'_>, end: i64) -> Result<(), Error> {
@@ -164,7 +212,11 @@ impl Past {
 }
 
 /// Reads one batch of the revisions `from..to`, at least the first: from the event log, or else from the backend.
-pub(crate) fn read_revisions(
+///
+/// # Errors
+/// The store fails.
+#[doc(hidden)]
+pub fn read_revisions(
     reader: &Reader,
     from: i64,
     to: i64,

@@ -1,12 +1,13 @@
 //! Watchers, and the delivery of events to them.
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_mvcc::Reader;
+use quorate_mvcc::{Reader, RevisionEvents};
 
 use crate::history::{Change, changes_of, is_import, read_revisions};
+use crate::layout::Indexes;
 use crate::{Error, HistorySearch, KeyPath, Layout, Tree, Watch};
 
 /// Maximum number of changes that wait for one stream. A stream that is further behind ends after them.
@@ -29,6 +30,23 @@ pub enum WatchOutput {
     Pending,
     /// The end: after the event of a long poll, or because events would be lost. The client then asks again from its index.
     End,
+}
+
+/// Event whose nodes a memory-only reader cannot read.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct UnreadEvent(Arc<Change>);
+
+impl UnreadEvent {
+    /// Returns the event as a line of JSON; `None` if its change has no event.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub fn read(&self, now_ns: i64, tree: &Tree<'_>) -> Result<Option<Bytes>, Error> {
+        Ok(tree
+            .event(now_ns, &self.0)?
+            .map(|event| event.to_json().into()))
+    }
 }
 
 /// Watchers of one thread. They share one cursor in the store, and one encoding of each event.
@@ -122,11 +140,33 @@ impl WatchHub {
     /// Reads one batch of new revisions, and queues their changes for the watchers. Returns true if more revisions remain.
     /// After an import or an error of the store, it closes all watchers.
     pub fn advance(&mut self, layout: &Layout, reader: &Reader) -> bool {
-        let end = reader.event_log().last_revision() + 1;
-        if self.by_path.is_empty() || self.revision + 1 >= end {
-            return false;
+        self.unread_revisions(reader).is_some_and(|unread| {
+            let read = read_revisions(reader, unread.start, unread.end);
+            self.advance_with(layout, reader, unread, read)
+        })
+    }
+
+    /// Returns the revisions that the hub needs next.
+    #[doc(hidden)]
+    pub fn unread_revisions(&self, reader: &Reader) -> Option<Range<i64>> {
+        let unread = self.revision + 1..reader.event_log().last_revision() + 1;
+        (!self.by_path.is_empty() && !unread.is_empty()).then_some(unread)
+    }
+
+    /// Does the same as [`WatchHub::advance`] with the result of a read of those revisions. It does not read the file.
+    #[doc(hidden)]
+    pub fn advance_with(
+        &mut self,
+        layout: &Layout,
+        reader: &Reader,
+        Range { start, end }: Range<i64>,
+        read: Result<Vec<Arc<RevisionEvents>>, Error>,
+    ) -> bool {
+        if start != self.revision + 1 {
+            return true;
         }
-        if !matches!(self.distribute(layout, reader, end), Ok(true)) {
+        let distributed = read.and_then(|read| self.distribute(layout, reader, read, end));
+        if !matches!(distributed, Ok(true)) {
             // Clients that ask again get the reason: cleared history, new indexes, or the error of the store.
             let open: Vec<WatcherId> = self.by_path.values().flatten().copied().collect();
             open.iter().for_each(|id| self.close(*id));
@@ -150,21 +190,42 @@ impl WatchHub {
         reader: &Reader,
         id: WatcherId,
     ) -> WatchOutput {
+        self.try_take(now_ns, layout, reader, id)
+            .unwrap_or(WatchOutput::End)
+    }
+
+    /// Does the same as [`WatchHub::take`] with a memory-only reader.
+    ///
+    /// # Errors
+    /// The next event needs the file. The caller must read and send it.
+    #[doc(hidden)]
+    pub fn try_take(
+        &mut self,
+        now_ns: i64,
+        layout: &Layout,
+        reader: &Reader,
+        id: WatcherId,
+    ) -> Result<WatchOutput, UnreadEvent> {
         while let Some(watcher) = self.watchers.get_mut(&id) {
             let Some(change) = watcher.queue.pop_front() else {
-                return if watcher.is_closed {
+                return Ok(if watcher.is_closed {
                     WatchOutput::End
                 } else {
                     WatchOutput::Pending
-                };
+                });
             };
-            match self.encode(now_ns, layout, reader, &change) {
-                Ok(Some(line)) => return WatchOutput::Event(line),
+            if let Some(line) = self.encoded.get(&(change.revision, change.path.clone())) {
+                return Ok(WatchOutput::Event(line.clone()));
+            }
+            let event = UnreadEvent(change);
+            match Tree::read(layout, reader, |tree| event.read(now_ns, tree)) {
+                Ok(Some(line)) => return Ok(WatchOutput::Event(self.share(&event, line))),
                 Ok(None) => {}
+                Err(Error::Store(error)) if error.would_block() => return Err(event),
                 Err(_) => self.remove(id),
             }
         }
-        WatchOutput::End
+        Ok(WatchOutput::End)
     }
 
     /// Stops giving a watcher new changes. It ends after those in its queue.
@@ -181,10 +242,15 @@ impl WatchHub {
         }
     }
 
-    /// Reads one batch of revisions before `end`, and queues their changes for the watchers. Stops and returns false at
+    /// Queues the changes of a batch of revisions before `end` for the watchers. Stops and returns false at
     /// an import, which changes the meaning of indexes.
-    fn distribute(&mut self, layout: &Layout, reader: &Reader, end: i64) -> Result<bool, Error> {
-        let revisions = read_revisions(reader, self.revision + 1, end)?;
+    fn distribute(
+        &mut self,
+        layout: &Layout,
+        reader: &Reader,
+        revisions: Vec<Arc<RevisionEvents>>,
+        end: i64,
+    ) -> Result<bool, Error> {
         self.revision = revisions.last().map_or(end - 1, |last| last.main);
         for revision in revisions {
             if is_import(layout, &revision) {
@@ -193,9 +259,15 @@ impl WatchHub {
             for change in changes_of(layout, &revision)? {
                 let mut ids = self.watchers_at_or_above(&change);
                 if change.removes_directory() {
-                    Tree::read(layout, reader, |tree| {
-                        self.add_watchers_inside(tree, &change, &mut ids)
-                    })?;
+                    // The search needs no indexes.
+                    let (revision, indexes) = (change.revision - 1, Indexes::default());
+                    let before = Tree {
+                        layout,
+                        reader,
+                        revision,
+                        indexes,
+                    };
+                    self.add_watchers_inside(&before, &change, &mut ids)?;
                 }
                 self.deliver(&Arc::new(change), ids);
             }
@@ -219,13 +291,12 @@ impl WatchHub {
     /// Adds to `ids` the watchers of the nodes that existed inside the directory that `change` removes.
     fn add_watchers_inside(
         &self,
-        tree: &Tree<'_>,
+        before: &Tree<'_>,
         change: &Change,
         ids: &mut Vec<WatcherId>,
     ) -> Result<(), Error> {
         let [first, end] = [b"/", b"0"].map(|end| [change.path.as_bytes(), end].concat());
         let inside = (Bound::Included(&first[..]), Bound::Excluded(&end[..]));
-        let before = tree.at(change.revision - 1);
         let mut found = Vec::new();
         for (path, watchers) in self.by_path.range::<[u8], _>(inside) {
             if before.has_node(path, false)? || before.has_node(path, true)? {
@@ -254,22 +325,13 @@ impl WatchHub {
         }
     }
 
-    /// Returns the event of a change as a line of JSON, from the cache if possible; `None` if the change has no event.
-    fn encode(
-        &mut self,
-        now_ns: i64,
-        layout: &Layout,
-        reader: &Reader,
-        change: &Change,
-    ) -> Result<Option<Bytes>, Error> {
+    /// Caches the line of an event, and returns the copy that all watchers share.
+    #[doc(hidden)]
+    pub fn share(&mut self, UnreadEvent(change): &UnreadEvent, line: Bytes) -> Bytes {
         let key = (change.revision, change.path.clone());
         if let Some(line) = self.encoded.get(&key) {
-            return Ok(Some(line.clone()));
+            return line.clone();
         }
-        let Some(event) = Tree::read(layout, reader, |tree| tree.event(now_ns, change))? else {
-            return Ok(None);
-        };
-        let line = Bytes::from(event.to_json());
         while (self.encoded.len() >= CACHE_EVENTS_MAX || self.encoded_bytes > CACHE_BYTES_MAX)
             && let Some((_, oldest)) = self.encoded.pop_first()
         {
@@ -277,7 +339,7 @@ impl WatchHub {
         }
         self.encoded_bytes += line.len();
         self.encoded.insert(key, line.clone());
-        Ok(Some(line))
+        line
     }
 }
 

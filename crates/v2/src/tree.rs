@@ -2,7 +2,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_mvcc::{Error as StoreError, ReadLimit, Reader};
+use quorate_mvcc::{Error as StoreError, ReadLimit, Reader, Revision};
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::mvccpb::KeyValue;
 
@@ -107,9 +107,16 @@ impl<'a> Tree<'a> {
         }
     }
 
-    /// Returns true if `path` has the key of a directory (`is_dir`) or of a file.
+    /// Returns true if `path` has the key of a directory (`is_dir`) or of a file. It reads only the key index.
     pub(crate) fn has_node(&self, path: &KeyPath, is_dir: bool) -> Result<bool, Error> {
-        Ok(self.record(&self.layout.node(path, is_dir))?.is_some())
+        let key = self.layout.node(path, is_dir);
+        let state = self
+            .reader
+            .key_state(&key, Revision::new(self.revision + 1, 0));
+        if self.revision < self.reader.compact_revision() {
+            return Err(StoreError::Compacted.into());
+        }
+        Ok(state.live > 0)
     }
 
     /// Returns the node at `path` without children, and the mod revision of its key; `None` if it is missing. A directory hides

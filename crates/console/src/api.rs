@@ -114,7 +114,7 @@ pub trait Cluster: Source {
     async fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, Failure>;
 
     /// Returns the request for a page of keys, with a lower limit if the host has no memory for so many.
-    fn fit(&self, request: pb::RangeRequest) -> pb::RangeRequest {
+    async fn fit(&self, request: pb::RangeRequest) -> pb::RangeRequest {
         request
     }
 

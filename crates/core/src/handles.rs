@@ -60,6 +60,17 @@ pub struct StoreHandles {
 }
 
 impl StoreHandles {
+    /// Returns handles whose reads fail instead of waiting for the disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn memory_only(self) -> Self {
+        Self {
+            reader: self.reader.memory_only(),
+            backend: self.backend.memory_only(),
+            quota: self.quota,
+        }
+    }
+
     /// Returns the keys whose current value is known to be damaged.
     #[doc(hidden)]
     pub fn damaged_keys(&self) -> Vec<DamagedValue> {

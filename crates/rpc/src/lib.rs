@@ -98,6 +98,7 @@ mod blocking;
 mod debug_vars;
 mod encode;
 mod fair_semaphore;
+mod file_reads;
 mod large_read;
 mod leader_client;
 mod member_metrics;

@@ -15,7 +15,7 @@ pub(crate) struct SharedResources {
     pub(crate) background: BackgroundThread,
     /// Lock that lets the member run one defragmentation at a time.
     pub(crate) defragment_lock: Arc<Semaphore>,
-    permits: WorkPermits,
+    pub(crate) permits: WorkPermits,
     /// Memory of the large responses to calls without a connection.
     own_usage: Arc<ConnectionUsage>,
 }

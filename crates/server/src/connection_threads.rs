@@ -143,6 +143,7 @@ pub(crate) fn start_connection_threads(
         options.seed = options.seed.wrapping_add(index as u64);
         let instrumentation = bound_server.instrumentation.clone();
         let serve = move || {
+            quorate_backend::forbid_file_reads();
             let services = || {
                 let v2 = parts.v2.clone();
                 let services = parts

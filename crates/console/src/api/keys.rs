@@ -32,7 +32,7 @@ async fn names(
         serializable: true,
         ..all
     };
-    range(cluster, cluster.fit(request)).await
+    range(cluster, cluster.fit(request).await).await
 }
 
 /// Returns the beginning of a key by which the console tells it apart.

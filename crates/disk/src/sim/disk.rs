@@ -37,6 +37,13 @@ impl SimDisk {
         }
     }
 
+    /// Blocks every operation until the result is dropped.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn hang(&self) -> impl Sized {
+        self.state.lock()
+    }
+
     /// Returns the number of operations so far, which is also the number of the next one.
     #[must_use]
     pub fn operations(&self) -> u64 {

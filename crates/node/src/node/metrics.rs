@@ -58,7 +58,7 @@ fn free_space(config: &Config) -> MetricsSource {
 }
 
 fn render_damage(stores: &CurrentStores, text: &mut TextEncoder) {
-    let backend = stores.backend();
+    let backend = stores.backend().memory_only();
     let pages = backend.damaged_page().iter().len();
     let count = (backend.damaged_values().len() + pages) as u64;
     text.own_metric("quorate_backend_damaged_values")

@@ -11,6 +11,7 @@ use quorate_core::{
     AdmissionLimits, Handles, StoreHandles, Submission, SubmitResult, request_timeout_ms,
 };
 use quorate_frontend::call::ClientCertificate;
+use quorate_frontend::connection_info::CallOrigin;
 use quorate_frontend::metrics::ThreadGauges;
 use quorate_frontend::{Call, Clock, Code, Message, Registry, Status, ThreadMetrics};
 use quorate_mvcc::validate::Limits;
@@ -28,6 +29,7 @@ use super::watch_driver::WatchDriver;
 use super::watchdog::{CommitWatchdog, LeaderWatchdog};
 use crate::blocking::{BlockingPool, drop_on_pool};
 use crate::encode::{self, Header};
+use crate::file_reads::FileReads;
 use crate::leader_client::LeaderLink;
 use crate::raft_client::{Mailboxes, RaftClient, unexpected_result_status};
 use crate::shared_resources::SharedResources;
@@ -96,6 +98,7 @@ pub(crate) struct Context {
     pub(crate) registry: Arc<Registry>,
     pub(crate) raft_client: Rc<RaftClient>,
     pub(crate) watch_driver: WatchDriver,
+    pub(crate) file_reads: Rc<FileReads>,
     pub(crate) resources: Arc<SharedResources>,
     /// True if a caller may act as the user of its certificate (`client-cert-auth`).
     pub(crate) has_client_cert_auth: Cell<bool>,
@@ -140,16 +143,19 @@ impl Context {
         // The generation is read first. If the stores change in between, the hub only gets them once more than
         // necessary.
         let generation = handles.live.generation();
-        let current = handles.live.current();
+        let current = handles.live.current().memory_only();
         let store = (generation, current.reader.clone());
         let (intake, stores) = (handles.intake.clone(), handles.live.clone());
-        let watch = WatchDriver::new(store, watch_options, intake, stores);
+        let resources = mailboxes.resources.share(&registry);
+        let file_reads = FileReads::new(resources.permits.file_reads.clone());
+        let watch = WatchDriver::new(store, watch_options, intake, stores, file_reads.clone());
         // The registry counts one thread more than there are connection threads, for the metrics listeners.
         let threads = registry.threads().saturating_sub(1);
         let limits = AdmissionLimits::new(threads, request_timeout_ms(options.election_timeout_ms));
         let (queue, metrics) = (handles.intake.clone(), registry.thread(thread));
         Rc::new(Self {
-            resources: mailboxes.resources.share(&registry),
+            resources,
+            file_reads,
             has_client_cert_auth: Cell::new(false),
             raft_client: RaftClient::new(thread, queue, mailboxes, limits, metrics.clone()),
             metrics,
@@ -175,19 +181,36 @@ impl Context {
         &self.handles.auth
     }
 
-    /// Returns the current stores. Must not be held over an `await`.
+    /// Returns the current stores, with memory-only handles. Must not be held over an `await`.
     pub(crate) fn stores(&self) -> Ref<'_, StoreHandles> {
         let generation = self.handles.live.generation();
         if self.cached_stores.borrow().0 != generation {
-            let current = self.handles.live.current();
+            let current = self.handles.live.current().memory_only();
             drop_on_pool(self.cached_stores.replace((generation, current)));
         }
         Ref::map(self.cached_stores.borrow(), |(_, current)| current)
     }
 
-    /// Returns the current reader of keys. Must not be held over an `await`.
+    /// Returns the current memory-only reader of keys. Must not be held over an `await`.
     pub(crate) fn reader(&self) -> Ref<'_, Reader> {
         Ref::map(self.stores(), |current| &current.reader)
+    }
+
+    /// Runs a small read on this thread. If it needs the file, runs it again on the blocking pool.
+    pub(crate) async fn read<T: Send + 'static>(
+        &self,
+        origin: CallOrigin,
+        read: impl Fn(&Reader) -> Result<T, quorate_mvcc::Error> + Send + 'static,
+    ) -> Result<Result<T, quorate_mvcc::Error>, Status> {
+        let in_memory = read(&self.reader());
+        if !in_memory
+            .as_ref()
+            .is_err_and(quorate_mvcc::Error::would_block)
+        {
+            return Ok(in_memory);
+        }
+        let reader = self.reader().blocking();
+        self.file_reads.run(origin, move || read(&reader)).await
     }
 
     pub(crate) fn now_ms(&self) -> u64 {

@@ -1,33 +1,25 @@
 //! Watches that the server creates itself, without a stream of a client.
 use std::future::poll_fn;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::task::Poll;
 
+use quorate_frontend::connection_info::CallOrigin;
 use quorate_mvcc::{DeferredResponse, ResponsePart, StreamId, WatchCreate, WatchResponse};
 
 use super::context::Context;
-
-/// Maximum size of the responses taken from the hub at one time, in bytes.
-const TAKE_MAX_BYTES: usize = 128 * 1024;
 
 /// Watch stream of the thread's hub, closed when dropped.
 pub(super) struct KeyWatch {
     context: Rc<Context>,
     id: StreamId,
-    /// Address of the client for which the server watches.
-    remote: SocketAddr,
 }
 
 impl KeyWatch {
-    /// Opens a stream without watchers.
-    pub(super) fn open(context: &Rc<Context>, remote: SocketAddr) -> Self {
-        let now_ms = context.now_ms();
-        let id = context.watch_driver.hub.borrow_mut().open_stream(now_ms);
+    /// Opens a stream without watchers on behalf of a client.
+    pub(super) fn open(context: &Rc<Context>, origin: CallOrigin) -> Self {
         Self {
             context: context.clone(),
-            id,
-            remote,
+            id: context.watch_driver.open(context.now_ms(), origin),
         }
     }
 
@@ -40,40 +32,34 @@ impl KeyWatch {
     ///
     /// # Cancel safety
     ///
-    /// Safe: no response is lost.
+    /// Not safe: responses may be lost.
     pub(super) async fn next(&self) -> Vec<WatchResponse> {
         let driver = &self.context.watch_driver;
-        poll_fn(|cx| {
-            driver.register_waker(self.id, cx.waker());
-            loop {
-                let mut responses = driver.hub.borrow_mut().take(self.id, TAKE_MAX_BYTES);
-                if responses.is_empty() {
-                    return Poll::Pending;
-                }
-                // Watchers that waited for room in the stream can continue.
-                driver.schedule();
-                if let Some(last) = responses.pop_if(|last| last.events.is_deferred()) {
-                    self.read_deferred(last, &mut responses);
-                }
-                responses.retain(|response| !response.created || response.canceled);
-                if !responses.is_empty() {
-                    return Poll::Ready(responses);
-                }
+        loop {
+            let mut responses = poll_fn(|cx| {
+                driver.register_waker(self.id, cx.waker());
+                let responses = Some(driver.take(self.id)).filter(|all| !all.is_empty());
+                responses.map_or(Poll::Pending, Poll::Ready)
+            })
+            .await;
+            if let Some(last) = responses.pop_if(|last| last.events.is_deferred()) {
+                Box::pin(self.read_deferred(last, &mut responses)).await;
             }
-        })
-        .await
+            responses.retain(|response| !response.created || response.canceled);
+            if !responses.is_empty() {
+                return responses;
+            }
+        }
     }
 
     /// Appends the events of a large response, or a cancellation if they cannot be read any more.
-    fn read_deferred(&self, response: WatchResponse, out: &mut Vec<WatchResponse>) {
-        let watch_id = response.watch_id;
-        let mut deferred = DeferredResponse::new(response, false);
-        while let Some(response) = deferred.as_mut().filter(|response| !response.is_done()) {
-            let Ok(ResponsePart::Messages(messages)) =
-                self.context
-                    .watch_driver
-                    .read_deferred(self.remote, self.id, response)
-            else {
+    async fn read_deferred(&self, response: WatchResponse, out: &mut Vec<WatchResponse>) {
+        let (driver, watch_id) = (&self.context.watch_driver, response.watch_id);
+        let mut deferred = DeferredResponse::new(response, false).map(Box::new);
+        while let Some(response) = deferred {
+            tokio::task::yield_now().await;
+            let read = driver.read_deferred(self.id, response).await;
+            let Ok((ResponsePart::Messages(messages), rest)) = read else {
                 return out.push(WatchResponse {
                     watch_id,
                     canceled: true,
@@ -81,6 +67,7 @@ impl KeyWatch {
                 });
             };
             out.extend(messages);
+            deferred = rest;
         }
     }
 }

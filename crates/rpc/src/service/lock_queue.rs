@@ -84,7 +84,7 @@ impl Caller {
 
     /// Opens a watch stream without watchers for the caller.
     pub(super) fn open_watch(&self) -> KeyWatch {
-        KeyWatch::open(&self.context, self.call.origin().remote)
+        KeyWatch::open(&self.context, self.call.origin())
     }
 
     /// Checks that the caller may still read a range.
@@ -109,7 +109,12 @@ impl Caller {
             response.wait().await
         };
         let response = self.with_current_permissions(attempt).await?;
-        decode(response.to_wire().slice(PREFIX_BYTES..))
+        let (reads, origin) = (&self.context.file_reads, self.call.origin());
+        let wire = match response.has_remainder() {
+            true => reads.run(origin, move || response.to_wire()).await?,
+            false => response.to_wire(),
+        };
+        decode(wire.slice(PREFIX_BYTES..))
     }
 
     /// Runs a request as [`Caller::try_call`] does, with the error codes of the services `Lock` and `Election`.

@@ -120,7 +120,7 @@ pub(super) fn hash(context: &Rc<Context>, call: &Call) -> UnaryResponse {
     UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Maintenance)?;
-        let (pool, reader) = (context.pool(&call), context.reader().clone());
+        let (pool, reader) = (context.pool(&call), context.reader().blocking());
         let started = Instant::now();
         let (hash, revision) = pool.hash_store(move || reader.hash()).await??;
         context.registry.maintenance().record_hash(started);
@@ -141,7 +141,7 @@ pub(super) fn hash_kv(
     Ok(UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Maintenance)?;
-        let (pool, reader) = (context.pool(&call), context.reader().clone());
+        let (pool, reader) = (context.pool(&call), context.reader().blocking());
         wait_for_compaction(&context, request.revision).await;
         let started = Instant::now();
         let hash = pool

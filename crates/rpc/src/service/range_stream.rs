@@ -46,10 +46,22 @@ async fn send(
     let options = RangeStreamOptions {
         chunk_bytes: context.options.max_request_bytes,
     };
-    let mut stream = context.reader().range_stream(&request, options)?;
-    // The first chunk has few keys, so it is read on this thread.
-    let mut keys = 0;
-    let mut chunk = read_next_chunk(&mut stream, &context.handles.view, &mut keys)?;
+    let read_on_pool = async |mut stream: RangeStream| {
+        let (pool, view, mut keys) = (context.pool(&call), context.handles.view.clone(), 0);
+        let read = move || {
+            let piece = read_next_chunk(&mut stream, &view, &mut keys);
+            ((stream, keys), piece)
+        };
+        pool.read_chunk(options.chunk_bytes.saturating_mul(2), read)
+            .await
+    };
+    // The first chunk has few keys, so it is read on this thread if it is in memory.
+    let (mut stream, mut keys) = (context.reader().range_stream(&request, options)?, 0);
+    let first = read_next_chunk(&mut stream, &context.handles.view, &mut keys);
+    let ((mut stream, mut keys), mut chunk) = match first {
+        Err(error) if error.would_block() => read_on_pool(stream.into_blocking()).await?,
+        first => ((stream.into_blocking(), keys), first?),
+    };
     while let Some(message) = chunk {
         let counts = Counts {
             bytes: amount(message.wire_len()),
@@ -68,14 +80,7 @@ async fn send(
         if stream.has_ended() {
             break;
         }
-        let view = context.handles.view.clone();
-        let (pool, bytes) = (context.pool(&call), options.chunk_bytes.saturating_mul(2));
-        ((stream, keys), chunk) = pool
-            .read_chunk(bytes, move || {
-                let piece = read_next_chunk(&mut stream, &view, &mut keys);
-                ((stream, keys), piece)
-            })
-            .await?;
+        ((stream, keys), chunk) = read_on_pool(stream).await?;
     }
     Ok(context.auth().recheck(&identity)?)
 }

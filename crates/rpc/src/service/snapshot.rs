@@ -54,7 +54,8 @@ pub(super) async fn serve(
             break;
         }
     }
-    let mut sending = OutgoingSnapshot::new(sizer).map_err(image_error_status)?;
+    let sending = (context.file_reads).run(call.origin(), || OutgoingSnapshot::new(sizer));
+    let mut sending = sending.await?.map_err(image_error_status)?;
     while sending.remaining > 0 {
         let (next, chunks) = background
             .run_step(&mut throttle, sending, OutgoingSnapshot::step)

@@ -23,9 +23,6 @@ use super::insight::{ObservedCall, count_events};
 use super::watch_driver::Pause;
 use crate::encode;
 
-/// Maximum size of the responses taken from the hub at one time, in bytes, so that many streams can share the thread.
-const TAKE_MAX_BYTES: usize = 128 * 1024;
-
 /// Maximum number of iterations of a stream before other tasks run.
 const ITERATIONS_MAX: usize = 64;
 
@@ -49,6 +46,15 @@ struct Stream {
     pause: Pause,
 }
 
+/// Work of a stream for which it may have to wait.
+enum Work {
+    Request(Bytes),
+    /// The caller has room for the next part of this response.
+    Deferred(Box<DeferredResponse>),
+    /// The stream has used up its turn.
+    Yield,
+}
+
 impl Drop for Stream {
     fn drop(&mut self) {
         self.context.watch_driver.close(self.id);
@@ -65,11 +71,7 @@ pub(super) async fn serve(
     mut inbound: RequestStream,
     outbound: ResponseSink,
 ) -> Result<(), Status> {
-    let id = context
-        .watch_driver
-        .hub
-        .borrow_mut()
-        .open_stream(context.now_ms());
+    let id = context.watch_driver.open(context.now_ms(), call.origin());
     let call = Rc::new(call);
     if let Some(observer) = context.observer.as_ref() {
         observer.watch_streams.borrow_mut().insert(id, call.clone());
@@ -85,10 +87,14 @@ pub(super) async fn serve(
     let mut is_ended = false;
     loop {
         for _ in 0..REQUESTS_PER_TURN {
-            let request =
-                poll_fn(|cx| stream.poll(cx, &mut inbound, &outbound, &mut is_ended)).await?;
-            // The box keeps an idle stream small.
-            Box::pin(stream.handle(request)).await?;
+            // The boxes keep an idle stream small.
+            match poll_fn(|cx| stream.poll(cx, &mut inbound, &outbound, &mut is_ended)).await? {
+                Work::Request(request) => Box::pin(stream.handle(request)).await?,
+                Work::Deferred(response) => {
+                    Box::pin(stream.send_deferred(response, &outbound)).await?
+                }
+                Work::Yield => break,
+            }
         }
         yield_to_sockets().await;
     }
@@ -104,79 +110,91 @@ async fn yield_to_sockets() {
 }
 
 impl Stream {
-    /// Sends pending responses. Becomes ready with the next request of the caller. Sets `is_ended` after the caller's
-    /// last request.
+    /// Sends pending responses. Becomes ready with any other work. Sets `is_ended` after the caller's last request.
     fn poll(
         &self,
         cx: &mut task::Context<'_>,
         inbound: &mut RequestStream,
         outbound: &ResponseSink,
         is_ended: &mut bool,
-    ) -> Poll<Result<Bytes, Status>> {
+    ) -> Poll<Result<Work, Status>> {
         self.context
             .watch_driver
             .register_waker(self.id, cx.waker());
         for _ in 0..ITERATIONS_MAX {
-            let sent = self.send(cx, outbound)?;
+            let may_send = self.may_send(cx, outbound);
+            let sent =
+                may_send && self.deferred.borrow().is_none() && self.send_queued(outbound)?;
             let has_room = self.context.watch_driver.hub.borrow().has_room(self.id);
             if !*is_ended && has_room {
                 match inbound
                     .poll_next(cx)
                     .map_err(|status| self.record_failure(false, status))?
                 {
-                    Poll::Ready(Some(request)) => return Poll::Ready(Ok(request)),
+                    Poll::Ready(Some(request)) => return Poll::Ready(Ok(Work::Request(request))),
                     Poll::Ready(None) => *is_ended = true,
                     Poll::Pending => {}
                 }
             }
             if !sent {
-                return Poll::Pending;
-            }
-            // Each part of a large response reads the store.
-            if self.deferred.borrow().is_some() {
-                break;
+                let deferred = self.deferred.borrow_mut().take_if(|_| may_send);
+                return deferred.map_or(Poll::Pending, |one| Poll::Ready(Ok(Work::Deferred(one))));
             }
         }
-        cx.waker().wake_by_ref();
-        Poll::Pending
+        Poll::Ready(Ok(Work::Yield))
     }
 
-    /// Sends pending responses if the caller has room for them. Returns true if there were any.
-    fn send(&self, cx: &mut task::Context<'_>, outbound: &ResponseSink) -> Result<bool, Status> {
-        if self.pause.poll(cx).is_pending()
-            || !outbound.may_pass_unread_streams() && outbound.poll_ready(cx).is_pending()
-        {
+    fn may_send(&self, cx: &mut task::Context<'_>, outbound: &ResponseSink) -> bool {
+        self.pause.poll(cx).is_ready()
+            && (outbound.may_pass_unread_streams() || outbound.poll_ready(cx).is_ready())
+    }
+
+    /// Sends the next responses of the hub. Returns true if there were any.
+    fn send_queued(&self, outbound: &ResponseSink) -> Result<bool, Status> {
+        let mut responses = self.context.watch_driver.take(self.id);
+        self.burst.update(|count| count + responses.len());
+        if responses.is_empty() {
+            if self.burst.take() >= BURST_RESPONSES {
+                self.pause.begin(BURST_PAUSE);
+            }
             return Ok(false);
         }
+        if let Some(last) = responses.pop_if(|last| last.events.is_deferred()) {
+            self.deferred
+                .replace(DeferredResponse::new(last, true).map(Box::new));
+        }
+        self.send(&ResponsePart::Messages(responses), outbound)?;
+        Ok(true)
+    }
+
+    /// Reads and sends the next part of a large response, unless other streams take the room first.
+    async fn send_deferred(
+        &self,
+        response: Box<DeferredResponse>,
+        outbound: &ResponseSink,
+    ) -> Result<(), Status> {
         let driver = &self.context.watch_driver;
-        let mut deferred = self.deferred.borrow_mut();
-        let part = if let Some(response) = &mut *deferred {
-            let part = driver.read_deferred(self.call.origin().remote, self.id, response);
-            deferred.take_if(|response| response.is_done());
-            part.map_err(|status| self.record_failure(true, status))?
-        } else {
-            let mut responses = driver.hub.borrow_mut().take(self.id, TAKE_MAX_BYTES);
-            self.burst.update(|count| count + responses.len());
-            if responses.is_empty() {
-                if self.burst.take() >= BURST_RESPONSES {
-                    self.pause.begin(BURST_PAUSE);
-                }
-                return Ok(false);
-            }
-            if let Some(last) = responses.pop_if(|last| last.events.is_deferred()) {
-                *deferred = DeferredResponse::new(last, true).map(Box::new);
-            }
-            // Watchers that waited for room in the stream can continue.
-            driver.schedule();
-            ResponsePart::Messages(responses)
-        };
+        let _memory = driver.wait_to_read_part(&self.call).await;
+        if !poll_fn(|cx| Poll::Ready(self.may_send(cx, outbound))).await {
+            self.deferred.replace(Some(response));
+            return Ok(());
+        }
+        let read = driver.read_deferred(self.id, response);
+        let (part, rest) = read
+            .await
+            .map_err(|status| self.record_failure(true, status))?;
+        self.deferred.replace(rest);
+        self.send(&part, outbound)
+    }
+
+    fn send(&self, part: &ResponsePart, outbound: &ResponseSink) -> Result<(), Status> {
         let started = Instant::now();
-        let (message, counts) = encode_part(self.context.whole_header(0), &part);
+        let (message, counts) = encode_part(self.context.whole_header(0), part);
         count_events(
             &self.context,
             &self.call,
             self.id,
-            &part,
+            part,
             (counts.events, message.wire_len()),
         );
         if message.wire_len() > 0 {
@@ -185,7 +203,7 @@ impl Stream {
                 .map_err(|status| self.record_failure(true, status))?;
             self.context.metrics.watch_sent(counts, started.elapsed());
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Counts a failed stream, unless its caller left. Returns `status`, or etcd's status of a cancelled watch if the

@@ -4,24 +4,31 @@
 //! raft loop sets a flag for each connection thread, and wakes the task [`WatchDriver::run`] of those that have watch streams
 //! (`Mailboxes::published`). The task takes the flag and advances the hub, which reads the log and queues responses for the
 //! matching watchers (`mvcc/src/watch/delivery.rs`). Then it wakes their streams, which send the responses (`watch.rs`).
+//!
+//! The hub's reader is memory-only. The driver runs the hub's file reads on the blocking pool.
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::{Future as _, poll_fn};
-use std::net::SocketAddr;
 use std::pin::{Pin, pin};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{self, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use futures_util::future::{Either, LocalBoxFuture};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use quorate_core::{CurrentStores, RequestQueue};
-use quorate_frontend::{Code, Status};
+use quorate_frontend::connection_info::CallOrigin;
+use quorate_frontend::{Call, Code, Status};
 use quorate_mvcc::{
-    DeferredResponse, Error, Reader, ResponsePart, StreamId, WatchCreate, WatchHub, WatchOptions,
+    DeferredResponse, Error, FileRead, Reader, ResponsePart, StreamId, WatchCreate, WatchHub,
+    WatchOptions, WatchResponse,
 };
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Mutex, Notify, Semaphore};
 use tokio::time::{Sleep, sleep};
 
 use crate::blocking::drop_on_pool;
+use crate::file_reads::FileReads;
 use crate::raft_client::RaftClient;
 
 /// Approximate time that a client needs to read one watch response. If the hub has nothing left to do after many
@@ -39,8 +46,14 @@ const WATCH_STEPS_MAX: usize = 16;
 /// Time after which the hub begins no further step before other tasks of the thread run.
 const WATCH_STEPS_TIME_MAX: Duration = Duration::from_millis(1);
 
+/// Maximum size of the responses taken from the hub at one time, in bytes, so that many streams can share the thread.
+const TAKE_MAX_BYTES: usize = 128 * 1024;
+
 /// Number of watchers that may resume before the sockets of other clients are polled.
 const RESUMES_PER_TURN: usize = 8;
+
+/// Number of parts of large responses that are read before the sockets are polled.
+const PARTS_PER_TURN: usize = 2;
 
 /// Size from which on the events of a response are read only as fast as the client reads them, in bytes.
 const QUEUED_RESPONSE_BYTES_MAX: usize = 4 << 20;
@@ -54,9 +67,16 @@ pub(crate) struct WatchDriver {
     /// True if the v2 API has watchers. It has a hub of its own, whose task waits for `v2_published`.
     pub(super) has_v2_watchers: Cell<bool>,
     pub(super) v2_published: Notify,
-    wakers: RefCell<BTreeMap<StreamId, Waker>>,
+    options: WatchOptions,
+    /// Client and task of each open stream.
+    streams: RefCell<BTreeMap<StreamId, (CallOrigin, Waker)>>,
+    file_reads: Rc<FileReads>,
+    running_reads: RefCell<FuturesUnordered<LocalBoxFuture<'static, Result<FileRead, Status>>>>,
     is_due: Cell<bool>,
     resume_permits: Arc<Semaphore>,
+    part_permits: Arc<Semaphore>,
+    /// Held for a part of a large response for which the budget has no room.
+    unbudgeted_part: Mutex<()>,
     driver_waker: RefCell<Option<Waker>>,
     pause: Pause,
     queue: Arc<dyn RequestQueue>,
@@ -96,17 +116,23 @@ impl WatchDriver {
         options: WatchOptions,
         queue: Arc<dyn RequestQueue>,
         current_stores: CurrentStores,
+        file_reads: Rc<FileReads>,
     ) -> Self {
-        let hub = WatchHub::new(reader.clone(), options)
+        let hub = WatchHub::new(reader.clone(), options.clone())
             .with_backlog_bytes(reader.event_log().bytes_max() / BACKLOG_DIVISOR)
             .with_deferred_events(QUEUED_RESPONSE_BYTES_MAX);
         Self {
             hub: RefCell::new(hub),
             has_v2_watchers: Cell::new(false),
             v2_published: Notify::new(),
-            wakers: RefCell::default(),
+            options,
+            streams: RefCell::default(),
+            file_reads,
+            running_reads: RefCell::default(),
             is_due: Cell::new(false),
             resume_permits: Arc::new(Semaphore::new(RESUMES_PER_TURN)),
+            part_permits: Arc::new(Semaphore::new(PARTS_PER_TURN)),
+            unbudgeted_part: Mutex::new(()),
             driver_waker: RefCell::new(None),
             pause: Pause::default(),
             queue,
@@ -127,10 +153,12 @@ impl WatchDriver {
                     self.v2_published.notify_one();
                 }
             }
+            self.poll_reads(cx);
             if self.is_due.get() && self.pause.poll(cx).is_ready() {
                 let has_more = self.advance();
                 self.is_due.set(has_more);
-                if has_more {
+                self.poll_reads(cx);
+                if self.is_due.get() {
                     // This wakes the task again, but only after the runtime has polled the sockets.
                     let _ = pin!(tokio::task::yield_now()).poll(cx);
                 }
@@ -138,6 +166,48 @@ impl WatchDriver {
             Poll::<()>::Pending
         })
         .await;
+    }
+
+    /// Starts the file reads that the hub has requested, and returns the finished ones to it.
+    fn poll_reads(&self, cx: &mut task::Context<'_>) {
+        let (mut hub, mut running) = (self.hub.borrow_mut(), self.running_reads.borrow_mut());
+        for read in hub.take_reads() {
+            let origin = self.origin_of(read.stream);
+            running.push(Box::pin(self.file_reads.run(origin, || read.run())));
+        }
+        while let Poll::Ready(Some(read)) = running.poll_next_unpin(cx) {
+            match read {
+                Ok(read) => hub.finish_read(read),
+                Err(status) => self.fail(&status),
+            }
+            self.is_due.set(true);
+        }
+    }
+
+    fn origin_of(&self, stream: StreamId) -> CallOrigin {
+        let streams = self.streams.borrow();
+        streams
+            .get(&stream)
+            .map_or(CallOrigin::UNKNOWN, |found| found.0)
+    }
+
+    /// Opens a watch stream for a client.
+    pub(super) fn open(&self, now_ms: u64, origin: CallOrigin) -> StreamId {
+        let stream = self.hub.borrow_mut().open_stream(now_ms);
+        self.streams
+            .borrow_mut()
+            .insert(stream, (origin, Waker::noop().clone()));
+        stream
+    }
+
+    /// Takes the next responses of a stream.
+    pub(super) fn take(&self, stream: StreamId) -> Vec<WatchResponse> {
+        let responses = self.hub.borrow_mut().take(stream, TAKE_MAX_BYTES);
+        // If it is due already, a wake-up would end its wait for the sockets.
+        if !self.is_due.get() && self.hub.borrow().has_work() {
+            self.schedule();
+        }
+        responses
     }
 
     /// Wakes the driver task, so that it advances the watch hub.
@@ -150,24 +220,24 @@ impl WatchDriver {
 
     /// Registers the task to wake when the stream has output.
     pub(crate) fn register_waker(&self, stream: StreamId, waker: &Waker) {
-        let mut wakers = self.wakers.borrow_mut();
-        match wakers.get_mut(&stream) {
-            Some(known) if known.will_wake(waker) => {}
-            Some(known) => *known = waker.clone(),
-            None => {
-                wakers.insert(stream, waker.clone());
-            }
+        if let Some((_, known)) = self.streams.borrow_mut().get_mut(&stream) {
+            known.clone_from(waker);
         }
     }
 
     /// Waits for the turn of a watcher with a start revision. After a restart all of them resume at once, and each step of another
     /// client's call would wait for all their connections.
     pub(super) async fn wait_to_resume(&self) {
-        let permit = Arc::clone(&self.resume_permits).acquire_owned().await;
-        tokio::spawn(async move {
-            tokio::task::yield_now().await;
-            drop(permit);
-        });
+        wait_for_turn(&self.resume_permits).await;
+    }
+
+    /// Waits until the next part of a large response may be read. The result stands for its memory until it is sent.
+    pub(super) async fn wait_to_read_part(&self, call: &Call) -> impl Sized {
+        wait_for_turn(&self.part_permits).await;
+        match call.expect_response(self.options.stretch_bytes) {
+            Some(room) => Either::Left(room),
+            None => Either::Right(self.unbudgeted_part.lock().await),
+        }
     }
 
     /// Creates a watcher on a stream. The caller must have checked the permission to read its keys.
@@ -189,7 +259,7 @@ impl WatchDriver {
     pub(super) fn refresh_store(&self) {
         let generation = self.current_stores.generation();
         if self.store.borrow().0 != generation {
-            let reader = self.current_stores.reader();
+            let reader = self.current_stores.reader().memory_only();
             self.hub.borrow_mut().replace_source(reader.clone());
             drop_on_pool(self.store.replace((generation, reader)));
         }
@@ -197,44 +267,50 @@ impl WatchDriver {
 
     /// Closes a watch stream.
     pub(crate) fn close(&self, stream: StreamId) {
-        self.wakers.borrow_mut().remove(&stream);
+        self.streams.borrow_mut().remove(&stream);
         self.hub.borrow_mut().close_stream(stream);
         self.schedule();
     }
 
     /// Reads the next part of a large response. If its events have been compacted meanwhile, returns the cancellation
-    /// of its watcher instead. `remote` is the address of the client, for the log.
+    /// of its watcher instead. Also returns the response, unless it is done.
     ///
     /// # Errors
     ///
     /// `Unavailable` if the backend fails, or if a message that has begun cannot be finished. For such a truncated
     /// message, grpc-go reports `Internal: unexpected EOF` instead. After either status, etcd's client watches again from
     /// the last revision that it has.
-    pub(super) fn read_deferred(
+    pub(super) async fn read_deferred(
         &self,
-        remote: SocketAddr,
         stream: StreamId,
-        response: &mut DeferredResponse,
-    ) -> Result<ResponsePart, Status> {
+        mut response: Box<DeferredResponse>,
+    ) -> Result<(ResponsePart, Option<Box<DeferredResponse>>), Status> {
+        let origin = self.origin_of(stream);
+        let mut loaded = response.load(&self.store.borrow().1, &self.options);
+        if loaded.as_ref().is_err_and(Error::would_block) {
+            let (reader, options) = (self.store.borrow().1.blocking(), self.options.clone());
+            let load = move || (response.load(&reader, &options), response);
+            (loaded, response) = self.file_reads.run(origin, load).await?;
+        }
         let mut hub = self.hub.borrow_mut();
-        let error = match hub.read_deferred(response) {
-            Ok(part) => return Ok(part),
+        let error = match loaded.and_then(|()| hub.read_deferred(&mut response)) {
+            Ok(part) => return Ok((part, Some(response).filter(|rest| !rest.is_done()))),
             Err(error) => error,
         };
         if !matches!(error, Error::Compacted) {
             self.fail(&error);
-        } else if let Some(cancellation) = hub.cancel_deferred(stream, response) {
+        } else if let Some(cancellation) = hub.cancel_deferred(stream, &mut response) {
             // Watchers that waited for room in the stream can continue.
             self.schedule();
-            return Ok(ResponsePart::Messages(vec![cancellation]));
+            return Ok((ResponsePart::Messages(vec![cancellation]), None));
         }
-        tracing::warn!(%remote, %error, "cannot finish a large watch response; closing its stream");
+        tracing::warn!(remote = %origin.remote, %error, "cannot finish a large watch response; closing its stream");
         let text = format!("cannot finish a large watch response: {error}");
         Err(Status::new(Code::Unavailable, text))
     }
 
     /// Stops the member after a failed read of the history. That is better than watchers that silently miss events.
-    fn fail(&self, error: &Error) {
+    fn fail(&self, error: &dyn std::fmt::Display) {
         self.queue
             .fail(format!("cannot read history for watchers: {error}"));
     }
@@ -262,11 +338,11 @@ impl WatchDriver {
                 break;
             }
         }
-        let wakers = self.wakers.borrow();
-        for waker in hub
+        let streams = self.streams.borrow();
+        for (_, waker) in hub
             .take_ready()
             .iter()
-            .filter_map(|stream| wakers.get(stream))
+            .filter_map(|stream| streams.get(stream))
         {
             waker.wake_by_ref();
         }
@@ -277,4 +353,13 @@ impl WatchDriver {
         }
         more
     }
+}
+
+/// Waits for a permit, which returns after the runtime has polled its sockets.
+async fn wait_for_turn(permits: &Arc<Semaphore>) {
+    let permit = Arc::clone(permits).acquire_owned().await;
+    tokio::spawn(async move {
+        tokio::task::yield_now().await;
+        drop(permit);
+    });
 }

@@ -6,6 +6,7 @@
 mod abuse;
 mod auth;
 mod behind;
+mod cold_reads;
 mod echo_server;
 mod election;
 mod framing;

@@ -170,8 +170,8 @@ fn config(setup: &Setup) -> Config {
         max_request_bytes: 1536 * 1024,
         snapshot_count: 10_000,
         catchup_entries: 5_000,
-        flush_interval_ms: 100,
-        flush_bytes: 1 << 20,
+        flush_interval_ms: setup.cold_disk.as_ref().map_or(100, |_| 3_600_000),
+        flush_bytes: setup.cold_disk.as_ref().map_or(1 << 20, |_| 1 << 30),
         quota_bytes: setup.quota_bytes,
         lease_checkpoint: false,
         auto_compaction: quorate_core::AutoCompaction::Off,
@@ -256,12 +256,7 @@ fn bootstrap(setup: &Setup, mailboxes: Mailboxes, now_ms: u64) -> RaftLoop {
         must_sync: true,
     };
     let _synced = wal.append(&[batch]).unwrap();
-    let backend = Backend::open(
-        disk,
-        Path::new("/d/db"),
-        quorate_backend::Options::default(),
-    )
-    .unwrap();
+    let backend = setup.open_backend(disk);
     let log = RecoveredLog {
         snapshot: quorate_wal::SnapshotMark::default(),
         entries: vec![entry],
@@ -301,9 +296,20 @@ pub(crate) struct Setup {
     pub(crate) is_wrapped: bool,
     /// Version of the member, if it is not the real one.
     pub(crate) version: Option<&'static str>,
+    /// Separate disk for a database without caches, which only the test flushes.
+    pub(crate) cold_disk: Option<SimDisk>,
 }
 
 impl Setup {
+    fn open_backend(&self, mut disk: Arc<dyn Disk>) -> Backend {
+        let mut options = quorate_backend::Options::default();
+        if let Some(cold) = &self.cold_disk {
+            disk = Arc::new(cold.clone());
+            (options.page_cache_bytes, options.value_cache_bytes) = (0, 0);
+        }
+        Backend::open(disk, Path::new("/db"), options).unwrap()
+    }
+
     /// Creates the API server on a free port.
     fn listen(
         &self,
@@ -402,6 +408,7 @@ impl TestMember {
             };
             let (v2, is_wrapped) = (setup.v2.clone(), setup.is_wrapped);
             threads.push(spawn(move || {
+                quorate_backend::forbid_file_reads();
                 let index = worker.index();
                 let services = || {
                     let services =

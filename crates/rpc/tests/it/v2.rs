@@ -17,7 +17,7 @@ fn start(version: &'static str) -> TestMember {
 }
 
 /// Sends a request on a new connection. `fields` are lines of its header.
-async fn send(member: &TestMember, line: &str, fields: &str, form: &str) -> TcpStream {
+pub(crate) async fn send(member: &TestMember, line: &str, fields: &str, form: &str) -> TcpStream {
     let mut socket = TcpStream::connect(member.addr).await.unwrap();
     let request = format!(
         "{line} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{fields}\
@@ -28,13 +28,13 @@ async fn send(member: &TestMember, line: &str, fields: &str, form: &str) -> TcpS
     socket
 }
 
-async fn response(mut socket: TcpStream) -> String {
+pub(crate) async fn response(mut socket: TcpStream) -> String {
     let mut text = String::new();
     socket.read_to_string(&mut text).await.unwrap();
     text
 }
 
-async fn call(member: &TestMember, line: &str) -> String {
+pub(crate) async fn call(member: &TestMember, line: &str) -> String {
     response(send(member, line, "", "").await).await
 }
 

@@ -6,26 +6,26 @@ use quorate_proto::mvccpb;
 use crate::echo_server::run;
 use crate::member::{Client, Stream, TestMember};
 
-const WATCH: &str = "/etcdserverpb.Watch/Watch";
+pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
-fn create(request: pb::WatchCreateRequest) -> pb::WatchRequest {
+pub(crate) fn create(request: pb::WatchCreateRequest) -> pb::WatchRequest {
     pb::WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(request)),
     }
 }
 
-fn key(key: &str) -> pb::WatchCreateRequest {
+pub(crate) fn key(key: &str) -> pb::WatchCreateRequest {
     pb::WatchCreateRequest {
         key: key.to_owned().into(),
         ..Default::default()
     }
 }
 
-async fn next(stream: &mut Stream) -> pb::WatchResponse {
+pub(crate) async fn next(stream: &mut Stream) -> pb::WatchResponse {
     stream.next().await.unwrap()
 }
 
-async fn delete_range(client: &Client, key: &str, end: &str) -> pb::DeleteRangeResponse {
+pub(crate) async fn delete_range(client: &Client, key: &str, end: &str) -> pb::DeleteRangeResponse {
     let delete = pb::DeleteRangeRequest {
         key: key.to_owned().into(),
         range_end: end.to_owned().into(),

@@ -243,7 +243,7 @@ impl Cluster for Caller<'_> {
         ObservedCall::begin(self.context, Method::WatchWatch, self.call.clone(), body)
             .end_stream(&permitted);
         permitted.map_err(failure)?;
-        let (reader, prefix) = (self.context.reader().clone(), prefix.to_vec());
+        let (reader, prefix) = (self.context.reader().blocking(), prefix.to_vec());
         let changes = self
             .offload(move || read_changes(&reader, &prefix, after))
             .await?;
@@ -271,14 +271,13 @@ impl Cluster for Caller<'_> {
     }
 
     /// Lowers the limit until the page is a small read, or has one key.
-    fn fit(&self, mut request: pb::RangeRequest) -> pb::RangeRequest {
-        let reader = self.context.reader();
-        while request.limit > 1
-            && matches!(
-                reader.range_within(&request, SMALL_READ),
-                Err(Error::TooLarge)
-            )
-        {
+    async fn fit(&self, mut request: pb::RangeRequest) -> pb::RangeRequest {
+        while request.limit > 1 {
+            let page = request.clone();
+            let read = move |reader: &Reader| reader.range_within(&page, SMALL_READ).map(drop);
+            let Ok(Err(Error::TooLarge)) = self.context.read(self.call.origin(), read).await else {
+                break;
+            };
             request.limit = (request.limit / 4).max(1);
         }
         request

@@ -125,7 +125,7 @@ async fn space(
     }
     let is_stale = catch_up(context).await;
     let (reader, file, now_ms) = (
-        context.reader().clone(),
+        context.reader().blocking(),
         context.stores().backend.sizes(),
         (observer.insight.unix_time_ms)(),
     );
@@ -198,7 +198,7 @@ async fn history(
     let identity = context.identity(call).await?;
     context.authorize(&identity, &Operation::Range(&read))?;
     let permit = reserve(context, call, rules(InsightMethod::History).reserved_values).await?;
-    let (reader, view) = (context.reader().clone(), context.handles.view.clone());
+    let (reader, view) = (context.reader().blocking(), context.handles.view.clone());
     let list = move || {
         Ok((
             versions(&reader, &marks_of(&view), &read.key, &request)?,

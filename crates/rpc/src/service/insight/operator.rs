@@ -91,7 +91,7 @@ pub(super) async fn deleted_keys(
     let values = rules(InsightMethod::DeletedKeys).reserved_values;
     let (permit, reader) = (
         reserve(context, call, values).await?,
-        context.reader().clone(),
+        context.reader().blocking(),
     );
     let range = KeyRange::from_wire(&all.key.max(request.from.into()), &all.range_end);
     let list = move || Ok(Message::encode(&find_deleted(&reader, range)).with_permit(permit));

@@ -27,7 +27,7 @@ pub(super) async fn replicate(
         context.read_index().await?;
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::ReadOnlyTxn(&request))?;
-        let (reader, asked) = (context.reader().clone(), request.clone());
+        let (reader, asked) = (context.reader().blocking(), request.clone());
         let guarded = pool
             .step(move || reader.guard_txn(&asked, LARGE_READ))
             .await?;

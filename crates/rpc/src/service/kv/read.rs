@@ -3,6 +3,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures_util::future::OptionFuture;
 use quorate_auth::Identity;
 use quorate_core::{MemberStatus, OpCounts};
 use quorate_frontend::{Call, Message, Status, UnaryResponse};
@@ -36,6 +37,11 @@ pub(super) trait ReadRequest: Send + Sync + 'static {
         view: &MemberStatus,
         limit: Option<ReadLimit>,
     ) -> Result<(Message, Self::Summary), Error>;
+
+    /// Returns the limit of a small read on the blocking pool, for which memory is set aside.
+    fn file_read_limit(&self, _reader: &Reader) -> ReadLimit {
+        SMALL_READ
+    }
 
     /// Pins the revision for a large read.
     fn pin(&self, reader: &Reader, limit: ReadLimit) -> Result<PinnedRead, Error>;
@@ -71,6 +77,16 @@ impl ReadRequest for pb::RangeRequest {
         let result = reader.range_within(self, limit.unwrap_or(usual))?;
         let answer = encode::range(&Header::new(view, result.revision), &result);
         Ok((answer, result.kvs.len()))
+    }
+
+    fn file_read_limit(&self, reader: &Reader) -> ReadLimit {
+        if !self.range_end.is_empty() {
+            return SMALL_READ;
+        }
+        ReadLimit {
+            bytes_max: reader.record_len(&self.key).unwrap_or(0) + TINY_READ.bytes_max,
+            ..SMALL_READ
+        }
     }
 
     fn pin(&self, reader: &Reader, limit: ReadLimit) -> Result<PinnedRead, Error> {
@@ -155,8 +171,8 @@ fn txn_summary(request: &pb::TxnRequest, result: &TxnResult) -> ((OpCounts, usiz
     )
 }
 
-/// Runs a small read on this thread. Runs a large one on the blocking pool, so that other callers of the thread do not
-/// wait for it. `permitted` is the result of the permission check; its error is recorded and returned.
+/// Runs a small read from memory on this thread. Runs any other on the blocking pool, so that other callers of the thread do
+/// not wait for it. `permitted` is the result of the permission check; its error is recorded and returned.
 pub(super) fn read_inline_or_on_pool(
     context: &Rc<Context>,
     call: &Call,
@@ -170,11 +186,19 @@ pub(super) fn read_inline_or_on_pool(
     );
     let read = permitted.map(|()| request.read_small(&context.reader(), view, limit));
     let result = match read {
-        Ok(Err(Error::TooLarge)) => {
+        Ok(Err(error)) if error.would_block() || matches!(error, Error::TooLarge) => {
             let (context, request) = (context.clone(), Arc::new(request));
             let pool = context.pool(call);
+            let small = error
+                .would_block()
+                .then(|| read_file(&context, call, request.clone()));
             return UnaryResponse::later(async move {
-                let read = read_large(&context, &pool, request.clone()).await;
+                let read = match OptionFuture::from(small.flatten()).await {
+                    None | Some(Ok(Err(Error::TooLarge))) => {
+                        Box::pin(read_large(&context, &pool, request.clone())).await
+                    }
+                    Some(read) => read.and_then(|read| Ok(read?)),
+                };
                 let result = read.and_then(|read| recheck_auth(&context, &identity, read));
                 request.record(&context, begun, result)
             });
@@ -186,13 +210,33 @@ pub(super) fn read_inline_or_on_pool(
     UnaryResponse::Now(request.record(context, begun, result))
 }
 
+/// Result of [`ReadRequest::read_small`].
+type SmallRead<R> = Result<(Message, <R as ReadRequest>::Summary), Error>;
+
+/// Begins a small read on the blocking pool. Returns `None` if there is no memory for its response.
+fn read_file<R: ReadRequest>(
+    context: &Context,
+    call: &Call,
+    request: Arc<R>,
+) -> Option<impl Future<Output = Result<SmallRead<R>, Status>> + use<R>> {
+    let (reader, view) = (context.reader().blocking(), context.handles.view.clone());
+    let limit = request.file_read_limit(&reader);
+    let room = call.expect_response(limit.bytes_max)?;
+    let read = move || request.read_small(&reader, &view, Some(limit));
+    let read = context.file_reads.run(call.origin(), read);
+    Some(async move {
+        let _room = room;
+        read.await
+    })
+}
+
 /// Measures and encodes a large read on the blocking pool. Returns its response and its summary for the metrics.
 async fn read_large<R: ReadRequest>(
     context: &Context,
     pool: &BlockingPool,
     request: Arc<R>,
 ) -> Result<(Message, R::Summary), Status> {
-    let (reader, pinned) = (context.reader().clone(), request.clone());
+    let (reader, pinned) = (context.reader().blocking(), request.clone());
     let read = LargeRead::measure(pool, move |limit| pinned.pin(&reader, limit)).await?;
     let header = context.whole_header(read.revision());
     pool.step(move || Ok(request.encode_large(read, &header)))

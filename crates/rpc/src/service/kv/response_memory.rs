@@ -55,7 +55,10 @@ impl ResponseSize {
         if !returns_records(txn) {
             return Self::Small;
         }
-        Self::of_bytes(reader.response_bytes(txn, ReadLimit::NONE))
+        match reader.response_bytes(txn, ReadLimit::NONE) {
+            Err(error) if error.would_block() => Self::Unknown(txn.clone()),
+            measured => Self::of_bytes(measured),
+        }
     }
 
     fn of_record(reader: &Reader, key: &[u8]) -> Self {
@@ -88,12 +91,17 @@ impl ResponseSize {
     ) -> Result<ResponseMemory, Status> {
         let size = match self {
             Self::Unknown(reads) => {
-                // If the caller lacks the permission, applying the request returns that error.
                 let permitted = context.authorize(identity, &Operation::ReadOnlyTxn(&reads));
-                match permitted.map(|()| context.reader().response_bytes(&reads, SMALL_READ)) {
-                    Ok(Err(Error::TooLarge)) => return reserve_large(context, call, reads).await,
-                    Ok(measured) => Self::of_bytes(measured),
-                    Err(_) => Self::Small,
+                if permitted.is_err() {
+                    // Applying the request returns that error.
+                    return Ok(ResponseMemory::None);
+                }
+                let reads = Arc::new(reads);
+                let measured = reads.clone();
+                let measure = move |reader: &Reader| reader.response_bytes(&measured, SMALL_READ);
+                match context.read(call.origin(), measure).await? {
+                    Err(Error::TooLarge) => return reserve_large(context, call, reads).await,
+                    measured => Self::of_bytes(measured),
                 }
             }
             known => known,
@@ -149,9 +157,9 @@ fn returns_records(txn: &pb::TxnRequest) -> bool {
 async fn reserve_large(
     context: &Rc<Context>,
     call: &Call,
-    request: pb::TxnRequest,
+    request: Arc<pb::TxnRequest>,
 ) -> Result<ResponseMemory, Status> {
-    let (pool, request) = (context.pool(call), Arc::new(request));
+    let pool = context.pool(call);
     let mut permit = measure_and_reserve(context, &pool, &request).await?;
     if permit.is_none() && !context.handles.view.reads_are_linearizable() {
         // The local store may be outdated.
@@ -162,7 +170,7 @@ async fn reserve_large(
         return Ok(ResponseMemory::Large(permit));
     }
     let (reader, most) = (
-        context.reader().clone(),
+        context.reader().blocking(),
         response_limit(context.options.max_request_bytes),
     );
     if pool
@@ -181,7 +189,7 @@ async fn measure_and_reserve(
     pool: &BlockingPool,
     request: &Arc<pb::TxnRequest>,
 ) -> Result<Option<MemoryPermit>, Status> {
-    let (reader, request) = (context.reader().clone(), request.clone());
+    let (reader, request) = (context.reader().blocking(), request.clone());
     let most = response_limit(context.options.max_request_bytes);
     let measure = move |limit: ReadLimit| {
         let limit = ReadLimit {

@@ -10,7 +10,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::AUTHORIZATION;
 use quorate_auth::{Access, Identity, KeyRange, password};
-use quorate_v2::{Error, ErrorCode, User};
+use quorate_frontend::connection_info::CallOrigin;
+use quorate_v2::{Error, ErrorCode, Tree, User};
 use sha1::{Digest as _, Sha1};
 
 use super::{Api, Exchange, cluster_error};
@@ -94,7 +95,10 @@ impl Api {
         need: Need<'_>,
     ) -> Result<(), Error> {
         self.check_v3_permission()?;
-        if matches!(need, Need::Nothing) || !self.read(|tree| tree.is_auth_enabled())? {
+        let origin = exchange.call.origin();
+        if matches!(need, Need::Nothing)
+            || !self.read(origin, |tree| tree.is_auth_enabled()).await?
+        {
             return Ok(());
         }
         let user = Box::pin(self.identify(exchange)).await?;
@@ -106,7 +110,13 @@ impl Api {
                 path,
                 is_write,
                 is_recursive,
-            } => self.read(|tree| tree.allows(user.as_ref(), path, is_write, is_recursive))?,
+            } => {
+                let path = path.to_vec();
+                let allows = move |tree: &Tree<'_>| {
+                    tree.allows(user.as_ref(), &path, is_write, is_recursive)
+                };
+                self.read(origin, allows).await?
+            }
             Need::Root | Need::Nothing => user.is_some_and(|user| user.is_root()),
         };
         is_allowed.then_some(()).ok_or_else(denied)
@@ -115,14 +125,16 @@ impl Api {
     /// Returns the v2 user of a request by basic authentication, or else by its client certificate. Returns `None` for
     /// a guest, and fails if the header `Authorization` is malformed or has a wrong name or password.
     async fn identify(&self, exchange: &Exchange<'_>) -> Result<Option<User>, Error> {
+        let find = |name: String| self.read(exchange.call.origin(), move |tree| tree.user(&name));
         let header = exchange.head.headers.get(AUTHORIZATION);
         let Some(header) = header.filter(|header| !header.is_empty()) else {
-            let certificate = self.context.certificate(&exchange.call);
-            let name = certificate.map(|certificate| &*certificate.common_name);
-            return name.map_or(Ok(None), |name| self.read(|tree| tree.user(name)));
+            return match self.context.certificate(&exchange.call) {
+                Some(certificate) => find(certificate.common_name.to_string()).await,
+                None => Ok(None),
+            };
         };
         let (name, password) = basic_credentials(header.as_bytes()).ok_or_else(denied)?;
-        let user = self.read(|tree| tree.user(&name))?.ok_or_else(denied)?;
+        let user = find(name.clone()).await?.ok_or_else(denied)?;
         // The stored hash salts the digest: no client knows the salt in it.
         let digest = Sha1::new()
             .chain_update(&user.password)
@@ -163,7 +175,8 @@ pub(super) fn basic_credentials(header: &[u8]) -> Option<(String, String)> {
 pub(super) async fn warn_of_weak_settings(api: Rc<Api>) {
     let mut last = None;
     while api.context.is_serving() {
-        let has_v2_auth = api.read(|tree| tree.is_auth_enabled()).unwrap_or(false);
+        let has_v2_auth = api.read(CallOrigin::UNKNOWN, |tree| tree.is_auth_enabled());
+        let has_v2_auth = has_v2_auth.await.unwrap_or(false);
         let warning = match (has_v2_auth, api.context.auth().is_enabled()) {
             (true, false) => Some(
                 "v2 authentication is enabled, but v3 authentication is disabled; every v3 client can read and change all v2 keys, users and password hashes",

@@ -1,4 +1,6 @@
 //! The endpoints below `/v2/auth`.
+use std::sync::Arc;
+
 use quorate_auth::password;
 use quorate_frontend::{Call, Status};
 use quorate_v2::{AuthCall, AuthRequest, AuthTarget, Error};
@@ -55,8 +57,12 @@ async fn serve(
     if call != AuthCall::Get {
         context.read_index().await.map_err(cluster_error)?;
     }
+    let (request, origin) = (Arc::new(request), exchange.call.origin());
     while context.now_ms() < deadline_ms {
-        let plan = api.read(|tree| tree.plan_auth(&request))?;
+        let request = request.clone();
+        let plan = api
+            .read(origin, move |tree| tree.plan_auth(&request))
+            .await?;
         if let Some(txn) = plan.txn {
             let result = api.replicate(exchange, txn, false).await;
             if !result.map_err(cluster_error)?.succeeded {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_core::{ApplyResult, Author, Request};
 use quorate_frontend::connection_info::CallOrigin;
-use quorate_v2::{Error, ExpiryQueue, KeyPath};
+use quorate_v2::{Error, ExpiryQueue, KeyPath, Tree};
 
-use super::Api;
+use super::{Api, cluster_error};
 
 /// Interval at which due nodes are removed. etcd's is twice as long.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -53,7 +53,7 @@ async fn step(
     next_warning_ms: &mut u64,
 ) -> Result<bool, Error> {
     let (context, now_ns) = (&api.context, api.now_ns());
-    if queue.advance(now_ns, &api.shared.layout, &context.reader())? {
+    if advance(api, now_ns, queue).await? {
         return Ok(true);
     }
     if context.handles.view.leader().0 == 0 {
@@ -62,7 +62,9 @@ async fn step(
     let due: Vec<KeyPath> = queue.due(now_ns).take(BATCH_NODES_MAX).cloned().collect();
     let mut removals = Vec::new();
     for path in &due {
-        let Some((mut txn, plan)) = api.read(|tree| tree.plan_expiry(now_ns, path))? else {
+        let node = path.clone();
+        let plan = move |tree: &Tree<'_>| tree.plan_expiry(now_ns, &node);
+        let Some((mut txn, plan)) = api.read(CallOrigin::UNKNOWN, plan).await? else {
             queue.remove(path);
             continue;
         };
@@ -103,4 +105,17 @@ async fn step(
         }
     }
     Ok(has_progress && due.len() == BATCH_NODES_MAX)
+}
+
+/// Updates the queue by one step, on the blocking pool if that needs the file. Returns true if it is not up to date yet.
+async fn advance(api: &Api, now_ns: i64, queue: &mut ExpiryQueue) -> Result<bool, Error> {
+    let mut result = queue.advance(now_ns, &api.shared.layout, &api.context.reader());
+    if matches!(&result, Err(Error::Store(error)) if error.would_block()) {
+        let (shared, reader) = (api.shared.clone(), api.context.reader().blocking());
+        let mut lent = std::mem::replace(queue, ExpiryQueue::new(false));
+        let step = move || (lent.advance(now_ns, &shared.layout, &reader), lent);
+        let step = api.context.file_reads.run(CallOrigin::UNKNOWN, step);
+        (result, *queue) = step.await.map_err(cluster_error)?;
+    }
+    result
 }

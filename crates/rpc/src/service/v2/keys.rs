@@ -51,7 +51,7 @@ async fn serve(api: &Rc<Api>, exchange: &mut Exchange<'_>, path: &[u8]) -> Resul
             counters.count_read(request.is_recursive);
             reply
         }
-        Call::Watch(watch) => Box::pin(watch::begin(api, client, watch)).await,
+        Call::Watch(watch) => Box::pin(watch::begin(api, exchange, watch)).await,
         Call::Write(write) => {
             let event = replicate(api, exchange, write).await;
             stats.count(write.operation.action(), event.is_ok());
@@ -87,15 +87,16 @@ fn event_reply(api: &Api, client: &ClientConnection, event: &Event, omits_nodes:
     )
 }
 
-/// Reads a node on this thread, or a large listing on the blocking pool.
+/// Reads a node, or a listing of any size.
 async fn get(
     api: &Api,
     exchange: &Exchange<'_>,
     path: &KeyPath,
     is_recursive: bool,
 ) -> Result<Reply, Error> {
-    let now_ns = api.now_ns();
-    match api.read(|tree| tree.get(now_ns, path, is_recursive, SMALL_READ)) {
+    let (now_ns, node) = (api.now_ns(), path.clone());
+    let read = move |tree: &Tree<'_>| tree.get(now_ns, &node, is_recursive, SMALL_READ);
+    match api.read(exchange.call.origin(), read).await {
         Err(Error::Store(StoreError::TooLarge)) => {
             Box::pin(list(api, exchange, path.clone(), is_recursive)).await
         }
@@ -110,7 +111,7 @@ async fn list(
     path: KeyPath,
     is_recursive: bool,
 ) -> Result<Reply, Error> {
-    let (shared, reader) = (api.shared.clone(), api.context.reader().clone());
+    let (shared, reader) = (api.shared.clone(), api.context.reader().blocking());
     let pool = api.context.pool(&exchange.call);
     let listing = pool.read(move |limit| {
         let limit = ReadLimit {
@@ -149,14 +150,16 @@ async fn replicate(api: &Api, exchange: &Exchange<'_>, write: &Write) -> Result<
     });
     loop {
         let number_min = next_number.as_ref().map_or(0, |next| next.get());
-        match api.read(|tree| tree.plan(api.now_ns(), write, number_min)) {
+        let (now_ns, planned) = (api.now_ns(), write.clone());
+        let plan = move |tree: &Tree<'_>| tree.plan(now_ns, &planned, number_min);
+        match api.read(exchange.call.origin(), plan).await {
             Ok((mut txn, plan)) => {
                 let is_removal = write.operation.action().is_removal();
                 if is_removal {
                     api.fit_to_quota(&plan, &mut txn);
                 }
                 if let Some(next) = &next_number {
-                    next.set(plan.number().saturating_add(1));
+                    next.update(|next| next.max(plan.number().saturating_add(1)));
                 }
                 let result = api
                     .replicate(exchange, txn, !is_removal)

@@ -29,11 +29,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper::http::request::Parts;
 use quorate_core::{ApplyResult, Request, txn_cost};
+use quorate_frontend::connection_info::CallOrigin;
 use quorate_frontend::gateway::{ClientConnection, HttpBody, RequestBody};
 use quorate_frontend::http_route::{RouteFuture, RouteHandler, RouteRequest};
 use quorate_frontend::request_budget::RequestPermit;
 use quorate_frontend::{Call, HttpRoute, Status};
-use quorate_mvcc::TxnResult;
+use quorate_mvcc::{Reader, TxnResult};
 use quorate_proto::etcdserverpb::{AlarmType, TxnRequest};
 use quorate_v2::{Error, ErrorCode, Plan, Tree, clean_path, unescape_path};
 
@@ -189,8 +190,29 @@ impl Api {
     }
 
     /// Runs `read` on the v2 tree in the local store, which may be out of date.
-    fn read<T>(&self, read: impl FnMut(&Tree<'_>) -> Result<T, Error>) -> Result<T, Error> {
-        Tree::read(&self.shared.layout, &self.context.reader(), read)
+    async fn read<T: Send + 'static>(
+        &self,
+        origin: CallOrigin,
+        read: impl Fn(&Tree<'_>) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let shared = self.shared.clone();
+        self.read_store(origin, move |reader| {
+            Tree::read(&shared.layout, reader, &read)
+        })
+        .await
+    }
+
+    /// Runs `read` on this thread, or on the blocking pool if it needs the file.
+    async fn read_store<T: Send + 'static>(
+        &self,
+        origin: CallOrigin,
+        read: impl Fn(&Reader) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let read = self.context.read(origin, move |reader| match read(reader) {
+            Err(Error::Store(error)) => Err(error),
+            other => Ok(other),
+        });
+        Box::pin(read).await.map_err(cluster_error)??
     }
 
     /// Takes the puts out of the transaction of a removal if it would exceed the quota, or if there is a `NOSPACE` alarm.

@@ -2,17 +2,21 @@
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use hyper::body::{Body, Frame};
+use quorate_frontend::connection_info::CallOrigin;
 use quorate_frontend::gateway::{BodyError, ClientConnection, HttpBody};
 use quorate_frontend::send_buffer::BudgetPermit;
-use quorate_v2::{Error, HistorySearch, Watch, WatchHub, WatchOutput, WatcherId};
+use quorate_v2::{
+    Error, SearchState, UnreadEvent, Watch, WatchHub, WatchOutput, WatcherId, read_revisions,
+};
 
 use super::old_members::OldMembers;
 use super::response::{Reply, key_success};
-use super::{Api, cluster_error};
+use super::{Api, Exchange, cluster_error};
 
 /// Maximum number of waiting watches in the process.
 const WATCHERS_MAX: usize = 100_000;
@@ -27,25 +31,11 @@ pub(super) struct Watchers {
 /// Adds a watcher, and returns the response whose body has its events. Fails if the process has `WATCHERS_MAX` already.
 pub(super) async fn begin(
     api: &Rc<Api>,
-    client: &ClientConnection,
+    exchange: &Exchange<'_>,
     watch: &Watch,
 ) -> Result<Reply, Error> {
-    let mut search = HistorySearch::new(watch);
-    while api.read(|tree| search.advance(tree))? {
-        tokio::task::yield_now().await;
-    }
-    if api.shared.stats.watchers() >= WATCHERS_MAX {
-        return Err(cluster_error(quorate_core::Error::TooManyRequests.into()));
-    }
-    let (id, index) = api.read(|tree| {
-        Ok((
-            api.watchers
-                .borrow_mut()
-                .hub
-                .add_searched(tree, &mut search)?,
-            tree.index(),
-        ))
-    })?;
+    let origin = exchange.call.origin();
+    let (id, index) = add_watcher(api, origin, watch).await?;
     api.shared.stats.add_watcher();
     if !api.context.watch_driver.has_v2_watchers.replace(true) {
         // The raft loop wakes this thread for new revisions only after the driver has told it to.
@@ -53,7 +43,9 @@ pub(super) async fn begin(
     }
     let body = WatchBody {
         api: api.clone(),
-        client: client.clone(),
+        client: exchange.client.clone(),
+        origin,
+        reading: None,
         id,
         unsent: None,
     };
@@ -63,6 +55,36 @@ pub(super) async fn begin(
         index,
         HttpBody::Other(Box::pin(body)),
     ))
+}
+
+/// Searches the history in steps, and adds a watcher to the hub. Returns it with the index of the tree.
+async fn add_watcher(
+    api: &Api,
+    origin: CallOrigin,
+    watch: &Watch,
+) -> Result<(WatcherId, u64), Error> {
+    let mut state = SearchState::default();
+    loop {
+        let searched = watch.clone();
+        state = api
+            .read(origin, move |tree| state.step(tree, &searched))
+            .await?;
+        if let Some((mut search, tree)) =
+            state.finished(&api.shared.layout, &api.context.reader(), watch)
+        {
+            if api.shared.stats.watchers() >= WATCHERS_MAX {
+                return Err(cluster_error(quorate_core::Error::TooManyRequests.into()));
+            }
+            let hub = &mut api.watchers.borrow_mut().hub;
+            match hub.add_searched(&tree, &mut search) {
+                // The next step reads the revisions that have been written meanwhile.
+                Err(Error::Store(error))
+                    if error.would_block() || matches!(error, quorate_mvcc::Error::Compacted) => {}
+                added => return Ok((added?, tree.index())),
+            }
+        }
+        tokio::task::yield_now().await;
+    }
 }
 
 /// Advances the thread's v2 watch hub after each new revision, and wakes the watchers that have output. Runs until the
@@ -78,17 +100,7 @@ pub(super) async fn deliver(api: Rc<Api>) {
     };
     let mut refusal = pin!(api.shared.refusal_began.notified());
     while context.is_serving() {
-        let has_more = {
-            let watchers = &mut *api.watchers.borrow_mut();
-            let has_more = watchers.hub.advance(&api.shared.layout, &context.reader());
-            let ready = watchers.hub.take_ready();
-            ready
-                .iter()
-                .filter_map(|id| watchers.wakers.get(id))
-                .for_each(Waker::wake_by_ref);
-            has_more
-        };
-        if has_more {
+        if advance(&api).await {
             tokio::task::yield_now().await;
             continue;
         }
@@ -104,13 +116,68 @@ pub(super) async fn deliver(api: Rc<Api>) {
     wake_all();
 }
 
+/// Passes the next revisions to the hub, and wakes the watchers that have output. Returns true if more revisions remain.
+async fn advance(api: &Api) -> bool {
+    let Some(unread) = (api.watchers.borrow().hub).unread_revisions(&api.context.reader()) else {
+        return false;
+    };
+    let (from, to) = (unread.start, unread.end);
+    let read = api.read_store(CallOrigin::UNKNOWN, move |reader| {
+        read_revisions(reader, from, to)
+    });
+    let read = read.await;
+    let Watchers { hub, wakers } = &mut *api.watchers.borrow_mut();
+    let has_more = hub.advance_with(&api.shared.layout, &api.context.reader(), unread, read);
+    let ready = hub.take_ready();
+    ready
+        .iter()
+        .filter_map(|id| wakers.get(id))
+        .for_each(Waker::wake_by_ref);
+    has_more
+}
+
+/// Reads an event from the file. Returns `None` if its change has no event.
+async fn read_event(api: Rc<Api>, origin: CallOrigin, event: UnreadEvent) -> Option<WatchOutput> {
+    let (now_ns, unread) = (api.now_ns(), event.clone());
+    let read = api
+        .read(origin, move |tree| unread.read(now_ns, tree))
+        .await;
+    let share = |line| WatchOutput::Event(api.watchers.borrow_mut().hub.share(&event, line));
+    read.map_or(Some(WatchOutput::End), |line| line.map(share))
+}
+
 /// Events of one watcher, each in a chunk of its own.
 struct WatchBody {
     api: Rc<Api>,
     client: ClientConnection,
+    origin: CallOrigin,
+    /// Read of the next event, if it needs the file.
+    reading: Option<LocalBoxFuture<'static, Option<WatchOutput>>>,
     id: WatcherId,
     /// Counts the last event as an unread response, until the connection asks for more.
     unsent: Option<BudgetPermit>,
+}
+
+impl WatchBody {
+    fn poll_output(&mut self, cx: &mut Context<'_>) -> Poll<WatchOutput> {
+        let api = &self.api;
+        loop {
+            if let Some(reading) = &mut self.reading {
+                let output = ready!(reading.as_mut().poll(cx));
+                self.reading = None;
+                if let Some(output) = output {
+                    return Poll::Ready(output);
+                }
+            }
+            let (hub, reader) = (&mut api.watchers.borrow_mut().hub, api.context.reader());
+            match hub.try_take(api.now_ns(), &api.shared.layout, &reader, self.id) {
+                Ok(output) => return Poll::Ready(output),
+                Err(event) => {
+                    self.reading = Some(Box::pin(read_event(api.clone(), self.origin, event)))
+                }
+            }
+        }
+    }
 }
 
 impl Body for WatchBody {
@@ -130,19 +197,14 @@ impl Body for WatchBody {
         {
             return Poll::Ready(None);
         }
-        let mut watchers = api.watchers.borrow_mut();
-        match watchers.hub.take(
-            api.now_ns(),
-            &api.shared.layout,
-            &api.context.reader(),
-            this.id,
-        ) {
+        match ready!(this.poll_output(cx)) {
             WatchOutput::Event(line) => {
                 this.unsent = Some(this.client.unsent().hold(line.len()));
                 Poll::Ready(Some(Ok(Frame::data(line))))
             }
             WatchOutput::End => Poll::Ready(None),
             WatchOutput::Pending => {
+                let mut watchers = this.api.watchers.borrow_mut();
                 watchers.wakers.insert(this.id, cx.waker().clone());
                 this.client.poll_end(cx).map(|()| None)
             }

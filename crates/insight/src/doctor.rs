@@ -121,6 +121,7 @@ impl Report {
                     report.check_shadow(examined, metrics, now_s);
                     report.check_resources(examined, metrics);
                     report.check_latencies(examined, metrics);
+                    report.check_watchers(examined, metrics);
                     report.check_healing(examined, metrics, now_s);
                 }
                 None if examined.status.is_ok() => {

@@ -229,6 +229,7 @@ pub(crate) const FAMILIES: &[Family] = &[
     own("quorate_shadow_source_info", Gauge, &["cluster_id", "endpoints"], "The ID and endpoints of the source cluster. Always 1.").note(SHADOW),
     own("quorate_shadow_state", Gauge, &["state"], "1 for the shadow's current state, 0 for the others. The states are following, disconnected, copying, stopped and promoting.").note(SHADOW),
     own("quorate_unserved_calls_total", Counter, &["work"], "The total number of requests that ended while waiting for a CPU, by type of work."),
+    own("quorate_watch_lag_seconds", Gauge, &[], "Longest time for which a watcher has been waiting to be sent a revision; 0 if all watchers keep up."),
 ];
 
 /// Returns the metric with a name.

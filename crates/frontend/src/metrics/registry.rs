@@ -260,6 +260,7 @@ impl Registry {
             sum.streams += one.streams;
             sum.watchers += one.watchers;
             sum.slow_watchers += one.slow_watchers;
+            sum.watch_lag_s = sum.watch_lag_s.max(one.watch_lag_s);
             sum.pending_events += one.pending_events;
             sum.events_sent += one.events_sent;
             sum.tasks += one.tasks;
@@ -276,6 +277,8 @@ impl Registry {
         ] {
             text.etcd_metric(name).sample(&[], value);
         }
+        text.own_metric("quorate_watch_lag_seconds")
+            .sample(&[], sum.watch_lag_s);
         // Tasks are the closest equivalent of goroutines. The server adds its threads to this metric.
         text.add("go_goroutines", sum.tasks);
         let prefix = "etcd_debugging_server_watch_send_loop";

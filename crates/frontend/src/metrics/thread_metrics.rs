@@ -123,6 +123,7 @@ pub struct ThreadGauges {
     pub streams: u64,
     pub watchers: u64,
     pub slow_watchers: u64,
+    pub watch_lag_s: u64,
     pub pending_events: u64,
     pub events_sent: u64,
     pub tasks: u64,
@@ -147,7 +148,7 @@ pub struct ThreadMetrics {
     stream_failures: [[Counter; 2]; 2],
     pub(super) watch_sends: WatchSendMetrics,
     /// Values of [`ThreadGauges`], in the order of its fields.
-    gauges: [Counter; 6],
+    gauges: [Counter; 7],
     pub(super) refusals: Mutex<Refusals>,
 }
 
@@ -364,6 +365,7 @@ impl ThreadMetrics {
             gauges.streams,
             gauges.watchers,
             gauges.slow_watchers,
+            gauges.watch_lag_s,
             gauges.pending_events,
             gauges.events_sent,
             gauges.tasks,
@@ -379,6 +381,7 @@ impl ThreadMetrics {
             streams,
             watchers,
             slow_watchers,
+            watch_lag_s,
             pending_events,
             events_sent,
             tasks,
@@ -387,6 +390,7 @@ impl ThreadMetrics {
             streams,
             watchers,
             slow_watchers,
+            watch_lag_s,
             pending_events,
             events_sent,
             tasks,

@@ -1,4 +1,4 @@
-//! The checks of slow disks and links.
+//! The checks of slow disks, links and watchers.
 
 use super::{Examined, Report};
 use crate::Metrics;
@@ -20,8 +20,21 @@ const LATENCIES: [(&str, f64, &str, &str); 2] = [
 ];
 /// Smallest number of slow observations that is no accident.
 const SLOW_MIN: f64 = 5.0;
+/// Time from which a watcher counts as staying behind, in seconds.
+const WATCH_LAG_S_MIN: f64 = 10.0;
 
 impl Report {
+    pub(super) fn check_watchers(&mut self, examined: &Examined, metrics: &Metrics) {
+        let lag_s = metrics.value("quorate_watch_lag_seconds");
+        if let Some(lag_s) = lag_s.filter(|lag_s| *lag_s >= WATCH_LAG_S_MIN) {
+            let problem =
+                format!("a watcher has been behind for {lag_s} s, so its client has stale data");
+            let remedy = "find the lagging watcher, and check whether its client reads its events";
+            self.add("watch", Some(examined), problem, remedy)
+                .run("top clients");
+        }
+    }
+
     pub(super) fn check_latencies(&mut self, examined: &Examined, metrics: &Metrics) {
         let (before, time) = match &examined.earlier_metrics {
             Some(earlier) => (earlier, "in the last few minutes"),
@@ -42,6 +55,19 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn watcher_is_found_only_if_it_stays_behind() {
+        for (lag_s, count) in [(2, 0), (30, 1)] {
+            let metrics = Metrics::parse(&format!("quorate_watch_lag_seconds {lag_s}"));
+            let mut report = Report::default();
+            report.check_watchers(
+                &Examined::unseen(Default::default(), String::new()),
+                &metrics,
+            );
+            assert_eq!(report.findings.len(), count);
+        }
+    }
 
     #[test]
     fn slow_disk_is_found_only_while_it_lasts() {

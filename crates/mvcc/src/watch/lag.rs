@@ -42,6 +42,7 @@ impl<H: History> WatchHub<H> {
             .values()
             .filter_map(|at| next(self.watchers.get(*at)?))
             .min()?;
-        Some((self.watched_range(group), self.synced_revision + 1 - next))
+        let last = self.source.event_log().last_revision();
+        Some((self.watched_range(group), last + 1 - next))
     }
 }

@@ -421,18 +421,19 @@ impl Context {
                 .metrics()
                 .num_alive_tasks();
             let stats = self.watch_driver.hub.borrow().stats();
+            let lag_ms = self.observer.as_ref().map_or(0, |observer| {
+                observer.publish_lagging_watchers(self, stats.slow_watchers > 0)
+            });
             self.metrics.set_gauges(ThreadGauges {
                 streams: stats.streams as u64,
                 watchers: stats.watchers as u64,
                 slow_watchers: stats.slow_watchers as u64,
+                watch_lag_s: lag_ms / 1000,
                 pending_events: stats.pending_events as u64,
                 events_sent: stats.events_sent,
                 tasks: tasks as u64,
             });
             self.auth().sweep_tokens(now_ms);
-            if let Some(observer) = self.observer.as_ref() {
-                observer.publish_lagging_watchers(self, stats.slow_watchers > 0);
-            }
             // Otherwise an idle thread would keep the stores that a snapshot has replaced: their memory, and their file.
             drop(self.stores());
             self.watch_driver.refresh_store();

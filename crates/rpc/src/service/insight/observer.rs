@@ -30,6 +30,8 @@ pub(in crate::service) struct Observer {
     sampler: RefCell<Sampler>,
     pub(in crate::service) watch_streams: RefCell<BTreeMap<StreamId, Rc<Call>>>,
     has_lagging: Cell<bool>,
+    /// For each stream that is behind, a revision that it still lacks, and the time at which that was the current one.
+    awaited: Cell<BTreeMap<StreamId, (i64, u64)>>,
 }
 
 /// Converts a count. None that is counted at once is that large.
@@ -55,6 +57,7 @@ impl Observer {
             sampler: RefCell::new(Sampler::new(seed, Instant::now())),
             watch_streams: RefCell::default(),
             has_lagging: Cell::new(false),
+            awaited: Cell::default(),
         }
     }
 
@@ -81,20 +84,36 @@ impl Observer {
         (self.insight.traffic.lock()).record(now_ms, client, &shares, counts, weight);
     }
 
-    /// Tells the member which of this thread's watchers are behind, if any are or were.
-    pub(in crate::service) fn publish_lagging_watchers(&self, context: &Context, has_any: bool) {
+    /// Tells the member which of this thread's watchers are behind, if any are or were. Returns the longest time for which one of
+    /// them has been waiting for a revision, in milliseconds.
+    pub(in crate::service) fn publish_lagging_watchers(
+        &self,
+        context: &Context,
+        has_any: bool,
+    ) -> u64 {
         if !self.has_lagging.replace(has_any) && !has_any {
-            return;
+            return 0;
         }
         let (hub, streams) = (
             context.watch_driver.hub.borrow(),
             self.watch_streams.borrow(),
         );
-        let mut lags = Vec::from_iter(
-            streams
-                .iter()
-                .filter_map(|(id, call)| Some((hub.lag_of(*id)?, call))),
-        );
+        let (current, now_ms) = (context.reader().current_revision(), context.now_ms());
+        let (before, mut awaited, mut lags) = (self.awaited.take(), BTreeMap::new(), Vec::new());
+        for (id, call) in &*streams {
+            if let Some(lag @ (_, revisions)) = hub.lag_of(*id) {
+                let lacked = before
+                    .get(id)
+                    .filter(|(revision, _)| *revision > current - revisions);
+                awaited.insert(*id, *lacked.unwrap_or(&(current, now_ms)));
+                lags.push((lag, call));
+            }
+        }
+        let lag_ms = awaited
+            .values()
+            .map(|(_, since_ms)| now_ms - since_ms)
+            .max();
+        self.awaited.set(awaited);
         lags.sort_by_key(|((_, revisions), _)| -revisions);
         let watchers = lags
             .into_iter()
@@ -108,6 +127,7 @@ impl Observer {
             .traffic
             .lock()
             .set_lagging(self.thread, watchers.collect());
+        lag_ms.unwrap_or(0)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The Watch service: creates and cancels watchers, and sends their events.
 //!
-//! The watch driver wakes a stream for which the hub has queued responses. `send` takes them, adds the header, and hands them
+//! The watch driver wakes a stream for which the hub has queued responses. `send_queued` takes them, adds the header, and hands them
 //! to the connection, as long as the client reads.
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;

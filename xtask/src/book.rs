@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::workspace::{root, run_command};
+use crate::workspace::{root, run_command, target_dir};
 use crate::{Outcome, optional};
 
 /// Markdown files whose links must also work in the repository.
@@ -17,10 +17,15 @@ pub(crate) fn run(_: &[String]) -> Outcome {
             command.current_dir(root());
             command
         };
-        run_command(tool("mdbook").args(["build", "docs"]))?;
+        let book = target_dir()?.join("book");
+        run_command(
+            tool("mdbook")
+                .args(["build", "docs", "--dest-dir"])
+                .arg(&book),
+        )?;
         let mut lychee = tool("lychee");
         lychee.args(["--offline", "--include-fragments", "--no-progress"]);
-        lychee.args(["target/book/index.html", "target/book/*/*.html"]);
+        lychee.args([book.join("index.html"), book.join("*/*.html")]);
         run_command(lychee.args(PAGES))
     })
 }

@@ -12,7 +12,7 @@ use crate::optional::LeftOut;
 use crate::reference::Reference;
 use crate::test_programs::{self, Test};
 use crate::test_runner::Runner;
-use crate::workspace::{cargo, root, run_command};
+use crate::workspace::{cargo, root, run_command, target_dir};
 use crate::{
     Outcome, book, dependencies, features, layers, optional, promises, sim, tidy, upgrade,
 };
@@ -257,10 +257,11 @@ fn proxy_alone() -> Outcome {
 /// Lints and tests the server without its features, which any build of the whole workspace turns on. It has a target directory of its own,
 /// so that the program of the other tests stays.
 fn server_without_features() -> Outcome {
+    let dir = target_dir()?.join("no-features");
     let bare = [
         "--package=quorate-server",
         "--no-default-features",
-        "--target-dir=target/no-features",
+        &format!("--target-dir={}", dir.display()),
     ];
     run_command(
         cargo()
@@ -317,9 +318,9 @@ fn protogen() -> Outcome {
         "--manifest-path",
         PROTOGEN,
         "--target-dir",
-        "target/protogen",
     ];
-    run_command(cargo().args(args).args(["--", "check"]))
+    let dir = target_dir()?.join("protogen");
+    run_command(cargo().args(args).arg(dir).args(["--", "check"]))
 }
 
 /// Packages all crates together, as for publishing. Each must have the licence.

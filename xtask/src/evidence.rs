@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::workspace::root;
+use crate::workspace::{root, target_dir};
 
 /// Kinds of checks, each with what it shows.
 pub(crate) const KINDS: [(&str, &str); 9] = [
@@ -34,7 +34,10 @@ pub(crate) fn records_of_tree() -> Option<(String, PathBuf)> {
             .then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
     git(&["status", "--porcelain"]).filter(String::is_empty)?;
-    let (commit, folder) = (git(&["rev-parse", "HEAD"])?, root().join("target/evidence"));
+    let (commit, folder) = (
+        git(&["rev-parse", "HEAD"])?,
+        target_dir().ok()?.join("evidence"),
+    );
     fs::create_dir_all(&folder).ok()?;
     let path = folder.join(&commit);
     Some((commit, path))

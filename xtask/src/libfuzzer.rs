@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::Outcome;
-use crate::workspace::{cargo, root, run_command};
+use crate::workspace::{cargo, root, run_command, target_dir};
 
 const USAGE: &str = "usage: cargo xtask fuzz bytes [--minutes N] [--keep] [TARGET..]";
 
@@ -38,7 +38,7 @@ pub(crate) fn run(args: &[String]) -> Outcome {
     }
     let program = build()?;
     for name in if names.is_empty() { targets()? } else { names } {
-        let dir = root().join("target/libfuzzer").join(&name);
+        let dir = target_dir()?.join("libfuzzer").join(&name);
         unpack(&corpus(&name), &dir.join("inputs"))?;
         let fuzzer = || {
             let mut command = Command::new(&program);
@@ -89,7 +89,7 @@ fn build() -> Result<PathBuf, Box<dyn std::error::Error>> {
     command.env("RUSTFLAGS", INSTRUMENTATION);
     command.args(["build", "--package=quorate-fuzz", "--features=libfuzzer"]);
     run_command(command.args(["--profile=fuzz", "--target", &host]))?;
-    Ok(root().join("target").join(host).join("fuzz/libfuzzer"))
+    Ok(target_dir()?.join(host).join("fuzz/libfuzzer"))
 }
 
 fn unpack(corpus: &Path, dir: &Path) -> Outcome {

@@ -32,7 +32,7 @@ mod workspace;
 use std::error::Error;
 use std::process::ExitCode;
 
-use workspace::{cargo, run_command};
+use workspace::{cargo, run_command, target_dir};
 
 /// Result of a command. Errors are texts for the terminal.
 type Outcome = Result<(), Box<dyn Error>>;
@@ -221,10 +221,8 @@ fn compare(profile: &str, name: &str, args: &[String]) -> Outcome {
     let mut args = args.to_vec();
     if !args.iter().any(|arg| arg == "--quorate") {
         build_server(profile)?;
-        args.splice(
-            ..0,
-            ["--quorate".to_owned(), format!("target/{profile}/quorate")],
-        );
+        let program = target_dir()?.join(profile).join("quorate");
+        args.splice(..0, ["--quorate".to_owned(), program.display().to_string()]);
     }
     args.insert(0, name.to_owned());
     run_program(profile, "quorate-benches", "compare", &args)

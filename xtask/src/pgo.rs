@@ -6,7 +6,7 @@ use std::process::Command;
 
 use crate::Outcome;
 use crate::processor::Processor;
-use crate::workspace::{cargo, root, run_command};
+use crate::workspace::{cargo, run_command, target_dir};
 
 /// Leaves out profiles of values, which only an orderly exit would write.
 const NO_VALUES: &str = "-Cllvm-args=-disable-vp";
@@ -27,7 +27,7 @@ pub(crate) fn run(args: &[String]) -> Outcome {
     };
     run_command(Command::new(profdata).args(["merge", "--version"]))?;
     let [host, _] = Processor::both()?;
-    let target = root().join("target/pgo");
+    let target = target_dir()?.join("pgo");
     let (counts, merged, programs) = (
         target.join("counts"),
         target.join("merged.profdata"),

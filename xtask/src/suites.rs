@@ -5,7 +5,7 @@ use std::path::{self, Path};
 use std::process::Command;
 use std::{env, fs};
 
-use crate::workspace::{output_of, root};
+use crate::workspace::{output_of, target_dir};
 use crate::{Outcome, build_server};
 
 /// Each suite, and the pattern of its tests.
@@ -34,12 +34,15 @@ pub(crate) fn run(args: &[String]) -> Outcome {
     }
     let server = match server {
         Some(path) => path::absolute(path)?,
-        None => build_server("release").map(|()| root().join("target/release/quorate"))?,
+        None => {
+            build_server("release")?;
+            target_dir()?.join("release/quorate")
+        }
     };
     let (dir, mut surprises) = (path::absolute(dir)?, Vec::new());
     for (suite, pattern) in SUITES {
         if names.is_empty() || names.iter().any(|name| name == suite) {
-            let out = root().join("target/suites").join(suite);
+            let out = target_dir()?.join("suites").join(suite);
             link_programs(&dir, &server, &out)?;
             run_suite(
                 &dir.join(format!("tests/{suite}/{suite}.test")),
@@ -52,7 +55,8 @@ pub(crate) fn run(args: &[String]) -> Outcome {
     match surprises.is_empty() {
         true => Ok(()),
         false => Err(format!(
-            "the logs of these results are in target/suites:\n{}",
+            "the logs of these results are in {}:\n{}",
+            target_dir()?.join("suites").display(),
             surprises.join("\n")
         )
         .into()),

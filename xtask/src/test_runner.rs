@@ -11,7 +11,7 @@ use std::{env, fs, thread};
 use crate::Outcome;
 use crate::reference::Reference;
 use crate::test_programs::Test;
-use crate::workspace::root;
+use crate::workspace::target_dir;
 
 /// Variable that tells a test that others run beside it. An exclusive test then exits with [`EXIT_EXCLUSIVE`] before it begins.
 /// Source: `integration-tests/tests/it/machine.rs`.
@@ -27,7 +27,7 @@ const WAITING_TESTS_MIN: usize = 8;
 const SLOW_TIME: Duration = Duration::from_secs(60);
 
 /// File with the durations of the last run.
-const TIMES_FILE: &str = "target/test-times.txt";
+const TIMES_FILE: &str = "test-times.txt";
 
 /// Runner of tests, with the results so far.
 #[derive(Default)]
@@ -101,8 +101,9 @@ impl Runner {
         }
         results.times.sort_by_key(|(time, _)| Reverse(*time));
         let lines = Vec::from_iter(results.times.iter().map(|(_, line)| line.as_str()));
-        fs::create_dir_all(root().join("target"))?;
-        Ok(fs::write(root().join(TIMES_FILE), lines.concat())?)
+        let dir = target_dir()?;
+        fs::create_dir_all(&dir)?;
+        Ok(fs::write(dir.join(TIMES_FILE), lines.concat())?)
     }
 
     fn run_shared<'a>(&self, tests: &[&'a Test]) -> Vec<(&'a Test, Status)> {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use crate::Outcome;
-use crate::workspace::{cargo, root, run_command};
+use crate::workspace::{cargo, root, run_command, target_dir};
 
 /// Commit of the last release, 0.1.2.
 pub(crate) const LAST_RELEASE: &str = "4b9d03c5";
@@ -33,7 +33,7 @@ pub(crate) fn run(_: &[String]) -> Outcome {
 
 /// Builds the server of a release below `target`, and returns its path.
 fn build_released(commit: &str) -> Result<PathBuf, Box<dyn std::error::Error>> {
-    let dir = root().join("target/released").join(commit);
+    let dir = target_dir()?.join("released").join(commit);
     fs::create_dir_all(&dir)?;
     // The files get the time of the commit, so a second run builds nothing.
     let archive = dir.with_extension("tar");

@@ -15,6 +15,18 @@ pub(crate) fn root() -> PathBuf {
         .to_path_buf()
 }
 
+/// Returns Cargo's target directory, which `CARGO_TARGET_DIR` or its configuration may have moved.
+pub(crate) fn target_dir() -> Result<PathBuf, Box<dyn Error>> {
+    target_dir_of(&mut cargo())
+}
+
+fn target_dir_of(cargo: &mut Command) -> Result<PathBuf, Box<dyn Error>> {
+    let metadata = output_of(cargo.args(["metadata", "--no-deps", "--format-version=1"]))?;
+    let metadata: serde_json::Value = serde_json::from_str(&metadata)?;
+    let dir = metadata["target_directory"].as_str();
+    Ok(dir.ok_or("cargo metadata has no target directory")?.into())
+}
+
 /// Returns a cargo command in the root folder. It is the cargo that runs this program.
 pub(crate) fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
@@ -52,4 +64,15 @@ fn check_status(command: &Command, status: ExitStatus) -> Outcome {
         args.join(" ")
     )
     .into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn target_directory_follows_the_environment() {
+        let dir = target_dir_of(cargo().env("CARGO_TARGET_DIR", "elsewhere"));
+        assert_eq!(dir.unwrap(), root().join("elsewhere"));
+    }
 }

@@ -11,7 +11,7 @@ use super::patched_copy::prepare;
 use super::results::{Results, Verdict};
 use super::{apply_all, first_seed, read_patches};
 use crate::Outcome;
-use crate::workspace::{cargo, root, run_command};
+use crate::workspace::{cargo, root, run_command, target_dir};
 
 /// Largest number of seeds that are run to find a mutant.
 const SEEDS_MAX: u64 = 1_000;
@@ -35,7 +35,7 @@ pub(crate) fn run(args: &[String]) -> Outcome {
     let patches = read_patches(&root)?;
     let wanted = choose(&patches, &options.names)?;
     let simulator = build(&root, &patches)?;
-    let folder = root.join("target/mutants");
+    let folder = target_dir()?.join("mutants");
     let logs = folder.join("logs");
     fs::create_dir_all(&logs)?;
     let results = Results::open(&folder.join("results.txt"), &simulator, options.again)?;
@@ -111,8 +111,8 @@ fn choose<'a>(patches: &'a [Patch], names: &[String]) -> Result<Vec<&'a Patch>, 
 /// Builds the simulator with all mutants in it. The build directory is kept, so that the next build is fast.
 fn build(root: &Path, patches: &[Patch]) -> Result<PathBuf, Box<dyn std::error::Error>> {
     let texts = apply_all(root, patches)?;
-    let copy = prepare(root, &texts)?;
-    let target = root.join("target/mutants/build");
+    let copy = prepare(root, &target_dir()?, &texts)?;
+    let target = target_dir()?.join("mutants/build");
     let mut command = cargo();
     command.current_dir(&copy).env("CARGO_TARGET_DIR", &target);
     command.env("CARGO_INCREMENTAL", "1");

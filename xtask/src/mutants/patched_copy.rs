@@ -22,8 +22,8 @@ const PARTS: &[&str] = &[
 ///
 /// # Errors
 /// Returns an error if a file cannot be read or written.
-pub(super) fn prepare(root: &Path, texts: &Texts) -> io::Result<PathBuf> {
-    let copy = root.join("target/mutants/workspace");
+pub(super) fn prepare(root: &Path, target: &Path, texts: &Texts) -> io::Result<PathBuf> {
+    let copy = target.join("mutants/workspace");
     let mut wanted = Vec::new();
     for part in PARTS {
         list(root, Path::new(part), &mut wanted)?;

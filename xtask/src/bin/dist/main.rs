@@ -33,7 +33,7 @@ use std::process::{Command, ExitCode};
 
 use processor::Processor;
 use release::{Release, VERSION};
-use workspace::{root, run_command};
+use workspace::{root, run_command, target_dir};
 
 /// Result with an error that is a text for the terminal.
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -78,9 +78,7 @@ fn make(args: &[String]) -> Outcome {
     let (metadata, [host, other]) = (components::metadata()?, Processor::both()?);
     let build = |processor: Processor| -> Result<PathBuf> {
         run_command(&mut processor.build(&[]))?;
-        let target = metadata["target_directory"].as_str();
-        let target = Path::new(target.ok_or("cargo metadata has no target directory")?);
-        Ok(target.join(processor.target()).join("lto"))
+        Ok(target_dir()?.join(processor.target()).join("lto"))
     };
     // With only `--binaries`, nothing is built.
     let cross = match (cross, &binaries) {
@@ -107,7 +105,7 @@ fn make(args: &[String]) -> Outcome {
         evidence_page::of_tree(),
         registry,
     )?;
-    write_results(&out.unwrap_or_else(default_out), &results)
+    write_results(&out.map_or_else(default_out, Ok)?, &results)
 }
 
 /// Returns Mozilla's authorities. The bundle of this machine may have private ones too.
@@ -193,7 +191,7 @@ fn check(args: &[String]) -> Outcome {
     if binaries.is_some() && (only.is_none() || out.is_some()) {
         return Err("--binaries takes the place of --out, for --only chart".into());
     }
-    let out = binaries.or(out).unwrap_or_else(default_out);
+    let out = binaries.or(out).map_or_else(default_out, Ok)?;
     if only.is_none() {
         let base = base.filter(|base| base.join("usr/bin/systemd-analyze").exists());
         let base = base.ok_or(
@@ -220,8 +218,8 @@ fn check(args: &[String]) -> Outcome {
     }
 }
 
-fn default_out() -> PathBuf {
-    root().join("target/dist")
+fn default_out() -> Result<PathBuf> {
+    Ok(target_dir()?.join("dist"))
 }
 
 /// Returns the path after each of the given options.

@@ -101,17 +101,28 @@ impl Binary {
         Binary::etcd().map(Some)
     }
 
-    /// Prepares a data directory for this program. An earlier release needs the manual's step for the way back.
+    /// Prepares a data directory for this program. A release before 0.1.3 needs the manual's step for the way back.
     pub(crate) fn prepare(&self, data_dir: &Path) -> Outcome {
         let link = data_dir.join("member/snap/quorate.db");
         if link.is_symlink()
             && Binary::released().is_ok_and(|released| {
                 released.path.canonicalize().ok() == self.path.canonicalize().ok()
             })
+            && self.predates_database_link()?
         {
             std::fs::rename(link.with_file_name("db"), link)?;
         }
         Ok(())
+    }
+
+    fn predates_database_link(&self) -> Outcome<bool> {
+        let version = std::process::Command::new(&self.path)
+            .arg("--version")
+            .output()?;
+        let version = String::from_utf8_lossy(&version.stdout);
+        Ok(version
+            .split_whitespace()
+            .any(|word| ["0.1.0", "0.1.2"].contains(&word)))
     }
 
     fn named_by(variable: &str) -> Outcome<Binary> {

@@ -19,11 +19,14 @@ mod hosts;
 mod mock;
 mod resolv_conf;
 mod resolver;
+mod shared_lookups;
 mod srv;
 mod static_libc;
 
 pub use mock::MockServer;
 pub use resolver::{Resolver, lookup_addr};
+#[doc(hidden)]
+pub use shared_lookups::SharedLookups;
 pub use srv::Srv;
 #[doc(hidden)]
 pub use static_libc::use_builtin_lookups;

@@ -1,0 +1,208 @@
+//! Lookups that outlive their callers, so that a retry profits from the attempt before it.
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use std::{fmt, io, thread};
+
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+/// Duration of a lookup after which callers get the previous answer. It is below the timeouts of requests.
+///
+/// Source: RFC 8767, section 5, describes this client response timer.
+const FRESH_WAIT: Duration = Duration::from_millis(250);
+/// Age at which an answer is no longer used. It exceeds the pauses between retries.
+const ANSWER_AGE_MAX: Duration = Duration::from_secs(300);
+/// Maximum number of remembered names, and so of threads.
+const NAMES_MAX: usize = 1024;
+
+/// Runs at most one lookup per name at a time, and lets it finish even if no caller waits. Clones share their lookups.
+///
+/// This is not a cache: while the name servers respond promptly, each caller gets a new answer.
+#[derive(Clone)]
+pub struct SharedLookups<T> {
+    resolve: Arc<Resolve<T>>,
+    names: Arc<Mutex<BTreeMap<String, watch::Sender<Lookup<T>>>>>,
+}
+
+type Resolve<T> = dyn Fn(&str) -> io::Result<Vec<T>> + Send + Sync;
+
+/// State of one name.
+struct Lookup<T> {
+    running_since: Option<Instant>,
+    /// End and result of the last lookup that has finished.
+    last: Option<(Instant, io::Result<Vec<T>>)>,
+}
+
+impl SharedLookups<SocketAddr> {
+    /// Returns lookups of host names by the system's resolver. The addresses have the port 0.
+    pub fn of_hosts() -> Self {
+        Self::new(|host| Ok((host, 0).to_socket_addrs()?.collect()))
+    }
+}
+
+impl SharedLookups<String> {
+    /// Returns reverse lookups of IP addresses.
+    pub fn of_addresses() -> Self {
+        Self::new(|address| {
+            let address: IpAddr = address.parse().map_err(io::Error::other)?;
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?;
+            runtime.block_on(crate::lookup_addr(address))
+        })
+    }
+}
+
+impl<T: Clone + Send + Sync + 'static> SharedLookups<T> {
+    /// Returns lookups by `resolve`, which may block but must limit its own time.
+    pub fn new(resolve: impl Fn(&str) -> io::Result<Vec<T>> + Send + Sync + 'static) -> Self {
+        Self {
+            resolve: Arc::new(resolve),
+            names: Arc::default(),
+        }
+    }
+
+    /// Starts or joins the lookup of `name`, and returns its answer. If it is slow, returns the previous answer if there is one.
+    ///
+    /// # Errors
+    /// If the lookup fails, or cannot be started.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: the lookup continues.
+    pub async fn lookup(&self, name: &str) -> io::Result<Vec<T>> {
+        let (mut lookup, since) = self.start(name)?;
+        let has_ended = |lookup: &Lookup<T>| lookup.running_since != Some(since);
+        let is_slow = timeout_at(since + FRESH_WAIT, lookup.wait_for(has_ended))
+            .await
+            .is_err();
+        let lookup =
+            lookup.wait_for(|lookup| has_ended(lookup) || is_slow && lookup.has_recent_answer());
+        match &lookup.await.map_err(io::Error::other)?.last {
+            Some((_, Ok(answer))) => Ok(answer.clone()),
+            Some((_, Err(error))) => Err(io::Error::new(error.kind(), error.to_string())),
+            None => unreachable!("a lookup ends with a result"),
+        }
+    }
+
+    /// Starts a lookup unless one is running. Returns the state of the name, and the start of its lookup.
+    fn start(&self, name: &str) -> io::Result<(watch::Receiver<Lookup<T>>, Instant)> {
+        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        if names.len() >= NAMES_MAX && !names.contains_key(name) {
+            names.retain(|_, lookup| lookup.borrow().running_since.is_some());
+            if names.len() >= NAMES_MAX {
+                return Err(io::Error::other("too many lookups are running"));
+            }
+        }
+        let state = names.entry(name.to_owned()).or_insert_with(|| {
+            watch::Sender::new(Lookup {
+                running_since: None,
+                last: None,
+            })
+        });
+        let running_since = state.borrow().running_since;
+        if let Some(since) = running_since {
+            return Ok((state.subscribe(), since));
+        }
+        let since = Instant::now();
+        state.send_modify(|lookup| lookup.running_since = Some(since));
+        let (resolve, name, shared) = (self.resolve.clone(), name.to_owned(), state.clone());
+        // A runtime would wait for its blocking pool at shutdown, and may end before the next caller comes.
+        let spawned = thread::Builder::new()
+            .name("lookup".to_owned())
+            .spawn(move || {
+                shared.send_replace(Lookup::ended(resolve(&name)));
+            });
+        if let Err(error) = spawned {
+            state.send_replace(Lookup::ended(Err(error)));
+        }
+        Ok((state.subscribe(), since))
+    }
+}
+
+impl<T> fmt::Debug for SharedLookups<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SharedLookups")
+    }
+}
+
+impl<T> Lookup<T> {
+    fn ended(result: io::Result<Vec<T>>) -> Self {
+        Self {
+            running_since: None,
+            last: Some((Instant::now(), result)),
+        }
+    }
+
+    fn has_recent_answer(&self) -> bool {
+        matches!(&self.last, Some((at, Ok(_))) if at.elapsed() < ANSWER_AGE_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use tokio::time::timeout;
+
+    use super::*;
+
+    const NAME: &str = "m1.test";
+
+    /// Lookups that each wait until the test supplies a result.
+    struct Scripted(SharedLookups<u8>, mpsc::Sender<io::Result<Vec<u8>>>);
+
+    impl Scripted {
+        fn new() -> Self {
+            let (sender, results) = mpsc::channel();
+            let results = Mutex::new(results);
+            let resolve =
+                move |_: &str| results.lock().unwrap().recv().map_err(io::Error::other)?;
+            Self(SharedLookups::new(resolve), sender)
+        }
+
+        async fn finish(&self, result: io::Result<Vec<u8>>) {
+            let (mut state, _) = self.0.start(NAME).unwrap();
+            self.1.send(result).unwrap();
+            state.changed().await.unwrap();
+        }
+
+        async fn assert_waits(&self, time: Duration) {
+            assert!(timeout(time, self.0.lookup(NAME)).await.is_err());
+        }
+    }
+
+    #[tokio::test]
+    async fn abandoned_attempts_share_one_lookup_whose_answer_serves_the_next() {
+        let lookups = Scripted::new();
+        for _ in 0..10 {
+            lookups.assert_waits(Duration::from_millis(1)).await;
+        }
+        assert_eq!(Arc::strong_count(&lookups.0.resolve), 2, "one thread");
+        for address in [1, 2] {
+            lookups.finish(Ok(vec![address])).await;
+            assert_eq!(lookups.0.lookup(NAME).await.unwrap(), [address]);
+        }
+    }
+
+    #[tokio::test]
+    async fn answer_is_not_used_after_a_failure_or_when_it_is_old() {
+        let lookups = Scripted::new();
+        lookups.finish(Ok(vec![1])).await;
+        lookups.finish(Err(io::ErrorKind::NotFound.into())).await;
+        lookups.assert_waits(FRESH_WAIT * 2).await;
+        let old = Some((Instant::now() - ANSWER_AGE_MAX, Ok(vec![1])));
+        lookups.0.names.lock().unwrap()[NAME].send_modify(|lookup| lookup.last = old);
+        lookups.assert_waits(FRESH_WAIT).await;
+    }
+
+    #[tokio::test]
+    async fn number_of_names_is_limited() {
+        let lookups = SharedLookups::new(|name| Ok(vec![name.to_owned()]));
+        for name in (0..=NAMES_MAX).map(|n| n.to_string()) {
+            assert_eq!(lookups.lookup(&name).await.unwrap(), [name]);
+        }
+        assert!(lookups.names.lock().unwrap().len() <= NAMES_MAX);
+    }
+}

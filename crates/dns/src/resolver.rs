@@ -137,13 +137,13 @@ impl Resolver {
     /// Asks for the records of this kind, for the name itself and in each search domain, and returns those of the first name
     /// that has any. Otherwise fails with the last error, or after 30 seconds.
     async fn lookup(&self, name: &str, kind: Rtype) -> io::Result<Vec<Record>> {
-        let conf = self.conf().await;
+        let mut conf = self.conf().await;
         let mut last = (None, no_such_host());
         let search = async {
             let candidates = conf.candidates(name);
             let candidates = candidates.iter().filter(|name| is_host_name(name));
             for candidate in candidates.filter_map(|name| name.parse().ok()) {
-                match ask_servers(&conf, &candidate, kind).await {
+                match ask_servers(&mut conf, &candidate, kind).await {
                     (_, Ok(records)) => return Some(records),
                     (server, Err(error)) => last = (server, error),
                 }
@@ -187,16 +187,16 @@ enum Record {
 }
 
 /// Asks the servers in turn, until one has the records or says that there are none. Returns the last server with its result.
+///
+/// A server that fails moves to the end of the list. Otherwise its timeouts for all search domains could use up `LOOKUP_TIMEOUT`.
 async fn ask_servers(
-    conf: &ResolvConf,
+    conf: &mut ResolvConf,
     name: &Name<Vec<u8>>,
     kind: Rtype,
 ) -> (Option<SocketAddr>, io::Result<Vec<Record>>) {
     let mut last = (None, Err(no_such_host()));
-    for &server in (0..conf.attempts)
-        .flat_map(|_| &conf.servers)
-        .collect::<Vec<_>>()
-    {
+    for _ in 0..usize::from(conf.attempts) * conf.servers.len() {
+        let server = conf.servers[0];
         let response = timeout(conf.timeout, exchange(server, name, kind, conf.uses_tcp)).await;
         let response = response.unwrap_or_else(|_| Err(timed_out()));
         last = (
@@ -206,6 +206,7 @@ async fn ask_servers(
         if !matches!(&last.1, Err(error) if error.kind() != ErrorKind::NotFound) {
             break;
         }
+        conf.servers.rotate_left(1);
     }
     last
 }
@@ -285,4 +286,23 @@ fn no_such_host() -> io::Error {
 
 fn timed_out() -> io::Error {
     io::Error::new(ErrorKind::TimedOut, "i/o timeout")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn silent_server_is_asked_last_for_the_next_search_domain() {
+        let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let silent = socket.local_addr().unwrap();
+        let healthy = crate::MockServer::parse("").unwrap().start().await.unwrap();
+        let mut conf = ResolvConf::parse("options timeout:1 attempts:5", &Host::default());
+        conf.servers = vec![silent, healthy];
+        let (server, _) = ask_servers(&mut conf, &"a.test".parse().unwrap(), Rtype::A).await;
+        assert_eq!(
+            (server, conf.servers),
+            (Some(healthy), vec![healthy, silent])
+        );
+    }
 }

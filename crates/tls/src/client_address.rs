@@ -1,7 +1,8 @@
 //! Comparison of a member's certificate with the address from which it connects.
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
+use quorate_dns::SharedLookups;
 use tokio::task::JoinSet;
 
 use crate::certificate::Certificate;
@@ -10,6 +11,22 @@ use crate::options::go_list;
 
 /// Largest number of names of one certificate that are resolved at once.
 const LOOKUPS_MAX: usize = 16;
+
+/// Lookups of one listener. A client that gives up during a slow one is accepted at its next attempt.
+#[derive(Clone, Debug)]
+pub(crate) struct ClientLookups {
+    hosts: SharedLookups<SocketAddr>,
+    addresses: SharedLookups<String>,
+}
+
+impl Default for ClientLookups {
+    fn default() -> Self {
+        Self {
+            hosts: SharedLookups::of_hosts(),
+            addresses: SharedLookups::of_addresses(),
+        }
+    }
+}
 
 /// Checks that a client's certificate fits its IP address: it lists the address, has a DNS name that belongs to the
 /// address, or lists neither addresses nor names. The error is etcd's text.
@@ -21,6 +38,7 @@ const LOOKUPS_MAX: usize = 16;
 ///
 /// Cancel safe.
 pub(crate) async fn verify_address(
+    dns: &ClientLookups,
     certificate: &Certificate,
     address: IpAddr,
 ) -> Result<(), String> {
@@ -35,12 +53,12 @@ pub(crate) async fn verify_address(
         return Ok(());
     }
     let mut lookups = JoinSet::new();
-    lookups.spawn(has_reverse_name(names.clone(), address));
+    lookups.spawn(has_reverse_name(dns.clone(), names.clone(), address));
     let mut waiting = names.iter().filter(|name| !name.starts_with("*."));
     let mut failure = String::new();
     loop {
         for name in waiting.by_ref().take(LOOKUPS_MAX - lookups.len()) {
-            lookups.spawn(resolves_to(name.clone(), address));
+            lookups.spawn(resolves_to(dns.clone(), name.clone(), address));
         }
         match lookups.join_next().await {
             Some(Ok(Ok(true))) => return Ok(()),
@@ -56,17 +74,21 @@ pub(crate) async fn verify_address(
 }
 
 /// Returns true if a reverse DNS look-up of the address gives a name that matches one of the patterns.
-async fn has_reverse_name(patterns: Vec<String>, address: IpAddr) -> io::Result<bool> {
-    let names = quorate_dns::lookup_addr(address).await?;
+async fn has_reverse_name(
+    dns: ClientLookups,
+    patterns: Vec<String>,
+    address: IpAddr,
+) -> io::Result<bool> {
+    let names = dns.addresses.lookup(&address.to_string()).await?;
     let is_named = |name: &String| patterns.iter().any(|pattern| covers(pattern, name));
     Ok(names.iter().any(is_named))
 }
 
 /// Returns true if a DNS look-up of `name` gives `address`.
-async fn resolves_to(name: String, address: IpAddr) -> io::Result<bool> {
-    let found = tokio::net::lookup_host((name.as_str(), 0)).await;
-    let mut found = found.map_err(|error| io::Error::other(format!("lookup {name}: {error}")))?;
-    Ok(found.any(|one| one.ip().to_canonical() == address))
+async fn resolves_to(dns: ClientLookups, name: String, address: IpAddr) -> io::Result<bool> {
+    let found = dns.hosts.lookup(&name).await;
+    let found = found.map_err(|error| io::Error::other(format!("lookup {name}: {error}")))?;
+    Ok(found.iter().any(|one| one.ip().to_canonical() == address))
 }
 
 /// Returns true if `name` matches `pattern`, a DNS name of a certificate. Here a leading `*` matches any number of
@@ -80,6 +102,9 @@ fn covers(pattern: &str, name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::{Arc, Barrier};
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
@@ -88,5 +113,28 @@ mod tests {
         assert!(covers("m0.local", "m0.local"));
         assert!(!covers("*.svc.local", "svc.local"));
         assert!(!covers("*svc.local", "evilsvc.local"));
+    }
+
+    #[tokio::test]
+    async fn lookup_of_an_abandoned_connection_serves_the_next_one() {
+        let address = IpAddr::from([127, 0, 0, 1]);
+        let answer = Arc::new(Barrier::new(2));
+        let answered = answer.clone();
+        let dns = ClientLookups {
+            hosts: SharedLookups::new(move |_| {
+                answered.wait();
+                Ok(vec![(address, 0).into()])
+            }),
+            ..ClientLookups::default()
+        };
+        let attempt = |ms| {
+            tokio::time::timeout(
+                Duration::from_millis(ms),
+                resolves_to(dns.clone(), "m1.test".to_owned(), address),
+            )
+        };
+        assert!(attempt(10).await.is_err());
+        answer.wait();
+        assert!(attempt(60_000).await.unwrap().unwrap());
     }
 }

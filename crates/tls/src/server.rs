@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::authorities::AuthoritySource;
 use crate::certificate::Certificate;
-use crate::client_address::verify_address;
+use crate::client_address::{ClientLookups, verify_address};
 use crate::client_hello::read_hello;
 use crate::error::Error;
 use crate::go_errors::timed_out;
@@ -70,7 +70,10 @@ impl From<Reason> for Rejection {
 
 /// The server side of TLS connections. Each handshake uses the files as they are at that moment. Clones share the certificates.
 #[derive(Clone, Debug)]
-pub struct ServerTls(Arc<ConfigCache<ServerConfigs>>);
+pub struct ServerTls {
+    cache: Arc<ConfigCache<ServerConfigs>>,
+    lookups: Arc<ClientLookups>,
+}
 
 impl ServerTls {
     /// Reads the files. `alpn` are the application protocols that a client may choose, the preferred one first. Clients that
@@ -91,13 +94,16 @@ impl ServerTls {
                 (options.crl_file.as_deref().map(Revocations::watch)).transpose()?;
         }
         cache.config()?;
-        Ok(Self(Arc::new(cache)))
+        Ok(Self {
+            cache: Arc::new(cache),
+            lookups: Arc::default(),
+        })
     }
 
     /// Reloads changed files, and returns the validity period of each certificate file.
     #[must_use]
     pub fn refresh(&self) -> Vec<Validity> {
-        self.0.refresh()
+        self.cache.refresh()
     }
 
     /// Performs the handshake of an accepted socket, without comparing the client's certificate with its IP address.
@@ -135,19 +141,24 @@ impl ServerTls {
         IO: AsyncRead + AsyncWrite + Unpin,
     {
         let mut server_name = String::new();
-        let accept = async {
+        let handshake = async {
             let start = read_hello(io, &mut server_name).await?;
-            let configs = self.0.config().map_err(io::Error::other)?;
+            let configs = self.cache.config().map_err(io::Error::other)?;
             let config = configs.for_client(&start.client_hello());
-            let stream = match with_reason(with_tickets(start.into_stream(config))).await {
-                (_, Some(reason)) => return Err(Rejection::from(reason)),
-                (stream, None) => stream?,
-            };
-            self.check_client(stream.get_ref().1, address).await?;
-            Ok(stream)
+            match with_reason(with_tickets(start.into_stream(config))).await {
+                (_, Some(reason)) => Err(Rejection::from(reason)),
+                (stream, None) => Ok(stream?),
+            }
         };
-        let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, accept).await;
-        let accepted = accepted.unwrap_or_else(|_| Err(timed_out().into()));
+        let accepted = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
+            // Lookups have the time limits of the resolver.
+            Ok(Ok(stream)) => {
+                let checked = self.check_client(stream.get_ref().1, address).await;
+                checked.map(|()| stream).map_err(Rejection::from)
+            }
+            Ok(Err(rejection)) => Err(rejection),
+            Err(_) => Err(timed_out().into()),
+        };
         accepted.map_err(|rejection| Rejection {
             server_name,
             ..rejection
@@ -161,12 +172,12 @@ impl ServerTls {
         connection: &ServerConnection,
         address: Option<IpAddr>,
     ) -> Result<(), Reason> {
-        let address = address.filter(|_| self.0.options.verifies_client_address);
+        let address = address.filter(|_| self.cache.options.verifies_client_address);
         let Some((address, leaf)) = address.and_then(|address| Some((address, leaf(connection)?)))
         else {
             return Ok(());
         };
-        let checked = verify_address(&leaf, address.to_canonical()).await;
+        let checked = verify_address(&self.lookups, &leaf, address.to_canonical()).await;
         checked.map_err(|text| Reason {
             text,
             certificate: Some(leaf),

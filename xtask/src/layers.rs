@@ -62,7 +62,7 @@ const LAYERS: &[Layer] = &[
     Layer { name: "quorate-background", uses: &["quorate-core"], tokio: Tokio::Never },
     Layer { name: "quorate-dns", uses: &[], tokio: Tokio::May },
     Layer { name: "quorate-tls", uses: &["quorate-go-std", "quorate-random", "quorate-dns"], tokio: Tokio::Must },
-    Layer { name: "quorate-net", uses: &["quorate-proto", "quorate-tls"], tokio: Tokio::Must },
+    Layer { name: "quorate-net", uses: &["quorate-proto", "quorate-dns", "quorate-tls"], tokio: Tokio::Must },
     Layer { name: "quorate-bucket", uses: &["quorate-disk", "quorate-archive", "quorate-tls", "quorate-net"], tokio: Tokio::Must },
     Layer { name: "quorate-client", uses: &["quorate-go-std", "quorate-proto", "quorate-tls", "quorate-net"], tokio: Tokio::May },
     Layer { name: "quorate-discovery", uses: &["quorate-go-std", "quorate-proto", "quorate-dns", "quorate-tls", "quorate-client"], tokio: Tokio::May },

@@ -18,7 +18,7 @@ use hyper::body::Incoming;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
-use hyper_util::client::legacy::connect::{Connected, Connection};
+use hyper_util::client::legacy::connect::{Connected, Connection, capture_connection};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use object_store::client::{HttpRequest, HttpRequestBody};
 use percent_encoding::percent_decode_str;
@@ -49,14 +49,19 @@ pub(crate) struct Http {
 
 #[derive(Clone, Debug)]
 struct Connector {
+    dialer: Dialer,
     tls: ClientTls,
     /// The proxy, and the value of its header with credentials.
     proxy: Option<(Uri, Option<HeaderValue>)>,
 }
 
 /// Opens TCP connections.
-#[derive(Clone)]
-struct Dialer;
+#[derive(Clone, Debug)]
+struct Dialer {
+    tcp: quorate_net::Dialer,
+    /// Time limit after the lookup.
+    timeout: Duration,
+}
 
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -69,9 +74,18 @@ struct Stream {
 }
 
 impl Http {
-    pub(crate) fn new(tls: ClientTls, proxy: Option<Uri>, usage: Arc<Usage>) -> Self {
+    pub(crate) fn new(
+        tls: ClientTls,
+        proxy: Option<Uri>,
+        dial_timeout: Duration,
+        usage: Arc<Usage>,
+    ) -> Self {
         let proxy = proxy.map(|proxy| (proxy.clone(), basic_authorization(&proxy)));
-        let connector = Connector { tls, proxy };
+        let dialer = Dialer {
+            tcp: quorate_net::Dialer::default(),
+            timeout: dial_timeout,
+        };
+        let connector = Connector { dialer, tls, proxy };
         let mut builder = Client::builder(TokioExecutor::new());
         Self {
             client: builder.pool_idle_timeout(IDLE_MAX).build(connector.clone()),
@@ -94,9 +108,17 @@ impl Http {
             (request.headers_mut()).insert(PROXY_AUTHORIZATION, authorization.clone());
         }
         let timeout = silence + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
-        let response = tokio::time::timeout(timeout, self.client.request(request)).await;
-        let late = |_| Failure::Transient(format!("no response within {} s", timeout.as_secs()));
-        (response.map_err(late)?).map_err(|error| Failure::of(&error, Failure::Transient))
+        let mut connection = capture_connection(&mut request);
+        // The lookup, the dial and the handshakes have their own limits and errors.
+        let late = async {
+            drop(connection.wait_for_connection_metadata().await);
+            tokio::time::sleep(timeout).await;
+        };
+        tokio::select! {
+        biased;
+        response = self.client.request(request) => response.map_err(|error| Failure::of(&error, Failure::Transient)),
+        () = late => Err(Failure::Transient(format!("no response within {} s", timeout.as_secs()))),
+        }
     }
 }
 
@@ -134,16 +156,20 @@ impl Connector {
         self.proxy.as_ref().filter(|_| !is_direct)
     }
 
-    async fn open(self, url: Uri) -> Result<Stream, BoxError> {
+    async fn open(mut self, url: Uri) -> Result<Stream, BoxError> {
         let proxy = self.proxy_for(&url).cloned();
         let is_proxied = proxy.is_some() && !is_tls(&url);
         let tcp = match proxy {
-            None => Dialer.call(url.clone()).await?,
-            Some((proxy, _)) if is_proxied => Dialer.call(proxy).await?,
+            None => self.dialer.call(url.clone()).await?,
+            Some((proxy, _)) if is_proxied => self.dialer.call(proxy).await?,
             Some((proxy, authorization)) => {
-                let tunnel = Tunnel::new(proxy, Dialer);
+                // The dial below reuses this answer if the resolver is slow.
+                self.dialer.tcp.resolve(&address_of(&proxy)).await?;
+                let tunnel = Tunnel::new(proxy, self.dialer.clone());
                 let mut tunnel = authorization.into_iter().fold(tunnel, Tunnel::with_auth);
-                tunnel.call(url.clone()).await?
+                let opened =
+                    tokio::time::timeout(self.dialer.timeout, tunnel.call(url.clone())).await;
+                opened.map_err(|_| "the proxy did not open a tunnel in time")??
             }
         };
         let socket: Box<dyn Socket> = if is_tls(&url) {
@@ -186,14 +212,10 @@ impl Service<Uri> for Dialer {
     }
 
     fn call(&mut self, url: Uri) -> Self::Future {
-        let port = url
-            .port_u16()
-            .unwrap_or(if is_tls(&url) { 443 } else { 80 });
-        let address = format!("{}:{port}", url.host().unwrap_or_default());
+        let (Self { tcp, timeout }, address) = (self.clone(), address_of(&url));
         Box::pin(async move {
             let failed = |error| io::Error::other(format!("cannot reach {address}: {error}"));
-            let tcp = quorate_net::dial(&address, None).await.map_err(failed)?;
-            tcp.set_nodelay(true)?;
+            let tcp = tcp.dial(&address, timeout).await.map_err(failed)?;
             Ok(TokioIo::new(tcp))
         })
     }
@@ -231,6 +253,12 @@ impl Write for Stream {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.io).poll_shutdown(cx)
     }
+}
+
+/// Returns `host:port`.
+fn address_of(url: &Uri) -> String {
+    let port = url.port_u16().unwrap_or(if is_tls(url) { 443 } else { 80 });
+    format!("{}:{port}", url.host().unwrap_or_default())
 }
 
 fn is_tls(url: &Uri) -> bool {

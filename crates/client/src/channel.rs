@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
+use quorate_net::Dialer;
 use quorate_tls::{ClientTls, go_error_text};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
@@ -106,7 +107,13 @@ pub(crate) async fn open(
         .tls(settings.tls.as_ref())
         .map_err(|error| ConnectError::handshake(error.to_string()))?;
     let tls = tls.map(|tls| tls.grpc);
-    let socket = socket::open(&endpoint, tls.as_ref(), settings.dial_timeout).await?;
+    let socket = socket::open(
+        &settings.dialer,
+        &endpoint,
+        tls.as_ref(),
+        settings.dial_timeout,
+    )
+    .await?;
     let (report, first_read) = oneshot::channel();
     let (uses_tls, builder) = (tls.is_some(), builder(&endpoint, settings, tls.is_some()));
     let alive = Arc::new(());
@@ -120,6 +127,7 @@ pub(crate) async fn open(
         reconnect,
         endpoint,
         tls,
+        dialer: settings.dialer.clone(),
         dial_timeout: settings.dial_timeout,
     };
     let connected = builder.connect_with_connector(connector).await;
@@ -182,6 +190,7 @@ struct Connector {
     reconnect: Reconnect,
     endpoint: Endpoint,
     tls: Option<ClientTls>,
+    dialer: Dialer,
     dial_timeout: Duration,
 }
 
@@ -201,14 +210,14 @@ impl tower_service::Service<Uri> for Connector {
             self.tls.clone(),
             self.dial_timeout,
         );
-        let reconnect = self.reconnect;
+        let (reconnect, dialer) = (self.reconnect, self.dialer.clone());
         Box::pin(async move {
             match first {
                 Some(socket) => Ok(TokioIo::new(socket)),
                 None if reconnect == Reconnect::Never => {
                     Err(ConnectError::unreachable("the connection is closed"))
                 }
-                None => socket::open(&endpoint, tls.as_ref(), timeout)
+                None => socket::open(&dialer, &endpoint, tls.as_ref(), timeout)
                     .await
                     .map(TokioIo::new),
             }

@@ -50,9 +50,14 @@ pub async fn http_get_response(
         .map(|tls| ClientTls::new(&tls.options, &[]))
         .transpose()
         .map_err(io::Error::other)?;
-    let mut socket = socket::open(&endpoint, tls.as_ref(), settings.dial_timeout)
-        .await
-        .map_err(ConnectError::into_io_error)?;
+    let mut socket = socket::open(
+        &settings.dialer,
+        &endpoint,
+        tls.as_ref(),
+        settings.dial_timeout,
+    )
+    .await
+    .map_err(ConnectError::into_io_error)?;
     let authorization =
         authorization.map_or_else(String::new, |value| format!("Authorization: {value}\r\n"));
     // In version 1.0 the body has no chunks, and ends with the connection.

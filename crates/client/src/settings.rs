@@ -4,7 +4,10 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_net::Dialer;
 use quorate_tls::{ClientTls, TlsOptions};
+
+use crate::endpoint::{Address, Endpoint};
 
 /// Settings of a client. The defaults are those of etcdctl, without an endpoint.
 #[derive(Debug, Clone)]
@@ -12,7 +15,7 @@ use quorate_tls::{ClientTls, TlsOptions};
 pub struct Settings {
     /// Endpoints, in the forms that the documentation of this crate lists.
     pub endpoints: Vec<String>,
-    /// Longest time to open a socket, and for the first login; zero for no limit.
+    /// Longest time that one attempt waits for a lookup, for its socket, and for the first login; zero for no limit.
     pub dial_timeout: Duration,
     /// Time between pings to a silent server, at least 10 seconds; zero for no pings.
     pub keepalive_time: Duration,
@@ -33,6 +36,26 @@ pub struct Settings {
     pub tls: Option<Tls>,
     /// Logs a failed attempt. The default does nothing.
     pub warn: fn(&Warning<'_>),
+    /// Lookups of the endpoints, which clones of the settings share.
+    pub(crate) dialer: Dialer,
+}
+
+impl Settings {
+    /// Waits for the lookup of an endpoint, so that a slow resolver does not use up the deadline of the first call.
+    ///
+    /// # Cancel safety
+    /// It can be dropped at any time.
+    #[doc(hidden)]
+    pub async fn prefetch_addresses(&self) {
+        let addresses =
+            self.endpoints
+                .iter()
+                .filter_map(|endpoint| match Endpoint::parse(endpoint).address {
+                    Address::Tcp(address) => Some(address),
+                    Address::Unix(_) => None,
+                });
+        self.dialer.prefetch(addresses.collect()).await;
+    }
 }
 
 impl Default for Settings {
@@ -49,6 +72,7 @@ impl Default for Settings {
             credentials: None,
             tls: None,
             warn: |_| {},
+            dialer: Dialer::default(),
         }
     }
 }

@@ -4,9 +4,11 @@ use std::io;
 use std::time::Duration;
 
 use quorate_go_std::split_host_port;
+use quorate_net::Dialer;
 use quorate_tls::{ClientTls, go_error_text};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
+use tokio::time::timeout;
 
 use crate::channel::ConnectError;
 use crate::endpoint::{Address, Endpoint};
@@ -16,8 +18,9 @@ pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
-/// Connects within `timeout`, unless that is zero, and then performs the TLS handshake if `tls` is given.
+/// Resolves and connects, each within `timeout` unless that is zero, and then performs the TLS handshake if `tls` is given.
 pub(crate) async fn open(
+    dialer: &Dialer,
     endpoint: &Endpoint,
     tls: Option<&ClientTls>,
     timeout: Duration,
@@ -27,9 +30,8 @@ pub(crate) async fn open(
     } else {
         timeout
     };
-    let dialed = tokio::time::timeout(timeout, dial(&endpoint.address)).await;
-    let socket = dialed
-        .unwrap_or_else(|_| Err(io::Error::other("i/o timeout")))
+    let socket = dial(dialer, &endpoint.address, timeout)
+        .await
         .map_err(|error| {
             let (network, address) = match &endpoint.address {
                 Address::Tcp(address) => ("tcp", address),
@@ -56,17 +58,27 @@ pub(crate) async fn open(
     }
 }
 
-async fn dial(address: &Address) -> io::Result<Box<dyn Socket>> {
+async fn dial(dialer: &Dialer, address: &Address, limit: Duration) -> io::Result<Box<dyn Socket>> {
+    let late = |_| io::Error::other("i/o timeout");
     match address {
         Address::Tcp(address) => {
-            split_host_port(address).ok_or_else(|| io::Error::other("missing port in address"))?;
-            Ok(Box::new(quorate_net::dial(address, None).await?))
+            let (host, _) = split_host_port(address)
+                .ok_or_else(|| io::Error::other("missing port in address"))?;
+            // The next attempt joins this lookup. The limit only lets the caller report it.
+            let found = timeout(limit, dialer.resolve(address)).await;
+            let found =
+                found.map_err(|_| io::Error::other(format!("lookup {host}: i/o timeout")))??;
+            let socket = timeout(limit, quorate_net::connect(found, None)).await;
+            Ok(Box::new(socket.map_err(late)??))
         }
-        // Go writes a socket in the abstract namespace of Linux with `@`, and tokio with a zero byte.
-        Address::Unix(path) => match path.strip_prefix('@') {
-            Some(name) => Ok(Box::new(UnixStream::connect(format!("\0{name}")).await?)),
-            None => Ok(Box::new(UnixStream::connect(path).await?)),
-        },
+        Address::Unix(path) => {
+            // Go writes a socket in the abstract namespace of Linux with `@`, and tokio with a zero byte.
+            let path = path
+                .strip_prefix('@')
+                .map_or_else(|| path.clone(), |name| format!("\0{name}"));
+            let socket = timeout(limit, UnixStream::connect(path)).await;
+            Ok(Box::new(socket.map_err(late)??))
+        }
     }
 }
 
@@ -76,5 +88,34 @@ fn dial_error_text(error: &io::Error) -> String {
     match text.split_once(" (os error") {
         Some((reason, _)) => format!("connect: {}", reason.to_lowercase()),
         None => text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Barrier};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn lookup_that_times_out_is_named_and_serves_the_next_attempt() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let endpoint = Endpoint::parse(&format!("m1.test:{}", address.port()));
+        let answer = Arc::new(Barrier::new(2));
+        let answered = answer.clone();
+        let dialer = Dialer::new(quorate_net::SharedLookups::new(move |_| {
+            answered.wait();
+            Ok(vec![address])
+        }));
+        let attempt = async |ms| {
+            open(&dialer, &endpoint, None, Duration::from_millis(ms))
+                .await
+                .map(drop)
+        };
+        let error = attempt(10).await.unwrap_err().to_string();
+        assert!(error.ends_with("lookup m1.test: i/o timeout"), "{error}");
+        answer.wait();
+        assert_eq!(attempt(60_000).await, Ok(()));
     }
 }

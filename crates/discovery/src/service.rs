@@ -153,6 +153,7 @@ impl<'a> Discovery<'a> {
             let error = warning.fields.iter().find(|(name, _)| *name == "error");
             tracing::warn!(error = error.map(|(_, text)| *text), "{}", warning.message);
         };
+        settings.prefetch_addresses().await;
         let client = Client::new(settings)
             .await
             .map_err(|error| Error::Client(error.to_string()))?;

@@ -3,6 +3,7 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::time::Duration;
 
+use quorate_dns::SharedLookups;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
@@ -11,48 +12,114 @@ use crate::system::interface_index;
 /// Time after which the next address of a host name is dialed in parallel. Source: RFC 8305, section 5.
 const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// Connects to `host:port`, from the local address `from` if given, and enables `TCP_NODELAY`.
-///
-/// An empty host is `localhost`, and an IPv6 address may have a zone: `[fe80::1%eth0]:2379`. An address of the host that does
-/// not respond does not hold up the others. The caller limits the time.
+/// Opens TCP connections. Its owner keeps it across retries, so that a slow lookup serves the next attempt. Clones share their lookups.
+#[derive(Clone, Debug)]
+pub struct Dialer {
+    hosts: SharedLookups<SocketAddr>,
+}
+
+impl Default for Dialer {
+    fn default() -> Self {
+        Self::new(SharedLookups::of_hosts())
+    }
+}
+
+impl Dialer {
+    /// Creates a dialer that resolves host names with `hosts`.
+    #[must_use]
+    pub fn new(hosts: SharedLookups<SocketAddr>) -> Self {
+        Self { hosts }
+    }
+
+    /// Resolves `host:port`, and then connects within `timeout`.
+    ///
+    /// # Errors
+    /// As [`Self::resolve`] and [`connect`], and [`io::ErrorKind::TimedOut`].
+    ///
+    /// # Cancel safety
+    /// Cancel safe: the lookup continues, and unfinished connections are closed.
+    pub async fn dial(&self, address: &str, timeout: Duration) -> io::Result<TcpStream> {
+        let found = self.resolve(address).await?;
+        let connected = tokio::time::timeout(timeout, connect(found, None)).await;
+        connected.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "connect: i/o timeout"))?
+    }
+
+    /// Starts the lookups of alternative addresses, and waits until one has succeeded or all have failed. A request that follows
+    /// then spends little of its time limit on a lookup.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: the lookups continue.
+    pub async fn prefetch(&self, addresses: Vec<String>) {
+        let mut lookups = JoinSet::new();
+        for address in addresses {
+            let dialer = self.clone();
+            lookups.spawn(async move { dialer.resolve(&address).await });
+        }
+        while let Some(Ok(Err(_))) = lookups.join_next().await {}
+    }
+
+    /// Returns the addresses of `host:port`. The resolver limits the time.
+    ///
+    /// An empty host is `localhost`, and an IPv6 address may have a zone: `[fe80::1%eth0]:2379`.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::NotFound`] if the host name does not exist. Another error if the address is malformed, or the lookup fails.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: the lookup continues.
+    pub async fn resolve(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
+        let invalid = |text| io::Error::new(io::ErrorKind::InvalidInput, text);
+        let (host, port) = address
+            .rsplit_once(':')
+            .ok_or_else(|| invalid("missing port in address"))?;
+        let port = port.parse().map_err(|_| invalid("invalid port"))?;
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        if let Some((ip, zone)) = host.split_once('%')
+            && let Ok(ip) = ip.parse::<Ipv6Addr>()
+        {
+            return Ok(vec![
+                SocketAddrV6::new(ip, port, 0, zone_index(zone)).into(),
+            ]);
+        }
+        if let Ok(ip) = host.parse::<IpAddr>() {
+            return Ok(vec![(ip, port).into()]);
+        }
+        let host = if host.is_empty() { "localhost" } else { host };
+        match self.hosts.lookup(host).await {
+            Ok(mut found) => {
+                found.iter_mut().for_each(|one| one.set_port(port));
+                Ok(found)
+            }
+            // An empty root has no hosts file. This is the address on which a member listens for that name.
+            Err(_) if host == "localhost" => Ok(vec![(std::net::Ipv4Addr::LOCALHOST, port).into()]),
+            Err(error) => {
+                let kind = if is_unknown_name(&error) {
+                    io::ErrorKind::NotFound
+                } else {
+                    error.kind()
+                };
+                Err(io::Error::new(kind, format!("lookup {host}: {error}")))
+            }
+        }
+    }
+}
+
+/// Connects to one of the addresses, from the local address `from` if given, and enables `TCP_NODELAY`. An address that does not
+/// respond does not hold up the others. The caller limits the time.
 ///
 /// # Errors
-/// [`io::ErrorKind::NotFound`] if the host name does not exist. Another error if it has no address, or if none of them accepts the connection.
+/// If no address accepts the connection.
 ///
 /// # Cancel safety
 /// Cancel safe: unfinished connections are closed.
-pub async fn dial(address: &str, from: Option<IpAddr>) -> io::Result<TcpStream> {
-    let mut found = resolve(address).await?;
-    found.retain(|to| from.is_none_or(|from| from.is_ipv4() == to.is_ipv4()));
-    let socket = dial_any(alternate_families(found), from).await?;
+pub async fn connect(
+    mut addresses: Vec<SocketAddr>,
+    from: Option<IpAddr>,
+) -> io::Result<TcpStream> {
+    addresses.retain(|to| from.is_none_or(|from| from.is_ipv4() == to.is_ipv4()));
+    let socket = dial_any(alternate_families(addresses), from).await?;
     socket.set_nodelay(true)?;
     Ok(socket)
-}
-
-async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
-    let invalid = |text| io::Error::new(io::ErrorKind::InvalidInput, text);
-    let (host, port) = address
-        .rsplit_once(':')
-        .ok_or_else(|| invalid("missing port in address"))?;
-    let port = port.parse().map_err(|_| invalid("invalid port"))?;
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    if let Some((ip, zone)) = host.split_once('%')
-        && let Ok(ip) = ip.parse::<Ipv6Addr>()
-    {
-        return Ok(vec![
-            SocketAddrV6::new(ip, port, 0, zone_index(zone)).into(),
-        ]);
-    }
-    let host = if host.is_empty() { "localhost" } else { host };
-    match tokio::net::lookup_host((host, port)).await {
-        Ok(found) => Ok(found.collect()),
-        // An empty root has no hosts file. This is the address on which a member listens for that name.
-        Err(_) if host == "localhost" => Ok(vec![(std::net::Ipv4Addr::LOCALHOST, port).into()]),
-        Err(error) if is_unknown_name(&error) => {
-            Err(io::Error::new(io::ErrorKind::NotFound, error))
-        }
-        Err(error) => Err(error),
-    }
 }
 
 /// Returns true for `EAI_NONAME`. The standard library passes on only its text, which glibc and musl word differently.
@@ -139,13 +206,15 @@ mod tests {
     #[tokio::test]
     async fn connection_uses_requested_local_address() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let authority = listener.local_addr().unwrap().to_string();
+        let address = listener.local_addr().unwrap();
         let from = [127, 0, 0, 9].into();
-        let made = dial(&authority, Some(from)).await.unwrap();
+        let made = connect(vec![address], Some(from)).await.unwrap();
         assert_eq!(listener.accept().await.unwrap().1.ip(), from);
         drop(made);
         let of_other_kind = Ipv6Addr::LOCALHOST.into();
-        let refused = dial(&authority, Some(of_other_kind)).await.unwrap_err();
+        let refused = connect(vec![address], Some(of_other_kind))
+            .await
+            .unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::AddrNotAvailable);
     }
 
@@ -182,7 +251,32 @@ mod tests {
     async fn zone_is_the_name_or_the_number_of_an_interface() {
         for address in ["[::1%lo]:5", "[::1%1]:5"] {
             let expected = SocketAddrV6::new(Ipv6Addr::LOCALHOST, 5, 0, 1);
-            assert_eq!(resolve(address).await.unwrap(), [expected.into()]);
+            assert_eq!(
+                Dialer::default().resolve(address).await.unwrap(),
+                [expected.into()]
+            );
         }
+    }
+
+    #[tokio::test]
+    async fn lookup_does_not_count_toward_the_dial_timeout() {
+        const TIMEOUT: Duration = Duration::from_secs(1);
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let dialer = Dialer::new(SharedLookups::new(|_| {
+            std::thread::sleep(TIMEOUT * 2);
+            Ok(vec![([127, 0, 0, 1], 0).into()])
+        }));
+        let address = listener.local_addr().unwrap();
+        let socket = dialer
+            .dial(&format!("m1.test:{}", address.port()), TIMEOUT)
+            .await;
+        assert_eq!(socket.unwrap().peer_addr().unwrap(), address);
+    }
+
+    #[tokio::test]
+    async fn failed_lookup_names_its_host() {
+        let dialer = Dialer::new(SharedLookups::new(|_| Err(io::Error::other("no answer"))));
+        let error = dialer.resolve("m1.test:1").await.unwrap_err();
+        assert_eq!(error.to_string(), "lookup m1.test: no answer");
     }
 }

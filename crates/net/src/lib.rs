@@ -38,9 +38,11 @@ pub use quorate_tls;
 #[doc(hidden)]
 pub use clock::{Clock, ms, unix_time_ms, unix_time_ns};
 #[doc(hidden)]
-pub use dial::dial;
+pub use dial::{Dialer, connect};
 pub use incoming::Incoming;
 pub use listener::{ActiveListener, Listener, SocketOptions};
+#[doc(hidden)]
+pub use quorate_dns::SharedLookups;
 pub use runtime_thread::RuntimeThread;
 pub use socket::Socket;
 pub use stream::Stream;

@@ -11,8 +11,8 @@ use quorate_tls::{ClientTls, TlsOptions, go_error_text};
 
 use crate::flags::Flags;
 
-/// Time limit of the connection that verifies an endpoint.
-const VERIFY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for connecting to an endpoint whose certificate is verified.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An endpoint with the priority and the weight of its record; both are 0 without a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -135,11 +135,7 @@ async fn keep_secure(
     for endpoint in endpoints {
         let checked = match &tls {
             _ if !endpoint.url.starts_with("https://") => Err("it is insecure".to_owned()),
-            Some(tls) => {
-                tokio::time::timeout(VERIFY_TIMEOUT, verify(tls, endpoint.address(), domain))
-                    .await
-                    .unwrap_or_else(|_| Err("i/o timeout".to_owned()))
-            }
+            Some(tls) => verify(tls, endpoint.address(), domain).await,
             None => Ok(()),
         };
         match checked {
@@ -157,9 +153,10 @@ async fn keep_secure(
 /// Connects to `address`, and checks that its certificate is trusted by `tls` and valid for `domain` or for its own host name.
 async fn verify(tls: &ClientTls, address: &str, domain: &str) -> Result<(), String> {
     let host = split_host_port(address).map_or(address, |(host, _)| host);
-    let mut reason = String::new();
+    let (dialer, mut reason) = (quorate_net::Dialer::default(), String::new());
     for name in [domain, host] {
-        let socket = quorate_net::dial(address, None)
+        let socket = dialer
+            .dial(address, DIAL_TIMEOUT)
             .await
             .map_err(|error| error.to_string())?;
         match tls.connect(name.trim_end_matches('.'), socket).await {

@@ -8,6 +8,7 @@ use bytes::{BufMut as _, Bytes};
 use h2::client::SendRequest;
 use http::HeaderMap;
 use prost::Message as _;
+use quorate_net::Dialer;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::task::JoinHandle;
@@ -81,13 +82,13 @@ struct Connection {
 }
 
 impl Connection {
-    async fn open(address: &Address) -> Result<Self, Failure> {
+    async fn open(dialer: &Dialer, address: &Address) -> Result<Self, Failure> {
         match address {
             Address::Unix(path) => {
                 Self::handshake(UnixStream::connect(path).await.map_err(retryable)?).await
             }
             Address::Tcp(host) => {
-                let socket = quorate_net::dial(host, None).await.map_err(retryable)?;
+                let socket = dialer.dial(host, CALL_TIMEOUT).await.map_err(retryable)?;
                 Self::handshake(socket).await
             }
         }
@@ -115,6 +116,7 @@ impl Drop for Connection {
 /// Client of the collector. It connects at the first call, and again after a failed one.
 pub(crate) struct Collector {
     address: Address,
+    dialer: Dialer,
     connection: Option<Connection>,
 }
 
@@ -122,6 +124,7 @@ impl Collector {
     pub(crate) fn new(address: &str) -> Self {
         Self {
             address: Address::parse(address),
+            dialer: Dialer::default(),
             connection: None,
         }
     }
@@ -149,7 +152,7 @@ impl Collector {
             .map_err(|error| permanent(format!("the address is not host:port: {error}")))?;
         let connection = match self.connection.take() {
             Some(connection) if !connection.task.is_finished() => connection,
-            _ => Connection::open(&self.address).await?,
+            _ => Connection::open(&self.dialer, &self.address).await?,
         };
         let mut requests = connection
             .requests

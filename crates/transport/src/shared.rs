@@ -67,6 +67,7 @@ impl Shared {
     ) -> Self {
         Self {
             pool: Arc::new(Pool::new(DialOptions {
+                dialer: quorate_net::Dialer::default(),
                 connect_timeout: config.election_timeout,
                 write_timeout: config.write_timeout,
                 local_address: config.local_address,

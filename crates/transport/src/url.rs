@@ -1,14 +1,8 @@
 //! Peer URLs, and the choice between several URLs of a peer.
-use std::time::Duration;
-
 use parking_lot::Mutex;
 use quorate_go_std::{Url, split_host_port};
 
 use crate::Error;
-
-/// Additional time for opening a connection with TLS. A member that has little processor time may have many handshakes to do at its
-/// start. Differs from etcd, which waits ten seconds, also for a link that has become silent.
-const HANDSHAKE_TIME: Duration = Duration::from_secs(2);
 
 /// URL of a member. `Display` returns it as configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,11 +68,6 @@ impl PeerUrl {
     /// Returns `host:port`, or `localhost` for a Unix socket whose URL has no such part.
     pub(crate) fn authority(&self) -> &str {
         &self.authority
-    }
-
-    /// Returns the time limit for opening a connection to this URL, given the limit without TLS.
-    pub(crate) fn connect_timeout(&self, plain: Duration) -> Duration {
-        plain.saturating_add(HANDSHAKE_TIME * u32::from(self.is_tls))
     }
 
     pub(crate) fn socket_path(&self) -> Option<&str> {

@@ -82,7 +82,7 @@ pub(super) fn read(
     let ca_file = given(&settings.ca_file).map(Into::into);
     tls.trusted_ca_file = ca_file.or_else(|| variables.get("AWS_CA_BUNDLE").map(Into::into));
     let tls = ClientTls::new(&tls, &[]).map_err(|e| error(format!("--backup-ca-file: {e}")))?;
-    let http = Http::new(tls.clone(), proxy, Arc::clone(usage));
+    let http = Http::new(tls.clone(), proxy, silence, Arc::clone(usage));
 
     let builder = variables.builder()?.with_bucket_name(bucket);
     let has = |names: [&str; 2]| names.iter().all(|name| variables.get(name).is_some());
@@ -93,7 +93,7 @@ pub(super) fn read(
         (builder.with_config(Key::StsEndpoint, sts), http.clone())
     } else if settings.instance_credentials {
         // These come from this machine, under whatever address.
-        (builder, Http::new(tls, None, Arc::clone(usage)))
+        (builder, Http::new(tls, None, silence, Arc::clone(usage)))
     } else {
         return Ok(Err(StoreError::Failed(NO_CREDENTIALS.to_owned())));
     };

@@ -14,11 +14,11 @@ use parking_lot::Mutex;
 use quorate_dns::Resolver;
 use quorate_go_std::{GoDuration, split_host_port};
 use quorate_log::{Level, Logger, Record};
-use quorate_net::{ActiveListener, Incoming};
+use quorate_net::{ActiveListener, Dialer, Incoming};
 use rustix::net::sockopt;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::flags::{Flag, Flags};
 use crate::process;
@@ -40,7 +40,7 @@ pub(crate) const FLAGS: &[Flag] = &[
 const CONNECTIONS_MAX: usize = 100_000;
 /// Size of the buffer for each direction of a connection.
 const BUFFER_BYTES: usize = 16 * 1024;
-/// Time limit of a connection attempt.
+/// Time limit of a connection attempt, after the lookup.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time of silence before, and between, TCP keep-alive probes, as in Go.
 const KEEPALIVE: Duration = Duration::from_secs(15);
@@ -96,6 +96,7 @@ pub(crate) fn run(
         let ready = Record::new(Level::Info, "ready to proxy client requests")
             .list("endpoints", addresses.clone());
         let gateway = Arc::new(Gateway {
+            dialer: Dialer::default(),
             addresses,
             balancer: Mutex::new(Balancer::new(endpoints, process::random())),
             retry_delay: options.retry_delay,
@@ -129,6 +130,7 @@ async fn check_endpoint(address: &str, own: SocketAddr) -> Result<(), String> {
 }
 
 struct Gateway {
+    dialer: Dialer,
     addresses: Vec<String>,
     balancer: Mutex<Balancer>,
     retry_delay: Duration,
@@ -194,7 +196,7 @@ impl Gateway {
     /// Connects to the endpoint with the index `at`, and marks it as active on success.
     async fn dial(&self, at: usize) -> io::Result<TcpStream> {
         let address = self.addresses[at].as_str();
-        let socket = timeout(DIAL_TIMEOUT, quorate_net::dial(address, None)).await??;
+        let socket = self.dialer.dial(address, DIAL_TIMEOUT).await?;
         sockopt::set_socket_keepalive(&socket, true)?;
         sockopt::set_tcp_keepidle(&socket, KEEPALIVE)?;
         sockopt::set_tcp_keepintvl(&socket, KEEPALIVE)?;

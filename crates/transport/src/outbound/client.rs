@@ -8,6 +8,7 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use http::{HeaderMap, Method, StatusCode};
 use prost::Message as _;
+use quorate_net::Dialer;
 use quorate_proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest, Member,
 };
@@ -52,7 +53,20 @@ impl PeerClient {
     /// Creates a client as [`PeerClient::new`] does, with settings for URLs with TLS.
     #[must_use]
     pub fn with_tls(timeout: Duration, from: Option<IpAddr>, tls: Option<ClientTls>) -> Self {
+        Self::with_dialer(Dialer::default(), timeout, from, tls)
+    }
+
+    /// Creates a client as [`PeerClient::with_tls`] does, which shares the lookups of `dialer`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_dialer(
+        dialer: Dialer,
+        timeout: Duration,
+        from: Option<IpAddr>,
+        tls: Option<ClientTls>,
+    ) -> Self {
         let dial = DialOptions {
+            dialer,
             tls,
             connect_timeout: timeout,
             write_timeout: timeout,
@@ -65,6 +79,19 @@ impl PeerClient {
 
     pub(crate) fn with_pool(pool: Arc<Pool>) -> Self {
         Self { pool }
+    }
+
+    /// Waits for the lookup of one of a member's URLs, so that a slow resolver does not use up the time of the next request.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    #[doc(hidden)]
+    pub async fn prefetch_addresses(&self, urls: &[String]) {
+        let urls = urls.iter().filter_map(|url| PeerUrl::parse(url).ok());
+        let urls = urls.filter(|url| url.socket_path().is_none());
+        let addresses = urls.map(|url| url.authority().to_owned()).collect();
+        self.pool.dial.dialer.prefetch(addresses).await;
     }
 
     /// Requests the list of members: `GET /members`. Also returns the cluster id.

@@ -1,14 +1,14 @@
 //! Outgoing connections: TCP or a Unix socket, and the TLS handshake.
 use std::io;
-use std::net::IpAddr;
 use std::time::Duration;
 
-use quorate_net::{Socket, Stream, dial};
-use quorate_tls::ClientTls;
+use quorate_net::{Socket, Stream};
 use rustix::net::sockopt;
 use tokio::net::{TcpStream, UnixStream};
 
+use super::pool::DialOptions;
 use crate::Error;
+use crate::timeout::timeout;
 use crate::url::PeerUrl;
 
 /// Idle time before the first TCP keepalive probe, and time between two probes.
@@ -17,35 +17,65 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// the connection, it is closed immediately.
 const KEEPALIVES_MAX: u32 = 30;
 
+/// Step that a request has reached. A timeout names it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Step {
+    Lookup,
+    Connect,
+    Handshake,
+    Response,
+}
+
+impl Step {
+    pub(crate) fn timed_out(self) -> Error {
+        Error::TimedOut(match self {
+            Self::Lookup => "no answer to the DNS lookup",
+            Self::Connect => "no connection",
+            Self::Handshake => "no TLS handshake",
+            Self::Response => "no answer",
+        })
+    }
+}
+
 /// Connects to a member. All outgoing connections pass through here.
+///
+/// Each step has its own time limit, and is recorded in `step` for a caller that gives up earlier.
 ///
 /// # Cancel safety
 ///
 /// Cancel safe: an unfinished connection is closed.
 pub(crate) async fn connect(
     url: &PeerUrl,
-    from: Option<IpAddr>,
-    tls: Option<&ClientTls>,
+    options: &DialOptions,
+    step: &mut Step,
 ) -> Result<Stream, Error> {
-    let socket = match url.socket_path() {
-        Some(path) => Socket::Unix(UnixStream::connect(path).await?),
-        None => Socket::Tcp(connect_tcp(url.authority(), from).await?),
+    let socket = if let Some(path) = url.socket_path() {
+        *step = Step::Connect;
+        let socket = timeout(options.connect_timeout, UnixStream::connect(path)).await;
+        Socket::Unix(socket.ok_or(step.timed_out())??)
+    } else {
+        *step = Step::Lookup;
+        let addresses = options.dialer.resolve(url.authority()).await?;
+        *step = Step::Connect;
+        let connecting = quorate_net::connect(addresses, options.local_address);
+        let socket = timeout(options.connect_timeout, connecting)
+            .await
+            .ok_or(step.timed_out())??;
+        enable_keepalive(&socket)?;
+        Socket::Tcp(socket)
     };
-    match (url.tls_host(), tls) {
+    *step = Step::Handshake;
+    match (url.tls_host(), &options.tls) {
         (None, _) => Ok(socket.into()),
-        (Some(host), Some(tls)) => Ok(Stream::connect_tls(socket, tls, host).await?),
+        (Some(host), Some(tls)) => match Stream::connect_tls(socket, tls, host).await {
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(step.timed_out()),
+            stream => Ok(stream?),
+        },
         (Some(_), None) => Err(Error::Url {
             url: url.to_string(),
             what: "requires TLS, which is not configured",
         }),
     }
-}
-
-/// Connects to `host:port`, from the local address `from` if given, and enables keepalive and `TCP_NODELAY`.
-async fn connect_tcp(authority: &str, from: Option<IpAddr>) -> io::Result<TcpStream> {
-    let socket = dial(authority, from).await?;
-    enable_keepalive(&socket)?;
-    Ok(socket)
 }
 
 /// Enables TCP keepalive. It detects that the other host has lost power and no longer knows the connection. Without it, only the

@@ -10,10 +10,11 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use quorate_net::Dialer;
 use quorate_tls::ClientTls;
 
 use super::body::RequestBody;
-use super::connect::connect;
+use super::connect::{Step, connect};
 use crate::Error;
 use crate::timeout::timeout;
 use crate::timeout_stream::TimeoutStream;
@@ -72,13 +73,14 @@ impl PeerResponse {
 /// Idle connections by URL.
 pub(crate) struct Pool {
     idle: Mutex<BTreeMap<String, Vec<IdleConnection>>>,
-    dial: DialOptions,
+    pub(super) dial: DialOptions,
 }
 
 /// Options for new connections.
 #[derive(Clone, Debug)]
 pub(crate) struct DialOptions {
-    /// Maximum time for connecting.
+    pub(crate) dialer: Dialer,
+    /// Maximum time for connecting, without the lookup and the TLS handshake.
     pub(crate) connect_timeout: Duration,
     /// Maximum time for which a write may be blocked.
     pub(crate) write_timeout: Duration,
@@ -112,13 +114,18 @@ impl Pool {
         url: &PeerUrl,
         call: &PeerRequest,
     ) -> Result<PeerResponse, Error> {
-        timeout(call.timeout, self.call_untimed(url, call))
-            .await
-            .unwrap_or(Err(Error::TimedOut("no answer")))
+        let mut step = Step::Response;
+        let response = timeout(call.timeout, self.call_untimed(url, call, &mut step)).await;
+        response.ok_or(step.timed_out())?
     }
 
     /// Sends a request on an idle connection or a new one, without a time limit for the response.
-    async fn call_untimed(&self, url: &PeerUrl, call: &PeerRequest) -> Result<PeerResponse, Error> {
+    async fn call_untimed(
+        &self,
+        url: &PeerUrl,
+        call: &PeerRequest,
+        step: &mut Step,
+    ) -> Result<PeerResponse, Error> {
         if let Some(mut sender) = self.take_idle(url, call.idempotent)
             && sender.ready().await.is_ok()
         {
@@ -129,7 +136,8 @@ impl Pool {
                 answered => return answered,
             }
         }
-        let sender = self.dial(url).await?;
+        let sender = dial(url, &self.dial, step).await?;
+        *step = Step::Response;
         self.call_on(url, sender, call).await
     }
 
@@ -139,7 +147,7 @@ impl Pool {
     ///
     /// Cancel safe.
     pub(crate) async fn dial(&self, url: &PeerUrl) -> Result<SendRequest<RequestBody>, Error> {
-        dial(url, &self.dial).await
+        dial(url, &self.dial, &mut Step::Lookup).await
     }
 
     /// Same as [`Self::dial`], but with another write timeout.
@@ -156,7 +164,7 @@ impl Pool {
             write_timeout: stall_max,
             ..self.dial.clone()
         };
-        dial(url, &options).await
+        dial(url, &options, &mut Step::Lookup).await
     }
 
     /// Sends a request on the connection `sender`, reads the whole response, and returns the connection to the pool.
@@ -230,11 +238,12 @@ impl Pool {
 /// # Cancel safety
 ///
 /// Cancel safe.
-async fn dial(url: &PeerUrl, options: &DialOptions) -> Result<SendRequest<RequestBody>, Error> {
-    let connecting = connect(url, options.local_address, options.tls.as_ref());
-    let socket = timeout(url.connect_timeout(options.connect_timeout), connecting)
-        .await
-        .unwrap_or(Err(Error::TimedOut("no connection")))?;
+async fn dial(
+    url: &PeerUrl,
+    options: &DialOptions,
+    step: &mut Step,
+) -> Result<SendRequest<RequestBody>, Error> {
+    let socket = connect(url, options, step).await?;
     let (sender, connection) = http1::Builder::new()
         .title_case_headers(true)
         .handshake(TokioIo::new(TimeoutStream::new(

@@ -19,7 +19,7 @@ use super::pool::{PeerResponse, build_request, read_whole};
 use super::probe::probe;
 use crate::Error;
 use crate::codec::{ChecksummedDecoder, Decoder, StreamKind};
-use crate::config::CONNECTION_TIMEOUT_DEFAULT;
+use crate::config::{CONNECTION_TIMEOUT_DEFAULT, RESPONSE_TIMEOUT};
 use crate::headers::{
     CLUSTER_ID, CRC32, RAFT_TO, SERVER_VERSION, checksum_in, set_checksum, version_in,
 };
@@ -130,30 +130,40 @@ struct OpenedStream {
     checksummed: bool,
 }
 
-/// Requests a stream at the selected URL of the peer, with a time limit. After a failure it selects the next URL.
+/// Requests a stream at the selected URL of the peer, with a time limit for each step. After a failure it selects the next URL.
 async fn open_stream(
     shared: &Shared,
     peer: &PeerState,
     kind: StreamKind,
 ) -> Result<OpenedStream, Error> {
     let url = peer.picker.pick();
-    let request = request_stream(shared, peer, kind, &url);
-    let opened = timeout(url.connect_timeout(shared.config.election_timeout), request)
-        .await
-        .unwrap_or(Err(Error::TimedOut("no stream")));
+    let opened = async {
+        let sender = shared.pool.dial(&url).await?;
+        let request = request_stream(shared, peer, kind, &url, sender);
+        timeout(response_timeout(shared), request)
+            .await
+            .ok_or(Error::TimedOut("no stream"))?
+    };
+    let opened = opened.await;
     if opened.is_err() {
         peer.picker.mark_unreachable(&url);
     }
     opened
 }
 
-/// Connects to `url`, requests a stream, and checks the response. Records whether the peer is a Quorate member, and tells the
+/// Returns the time that a peer has to accept a stream, or to show that it runs. A busy peer may miss an election timeout each time.
+fn response_timeout(shared: &Shared) -> Duration {
+    RESPONSE_TIMEOUT.max(shared.config.election_timeout)
+}
+
+/// Requests a stream on `sender`, and checks the response. Records whether the peer is a Quorate member, and tells the
 /// receiver if the response says that this member was removed.
 async fn request_stream(
     shared: &Shared,
     peer: &PeerState,
     kind: StreamKind,
     url: &PeerUrl,
+    mut sender: SendRequest<RequestBody>,
 ) -> Result<OpenedStream, Error> {
     let mut headers = shared.identity.request_headers();
     let to =
@@ -163,7 +173,6 @@ async fn request_stream(
         set_checksum(&mut headers, CRC32);
     }
     let path = format!("/raft/stream/{}/{}", kind.path(), shared.identity.member_id);
-    let mut sender = shared.pool.dial(url).await?;
     let body = RequestBody::Whole(None);
     let answer = sender
         .send_request(build_request(url, Method::GET, &path, headers, body)?)
@@ -382,15 +391,14 @@ async fn next_data(body: &mut Incoming) -> Result<Bytes, Error> {
 
 /// Sends probes until the peer responds.
 async fn wait_for_probe_response(shared: &Shared, peer: &PeerState) {
-    let time_max = shared.config.election_timeout;
     loop {
         let began = Instant::now();
         let url = peer.picker.pick();
-        if probe(shared, &url, time_max).await.is_ok() {
+        if probe(shared, &url, response_timeout(shared)).await.is_ok() {
             return;
         }
         peer.picker.mark_unreachable(&url);
-        tokio::time::sleep_until(began + time_max / 2).await;
+        tokio::time::sleep_until(began + shared.config.election_timeout / 2).await;
     }
 }
 

@@ -12,6 +12,7 @@ mod member;
 mod messages;
 mod proxy;
 mod renamed;
+mod slow_peers;
 mod snapshot_formats;
 mod statuses;
 mod stream_timeouts;

@@ -109,6 +109,7 @@ impl Source {
             }
             let mut settings = settings(&self.options)?;
             settings.max_response_bytes = self.message_bytes;
+            settings.prefetch_addresses().await;
             Client::new(settings)
                 .await
                 .map_err(|error| describe("the login", &error))
@@ -151,7 +152,9 @@ impl Source {
 
     /// Returns the quota of the member in bytes, if its metrics have it. The status of etcd 3.5 does not.
     pub(super) async fn quota_of_metrics(&self) -> Option<i64> {
-        let (settings, endpoint) = (settings(&self.options).ok()?, self.endpoint().await.ok()?);
+        let (mut settings, endpoint) = (settings(&self.options).ok()?, self.endpoint().await.ok()?);
+        settings.endpoints = vec![endpoint.to_owned()];
+        settings.prefetch_addresses().await;
         let text = timeout(TIMEOUT, http_get(&settings, endpoint, "/metrics"))
             .await
             .ok()?

@@ -82,9 +82,12 @@ impl MemberListProbe {
         }
         let this = self.clone();
         tokio::spawn(async move {
+            // A silent URL must leave time for the next one.
+            let time_max = urls.iter().map(|_| TIMEOUT).sum();
             let mut failures = 0;
             while !this.is_known(id) && failures < FAILURES_MAX {
-                let fetched = timeout(TIMEOUT, this.fetch_member_list(id, &urls)).await;
+                this.client.prefetch_addresses(&urls).await;
+                let fetched = timeout(time_max, this.fetch_member_list(id, &urls)).await;
                 if fetched != Ok(true) {
                     failures += 1;
                 }

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use quorate_core::HistorySummary;
-use quorate_net::{Listener, RuntimeThread, unix_time_ms};
+use quorate_net::{Dialer, Listener, RuntimeThread, unix_time_ms};
 use quorate_proto::{ClusterId, MemberId};
 use quorate_tls::ClientTls;
 use quorate_transport::{Newcomer, PeerClient, serve_as_newcomer};
@@ -30,12 +31,13 @@ pub(crate) struct Asker<'a> {
     pub(crate) tls: &'a ClientTls,
     /// Number that this process shows at its peer URLs.
     pub(crate) token: u64,
+    dialer: Dialer,
     newcomer: Arc<Newcomer>,
     /// Encoded history summary for the requests, from which the others learn why this member may exit.
     summary: Bytes,
     /// Thread that responds on the listeners, also while this one works on files.
     responder: Option<RuntimeThread>,
-    runtime: Option<Runtime>,
+    runtime: Runtime,
 }
 
 impl<'a> Asker<'a> {
@@ -48,26 +50,40 @@ impl<'a> Asker<'a> {
             config,
             tls,
             token,
+            dialer: Dialer::default(),
             newcomer: Arc::new(Newcomer::new(token)),
             summary: Bytes::new(),
             responder: None,
-            runtime: Some(runtime),
+            runtime,
         })
     }
 
     /// Waits for a request to another member.
     pub(crate) fn block_on<T>(&self, request: impl Future<Output = T>) -> T {
-        let runtime = self.runtime.as_ref().expect("only the drop takes it");
-        runtime.block_on(request)
+        self.runtime.block_on(request)
     }
 
     /// Returns a client whose connections take at most `timeout`.
     pub(crate) fn client(&self, timeout: Duration) -> PeerClient {
-        PeerClient::with_tls(
+        PeerClient::with_dialer(
+            self.dialer.clone(),
             timeout,
             self.config.links.local_address,
             Some(self.tls.clone()),
         )
+    }
+
+    /// Waits for the lookups of the members with these URLs. Otherwise a slow resolver would make them all seem silent.
+    pub(crate) fn prefetch_addresses<'m>(
+        &self,
+        members: impl IntoIterator<Item = &'m Vec<String>>,
+    ) {
+        let client = self.client(ANSWER_TIMEOUT);
+        self.block_on(join_all(
+            members
+                .into_iter()
+                .map(|urls| client.prefetch_addresses(urls)),
+        ));
     }
 
     /// Returns the sender of requests in the name of a member, or of none with the id 0.
@@ -111,7 +127,8 @@ impl<'a> Asker<'a> {
         self.newcomer.callers()
     }
 
-    /// Asks all members at once. Ends early with an answer that `is_enough`. The answers are ordered by their URLs.
+    /// Asks all members at once, with `timeout` for each request to each URL.
+    /// Ends early with an answer that `is_enough`. The answers are ordered by their URLs.
     pub(super) fn ask(
         &self,
         members: impl Iterator<Item = (Vec<String>, bool)>,
@@ -124,9 +141,7 @@ impl<'a> Asker<'a> {
             for (urls, is_caller) in members {
                 let (client, sender, own) = (client.clone(), sender.clone(), self.summary.clone());
                 requests.spawn(async move {
-                    let asked =
-                        tokio::time::timeout(timeout, ask(&client, sender, own, &urls, timeout));
-                    let (reply, summary) = asked.await.unwrap_or((Reply::Silent, None));
+                    let (reply, summary) = ask(&client, sender, own, &urls, timeout).await;
                     Answer {
                         urls,
                         is_caller,
@@ -144,15 +159,6 @@ impl<'a> Asker<'a> {
         });
         answers.sort_by(|a, b| a.urls.cmp(&b.urls));
         answers
-    }
-}
-
-impl Drop for Asker<'_> {
-    fn drop(&mut self) {
-        // Resolving a host name may take long, and nothing waits for the result.
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
     }
 }
 

@@ -92,6 +92,7 @@ impl Check {
             let Ok::<_, Infallible>((decision, step)) =
                 machine.poll(now, |_| Ok((flags.clone(), facts.clone())));
             if let Step::AskPeers(inquiry) = step {
+                asker.prefetch_addresses(&inquiry.targets);
                 let members = inquiry.targets.into_iter().map(|urls| (urls, false));
                 let _poll = machine.handle_answers(asker.ask(members, ANSWER_TIMEOUT, |_| false));
                 ms += listened_ms;

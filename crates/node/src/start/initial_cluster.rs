@@ -48,6 +48,11 @@ pub(crate) fn ask_others(
         true => FirstStart::join(settings),
         false => FirstStart::found(settings, new_cluster(&config.name, initial), 0),
     };
+    let others = initial
+        .members
+        .iter()
+        .filter(|(name, _)| **name != config.name);
+    asker.prefetch_addresses(&Vec::from_iter(others.map(|(_, urls)| url_texts(urls))));
     let start = asker.block_on(drive(first_start, asker));
     if let Err(JoinError::AlreadyBootstrapped {
         member_id,

@@ -151,6 +151,10 @@ impl Round<'_> {
         let is_unknown = |urls: &Vec<String>| {
             !targets.contains(urls) && !urls.iter().any(|url| flags.peer_urls.contains(url))
         };
+        // A plain restart continues without answers.
+        if !is_plain {
+            self.asker.prefetch_addresses(targets);
+        }
         let callers = self.asker.callers().into_iter().filter(is_unknown);
         let members = targets.iter().map(|urls| (urls.clone(), false));
         let members = members.chain(callers.map(|urls| (urls, true)));
@@ -178,6 +182,7 @@ impl Round<'_> {
                 answer.has_had_leader()
                     && matches!(&answer.reply, Reply::Members(list) if list.cluster_id.0 == cluster_id)
             };
+            self.asker.prefetch_addresses(&members);
             let members = members.into_iter().map(|urls| (urls, false));
             self.asker
                 .ask(members, ANSWER_TIMEOUT, is_in)

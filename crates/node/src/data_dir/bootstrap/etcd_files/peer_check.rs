@@ -80,12 +80,12 @@ fn check_connections(config: &Config, urls: Vec<String>) -> Result<(), String> {
         .enable_all()
         .build()
         .map_err(|e| format!("cannot query other members: {e}"))?;
-    let result = runtime.block_on(async {
+    runtime.block_on(async {
         let client = PeerClient::with_tls(PROBE_TIMEOUT, config.links.local_address, Some(tls));
         let mut probes = JoinSet::new();
         for url in urls {
             let (client, url) = (client.clone(), [url]);
-            probes.spawn(async move { (client.versions(&url, PROBE_TIMEOUT).await, url) });
+            probes.spawn(async move { client.prefetch_addresses(&url).await; (client.versions(&url, PROBE_TIMEOUT).await, url) });
         }
         let mut failure = Ok(());
         while let Some(Ok((response, [url]))) = probes.join_next().await {
@@ -97,11 +97,8 @@ fn check_connections(config: &Config, urls: Vec<String>) -> Result<(), String> {
                 ));
             }
         }
-        failure
-    });
-    // Resolving a host name may take long, and nothing waits for the result.
-    runtime.shutdown_background();
-    result
+failure
+})
 }
 
 /// Returns the reason if one side has rejected the TLS of the other; `None` for any other error.

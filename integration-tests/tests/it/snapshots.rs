@@ -1,11 +1,14 @@
 //! Tests of a follower that receives a snapshot, in either format.
 
+use std::fs;
+
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, LinkMode, LinkRules, Place};
 use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Client, Failure};
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
-    HashRequest, HashResponse, WatchCreateRequest, WatchRequest, WatchResponse,
+    HashRequest, HashResponse, PutRequest, PutResponse, WatchCreateRequest, WatchRequest,
+    WatchResponse,
 };
 use tokio::runtime::Builder;
 use tokio::time::timeout;
@@ -153,10 +156,10 @@ fn failed_snapshot_is_retried_as_rows() {
     let (cluster, leader, behind) = cluster_with_isolated_follower();
     let snap_dir = cluster.member(behind).data_dir().join("member/snap");
     let moved = snap_dir.with_extension("moved");
-    std::fs::rename(&snap_dir, &moved).unwrap();
+    fs::rename(&snap_dir, &moved).unwrap();
     cluster.network().heal();
     wait_for_line(&cluster, leader, &["failed to send database snapshot"]);
-    std::fs::rename(&moved, &snap_dir).unwrap();
+    fs::rename(&moved, &snap_dir).unwrap();
     wait_for_received_line(&cluster, behind, "rows");
     assert_equal_databases(&cluster);
 }
@@ -204,11 +207,56 @@ fn idle_member_closes_its_old_database_after_snapshot() {
     let (cluster, behind) = cluster_after_snapshot();
     let descriptors = format!("/proc/{}/fd", cluster.member(behind).pid());
     eventually("a closed database", || {
-        let links = std::fs::read_dir(&descriptors).unwrap().flatten();
+        let links = fs::read_dir(&descriptors).unwrap().flatten();
         let mut files = links.filter_map(|link| link.path().read_link().ok());
         match files.find(|file| file.to_string_lossy().ends_with("db (deleted)")) {
             Some(file) => Err(cluster.failure(&format!("{} is open", file.display()))),
             None => Ok(()),
         }
     });
+}
+
+/// Returns the nice value of a member's thread minus that of its process, once that thread sleeps.
+fn relative_nice(cluster: &Cluster, place: Place, thread: &str) -> Option<i32> {
+    let process = format!("/proc/{}", cluster.member(place).pid());
+    let nice = |stat: String| -> Option<i32> {
+        stat.rsplit_once(") ")?.1.split(' ').nth(16)?.parse().ok()
+    };
+    let tasks = fs::read_dir(format!("{process}/task")).ok()?.flatten();
+    let mut stats = tasks.filter_map(|task| fs::read_to_string(task.path().join("stat")).ok());
+    let stat = stats.find(|stat| stat.contains(&format!("({thread}) S")))?;
+    Some(nice(stat)? - nice(fs::read_to_string(format!("{process}/stat")).ok()?)?)
+}
+
+#[test]
+fn snapshot_transfer_keeps_its_cpu_share() {
+    let _machine_share = share_machine();
+    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &SMALL_LOG);
+    let mut cluster = Cluster::start(&setup).unwrap();
+    let (leader, behind) = leader_and_follower(&cluster);
+    cluster.kill(behind).unwrap();
+    // The snapshot exceeds the buffers of the slow link, so both threads stay.
+    for n in 0..32 {
+        let put = PutRequest {
+            key: format!("large/{n}").into(),
+            value: vec![n; 1 << 20].into(),
+            ..PutRequest::default()
+        };
+        let _: PutResponse = eventually("a put", || {
+            Ok(cluster.call(leader, "KV/Put", put.clone())?)
+        });
+    }
+    fill(&cluster, leader, MISSED);
+    let slow = LinkRules::slow(400, 0);
+    (0..3)
+        .filter(|from| *from != behind)
+        .for_each(|from| cluster.network().set(from, behind, slow));
+    cluster.begin_start(behind).unwrap();
+    for thread in ["fill", "image"] {
+        let nice = eventually(thread, || {
+            let nice = (0..3).find_map(|place| relative_nice(&cluster, place, thread));
+            nice.ok_or_else(|| Failure::new("no member has this thread"))
+        });
+        assert_eq!(nice, 0, "{thread}");
+    }
 }

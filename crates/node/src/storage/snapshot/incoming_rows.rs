@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 
 use quorate_backend::TableRow;
-use quorate_background::lower_thread_priority;
+use quorate_background::lengthen_time_slice;
 use quorate_core::{BulkLoad, ImageError, RowDecoder};
 use quorate_mvcc::KeyIndexBuilder;
 
@@ -109,15 +109,15 @@ impl Drop for IncomingRows {
     }
 }
 
-/// Creates the temporary database of transfer `number`, and loads all batches into it at low priority. Returns it with
+/// Creates the temporary database of transfer `number`, and loads all batches into it. Returns it with
 /// its key index.
 fn load_rows(
     receiver: &SnapshotReceiver,
     number: u64,
     batches: &Receiver<Vec<TableRow>>,
 ) -> LoadResult {
-    // Other processes may share the machine or its disk. Threads that start from here inherit the priority.
-    lower_thread_priority();
+    // A lower priority would starve the load beside busy programs. Threads that start from here inherit the time slice.
+    lengthen_time_slice();
     let snapshot_dir = &receiver.snapshot_dir;
     let load = BulkLoad::begin(
         &snapshot_dir.disk,

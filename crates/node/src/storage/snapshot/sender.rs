@@ -10,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_backend::ReadTxn;
-use quorate_background::{Throttle, lower_thread_priority};
+use quorate_background::{Throttle, lengthen_time_slice};
 use quorate_core::{BboltSizer, ImageError, MemberStatus, RowEncoder};
 use quorate_transport::{OpenSnapshot, OpenedSnapshot, SnapshotFormat, SnapshotSource, WantedData};
 use tracing::Span;
@@ -42,9 +42,9 @@ impl SnapshotEncoder {
         Box::new(move |wanted| this.open(txn, wanted))
     }
 
-    /// Returns a throttled reader of a snapshot. Lowers the priority of the calling thread, which then reads it.
+    /// Returns a throttled reader of a snapshot. The calling thread reads it, and keeps its CPU share: it restores redundancy.
     fn open(&self, txn: ReadTxn, wanted: WantedData) -> io::Result<OpenedSnapshot> {
-        lower_thread_priority();
+        lengthen_time_slice();
         match wanted {
             // Every release reads rows, so a failed transfer is no reason for an image, which needs twice the follower's disk space.
             WantedData::Rows | WantedData::ImageForQuorate => Ok(OpenedSnapshot {

@@ -6,6 +6,7 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use http::{HeaderMap, Method, StatusCode};
 use quorate_proto::LeaseId;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
 
 use super::pool::{PeerRequest, PeerResponse};
 use crate::config::RESPONSE_TIMEOUT;
@@ -25,6 +26,12 @@ pub(crate) const BODY_BYTES_MAX: usize = 16 << 20;
 
 /// Maximum number of lease requests in a batch.
 const BATCH_REQUESTS_MAX: usize = 512;
+
+/// Maximum number of batches in flight. Each needs a connection.
+const BATCHES_MAX: usize = 32;
+
+/// Maximum time for which a batch waits for earlier ones while it collects requests. It exceeds a round trip within a zone.
+const BATCH_DELAY: Duration = Duration::from_millis(2);
 
 /// Maximum number of queued lease requests. Additional ones are rejected.
 const QUEUED_REQUESTS_MAX: usize = 16 << 10;
@@ -137,33 +144,51 @@ pub(super) fn read_response(reply: &PeerResponse) -> Result<Bytes, Error> {
 ///
 /// # Cancel safety
 ///
-/// If cancelled, the leases of the current batch may or may not be renewed.
+/// If cancelled, the leases of the current batches may or may not be renewed.
 pub(crate) async fn run_lease_batches(
     shared: Arc<Shared>,
     peer: Arc<PeerState>,
     mut queue: mpsc::Receiver<PendingLeaseRequest>,
 ) {
-    let mut batch: Vec<PendingLeaseRequest> = Vec::new();
+    let (mut batch, mut in_flight) = (Vec::new(), JoinSet::new());
     while queue.recv_many(&mut batch, BATCH_REQUESTS_MAX).await > 0 {
         // Removes requests whose callers have stopped waiting.
         batch.retain(|(_, waiter)| !waiter.is_closed());
         if batch.is_empty() {
             continue;
         }
-        let body = encode_requests(batch.iter().map(|(request, _)| *request));
-        let response = exchange(&shared, &peer, LEASE_TOPIC, body, RESPONSE_TIMEOUT).await;
-        let answers = response.and_then(|answers| decode_responses(answers, batch.len()));
-        match answers {
-            Ok(answers) => {
-                for ((_, waiter), answer) in batch.drain(..).zip(answers) {
-                    let _ = waiter.send(answer);
-                }
+        in_flight.spawn(send_lease_batch(
+            shared.clone(),
+            peer.clone(),
+            std::mem::take(&mut batch),
+        ));
+        let all_answered = async { while in_flight.join_next().await.is_some() {} };
+        let _ = tokio::time::timeout(BATCH_DELAY, all_answered).await;
+        if in_flight.len() == BATCHES_MAX {
+            in_flight.join_next().await;
+        }
+    }
+}
+
+/// Sends one batch, and passes the responses to its waiters.
+async fn send_lease_batch(
+    shared: Arc<Shared>,
+    peer: Arc<PeerState>,
+    batch: Vec<PendingLeaseRequest>,
+) {
+    let body = encode_requests(batch.iter().map(|(request, _)| *request));
+    let response = exchange(&shared, &peer, LEASE_TOPIC, body, RESPONSE_TIMEOUT).await;
+    let answers = response.and_then(|answers| decode_responses(answers, batch.len()));
+    match answers {
+        Ok(answers) => {
+            for ((_, waiter), answer) in batch.into_iter().zip(answers) {
+                let _ = waiter.send(answer);
             }
-            Err(error) => {
-                tracing::debug!("remote-peer-id" = %peer.id, error = %error, "failed to query leases");
-                for (_, waiter) in batch.drain(..) {
-                    let _ = waiter.send(Err(Error::Closed));
-                }
+        }
+        Err(error) => {
+            tracing::debug!("remote-peer-id" = %peer.id, error = %error, "failed to query leases");
+            for (_, waiter) in batch {
+                let _ = waiter.send(Err(Error::Closed));
             }
         }
     }

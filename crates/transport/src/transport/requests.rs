@@ -101,7 +101,7 @@ impl Transport {
     }
 
     /// Renews a lease at the leader and returns the new TTL in seconds, as [`PeerClient::renew_lease`] does. Requests to a
-    /// Quorate leader are sent in batches on one connection. Requests to an etcd leader are sent one by one.
+    /// Quorate leader are sent in batches. Requests to an etcd leader are sent one by one.
     ///
     /// # Errors
     ///
@@ -129,7 +129,7 @@ impl Transport {
     }
 
     /// Requests the TTL of a lease from the leader, as [`PeerClient::time_to_live`] does. Requests to a Quorate leader are sent
-    /// in batches on one connection if `keys` is false. Requests for keys are sent one by one, because there may be many keys.
+    /// in batches if `keys` is false. Requests for keys are sent one by one, because there may be many keys.
     ///
     /// # Errors
     ///

@@ -1,4 +1,5 @@
 //! Tests of requests that only Quorate members send each other.
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -136,4 +137,30 @@ fn quorate_peer_may_restart_as_an_etcd_member() {
     one.transport.update_peer(MemberId(2), &urls).unwrap();
     wait_for_links(&runtime, &[&one, &etcd]);
     assert!(!one.transport.is_quorate(MemberId(2)));
+}
+
+#[test]
+fn renewal_does_not_wait_for_the_response_to_an_earlier_batch() {
+    let runtime = runtime();
+    let members = crate::member::cluster(&runtime, 2);
+    let (one, two) = (&members[0], &members[1]);
+    wait(&runtime, "the peer takes batches", || {
+        one.transport.is_quorate(MemberId(2))
+    });
+    let renewals = &two.service.renewals;
+    *renewals.lock().unwrap() = Some((Arc::new(tokio::sync::Barrier::new(2)), 0));
+    let renew = |id| {
+        let (transport, urls) = (one.transport.clone(), vec![two.url.clone()]);
+        runtime.spawn(async move {
+            transport
+                .renew_lease_on(urls, LeaseId(id), TEST_TIMEOUT)
+                .await
+        })
+    };
+    let first = renew(1);
+    wait(&runtime, "the first renewal has arrived", || {
+        matches!(*renewals.lock().unwrap(), Some((_, 1)))
+    });
+    let results = [first, renew(2)].map(|task| runtime.block_on(task).unwrap().unwrap());
+    assert_eq!(results, [1, 2]);
 }

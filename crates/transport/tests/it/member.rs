@@ -80,6 +80,8 @@ pub(crate) struct FakeService {
     /// Error that all requests get, if set.
     pub(crate) refusal: Mutex<Option<RejectReason>>,
     pub(crate) token: Mutex<Option<String>>,
+    /// Barrier at which renewals wait, if set, and the number of those that have reached it.
+    pub(crate) renewals: Mutex<Option<(Arc<tokio::sync::Barrier>, usize)>>,
     pub(crate) no_downgrade: AtomicBool,
 }
 
@@ -126,6 +128,14 @@ impl Service for FakeService {
     }
 
     fn renew_lease(&self, id: LeaseId) -> BoxFuture<Result<i64, RejectReason>> {
+        if let Some((barrier, count)) = &mut *self.renewals.lock().unwrap() {
+            *count += 1;
+            let barrier = barrier.clone();
+            return Box::pin(async move {
+                barrier.wait().await;
+                Ok(id.0)
+            });
+        }
         match self.leases.lock().unwrap().get(&id.0) {
             Some(ttl) => self.answer(*ttl),
             None => Box::pin(async { Err(RejectReason::LeaseNotFound) }),

@@ -85,6 +85,7 @@ mod pause_detection;
 mod peer_messages;
 mod pending_proposals;
 mod pending_syncs;
+mod probes;
 mod publish_attributes;
 mod quota_monitor;
 mod raft_start;
@@ -134,6 +135,7 @@ pub struct Member {
     absences: Absences,
     last_rejection: LastRejection,
     last_acknowledgement: outgoing_messages::LastAcknowledgement,
+    resent_probes: probes::ResentProbes,
     data_loss: DataLossDetector,
     /// `None` if the driver exchanges no history summaries.
     introductions: Option<Introductions>,
@@ -273,6 +275,7 @@ impl Member {
             absences: Absences::default(),
             last_rejection: LastRejection::default(),
             last_acknowledgement: outgoing_messages::LastAcknowledgement::default(),
+            resent_probes: probes::ResentProbes::default(),
             data_loss: DataLossDetector::new(log.hard_state.term),
             introductions: None,
             leader_due_ms: None,

@@ -101,6 +101,9 @@ impl Member {
             MessageType::MsgReadIndex if is_leader => self.step_read_index(message),
             // Raft would forward this message with its term, which panics. No member sends it.
             MessageType::MsgTransferLeader if !is_leader => {}
+            MessageType::MsgHeartbeatResponse | MessageType::MsgAppendResponse => {
+                self.step_follower_response(message);
+            }
             _ => {
                 // Raft rejects only responses of unknown members, which are useless.
                 let _ = self.node.step(message);

@@ -111,7 +111,7 @@ fn log_for_lagging_follower_may_grow_to_database_size() {
     write(&mut leading, 30);
     let sent = reconnect(&mut leading);
     assert_eq!(sent.r#type(), MessageType::MsgApp);
-    assert!(sent.entries.len() > 10, "{}", sent.entries.len());
+    assert!(sent.index() + 30 <= leading.member.status().appended());
     // The entries exceed the memory limit, although their number alone would not cause a compaction.
     write(&mut leading, 30);
     assert_eq!(reconnect(&mut leading).r#type(), MessageType::MsgSnap);

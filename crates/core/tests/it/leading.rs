@@ -312,3 +312,68 @@ fn client_proposals_during_leader_transfer_go_to_next_leader() {
         (MessageType::MsgProp, Some(OTHER))
     );
 }
+
+/// Delivers a response ten times, and returns the numbers of appends with and without entries that follow.
+fn appends_after(
+    leading: &mut LeaderHarness,
+    kind: MessageType,
+    response: &Message,
+) -> (usize, usize) {
+    let sent = (0..10).flat_map(|_| leading.exchange(kind, response.clone()));
+    let appends = sent.filter(|m| m.r#type() == MessageType::MsgApp && m.to() == OTHER);
+    let (empty, full): (Vec<_>, Vec<_>) = appends.partition(|m| m.entries.is_empty());
+    (full.len(), empty.len())
+}
+
+#[test]
+fn probe_is_repeated_without_entries_until_they_prove_lost() {
+    use MessageType::{MsgAppResp, MsgHeartbeatResp};
+    let mut leading = LeaderHarness::elected();
+    leading.commit();
+    let behind = Message {
+        index: Some(leading.member.status().appended()),
+        ..Message::default()
+    };
+    let proposal = Proposal {
+        token: Token(5),
+        request: put("a", "b", 0),
+        raw: None,
+        identity: quorate_auth::Identity::default(),
+    };
+    leading
+        .member
+        .handle_submissions(vec![Submission::Propose(proposal)]);
+    leading.take_sent();
+    leading
+        .member
+        .handle_unreachable(quorate_proto::MemberId(OTHER));
+    let alive = Message::default();
+    assert_eq!(
+        appends_after(&mut leading, MsgHeartbeatResp, &alive),
+        (1, 9)
+    );
+    for _ in 0..2 {
+        assert_eq!(appends_after(&mut leading, MsgAppResp, &behind), (1, 0));
+        assert_eq!(
+            appends_after(&mut leading, MsgHeartbeatResp, &alive),
+            (0, 10)
+        );
+        leading.tick();
+    }
+}
+
+#[test]
+fn probe_keeps_entries_that_an_unmatched_follower_must_compare() {
+    let mut leading = LeaderHarness::new();
+    leading.win_election();
+    for (commit, expected) in [(0, (0, 10)), (leading.member.status().appended(), (10, 0))] {
+        let response = Message {
+            commit: Some(commit),
+            ..Message::default()
+        };
+        assert_eq!(
+            appends_after(&mut leading, MessageType::MsgHeartbeatResp, &response),
+            expected
+        );
+    }
+}

@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 use tonic::transport::Channel;
 
 use crate::endpoint::Endpoint;
+use crate::progress::Progress;
 use crate::settings::Settings;
 use crate::socket::{self, Socket};
 
@@ -86,6 +87,7 @@ pub(crate) enum Reconnect {
 #[derive(Debug, Clone)]
 pub(crate) struct Opened {
     pub(crate) channel: Channel,
+    pub(crate) progress: Progress,
     socket: Weak<()>,
 }
 
@@ -118,12 +120,15 @@ pub(crate) async fn open(
     let (uses_tls, builder) = (tls.is_some(), builder(&endpoint, settings, tls.is_some()));
     let alive = Arc::new(());
     let weak = Arc::downgrade(&alive);
+    let progress = Progress::default();
     let connector = Connector {
         first: Some(Box::new(Observed {
             socket,
             report: Some(report),
+            progress: progress.clone(),
             _alive: alive,
         })),
+        progress: progress.clone(),
         reconnect,
         endpoint,
         tls,
@@ -135,6 +140,7 @@ pub(crate) async fn open(
         (Ok(Ok(Ok(()))), Ok(channel)) => {
             return Ok(Opened {
                 channel,
+                progress,
                 socket: weak,
             });
         }
@@ -187,6 +193,7 @@ const USER_AGENT: &str = concat!("quoratectl/", env!("CARGO_PKG_VERSION"));
 /// Gives tonic the first socket, and a new one after a connection has ended if `reconnect` allows it.
 struct Connector {
     first: Option<Box<dyn Socket>>,
+    progress: Progress,
     reconnect: Reconnect,
     endpoint: Endpoint,
     tls: Option<ClientTls>,
@@ -211,24 +218,33 @@ impl tower_service::Service<Uri> for Connector {
             self.dial_timeout,
         );
         let (reconnect, dialer) = (self.reconnect, self.dialer.clone());
+        let progress = self.progress.clone();
         Box::pin(async move {
             match first {
                 Some(socket) => Ok(TokioIo::new(socket)),
                 None if reconnect == Reconnect::Never => {
                     Err(ConnectError::unreachable("the connection is closed"))
                 }
-                None => socket::open(&dialer, &endpoint, tls.as_ref(), timeout)
-                    .await
-                    .map(TokioIo::new),
+                None => {
+                    let socket = socket::open(&dialer, &endpoint, tls.as_ref(), timeout).await?;
+                    let socket: Box<dyn Socket> = Box::new(Observed {
+                        socket,
+                        report: None,
+                        progress,
+                        _alive: Arc::new(()),
+                    });
+                    Ok(TokioIo::new(socket))
+                }
             }
         })
     }
 }
 
-/// A socket that reports the result of its first read.
+/// A socket that reports the result of its first read, and counts the received bytes.
 struct Observed {
     socket: Box<dyn Socket>,
     report: Option<oneshot::Sender<Result<(), String>>>,
+    progress: Progress,
     /// Tells [`Opened`] that the socket exists.
     _alive: Arc<()>,
 }
@@ -256,6 +272,7 @@ impl AsyncRead for Observed {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let result = ready!(Pin::new(&mut self.socket).poll_read(cx, buffer));
+        self.progress.add(buffer.filled().len() - before);
         if let Some(report) = self.report.take() {
             // The receiver is gone if the caller has given up.
             let _ = report.send(match (&result, buffer.filled().get(before)) {

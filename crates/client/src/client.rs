@@ -205,6 +205,27 @@ impl Client {
         Ok(&self.settings.endpoints[at])
     }
 
+    /// Connects within `period`, and awaits a call of this client for as long as the connection transfers data.
+    ///
+    /// # Errors
+    /// If the call fails, or after a `period` in which the connection has received hardly any data.
+    ///
+    /// # Cancel safety
+    /// Same as the call.
+    #[doc(hidden)]
+    pub async fn unless_stalled<T>(
+        &self,
+        period: Duration,
+        call: impl Future<Output = Result<T, CallError>>,
+    ) -> Result<T, CallError> {
+        let (_, opened) = self.connect(Instant::now().checked_add(period)).await?;
+        let result = opened.progress.unless_stalled(period, call).await;
+        result.unwrap_or_else(|| {
+            let cause = self.connect_error.borrow().clone();
+            Err(cause.map_or(CallError::DeadlineExceeded, CallError::NotConnected))
+        })
+    }
+
     /// Drops the connection, so that the next call tries the next endpoint.
     pub fn drop_channel(&self) {
         if let Some((at, _)) = self.channel.borrow_mut().take() {

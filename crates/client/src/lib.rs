@@ -32,6 +32,7 @@ mod deadline;
 mod endpoint;
 mod gated_channel;
 mod http_get;
+mod progress;
 mod raw_channel;
 mod requests;
 mod settings;

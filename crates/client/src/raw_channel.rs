@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, iter};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
@@ -15,6 +16,7 @@ use tonic::{Request, Status, Streaming};
 use crate::channel::{self, ConnectError, Reconnect};
 use crate::endpoint::Endpoint;
 use crate::gated_channel::{Gate, GatedChannel};
+use crate::progress::Progress;
 use crate::requests::ReceiverStream;
 use crate::settings::Settings;
 
@@ -27,6 +29,7 @@ const FLUSH_BYTES: usize = 32 * 1024;
 #[derive(Clone)]
 pub struct RawChannel {
     channel: Channel,
+    progress: Progress,
     gate: Option<Gate>,
     max_response_bytes: usize,
 }
@@ -60,11 +63,11 @@ impl RawChannel {
         let first = settings.endpoints.first().map_or(endpoint, String::as_str);
         let endpoint = Endpoint::parse(endpoint).following(&Endpoint::parse(first));
         let timeout = Some(settings.dial_timeout).filter(|timeout| !timeout.is_zero());
-        let timeout = timeout.unwrap_or(std::time::Duration::MAX);
+        let timeout = timeout.unwrap_or(Duration::MAX);
+        let opened = channel::open(endpoint, settings, timeout, Reconnect::SameEndpoint).await?;
         Ok(Self {
-            channel: channel::open(endpoint, settings, timeout, Reconnect::SameEndpoint)
-                .await?
-                .channel,
+            channel: opened.channel,
+            progress: opened.progress,
             gate: None,
             max_response_bytes: settings.max_response_bytes,
         })
@@ -82,6 +85,19 @@ impl RawChannel {
             gate: Some(Arc::new(move |len| Some(Box::pin(gate(len)?)))),
             ..self.clone()
         }
+    }
+
+    /// Awaits a call on this channel. Returns `None` after a `period` in which the channel has received hardly any data.
+    ///
+    /// # Cancel safety
+    /// Same as the call.
+    #[doc(hidden)]
+    pub async fn unless_stalled<T>(
+        &self,
+        period: Duration,
+        call: impl Future<Output = T>,
+    ) -> Option<T> {
+        self.progress.unless_stalled(period, call).await
     }
 
     /// Starts a call of any kind, and waits for the header of its response. `path` has the form `/package.Service/Method`.

@@ -24,7 +24,7 @@ const DIAL_PAUSE: Duration = Duration::from_millis(50);
 const ATTEMPTS_MAX: usize = 4;
 /// Interval between two health checks of a member.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
-/// Time without an answer to a health check after which the calls of a connection fail.
+/// Time without an answer to a health check, or other data, after which the calls of a connection fail.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest number of open streaming calls of a thread. A member allows 100,000 calls, and unary ones need room too.
 const STREAMS_MAX: usize = 50_000;
@@ -286,10 +286,14 @@ impl Upstream {
                 continue;
             }
             let check = unary(&connection.channel, Method::HealthCheck, &[], Bytes::new());
-            match timeout(HEALTH_TIMEOUT, check).await {
-                Ok(Ok(_) | Err(RawError::Status(..))) => {}
-                Ok(Err(error)) => drop(self.handle_error(&connection, &error)),
-                Err(_) => {
+            match connection
+                .channel
+                .unless_stalled(HEALTH_TIMEOUT, check)
+                .await
+            {
+                Some(Ok(_) | Err(RawError::Status(..))) => {}
+                Some(Err(error)) => drop(self.handle_error(&connection, &error)),
+                None => {
                     self.handle_error(&connection, &silence());
                     connection.is_silent.send_replace(true);
                     return;

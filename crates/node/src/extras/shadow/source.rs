@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::config::{Password, ShadowOptions};
 use crate::extras::root_user::read_password;
 
-/// Time limit of a call, and of one that makes the source read all its leases or keys.
+/// Time limit of a call while no data arrives, and in all. A call that makes the source read all its leases or keys has only the second.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 const LONG_TIMEOUT: Duration = Duration::from_secs(900);
 /// Head start of each endpoint over the next one, and of all followers over the leader.
@@ -268,9 +268,10 @@ impl Source {
             revision,
             ..Default::default()
         };
-        let (client, deadline) = (self.client().await?, Some(Instant::now() + TIMEOUT));
+        let (client, deadline) = (self.client().await?, Some(Instant::now() + LONG_TIMEOUT));
         let method = "KV/Range";
-        match client.call(method, &request, deadline, ONCE).await {
+        let call = client.call(method, &request, deadline, ONCE);
+        match client.unless_stalled(TIMEOUT, call).await {
             Ok(pb::RangeResponse { kvs, .. }) => Ok(Found::Key(kvs.into_iter().next())),
             Err(error) if error.is(COMPACTED) => Ok(Found::Compacted),
             Err(error) if error.is(FUTURE) => Ok(Found::Future),
@@ -306,8 +307,9 @@ impl Source {
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
     {
-        let (client, deadline) = (self.client().await?, Some(Instant::now() + timeout));
-        match client.call(method, &request, deadline, ONCE).await {
+        let (client, deadline) = (self.client().await?, Some(Instant::now() + LONG_TIMEOUT));
+        let call = client.call(method, &request, deadline, ONCE);
+        match client.unless_stalled(timeout, call).await {
             Err(error) if expected.iter().any(|text| error.is(text)) => Ok(None),
             result => result.map(Some).map_err(|error| describe(method, &error)),
         }

@@ -4,7 +4,7 @@ use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -14,17 +14,18 @@ use futures_util::future::BoxFuture;
 use http::header::PROXY_AUTHORIZATION;
 use http::{HeaderValue, Response, Uri};
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::connect::{Connected, Connection, capture_connection};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use object_store::client::{HttpRequest, HttpRequestBody};
+use object_store::client::{HttpError, HttpRequest, HttpRequestBody};
 use percent_encoding::percent_decode_str;
 use quorate_tls::{ClientTls, go_error_text};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 use tower_service::Service;
 
 use crate::Usage;
@@ -32,7 +33,9 @@ use crate::failure::Failure;
 
 /// Largest body of a response that is no object. A page of a listing has up to about 1 MiB.
 const DOCUMENT_BYTES_MAX: usize = 16 << 20;
-/// Lowest speed of an upload, in bytes per second.
+/// Size of the pieces in which an upload shows its progress.
+const UPLOAD_PIECE_BYTES: usize = 64 << 10;
+/// Speed that is assumed for an upload whose progress is hidden by buffers, in bytes per second.
 const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 /// Time after which an unused connection is not used again. Amazon closes it after 20 seconds.
 const IDLE_MAX: Duration = Duration::from_secs(15);
@@ -42,7 +45,7 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// HTTP client. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Http {
-    client: Client<Connector, HttpRequestBody>,
+    client: Client<Connector, Upload>,
     connector: Connector,
     usage: Arc<Usage>,
 }
@@ -61,6 +64,16 @@ struct Dialer {
     tcp: quorate_net::Dialer,
     /// Time limit after the lookup.
     timeout: Duration,
+}
+
+/// Body of a request that reports each piece which the connection takes.
+#[derive(Debug)]
+struct Upload {
+    body: HttpRequestBody,
+    /// Rest of the last frame of `body`.
+    rest: Bytes,
+    left_bytes: u64,
+    progress: Arc<Notify>,
 }
 
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -108,17 +121,65 @@ impl Http {
             (request.headers_mut()).insert(PROXY_AUTHORIZATION, authorization.clone());
         }
         let timeout = silence + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
+        self.send_unless_stalled(request, timeout).await
+    }
+
+    /// Sends a request, and fails after `timeout` without progress of its body and without a response.
+    async fn send_unless_stalled(
+        &self,
+        request: HttpRequest,
+        timeout: Duration,
+    ) -> Result<Response<Incoming>, Failure> {
+        let progress = Arc::new(Notify::new());
+        let mut request = request.map(|body| Upload {
+            left_bytes: body.content_length() as u64,
+            body,
+            rest: Bytes::new(),
+            progress: progress.clone(),
+        });
         let mut connection = capture_connection(&mut request);
         // The lookup, the dial and the handshakes have their own limits and errors.
         let late = async {
             drop(connection.wait_for_connection_metadata().await);
-            tokio::time::sleep(timeout).await;
+            while tokio::time::timeout(timeout, progress.notified())
+                .await
+                .is_ok()
+            {}
         };
         tokio::select! {
         biased;
         response = self.client.request(request) => response.map_err(|error| Failure::of(&error, Failure::Transient)),
         () = late => Err(Failure::Transient(format!("no response within {} s", timeout.as_secs()))),
         }
+    }
+}
+
+impl Body for Upload {
+    type Data = Bytes;
+    type Error = HttpError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
+        while self.rest.is_empty() {
+            let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(cx)?) else {
+                return Poll::Ready(None);
+            };
+            self.rest = frame.into_data().unwrap_or_default();
+        }
+        let len = self.rest.len().min(UPLOAD_PIECE_BYTES);
+        self.left_bytes -= len as u64;
+        self.progress.notify_one();
+        Poll::Ready(Some(Ok(Frame::data(self.rest.split_to(len)))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.left_bytes == 0
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.left_bytes)
     }
 }
 
@@ -284,6 +345,8 @@ fn is_on_this_link(host: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
     use super::*;
 
     #[test]
@@ -304,5 +367,44 @@ mod tests {
         ] {
             assert!(!is_on_this_link(host), "{host}");
         }
+    }
+
+    #[tokio::test]
+    async fn slow_lookup_and_slow_upload_do_not_use_up_the_response_timeout() {
+        const TIMEOUT: Duration = Duration::from_secs(2);
+        const MIB: usize = 1 << 20;
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.set_recv_buffer_size(128 << 10).unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let (address, listener) = (socket.local_addr().unwrap(), socket.listen(1).unwrap());
+        let _server = tokio::spawn(async move {
+            let (mut socket, mut piece) = (listener.accept().await.unwrap().0, vec![0; MIB]);
+            for _ in 0..64 {
+                tokio::time::sleep(TIMEOUT / 50).await;
+                socket.read_exact(&mut piece).await.unwrap();
+            }
+            socket
+                .write_all(b"HTTP/1.1 204 No Content\r\n\r\n")
+                .await
+                .unwrap();
+            socket
+        });
+        let tls = ClientTls::new(&quorate_tls::TlsOptions::default(), &[]).unwrap();
+        let mut http = Http::new(tls, None, TIMEOUT, Arc::default());
+        http.connector.dialer.tcp =
+            quorate_net::Dialer::new(quorate_net::SharedLookups::new(move |_| {
+                std::thread::sleep(TIMEOUT + TIMEOUT / 10);
+                Ok(vec![address])
+            }));
+        http.client = Client::builder(TokioExecutor::new()).build(http.connector.clone());
+        let request = http::Request::put(format!("http://s3.test:{}/a", address.port()));
+        let request = request.body(vec![0; 64 * MIB].into()).unwrap();
+        assert_eq!(
+            http.send_unless_stalled(request, TIMEOUT)
+                .await
+                .unwrap()
+                .status(),
+            204
+        );
     }
 }

@@ -1,4 +1,5 @@
 //! HTTP/1.1 connections: health, version, metrics, and the JSON gateway with its websockets.
+mod chunk;
 mod idle;
 mod target;
 
@@ -11,7 +12,7 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::HeaderMap;
 use hyper::body::Incoming;
@@ -22,6 +23,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 
+use self::chunk::ChunkWriter;
 use self::idle::{ObservedIo, Progress, Wait};
 pub(crate) use self::target::escape_target;
 use crate::client_http::ClientHttp;
@@ -139,7 +141,7 @@ pub(crate) async fn serve_with<T, F>(
     mut stop: watch::Receiver<bool>,
 ) -> Option<Bytes>
 where
-    T: AsyncRead + AsyncWrite + Unpin,
+    T: AsyncRead + AsyncWrite + Unpin + 'static,
     F: Future<Output = hyper::Response<HttpBody>>,
 {
     loop {
@@ -192,22 +194,22 @@ async fn run_hyper<T, F>(
     stop: &mut watch::Receiver<bool>,
 ) -> hyper::Result<(Bytes, Option<Wait>)>
 where
-    T: AsyncRead + AsyncWrite + Unpin,
+    T: AsyncRead + AsyncWrite + Unpin + 'static,
     F: Future<Output = hyper::Response<HttpBody>>,
 {
     let progress = &Rc::new(Progress::default());
     let handler = service_fn(|request: hyper::Request<Incoming>| {
-        let request = progress.begin(request);
+        let (request, io) = (progress.begin(request), io.clone());
         async move {
             let response = match host_header_error(&request) {
                 Some(text) => respond(bad_request(text), false),
                 None => answer(request).await,
             };
-            Ok::<_, Infallible>(progress.respond(response))
+            Ok::<_, Infallible>(progress.respond(response, io))
         }
     });
     let io = ObservedIo {
-        io,
+        io: io.clone(),
         progress: progress.clone(),
     };
     let mut connection = hyper::server::conn::http1::Builder::new()
@@ -247,10 +249,9 @@ async fn write_chunks(mut io: impl AsyncWrite + Unpin, mut body: HttpBody) -> io
     while let Some(frame) = body.frame().await {
         let data = frame.map_err(io::Error::other)?.into_data();
         if let Some(data) = data.ok().filter(|data| !data.is_empty()) {
-            let size = Bytes::from(format!("{:X}\r\n", data.len()));
-            io.write_all_buf(&mut size.chain(data).chain(&b"\r\n"[..]))
-                .await?;
-            io.flush().await?;
+            let len = body.take_line_len().unwrap_or(data.len());
+            let mut chunk = ChunkWriter::new(len, data).map_err(io::Error::other)?;
+            poll_fn(|cx| chunk.poll_write(cx, &mut io, &mut body)).await?;
         }
     }
     io.write_all(b"0\r\n\r\n").await?;

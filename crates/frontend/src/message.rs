@@ -1,4 +1,5 @@
 //! Encoded responses: lists of byte chunks, with gRPC's length prefix before each message.
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut, Bytes, BytesMut};
@@ -88,6 +89,8 @@ pub struct Message {
     /// Memory reserved for a large response, until all copies of the message are dropped.
     memory_permit: Option<Arc<MemoryPermit>>,
     is_of_write: bool,
+    /// In the first part of a watch response: see [`Message::with_events_json_len`].
+    events_json_len: Option<NonZeroUsize>,
 }
 
 impl Message {
@@ -193,6 +196,18 @@ impl Message {
     pub fn with_permit(self, mut permit: MemoryPermit) -> Self {
         permit.shrink(self.wire_len + self.chunks.len() * CHUNK_OVERHEAD_BYTES);
         self.with_shared_permit(Arc::new(permit))
+    }
+
+    /// Announces the events that follow this first part of a watch response. `len` is the sum of
+    /// [`ResponseSink::events_json_measure`](crate::ResponseSink::events_json_measure) over their parts, or 0 if it is unknown.
+    #[doc(hidden)]
+    pub fn with_events_json_len(mut self, len: usize) -> Self {
+        self.events_json_len = NonZeroUsize::new(len);
+        self
+    }
+
+    pub(crate) fn events_json_len(&self) -> Option<NonZeroUsize> {
+        self.events_json_len
     }
 
     /// Marks the message as the response to a write that is applied, which its client cannot ask for again.
@@ -393,6 +408,7 @@ impl MessageBuilder {
             longest: self.longest,
             memory_permit: None,
             is_of_write: false,
+            events_json_len: None,
         }
     }
 

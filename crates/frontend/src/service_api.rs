@@ -322,6 +322,12 @@ impl ResponseSink {
         self.budget.poll_below(cx, self.max_bytes)
     }
 
+    /// Returns the function that measures encoded watch events as JSON, if the caller gets JSON.
+    #[doc(hidden)]
+    pub fn events_json_measure(&self) -> Option<fn(&[u8]) -> usize> {
+        matches!(self.target, ResponseTarget::Gateway(_)).then_some(crate::gateway::events_json_len)
+    }
+
     /// Returns true if a message may be sent although [`ResponseSink::poll_ready`] waits: this stream has no unread
     /// bytes, and its connection and thread are less than halfway to their hard limits.
     pub fn may_pass_unread_streams(&self) -> bool {

@@ -115,6 +115,14 @@ impl HttpBody {
     pub fn full(bytes: impl Into<Bytes>) -> Self {
         Self::Full(Full::new(bytes.into()))
     }
+
+    /// Returns the length of the line that the last frame has begun, if that line may continue in further frames.
+    pub(crate) fn take_line_len(&mut self) -> Option<usize> {
+        match self {
+            Self::Call(body) => body.take_line_len(),
+            Self::Full(_) | Self::Other(_) => None,
+        }
+    }
 }
 
 impl Body for HttpBody {

@@ -10,20 +10,19 @@ use super::body::BodyError;
 use super::call_record::CallRecord;
 use super::connection::ClientConnection;
 use super::json_writer::{JsonWriter, Malformed};
+use super::pending_responses::PendingResponse;
 use super::response::status_json;
 use crate::message_reader::PREFIX_BYTES;
 use crate::method::MethodKind;
-use crate::send_buffer::{BudgetPermit, SendBuf};
+use crate::send_buffer::BudgetPermit;
 use crate::service_api::LocalBoxFuture;
 use crate::status::Status;
 
 /// Size from which on a part of a response is sent, in bytes.
 const PART_BYTES: usize = 64 * 1024;
 
-/// Size from which on a line of a stream is sent in several parts, in bytes. It has room for the largest default value.
-///
-/// etcd sends each line as one chunk of HTTP/1.1, and some clients take each chunk for a response.
-const LINE_BYTES: usize = 4 * 1024 * 1024;
+/// Text after a message of a stream.
+const LINE_END: &str = "}\n";
 
 /// Call that a service handles.
 pub(super) struct RunningCall {
@@ -74,16 +73,17 @@ impl RunningCall {
 /// Responses of a call as JSON. It runs the call while it waits for the next response.
 pub struct CallBody {
     call: Option<RunningCall>,
-    client: ClientConnection,
     responses: Rc<PendingResponses>,
     output: &'static MessageDescriptor,
     /// True if each response is a line of its own.
     is_stream: bool,
-    current: Option<SendBuf>,
+    current: Option<PendingResponse>,
     writer: Option<JsonWriter>,
     /// Error that follows the responses.
     error: Option<Status>,
     text: String,
+    /// Length of the line that has just begun, if it has several parts.
+    line_len: Option<usize>,
     /// True if `text` must be sent before more is added.
     is_part_complete: bool,
     /// Counts the last part until the next one is requested.
@@ -101,11 +101,10 @@ impl CallBody {
         call: RunningCall,
         responses: Rc<PendingResponses>,
         output: &'static MessageDescriptor,
-        client: ClientConnection,
+        client: &ClientConnection,
     ) -> Self {
         Self {
             last_part: client.unsent().hold(0),
-            client,
             is_stream: call.record.method().kind() != MethodKind::Unary,
             call: Some(call),
             responses,
@@ -114,6 +113,7 @@ impl CallBody {
             writer: None,
             error: None,
             text: String::new(),
+            line_len: None,
             is_part_complete: false,
         }
     }
@@ -185,13 +185,22 @@ impl CallBody {
         Poll::Ready((!text.is_empty()).then_some(Ok(text)))
     }
 
+    /// Returns the length of the whole line if the last part was the first of several.
+    pub(super) fn take_line_len(&mut self) -> Option<usize> {
+        self.line_len.take()
+    }
+
     /// Converts pending responses, and then the call's error, to JSON in `text`, until nothing is left or `text` must be sent.
     fn write(&mut self) -> Result<(), Malformed> {
         while !self.is_part_complete {
             if self.current.is_none() {
                 self.current = self.responses.take();
             }
-            let Some(source) = &mut self.current else {
+            let Some(PendingResponse {
+                bytes: source,
+                events_json_len,
+            }) = &mut self.current
+            else {
                 if self.writer.is_some() && self.call.is_none() {
                     // The call has ended between two pieces of a message.
                     return Err(Malformed);
@@ -201,7 +210,8 @@ impl CallBody {
                 }
                 return Ok(());
             };
-            if self.writer.is_none() {
+            let is_first_part = self.writer.is_none();
+            if is_first_part {
                 if source.remaining() < PREFIX_BYTES {
                     self.current = None;
                     continue;
@@ -214,25 +224,22 @@ impl CallBody {
                 }
                 self.writer = Some(JsonWriter::new(self.output, len, &mut self.text));
             }
-            // A long line is a copy for this client alone, so it is only made while there is enough memory.
-            let unsent = self.client.unsent();
-            let is_whole_line = self.is_stream
-                && !unsent.is_paused()
-                && !unsent.connection_usage().budget().is_low();
-            let max_bytes = if is_whole_line {
-                LINE_BYTES
-            } else {
-                PART_BYTES
-            };
             if let Some(writer) = &mut self.writer
-                && writer.write(source, &mut self.text, max_bytes)?
+                && writer.write(source, &mut self.text, PART_BYTES)?
             {
                 self.writer = None;
                 if self.is_stream {
-                    self.text.push_str("}\n");
+                    self.text.push_str(LINE_END);
                 }
             }
-            if self.writer.is_some() && !source.has_remaining() && self.text.len() < max_bytes {
+            if self.is_stream
+                && is_first_part
+                && let Some(writer) = self.writer.clone()
+            {
+                let rest = writer.measure(source.peek(), *events_json_len)?;
+                self.line_len = rest.map(|rest| self.text.len() + rest + LINE_END.len());
+            }
+            if self.writer.is_some() && !source.has_remaining() && self.text.len() < PART_BYTES {
                 self.current = None;
                 continue;
             }

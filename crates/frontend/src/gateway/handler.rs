@@ -166,10 +166,7 @@ impl<S: Service> Gateway<S> {
         let is_endless = method.kind() == MethodKind::BidiStream;
         let end = end_of_call(timeout, is_endless.then(|| self.stop.clone()));
         let call = RunningCall::new(record.clone(), client.clone(), handler, end);
-        Ok((
-            CallBody::new(call, responses, types.output, client.clone()),
-            record,
-        ))
+        Ok((CallBody::new(call, responses, types.output, client), record))
     }
 
     /// Returns the future that passes `requests` to the service and queues its responses in `responses`.

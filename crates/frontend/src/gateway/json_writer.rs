@@ -4,18 +4,24 @@
 //!
 //! Source: etcd v3.7.1 server/embed/serve.go `registerGateway`; protobuf-go v1.36.11 encoding/protojson/encode.go.
 use std::fmt::{Display, Write as _};
+use std::num::NonZeroUsize;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Buf;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-use quorate_proto::{FieldDescriptor, FieldType, MessageDescriptor};
+use quorate_proto::{FieldDescriptor, FieldType, MessageDescriptor, MethodDescriptor};
+
+use crate::method::Method;
 
 /// Bytes of a value that are encoded at once. **Invariant:** a multiple of 3, so that there is no padding in between.
 const BASE64_BYTES: usize = 24 * 1024;
 
+/// Text that the events add to a watch response besides [`events_json_len`], including the end of the response.
+const EVENTS_FRAME: &str = r#","events":[}"#;
+
 /// Writer of one message.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct JsonWriter {
     /// Messages that are not complete, the outermost first. **Limit:** the depth of the response.
     open: Vec<OpenMessage>,
@@ -23,7 +29,7 @@ pub(crate) struct JsonWriter {
     value_left: Option<usize>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct OpenMessage {
     descriptor: &'static MessageDescriptor,
     /// Number of encoded bytes that are left.
@@ -84,6 +90,33 @@ impl JsonWriter {
             }
         }
         Ok(self.open.is_empty())
+    }
+
+    /// Returns the length of the text that is still to be written, without encoding the values.
+    ///
+    /// If `source` ends before the message, that must be a watch response whose events follow. The result is then `None` unless
+    /// their length is given.
+    pub(super) fn measure(
+        mut self,
+        mut source: impl Buf,
+        events_json_len: Option<NonZeroUsize>,
+    ) -> Result<Option<usize>, Malformed> {
+        let (mut len, mut text) = (0, String::new());
+        loop {
+            // `write_field` has checked that the source has the value.
+            if let Some(left) = self.value_left.take() {
+                source.advance(left);
+                len += left.div_ceil(3) * 4 + "\"".len();
+            }
+            text.clear();
+            if self.write(&mut source, &mut text, 1)? {
+                return Ok(Some(len + text.len()));
+            }
+            if text.is_empty() {
+                return Ok(events_json_len.map(|events| len + EVENTS_FRAME.len() + events.get()));
+            }
+            len += text.len();
+        }
     }
 
     /// Begins the JSON object for a message of `left` encoded bytes.
@@ -177,6 +210,18 @@ impl OpenMessage {
     }
 }
 
+/// Returns the length of the encoded `events` fields of a watch response as JSON, each with the comma or bracket after it.
+/// Malformed events count as 0, and fail when they are written.
+pub(crate) fn events_json_len(events: &[u8]) -> usize {
+    let watch =
+        MethodDescriptor::find(Method::WatchWatch.path()).expect("each method has a descriptor");
+    let mut begun = String::new();
+    let writer = JsonWriter::new(watch.output, events.len(), &mut begun);
+    let rest = writer.measure(events, None).ok().flatten().unwrap_or(0);
+    // The opening brace takes the place of the frame's comma.
+    (begun.len() + rest).saturating_sub(EVENTS_FRAME.len())
+}
+
 /// Returns a text as a JSON string.
 pub(super) fn quote(text: &str) -> String {
     // A string can always be written as JSON.
@@ -230,7 +275,6 @@ fn write_base64(
 
 #[cfg(test)]
 mod tests {
-    use quorate_proto::MethodDescriptor;
     use quorate_proto::{etcdserverpb as pb, mvccpb};
 
     use super::*;
@@ -243,10 +287,14 @@ mod tests {
         let mut source = &encoded[..];
         let (mut all, mut part) = (String::new(), String::new());
         let mut writer = JsonWriter::new(output, source.len(), &mut part);
+        let mut totals = Vec::new();
         loop {
+            let rest = writer.clone().measure(source, None).unwrap().unwrap();
+            totals.push(all.len() + part.len() + rest);
             let is_complete = writer.write(&mut source, &mut part, max_len).unwrap();
             all += &std::mem::take(&mut part);
             if is_complete {
+                assert!(totals.iter().all(|total| *total == all.len()), "{totals:?}");
                 return all;
             }
         }

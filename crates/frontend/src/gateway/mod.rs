@@ -34,7 +34,7 @@ pub(crate) use connection::SharedIo;
 pub(crate) use handler::Gateway;
 pub(crate) use handshake::{WebSocketCall, accept_websocket, is_websocket};
 pub(crate) use json_reader::read_message;
-pub(crate) use json_writer::JsonWriter;
+pub(crate) use json_writer::{JsonWriter, events_json_len};
 pub(crate) use metadata::has_credentials;
 pub(crate) use object_splitter::ObjectSplitter;
 pub(crate) use pending_responses::PendingResponses;

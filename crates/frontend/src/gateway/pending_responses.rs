@@ -1,6 +1,7 @@
 //! Response messages of a call that its HTTP response has not sent yet.
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::num::NonZeroUsize;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Waker};
@@ -16,9 +17,17 @@ use crate::status::Status;
 pub(crate) struct PendingResponses {
     method: Method,
     metrics: Arc<ThreadMetrics>,
-    queue: RefCell<VecDeque<SendBuf>>,
+    queue: RefCell<VecDeque<PendingResponse>>,
     reader: RefCell<Option<Waker>>,
     is_closed: Cell<bool>,
+}
+
+/// Whole messages, or a part of one.
+#[derive(Debug)]
+pub(super) struct PendingResponse {
+    pub(super) bytes: SendBuf,
+    /// See [`Message::with_events_json_len`].
+    pub(super) events_json_len: Option<NonZeroUsize>,
 }
 
 impl PendingResponses {
@@ -43,9 +52,10 @@ impl PendingResponses {
         }
         self.metrics
             .sent(self.method, message.count(), message.body_len());
-        self.queue
-            .borrow_mut()
-            .push_back(SendBuf::new(message, budget));
+        self.queue.borrow_mut().push_back(PendingResponse {
+            events_json_len: message.events_json_len(),
+            bytes: SendBuf::new(message, budget),
+        });
         if let Some(reader) = self.reader.take() {
             reader.wake();
         }
@@ -53,7 +63,7 @@ impl PendingResponses {
     }
 
     /// Removes the oldest queued response, if there is one.
-    pub(super) fn take(&self) -> Option<SendBuf> {
+    pub(super) fn take(&self) -> Option<PendingResponse> {
         self.queue.borrow_mut().pop_front()
     }
 

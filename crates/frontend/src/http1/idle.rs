@@ -13,6 +13,7 @@ use hyper::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
 use hyper::{Request, Response, Version};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::chunk::ChunkWriter;
 use super::target::{self, Position};
 use crate::gateway::{BodyError, HttpBody, RequestBody, SharedIo};
 
@@ -48,6 +49,8 @@ pub(super) struct Progress {
     request: Cell<u64>,
     is_request_read: Cell<bool>,
     is_flushed: Cell<bool>,
+    /// True if a long chunk waits until hyper has written what precedes it.
+    awaits_flush: Cell<bool>,
     is_chunked: Cell<bool>,
     is_last: Cell<bool>,
     body: RefCell<Option<HttpBody>>,
@@ -80,10 +83,11 @@ impl Progress {
     }
 
     /// Wraps the body of a response, so that its progress is recorded and it can be taken back from hyper.
-    pub(super) fn respond(
+    pub(super) fn respond<T>(
         self: &Rc<Self>,
         response: Response<HttpBody>,
-    ) -> Response<ObservedResponse> {
+        io: SharedIo<T>,
+    ) -> Response<ObservedResponse<T>> {
         if response.body().size_hint().exact().is_some()
             || response.headers().contains_key(CONTENT_LENGTH)
         {
@@ -92,7 +96,11 @@ impl Progress {
         self.is_flushed.set(false);
         response.map(|body| {
             self.body.replace(Some(body));
-            ObservedResponse(self.clone())
+            ObservedResponse {
+                progress: self.clone(),
+                io,
+                chunk: None,
+            }
         })
     }
 
@@ -146,9 +154,14 @@ impl Body for ObservedRequest {
 }
 
 /// Body of a response that can be taken away from hyper.
-pub(super) struct ObservedResponse(Rc<Progress>);
+pub(super) struct ObservedResponse<T> {
+    progress: Rc<Progress>,
+    io: SharedIo<T>,
+    /// Chunk of several frames. It goes directly to the socket, while the body seems pending to hyper.
+    chunk: Option<ChunkWriter>,
+}
 
-impl Body for ObservedResponse {
+impl<T: AsyncWrite + Unpin> Body for ObservedResponse<T> {
     type Data = Bytes;
     type Error = BodyError;
 
@@ -156,34 +169,56 @@ impl Body for ObservedResponse {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let progress = &self.0;
-        let frame = match &mut *progress.body.borrow_mut() {
-            Some(body) => Pin::new(body).poll_frame(cx),
-            None => Poll::Ready(Some(Err(BodyError))),
-        };
-        if frame.is_ready() {
-            progress.is_flushed.set(false);
-            progress.stage.set(Stage::Busy);
-        } else if progress.is_chunked.get() {
-            progress.stage.set(Stage::BodyPending);
+        let Self {
+            progress,
+            io,
+            chunk,
+        } = self.get_mut();
+        let mut body = progress.body.borrow_mut();
+        let body = body.as_mut().ok_or(BodyError)?;
+        if let Some(writer) = chunk {
+            if progress.awaits_flush.get() {
+                return Poll::Pending;
+            }
+            ready!(writer.poll_write(cx, io, body)).map_err(|_| BodyError)?;
+            *chunk = None;
         }
-        frame
+        let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(cx) else {
+            if progress.is_chunked.get() {
+                progress.stage.set(Stage::BodyPending);
+            }
+            return Poll::Pending;
+        };
+        progress.is_flushed.set(false);
+        progress.stage.set(Stage::Busy);
+        match (frame, body.take_line_len()) {
+            (Some(Ok(first)), Some(len)) if progress.is_chunked.get() => {
+                *chunk = Some(ChunkWriter::new(
+                    len,
+                    first.into_data().unwrap_or_default(),
+                )?);
+                // hyper flushes whenever the body is pending, and that flush wakes this task.
+                progress.awaits_flush.set(true);
+                Poll::Pending
+            }
+            (frame, _) => Poll::Ready(frame),
+        }
     }
 
     fn is_end_stream(&self) -> bool {
-        (self.0.body.borrow().as_ref()).is_some_and(Body::is_end_stream)
+        (self.progress.body.borrow().as_ref()).is_some_and(Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        (self.0.body.borrow().as_ref()).map_or_else(SizeHint::default, Body::size_hint)
+        (self.progress.body.borrow().as_ref()).map_or_else(SizeHint::default, Body::size_hint)
     }
 }
 
-impl Drop for ObservedResponse {
+impl<T> Drop for ObservedResponse<T> {
     fn drop(&mut self) {
-        self.0.body.take();
-        self.0.is_flushed.set(false);
-        self.0.stage.set(Stage::Complete);
+        self.progress.body.take();
+        self.progress.is_flushed.set(false);
+        self.progress.stage.set(Stage::Complete);
     }
 }
 
@@ -238,6 +273,9 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for ObservedIo<T> {
         let flushed = Pin::new(&mut self.io).poll_flush(cx);
         let is_flushed = matches!(flushed, Poll::Ready(Ok(())));
         self.progress.is_flushed.set(is_flushed);
+        if is_flushed && self.progress.awaits_flush.take() {
+            cx.waker().wake_by_ref();
+        }
         flushed
     }
 

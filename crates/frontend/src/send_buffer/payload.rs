@@ -67,6 +67,16 @@ impl SendBuf {
         self.is_of_write
     }
 
+    /// Returns a copy that shares the remaining bytes. Reading it does not count as sending.
+    pub(crate) fn peek(&self) -> Self {
+        Self {
+            chunks: self.chunks.clone(),
+            permit: ByteBudget::new(None).hold(0),
+            _memory_permit: None,
+            ..*self
+        }
+    }
+
     /// Returns the bytes that the payload counts in its budget, including those that are sent.
     pub(crate) fn counted_bytes(&self) -> usize {
         self.permit.bytes

@@ -31,6 +31,9 @@ pub struct DeferredResponse {
     is_damaged: bool,
     /// Set by a load whose events are not used yet; true if they are the last ones.
     loaded: Option<bool>,
+    /// Length of encoded events in the client's format, and its sum over the measured events.
+    text_measure: Option<fn(&[u8]) -> usize>,
+    text_len: usize,
 }
 
 /// Result of [`WatchHub::read_deferred`].
@@ -146,7 +149,23 @@ impl DeferredResponse {
             stage: Stage::Collecting,
             is_damaged: false,
             loaded: None,
+            text_measure: None,
+            text_len: 0,
         })
+    }
+
+    /// Also measures the events of a message in parts with `measure`, for a client that gets them in another format.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_text_measure(mut self, measure: Option<fn(&[u8]) -> usize>) -> DeferredResponse {
+        self.text_measure = measure;
+        self
+    }
+
+    /// Returns the sum of that measure. It is complete with [`ResponsePart::Begin`].
+    #[doc(hidden)]
+    pub fn text_len(&self) -> usize {
+        self.text_len
     }
 
     /// Returns true if all parts were returned.
@@ -251,7 +270,8 @@ impl DeferredResponse {
                 self.stage = Stage::Sending {
                     bytes_left: events_bytes,
                 };
-                (self.next, self.builder) = (self.events.revisions.start, BatchBuilder::default());
+                self.next = self.events.revisions.start;
+                self.discard_measured();
                 let response = self.head.clone();
                 return Ok(ResponsePart::Begin {
                     response,
@@ -276,8 +296,15 @@ impl DeferredResponse {
             }
             Stage::Done => {}
         }
-        self.builder = BatchBuilder::default();
+        self.discard_measured();
         Ok(ResponsePart::Messages(Vec::new()))
+    }
+
+    fn discard_measured(&mut self) {
+        let events = std::mem::take(&mut self.builder);
+        self.text_len += self
+            .text_measure
+            .map_or(0, |measure| measure(events.finish().bytes()));
     }
 }
 

@@ -160,8 +160,9 @@ impl Stream {
             return Ok(false);
         }
         if let Some(last) = responses.pop_if(|last| last.events.is_deferred()) {
-            self.deferred
-                .replace(DeferredResponse::new(last, true).map(Box::new));
+            let response = DeferredResponse::new(last, true)
+                .map(|response| response.with_text_measure(outbound.events_json_measure()));
+            self.deferred.replace(response.map(Box::new));
         }
         self.send(&ResponsePart::Messages(responses), outbound)?;
         Ok(true)
@@ -189,7 +190,10 @@ impl Stream {
 
     fn send(&self, part: &ResponsePart, outbound: &ResponseSink) -> Result<(), Status> {
         let started = Instant::now();
-        let (message, counts) = encode_part(self.context.whole_header(0), part);
+        let (mut message, counts) = encode_part(self.context.whole_header(0), part);
+        if let (ResponsePart::Begin { .. }, Some(response)) = (part, &*self.deferred.borrow()) {
+            message = message.with_events_json_len(response.text_len());
+        }
         count_events(
             &self.context,
             &self.call,

@@ -6,6 +6,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
+use quorate_proto::etcdserverpb as pb;
 use quorate_rpc::{HttpOptions, Options};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -196,12 +197,12 @@ fn watch_accepts_requests_while_it_sends_events_and_ends_with_its_client() {
             created.contains(r#""watch_id":"1","created":true"#),
             "{created}"
         );
-        let put = quorate_proto::etcdserverpb::PutRequest {
+        let put = pb::PutRequest {
             key: "b".into(),
             ..Default::default()
         };
         let put = client.call("/etcdserverpb.KV/Put", &put);
-        let _: quorate_proto::etcdserverpb::PutResponse = put.await.unwrap();
+        let _: pb::PutResponse = put.await.unwrap();
         let event = read_until(&mut socket, "}\n").await;
         assert!(
             event.contains(r#""events":[{"kv":{"key":"Yg==""#),
@@ -234,6 +235,53 @@ fn each_response_of_a_stream_is_one_chunk() {
             let chunk_bytes = usize::from_str_radix(&next_line().await, 16).unwrap();
             assert_eq!(next_line().await.len() + 1, chunk_bytes);
             assert_eq!(next_line().await, "");
+        }
+    });
+}
+
+/// Reads a chunk, parses it as one response, and returns the number of its events.
+async fn events_of_chunk(socket: &mut BufReader<TcpStream>) -> usize {
+    let mut size = String::new();
+    socket.read_line(&mut size).await.unwrap();
+    let mut chunk = vec![0; usize::from_str_radix(size.trim(), 16).unwrap() + 2];
+    socket.read_exact(&mut chunk).await.unwrap();
+    assert!(chunk.ends_with(b"}\n\r\n"));
+    let response: Value = serde_json::from_slice(&chunk).unwrap();
+    response["result"]["events"].as_array().map_or(0, Vec::len)
+}
+
+#[test]
+fn large_revision_is_one_chunk_whether_or_not_the_request_has_ended() {
+    let member = TestMember::start();
+    run(async {
+        let client = member.client().await;
+        // Seven values are queued as one message. Twenty are read from the store in parts.
+        for (keys, end) in [(7, "0\r\n\r\n"), (7, ""), (20, "0\r\n\r\n"), (20, "")] {
+            for n in 0..keys {
+                client
+                    .put(&format!("a{n}"), &"v".repeat(500_000 + n))
+                    .await
+                    .unwrap();
+            }
+            let mut socket = TcpStream::connect(member.addr).await.unwrap();
+            let head = "POST /v3/watch HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\n";
+            socket.write_all(head.as_bytes()).await.unwrap();
+            let create = r#"{"create_request":{"key":"YQ==","range_end":"Yg==","prev_kv":true}}"#;
+            send_chunk(&mut socket, create).await;
+            socket.write_all(end.as_bytes()).await.unwrap();
+            let mut socket = BufReader::new(socket);
+            while socket.read_line(&mut String::new()).await.unwrap() > 2 {}
+            assert_eq!(events_of_chunk(&mut socket).await, 0);
+            let delete = pb::DeleteRangeRequest {
+                key: "a".into(),
+                range_end: "b".into(),
+                prev_kv: false,
+            };
+            let deleted = client.call("/etcdserverpb.KV/DeleteRange", &delete).await;
+            let _: pb::DeleteRangeResponse = deleted.unwrap();
+            assert_eq!(events_of_chunk(&mut socket).await, keys);
+            client.put("a0", "v").await.unwrap();
+            assert_eq!(events_of_chunk(&mut socket).await, 1);
         }
     });
 }

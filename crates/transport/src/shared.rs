@@ -64,10 +64,11 @@ impl Shared {
         parts: Parts,
         handle: Handle,
         tls: Option<ClientTls>,
+        dialer: quorate_net::Dialer,
     ) -> Self {
         Self {
             pool: Arc::new(Pool::new(DialOptions {
-                dialer: quorate_net::Dialer::default(),
+                dialer,
                 connect_timeout: config.election_timeout,
                 write_timeout: config.write_timeout,
                 local_address: config.local_address,

@@ -66,8 +66,24 @@ impl Transport {
         handle: Handle,
         tls: Option<ClientTls>,
     ) -> Result<Self, Error> {
+        Self::start_with_dialer(config, parts, handle, tls, quorate_net::Dialer::default())
+    }
+
+    /// Creates a transport as [`Transport::start_with_tls`] does, which shares the lookups of `dialer`.
+    ///
+    /// # Errors
+    ///
+    /// As [`Transport::start`].
+    #[doc(hidden)]
+    pub fn start_with_dialer(
+        config: Config,
+        parts: Parts,
+        handle: Handle,
+        tls: Option<ClientTls>,
+        dialer: quorate_net::Dialer,
+    ) -> Result<Self, Error> {
         let identity = Identity::new(&config)?;
-        let shared = Arc::new(Shared::new(config, identity, parts, handle, tls));
+        let shared = Arc::new(Shared::new(config, identity, parts, handle, tls, dialer));
         Ok(Self { shared })
     }
 

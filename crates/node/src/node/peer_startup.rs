@@ -3,7 +3,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quorate_core::Handles;
-use quorate_net::{Clock, Listener, ms};
+use quorate_net::{Clock, Dialer, Listener, ms};
 use quorate_proto::{MemberId, etcdserverpb as pb};
 use quorate_tls::ClientTls;
 use quorate_transport::{Parts, Transport};
@@ -193,8 +193,9 @@ fn start_transport(
     let view = args.handles.view.clone();
     let election_ms = ms(args.config.election_timeout());
     let timeout = Duration::from_millis(quorate_core::request_timeout_ms(election_ms));
+    let dialer = Dialer::default();
     let parts = Parts {
-        receiver: Arc::new(message_handler(args)),
+        receiver: Arc::new(message_handler(args, dialer.clone())),
         service: Arc::new(PeerService {
             local_client: args.local_client.clone(),
             view: view.clone(),
@@ -208,11 +209,12 @@ fn start_transport(
         images: Arc::new(NoSource),
         store: Arc::new(args.snapshot_receiver.clone()),
     };
-    let transport = Transport::start_with_tls(
+    let transport = Transport::start_with_dialer(
         transport_config(args),
         parts,
         args.runtime.clone(),
         Some(args.tls.clone()),
+        dialer,
     )
     .map_err(StartError::Transport)?;
     transport.set_connections_max(args.connections_max);
@@ -228,7 +230,7 @@ fn start_transport(
     })
 }
 
-fn message_handler(args: &StartArgs<'_>) -> PeerMessageHandler {
+fn message_handler(args: &StartArgs<'_>, dialer: Dialer) -> PeerMessageHandler {
     PeerMessageHandler {
         queue: args.queue.clone(),
         snapshot_receiver: args.snapshot_receiver.clone(),
@@ -239,6 +241,7 @@ fn message_handler(args: &StartArgs<'_>) -> PeerMessageHandler {
             args.queue.clone(),
             args.config.links.local_address,
             args.tls.clone(),
+            dialer,
         ),
     }
 }

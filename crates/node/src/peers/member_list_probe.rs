@@ -52,12 +52,13 @@ impl MemberListProbe {
         queue: Queue,
         local_address: Option<std::net::IpAddr>,
         tls: quorate_tls::ClientTls,
+        dialer: quorate_net::Dialer,
     ) -> Self {
         Self {
             view,
             local_client,
             queue,
-            client: PeerClient::with_tls(TIMEOUT, local_address, Some(tls)),
+            client: PeerClient::with_dialer(dialer, TIMEOUT, local_address, Some(tls)),
             state: Arc::default(),
         }
     }

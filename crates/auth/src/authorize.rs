@@ -1,7 +1,6 @@
 //! The permission check. No other code decides whether a request is allowed.
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use quorate_proto::LeaseId;
 
 use crate::range_perm_cache::AccessKind;
@@ -9,12 +8,12 @@ use crate::state::{State, User};
 use crate::{Access, Error, Identity, KeyRange, Operation, Stage};
 
 /// Checks that the caller has all accesses that the operation needs at this stage. Allows all if authentication is off.
-pub(crate) fn authorize(
+pub(crate) fn authorize<K: IntoIterator<Item: AsRef<[u8]>>>(
     state: &State,
     identity: &Identity,
     stage: Stage,
     operation: &Operation<'_>,
-    keys_of_lease: impl Fn(LeaseId) -> Vec<Bytes>,
+    keys_of_lease: impl Fn(LeaseId) -> K,
 ) -> Result<(), Error> {
     if !state.enabled {
         return Ok(());
@@ -26,11 +25,11 @@ pub(crate) fn authorize(
 ///
 /// Source: etcd v3.7.1 `server/auth/store.go` `isOpPermitted`, `IsAdminPermitted`; `server/etcdserver/apply/auth.go`
 /// `checkLeasePutsKeys`.
-pub(crate) fn authorize_accesses(
+pub(crate) fn authorize_accesses<K: IntoIterator<Item: AsRef<[u8]>>>(
     state: &State,
     identity: &Identity,
     accesses: &[Access<'_>],
-    keys_of_lease: impl Fn(LeaseId) -> Vec<Bytes>,
+    keys_of_lease: impl Fn(LeaseId) -> K,
 ) -> Result<(), Error> {
     if !state.enabled {
         return Ok(());
@@ -92,17 +91,24 @@ impl Caller<'_> {
 
     /// Checks an access to all keys of a lease. An admin always has it, at any auth revision, and everybody has it if the lease
     /// has no keys.
-    fn check_lease_keys(
+    fn check_lease_keys<K: IntoIterator<Item: AsRef<[u8]>>>(
         &self,
         kind: AccessKind,
-        keys: impl Fn() -> Vec<Bytes>,
+        keys: impl Fn() -> K,
     ) -> Result<(), Error> {
         if self.check_admin().is_ok() {
             return Ok(());
         }
-        keys()
-            .iter()
-            .try_for_each(|key| self.check_key_range(kind, KeyRange::single(key)))
+        let mut keys = keys().into_iter();
+        let Some(first) = keys.next() else {
+            return Ok(());
+        };
+        // Errors of the identity are the same for every key, so the order of the keys does not matter.
+        self.check_key_range(kind, KeyRange::single(first.as_ref()))?;
+        match self.user {
+            Some(user) if self.state.allows_keys(user, kind, keys) => Ok(()),
+            _ => Err(Error::PermissionDenied),
+        }
     }
 
     /// Checks that the caller is a user with the role root. The auth revision of the identity does not matter.

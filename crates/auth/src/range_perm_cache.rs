@@ -154,7 +154,30 @@ impl Clone for RangePermCache {
 impl State {
     /// Returns true if the roles of a user together allow reading, or writing, all keys of a range.
     pub(crate) fn allows(&self, user: &User, kind: AccessKind, range: KeyRange<'_>) -> bool {
-        let is_covered = if user.roles.len() > UNMERGED_ROLES_MAX {
+        let is_covered = self.with_allowed(user, kind, |sets| union_covers(sets, range));
+        is_covered.unwrap_or_else(|| self.tree_allows(user, kind, range))
+    }
+
+    /// Returns true if they allow reading, or writing, each of the keys.
+    pub(crate) fn allows_keys(
+        &self,
+        user: &User,
+        kind: AccessKind,
+        mut keys: impl Iterator<Item: AsRef<[u8]>>,
+    ) -> bool {
+        self.with_allowed(user, kind, |sets| {
+            keys.all(|key| union_covers(sets, KeyRange::single(key.as_ref())) == Some(true))
+        })
+    }
+
+    /// Calls `check` with the key ranges that the roles of a user allow.
+    fn with_allowed<R>(
+        &self,
+        user: &User,
+        kind: AccessKind,
+        check: impl FnOnce(&[&KeyRangeSet]) -> R,
+    ) -> R {
+        if user.roles.len() > UNMERGED_ROLES_MAX {
             let newest = &user.range_perm_cache.newest;
             let effective = user
                 .range_perm_cache
@@ -168,12 +191,11 @@ impl State {
             });
             let newest = self.roles(newest.iter().map(String::as_str));
             let sets = newest.map(|role| role.allowed(kind)).chain([merged]);
-            union_covers(&sets.collect::<Vec<_>>(), range)
+            check(&sets.collect::<Vec<_>>())
         } else {
             let sets = self.roles(user.roles.iter()).map(|role| role.allowed(kind));
-            union_covers(&sets.collect::<Vec<_>>(), range)
-        };
-        is_covered.unwrap_or_else(|| self.tree_allows(user, kind, range))
+            check(&sets.collect::<Vec<_>>())
+        }
     }
 
     /// Returns true if a user has the role root, or may write some key. Unless `is_write`, reading one is enough.

@@ -324,6 +324,27 @@ impl AuthReader {
         authorize::authorize_accesses(&self.shared.snapshot(), identity, accesses, keys_of_lease)
     }
 
+    /// Checks an operation like [`authorize`](Self::authorize), with keys that are borrowed and in any order.
+    ///
+    /// # Errors
+    /// Those of [`authorize`](Self::authorize).
+    #[doc(hidden)]
+    pub fn authorize_borrowed<K: IntoIterator<Item: AsRef<[u8]>>>(
+        &self,
+        identity: &Identity,
+        stage: Stage,
+        operation: &Operation<'_>,
+        keys_of_lease: impl Fn(LeaseId) -> K,
+    ) -> Result<(), Error> {
+        authorize::authorize(
+            &self.shared.snapshot(),
+            identity,
+            stage,
+            operation,
+            keys_of_lease,
+        )
+    }
+
     /// Returns true if authentication is off, or if a user may write some key. Unless `is_write`, reading one is enough.
     #[doc(hidden)]
     pub fn has_any_permission(&self, name: &str, is_write: bool) -> bool {

@@ -140,6 +140,21 @@ impl AuthStore {
         authorize::authorize_accesses(&self.state, identity, accesses, keys_of_lease)
     }
 
+    /// Checks an operation like [`authorize`](Self::authorize), with keys that are borrowed and in any order.
+    ///
+    /// # Errors
+    /// Those of [`authorize`](Self::authorize).
+    #[doc(hidden)]
+    pub fn authorize_borrowed<K: IntoIterator<Item: AsRef<[u8]>>>(
+        &self,
+        identity: &Identity,
+        stage: Stage,
+        operation: &Operation<'_>,
+        keys_of_lease: impl Fn(LeaseId) -> K,
+    ) -> Result<(), Error> {
+        authorize::authorize(&self.state, identity, stage, operation, keys_of_lease)
+    }
+
     /// Turns authentication on. Does nothing if it is on already. The auth revision does not change.
     ///
     /// # Errors

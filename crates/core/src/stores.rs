@@ -78,10 +78,10 @@ impl Stores {
 
     /// Rejects a request that its user may not make.
     pub(crate) fn check_auth(&self, identity: &Identity, request: &Request) -> Result<(), Error> {
-        let keys_of = |id| self.lessor.keys(id).unwrap_or_default();
+        let keys_of = |id| self.lessor.iter_keys(id);
         Ok(self
             .auth
-            .authorize(identity, Stage::Apply, &request.operation(), keys_of)?)
+            .authorize_borrowed(identity, Stage::Apply, &request.operation(), keys_of)?)
     }
 
     /// Returns true if the cluster version is 3.6 or higher. All members then store lease checkpoints, whatever their

@@ -1,6 +1,7 @@
 //! Index between leases and their keys, and snapshots of these keys.
 
 use std::hash::BuildHasher as _;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hashbrown::{DefaultHashBuilder, HashTable};
@@ -33,7 +34,7 @@ pub(crate) struct Attachments {
 /// Attached keys at one moment. It shares its memory with the lessor, and any thread can list it.
 #[derive(Debug)]
 pub struct KeySnapshot {
-    items: Slab<Item>,
+    items: Arc<Slab<Item>>,
     /// List of the lease; `None` for the keys of all leases.
     list: Option<List>,
 }
@@ -44,14 +45,20 @@ impl KeySnapshot {
         self.list.map_or(self.items.len(), |list| list.len as usize)
     }
 
+    /// Iterates over the keys in no particular order, without copying them.
+    #[doc(hidden)]
+    pub fn iter(&self) -> Box<dyn Iterator<Item = &[u8]> + '_> {
+        match self.list {
+            Some(list) => Box::new(list.iter(&self.items)),
+            None => Box::new(self.items.iter().map(|(_, item)| &*item.key)),
+        }
+    }
+
     /// Returns the keys. Those of a single lease are in the order in which they were attached.
     pub fn keys(&self) -> Vec<Bytes> {
         match self.list {
             Some(list) => list.keys(&self.items),
-            None => {
-                let keys = self.items.iter().map(|(_, item)| &item.key);
-                keys.map(|key| Bytes::copy_from_slice(key)).collect()
-            }
+            None => self.iter().map(Bytes::copy_from_slice).collect(),
         }
     }
 }
@@ -71,16 +78,16 @@ struct List {
 }
 
 impl List {
+    /// Iterates over the keys, the newest first.
+    fn iter(self, items: &Slab<Item>) -> impl Iterator<Item = &[u8]> {
+        let item = move |slot| (slot != NIL).then(|| items.get(slot));
+        std::iter::successors(item(self.head), move |last| item(last.next)).map(|item| &*item.key)
+    }
+
     /// Returns the keys in the order in which they were attached.
     fn keys(self, items: &Slab<Item>) -> Vec<Bytes> {
         let mut keys = Vec::with_capacity(self.len as usize);
-        let mut next = self.head;
-        while next != NIL {
-            let item = items.get(next);
-            keys.push(Bytes::copy_from_slice(&item.key));
-            next = item.next;
-        }
-        // The head of the list is the newest key.
+        keys.extend(self.iter(items).map(Bytes::copy_from_slice));
         keys.reverse();
         keys
     }
@@ -174,10 +181,20 @@ impl Attachments {
         self.list(lease).keys(&self.items)
     }
 
+    /// Iterates over the keys of a lease, the newest first.
+    pub(crate) fn iter(&self, lease: u32) -> impl Iterator<Item = &[u8]> {
+        self.list(lease).iter(&self.items)
+    }
+
     /// Returns the keys of a lease as they are now.
     pub(crate) fn snapshot(&self, lease: u32) -> KeySnapshot {
+        self.narrow(&self.snapshot_all(), lease)
+    }
+
+    /// Returns the keys of one lease from a snapshot of the current state.
+    pub(crate) fn narrow(&self, all: &KeySnapshot, lease: u32) -> KeySnapshot {
         KeySnapshot {
-            items: self.items.clone(),
+            items: Arc::clone(&all.items),
             list: Some(self.list(lease)),
         }
     }
@@ -185,7 +202,7 @@ impl Attachments {
     /// Returns the keys of all leases as they are now.
     pub(crate) fn snapshot_all(&self) -> KeySnapshot {
         KeySnapshot {
-            items: self.items.clone(),
+            items: Arc::new(self.items.clone()),
             list: None,
         }
     }

@@ -1,5 +1,6 @@
 //! The lessor and its options: grant, revocation, renewal, expiry and checkpoints of leases.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::ops::Bound;
 
@@ -227,6 +228,12 @@ impl Lessor {
     pub fn keys_in_attach_order(&self, id: LeaseId) -> Option<Vec<Bytes>> {
         self.slot(id)
             .map(|slot| self.attachments.keys_in_attach_order(slot))
+    }
+
+    /// Iterates over the keys attached to a lease in no particular order, without copying them.
+    #[doc(hidden)]
+    pub fn iter_keys(&self, id: LeaseId) -> impl Iterator<Item = &[u8]> {
+        (self.slot(id).into_iter()).flat_map(|slot| self.attachments.iter(slot))
     }
 
     /// Returns the number of keys attached to a lease.
@@ -470,6 +477,17 @@ impl Lessor {
     /// Returns the keys of a lease as they are now, without copying them, or `None` if the lease does not exist.
     pub fn key_snapshot(&self, id: LeaseId) -> Option<KeySnapshot> {
         self.slot(id).map(|slot| self.attachments.snapshot(slot))
+    }
+
+    /// Returns the keys of those of the leases that exist, for the cost of one [`key_snapshot`](Self::key_snapshot).
+    #[doc(hidden)]
+    pub fn key_snapshots(
+        &self,
+        ids: impl IntoIterator<Item = LeaseId>,
+    ) -> BTreeMap<LeaseId, KeySnapshot> {
+        let all = self.attachments.snapshot_all();
+        let snapshot = |id| Some((id, self.attachments.narrow(&all, self.slot(id)?)));
+        ids.into_iter().filter_map(snapshot).collect()
     }
 
     /// Returns the keys of all leases as they are now, without copying them.

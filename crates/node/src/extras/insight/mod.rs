@@ -94,7 +94,7 @@ impl SharedInsight {
             LogEvent::RevokingLeases(ids) if log.level >= Level::Writes => {
                 let has_auth = member.stores().auth.reader().is_enabled();
                 let lessor = &member.stores().lessor;
-                let is_empty = |id: &&_| lessor.keys(**id).is_none_or(|keys| keys.is_empty());
+                let is_empty = |id: &&_| lessor.key_count_of(**id) == 0;
                 for id in ids.iter().filter(is_empty) {
                     let line = Line {
                         target: &format!("ID={:016x}", id.0),

@@ -121,6 +121,16 @@ impl ApplyTxn {
         }
     }
 
+    /// Returns the record of a revision if this transaction, a memtable or the cache has it. Never reads the file.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn value_in_memory(&self, rev: Revision) -> Option<Bytes> {
+        match self.rows.binary_search_by_key(&rev, |row| row.rev) {
+            Ok(at) => Some(self.rows[at].record.clone()),
+            Err(_) => self.shared.value_in_memory(rev),
+        }
+    }
+
     /// Returns the value of a key, from this transaction or the backend. The consistent index still has its value from before the
     /// transaction.
     ///

@@ -372,7 +372,7 @@ impl Shared {
     }
 
     /// Returns the record of a revision if a memtable or the cache has it.
-    fn value_in_memory(&self, rev: Revision) -> Option<Bytes> {
+    pub(crate) fn value_in_memory(&self, rev: Revision) -> Option<Bytes> {
         if rev.main >= self.pending_main_min.load(Ordering::Acquire) {
             let view = self.view.read();
             for memtable in view.memtables() {

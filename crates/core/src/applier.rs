@@ -19,12 +19,14 @@ mod auth;
 mod batch;
 mod error;
 mod long_write;
+mod read_ahead;
 mod request;
 
 pub(crate) use batch::{AppliedChange, ApplyBatch, EntryOutcome, LocalContext, StorageVersion};
 pub use error::ApplyError;
 pub(crate) use long_write::LongWrite;
 pub use long_write::{LongWriteJob, LongWriteResult};
+pub(crate) use read_ahead::ReadAhead;
 pub(crate) use request::Effects;
 
 /// Number of unflushed bytes from which an [`Applier`] flushes.
@@ -204,7 +206,7 @@ impl Applier {
             lease_checkpoint: self.lease_checkpoint,
             quota: &self.quota,
             response_limit: None,
-            long_write_keys: None,
+            meter: &quorate_mvcc::WorkMeter::unlimited(),
         };
         for committed in entries {
             let entry = committed.to_raft();

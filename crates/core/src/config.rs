@@ -90,7 +90,7 @@ pub struct Bounds {
     pub checkpoints: usize,
     /// Size of the entries in memory above which a follower rejects new entries while it installs a snapshot, in bytes.
     pub backlog_bytes: usize,
-    /// Maximum number of entries in a batch when the member applies the backlog of a snapshot installation.
+    /// Maximum number of entries that are applied in one batch.
     pub backlog_entries: usize,
     /// Size of the entries in memory above which the log is compacted despite snapshots and entries that are being sent, in bytes.
     pub held_bytes: usize,

@@ -78,6 +78,8 @@ pub(crate) enum Content {
 /// Fields of requests without effect: `range` and `downgrade_version_test`.
 const NO_OP_FIELDS: [u64; 2] = [3, DOWNGRADE_TEST_FIELD];
 const DOWNGRADE_TEST_FIELD: u64 = 9900;
+/// Fields `put`, `delete_range` and `txn`. They precede the header.
+const KEY_WRITE_FIELDS: [u64; 3] = [4, 5, 6];
 /// Field of the old request id, which is not a request.
 const ID_FIELD: u64 = 1;
 
@@ -159,6 +161,11 @@ fn split_field(mut data: &[u8]) -> Result<(u64, &[u8], &[u8]), String> {
         }
         _ => Err("a field of fixed size".to_owned()),
     }
+}
+
+/// Returns true if an entry is a put, a deletion or a transaction, without decoding it.
+pub(crate) fn is_key_write(data: &[u8]) -> bool {
+    split_field(data).is_ok_and(|(field, ..)| KEY_WRITE_FIELDS.contains(&field))
 }
 
 /// Decodes the header of an entry, but not its request. Returns `None` if there is no header or the data is damaged.

@@ -1,5 +1,5 @@
 //! The member: its state, its start and stop, and its ticks. Each file in `member/` adds one job, such as `replication.rs`.
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use quorate_backend::Applied as AppliedPoint;
@@ -31,6 +31,7 @@ use self::raft_start::{raft_config, start_raft};
 use self::received_snapshot::ReceivedSnapshot;
 use self::removal::PendingRemovals;
 use self::stalled_writes::StalledWrites;
+use self::waiting_revocations::WaitingRevocations;
 use crate::actions::{Actions, FailureKind};
 use crate::auto_compaction::AutoCompactor;
 use crate::config::Config;
@@ -95,6 +96,7 @@ mod removal;
 mod replication;
 mod stalled_writes;
 mod timeouts;
+mod waiting_revocations;
 
 pub use data_loss::ADVICE as LOSS_ADVICE;
 pub use introductions::Introduction;
@@ -157,9 +159,10 @@ pub struct Member {
     pending_syncs: PendingSyncs,
     received_snapshot: ReceivedSnapshot,
     outgoing_snapshots: OutgoingSnapshots,
-    /// Committed entries that wait for a long write or the installation of a received snapshot, or until the commit of a removal is
-    /// durable.
-    backlog: Vec<Entry>,
+    /// Committed entries that are not applied yet. They wait for the next turn, a long write or the installation of a received
+    /// snapshot, or until the commit of a removal is durable.
+    backlog: VecDeque<Entry>,
+    waiting_revocations: WaitingRevocations,
     long_writes: LongWrites,
     applied: AppliedPoint,
     digests: RecentDigests,
@@ -290,7 +293,8 @@ impl Member {
             pending_syncs: PendingSyncs::new(voted),
             received_snapshot: ReceivedSnapshot::default(),
             outgoing_snapshots: OutgoingSnapshots::default(),
-            backlog: Vec::new(),
+            backlog: VecDeque::new(),
+            waiting_revocations: WaitingRevocations::default(),
             long_writes: LongWrites::default(),
             applied,
             digests: RecentDigests::new(applied.index, applied.digest),

@@ -1,8 +1,10 @@
 //! All replicated state of a member, and the checks that a committed request must pass before it changes that state.
+use std::cell::Cell;
+
 use quorate_auth::{AuthStore, Identity, Stage};
 use quorate_backend::Backend;
 use quorate_lease::Lessor;
-use quorate_mvcc::{ReadLimit, Store};
+use quorate_mvcc::{ReadLimit, Store, WorkMeter};
 use quorate_proto::etcdserverpb::{self as pb, AlarmType};
 
 use crate::alarms::Alarms;
@@ -13,6 +15,8 @@ use crate::{Error, Request, quota};
 const RESPONSE_KEYS_MAX: usize = 50_000_000;
 /// Maximum size of such a response in memory, in bytes, approximately.
 const RESPONSE_BYTES_MAX: usize = 128 << 20;
+/// Work of the permission check for one key of a lease, in the unit of [`WorkMeter`].
+pub(crate) const CHECKED_KEY_WORK: usize = 4;
 
 /// Returns how much the member may read and hold in memory for the response to a replicated request. Two values of the
 /// maximum size always fit.
@@ -50,12 +54,6 @@ impl Stores {
         (self.kv.reader().keys_total(), self.lessor.key_count())
     }
 
-    /// Rejects a request that an alarm or the permissions forbid.
-    pub(crate) fn check(&self, identity: &Identity, request: &Request) -> Result<(), Error> {
-        self.check_alarms(request)?;
-        self.check_auth(identity, request)
-    }
-
     /// Rejects a request that an active CORRUPT or NOSPACE alarm forbids.
     pub(crate) fn check_alarms(&self, request: &Request) -> Result<(), Error> {
         let writes = matches!(
@@ -76,12 +74,24 @@ impl Stores {
         Ok(())
     }
 
-    /// Rejects a request that its user may not make.
-    pub(crate) fn check_auth(&self, identity: &Identity, request: &Request) -> Result<(), Error> {
-        let keys_of = |id| self.lessor.iter_keys(id);
-        Ok(self
-            .auth
-            .authorize_borrowed(identity, Stage::Apply, &request.operation(), keys_of)?)
+    /// Rejects a request that its user may not make. Returns `None` if its leases have more keys to check than the meter allows.
+    pub(crate) fn check_auth(
+        &self,
+        meter: &WorkMeter,
+        identity: &Identity,
+        request: &Request,
+    ) -> Option<Result<(), quorate_auth::Error>> {
+        let is_complete = Cell::new(true);
+        let keys_of = |id| {
+            let fits = meter
+                .charge(self.lessor.key_count_of(id) * CHECKED_KEY_WORK)
+                .is_ok();
+            is_complete.set(is_complete.get() && fits);
+            self.lessor.iter_keys(id).take_while(move |_| fits)
+        };
+        let result =
+            (self.auth).authorize_borrowed(identity, Stage::Apply, &request.operation(), keys_of);
+        is_complete.get().then_some(result)
     }
 
     /// Returns true if the cluster version is 3.6 or higher. All members then store lease checkpoints, whatever their

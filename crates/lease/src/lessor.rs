@@ -1,5 +1,6 @@
 //! The lessor and its options: grant, revocation, renewal, expiry and checkpoints of leases.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::ops::Bound;
@@ -485,8 +486,11 @@ impl Lessor {
         &self,
         ids: impl IntoIterator<Item = LeaseId>,
     ) -> BTreeMap<LeaseId, KeySnapshot> {
-        let all = self.attachments.snapshot_all();
-        let snapshot = |id| Some((id, self.attachments.narrow(&all, self.slot(id)?)));
+        let all = LazyCell::new(|| self.attachments.snapshot_all());
+        let snapshot = |id| {
+            self.slot(id)
+                .map(|slot| (id, self.attachments.narrow(&all, slot)))
+        };
         ids.into_iter().filter_map(snapshot).collect()
     }
 

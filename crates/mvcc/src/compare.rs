@@ -7,14 +7,15 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb::Compare;
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 
-use crate::KeyRange;
 use crate::index::KeyParts;
 use crate::record::{KeyVersion, Record};
 use crate::view::{ReadError, View};
+use crate::{KeyRange, WorkMeter};
 
 /// Returns true if all compares hold at a main revision.
 pub(crate) fn all_hold(view: &View<'_>, at: i64, compares: &[Compare]) -> Result<bool, ReadError> {
     for compare in compares {
+        view.record_source.count_visited(WorkMeter::KEY_OPERATION)?;
         if !holds(view, at, compare)? {
             return Ok(false);
         }

@@ -74,6 +74,11 @@ pub enum Error {
     /// The backend failed.
     #[error("backend failed: {0}")]
     Backend(#[from] quorate_backend::Error),
+
+    /// A [`WorkMeter`](crate::WorkMeter) has interrupted a write, which must continue on another thread.
+    #[doc(hidden)]
+    #[error("the write is interrupted")]
+    Interrupted,
 }
 
 impl Error {

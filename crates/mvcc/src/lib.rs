@@ -145,6 +145,8 @@ pub use renamed::*;
 pub use response_limit::{WriteResult, may_read_much};
 pub use restore::KeyIndexBuilder;
 pub use store::Store;
+#[doc(hidden)]
+pub use store::{PartialTxn, WorkMeter};
 pub use txn::{OpResult, TxnResult, is_read_only, is_serializable};
 pub use view::ReadLimit;
 #[doc(hidden)]

@@ -52,6 +52,8 @@ pub(crate) fn read_queue_end(
                 0 => at,
                 revision => revision.min(at),
             };
+            view.record_source
+                .count_visited(view.options.index_chunk_keys)?;
             let changes_max = view.options.index_chunk_keys.saturating_mul(2);
             view.lock(at)?
                 .youngest_of_several(range, at, created_max, changes_max)

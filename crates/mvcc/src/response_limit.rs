@@ -47,7 +47,13 @@ impl ResponseBudget {
         let Some(budget) = &self.budget else {
             return Ok(None);
         };
+        let before = budget.clone();
         match read(budget) {
+            // The read will be repeated.
+            Err(Error::Interrupted) => {
+                self.budget = Some(before);
+                Err(Error::Interrupted)
+            }
             Err(Error::TooLarge) => {
                 self.budget = None;
                 self.is_too_large = true;

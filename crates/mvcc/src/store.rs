@@ -4,33 +4,33 @@
 //! The member calls [`Store::publish`] after each batch. That shows the writes to readers, and appends their events to the
 //! [`EventLog`](crate::EventLog), a bounded list of the newest revisions. The raft loop then wakes the watch drivers of the
 //! connection threads, which read this log (`rpc/src/service/watch_driver.rs`).
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use quorate_backend::{ApplyTxn, Backend, Revision, Table};
+use quorate_backend::{ApplyTxn, Backend, Table};
 use quorate_proto::LeaseId;
-use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest};
 
 use crate::compaction::{CompactionJob, SCHEDULED_KEY, encode_compact_revision};
-use crate::index::WalkProgress;
-use crate::range::{CountMode, RangeResult, read_range, to_i64};
 use crate::reader::Reader;
-use crate::record::{Record, encode_put, encode_tombstone, key_offsets, put_len};
 use crate::response_limit::{ResponseBudget, WriteResult};
 use crate::restore::{KeyIndexBuilder, restore};
 use crate::shared::Shared;
 use crate::txn::{OpResult, PreCheck, TxnPath, TxnResult};
-use crate::view::{ReadError, ReadLimit, View};
+use crate::view::ReadLimit;
 use crate::visible_revisions::VisibleRevisions;
 use crate::write_results::{DeleteResult, LeaseChanges, PutResult};
 use crate::write_set::WriteSet;
-use crate::{Error, EventKind, EventLog, EventRecord, KeyRange, Options, RevisionEvents};
+use crate::{Error, EventKind, EventLog, KeyRange, Options, RevisionEvents};
 
 mod fork;
+mod operations;
+mod work;
+
+use work::MeteredRecords;
+pub use work::WorkMeter;
 
 /// The only writer of the store. It runs on the thread that applies the log.
 ///
@@ -50,6 +50,15 @@ pub struct Store {
     pending: Option<Compaction>,
     poisoned: bool,
     is_fork: bool,
+}
+
+/// A transaction that a [`WorkMeter`] has interrupted between two operations.
+#[doc(hidden)]
+pub struct PartialTxn {
+    set: WriteSet,
+    path: TxnPath,
+    /// Results of the finished operations.
+    responses: Vec<OpResult>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -150,13 +159,34 @@ impl Store {
         lease_exists: impl Fn(i64) -> bool,
         response_limit: Option<ReadLimit>,
     ) -> Result<WriteResult<PutResult>, Error> {
+        self.put_metered(
+            txn,
+            &WorkMeter::unlimited(),
+            request,
+            lease_exists,
+            response_limit,
+        )
+    }
+
+    /// Writes a key like [`Store::put_within`], and counts the work.
+    ///
+    /// # Errors
+    /// Also [`Error::Interrupted`]. Nothing has changed then.
+    #[doc(hidden)]
+    pub fn put_metered(
+        &mut self,
+        txn: &mut ApplyTxn,
+        meter: &WorkMeter,
+        request: &PutRequest,
+        lease_exists: impl Fn(i64) -> bool,
+        response_limit: Option<ReadLimit>,
+    ) -> Result<WriteResult<PutResult>, Error> {
         if request.lease != 0 && !lease_exists(request.lease) {
             return Err(Error::LeaseNotFound);
         }
-        let put = |store: &mut Store, txn: &mut ApplyTxn, set: &mut WriteSet| {
-            store.put_key(txn, set, request)
-        };
-        self.write(txn, response_limit, put, |prev, changes| PutResult {
+        let mut set = self.begin(response_limit)?;
+        let outcome = self.put_key(MeteredRecords::new(txn, meter), &mut set, request);
+        self.finish(txn, set, outcome, |prev, changes| PutResult {
             revision: changes.revision,
             prev,
             changes,
@@ -186,11 +216,24 @@ impl Store {
         request: &DeleteRangeRequest,
         response_limit: Option<ReadLimit>,
     ) -> Result<WriteResult<DeleteResult>, Error> {
-        let range = KeyRange::from_wire(&request.key, &request.range_end);
-        let delete = |store: &mut Store, txn: &mut ApplyTxn, set: &mut WriteSet| {
-            store.delete(txn, set, &range, request.prev_kv)
-        };
-        self.write(txn, response_limit, delete, |(deleted, prevs), changes| {
+        self.delete_range_metered(txn, &WorkMeter::unlimited(), request, response_limit)
+    }
+
+    /// Deletes keys like [`Store::delete_range_within`], and counts the work.
+    ///
+    /// # Errors
+    /// Also [`Error::Interrupted`]. Nothing has changed then.
+    #[doc(hidden)]
+    pub fn delete_range_metered(
+        &mut self,
+        txn: &mut ApplyTxn,
+        meter: &WorkMeter,
+        request: &DeleteRangeRequest,
+        response_limit: Option<ReadLimit>,
+    ) -> Result<WriteResult<DeleteResult>, Error> {
+        let mut set = self.begin(response_limit)?;
+        let outcome = self.delete(MeteredRecords::new(txn, meter), &mut set, request);
+        self.finish(txn, set, outcome, |(deleted, prevs), changes| {
             DeleteResult {
                 revision: changes.revision,
                 deleted,
@@ -209,13 +252,10 @@ impl Store {
         txn: &mut ApplyTxn,
         keys: &[Bytes],
     ) -> Result<LeaseChanges, Error> {
-        let delete_all = |store: &mut Store, txn: &mut ApplyTxn, set: &mut WriteSet| {
-            for key in keys {
-                store.delete(txn, set, &KeyRange::single(key.clone()), false)?;
-            }
-            Ok(())
-        };
-        self.write(txn, None, delete_all, |(), changes| changes)
+        let mut set = self.begin(None)?;
+        let mut ranges = keys.iter().cloned().map(KeyRange::single);
+        let outcome = ranges.try_for_each(|range| self.add_tombstones(&mut set, &range).map(drop));
+        self.finish(txn, set, outcome, |(), changes| changes)
             .map(|written| written.result)
     }
 
@@ -247,28 +287,65 @@ impl Store {
         lease_exists: impl Fn(i64) -> bool,
         response_limit: Option<ReadLimit>,
     ) -> Result<WriteResult<TxnResult>, Error> {
-        self.check_poisoned()?;
-        let mut path = self.view(txn, |view| {
-            let mut path = TxnPath::from_compares(view, self.current, request)?;
-            PreCheck::new(view, self.current, self.compact, &lease_exists)
-                .check(request, &mut path)?;
-            path.rewind();
-            Ok(path)
-        })?;
-        let execute = |store: &mut Store, txn: &mut ApplyTxn, set: &mut WriteSet| {
-            store.execute(txn, set, request, &mut path)
-        };
-        self.write(
+        let meter = WorkMeter::unlimited();
+        self.txn_metered(
             txn,
+            &meter,
+            request,
+            lease_exists,
             response_limit,
-            execute,
-            |(succeeded, responses), changes| TxnResult {
-                revision: changes.revision,
-                succeeded,
-                responses,
-                changes,
-            },
+            &mut None,
         )
+    }
+
+    /// Runs a transaction like [`Store::txn_within`], and counts the work. Continues `partial` if there is one.
+    ///
+    /// # Errors
+    /// Also [`Error::Interrupted`]. The finished operations are then in the index and in `partial`, but not in `txn`, so the earlier
+    /// writes can be committed and published. The next write of this store or its fork must continue the transaction.
+    ///
+    /// # Panics
+    /// Another write has come between.
+    #[doc(hidden)]
+    pub fn txn_metered(
+        &mut self,
+        txn: &mut ApplyTxn,
+        meter: &WorkMeter,
+        request: &TxnRequest,
+        lease_exists: impl Fn(i64) -> bool,
+        response_limit: Option<ReadLimit>,
+        partial: &mut Option<Box<PartialTxn>>,
+    ) -> Result<WriteResult<TxnResult>, Error> {
+        let records = MeteredRecords::new(txn, meter);
+        let PartialTxn {
+            mut set,
+            mut path,
+            mut responses,
+        } = match partial.take() {
+            Some(partial) => *partial,
+            None => self.begin_txn(records, request, &lease_exists, response_limit)?,
+        };
+        assert_eq!(
+            set.main,
+            self.current + 1,
+            "a write has overtaken a transaction"
+        );
+        path.rewind();
+        let outcome = self.execute(records, &mut set, request, &mut path, &mut responses);
+        if matches!(outcome, Err(Error::Interrupted)) {
+            *partial = Some(Box::new(PartialTxn {
+                set,
+                path,
+                responses,
+            }));
+            return Err(Error::Interrupted);
+        }
+        self.finish(txn, set, outcome, |succeeded, changes| TxnResult {
+            revision: changes.revision,
+            succeeded,
+            responses,
+            changes,
+        })
     }
 
     /// Runs a transaction like [`Store::txn`], but reads no data for the response. Use it on members where no client waits.
@@ -353,30 +430,53 @@ impl Store {
         }
     }
 
-    /// Runs `change` at the next main revision, which is used only if a key changes. `finish` builds the result.
-    fn write<R, T>(
-        &mut self,
-        txn: &mut ApplyTxn,
-        response_limit: Option<ReadLimit>,
-        change: impl FnOnce(&mut Store, &mut ApplyTxn, &mut WriteSet) -> Result<R, Error>,
-        finish: impl FnOnce(R, LeaseChanges) -> T,
-    ) -> Result<WriteResult<T>, Error> {
+    /// Begins a write at the next main revision, which is used only if a key changes.
+    fn begin(&self, response_limit: Option<ReadLimit>) -> Result<WriteSet, Error> {
         self.check_poisoned()?;
-        let mut set = WriteSet {
+        Ok(WriteSet {
             main: self.current + 1,
             next_sub: 0,
             events: Vec::with_capacity(1),
             changes: LeaseChanges::default(),
             response_budget: ResponseBudget::new(response_limit),
-        };
-        let result = match change(self, txn, &mut set) {
-            Ok(result) => result,
-            Err(error) => {
-                self.poisoned = set.next_sub > 0;
-                return Err(error);
-            }
-        };
+        })
+    }
+
+    /// Evaluates the compares of a transaction, and checks the chosen operations.
+    fn begin_txn(
+        &self,
+        records: MeteredRecords<'_>,
+        request: &TxnRequest,
+        lease_exists: &dyn Fn(i64) -> bool,
+        response_limit: Option<ReadLimit>,
+    ) -> Result<PartialTxn, Error> {
+        let set = self.begin(response_limit)?;
+        self.view(records, |view| {
+            let mut path = TxnPath::from_compares(view, self.current, request)?;
+            PreCheck::new(view, self.current, self.compact, lease_exists)
+                .check(request, &mut path)?;
+            Ok(PartialTxn {
+                set,
+                path,
+                responses: Vec::new(),
+            })
+        })
+    }
+
+    /// Ends a write whose operations had this `outcome`, and adds its records to the batch. `to_result` builds the result.
+    fn finish<R, T>(
+        &mut self,
+        txn: &mut ApplyTxn,
+        mut set: WriteSet,
+        outcome: Result<R, Error>,
+        to_result: impl FnOnce(R, LeaseChanges) -> T,
+    ) -> Result<WriteResult<T>, Error> {
+        let outcome = outcome.inspect_err(|_| self.poisoned = set.next_sub > 0)?;
         if set.next_sub > 0 {
+            for event in &set.events {
+                let is_tombstone = event.kind == EventKind::Delete;
+                txn.put_revision(event.revision, is_tombstone, event.record.clone());
+            }
             set.dedup_lease_changes();
             self.current = set.main;
             self.unpublished.push(Arc::new(RevisionEvents {
@@ -386,218 +486,8 @@ impl Store {
         }
         set.changes.revision = self.current;
         Ok(WriteResult {
-            result: finish(result, set.changes),
+            result: to_result(outcome, set.changes),
             is_answer_too_large: set.response_budget.is_too_large,
         })
-    }
-
-    /// Writes one key. Returns the previous record if it is requested, exists and fits the budget of the response.
-    fn put_key(
-        &mut self,
-        txn: &mut ApplyTxn,
-        set: &mut WriteSet,
-        request: &PutRequest,
-    ) -> Result<Option<Bytes>, Error> {
-        let kept = if request.ignore_value || request.ignore_lease {
-            Some(self.record_to_keep(txn, set, &request.key)?)
-        } else {
-            None
-        };
-        let (mut value, mut lease) = (&request.value[..], request.lease);
-        if let Some((bytes, record)) = &kept {
-            if request.ignore_value {
-                value = &bytes[record.value.clone()];
-            }
-            if request.ignore_lease {
-                lease = record.lease;
-            }
-        }
-        let revision = set.next_revision();
-        // The index is a tree in memory with the revisions of each key. The values are only in the backend, by revision.
-        let len = |version: &_| put_len(&request.key, version, value, lease);
-        let (version, previous) = self.shared.index.write().put(&request.key, revision, len);
-        let record = encode_put(&request.key, &version, value, lease);
-        txn.put_revision(revision, false, record.clone());
-        let key = record.slice(key_offsets(request.key.len()));
-        if lease != 0 || previous.is_some() {
-            set.changes.attached.push((key.clone(), lease));
-        }
-        set.events.push(EventRecord {
-            kind: EventKind::Put,
-            key,
-            record,
-            revision,
-            create_revision: version.create_revision,
-        });
-        let Some(previous) = previous.filter(|_| request.prev_kv) else {
-            return Ok(None);
-        };
-        self.view_for_response(txn, &mut set.response_budget, |view| match kept {
-            Some((bytes, _)) => view.charge_record(&bytes).map(|()| bytes),
-            None => view.record(previous),
-        })
-    }
-
-    /// Reads the current record of a key for a put with `ignore_value` or `ignore_lease`. Fails if the key does not exist.
-    fn record_to_keep(
-        &self,
-        txn: &ApplyTxn,
-        set: &WriteSet,
-        key: &[u8],
-    ) -> Result<(Bytes, Record), Error> {
-        let Some(version) = self
-            .shared
-            .index
-            .read()
-            .get(key, set.read_revision(self.current))
-        else {
-            return Err(Error::KeyNotFound);
-        };
-        let bytes = self.view_record(txn, version.revision)?;
-        let record = Record::parse_stored(&bytes, version.revision)?;
-        Ok((bytes, record))
-    }
-
-    /// Deletes the keys of a range. Returns their number, and with `with_prevs` their records, as far as the budget allows.
-    fn delete(
-        &mut self,
-        txn: &mut ApplyTxn,
-        set: &mut WriteSet,
-        range: &KeyRange,
-        with_prevs: bool,
-    ) -> Result<(i64, Vec<Bytes>), Error> {
-        let before = set.next_sub;
-        let mut prevs = Vec::new();
-        let mut deleted: Vec<(Range<usize>, Revision, Revision)> = Vec::new();
-        let mut rest = None;
-        loop {
-            let chunk_keys = self.shared.options.index_chunk_keys;
-            // The tombstones of a chunk share one buffer: a buffer for each would take several times their size.
-            let mut records = Vec::new();
-            let walk = self.shared.index.write().delete(
-                rest.as_ref().unwrap_or(range),
-                Revision {
-                    main: set.main,
-                    sub: set.next_sub,
-                },
-                chunk_keys,
-                |removed| {
-                    let start = records.len();
-                    encode_tombstone(&mut records, removed.key);
-                    let record = start..records.len();
-                    deleted.push((record, removed.version.revision, removed.tombstone));
-                },
-            );
-            if rest.is_none() && walk != WalkProgress::Done {
-                let left = self.shared.index.read().count(range, set.main);
-                set.reserve_deletions(deleted.len() + left.unwrap_or(0));
-            }
-            let records = Bytes::from(records.into_boxed_slice());
-            set.next_sub += to_i64(deleted.len());
-            for (record, previous, revision) in deleted.drain(..) {
-                let record = records.slice(record);
-                if with_prevs {
-                    let read = |view: &View<'_>| view.record(previous);
-                    prevs.extend(self.view_for_response(txn, &mut set.response_budget, read)?);
-                }
-                txn.put_revision(revision, true, record.clone());
-                let key_range = Record::parse_stored(&record, revision)?.key;
-                let key = record.slice(key_range);
-                set.changes.deleted.push(key.clone());
-                set.events.push(EventRecord {
-                    kind: EventKind::Delete,
-                    key,
-                    record,
-                    revision,
-                    create_revision: 0,
-                });
-            }
-            match walk {
-                WalkProgress::Done => return Ok((set.next_sub - before, prevs)),
-                WalkProgress::After(key) => rest = Some(range.after(&key)),
-            }
-        }
-    }
-
-    /// Runs the branch that `path` has chosen. Returns whether the compares held, and the result of each operation.
-    fn execute(
-        &mut self,
-        txn: &mut ApplyTxn,
-        set: &mut WriteSet,
-        request: &TxnRequest,
-        path: &mut TxnPath,
-    ) -> Result<(bool, Vec<OpResult>), Error> {
-        let (succeeded, ops) = path.next_branch(request);
-        let mut responses = Vec::with_capacity(ops.len());
-        for op in ops {
-            responses.push(match &op.request {
-                Some(Request::RequestRange(range)) => {
-                    let current = set.read_revision(self.current);
-                    let read = |view: &View<'_>| {
-                        read_range(view, range, current, self.compact, CountMode::All)
-                    };
-                    let result = self.view_for_response(txn, &mut set.response_budget, read)?;
-                    OpResult::Range(result.unwrap_or_else(|| RangeResult {
-                        revision: current,
-                        ..RangeResult::default()
-                    }))
-                }
-                Some(Request::RequestPut(put)) => {
-                    let prev = self.put_key(txn, set, put)?;
-                    OpResult::Put {
-                        revision: set.main,
-                        prev,
-                    }
-                }
-                Some(Request::RequestDeleteRange(delete)) => {
-                    let range = KeyRange::from_wire(&delete.key, &delete.range_end);
-                    let (deleted, prevs) = self.delete(txn, set, &range, delete.prev_kv)?;
-                    OpResult::Delete {
-                        revision: set.read_revision(self.current),
-                        deleted,
-                        prevs,
-                    }
-                }
-                Some(Request::RequestTxn(nested)) => {
-                    let (succeeded, responses) = self.execute(txn, set, nested, path)?;
-                    OpResult::Txn {
-                        succeeded,
-                        responses,
-                    }
-                }
-                None => OpResult::Empty,
-            });
-        }
-        Ok((succeeded, responses))
-    }
-
-    fn view_record(&self, txn: &ApplyTxn, revision: Revision) -> Result<Bytes, Error> {
-        self.view(txn, |view| view.record(revision))
-    }
-
-    /// Reads data for the response, within its budget. Returns `None` if no response is needed or it is too large.
-    fn view_for_response<R>(
-        &self,
-        txn: &ApplyTxn,
-        response_budget: &mut ResponseBudget,
-        read: impl FnOnce(&View<'_>) -> Result<R, ReadError>,
-    ) -> Result<Option<R>, Error> {
-        response_budget.read(|budget| {
-            self.view(txn, |view| {
-                read(&View {
-                    budget: Some(budget),
-                    ..*view
-                })
-            })
-        })
-    }
-
-    /// Calls `read` with a view that has this batch's writes. No compaction interferes: only this thread publishes.
-    fn view<R>(
-        &self,
-        txn: &ApplyTxn,
-        read: impl FnOnce(&View<'_>) -> Result<R, ReadError>,
-    ) -> Result<R, Error> {
-        read(&self.shared.view(txn, None)).map_err(ReadError::into_error)
     }
 }

@@ -134,7 +134,8 @@ fn compare_to_path(
     Ok(())
 }
 
-fn branch(request: &TxnRequest, succeeded: bool) -> &[RequestOp] {
+/// Returns the operations that run if the compares have this outcome.
+pub(crate) fn branch(request: &TxnRequest, succeeded: bool) -> &[RequestOp] {
     if succeeded {
         &request.success
     } else {

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use parking_lot::{RwLock, RwLockReadGuard};
-use quorate_backend::{ApplyTxn, Backend, Revision};
+use quorate_backend::{Backend, Revision};
 
 use crate::index::{KeyIndex, KeyParts, WalkProgress};
 use crate::record::KeyVersion;
@@ -37,6 +37,11 @@ pub(crate) trait RecordSource {
         revisions: &[Revision],
         bytes_max: usize,
     ) -> Result<Vec<Option<Bytes>>, Error>;
+
+    /// Notes that the view has visited keys in the index. An error ends the read.
+    fn count_visited(&self, _keys: usize) -> Result<(), Error> {
+        Ok(())
+    }
 }
 
 impl RecordSource for Backend {
@@ -50,17 +55,6 @@ impl RecordSource for Backend {
         bytes_max: usize,
     ) -> Result<Vec<Option<Bytes>>, Error> {
         Ok(Backend::values(self, revisions, bytes_max)?)
-    }
-}
-
-/// Reads the transaction's own records first. It does not read many records at once, since a transaction reads only a few.
-impl RecordSource for ApplyTxn {
-    fn record(&self, revision: Revision) -> Result<Option<Bytes>, Error> {
-        Ok(ApplyTxn::value(self, revision)?)
-    }
-
-    fn records(&self, revisions: &[Revision], _: usize) -> Result<Vec<Option<Bytes>>, Error> {
-        Ok(vec![None; revisions.len()])
     }
 }
 
@@ -89,6 +83,7 @@ impl ReadLimit {
 }
 
 /// Remaining part of a [`ReadLimit`].
+#[derive(Clone)]
 pub(crate) struct Budget {
     keys: Cell<usize>,
     bytes: Cell<usize>,
@@ -279,6 +274,7 @@ impl View<'_> {
                 WalkProgress::After(_) => self.options.index_chunk_keys,
             };
             self.charge_keys(examined)?;
+            self.record_source.count_visited(examined)?;
             if between()?.is_break() {
                 return Ok(());
             }

@@ -254,7 +254,7 @@ impl Machine {
             is_read_replica: false,
             has_leader_in_headers: false,
             small_flush_interval_ms: limits.small_flush_ms,
-            long_write_keys: limits.long_write_keys,
+            turn_work: limits.turn_work,
             has_list_jobs: false,
             stopwatch: Stopwatch::default(),
         }

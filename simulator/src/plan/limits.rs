@@ -32,8 +32,8 @@ pub struct Limits {
     pub trim_ms: u64,
     /// Size of the newest events that a trim keeps, in bytes.
     pub untrimmed_event_bytes: usize,
-    /// Number of keys from which a request is a long write; `None` if none is.
-    pub long_write_keys: Option<usize>,
+    /// Work budget of a turn and of one request; `None` if there are no long writes.
+    pub turn_work: Option<usize>,
     /// Unflushed bytes that start a flush.
     pub flush_bytes: u64,
     /// Maximum size of the entries in a batch, in bytes.
@@ -118,7 +118,7 @@ impl Default for Limits {
             small_flush_ms: 1_000,
             trim_ms: 5_000,
             untrimmed_event_bytes: 1 << 20,
-            long_write_keys: None,
+            turn_work: None,
             flush_bytes: 1 << 20,
             batch_bytes: 1 << 12,
             segment_bytes: 1 << 15,
@@ -253,7 +253,9 @@ impl Limits {
         self.small_flush_ms = random.choose(&[0, 300, 1_000, 1_000, 5_000, 5_000]);
         self.trim_ms = random.choose(&[100, 500, 5_000]);
         self.untrimmed_event_bytes = choose_size(random, &[0, 0, 1 << 10, 1 << 20]);
-        self.long_write_keys = random.one_in(2).then(|| choose_size(random, &[1, 4]));
+        self.turn_work = random
+            .one_in(2)
+            .then(|| choose_size(random, &[3, 40, 100, 600, 8_000]));
     }
 
     /// Draws the member limits that have their own generator: mostly sizes for watches and scans, queue bounds,

@@ -9,7 +9,7 @@ impl Stores {
     pub(super) fn apply_auth(
         &mut self,
         txn: &mut ApplyTxn,
-        ctx: ApplyContext,
+        ctx: ApplyContext<'_>,
         request: &Request,
     ) -> Result<AuthResponse, Error> {
         let auth = &mut self.auth;

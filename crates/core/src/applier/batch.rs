@@ -4,18 +4,21 @@ use std::ops::Deref;
 use prost::Message as _;
 use quorate_auth::Identity;
 use quorate_backend::{Applied, ApplyTxn, Table};
-use quorate_mvcc::ReadLimit;
+use quorate_mvcc::{ReadLimit, WorkMeter};
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
 use raft::eraftpb::{ConfState, Entry, EntryType};
 
 use super::ApplyError;
-use super::long_write::{LongWrite, LongWriteResult, Written};
-use super::request::{ApplyContext, Effects};
+use super::long_write::{LongWrite, Progress, leases_of};
+use super::request::{ApplyContext, Effects, is_interrupted};
 use crate::digest::{EntryEffect, fold_digest};
 use crate::internal_raft_request::{self, Content};
 use crate::raft_conversion::{CONF_STATE_KEY, conf_state_json};
 use crate::versions::Version;
-use crate::{ApplyResult, ChangeError, ClusterMember, Error, PeerChange, Quota, Request, Stores};
+use crate::{
+    ApplyResult, AuthResponse, ChangeError, ClusterMember, Error, PeerChange, Quota, Request,
+    Stores,
+};
 
 /// A batch of entries that is being applied. Each entry passes [`Self::execute`] and then [`Self::finish_entry`].
 ///
@@ -26,8 +29,8 @@ pub(crate) struct ApplyBatch {
     /// Index, term and digest after the last finished entry.
     applied: Applied,
     effects: Effects,
-    /// Result of the next entry, if that is a long write.
-    written: Option<Written>,
+    /// Steps of the next entry that a job has finished.
+    progress: Progress,
 }
 
 /// Values that differ between members which apply the same entry. None of them enters the digest.
@@ -39,8 +42,8 @@ pub(crate) struct LocalContext<'a> {
     pub(crate) quota: &'a Quota,
     /// Limit of the response; `None` if no client waits for it.
     pub(crate) response_limit: Option<ReadLimit>,
-    /// Number of keys from which a request is a long write; `None` if none is.
-    pub(crate) long_write_keys: Option<usize>,
+    /// Meter for the work of the request.
+    pub(crate) meter: &'a WorkMeter,
 }
 
 /// Content of an executed entry, with its result.
@@ -51,7 +54,7 @@ pub(crate) enum EntryOutcome<'a> {
     NoOp,
     Request(DecodedRequest<'a>, Result<ApplyResult, Error>),
     ConfChange(Box<AppliedChange>),
-    /// A request that was not executed. The batch must end before it.
+    /// A request that its meter has interrupted. The batch must end before it.
     LongWrite(Box<LongWrite>),
 }
 
@@ -87,17 +90,17 @@ impl ApplyBatch {
             txn: stores.backend.begin_apply(last.index, last.term),
             applied,
             effects: Effects::default(),
-            written: None,
+            progress: Progress::default(),
         }
     }
 
-    /// Begins the batch of the one entry after `applied`, which is a long write with this result.
-    pub(crate) fn of_long_write(applied: Applied, result: LongWriteResult) -> Self {
+    /// Begins the batch of the one entry after `applied`, which is a long write with this progress.
+    pub(crate) fn resume(txn: ApplyTxn, applied: Applied, progress: Progress) -> Self {
         Self {
-            txn: result.txn,
+            txn,
             applied,
             effects: Effects::default(),
-            written: Some(result.written),
+            progress,
         }
     }
 
@@ -149,6 +152,11 @@ impl ApplyBatch {
         Ok(self.applied)
     }
 
+    /// Ends the batch after the last finished entry.
+    pub(crate) fn end_early(&mut self) {
+        self.txn.end_at(self.applied.index, self.applied.term);
+    }
+
     /// Commits the batch to the backend's memtable, and publishes the new state to readers and watchers.
     ///
     /// `conf_state` is the configuration after the batch. `required` is the version that an entry in the caller's log
@@ -196,16 +204,10 @@ impl ApplyBatch {
                 }
             }
         };
-        let written = self.written.take();
-        if let Some(keys_min) = local.long_write_keys.filter(|_| written.is_none())
-            && let Some(write) =
-                LongWrite::of(stores, &identity, &request, keys_min, local.response_limit)
-        {
-            self.txn.end_at(self.applied.index, self.applied.term);
-            return Ok(EntryOutcome::LongWrite(Box::new(write)));
-        }
+        let mut progress = std::mem::take(&mut self.progress);
         let is_checkpoint = matches!(*request, Request::LeaseCheckpoint(_));
         let ctx = ApplyContext {
+            meter: local.meter,
             index,
             now_ms: local.now_ms,
             persist_checkpoints: local.lease_checkpoint
@@ -217,10 +219,19 @@ impl ApplyBatch {
             txn,
             ctx,
             (&identity, &request),
-            written,
+            &mut progress,
             local.quota,
             effects,
         );
+        if is_interrupted(&result) {
+            return Ok(EntryOutcome::LongWrite(Box::new(LongWrite {
+                identity,
+                leases: stores.lessor.key_snapshots(leases_of(&request)),
+                request: request.into_owned(),
+                response_limit: local.response_limit,
+                progress,
+            })));
+        }
         Ok(EntryOutcome::Request(request, result))
     }
 
@@ -273,7 +284,32 @@ impl ApplyBatch {
     }
 }
 
+/// Work that every entry costs, for its waiter, its digest and its reply, in the unit of [`WorkMeter`].
+const ENTRY_WORK: usize = 64;
+/// Number of bytes of an entry whose decoding, permission checks and checksums count as one unit.
+const ENTRY_BYTES_PER_UNIT: usize = 16;
+/// Work of a request to the auth store, which may rewrite a whole role or user.
+const AUTH_WORK: usize = 1_024;
+
+/// Returns the work for an entry outside the stores.
+pub(super) fn entry_work(entry: &Entry) -> usize {
+    ENTRY_WORK + entry.data.len() / ENTRY_BYTES_PER_UNIT
+}
+
 impl EntryOutcome<'_> {
+    /// Returns the work for this entry that no meter has counted, because it cannot be interrupted.
+    pub(crate) fn unmetered_work(&self, entry: &Entry) -> usize {
+        let Self::Request(_, Ok(ApplyResult::Auth { answer, .. })) = self else {
+            return entry_work(entry);
+        };
+        let listed = match answer {
+            AuthResponse::Names(names) => names.len(),
+            AuthResponse::Permissions(permissions) => permissions.len(),
+            _ => 0,
+        };
+        entry_work(entry) + AUTH_WORK + listed
+    }
+
     /// Returns the result of a request, or `None` for any other entry.
     pub(crate) fn into_result(self) -> Option<Result<ApplyResult, Error>> {
         match self {
@@ -297,6 +333,15 @@ impl EntryOutcome<'_> {
                 let adds_voter = applied.change.r#type() == ConfChangeType::ConfChangeAddNode;
                 adds_voter && applied.result.is_err()
             }
+        }
+    }
+}
+
+impl DecodedRequest<'_> {
+    fn into_owned(self) -> Request {
+        match self {
+            Self::Kept(request) => request.clone(),
+            Self::FromEntry(request) => *request,
         }
     }
 }

@@ -1,62 +1,76 @@
-//! Long writes: requests that read or delete so many keys that their work on the key-value store runs on another thread.
-use std::collections::BTreeSet;
+//! Long writes: requests that their [`WorkMeter`] has interrupted, and which continue on another thread.
+use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_auth::Identity;
+use quorate_auth::{Access, AuthReader, Identity, Stage};
 use quorate_backend::ApplyTxn;
 use quorate_lease::{KeySnapshot, Lessor};
-use quorate_mvcc::{DeleteResult, LeaseChanges, ReadLimit, Store, TxnResult, WriteResult};
+use quorate_mvcc::{
+    DeleteResult, LeaseChanges, PartialTxn, PutResult, ReadLimit, Store, TxnResult, WorkMeter,
+    WriteResult,
+};
 use quorate_proto::LeaseId;
-use quorate_proto::etcdserverpb::{DeleteRangeRequest, TxnRequest, request_op};
 use raft::eraftpb::Entry;
 
+use super::read_ahead::ReadAhead;
+use crate::stores::CHECKED_KEY_WORK;
 use crate::{Request, Stores};
 
-/// A long write to run on another thread. Pass its result to [`Member::handle_long_write`](crate::Member::handle_long_write).
+/// Work to run on another thread. Pass its result to [`Member::handle_long_write`](crate::Member::handle_long_write).
 #[doc(hidden)]
-pub struct LongWriteJob(Stage);
+pub struct LongWriteJob(Step);
 
-enum Stage {
-    Writing(Box<Writer>),
-    /// The job only gives other input of the raft loop a turn.
-    Detaching(Box<LongWriteResult>),
+enum Step {
+    Check(Box<LongWrite>, AuthReader),
+    Write(Box<Writer>),
+    Pause(Box<LongWriteResult>),
 }
 
 struct Writer {
     write: LongWrite,
     kv: Store,
     txn: ApplyTxn,
+    read_ahead: Option<ReadAhead>,
 }
 
 /// Result of a [`LongWriteJob`]. Readers see nothing of it yet.
 #[doc(hidden)]
+#[derive(Default)]
 pub struct LongWriteResult {
-    pub(super) txn: ApplyTxn,
-    pub(super) written: Written,
+    /// Progress of the next entry; `None` after a pause between two entries.
+    pub(crate) progress: Option<Progress>,
+    /// Transaction with the records of that entry, if it is written.
+    pub(crate) txn: Option<ApplyTxn>,
+    /// Work that the job did for that entry, and which the raft loop would have had to count.
+    pub(crate) work: usize,
+    /// Index of the last entry whose values the job has read ahead, or 0.
+    pub(crate) read_ahead_index: u64,
 }
 
-/// A request that has passed its checks, with all that it needs from the other stores.
+/// Finished steps of a request.
+#[derive(Default)]
+pub(crate) struct Progress {
+    /// Result of its permission check.
+    pub(super) permission: Option<Result<(), quorate_auth::Error>>,
+    /// [`Stores::key_counts`] before it, if they are needed.
+    pub(super) key_counts: Option<(usize, usize)>,
+    pub(super) partial_txn: Option<Box<PartialTxn>>,
+    /// The fork that has made the write, and its result.
+    pub(super) written: Option<Box<(Store, Result<KeysWritten, quorate_mvcc::Error>)>>,
+}
+
+/// An interrupted request.
 pub(crate) struct LongWrite {
-    work: Work,
-    response_limit: Option<ReadLimit>,
-    key_counts: (usize, usize),
-}
-
-enum Work {
-    Delete(DeleteRangeRequest),
-    /// A transaction, and those of its leases that exist.
-    Txn(TxnRequest, BTreeSet<i64>),
-    Revoke(LeaseId, KeySnapshot),
-}
-
-pub(super) struct Written {
-    pub(super) kv: Store,
-    pub(super) result: Result<KeysWritten, quorate_mvcc::Error>,
-    /// [`Stores::key_counts`] before the write.
-    pub(super) key_counts: (usize, usize),
+    pub(super) identity: Identity,
+    pub(super) request: Request,
+    pub(super) response_limit: Option<ReadLimit>,
+    /// Those of its leases that exist.
+    pub(super) leases: BTreeMap<LeaseId, KeySnapshot>,
+    pub(super) progress: Progress,
 }
 
 /// Result of the key-value store, which the lessor has not seen yet.
 pub(super) enum KeysWritten {
+    Put(WriteResult<PutResult>),
     Delete(WriteResult<DeleteResult>),
     Txn(WriteResult<TxnResult>),
     Revoke {
@@ -66,125 +80,131 @@ pub(super) enum KeysWritten {
     },
 }
 
+/// Returns the leases that a request revokes or attaches keys to.
+pub(super) fn leases_of(request: &Request) -> BTreeSet<LeaseId> {
+    let lease = |access| match access {
+        Access::WriteLeaseKeys(id) => Some(id),
+        _ => None,
+    };
+    let accesses = request.operation().accesses(Stage::Apply);
+    accesses.into_iter().filter_map(lease).collect()
+}
+
 impl LongWrite {
-    /// Returns `None` unless the request is permitted, and may have the work of at least `keys_min` keys.
-    pub(super) fn of(
+    /// Returns the job for the interrupted step of this write of `entry`. All earlier entries must be published.
+    pub(crate) fn into_job(
+        self,
         stores: &Stores,
-        identity: &Identity,
-        request: &Request,
-        keys_min: usize,
-        response_limit: Option<ReadLimit>,
-    ) -> Option<Self> {
-        let Stores { kv, lessor, .. } = stores;
-        let work = match request {
-            Request::DeleteRange(delete) if kv.delete_work(delete) >= keys_min => {
-                Work::Delete(delete.clone())
-            }
-            Request::Txn(txn) if kv.txn_work(txn) >= keys_min => {
-                let mut leases = BTreeSet::new();
-                add_leases(txn, &mut leases);
-                leases.retain(|id| lessor.exists(LeaseId(*id)));
-                Work::Txn(txn.clone(), leases)
-            }
-            Request::LeaseRevoke(revoke) if lessor.key_count_of(LeaseId(revoke.id)) >= keys_min => {
-                Work::Revoke(LeaseId(revoke.id), lessor.key_snapshot(LeaseId(revoke.id))?)
-            }
-            _ => return None,
-        };
-        stores.check(identity, request).ok()?;
-        Some(Self {
-            work,
-            response_limit,
-            key_counts: stores.key_counts(),
+        entry: &Entry,
+        read_ahead: Option<ReadAhead>,
+    ) -> LongWriteJob {
+        LongWriteJob(match self.progress.permission {
+            None => Step::Check(Box::new(self), stores.auth.reader()),
+            Some(_) => Step::Write(Box::new(Writer {
+                write: self,
+                kv: stores.kv.fork(),
+                txn: stores.backend.begin_apply(entry.index, entry.term),
+                read_ahead,
+            })),
         })
     }
 
-    /// Returns the job for this write of `entry`. All earlier entries must be published.
-    pub(crate) fn into_job(self, stores: &Stores, entry: &Entry) -> LongWriteJob {
-        LongWriteJob(Stage::Writing(Box::new(Writer {
-            write: self,
-            kv: stores.kv.fork(),
-            txn: stores.backend.begin_apply(entry.index, entry.term),
-        })))
+    fn check(mut self, auth: &AuthReader) -> LongWriteResult {
+        let keys_of = |id| self.leases.get(&id).into_iter().flat_map(KeySnapshot::iter);
+        let operation = self.request.operation();
+        self.progress.permission =
+            Some(auth.authorize_borrowed(&self.identity, Stage::Apply, &operation, keys_of));
+        let key_count: usize = self.leases.values().map(KeySnapshot::key_count).sum();
+        LongWriteResult {
+            progress: Some(self.progress),
+            work: key_count * CHECKED_KEY_WORK,
+            ..LongWriteResult::default()
+        }
+    }
+
+    fn write(
+        &mut self,
+        kv: &mut Store,
+        txn: &mut ApplyTxn,
+        meter: &WorkMeter,
+    ) -> Result<KeysWritten, quorate_mvcc::Error> {
+        let (limit, partial) = (self.response_limit, &mut self.progress.partial_txn);
+        let exists = |id| self.leases.contains_key(&LeaseId(id));
+        Ok(match &self.request {
+            Request::Put(r) => KeysWritten::Put(kv.put_metered(txn, meter, r, exists, limit)?),
+            Request::DeleteRange(r) => {
+                KeysWritten::Delete(kv.delete_range_metered(txn, meter, r, limit)?)
+            }
+            Request::Txn(r) => {
+                KeysWritten::Txn(kv.txn_metered(txn, meter, r, exists, limit, partial)?)
+            }
+            Request::LeaseRevoke(r) => {
+                // Only a lease with keys is interrupted, so it exists.
+                let mut keys = self.leases[&LeaseId(r.id)].keys();
+                keys.sort_unstable();
+                KeysWritten::Revoke {
+                    id: LeaseId(r.id),
+                    key_count: keys.len(),
+                    changes: kv.delete_keys(txn, &keys)?,
+                }
+            }
+            _ => unreachable!("only writes of keys are interrupted"),
+        })
+    }
+}
+
+impl Writer {
+    fn run(mut self) -> LongWriteResult {
+        let meter = WorkMeter::unlimited();
+        let result = self.write.write(&mut self.kv, &mut self.txn, &meter);
+        let read_ahead = self.read_ahead.map(|later| later.run(&self.kv, &self.txn));
+        self.write.progress.written = Some(Box::new((self.kv, result)));
+        LongWriteResult {
+            progress: Some(self.write.progress),
+            txn: Some(self.txn),
+            work: meter.done(),
+            read_ahead_index: read_ahead.unwrap_or(0),
+        }
     }
 }
 
 impl LongWriteJob {
-    /// Makes the write.
+    /// Returns a job that only returns `result`, so that other input of the raft loop gets a turn.
+    pub(crate) fn pause(result: LongWriteResult) -> Self {
+        Self(Step::Pause(Box::new(result)))
+    }
+
+    /// Returns true if the job has no work, and so needs no other thread.
+    #[must_use]
+    pub fn is_pause(&self) -> bool {
+        matches!(self.0, Step::Pause(_))
+    }
+
+    /// Does the work.
     #[must_use]
     pub fn run(self) -> LongWriteResult {
         match self.0 {
-            Stage::Writing(writer) => writer.run(),
-            Stage::Detaching(result) => *result,
+            Step::Check(write, auth) => write.check(&auth),
+            Step::Write(writer) => writer.run(),
+            Step::Pause(result) => *result,
         }
     }
 }
 
 impl LongWriteResult {
-    /// Detaches up to `keys_max` of the deleted keys from their leases. Returns true if more are left.
-    pub(crate) fn detach_some(&mut self, lessor: &mut Lessor, keys_max: usize) -> bool {
-        let deleted = match &mut self.written.result {
-            Ok(KeysWritten::Delete(written)) => &mut written.result.changes.deleted,
-            Ok(KeysWritten::Txn(written)) => &mut written.result.changes.deleted,
-            Ok(KeysWritten::Revoke { changes, .. }) => &mut changes.deleted,
-            Err(_) => return false,
+    /// Detaches deleted keys from their leases, for at most `work_max` or one key. Returns true if more are left.
+    pub(crate) fn detach_some(&mut self, lessor: &mut Lessor, work_max: usize) -> bool {
+        let written = (self.progress.as_mut()).and_then(|progress| progress.written.as_mut());
+        let deleted = match written.map(|written| &mut written.1) {
+            Some(Ok(KeysWritten::Delete(written))) => &mut written.result.changes.deleted,
+            Some(Ok(KeysWritten::Txn(written))) => &mut written.result.changes.deleted,
+            Some(Ok(KeysWritten::Revoke { changes, .. })) => &mut changes.deleted,
+            Some(Ok(KeysWritten::Put(_)) | Err(_)) | None => return false,
         };
+        let keys_max = (work_max / WorkMeter::KEY_OPERATION).max(1);
         for key in deleted.drain(deleted.len().saturating_sub(keys_max)..) {
             lessor.detach(&key);
         }
         !deleted.is_empty()
-    }
-
-    /// Returns a job that returns this result again.
-    pub(crate) fn into_job(self) -> LongWriteJob {
-        LongWriteJob(Stage::Detaching(Box::new(self)))
-    }
-}
-
-impl Writer {
-    fn run(self) -> LongWriteResult {
-        let Self {
-            write,
-            mut kv,
-            mut txn,
-        } = self;
-        let (limit, key_counts) = (write.response_limit, write.key_counts);
-        let result = match write.work {
-            Work::Delete(request) => kv
-                .delete_range_within(&mut txn, &request, limit)
-                .map(KeysWritten::Delete),
-            Work::Txn(request, leases) => kv
-                .txn_within(&mut txn, &request, |id| leases.contains(&id), limit)
-                .map(KeysWritten::Txn),
-            Work::Revoke(id, snapshot) => {
-                let mut keys = snapshot.keys();
-                keys.sort_unstable();
-                kv.delete_keys(&mut txn, &keys)
-                    .map(|changes| KeysWritten::Revoke {
-                        id,
-                        key_count: keys.len(),
-                        changes,
-                    })
-            }
-        };
-        LongWriteResult {
-            txn,
-            written: Written {
-                kv,
-                result,
-                key_counts,
-            },
-        }
-    }
-}
-
-/// Adds the leases of all puts of a transaction.
-fn add_leases(txn: &TxnRequest, leases: &mut BTreeSet<i64>) {
-    for op in txn.success.iter().chain(&txn.failure) {
-        match &op.request {
-            Some(request_op::Request::RequestPut(put)) => leases.extend([put.lease]),
-            Some(request_op::Request::RequestTxn(nested)) => add_leases(nested, leases),
-            _ => {}
-        }
     }
 }

@@ -2,18 +2,19 @@
 use quorate_auth::Identity;
 use quorate_backend::ApplyTxn;
 use quorate_lease::Lessor;
-use quorate_mvcc::{CompactionJob, LeaseChanges, ReadLimit, WriteResult};
+use quorate_mvcc::{CompactionJob, LeaseChanges, PartialTxn, ReadLimit, WorkMeter, WriteResult};
 use quorate_proto::LeaseId;
 use quorate_proto::etcdserverpb::AlarmType;
 
-use super::long_write::{KeysWritten, Written};
+use super::long_write::{KeysWritten, Progress};
 use crate::actions::LogEvent;
 use crate::quota::{self, Quota};
 use crate::{ApplyResult, Error, Request, StateCapture, Stores};
 
 /// Context in which an entry is applied.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ApplyContext {
+pub(super) struct ApplyContext<'a> {
+    pub(super) meter: &'a WorkMeter,
     pub(super) index: u64,
     pub(super) now_ms: u64,
     pub(super) persist_checkpoints: bool,
@@ -46,15 +47,15 @@ pub(crate) struct Effects {
 impl Stores {
     /// Applies one request. The checks have the same order as in etcd's chain of appliers: corrupt alarm, capped
     /// (NOSPACE alarm), auth, quota, backend. A request that only exceeds the quota is applied, and returns `NoSpace`.
-    /// `written` is the result of its job, if it is a long write.
+    /// Skips the steps in `progress`. If the meter interrupts the request, `progress` has the steps up to there.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/apply/uber_applier.go.
     pub(super) fn apply(
         &mut self,
         txn: &mut ApplyTxn,
-        ctx: ApplyContext,
+        ctx: ApplyContext<'_>,
         (identity, request): (&Identity, &Request),
-        written: Option<Written>,
+        progress: &mut Progress,
         quota: &Quota,
         effects: &mut Effects,
     ) -> Result<ApplyResult, Error> {
@@ -76,26 +77,28 @@ impl Stores {
             }
             _ => {}
         }
-        if written.is_none() {
-            self.check(identity, request)?;
-        }
+        self.check_alarms(request)?;
+        (progress.permission.take())
+            .or_else(|| self.check_auth(ctx.meter, identity, request))
+            .ok_or(quorate_mvcc::Error::Interrupted)??;
+        progress.permission = Some(Ok(()));
         let cost = quota::cost(request);
         let fits = cost == 0 || quota.check_room(cost);
         let may_free_space = matches!(request, Request::DeleteRange(_) | Request::Txn(_))
             && self.alarms.is_active(AlarmType::Nospace);
-        let before = may_free_space.then(|| {
-            written
-                .as_ref()
-                .map_or_else(|| self.key_counts(), |written| written.key_counts)
-        });
-        let applied = match written {
-            Some(written) => {
-                self.kv.join(written.kv);
-                self.finish_write(txn, written.result?, effects)
+        if may_free_space && progress.key_counts.is_none() {
+            progress.key_counts = Some(self.key_counts());
+        }
+        let applied = match progress.written.take().map(|written| *written) {
+            Some((fork, result)) => {
+                self.kv.join(fork);
+                self.finish_write(txn, result?, effects)
             }
-            None => self.apply_to_backend(txn, ctx, request, effects),
+            None => self.apply_to_backend(txn, ctx, request, &mut progress.partial_txn, effects),
         };
-        if let Some((keys_before, leased_before)) = before {
+        if let Some((keys_before, leased_before)) = progress.key_counts
+            && !is_interrupted(&applied)
+        {
             let (keys, leased) = self.key_counts();
             let deleted_leased = leased_before.saturating_sub(leased);
             effects.revoked_keys += deleted_leased as u64;
@@ -114,25 +117,25 @@ impl Stores {
     fn apply_to_backend(
         &mut self,
         txn: &mut ApplyTxn,
-        ctx: ApplyContext,
+        ctx: ApplyContext<'_>,
         request: &Request,
+        partial_txn: &mut Option<Box<PartialTxn>>,
         effects: &mut Effects,
     ) -> Result<ApplyResult, Error> {
         let Self { kv, lessor, .. } = self;
+        let (meter, limit) = (ctx.meter, ctx.response_limit);
+        let exists = |id| lessor.exists(LeaseId(id));
         Ok(match request {
             Request::Put(r) => {
-                let written =
-                    kv.put_within(txn, r, |id| lessor.exists(LeaseId(id)), ctx.response_limit)?;
-                update_lease_attachments(lessor, &written.result.changes);
-                ApplyResult::Put(into_response(written)?)
+                let written = kv.put_metered(txn, meter, r, exists, limit)?;
+                self.finish_write(txn, KeysWritten::Put(written), effects)?
             }
             Request::DeleteRange(r) => {
-                let written = kv.delete_range_within(txn, r, ctx.response_limit)?;
+                let written = kv.delete_range_metered(txn, meter, r, limit)?;
                 self.finish_write(txn, KeysWritten::Delete(written), effects)?
             }
             Request::Txn(r) => {
-                let written =
-                    kv.txn_within(txn, r, |id| lessor.exists(LeaseId(id)), ctx.response_limit)?;
+                let written = kv.txn_metered(txn, meter, r, exists, limit, partial_txn)?;
                 self.finish_write(txn, KeysWritten::Txn(written), effects)?
             }
             Request::Compaction(r) => {
@@ -149,7 +152,7 @@ impl Stores {
                     ttl_s: granted.ttl_s,
                 }
             }
-            Request::LeaseRevoke(r) => self.revoke(txn, LeaseId(r.id), effects)?,
+            Request::LeaseRevoke(r) => self.revoke(txn, meter, LeaseId(r.id), effects)?,
             Request::LeaseCheckpoint(r) => {
                 for checkpoint in &r.checkpoints {
                     let id = LeaseId(checkpoint.id);
@@ -185,9 +188,11 @@ impl Stores {
     fn revoke(
         &mut self,
         txn: &mut ApplyTxn,
+        meter: &WorkMeter,
         id: LeaseId,
         effects: &mut Effects,
     ) -> Result<ApplyResult, Error> {
+        meter.charge(self.lessor.key_count_of(id) * WorkMeter::KEY_OPERATION)?;
         let keys = self.lessor.keys(id).ok_or(quorate_lease::Error::NotFound)?;
         let changes = self.kv.delete_keys(txn, &keys)?;
         self.finish_write(
@@ -209,6 +214,10 @@ impl Stores {
         effects: &mut Effects,
     ) -> Result<ApplyResult, Error> {
         Ok(match written {
+            KeysWritten::Put(written) => {
+                update_lease_attachments(&mut self.lessor, &written.result.changes);
+                ApplyResult::Put(into_response(written)?)
+            }
             KeysWritten::Delete(written) => {
                 update_lease_attachments(&mut self.lessor, &written.result.changes);
                 ApplyResult::DeleteRange(into_response(written)?)
@@ -231,6 +240,11 @@ impl Stores {
             }
         })
     }
+}
+
+/// Returns true if a request has no result yet, because its meter has interrupted it.
+pub(super) fn is_interrupted(result: &Result<ApplyResult, Error>) -> bool {
+    matches!(result, Err(Error::Mvcc(quorate_mvcc::Error::Interrupted)))
 }
 
 /// Returns the result of a write, or an error if its response was too large.

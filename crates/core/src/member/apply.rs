@@ -1,12 +1,13 @@
 //! Applying of committed entries by a member, and the replies to their callers.
 //!
-//! 1. `apply_committed` gets the entries from raft's `Ready` (`replication.rs`), and opens one [`ApplyBatch`] for all of them.
+//! 1. `apply_committed` takes the entries that raft has committed (`replication.rs`) from the backlog, and opens one [`ApplyBatch`].
 //! 2. `Stores::apply` (`applier/request.rs`) checks alarms, permissions and quota, and calls the store of each request: for a put,
-//!    `Store::put_within` (`mvcc/src/store.rs`).
+//!    `Store::put_metered` (`mvcc/src/store.rs`).
 //! 3. The transaction is committed to the backend's memtable, which is flushed later, and the stores publish their new state.
 //! 4. `finish_replies` puts the result of each waiter into `Actions::replies`. The server delivers them by their tokens.
 //!
-//! A batch ends before a request that reads or deletes many keys (`long_writes.rs`).
+//! A batch ends early when the work budget of the turn is spent, and before a long write (`long_writes.rs`).
+use quorate_mvcc::WorkMeter;
 use quorate_proto::etcdserverpb::AlarmType;
 use raft::eraftpb::{Entry, EntryType};
 
@@ -28,28 +29,41 @@ struct BatchResults {
 }
 
 impl Member {
-    /// Applies a batch of committed entries, publishes the new state, then replies to the callers.
-    ///
-    /// One transaction contains the whole batch: the backend stores all of it or nothing.
-    pub(super) fn apply_committed(&mut self, entries: &[Entry]) {
-        let Some(last) = entries.last() else { return };
-        self.request_timer.start();
-        self.apply_batch(ApplyBatch::begin(&self.stores, self.applied, last), entries);
+    /// Applies the committed entries in the backlog, until something blocks them.
+    pub(super) fn apply_committed(&mut self) {
+        while !self.backlog.is_empty() && !self.is_apply_blocked() && !self.has_failed() {
+            if self.long_writes.is_turn_spent() {
+                return self.long_writes.pause();
+            }
+            let count = self.backlog.len().min(self.config.bounds.backlog_entries);
+            let batch = ApplyBatch::begin(&self.stores, self.applied, &self.backlog[count - 1]);
+            self.request_timer.start();
+            self.apply_batch(batch, count);
+        }
     }
 
-    /// Applies the entries of a batch up to the first long write, and starts that one.
-    pub(super) fn apply_batch(&mut self, mut batch: ApplyBatch, entries: &[Entry]) {
+    /// Applies up to `count` entries of the backlog, publishes the new state, then replies to the callers.
+    ///
+    /// One transaction contains the whole batch: the backend stores all of it or nothing.
+    pub(super) fn apply_batch(&mut self, mut batch: ApplyBatch, count: usize) {
         self.node.mut_store().set_snapshot_at(None);
         let mut results = BatchResults::default();
         // Kept to find out after the batch whether the cluster version has changed.
         let version_before = self.shared_status.cluster_version();
-        for (at, entry) in entries.iter().enumerate() {
-            match self.apply_entry(&mut batch, entry, &mut results) {
+        for _ in 0..count {
+            let entry = self.backlog.pop_front().expect("the caller has counted it");
+            let meter = self.long_writes.meter();
+            match self.apply_entry(&mut batch, &meter, &entry, &mut results) {
+                Ok(None) if self.long_writes.is_turn_spent() => {
+                    batch.end_early();
+                    break;
+                }
                 Ok(None) => {}
                 Ok(Some(write)) => {
-                    self.backlog.splice(..0, entries[at..].iter().cloned());
+                    self.backlog.push_front(entry);
+                    batch.end_early();
                     self.finish_batch(batch, results, &version_before);
-                    return self.start_long_write(*write, entry);
+                    return self.start_long_write(*write, meter.needed_file());
                 }
                 // Half of the batch is in memory, and nothing of it on disk. Only a restart makes the two consistent again.
                 Err(error) => return self.fail_member(FailureKind::Apply, error.to_string()),
@@ -95,10 +109,11 @@ impl Member {
     }
 
     /// Applies one entry in the batch, does what follows from it for raft, and adds the result for its waiter to
-    /// `results`. Returns a long write instead of applying it. An error is fatal.
+    /// `results`. Returns a long write if the meter interrupts it. An error is fatal.
     fn apply_entry(
         &mut self,
         batch: &mut ApplyBatch,
+        meter: &WorkMeter,
         entry: &Entry,
         results: &mut BatchResults,
     ) -> Result<Option<Box<LongWrite>>, ApplyError> {
@@ -115,12 +130,14 @@ impl Member {
             now_ms: self.now_ms,
             lease_checkpoint: self.config.lease_checkpoint,
             quota: &self.quota,
-            long_write_keys: self.long_writes.keys_min,
+            meter,
             response_limit: matches!(waiter, Some(Waiter::Client { .. }))
                 .then(|| response_limit(self.config.max_request_bytes)),
         };
         let identity = header.map(internal_raft_request::identity_of);
         let outcome = batch.execute(&mut self.stores, local, entry, identity.zip(request))?;
+        self.long_writes
+            .spend(meter.done() + outcome.unmetered_work(entry));
         match outcome {
             EntryOutcome::LongWrite(write) => {
                 if let Some(waiter) = waiter {

@@ -115,8 +115,10 @@ impl Member {
     /// Renews a lease without confirming leadership first. The reply is delayed if a checkpoint must be cleared first,
     /// or if the lease has expired and waits for its revocation.
     pub(super) fn renew_now(&mut self, caller: Caller, id: LeaseId) {
-        if self.is_revocation_waiting(id) {
-            return self.reply(caller.token, SubmitResult::LeaseRenewed { ttl_s: 0 });
+        match self.is_revocation_waiting(id) {
+            Some(true) => return self.reply(caller.token, SubmitResult::LeaseRenewed { ttl_s: 0 }),
+            Some(false) => {}
+            None => return self.wait_applied(caller, WaitingRequest::Renew(id)),
         }
         if self
             .callers

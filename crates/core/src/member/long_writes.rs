@@ -1,116 +1,131 @@
-//! Long writes run on another thread, so that heartbeats, replication and lease renewals continue.
+//! The work budget of a turn of the raft loop, so that heartbeats, replication and lease renewals continue whatever is applied.
 //!
-//! The entry of such a write waits at the front of the backlog, and all later ones behind it. So no store changes during its job.
+//! Each entry is applied with a [`WorkMeter`], which counts what the entry does:
+//!
+//! | event | consequence |
+//! |---|---|
+//! | the entries of a turn have together spent the budget | the batch ends, and the next one begins after the waiting input |
+//! | one request exceeds the budget, or needs a value from the database file | it is a *long write*, and continues in a job |
+//!
+//! The entry of a long write waits at the front of the backlog, and all later ones behind it. So no store changes during its job.
 //! The deleted keys are then detached from their leases in steps, and the entry is applied as a batch of its own.
-use std::collections::BTreeSet;
-
-use quorate_proto::LeaseId;
-use raft::eraftpb::{Entry, EntryType};
+use quorate_mvcc::WorkMeter;
 
 use super::Member;
-use crate::applier::{ApplyBatch, LongWrite, LongWriteJob, LongWriteResult};
-use crate::internal_raft_request::{self, Content};
-use crate::{Request, Stores};
+use crate::applier::{ApplyBatch, LongWrite, LongWriteJob, LongWriteResult, ReadAhead};
 
-/// Number of keys that are detached in one step, as a multiple of those of the shortest long write.
-const DETACHED_FACTOR: usize = 8;
+/// Divisor of the budget of one request while the last job was heavy. A job repeats the read that was interrupted, so a series of
+/// reads that are just above the budget would otherwise cost twice their work.
+const AFTER_HEAVY_JOB_DIVISOR: usize = 16;
 
 #[derive(Default)]
 pub(super) struct LongWrites {
-    /// Number of keys from which a request is a long write; `None` if the driver runs no jobs.
-    pub(super) keys_min: Option<usize>,
-    running: Option<Running>,
-}
-
-#[derive(Default)]
-struct Running {
+    /// Budget of a turn, in the unit of [`WorkMeter`]; `None` if the driver runs no jobs.
+    pub(super) turn_work: Option<usize>,
+    /// Work since the driver last took the output.
+    spent: usize,
+    /// True if the last job did at least half a budget of work.
+    was_job_heavy: bool,
+    /// Index of the last entry whose values were read ahead. None is read ahead twice, even if the cache has kept nothing.
+    read_ahead_index: u64,
     /// The job, until the driver takes it.
     job: Option<LongWriteJob>,
-    /// Leases that the first `searched` entries of the backlog revoke.
-    revoked: BTreeSet<LeaseId>,
-    searched: usize,
+    state: State,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum State {
+    #[default]
+    Applying,
+    /// Entries wait for the next turn.
+    Paused,
+    /// Entries wait for a long write.
+    Writing,
 }
 
 impl LongWrites {
+    /// Returns true if entries wait for the next turn or for a long write.
     pub(super) fn is_running(&self) -> bool {
-        self.running.is_some()
+        self.state != State::Applying
+    }
+
+    /// Returns true if entries only wait for the next turn.
+    pub(super) fn is_paused(&self) -> bool {
+        self.state == State::Paused
+    }
+
+    /// Returns the meter for one request.
+    pub(super) fn meter(&self) -> WorkMeter {
+        match self.turn_work {
+            None => WorkMeter::unlimited(),
+            Some(work) if self.was_job_heavy => {
+                WorkMeter::in_memory(work / AFTER_HEAVY_JOB_DIVISOR)
+            }
+            Some(work) => WorkMeter::in_memory(work),
+        }
+    }
+
+    pub(super) fn spend(&mut self, work: usize) {
+        self.spent = self.spent.saturating_add(work);
+    }
+
+    /// Returns true if this turn must apply no further entry.
+    pub(super) fn is_turn_spent(&self) -> bool {
+        self.turn_work.is_some_and(|work| self.spent > work)
+    }
+
+    /// Makes the backlog wait for the next turn.
+    pub(super) fn pause(&mut self) {
+        self.job = Some(LongWriteJob::pause(LongWriteResult::default()));
+        self.state = State::Paused;
     }
 }
 
 impl Member {
-    /// Returns the job to run next. There is one at a time.
+    /// Ends a turn, and returns the job to run next. There is one at a time.
     pub(super) fn take_long_write(&mut self) -> Option<LongWriteJob> {
-        self.long_writes.running.as_mut()?.job.take()
+        self.long_writes.spent = 0;
+        self.long_writes.job.take()
     }
 
     /// Applies the entry of a finished job, and the entries that have waited for it.
     #[doc(hidden)]
     pub fn handle_long_write(&mut self, mut result: LongWriteResult) {
-        if self.has_failed() {
+        let Some(turn_work) = self.long_writes.turn_work.filter(|_| !self.has_failed()) else {
+            return;
+        };
+        let writes = &mut self.long_writes;
+        if result.detach_some(&mut self.stores.lessor, turn_work) {
+            writes.job = Some(LongWriteJob::pause(result));
             return;
         }
-        if let LongWrites {
-            keys_min: Some(keys_min),
-            running: Some(running),
-        } = &mut self.long_writes
-            && result.detach_some(&mut self.stores.lessor, *keys_min * DETACHED_FACTOR)
-        {
-            running.job = Some(result.into_job());
-            return;
+        writes.state = State::Applying;
+        if let Some(progress) = result.progress {
+            writes.was_job_heavy = result.work >= turn_work / 2;
+            writes.read_ahead_index = writes.read_ahead_index.max(result.read_ahead_index);
+            let (entry, backend) = (&self.backlog[0], &self.stores.backend);
+            let txn = (result.txn).unwrap_or_else(|| backend.begin_apply(entry.index, entry.term));
+            self.apply_batch(ApplyBatch::resume(txn, self.applied, progress), 1);
         }
-        self.long_writes.running = None;
-        let entry = self.backlog.remove(0);
-        self.apply_batch(ApplyBatch::of_long_write(self.applied, result), &[entry]);
         self.process_ready();
     }
 
-    pub(super) fn start_long_write(&mut self, write: LongWrite, entry: &Entry) {
-        self.long_writes.running = Some(Running {
-            job: Some(write.into_job(&self.stores, entry)),
-            ..Running::default()
-        });
+    /// Starts the job for the first entry of the backlog. If that `needed_file`, the job also reads ahead for the next entries.
+    pub(super) fn start_long_write(&mut self, write: LongWrite, needed_file: bool) {
+        let (entry, writes) = (&self.backlog[0], &mut self.long_writes);
+        let read_ahead = (writes.turn_work)
+            .filter(|_| needed_file && entry.index > writes.read_ahead_index)
+            .map(|work| ReadAhead::new(self.backlog.range(1..), self.config.member_id, work));
+        writes.job = Some(write.into_job(&self.stores, entry, read_ahead));
+        writes.state = State::Writing;
     }
 
-    /// Returns true if a long write holds up the revocation of a lease. Another member may have acknowledged that revocation.
-    pub(super) fn is_revocation_waiting(&mut self, id: LeaseId) -> bool {
-        let Some(running) = &mut self.long_writes.running else {
-            return false;
-        };
-        while let Some(entry) = self.backlog.get(running.searched)
-            && running.note_revocation(&self.stores, entry)
-        {
-            running.searched += 1;
-        }
-        running.revoked.contains(&id) && !self.is_single_member()
-    }
-}
-
-impl Running {
-    /// Updates `revoked` with the next entry. Returns false, and forgets all, if that entry may change which requests are permitted.
-    fn note_revocation(&mut self, stores: &Stores, entry: &Entry) -> bool {
-        if entry.get_entry_type() == EntryType::EntryNormal
-            && let Ok(envelope) = internal_raft_request::decode(&entry.data)
-            && let Content::Request(request) = envelope.content
-        {
-            match &*request {
-                Request::LeaseRevoke(revoke) => {
-                    let is_permitted = stores.check(&envelope.identity, &request).is_ok();
-                    self.revoked
-                        .extend(is_permitted.then_some(LeaseId(revoke.id)));
-                }
-                Request::LeaseGrant(grant) => _ = self.revoked.remove(&LeaseId(grant.id)),
-                Request::Put(_)
-                | Request::DeleteRange(_)
-                | Request::Txn(_)
-                | Request::Compaction(_)
-                | Request::LeaseCheckpoint(_)
-                | Request::Authenticate(_) => {}
-                _ => {
-                    self.revoked.clear();
-                    return false;
-                }
-            }
-        }
-        true
+    /// Returns true if so many entries wait for jobs that proposals of other members must be held back. These members may apply
+    /// faster than this one, so their own limits do not bound its backlog.
+    pub(super) fn is_apply_far_behind(&self) -> bool {
+        let bounds = &self.config.bounds;
+        self.long_writes.is_running()
+            && (self.backlog.len() as u64 > bounds.apply_gap
+                || self.node.store().entry_bytes() >= bounds.backlog_bytes)
     }
 }

@@ -33,8 +33,9 @@ pub struct MemberOptions {
     pub has_leader_in_headers: bool,
     /// Milliseconds between flushes of little data.
     pub small_flush_interval_ms: u64,
-    /// Number of keys that a request may read or delete, from which it becomes a job; `None` if none does.
-    pub long_write_keys: Option<usize>,
+    /// Work for applying entries between two calls of [`Member::take_output`], in the unit of [`quorate_mvcc::WorkMeter`]. The rest
+    /// continues through jobs. With `None`, there is no limit, and the member itself reads the database file.
+    pub turn_work: Option<usize>,
     /// True if long lists of leases and of their keys become jobs.
     pub has_list_jobs: bool,
     /// Clock for measurements.
@@ -56,7 +57,7 @@ impl Default for MemberOptions {
             is_read_replica: false,
             has_leader_in_headers: false,
             small_flush_interval_ms: 1_000,
-            long_write_keys: None,
+            turn_work: None,
             has_list_jobs: false,
             stopwatch: Stopwatch::default(),
         }
@@ -79,7 +80,7 @@ impl Member {
             is_read_replica,
             has_leader_in_headers,
             small_flush_interval_ms,
-            long_write_keys,
+            turn_work,
             has_list_jobs,
             stopwatch,
         } = options;
@@ -98,7 +99,7 @@ impl Member {
         self.start();
 
         // The recovered entries are applied without jobs or measurements, and the history checks need their result.
-        self.long_writes.keys_min = long_write_keys;
+        self.long_writes.turn_work = turn_work;
         self.set_stopwatch(stopwatch);
         if expects_member_lists {
             self.expect_member_lists();

@@ -105,14 +105,18 @@ impl Member {
         self.stores.backend.pending_bytes() > bytes_max.max(bytes_min)
     }
 
-    /// Passes proposals of another member to raft, or keeps them for the next leader or until a flush has ended. Their proposer
+    fn is_far_behind(&self) -> bool {
+        self.is_flush_far_behind() || self.is_apply_far_behind()
+    }
+
+    /// Passes proposals of another member to raft, or keeps them for the next leader or until this one catches up. Their proposer
     /// gets no response if they are dropped, as for a lost message.
     pub(super) fn handle_forwarded(&mut self, forwarded: Forwarded) {
         let is_outdated = forwarded.bound_term.is_some_and(|t| !self.leads_in(t));
         if is_outdated || self.now_ms > forwarded.ends_ms {
             return;
         }
-        if self.is_leadership_moving() || self.is_flush_far_behind() {
+        if self.is_leadership_moving() || self.is_far_behind() {
             let bytes_max = self.config.bounds.uncommitted_bytes;
             self.pending_proposals.add_forwarded(forwarded, bytes_max);
         } else {
@@ -126,7 +130,7 @@ impl Member {
         if self.is_leadership_moving() {
             return;
         }
-        if self.pending_proposals.forwarded_len() > 0 && !self.is_flush_far_behind() {
+        if self.pending_proposals.forwarded_len() > 0 && !self.is_far_behind() {
             for forwarded in self.pending_proposals.take_forwarded() {
                 self.handle_forwarded(forwarded);
             }

@@ -238,7 +238,7 @@ impl Member {
             applied_before,
         });
         self.check_cluster_version();
-        self.apply_backlog();
+        self.apply_committed();
         self.process_ready();
         old
     }

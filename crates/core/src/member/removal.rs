@@ -122,15 +122,6 @@ impl Member {
         }
     }
 
-    /// Applies the committed entries in the backlog, until something blocks them.
-    pub(super) fn apply_backlog(&mut self) {
-        while !self.backlog.is_empty() && !self.is_apply_blocked() && !self.has_failed() {
-            let count = self.backlog.len().min(self.config.bounds.backlog_entries);
-            let entries = Vec::from_iter(self.backlog.drain(..count));
-            self.apply_committed(&entries);
-        }
-    }
-
     /// Takes the entries that remove this member out of `entries`, and returns them with the id of the best next
     /// leader. Returns `None` if there are none, or if no other member can lead.
     pub(super) fn take_self_removal(&self, entries: &mut Vec<Entry>) -> Option<(Vec<Entry>, u64)> {

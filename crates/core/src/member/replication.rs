@@ -111,10 +111,16 @@ impl Member {
         if self.data_loss.is_failure_scheduled() {
             return self.reply(token, SubmitResult::Failed(Error::Stopped));
         }
+        // Entries that only wait for the next turn are no sign of overload: one sync may commit a write of every client.
+        let paused = if self.long_writes.is_paused() {
+            self.backlog.len() as u64
+        } else {
+            0
+        };
         let gap = self
             .shared_status
             .committed()
-            .saturating_sub(self.applied.index);
+            .saturating_sub(self.applied.index + paused);
         let bounds = &self.config.bounds;
         let gap_max = match request {
             Request::LeaseRevoke(_) if self.has_priority_requests => {
@@ -264,7 +270,7 @@ impl Member {
             } else if self.backlog.is_empty() || self.is_apply_blocked() {
                 break;
             } else {
-                self.apply_backlog();
+                self.apply_committed();
             }
         }
         self.update_raft_status();
@@ -323,11 +329,8 @@ impl Member {
             snapshot,
             messages: delayed_messages,
         });
-        if self.is_apply_blocked() || !self.backlog.is_empty() {
-            self.backlog.extend(committed);
-        } else {
-            self.apply_committed(&committed);
-        }
+        self.backlog.extend(committed);
+        self.apply_committed();
     }
 
     /// Hands the data of a Ready to the write-ahead log, if there is any. Queues the Ready and its delayed messages

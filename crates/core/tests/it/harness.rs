@@ -176,14 +176,15 @@ impl Harness {
         let backend = Backend::open(
             shared,
             Path::new(DATABASE),
-            // Without caches, every read comes from the disk.
             quorate_backend::Options {
                 page_cache_bytes: 0,
-                value_cache_bytes: 0,
+                value_cache_bytes: 1 << 20,
                 ..quorate_backend::Options::default()
             },
         )
         .unwrap();
+        // Without caches, every read comes from the disk.
+        backend.trim_cache(0);
         let stored = backend
             .read()
             .unwrap()

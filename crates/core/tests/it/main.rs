@@ -13,6 +13,7 @@ mod lagging_follower;
 mod large_cluster;
 mod leading;
 mod leases;
+mod long_writes;
 mod member;
 mod metrics;
 mod pausing;

@@ -2,16 +2,16 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
-use quorate_proto::etcdserverpb::compare::CompareTarget;
+use quorate_backend::ApplyTxn;
 use quorate_proto::etcdserverpb::request_op::Request;
-use quorate_proto::etcdserverpb::{DeleteRangeRequest, TxnRequest};
 
-use super::Store;
-use crate::KeyRange;
-
-/// Number of keys for which the read of one value counts, because it may have a megabyte.
-const VALUE_WORK: usize = 8;
+use super::operations::{read_key, read_keys};
+use super::{MeteredRecords, Store, WorkMeter};
+use crate::compare::all_hold;
+use crate::range::{CountMode, read_range};
+use crate::txn::branch;
+use crate::view::{ReadError, View};
+use crate::{Error, KeyRange};
 
 #[doc(hidden)]
 impl Store {
@@ -50,60 +50,49 @@ impl Store {
         (self.current, self.poisoned) = (fork.current, fork.poisoned);
     }
 
-    /// Returns the work of a deletion, in keys.
-    pub fn delete_work(&self, request: &DeleteRangeRequest) -> usize {
-        self.range_work(&request.key, &request.range_end, request.prev_kv)
+    /// Loads the values that a write would read now into the cache. Those for its response are left out unless `has_response`.
+    ///
+    /// # Errors
+    /// [`Error::Interrupted`] at the meter's limit, or the error of a read.
+    pub fn read_ahead(
+        &self,
+        txn: &ApplyTxn,
+        meter: &WorkMeter,
+        request: &Request,
+        has_response: bool,
+    ) -> Result<(), Error> {
+        let records = MeteredRecords::new(txn, meter);
+        self.view(records, |view| {
+            self.read_values(view, request, has_response)
+        })
     }
 
-    fn range_work(&self, key: &Bytes, range_end: &Bytes, reads_values: bool) -> usize {
-        let weight = if reads_values { VALUE_WORK } else { 1 };
-        self.key_count(key, range_end).saturating_mul(weight)
-    }
-
-    /// Returns the number of keys in a range, without visiting them. A single key counts even if it does not exist.
-    fn key_count(&self, key: &Bytes, range_end: &Bytes) -> usize {
-        if range_end.is_empty() {
-            return 1;
+    fn read_values(
+        &self,
+        view: &View<'_>,
+        request: &Request,
+        has_response: bool,
+    ) -> Result<(), ReadError> {
+        let at = self.current;
+        match request {
+            Request::RequestPut(put)
+                if put.ignore_value || put.ignore_lease || put.prev_kv && has_response =>
+            {
+                read_key(view, &put.key, at).map(drop)
+            }
+            Request::RequestDeleteRange(delete) if delete.prev_kv && has_response => {
+                let range = KeyRange::from_wire(&delete.key, &delete.range_end);
+                read_keys(view, &range, at).map(drop)
+            }
+            Request::RequestRange(range) if has_response => {
+                read_range(view, range, at, self.compact, CountMode::Fetched).map(drop)
+            }
+            Request::RequestTxn(txn) => branch(txn, all_hold(view, at, &txn.compare)?)
+                .iter()
+                .filter_map(|op| op.request.as_ref())
+                .try_for_each(|request| self.read_values(view, request, has_response)),
+            _ => Ok(()),
         }
-        let count = self
-            .shared
-            .index
-            .read()
-            .count(&KeyRange::from_wire(key, range_end), self.current);
-        count.unwrap_or(usize::MAX)
-    }
-
-    /// Returns the work of the reads and deletions in both branches of a transaction, in keys.
-    pub fn txn_work(&self, request: &TxnRequest) -> usize {
-        let compares = request.compare.iter().map(|compare| {
-            let reads_values = matches!(
-                compare.target(),
-                CompareTarget::Value | CompareTarget::Lease
-            );
-            self.range_work(&compare.key, &compare.range_end, reads_values)
-        });
-        let ops = request
-            .success
-            .iter()
-            .chain(&request.failure)
-            .map(|op| match &op.request {
-                // Any number of keys may have been deleted since that revision.
-                Some(Request::RequestRange(range))
-                    if range.revision > 0 && !range.range_end.is_empty() =>
-                {
-                    usize::MAX
-                }
-                Some(Request::RequestRange(range)) => {
-                    self.range_work(&range.key, &range.range_end, !range.count_only)
-                }
-                Some(Request::RequestDeleteRange(delete)) => self.delete_work(delete),
-                Some(Request::RequestPut(put)) => {
-                    VALUE_WORK * usize::from(put.prev_kv || put.ignore_value || put.ignore_lease)
-                }
-                Some(Request::RequestTxn(nested)) => self.txn_work(nested),
-                None => 0,
-            });
-        compares.chain(ops).fold(0, usize::saturating_add)
     }
 }
 

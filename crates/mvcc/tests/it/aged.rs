@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use quorate_backend::Backend;
-use quorate_mvcc::{Options, ReadLimit, Store, WatchCreate, WatchHub, WatchOptions};
+use quorate_mvcc::{Options, ReadLimit, Store, WatchCreate, WatchHub, WatchOptions, WorkMeter};
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget};
 use quorate_proto::etcdserverpb::range_request::SortTarget;
 use quorate_proto::etcdserverpb::request_op::Request;
-use quorate_proto::etcdserverpb::{Compare, RangeRequest, TxnRequest};
+use quorate_proto::etcdserverpb::{
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
+};
 
 use crate::harness::{Db, bytes, delete, op, put, range, txn};
 use crate::hooked_disk::HookedDisk;
@@ -310,17 +312,79 @@ fn many_watchers_of_one_slow_stream_read_little_in_vain() {
 }
 
 #[test]
-fn reading_values_counts_as_more_work_than_visiting_keys() {
-    bytes_read(&aged(100, 1, 1), 0, |store, _| {
-        let work = |count_only| {
-            let request = RangeRequest {
-                count_only,
-                ..range("k", "l")
-            };
-            store.txn_work(&txn(vec![op(Request::RequestRange(request))]))
-        };
-        assert_eq!([work(true), work(false)], [100, 800]);
+fn write_from_memory_never_reads_the_file_and_finds_what_was_read_ahead() {
+    let (db, k) = (aged(100, 1, 2_100), key(7));
+    let compare = |target: CompareTarget| {
+        let compare = vec![Compare {
+            key: bytes(&k),
+            target: target.into(),
+            ..Compare::default()
+        }];
+        Request::RequestTxn(TxnRequest {
+            compare,
+            ..TxnRequest::default()
+        })
+    };
+    for request in [
+        Request::RequestPut(PutRequest {
+            prev_kv: true,
+            ..put(&k, "")
+        }),
+        Request::RequestPut(PutRequest {
+            ignore_value: true,
+            ..put(&k, "")
+        }),
+        Request::RequestPut(PutRequest {
+            ignore_lease: true,
+            ..put(&k, "")
+        }),
+        Request::RequestDeleteRange(DeleteRangeRequest {
+            prev_kv: true,
+            ..delete("k", "l")
+        }),
+        Request::RequestRange(range("k", "l")),
+        compare(CompareTarget::Value),
+        compare(CompareTarget::Lease),
+    ] {
+        for reads_ahead in [false, true] {
+            let read = bytes_read(&db, LARGE_CACHE, |store, backend| {
+                let mut batch = backend.begin_apply(db.index + 1, 1);
+                if reads_ahead {
+                    store
+                        .read_ahead(&batch, &WorkMeter::unlimited(), &request, true)
+                        .unwrap();
+                }
+                let (meter, limit) = (WorkMeter::in_memory(usize::MAX), Some(ReadLimit::NONE));
+                let request = txn(vec![op(request.clone())]);
+                let result =
+                    store.txn_metered(&mut batch, &meter, &request, |_| true, limit, &mut None);
+                assert_eq!(result.is_ok(), reads_ahead, "{request:?}");
+                assert_eq!(meter.needed_file(), !reads_ahead);
+            });
+            assert_eq!(read > 0, reads_ahead, "{request:?}");
+        }
+    }
+}
+
+#[test]
+fn interrupted_read_does_not_use_up_the_limit_of_the_response() {
+    let mut db = Db::new(Options::default());
+    for number in 0..10 {
+        db.put(&key(number), &"v".repeat(1_000));
+    }
+    let limit = Some(ReadLimit {
+        bytes_max: 13_000,
+        ..ReadLimit::NONE
     });
+    let (request, mut partial) = (txn(vec![op(Request::RequestRange(range("k", "l")))]), None);
+    let written = db.apply(|store, batch| {
+        (0..1_000).map(WorkMeter::in_memory).find_map(|meter| {
+            store
+                .txn_metered(batch, &meter, &request, |_| true, limit, &mut partial)
+                .ok()
+        })
+    });
+    assert!(!written.unwrap().is_answer_too_large);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use quorate_backend::ApplyTxn;
 use quorate_disk::CrashPolicy;
 use quorate_mvcc::{
     CompactionJob, CompactionProgress, Error, KeyRange, LeaseChanges, OpResult, RangeResult,
-    RangeStreamOptions, Store, TxnResult, is_read_only,
+    RangeStreamOptions, ReadLimit, Store, TxnResult, WorkMeter, is_read_only,
 };
 use quorate_proto::etcdserverpb::compare::TargetUnion;
 use quorate_proto::etcdserverpb::request_op::Request;
@@ -561,7 +561,10 @@ fn write_one(
         Write::Fill(step) => write_one(store, txn, model, Write::Txn(fill(step))),
         Write::Clear(from, to) => write_one(store, txn, model, Write::Delete(clear(from, to))),
         Write::Txn(request) => {
-            let ours = store.txn(txn, &request, lease_exists);
+            let ours = match txn.index() % 2 {
+                0 => store.txn(txn, &request, lease_exists),
+                _ => interrupted_txn(store, txn, &request),
+            };
             let changes = ours.as_ref().ok().map(|ours| ours.changes.clone());
             let answers = |ours: TxnResult| {
                 (
@@ -576,6 +579,21 @@ fn write_one(
             changes
         }
     }
+}
+
+/// Runs a transaction with growing limits of work, so that it is interrupted at many points. Only the last one allows file reads.
+fn interrupted_txn(
+    store: &mut Store,
+    txn: &mut ApplyTxn,
+    request: &TxnRequest,
+) -> Result<TxnResult, Error> {
+    let (limit, mut partial) = (Some(ReadLimit::NONE), None);
+    let meters = (0..400).step_by(7).map(WorkMeter::in_memory);
+    let result = meters
+        .chain([WorkMeter::unlimited()])
+        .map(|meter| store.txn_metered(txn, &meter, request, lease_exists, limit, &mut partial))
+        .find(|result| !matches!(result, Err(Error::Interrupted)));
+    Ok(result.unwrap()?.result)
 }
 
 fn fill(step: usize) -> TxnRequest {

@@ -13,8 +13,8 @@ use crate::error::StartError;
 use crate::extras::insight::RevisionLog;
 use crate::report::metrics;
 
-/// Number of keys that a request may read or delete, from which it is worth two switches between threads.
-const LONG_WRITE_KEYS: usize = 512;
+/// Work of a turn of the raft loop: a few milliseconds, which is much more than two switches between threads cost.
+const TURN_WORK: usize = 128 << 10;
 
 /// Unflushed bytes that start a flush at once.
 const FLUSH_BYTES: u64 = 8 << 20;
@@ -109,7 +109,7 @@ pub(crate) fn member_options(
         is_read_replica: config.healing().is_read_replica,
         has_leader_in_headers: !config.platform().version.server.starts_with("3.7."),
         small_flush_interval_ms: small_flush_interval_ms(config),
-        long_write_keys: Some(LONG_WRITE_KEYS),
+        turn_work: Some(TURN_WORK),
         has_list_jobs: true,
         stopwatch: metrics::stopwatch(config),
     })

@@ -16,7 +16,7 @@ pub(crate) enum Event {
     Synced(Synced),
     /// The backend has finished a flush.
     Flushed,
-    /// The job of a long write has finished.
+    /// The job of a long write has finished, or entries wait for the next turn.
     LongWrite(Box<quorate_core::LongWriteResult>),
     /// A compaction has finished.
     Compacted,

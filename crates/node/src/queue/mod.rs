@@ -7,7 +7,7 @@
 //! | the one that runs an iteration | again before it stops, so that no other thread must be woken |
 //! | the raft thread | in all other cases: large or rare input, writes of a sole voter, ticks, and reads whose interval is over |
 //!
-//! So a thread that submits something waits for no sync, at most for reads of the database.
+//! So a thread that submits something waits neither for a sync nor for a read of the database file.
 mod event;
 mod local_client;
 

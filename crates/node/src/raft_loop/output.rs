@@ -32,8 +32,12 @@ impl<O: ReplySink> RaftLoop<O> {
                 let run = move || queue.push(Event::Listed(Box::new(job.run())));
                 self.peers.cluster.runtime.spawn_blocking(run);
             }
-            if let Some(job) = long_write {
-                let _ = self.disk_threads.long_writes.send(job);
+            match long_write {
+                Some(job) if job.is_pause() => {
+                    self.queue.push(Event::LongWrite(Box::new(job.run())))
+                }
+                Some(job) => _ = self.disk_threads.long_writes.send(job),
+                None => {}
             }
             if let Some(install) = actions.install {
                 self.snapshot_receiver.install(install.index, key_index);
@@ -85,6 +89,7 @@ impl<O: ReplySink> RaftLoop<O> {
             || actions.persist.is_empty()
             || !self.member.status().reads_are_linearizable()
             || !self.member.is_single_member()
+            || self.member.status().has_long_write()
             || !self.queue.is_empty()
         {
             self.perform(actions);

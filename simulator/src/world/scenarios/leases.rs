@@ -100,10 +100,10 @@ fn renewal_of_expired_lease_is_answered_although_its_revocation_found_no_space()
     );
 }
 
-/// Returns a cluster in which each deletion is a long write, and which has the key `k`.
+/// Returns a cluster in which each write of a key is a long write, and which has the key `k`.
 fn with_long_writes() -> (Scenario, u64) {
     let limits = Limits {
-        long_write_keys: Some(1),
+        turn_work: Some(1),
         ..Limits::default()
     };
     let (mut world, leader) = with_lease(limits, 2);
@@ -168,4 +168,25 @@ fn lease_that_a_follower_has_revoked_is_not_renewed_during_a_long_write() {
         world.wait(renewal, 50),
         SubmitResult::LeaseRenewed { ttl_s: 0 }
     ));
+}
+
+#[test]
+fn leader_with_a_full_backlog_holds_back_the_writes_of_a_faster_follower() {
+    let mut limits = Limits {
+        turn_work: Some(1),
+        ..Limits::default()
+    };
+    limits.bounds.apply_gap = 3;
+    let (mut world, leader) = with_lease(limits, 60);
+    let (_, result) = begin_long_write(&mut world, leader);
+    let tokens = Vec::from_iter((0..8).map(|_| {
+        world.run_ms(200);
+        world.put(leader % 3 + 1, "later", "v")
+    }));
+    let status = world.member(leader).status();
+    assert_eq!(status.committed() - status.applied(), 4);
+    world.call(leader, |member| member.handle_long_write(result));
+    for token in tokens {
+        assert!(matches!(world.wait(token, 1_000), SubmitResult::Applied(_)));
+    }
 }

@@ -1,0 +1,78 @@
+//! Revocations that wait in the backlog. Another member may have acknowledged them, so their leases must not be renewed.
+use std::collections::BTreeMap;
+
+use quorate_auth::Identity;
+use quorate_proto::LeaseId;
+use quorate_proto::etcdserverpb::LeaseRevokeRequest;
+use raft::eraftpb::{Entry, EntryType};
+
+use super::Member;
+use crate::Request;
+use crate::internal_raft_request::{self, Content};
+
+#[derive(Default)]
+pub(super) struct WaitingRevocations {
+    /// Proposers, by lease and index. Applied revocations may remain.
+    proposers: BTreeMap<(LeaseId, u64), Identity>,
+    /// Index up to which the backlog was searched.
+    searched_index: u64,
+}
+
+impl Member {
+    /// Returns whether a permitted revocation of the lease waits, or `None` if its permission check is too much work for this turn.
+    pub(super) fn is_revocation_waiting(&mut self, id: LeaseId) -> Option<bool> {
+        if self.backlog.is_empty() || self.is_installing() || self.is_single_member() {
+            return Some(false);
+        }
+        let (waiting, first) = (&mut self.waiting_revocations, self.backlog[0].index);
+        if waiting.proposers.len() > 2 * self.backlog.len() {
+            waiting.proposers.retain(|(_, index), _| *index >= first);
+        }
+        let searched =
+            (self.backlog).partition_point(|entry| entry.index <= waiting.searched_index);
+        if !self
+            .backlog
+            .range(searched..)
+            .all(|entry| waiting.search(entry))
+        {
+            return Some(false);
+        }
+        let request = Request::LeaseRevoke(LeaseRevokeRequest { id: id.0 });
+        let meter = self.long_writes.meter();
+        for (_, identity) in waiting.proposers.range((id, first)..=(id, u64::MAX)) {
+            if self.stores.check_auth(&meter, identity, &request)?.is_ok() {
+                return Some(self.stores.check_alarms(&request).is_ok());
+            }
+        }
+        Some(false)
+    }
+}
+
+impl WaitingRevocations {
+    /// Searches the next entry. Returns false, and stays before it, if it may change which requests are permitted.
+    fn search(&mut self, entry: &Entry) -> bool {
+        if entry.get_entry_type() == EntryType::EntryNormal
+            && !internal_raft_request::is_key_write(&entry.data)
+            && let Ok(envelope) = internal_raft_request::decode(&entry.data)
+            && let Content::Request(request) = envelope.content
+        {
+            match &*request {
+                Request::LeaseRevoke(revoke) => {
+                    self.proposers
+                        .insert((LeaseId(revoke.id), entry.index), envelope.identity);
+                }
+                Request::LeaseGrant(grant) => {
+                    let earlier = (LeaseId(grant.id), 0)..(LeaseId(grant.id), entry.index);
+                    self.proposers
+                        .extract_if(earlier, |_, _| true)
+                        .for_each(drop);
+                }
+                Request::Compaction(_) | Request::LeaseCheckpoint(_) | Request::Authenticate(_) => {
+                }
+                _ => return false,
+            }
+        }
+        self.searched_index = entry.index;
+        true
+    }
+}

@@ -1,0 +1,140 @@
+//! Work of a write, which is counted while the write runs.
+use std::cell::Cell;
+
+use bytes::Bytes;
+use quorate_backend::{ApplyTxn, Revision};
+
+use crate::view::RecordSource;
+use crate::{Error, EventRecord};
+
+/// Work of finding a value in memory.
+const VALUE_WORK: usize = 8;
+/// Number of bytes of such a value that count as one more unit, because it may be compared.
+const VALUE_BYTES_PER_UNIT: usize = 512;
+/// Work of a read of the database file, without the wait for the disk.
+const FILE_READ_WORK: usize = 2_048;
+
+/// Counts the work of a write, and interrupts the write at a limit. The unit is the visit of one key in the index.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct WorkMeter {
+    /// **Invariant:** `done <= limit`.
+    done: Cell<usize>,
+    limit: usize,
+    may_read_file: bool,
+    needed_file: Cell<bool>,
+}
+
+impl WorkMeter {
+    /// Work of an operation on one key: a lookup, a put or a deletion.
+    pub const KEY_OPERATION: usize = 32;
+    /// Number of bytes whose copy and checksum count as one unit.
+    pub const COPIED_BYTES_PER_UNIT: usize = 64;
+
+    /// Creates a meter for a thread that may wait for the database file.
+    #[must_use]
+    pub fn new(limit: usize) -> Self {
+        Self {
+            done: Cell::new(0),
+            limit,
+            may_read_file: true,
+            needed_file: Cell::new(false),
+        }
+    }
+
+    /// Creates a meter that never interrupts.
+    #[must_use]
+    pub fn unlimited() -> Self {
+        Self::new(usize::MAX)
+    }
+
+    /// Creates a meter that also interrupts a write which needs a value from the database file.
+    #[must_use]
+    pub fn in_memory(limit: usize) -> Self {
+        Self {
+            may_read_file: false,
+            ..Self::new(limit)
+        }
+    }
+
+    /// Counts work.
+    ///
+    /// # Errors
+    /// [`Error::Interrupted`] if it exceeds the limit. It is not counted then.
+    pub fn charge(&self, work: usize) -> Result<(), Error> {
+        let done = self.done.get().saturating_add(work);
+        if done > self.limit {
+            return Err(Error::Interrupted);
+        }
+        self.done.set(done);
+        Ok(())
+    }
+
+    /// Returns the work so far.
+    pub fn done(&self) -> usize {
+        self.done.get()
+    }
+
+    /// Returns true if a value was not in memory.
+    pub fn needed_file(&self) -> bool {
+        self.needed_file.get()
+    }
+}
+
+/// Records as a write sees them: its own, those of its batch, and those of the backend.
+#[derive(Clone, Copy)]
+pub(super) struct MeteredRecords<'a> {
+    /// Changes of the write so far, by sub revision.
+    pub(super) own: &'a [EventRecord],
+    pub(super) txn: &'a ApplyTxn,
+    pub(super) meter: &'a WorkMeter,
+}
+
+impl<'a> MeteredRecords<'a> {
+    /// Returns the records before a write.
+    pub(super) fn new(txn: &'a ApplyTxn, meter: &'a WorkMeter) -> Self {
+        Self {
+            own: &[],
+            txn,
+            meter,
+        }
+    }
+
+    /// Returns the records after these changes of the write.
+    pub(super) fn after(self, own: &'a [EventRecord]) -> Self {
+        Self { own, ..self }
+    }
+
+    fn in_memory(&self, revision: Revision) -> Option<Bytes> {
+        match self.own.get(usize::try_from(revision.sub).ok()?) {
+            Some(own) if own.revision == revision => Some(own.record.clone()),
+            _ => self.txn.value_in_memory(revision),
+        }
+    }
+}
+
+impl RecordSource for MeteredRecords<'_> {
+    fn record(&self, revision: Revision) -> Result<Option<Bytes>, Error> {
+        let mut record = self.in_memory(revision);
+        if record.is_none() {
+            self.meter.needed_file.set(true);
+            if !self.meter.may_read_file {
+                return Err(Error::Interrupted);
+            }
+            self.meter.charge(FILE_READ_WORK)?;
+            record = self.txn.value(revision)?;
+        }
+        let len = record.as_ref().map_or(0, Bytes::len);
+        self.meter.charge(VALUE_WORK + len / VALUE_BYTES_PER_UNIT)?;
+        Ok(record)
+    }
+
+    /// Leaves all records to `record`, which counts them.
+    fn records(&self, revisions: &[Revision], _: usize) -> Result<Vec<Option<Bytes>>, Error> {
+        Ok(vec![None; revisions.len()])
+    }
+
+    fn count_visited(&self, keys: usize) -> Result<(), Error> {
+        self.meter.charge(keys)
+    }
+}

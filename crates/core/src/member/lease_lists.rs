@@ -1,8 +1,11 @@
 //! Lists of leases and of their keys. Another thread builds the long ones, because a million items would pause all writes.
-use quorate_lease::KeySnapshot;
+use std::collections::VecDeque;
+
+use quorate_lease::{KeySnapshot, Lessor};
 use quorate_proto::LeaseId;
 
 use super::Member;
+use crate::stores::CHECKED_KEY_WORK;
 use crate::{Error, SubmitResult, Token};
 
 /// Largest number of items that the member lists itself.
@@ -28,18 +31,29 @@ impl ListJob {
 pub(super) struct ListJobs {
     pub(super) is_enabled: bool,
     waiting: Vec<ListJob>,
+    /// Requests for the keys of one lease. They go first, because renewals wait for them. **Limit:** `Bounds::parked`.
+    key_requests: VecDeque<(Token, LeaseId)>,
     is_running: bool,
     /// Caller of the running job, unless it has left.
     caller: Option<Token>,
 }
 
 impl ListJobs {
-    /// Returns the oldest waiting job, unless one is running.
-    pub(super) fn start_next(&mut self) -> Option<ListJob> {
-        if self.is_running || self.waiting.is_empty() {
+    /// Returns the next job, unless one is running.
+    pub(super) fn start_next(&mut self, lessor: &Lessor) -> Option<ListJob> {
+        if self.is_running {
             return None;
         }
-        let job = self.waiting.remove(0);
+        let job = match self.key_requests.pop_front() {
+            Some((token, id)) => {
+                let snapshot = lessor.key_snapshot(id);
+                let keys = || snapshot.map(|keys| keys.keys()).unwrap_or_default();
+                let build = Box::new(|| SubmitResult::LeaseKeys(keys()));
+                ListJob { token, build }
+            }
+            None if self.waiting.is_empty() => return None,
+            None => self.waiting.remove(0),
+        };
         (self.is_running, self.caller) = (true, Some(job.token));
         Some(job)
     }
@@ -47,12 +61,14 @@ impl ListJobs {
     /// Removes a caller that disconnected.
     pub(super) fn cancel(&mut self, token: Token) {
         self.waiting.retain(|job| job.token != token);
+        self.key_requests.retain(|(caller, _)| *caller != token);
         self.caller.take_if(|caller| *caller == token);
     }
 
     /// Removes and returns all callers, because the member stops.
     pub(super) fn drain(&mut self) -> Vec<Token> {
         let waiting = self.waiting.drain(..).map(|job| job.token);
+        let waiting = waiting.chain(self.key_requests.drain(..).map(|(token, _)| token));
         self.caller.take().into_iter().chain(waiting).collect()
     }
 }
@@ -64,7 +80,7 @@ impl Member {
     pub fn take_list_job(&mut self) -> Option<ListJob> {
         let jobs = &mut self.callers.list_jobs;
         jobs.is_enabled = true;
-        jobs.start_next()
+        jobs.start_next(&self.stores.lessor)
     }
 
     /// Replies with the result of [`ListJob::run`], unless its caller has left. The next job can then be taken.
@@ -83,18 +99,36 @@ impl Member {
         self.reply_with_list(token, count, build);
     }
 
-    /// Replies with the keys of a lease, or of all leases if `id` is `None`, in byte order.
+    /// Replies with the keys of a lease, or with those of all leases in byte order if `id` is `None`.
     pub(super) fn lease_keys(&mut self, token: Token, id: Option<LeaseId>) {
         if let Some(id) = id {
-            // A renewal waits for these keys, so they must not wait for other lists.
-            let keys = self.stores.lessor.keys(id).unwrap_or_default();
-            return self.reply(token, SubmitResult::LeaseKeys(keys));
+            return self.keys_of_lease(token, id);
         }
         let snapshot = Some(self.stores.lessor.key_snapshot_of_all());
         self.reply_with_keys(token, snapshot, |mut keys| {
             keys.sort_unstable();
             SubmitResult::LeaseKeys(keys)
         });
+    }
+
+    /// Replies with the keys of a lease in the order in which they were attached: at once if they are few, otherwise by a job.
+    fn keys_of_lease(&mut self, token: Token, id: LeaseId) {
+        /// Divisor of the length of a short list after the turn's budget is spent. So few keys cost no more than their request.
+        const SPENT_DIVISOR: usize = 32;
+        let mut count_max = SHORT_LIST_ITEMS_MAX;
+        if self.long_writes.is_turn_spent() {
+            count_max /= SPENT_DIVISOR;
+        }
+        let (jobs, lessor) = (&mut self.callers.list_jobs, &self.stores.lessor);
+        if lessor.key_count_of(id) <= count_max || !jobs.is_enabled {
+            let keys = lessor.keys_in_attach_order(id).unwrap_or_default();
+            self.long_writes.spend(keys.len() * CHECKED_KEY_WORK);
+            self.reply(token, SubmitResult::LeaseKeys(keys));
+        } else if jobs.key_requests.len() >= self.config.bounds.parked {
+            self.reply(token, SubmitResult::Failed(Error::TooManyRequests));
+        } else {
+            jobs.key_requests.push_back((token, id));
+        }
     }
 
     /// Replies with the result that `to_result` builds from the keys of `snapshot`. `None` stands for no keys.

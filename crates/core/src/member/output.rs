@@ -43,7 +43,7 @@ impl Member {
             key_index: (actions.install).and_then(|install| self.take_key_index(install)),
             actions,
             long_write: self.take_long_write(),
-            list_job: self.callers.list_jobs.start_next(),
+            list_job: self.callers.list_jobs.start_next(&self.stores.lessor),
             introductions: self.take_introductions(),
             unstored_history: self.take_unstored_history(),
             own_revisions,

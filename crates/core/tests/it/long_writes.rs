@@ -231,3 +231,25 @@ fn entries_that_wait_for_the_next_turn_do_not_make_the_member_reject_writes() {
         Some(SubmitResult::Applied(_))
     ));
 }
+
+#[test]
+fn keys_for_the_permission_checks_of_renewals_are_listed_within_the_budget() {
+    for (keys, at_once) in [(3_000, 0), (1_000, 3), (10, 100)] {
+        let mut harness = member_with(keys, 10_000);
+        assert!(next_job(&mut harness).is_none());
+        let id = Some(LeaseId(LARGE_LEASE));
+        for _ in 0..100 {
+            harness.send(|token| Submission::LeaseKeys { token, id });
+        }
+        assert_eq!(harness.replies.len(), at_once);
+        while let Some(job) = harness.member.take_list_job() {
+            let (token, result) = job.run();
+            harness.member.handle_listed(token, result);
+        }
+        harness.run_actions();
+        assert_eq!(harness.replies.len(), 100);
+        for (_, reply) in harness.replies {
+            assert!(matches!(reply, SubmitResult::LeaseKeys(listed) if listed.len() == keys));
+        }
+    }
+}

@@ -335,9 +335,27 @@ impl Context {
             SubmitResult::LeaseKeys(keys) => keys,
             other => return Err(unexpected_result_status(other)),
         };
-        Ok(self
-            .auth()
-            .authorize(identity, Stage::Door, &operation, |_| keys.clone())?)
+        self.authorize_keys(identity, &operation, keys.into_iter())
+            .await
+    }
+
+    /// Checks an operation on a lease with these keys. Lets other tasks run between the parts of a long list.
+    pub(crate) async fn authorize_keys(
+        &self,
+        identity: &Identity,
+        operation: &Operation<'_>,
+        mut keys: impl ExactSizeIterator<Item: AsRef<[u8]>>,
+    ) -> Result<(), Status> {
+        /// Number of keys that are checked without a pause.
+        const PART_KEYS: usize = 4_096;
+        loop {
+            let part = Vec::from_iter(keys.by_ref().take(PART_KEYS));
+            (self.auth()).authorize_borrowed(identity, Stage::Door, operation, |_| &part)?;
+            if keys.len() == 0 {
+                return Ok(());
+            }
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Returns true if the member knows a leader. That of a shadow's data is the leader of its source.

@@ -3,7 +3,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::stream::{FuturesOrdered, StreamExt as _};
-use quorate_auth::{Operation, Stage};
+use quorate_auth::Operation;
 use quorate_core::{ApplyResult, Request, Submission, SubmitResult};
 use quorate_frontend::metrics::StreamApi;
 use quorate_frontend::{Call, Code, Message, RequestStream, ResponseSink, Status, UnaryResponse};
@@ -218,10 +218,9 @@ pub(super) fn time_to_live(
         let lease = query_time_to_live(&context, id, keys).await?;
         if keys {
             // These keys may differ from the ones that were authorized above.
-            let keys_of_lease = |_| lease.keys.clone();
             context
-                .auth()
-                .authorize(&identity, Stage::Door, &operation, keys_of_lease)?;
+                .authorize_keys(&identity, &operation, lease.keys.iter())
+                .await?;
             context.auth().recheck(&identity)?;
         }
         Ok(context.encode(&pb::LeaseTimeToLiveResponse {

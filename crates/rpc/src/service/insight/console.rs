@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::{Response, StatusCode};
-use quorate_auth::{Operation, Stage};
+use quorate_auth::Operation;
 use quorate_console::{
     Access, BODY_BYTES_MAX, CALLS, Change, Changes, Cluster, Route, Session, error_response,
     key_text, respond,
@@ -263,10 +263,8 @@ impl Cluster for Caller<'_> {
             other => return Err(failure(unexpected_result_status(other))),
         };
         let operation = Operation::LeaseTimeToLive { id, keys: true };
-        let permitted = context
-            .auth()
-            .authorize(&identity, Stage::Door, &operation, |_| keys.clone());
-        permitted.map_err(|error| failure(error.into()))?;
+        let permitted = context.authorize_keys(&identity, &operation, keys.iter());
+        permitted.await.map_err(failure)?;
         Ok(keys)
     }
 

@@ -17,6 +17,8 @@ pub use quorate_core;
 pub use priority::lengthen_time_slice;
 pub use priority::lower_thread_priority;
 #[doc(hidden)]
+pub use scheduling::thread_cpu_time;
+#[doc(hidden)]
 pub use scheduling::{SAMPLE_INTERVAL, Scheduling};
 pub use throttle::Throttle;
 pub use write_latency::record_write_latency;

@@ -122,6 +122,12 @@ fn read_interval_ms(before: RunQueueDelay, now: RunQueueDelay) -> u64 {
     (wait_ns * READ_INTERVAL_DELAYS / 1_000_000).min(READ_INTERVAL_MAX_MS)
 }
 
+/// Returns the CPU time of the calling thread, or `None` if the system does not report it.
+#[must_use]
+pub fn thread_cpu_time() -> Option<Duration> {
+    crate::system::thread_cpu_time()
+}
+
 /// Returns how long and how often all threads have waited for a processor; zero if the system does not report it.
 fn total_run_queue_delay() -> RunQueueDelay {
     let mut total = RunQueueDelay::default();

@@ -9,6 +9,7 @@ pub(crate) use linux::*;
 #[expect(unsafe_code, reason = "these calls have no safe form")]
 mod linux {
     use std::sync::LazyLock;
+    use std::time::Duration;
 
     /// True unless a seccomp filter kills the process for a scheduling call, as systemd's `SystemCallFilter=~@resources` does.
     static MAY_SCHEDULE: LazyLock<bool> = LazyLock::new(survives_scheduling_calls);
@@ -92,6 +93,17 @@ mod linux {
         let _ = unsafe { libc::sched_setscheduler(thread, policy, &raw const usual) };
     }
 
+    pub(crate) fn thread_cpu_time() -> Option<Duration> {
+        let mut time = libc::timespec {
+            tv_sec: 0,
+            tv_nsec: 0,
+        };
+        // SAFETY: the call writes only `time`.
+        let status = unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
+        let time = Duration::new(time.tv_sec.try_into().ok()?, time.tv_nsec.try_into().ok()?);
+        (status == 0).then_some(time)
+    }
+
     pub(crate) fn has_default_policy() -> bool {
         // SAFETY: the call accesses no memory of the process.
         unsafe { libc::sched_getscheduler(0) == libc::SCHED_OTHER }
@@ -155,6 +167,10 @@ mod fallback {
     pub(crate) fn set_thread_priority(_: i32, _: u64) {}
 
     pub(crate) fn set_policy(_: i32, _: bool) {}
+
+    pub(crate) fn thread_cpu_time() -> Option<std::time::Duration> {
+        None
+    }
 
     /// Returns false, so that no policy is ever set.
     pub(crate) fn has_default_policy() -> bool {

@@ -1,9 +1,11 @@
 //! Connection threads: accepting connections, serving them and shutting down.
 mod pending_handshakes;
 mod ticks;
+mod turns;
 
 use std::io;
 use std::net::TcpListener;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +18,8 @@ use tokio::task::LocalSet;
 
 use self::pending_handshakes::PendingHandshakes;
 use self::ticks::tick;
+pub use self::turns::ThreadTurn;
+use self::turns::TurnTimer;
 use crate::Clock;
 use crate::client_http::{ClientHttp, HttpOptions};
 use crate::close_log::CloseLog;
@@ -243,6 +247,20 @@ impl ConnectionThread {
     ///
     /// If the operating system cannot create the runtime.
     pub fn run<S: Service>(self, make: impl FnOnce() -> S) -> io::Result<()> {
+        self.run_timed(make, |_| {})
+    }
+
+    /// Does the same, and calls `on_turn` after each turn of the thread.
+    ///
+    /// # Errors
+    ///
+    /// As [`ConnectionThread::run`].
+    #[doc(hidden)]
+    pub fn run_timed<S: Service>(
+        self,
+        make: impl FnOnce() -> S,
+        on_turn: impl FnMut(ThreadTurn),
+    ) -> io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .thread_stack_size(TXN_STACK_BYTES)
@@ -254,10 +272,12 @@ impl ConnectionThread {
             self.clock,
             self.registry.thread(self.index),
         );
-        local.block_on(&runtime, async move {
+        let timer = Rc::new(TurnTimer::default());
+        let tasks = local.run_until(async {
             let service = Rc::new(make());
-            self.serve(thread, service).await;
+            self.serve(thread, service, &timer).await;
         });
+        runtime.block_on(timer.time_thread(pin!(tasks), on_turn));
         drop(local);
         runtime.shutdown_timeout(BLOCKING_TASKS_TIMEOUT);
         Ok(())
@@ -265,7 +285,12 @@ impl ConnectionThread {
 
     /// Starts the tick and, on the first thread, the accepting of connections. Serves each socket of this thread in a task of
     /// its own. After the stop, stops the service and waits at most `drain_ms` for the connections to close.
-    async fn serve<S: Service>(mut self, thread: Rc<ThreadState>, service: Rc<S>) {
+    async fn serve<S: Service>(
+        mut self,
+        thread: Rc<ThreadState>,
+        service: Rc<S>,
+        timer: &Rc<TurnTimer>,
+    ) {
         tokio::task::spawn_local(tick(thread.clone(), service.clone(), self.release_memory));
         if let Some(acceptor) = self.acceptor.take() {
             acceptor.start(&thread.log, &self.stop);
@@ -286,11 +311,20 @@ impl ConnectionThread {
                 _ = stop.wait_for(|stop| *stop) => break,
             };
             let (thread, service, stop) = (thread.clone(), service.clone(), self.stop.clone());
-            let http = http.clone();
+            let (http, timer) = (http.clone(), timer.clone());
             let evicted = self.pending_handshakes.add();
             tokio::task::spawn_local(async move {
                 let _permit = permit;
-                serve_connection(incoming, traffic, thread, (service, http), stop, evicted).await;
+                let remote = incoming.remote();
+                let task = pin!(serve_connection(
+                    incoming,
+                    traffic,
+                    thread,
+                    (service, http),
+                    stop,
+                    evicted
+                ));
+                timer.time_connection(remote, task).await;
             });
         }
         service.stop();

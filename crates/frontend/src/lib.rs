@@ -67,6 +67,8 @@ pub mod shared_count;
 #[doc(hidden)]
 pub mod shedder;
 
+#[doc(hidden)]
+pub use api_server::ThreadTurn;
 pub use api_server::{ApiServer, ConnectionThread, Stop, THREADS_MAX};
 pub use call::Call;
 pub use client_http::HttpOptions;

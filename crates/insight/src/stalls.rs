@@ -1,8 +1,13 @@
 //! Long steps of the log and of the raft loop. A slow write finds among them what it has waited for.
+mod turns;
+
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+
+#[doc(hidden)]
+pub use self::turns::{LONG_TURN, Turns};
 
 /// Shortest step that is kept.
 const STALL_MIN: Duration = Duration::from_millis(1);
@@ -11,7 +16,15 @@ const STALLS_MAX: usize = 1_024;
 
 /// The last long steps.
 #[derive(Debug, Default)]
-pub struct Stalls(Mutex<Steps>);
+pub struct Stalls {
+    steps: Mutex<Steps>,
+    /// Turns of the raft loop, on any thread.
+    #[doc(hidden)]
+    pub raft_turns: Turns,
+    /// Turns of all connection threads.
+    #[doc(hidden)]
+    pub connection_turns: Turns,
+}
 
 #[derive(Debug, Default)]
 struct Steps {
@@ -32,24 +45,24 @@ fn keep(steps: &mut VecDeque<(Instant, Instant)>, begun: Instant, took: Duration
 impl Stalls {
     /// Notes that a write and sync of the log begins.
     pub fn begin_sync(&self, now: Instant) {
-        self.0.lock().syncing_since = Some(now);
+        self.steps.lock().syncing_since = Some(now);
     }
 
     /// Notes its end.
     pub fn end_sync(&self, begun: Instant, took: Duration) {
-        let mut steps = self.0.lock();
+        let mut steps = self.steps.lock();
         steps.syncing_since = None;
         keep(&mut steps.syncs, begun, took);
     }
 
     /// Notes that an iteration of the raft loop begins, which applies entries and may sync the log.
     pub fn begin_apply(&self, now: Instant) {
-        self.0.lock().applying_since = Some(now);
+        self.steps.lock().applying_since = Some(now);
     }
 
     /// Notes its end.
     pub fn end_apply(&self, begun: Instant, took: Duration) {
-        let mut steps = self.0.lock();
+        let mut steps = self.steps.lock();
         steps.applying_since = None;
         keep(&mut steps.applies, begun, took);
     }
@@ -57,7 +70,7 @@ impl Stalls {
     /// Returns the parts of the time between a write's submission and its result that were spent on this member's log and on
     /// applying entries. A write waits for at most two syncs: one that is under way, and its own.
     pub fn split(&self, from: Instant, to: Instant) -> (Duration, Duration) {
-        let steps = self.0.lock();
+        let steps = self.steps.lock();
         let overlap = |(begun, ended): (Instant, Instant)| {
             ended.min(to).saturating_duration_since(begun.max(from))
         };

@@ -211,6 +211,8 @@ pub(crate) const FAMILIES: &[Family] = &[
     own("quorate_limit_usage_ratio", Gauge, &["resource", "rule"], "Usage of a rule's fullest prefix as a fraction of its limit.").note(LIMITS),
     own("quorate_limits_file_failing", Gauge, &[], "Whether --limits-file failed to reload, leaving the previous rules in effect. 1 if so, 0 otherwise."),
     own("quorate_limits_info", Gauge, &["guard", "rules"], "The --quota-guard mode and a digest of the active rules (or none). Always 1."),
+    own("quorate_long_turns_total", Counter, &["loop"], "The total number of turns of the Raft loop or of a connection thread that took more than 100 ms."),
+    own("quorate_longest_turn_seconds", Gauge, &["loop"], "Longest turn of the Raft loop or of a connection thread in the last one to two minutes; 0 if all took less than 1 ms."),
     own("quorate_refused_writes_total", Counter, &["client", "reason"], "The total number of writes rejected by admission control, by client and reason."),
     own("quorate_repair_last_time_seconds", Gauge, &["fault"], "Unix time of this member's last repair; 0 if there was none."),
     own("quorate_repair_sending", Gauge, &[], "Whether this member is sending its state to repair another member. 1 if so, 0 otherwise."),

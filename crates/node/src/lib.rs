@@ -40,6 +40,8 @@ pub use extras::{MetricsSource, RunningExtras, check as check_extras};
 pub use healing::learners::CatchUp;
 pub use node::{Node, NodeEvent, Options};
 pub use peers::{Capabilities, token_checksum};
+#[doc(hidden)]
+pub use report::turns::TurnLog;
 pub use start::checks::{check_names as check_data_dir_names, inspect as inspect_data_dir};
 pub use storage::defragment::{
     log_finished as log_defragment_finished, log_started as log_defragment_started,

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use quorate_core::Handles;
 use quorate_net::Listener;
+use quorate_node::TurnLog;
 use quorate_proto::TXN_STACK_BYTES;
 use quorate_rpc::{
     ApiServer, Clock, Extras, LeaderClient, LeaderLink, Mailboxes, Registry, ServiceOptions,
@@ -144,6 +145,8 @@ pub(crate) fn start_connection_threads(
         let instrumentation = bound_server.instrumentation.clone();
         let serve = move || {
             quorate_backend::forbid_file_reads();
+            let insight = (parts.extras.insight.as_ref()).map(|options| options.insight.clone());
+            let mut log = TurnLog::for_this_thread();
             let services = || {
                 let v2 = parts.v2.clone();
                 let services = parts
@@ -154,7 +157,16 @@ pub(crate) fn start_connection_threads(
                     None => services,
                 }
             };
-            if let Err(e) = worker.run(|| instrumentation.wrap(services())) {
+            let served = worker.run_timed(
+                || instrumentation.wrap(services()),
+                |turn| {
+                    if let Some(insight) = &insight {
+                        let turns = &insight.stalls.connection_turns;
+                        log.record(turns, turn.ended, turn.took, || turn.cause());
+                    }
+                },
+            );
+            if let Err(e) = served {
                 tracing::error!(error = %e, "a connection thread ended");
             }
         };

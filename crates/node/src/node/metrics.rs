@@ -9,6 +9,7 @@ use crate::config::Config;
 use crate::extras::MetricsSource;
 use crate::healing::{repair, scrub};
 use crate::peers;
+use crate::report::turns;
 
 pub(super) fn sources(node: &Node, config: &Config) -> Vec<MetricsSource> {
     let (disk, insight, transport) = (
@@ -29,6 +30,7 @@ pub(super) fn sources(node: &Node, config: &Config) -> Vec<MetricsSource> {
             scrub::render_metrics(&view, text);
             render_damage(&live, text);
             render_audit(&insight, text);
+            turns::render_metrics(&insight.stalls, text);
         }),
     ];
     sources.extend(node.extras.metrics());

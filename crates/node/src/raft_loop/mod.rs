@@ -20,6 +20,7 @@ use crate::extras::insight::{RevisionLog, SharedInsight};
 use crate::peers::{PeerConnections, pass_reports, quotas};
 use crate::queue::{Event, InboxBatch, InlineRunner, Queue};
 use crate::report::operator_log::OperatorLog;
+use crate::report::turns::{Stages, TurnLog};
 use crate::storage::disk_threads::DiskThreads;
 use crate::storage::feed::FeedChannels;
 use crate::storage::snapshot::SnapshotReceiver;
@@ -124,6 +125,7 @@ impl<O: ReplySink + Send + 'static> SharedRaftLoop<O> {
         let mut batch = InboxBatch::default();
         let mut next_tick = Instant::now() + self.tick;
         let mut is_first = true;
+        let mut turn_log = TurnLog::for_this_thread();
         loop {
             let mut slot = self.state.lock();
             let loop_state = slot.as_mut().expect("only this takes it away");
@@ -131,7 +133,7 @@ impl<O: ReplySink + Send + 'static> SharedRaftLoop<O> {
                 loop_state
                     .catch_panic(|state| state.exit_reason = state.raft_loop.perform_all(true));
             } else {
-                loop_state.run_timed(&mut batch, Some(&mut next_tick));
+                loop_state.run_timed(&mut turn_log, &mut batch, Some(&mut next_tick));
             }
             if let Some(exit_reason) = loop_state.exit_reason.take() {
                 let raft_loop = slot.take().map(|running| running.raft_loop);
@@ -159,7 +161,7 @@ impl<O: ReplySink + Send + 'static> InlineRunner for SharedRaftLoop<O> {
             let loop_state = slot.as_mut().expect("its end owns the inbox for ever");
             let mut batch = std::mem::take(&mut loop_state.batch);
             self.queue.try_take(&mut batch);
-            let took = loop_state.run_timed(&mut batch, None);
+            let took = loop_state.run_timed(&mut TurnLog::default(), &mut batch, None);
             loop_state.had_slow_inline_run |= took > INLINE_RUN_MAX;
             loop_state.batch = batch;
             let has_exited = loop_state.exit_reason.is_some();
@@ -186,11 +188,31 @@ impl<O: ReplySink> LoopState<O> {
     }
 
     /// Runs one iteration, and records and returns its duration.
-    fn run_timed(&mut self, batch: &mut InboxBatch, next_tick: Option<&mut Instant>) -> Duration {
+    fn run_timed(
+        &mut self,
+        log: &mut TurnLog,
+        batch: &mut InboxBatch,
+        next_tick: Option<&mut Instant>,
+    ) -> Duration {
         let started = Instant::now();
         self.raft_loop.stalls().begin_apply(started);
-        self.catch_panic(|state| state.run_once(batch, next_tick));
-        let took = started.elapsed();
+        let status = self.raft_loop.member.status();
+        let (mut stages, applied_before) = (Stages::begin(started), status.applied());
+        self.catch_panic(|state| state.run_once(&mut stages, batch, next_tick));
+        stages.end("sending output, or syncing the WAL");
+        let took = stages.last_end - started;
+        log.record(
+            &self.raft_loop.stalls().raft_turns,
+            stages.last_end,
+            took,
+            || {
+                let applied = status.applied().saturating_sub(applied_before);
+                format!(
+                    "Raft loop: {} (entries applied: {applied})",
+                    stages.longest.1
+                )
+            },
+        );
         self.raft_loop.stalls().end_apply(started, took);
         self.raft_loop.queue.count_busy(took);
         took
@@ -212,7 +234,12 @@ impl<O: ReplySink> LoopState<O> {
 
     /// Runs one iteration: passes the input to the member, executes its actions, and sets `exit_reason` if the loop
     /// must end. Only the raft thread passes `next_tick`, and processes ticks.
-    fn run_once(&mut self, batch: &mut InboxBatch, next_tick: Option<&mut Instant>) {
+    fn run_once(
+        &mut self,
+        stages: &mut Stages,
+        batch: &mut InboxBatch,
+        next_tick: Option<&mut Instant>,
+    ) {
         let Self {
             raft_loop,
             stopping,
@@ -230,9 +257,11 @@ impl<O: ReplySink> LoopState<O> {
                 (_, now) => now,
             };
         }
+        stages.end("handling finished syncs and jobs");
         if !batch.messages.is_empty() {
             let messages = std::mem::take(&mut batch.messages);
             raft_loop.member.handle_messages(messages);
+            stages.end("handling peer messages");
         }
         if !batch.submissions.is_empty() {
             let capacity = batch.submissions.capacity();
@@ -240,11 +269,13 @@ impl<O: ReplySink> LoopState<O> {
             raft_loop.member.announce_authors(&mut batch.authors);
             raft_loop.member.handle_submissions(submissions);
             batch.submissions.reserve(capacity.min(1_024));
+            stages.end("handling client requests");
         }
         if let Some(next_tick) = next_tick {
             raft_loop.member.handle_reads_due();
             if raft_loop.tick_when_due(next_tick) {
                 *had_slow_inline_run = false;
+                stages.end("handling a tick");
             }
         }
         *exit_reason = exit_reason

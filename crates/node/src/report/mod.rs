@@ -3,3 +3,4 @@ pub(crate) mod metrics;
 pub(crate) mod operator_log;
 pub(crate) mod raft_logger;
 pub(crate) mod startup_log;
+pub(crate) mod turns;

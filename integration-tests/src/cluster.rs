@@ -21,6 +21,7 @@ mod probe;
 mod proxy;
 mod scenario;
 mod translate;
+mod turns;
 pub mod twin;
 mod watchers;
 

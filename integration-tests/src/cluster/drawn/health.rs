@@ -12,6 +12,7 @@ use super::site::{STEP_TIMEOUT, Site, VOTERS};
 use crate::checker::{Kv, UNRECORDED_PREFIX};
 use crate::cluster::diagnosis::{CLEAR_TIMEOUT, DOCTOR, NAMED_TIMEOUT, check_clear};
 use crate::cluster::translate::kvs;
+use crate::cluster::turns::{TURN_CPU_MAX_S, busiest_turn};
 use crate::cluster::{DiskKind, Place};
 use crate::failure::{Failure, Outcome};
 use crate::panics::find_panic;
@@ -216,12 +217,16 @@ pub(super) fn compare_histories(site: &mut Site) -> Outcome<usize> {
     Ok(views.iter().map(group).max().unwrap_or(0))
 }
 
-/// Checks the members for panics and crashes, and for the most memory that they have had.
+/// Checks the members for panics, crashes and long turns, and for the most memory that they have had.
 pub(super) fn check_logs(site: &mut Site) {
     for place in site.tested_places() {
         let member = site.cluster.member(place);
         let crash = member.crash.map(|status| status.to_string());
-        if let Some(text) = find_panic(&member.log()).map(str::to_owned).or(crash) {
+        let log = member.log();
+        if let Some((_, line)) = busiest_turn(&log).filter(|(cpu_s, _)| *cpu_s > TURN_CPU_MAX_S) {
+            site.find("turn", format!("m{place}: {line}"));
+        }
+        if let Some(text) = find_panic(&log).map(str::to_owned).or(crash) {
             site.find("panic", format!("m{place}: {text:.300}"));
         }
         let mib = site

@@ -11,6 +11,7 @@ use super::runbooks::Runbook;
 use super::scenario::{Scenario, Step};
 use crate::Failure;
 use crate::cluster::probe::Observed;
+use crate::cluster::turns::{TURN_CPU_MAX_S, busiest_turn};
 
 /// Interval between two calls of a client.
 pub(super) const CALL_INTERVAL: Duration = Duration::from_millis(200);
@@ -146,6 +147,18 @@ impl Phase {
             slack_s,
             ..Phase::default()
         }
+    }
+
+    /// Adds the busiest turn in the members' log lines of this step. etcd logs none, so the noise floor is the limit.
+    pub(super) fn add_turns(&mut self, log: &str) {
+        let turn = busiest_turn(log);
+        let cpu_s = turn.map_or(0.0, |(cpu_s, _)| cpu_s);
+        self.figures.push(Figure {
+            remark: turn
+                .map(|(_, line)| format!(" ({line})"))
+                .unwrap_or_default(),
+            ..Figure::new("CPU time of a long turn in s", cpu_s, TURN_CPU_MAX_S)
+        });
     }
 
     pub(super) fn add_clients(&mut self, observed: &Observed) {

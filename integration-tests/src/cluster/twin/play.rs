@@ -220,6 +220,7 @@ impl Player<'_> {
         // Other clients would change the results of a step's own calls.
         let has_clients = !matches!(step, Step::Fill | Step::Calls(_) | Step::ExceedQuota);
         let probe = has_clients.then(|| self.start_clients()).transpose()?;
+        let logged = Vec::from_iter(self.logs().map(|log| log.len()));
         self.meter = Meter::start(&self.cluster);
         let begun = Instant::now();
         let calls = self
@@ -227,6 +228,8 @@ impl Player<'_> {
             .and_then(|calls| self.serve(self.places()).map(|()| calls));
         self.meter.sample(&self.cluster);
         let mut phase = Phase::of_costs(self.scenario, step, begun.elapsed(), &self.meter);
+        let new_lines = |(log, from): (String, usize)| log.get(from..).unwrap_or(&log).to_owned();
+        phase.add_turns(&String::from_iter(self.logs().zip(logged).map(new_lines)));
         if let Some(probe) = probe {
             phase.add_clients(&probe.into_observed()?);
         }
@@ -235,6 +238,10 @@ impl Player<'_> {
             Err(failure) => phase.failure = Some(failure),
         }
         Ok(phase)
+    }
+
+    fn logs(&self) -> impl Iterator<Item = String> {
+        self.places().map(|place| self.cluster.member(place).log())
     }
 
     fn routes(&self) -> Vec<Route> {

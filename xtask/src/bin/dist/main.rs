@@ -23,7 +23,6 @@ mod processor;
 mod programs;
 mod release;
 mod tools;
-#[expect(dead_code, reason = "the main program uses the rest")]
 #[path = "../../workspace.rs"]
 mod workspace;
 

@@ -393,6 +393,7 @@ mod tests {
         let mut http = Http::new(tls, None, TIMEOUT, Arc::default());
         http.connector.dialer.tcp =
             quorate_net::Dialer::new(quorate_net::SharedLookups::new(move |_| {
+                #[expect(clippy::disallowed_methods, reason = "a lookup has its own thread")]
                 std::thread::sleep(TIMEOUT + TIMEOUT / 10);
                 Ok(vec![address])
             }));

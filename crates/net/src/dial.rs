@@ -263,6 +263,7 @@ mod tests {
         const TIMEOUT: Duration = Duration::from_secs(1);
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let dialer = Dialer::new(SharedLookups::new(|_| {
+            #[expect(clippy::disallowed_methods, reason = "a lookup has its own thread")]
             std::thread::sleep(TIMEOUT * 2);
             Ok(vec![([127, 0, 0, 1], 0).into()])
         }));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use quorate_auth::{Access, AuthReader, Identity, Operation, Stage};
+use quorate_auth::{AuthReader, Identity, Operation, Stage};
 use quorate_core::{
     AdmissionLimits, Handles, StoreHandles, Submission, SubmitResult, request_timeout_ms,
 };
@@ -16,8 +16,8 @@ use quorate_frontend::metrics::ThreadGauges;
 use quorate_frontend::{Call, Clock, Code, Message, Registry, Status, ThreadMetrics};
 use quorate_mvcc::validate::Limits;
 use quorate_mvcc::{Reader, WatchOptions};
+use quorate_proto::Decodable;
 use quorate_proto::etcdserverpb::ResponseHeader;
-use quorate_proto::{Decodable, LeaseId};
 use tokio::time::sleep;
 
 use super::Extras;
@@ -310,52 +310,6 @@ impl Context {
         Ok(self
             .auth()
             .authorize(identity, Stage::Door, operation, |_| Vec::new())?)
-    }
-
-    /// Checks the permission as [`Context::authorize`] does, for an operation on the keys attached to a lease, or to
-    /// every lease (`None`).
-    pub(crate) async fn authorize_lease(
-        self: &Rc<Self>,
-        identity: &Identity,
-        operation: Operation<'_>,
-        id: Option<LeaseId>,
-    ) -> Result<(), Status> {
-        // An admin does not have to wait for the keys.
-        let admin = self
-            .auth()
-            .authorize_accesses(identity, &[Access::Admin], |_| Vec::new());
-        if !self.auth().is_enabled() || admin.is_ok() {
-            return Ok(());
-        }
-        let keys: Vec<Bytes> = match self
-            .raft_client
-            .submit(|token| Submission::LeaseKeys { token, id })
-            .await
-        {
-            SubmitResult::LeaseKeys(keys) => keys,
-            other => return Err(unexpected_result_status(other)),
-        };
-        self.authorize_keys(identity, &operation, keys.into_iter())
-            .await
-    }
-
-    /// Checks an operation on a lease with these keys. Lets other tasks run between the parts of a long list.
-    pub(crate) async fn authorize_keys(
-        &self,
-        identity: &Identity,
-        operation: &Operation<'_>,
-        mut keys: impl ExactSizeIterator<Item: AsRef<[u8]>>,
-    ) -> Result<(), Status> {
-        /// Number of keys that are checked without a pause.
-        const PART_KEYS: usize = 4_096;
-        loop {
-            let part = Vec::from_iter(keys.by_ref().take(PART_KEYS));
-            (self.auth()).authorize_borrowed(identity, Stage::Door, operation, |_| &part)?;
-            if keys.len() == 0 {
-                return Ok(());
-            }
-            tokio::task::yield_now().await;
-        }
     }
 
     /// Returns true if the member knows a leader. That of a shadow's data is the leader of its source.

@@ -11,6 +11,7 @@ mod insight;
 mod key_watch;
 mod kv;
 mod lease;
+mod lease_permissions;
 mod limits;
 mod load_shedder;
 mod lock;

@@ -27,6 +27,7 @@ mod defragment;
 mod file_writer;
 mod memory_only;
 mod replaced_file;
+mod tuning;
 mod usage;
 
 use damaged_file::needs_recovery;
@@ -104,7 +105,7 @@ impl Backend {
         let view = View {
             snapshot: Arc::new(snapshot),
             frozen: Vec::new(),
-            active: Arc::default(),
+            active: Arc::new(Memtable::new(file.pages().thresholds().memtable_chunk_rows)),
             applied: state.applied,
             durable: state,
             sequence: 0,
@@ -280,11 +281,6 @@ impl Backend {
             .file()
             .pages()
             .format_version()
-    }
-
-    /// Sets the size in bytes from which on values are stored apart from their keys, in later writes. The default is 512.
-    pub fn set_large_value_bytes(&self, bytes: usize) {
-        self.shared.writer.lock().file.set_large_value_bytes(bytes);
     }
 }
 
@@ -463,7 +459,13 @@ impl Shared {
     fn freeze(self: &Arc<Self>) -> Option<FlushJob> {
         let mut view = self.view.write();
         if view.active.read().is_used() && !self.flush_open.load(Ordering::Acquire) {
-            let active = std::mem::take(&mut view.active);
+            let rows = view
+                .snapshot
+                .file()
+                .pages()
+                .thresholds()
+                .memtable_chunk_rows;
+            let active = std::mem::replace(&mut view.active, Arc::new(Memtable::new(rows)));
             view.frozen.push(active);
         }
         if view.frozen.is_empty() || self.flush_open.swap(true, Ordering::AcqRel) {

@@ -11,13 +11,7 @@ use parking_lot::RwLock;
 use quorate_disk::{File, read_exact_at};
 
 use crate::paged_file::{PAGE_BYTES, PAGE_LEN, page_offset};
-
-/// Most pages in the cache (8 MiB). If there are more, all are written.
-const PAGES_MAX: usize = 2048;
-/// Most pages in one write.
-const RUN_PAGES: usize = 256;
-/// Smallest write in bytes that goes directly to the file.
-const WRITE_THROUGH_BYTES_MIN: usize = 64 << 10;
+use crate::thresholds::Thresholds;
 
 /// Dirty pages by number. One thread at a time writes; any number of threads read.
 #[derive(Default)]
@@ -31,8 +25,14 @@ impl DirtyPages {
     ///
     /// # Errors
     /// The file cannot be written. Reads still return the new content of the pages.
-    pub(crate) fn write(&self, file: &dyn File, first: u64, data: &[u8]) -> io::Result<()> {
-        if data.len() >= WRITE_THROUGH_BYTES_MIN {
+    pub(crate) fn write(
+        &self,
+        file: &dyn File,
+        first: u64,
+        data: &[u8],
+        limits: &Thresholds,
+    ) -> io::Result<()> {
+        if data.len() >= limits.write_through_bytes {
             file.write_all_at(data, page_offset(first))?;
             let mut pages = self.pages.write();
             for (page, _) in (first..).zip(data.chunks(PAGE_LEN)) {
@@ -44,16 +44,20 @@ impl DirtyPages {
         for (page, content) in (first..).zip(data.chunks(PAGE_LEN)) {
             pages.insert(page, content.into());
         }
-        let full = pages.len() > PAGES_MAX;
+        let full = pages.len() > limits.dirty_pages_max;
         drop(pages);
-        if full { self.write_out(file) } else { Ok(()) }
+        if full {
+            self.write_out(file, limits)
+        } else {
+            Ok(())
+        }
     }
 
     /// Writes all pages to the file. Only a sync makes them durable.
     ///
     /// # Errors
     /// The file cannot be written. Reads still return the new content of the pages.
-    pub(crate) fn write_out(&self, file: &dyn File) -> io::Result<()> {
+    pub(crate) fn write_out(&self, file: &dyn File, limits: &Thresholds) -> io::Result<()> {
         // Reads continue meanwhile and find each page here until it is in the file.
         let pages = self.pages.read();
         let mut runs: Vec<(u64, Vec<&[u8]>)> = Vec::new();
@@ -61,7 +65,9 @@ impl DirtyPages {
         for (page, content) in &*pages {
             let offset = page_offset(*page);
             match runs.last_mut() {
-                Some((_, run)) if end == Some(offset) && run.len() < RUN_PAGES => run.push(content),
+                Some((_, run)) if end == Some(offset) && run.len() < limits.write_pages_max => {
+                    run.push(content)
+                }
                 _ => runs.push((offset, vec![content])),
             }
             end = Some(offset + PAGE_BYTES);
@@ -116,14 +122,14 @@ mod tests {
     fn adjacent_pages_are_written_together() {
         let disk = SimDisk::new(1);
         let file = file(&disk);
-        let dirty_pages = DirtyPages::default();
+        let (dirty_pages, limits) = (DirtyPages::default(), &Thresholds::default());
         for number in [7, 3, 5, 4, 20, 6] {
-            dirty_pages.write(&*file, number, &page(1)).unwrap();
+            dirty_pages.write(&*file, number, &page(1), limits).unwrap();
         }
         let before = disk.operations();
-        dirty_pages.write_out(&*file).unwrap();
+        dirty_pages.write_out(&*file, limits).unwrap();
         assert_eq!(disk.operations() - before, 2, "pages 3 to 7, and 20");
-        dirty_pages.write_out(&*file).unwrap();
+        dirty_pages.write_out(&*file, limits).unwrap();
         assert_eq!(disk.operations() - before, 2, "nothing is written twice");
     }
 
@@ -131,20 +137,20 @@ mod tests {
     fn latest_page_is_read_before_and_after_write_out() {
         let disk = SimDisk::new(1);
         let file = file(&disk);
-        let dirty_pages = DirtyPages::default();
+        let (dirty_pages, limits) = (DirtyPages::default(), &Thresholds::default());
         dirty_pages
-            .write(&*file, 1, &[page(1), page(2), page(3)].concat())
+            .write(&*file, 1, &[page(1), page(2), page(3)].concat(), limits)
             .unwrap();
-        dirty_pages.write_out(&*file).unwrap();
-        dirty_pages.write(&*file, 2, &page(8)).unwrap();
-        dirty_pages.write(&*file, 2, &page(9)).unwrap();
+        dirty_pages.write_out(&*file, limits).unwrap();
+        dirty_pages.write(&*file, 2, &page(8), limits).unwrap();
+        dirty_pages.write(&*file, 2, &page(9), limits).unwrap();
         let read = || {
             let mut out = vec![0; 3 * PAGE_LEN];
             dirty_pages.read(&*file, 1, &mut out).unwrap();
             [out[0], out[PAGE_LEN], out[2 * PAGE_LEN]]
         };
         assert_eq!(read(), [1, 9, 3]);
-        dirty_pages.write_out(&*file).unwrap();
+        dirty_pages.write_out(&*file, limits).unwrap();
         assert_eq!(read(), [1, 9, 3]);
     }
 
@@ -152,12 +158,12 @@ mod tests {
     fn large_write_replaces_buffered_pages() {
         let disk = SimDisk::new(1);
         let file = file(&disk);
-        let dirty_pages = DirtyPages::default();
-        dirty_pages.write(&*file, 5, &page(1)).unwrap();
+        let (dirty_pages, limits) = (DirtyPages::default(), &Thresholds::default());
+        dirty_pages.write(&*file, 5, &page(1), limits).unwrap();
         dirty_pages
-            .write(&*file, 1, &vec![2; WRITE_THROUGH_BYTES_MIN])
+            .write(&*file, 1, &vec![2; limits.write_through_bytes], limits)
             .unwrap();
-        dirty_pages.write_out(&*file).unwrap();
+        dirty_pages.write_out(&*file, limits).unwrap();
         let mut out = page(0);
         dirty_pages.read(&*file, 5, &mut out).unwrap();
         assert_eq!(out, page(2));
@@ -167,10 +173,10 @@ mod tests {
     fn buffered_page_count_is_bounded() {
         let disk = SimDisk::new(1);
         let file = file(&disk);
-        let dirty_pages = DirtyPages::default();
+        let (dirty_pages, limits) = (DirtyPages::default(), &Thresholds::default());
         for number in 1..=3000 {
-            dirty_pages.write(&*file, number, &page(1)).unwrap();
-            assert!(dirty_pages.pages.read().len() <= PAGES_MAX);
+            dirty_pages.write(&*file, number, &page(1), limits).unwrap();
+            assert!(dirty_pages.pages.read().len() <= limits.dirty_pages_max);
         }
     }
 
@@ -178,10 +184,10 @@ mod tests {
     fn pages_stay_readable_after_failed_write() {
         let disk = SimDisk::new(1);
         let file = file(&disk);
-        let dirty_pages = DirtyPages::default();
-        dirty_pages.write(&*file, 1, &page(1)).unwrap();
+        let (dirty_pages, limits) = (DirtyPages::default(), &Thresholds::default());
+        dirty_pages.write(&*file, 1, &page(1), limits).unwrap();
         disk.inject_next(OperationKind::Write, Fault::NoSpace);
-        dirty_pages.write_out(&*file).unwrap_err();
+        dirty_pages.write_out(&*file, limits).unwrap_err();
         let mut out = page(0);
         dirty_pages.read(&*file, 1, &mut out).unwrap();
         assert_eq!(out, page(1));

@@ -161,6 +161,7 @@ mod superblock;
 mod error;
 mod options;
 mod renamed;
+mod thresholds;
 
 pub mod fuzz;
 
@@ -191,6 +192,8 @@ pub use size_accounting::Sizes;
 pub use state::Applied;
 pub use superblock::FORMAT_VERSION;
 pub use table::{CONSISTENT_INDEX_KEY, TERM_KEY, Table, TableRow};
+#[doc(hidden)]
+pub use thresholds::Thresholds;
 
 #[doc(hidden)]
 pub use checksum::crc32c_append;

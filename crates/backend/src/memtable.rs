@@ -8,8 +8,6 @@ use parking_lot::{RwLock, RwLockReadGuard};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// Rows per chunk. With chunks, a memtable grows without moving its rows.
-const CHUNK_ROWS: usize = 1024;
 /// Estimated memory of a row without its key and value, in bytes.
 const ROW_MEMORY_BYTES: u64 = 96;
 
@@ -17,16 +15,16 @@ const ROW_MEMORY_BYTES: u64 = 96;
 ///
 /// The active memtable is locked for writing only while the rows of one batch are moved into it. Only a
 /// [`MaintenanceTxn`](crate::MaintenanceTxn) writes to a frozen memtable, and never during its flush.
-#[derive(Default)]
 pub(crate) struct Memtable {
     data: RwLock<MemtableData>,
 }
 
 /// Content of a memtable.
-#[derive(Default)]
 pub(crate) struct MemtableData {
     /// Revision rows; all chunks but the last are full. **Invariant:** revisions ascend strictly.
     chunks: Vec<Vec<RevisionRow>>,
+    /// Number of rows in a full chunk.
+    chunk_rows: usize,
     /// Rows of the other tables, indexed by [`Table::slot`]. The map of [`Table::Key`] stays empty.
     tables: [BTreeMap<Bytes, Versions>; Table::COUNT],
     /// True if a batch was committed to the memtable, even one without rows.
@@ -65,6 +63,19 @@ impl Versions {
 }
 
 impl Memtable {
+    pub(crate) fn new(chunk_rows: usize) -> Memtable {
+        Memtable {
+            data: RwLock::new(MemtableData {
+                chunks: Vec::new(),
+                chunk_rows,
+                tables: Default::default(),
+                used: false,
+                bytes: 0,
+                logical_bytes: 0,
+            }),
+        }
+    }
+
     /// Locks the memtable for reading. Hold the lock only for lookups in memory.
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, MemtableData> {
         self.data.read()
@@ -123,9 +134,9 @@ impl MemtableData {
         self.bytes += memory_cost(key_bytes, row.record.len());
         self.logical_bytes += row_cost(key_bytes, row.record.len());
         match self.chunks.last_mut() {
-            Some(chunk) if chunk.len() < CHUNK_ROWS => chunk.push(row),
+            Some(chunk) if chunk.len() < self.chunk_rows => chunk.push(row),
             _ => {
-                let mut chunk = Vec::with_capacity(CHUNK_ROWS);
+                let mut chunk = Vec::with_capacity(self.chunk_rows);
                 chunk.push(row);
                 self.chunks.push(chunk);
             }
@@ -158,13 +169,15 @@ impl MemtableData {
     /// Returns the number of revision rows.
     pub(crate) fn row_count(&self) -> usize {
         match self.chunks.last() {
-            Some(last) => (self.chunks.len() - 1) * CHUNK_ROWS + last.len(),
+            Some(last) => (self.chunks.len() - 1) * self.chunk_rows + last.len(),
             None => 0,
         }
     }
 
     pub(crate) fn row(&self, at: usize) -> Option<&RevisionRow> {
-        self.chunks.get(at / CHUNK_ROWS)?.get(at % CHUNK_ROWS)
+        self.chunks
+            .get(at / self.chunk_rows)?
+            .get(at % self.chunk_rows)
     }
 
     /// Returns the revision rows in order.
@@ -186,7 +199,7 @@ impl MemtableData {
             .chunks
             .partition_point(|chunk| chunk.last().is_some_and(|last| last.rev < rev));
         match self.chunks.get(chunk) {
-            Some(rows) => chunk * CHUNK_ROWS + rows.partition_point(|row| row.rev < rev),
+            Some(rows) => chunk * self.chunk_rows + rows.partition_point(|row| row.rev < rev),
             None => self.row_count(),
         }
     }
@@ -249,8 +262,8 @@ mod tests {
 
     #[test]
     fn rows_are_found_in_all_chunks() {
-        let layer = Memtable::default();
-        let count = CHUNK_ROWS * 2 + 3;
+        let layer = Memtable::new(4);
+        let count = 11;
         let rows = (0..count)
             .map(|at| row(i64::try_from(at).unwrap() * 2 + 2))
             .collect();
@@ -271,7 +284,7 @@ mod tests {
 
     #[test]
     fn reader_sees_value_at_its_sequence_number() {
-        let layer = Memtable::default();
+        let layer = Memtable::new(4);
         let write = |value: Option<&'static [u8]>, sequence| {
             let writes = [(
                 (Table::Lease, Bytes::from_static(b"k")),

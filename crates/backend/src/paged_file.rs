@@ -29,6 +29,7 @@ use crate::damage::{Damage, PageDamage, REMEDY};
 use crate::dirty_pages::DirtyPages;
 use crate::error::Error;
 use crate::superblock::{Decoded, FORMAT_VERSION, SUPERBLOCK_BYTES, Superblock, is_bbolt};
+use crate::thresholds::Thresholds;
 use crate::{Identity, Options};
 use parking_lot::{Mutex, RwLock};
 use quorate_disk::{Disk, File, OpenMode, read_exact_at};
@@ -75,6 +76,7 @@ pub(crate) struct PagedFile {
     /// True during a bulk load. Syncs are then skipped, since the file is useless after a crash anyway.
     is_bulk_loading: AtomicBool,
     damage: Damage,
+    thresholds: RwLock<Thresholds>,
 }
 
 /// The superblock in memory.
@@ -195,7 +197,16 @@ impl PagedFile {
             failed: AtomicBool::new(false),
             is_bulk_loading: AtomicBool::new(false),
             damage: Damage::default(),
+            thresholds: RwLock::default(),
         }
+    }
+
+    pub(crate) fn thresholds(&self) -> Thresholds {
+        *self.thresholds.read()
+    }
+
+    pub(crate) fn set_thresholds(&self, thresholds: Thresholds) {
+        *self.thresholds.write() = thresholds;
     }
 
     /// Sets the final path of the file, for use in error messages.
@@ -241,7 +252,7 @@ impl PagedFile {
         if self.failed.load(Ordering::Acquire) {
             return Ok(());
         }
-        let written = self.dirty_pages.write_out(&*self.file);
+        let written = self.dirty_pages.write_out(&*self.file, &self.thresholds());
         drop(writer);
         written
             .and_then(|()| self.file.sync_data())
@@ -272,7 +283,8 @@ impl PagedFile {
             return Ok(());
         }
         self.write_guarded(|| {
-            self.dirty_pages.write_out(&*self.file)?;
+            self.dirty_pages
+                .write_out(&*self.file, &self.thresholds())?;
             self.write_checksums()?;
             self.sync_superblock(&mut self.superblock.lock())
         })
@@ -440,7 +452,8 @@ impl PagedFile {
             }
             group.dirty = true;
         }
-        self.dirty_pages.write(&*self.file, first, data)
+        self.dirty_pages
+            .write(&*self.file, first, data, &self.thresholds())
     }
 
     /// Writes the checksum pages that have changed.
@@ -490,7 +503,8 @@ impl PagedFile {
         }
         drop(superblock);
         if len < self.len.load(Ordering::Acquire) {
-            self.dirty_pages.write_out(&*self.file)?;
+            self.dirty_pages
+                .write_out(&*self.file, &self.thresholds())?;
             self.clear_checksums(len)?;
         }
         self.file.set_len(physical_len(len))?;

@@ -17,7 +17,6 @@ use redb::{Builder, Database, ReadableDatabase, ReadableTable, TableDefinition, 
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 mod chunks;
 mod copy;
@@ -34,8 +33,6 @@ const STATE_KEY: &[u8] = b"state";
 const DIGEST_KEY: &[u8] = b"digest";
 /// Key in the same table that exists once a read has failed. **Shape**: the table keys of the damaged values, 17 bytes each.
 const DAMAGE_KEY: &[u8] = b"damage";
-/// Smallest value that is stored apart from its key, in bytes. Smaller rows fill their pages well, and need one read less.
-const LARGE_VALUE_BYTES: usize = 512;
 /// Suffix of the file name while the file is being created.
 const TEMPORARY_SUFFIX: &str = ".new";
 
@@ -43,7 +40,6 @@ const TEMPORARY_SUFFIX: &str = ".new";
 pub(crate) struct RedbFile {
     database: Database,
     storage: RedbStorage,
-    large_value_bytes: AtomicUsize,
 }
 
 /// An opened file and the state that was read from it.
@@ -113,18 +109,13 @@ impl RedbFile {
             .set_repair_callback(redb::RepairSession::abort)
             .create_with_backend(storage.clone())
             .map_err(|error| storage.convert_error(error))?;
-        Ok(RedbFile {
-            database,
-            storage,
-            large_value_bytes: AtomicUsize::new(LARGE_VALUE_BYTES),
-        })
+        Ok(RedbFile { database, storage })
     }
 
     /// Opens the same file again, at its last commit. Reads of this one must have failed, and no write may be in progress.
     pub(crate) fn reopen(&self, options: &Options) -> Result<Arc<RedbFile>, Error> {
         assert!(self.has_failed(), "two databases use one file");
         let file = RedbFile::with_pages(Arc::clone(&self.storage.pages), options)?;
-        file.set_large_value_bytes(self.large_value_bytes.load(Ordering::Relaxed));
         Ok(Arc::new(file))
     }
 
@@ -194,11 +185,6 @@ impl RedbFile {
     /// Returns true if the format of the file has heads and chunks.
     fn has_chunks(&self) -> bool {
         self.pages().format_version() >= CHUNKS_VERSION
-    }
-
-    /// Sets the smallest size of the values that are written to chunks.
-    pub(crate) fn set_large_value_bytes(&self, bytes: usize) {
-        self.large_value_bytes.store(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn read_state(&self) -> Result<StateRow, Error> {
@@ -403,7 +389,7 @@ impl RedbFile {
     ) -> Result<Option<ChunkWriter<'txn>>, redb::Error> {
         let open = || match self.pages().damage().is_found() {
             true => Ok(ChunkWriter::read_only()),
-            false => ChunkWriter::open(txn, self.large_value_bytes.load(Ordering::Relaxed)),
+            false => ChunkWriter::open(txn, self.pages().thresholds().large_value_bytes),
         };
         (table == Table::Key && self.has_chunks())
             .then(open)

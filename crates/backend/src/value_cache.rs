@@ -5,26 +5,17 @@
 
 use crate::block::{Block, ReadAround};
 use crate::revision::Revision;
+use crate::thresholds::Thresholds;
 use bytes::Bytes;
 use parking_lot::{RwLock, RwLockWriteGuard};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-/// Most bytes that a miss reads on each side of the wanted row.
-const AROUND_BYTES_MAX: u64 = 4096;
-/// A miss reads at most the free space, divided by this number, on each side.
-const AROUND_DIVISOR: u64 = 1024;
 /// A block is cached if it has at most the capacity, divided by this number.
 const BLOCK_DIVISOR: u64 = 8;
 /// Number of blocks among which the least recently used one is evicted.
 const EVICTION_CANDIDATES: usize = 4;
-/// Number of trims after which an unused block is dropped.
-const UNUSED_TRIMS_MAX: u32 = 120;
-/// Number of trims between two searches for unused blocks.
-const TRIMS_PER_SEARCH: u32 = 12;
-/// Most blocks that such a search examines while it holds the lock.
-const SEARCH_STEP_BLOCKS: usize = 256;
 
 /// A cache that grows with its use, up to a capacity. Entries are never stale, since the record of a revision never changes.
 pub(crate) struct ValueCache(RwLock<Blocks>);
@@ -39,6 +30,7 @@ struct Blocks {
     trims: u32,
     /// Revision after which the next eviction looks for candidates.
     hand: Revision,
+    thresholds: Thresholds,
 }
 
 struct Entry {
@@ -55,6 +47,10 @@ impl ValueCache {
         }))
     }
 
+    pub(crate) fn set_thresholds(&self, thresholds: Thresholds) {
+        self.0.write().thresholds = thresholds;
+    }
+
     pub(crate) fn get(&self, revision: Revision) -> Option<Bytes> {
         let blocks = self.0.read();
         let entry = blocks.at_or_after(revision)?;
@@ -67,13 +63,13 @@ impl ValueCache {
     pub(crate) fn around(&self, revision: Revision) -> ReadAround {
         let blocks = self.0.read();
         let previous = blocks.by_last.range(..revision).next_back();
+        let share = blocks.free_bytes() / blocks.thresholds.around_divisor;
         ReadAround {
             after: previous.map_or(Revision::MIN, |(last, _)| *last),
             before: blocks
                 .at_or_after(revision)
                 .map_or(Revision::MAX, |next| next.block.first()),
-            bytes: usize::try_from(AROUND_BYTES_MAX.min(blocks.free_bytes() / AROUND_DIVISOR))
-                .unwrap_or(0),
+            bytes: usize::try_from(share.min(blocks.thresholds.around_bytes_max)).unwrap_or(0),
         }
     }
 
@@ -112,13 +108,13 @@ impl ValueCache {
         self.0.read().bytes
     }
 
-    /// Sets the capacity, and drops the blocks that were not used during the last [`UNUSED_TRIMS_MAX`] calls.
+    /// Sets the capacity, and drops the blocks that were not used during the last [`Thresholds::unused_trims_max`] calls.
     pub(crate) fn trim(&self, capacity_bytes: u64) {
         let mut blocks = self.0.write();
         blocks.trims += 1;
         let mut after = blocks
             .trims
-            .is_multiple_of(TRIMS_PER_SEARCH)
+            .is_multiple_of(blocks.thresholds.trims_per_search)
             .then_some(Revision::MIN);
         while let Some(revision) = after {
             after = blocks.drop_unused(revision);
@@ -171,9 +167,12 @@ impl Blocks {
 
     /// Drops the unused ones among some blocks after a revision. Returns the revision after which to continue.
     fn drop_unused(&mut self, after: Revision) -> Option<Revision> {
-        let uses = Vec::from_iter(self.uses_after(after).take(SEARCH_STEP_BLOCKS));
+        let uses = Vec::from_iter(
+            self.uses_after(after)
+                .take(self.thresholds.search_step_blocks),
+        );
         for &(last, used) in &uses {
-            if self.trims - used >= UNUSED_TRIMS_MAX {
+            if self.trims - used >= self.thresholds.unused_trims_max {
                 self.remove(last);
             }
         }
@@ -227,7 +226,7 @@ mod tests {
     fn only_unused_blocks_expire() {
         let cache = ValueCache::new(1 << 20);
         (1..1_000).for_each(|main| cache.insert(block(&[main])));
-        for _ in 0..UNUSED_TRIMS_MAX {
+        for _ in 0..Thresholds::default().unused_trims_max {
             cache.trim(1 << 20);
             assert!(cache.get(revision(7)).is_some());
         }

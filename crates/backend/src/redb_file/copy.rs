@@ -11,7 +11,6 @@ use quorate_disk::Disk;
 use redb::WriteTransaction;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 impl RedbFile {
     /// Creates an empty database at `path` for a copy of this one, and returns it with its state row. Overwrites an existing
@@ -24,7 +23,7 @@ impl RedbFile {
     ) -> Result<(RedbFile, StateRow), Error> {
         let pages = PagedFile::create(disk, path, self.pages().identity())?;
         let file = RedbFile::with_pages(Arc::new(pages.with_path(self.pages().path())), options)?;
-        file.set_large_value_bytes(self.large_value_bytes.load(Ordering::Relaxed));
+        file.pages().set_thresholds(self.pages().thresholds());
         let state = file.make_tables()?;
         Ok((file, state))
     }

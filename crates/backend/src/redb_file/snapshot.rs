@@ -14,9 +14,6 @@ use redb::{AccessGuard, ReadOnlyTable, ReadableDatabase, ReadableTable};
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-/// Size up to which consecutive wanted rows share a block, in bytes.
-const RUN_BYTES_MAX: usize = 8 << 10;
-
 type Rows = ReadOnlyTable<&'static [u8], &'static [u8]>;
 /// Result of a function that is called with stored rows.
 type Visited = Result<ControlFlow<()>, redb::Error>;
@@ -234,6 +231,7 @@ impl Snapshot {
             rows.reverse();
         }
         let (mut bytes, mut run_bytes) = (cost(&wanted), wanted.record_len);
+        let run_bytes_max = self.file.pages().thresholds().block_run_bytes;
         rows.push(wanted);
         for row in following {
             let row = row?;
@@ -241,7 +239,7 @@ impl Snapshot {
             run_bytes += row.record_len + ROW_OVERHEAD_BYTES;
             let is_near = bytes <= around.bytes && row.lies_in(&chunks);
             let is_wanted =
-                || run_bytes <= RUN_BYTES_MAX && later.binary_search(&row.revision).is_ok();
+                || run_bytes <= run_bytes_max && later.binary_search(&row.revision).is_ok();
             if row.revision >= around.before || !(is_near || is_wanted()) {
                 break;
             }

@@ -1,12 +1,14 @@
 //! Random operations on the backend, compared with plain maps.
 
-use crate::support::{Model, disk, key_value, open, read_all};
+use crate::support::{Model, PATH, Random, disk, key_value, open, read_all, small_options};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
-use quorate_backend::{Applied, Backend, FlushJob, ReadTxn, Revision, Table};
+use quorate_backend::{Applied, Backend, FlushJob, ReadTxn, Revision, Table, Thresholds};
 use quorate_disk::{CrashPolicy, SimDisk};
+use std::path::Path;
+use std::sync::Arc;
 
 #[derive(Debug, Clone)]
 enum Op {
@@ -24,6 +26,7 @@ enum Op {
         deletes: u8,
     },
     Read,
+    Trim,
     HoldReader,
     Reopen,
     Crash(u64),
@@ -49,6 +52,7 @@ fn op() -> impl Strategy<Value = Op> {
         1 => Just(Op::DropJob),
         3 => (writes(), 0..20_u8).prop_map(|(writes, deletes)| Op::Maintain { writes, deletes }),
         4 => Just(Op::Read),
+        3 => Just(Op::Trim),
         2 => Just(Op::HoldReader),
         1 => Just(Op::Reopen),
         1 => any::<u64>().prop_map(Op::Crash),
@@ -58,6 +62,7 @@ fn op() -> impl Strategy<Value = Op> {
 
 /// The backend and its expected content.
 struct Run {
+    random: Random,
     disk: SimDisk,
     backend: Backend,
     job: Option<FlushJob>,
@@ -71,9 +76,10 @@ struct Run {
 
 impl Run {
     fn new(seed: u64) -> Run {
-        let disk = disk(seed);
+        let (disk, mut random) = (disk(seed), Random::new(seed));
         Run {
-            backend: open(&disk).unwrap(),
+            backend: open_drawn(&disk, &mut random),
+            random,
             disk,
             job: None,
             current: Model::default(),
@@ -97,6 +103,7 @@ impl Run {
             Op::DropJob => self.job = None,
             Op::Maintain { writes, deletes } => self.maintain(&writes, deletes),
             Op::Read => self.read(),
+            Op::Trim => self.backend.trim_cache(1 << 20),
             Op::HoldReader => {
                 let reader = self.backend.read().unwrap();
                 self.held.push((reader, self.current.clone()));
@@ -229,6 +236,13 @@ impl Run {
         let rows = self.current.revisions();
         let found = txn.revisions(Revision::MIN, Revision::MAX, usize::MAX, usize::MAX);
         assert_eq!(found.unwrap(), rows);
+        // The gaps end runs of wanted rows.
+        let some = || rows.iter().filter(|row| row.rev.main % 5 != 0);
+        let revisions = Vec::from_iter(some().map(|row| row.rev));
+        assert_eq!(
+            self.backend.values(&revisions, usize::MAX).unwrap(),
+            Vec::from_iter(some().map(|row| Some(row.record.clone())))
+        );
         for row in rows {
             let value = self.backend.value(row.rev).unwrap();
             assert_eq!(value, Some(row.record));
@@ -259,7 +273,7 @@ impl Run {
         // The old handle is dropped first, since it holds the lock of the file.
         let placeholder = crate::support::disk(0);
         self.backend = open(&placeholder).unwrap();
-        self.backend = open(&self.disk).unwrap();
+        self.backend = open_drawn(&self.disk, &mut self.random);
         self.current = self.durable.clone();
         self.frozen = None;
         let rows = self.current.revisions();
@@ -289,6 +303,16 @@ impl Run {
         }
         self.reopen(disk);
     }
+}
+
+/// Opens the backend with drawn thresholds, and a value cache that holds few or most rows.
+fn open_drawn(disk: &SimDisk, random: &mut Random) -> Backend {
+    let mut below = |end: usize| usize::try_from(random.below(end as u64)).unwrap();
+    let mut options = small_options();
+    options.value_cache_bytes = [4 << 10, 256 << 10][below(2)];
+    let backend = Backend::open(Arc::new(disk.clone()), Path::new(PATH), options).unwrap();
+    backend.set_thresholds(Thresholds::draw(below));
+    backend
 }
 
 impl Model {

@@ -1,0 +1,68 @@
+//! Sizes that select a code path or end a step.
+
+/// Sizes that select a code path or end a step. They never change a result. Tests lower them to reach each path with little data.
+///
+/// **Invariant:** all are above 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Thresholds {
+    /// Smallest value that is stored apart from its key. Smaller rows fill their pages well, and need one read less.
+    pub large_value_bytes: usize,
+    /// Rows per chunk of a memtable, which thus grows without moving its rows.
+    pub memtable_chunk_rows: usize,
+    /// Most pages in the write-back cache. If there are more, all are written.
+    pub dirty_pages_max: usize,
+    /// Most pages in one write from that cache.
+    pub write_pages_max: usize,
+    /// Smallest write that bypasses that cache.
+    pub write_through_bytes: usize,
+    /// Size up to which consecutive wanted rows share a block of the value cache.
+    pub block_run_bytes: usize,
+    /// Most bytes that a miss of the value cache reads on each side of the wanted row.
+    pub around_bytes_max: u64,
+    /// Divisor of the value cache's free space. The quotient also limits these bytes.
+    pub around_divisor: u64,
+    /// Number of trims after which an unused block is dropped.
+    pub unused_trims_max: u32,
+    /// Number of trims between two searches for unused blocks.
+    pub trims_per_search: u32,
+    /// Most blocks that such a search examines while it holds the lock.
+    pub search_step_blocks: usize,
+}
+
+impl Default for Thresholds {
+    fn default() -> Self {
+        Self {
+            large_value_bytes: 512,
+            memtable_chunk_rows: 1024,
+            dirty_pages_max: 2048,
+            write_pages_max: 256,
+            write_through_bytes: 64 << 10,
+            block_run_bytes: 8 << 10,
+            around_bytes_max: 4096,
+            around_divisor: 1024,
+            unused_trims_max: 120,
+            trims_per_search: 12,
+            search_step_blocks: 256,
+        }
+    }
+}
+
+impl Thresholds {
+    /// Returns thresholds for a test, each small or the default. `below` draws a number below its argument.
+    pub fn draw(mut below: impl FnMut(usize) -> usize) -> Self {
+        let usual = Self::default();
+        Self {
+            large_value_bytes: [1, 16, usual.large_value_bytes][below(3)],
+            memtable_chunk_rows: [1, 3, usual.memtable_chunk_rows][below(3)],
+            dirty_pages_max: [1, 5, usual.dirty_pages_max][below(3)],
+            write_pages_max: [1, 3, usual.write_pages_max][below(3)],
+            write_through_bytes: [4 << 10, 8 << 10, usual.write_through_bytes][below(3)],
+            block_run_bytes: [1, 300, usual.block_run_bytes][below(3)],
+            around_bytes_max: [100, 500, usual.around_bytes_max][below(3)],
+            around_divisor: [1, 16, usual.around_divisor][below(3)],
+            unused_trims_max: [1, 3, usual.unused_trims_max][below(3)],
+            trims_per_search: [1, 2, usual.trims_per_search][below(3)],
+            search_step_blocks: [1, 3, usual.search_step_blocks][below(3)],
+        }
+    }
+}

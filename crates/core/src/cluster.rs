@@ -100,8 +100,6 @@ pub struct Cluster {
     max_learners: usize,
 }
 
-/// Number of rows that are read at once during a restore.
-const RESTORE_ROWS: usize = 1_000;
 pub(crate) const CLUSTER_VERSION_KEY: &[u8] = b"clusterVersion";
 const DOWNGRADE_KEY: &[u8] = b"downgrade";
 const STORAGE_VERSION_KEY: &[u8] = b"storageVersion";
@@ -456,22 +454,12 @@ fn hex(id: u64) -> String {
     format!("{id:x}")
 }
 
-/// Reads all rows of a table, in steps.
+/// Reads all rows of a table.
 pub(crate) fn read_table(
     txn: &ReadTxn,
     table: Table,
 ) -> Result<Vec<(Bytes, Bytes)>, quorate_backend::Error> {
-    let mut all: Vec<(Bytes, Bytes)> = Vec::new();
-    loop {
-        let bound = all
-            .last()
-            .map_or(Bound::Unbounded, |(k, _)| Bound::Excluded(&k[..]));
-        let chunk = txn.scan(table, bound, RESTORE_ROWS)?;
-        if chunk.is_empty() {
-            return Ok(all);
-        }
-        all.extend(chunk);
-    }
+    txn.scan(table, Bound::Unbounded, usize::MAX)
 }
 
 /// Reads the value of a row as UTF-8. Returns an empty string if there is no such row.

@@ -125,9 +125,6 @@ fn mix(digest: u64, entry: &Entry, effect: u64) -> u64 {
         })
 }
 
-/// Number of digests kept.
-const RECENT: u64 = 65_536;
-
 /// Running digests after the newest entries.
 #[derive(Debug)]
 pub(crate) struct RecentDigests {
@@ -137,10 +134,11 @@ pub(crate) struct RecentDigests {
 }
 
 impl RecentDigests {
-    /// Starts with the digest at the applied index, after a start or a snapshot installation.
-    pub(crate) fn new(index: u64, digest: u64) -> Self {
+    /// Starts with the digest at the applied index, and with `count` slots, which must be a power of two.
+    pub(crate) fn new(count: usize, index: u64, digest: u64) -> Self {
+        assert!(count.is_power_of_two());
         let mut recent = Self {
-            by_index: vec![UNKNOWN; usize::try_from(RECENT).expect("small")].into(),
+            by_index: vec![UNKNOWN; count].into(),
             first: index,
             next: index,
         };
@@ -148,23 +146,31 @@ impl RecentDigests {
         recent
     }
 
+    /// Starts again with the digest of an installed snapshot.
+    pub(crate) fn reset(&mut self, index: u64, digest: u64) {
+        self.first = index;
+        self.push(index, digest);
+    }
+
     /// Records the digest after the entry at `index`, in place of the oldest one if all slots are used.
     pub(crate) fn push(&mut self, index: u64, digest: u64) {
-        self.by_index[slot(index)] = digest;
+        self.by_index[self.slot(index)] = digest;
         self.next = index + 1;
-        self.first = self.first.max(self.next.saturating_sub(RECENT));
+        self.first = self
+            .first
+            .max(self.next.saturating_sub(self.by_index.len() as u64));
     }
 
     /// Returns the digest after an entry. Returns `None` if the entry is too old or not applied yet, or if its digest is unknown.
     pub(crate) fn at(&self, index: u64) -> Option<u64> {
         let is_kept = (self.first..self.next).contains(&index);
-        known(is_kept.then(|| self.by_index[slot(index)])?)
+        known(is_kept.then(|| self.by_index[self.slot(index)])?)
     }
-}
 
-/// Returns the position of an entry's digest in the ring buffer.
-fn slot(index: u64) -> usize {
-    usize::try_from(index % RECENT).expect("small")
+    /// Returns the position of an entry's digest in the ring buffer.
+    fn slot(&self, index: u64) -> usize {
+        usize::try_from(index & (self.by_index.len() as u64 - 1)).expect("small")
+    }
 }
 
 #[cfg(test)]
@@ -202,7 +208,7 @@ mod tests {
             (7, 2 * EPOCH_ENTRIES + 1, 3 * EPOCH_ENTRIES + 1),
         ] {
             let (mut whole, mut late) = (UNKNOWN, unknown_digest_until(applied, last));
-            let mut recent = RecentDigests::new(applied, late);
+            let mut recent = RecentDigests::new(65_536, applied, late);
             for index in 1..=known_from {
                 whole = fold_digest(whole, &entry(index), 1);
                 if index > applied {
@@ -241,7 +247,8 @@ mod tests {
 
     #[test]
     fn only_recent_and_known_digests_are_returned() {
-        let mut recent = RecentDigests::new(10, 7);
+        const RECENT: u64 = 64;
+        let mut recent = RecentDigests::new(RECENT.try_into().unwrap(), 10, 7);
         assert_eq!(
             (recent.at(9), recent.at(10), recent.at(11)),
             (None, Some(7), None)

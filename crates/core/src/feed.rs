@@ -22,10 +22,6 @@ pub(crate) use subscriptions::Subscriptions;
 
 /// Maximum number of open feeds of a member.
 pub const FEEDS_MAX: usize = 64;
-/// Maximum number of entries in a reply.
-pub(crate) const REPLY_ENTRIES_MAX: usize = 1_024;
-/// Size of data in bytes after which a reply gets no further entry.
-pub(crate) const REPLY_BYTES: usize = 4 << 20;
 
 /// Name of an open feed. A member uses each only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,6 +75,8 @@ pub(crate) enum Location {
         digests: Vec<Option<u64>>,
         /// The last applied entry, which tells committed entries in the log from others.
         committed: LastCommitted,
+        /// Size of data after which no further entry is read.
+        bytes_max: usize,
     },
 }
 
@@ -91,16 +89,17 @@ impl FeedReply {
     /// # Errors
     /// [`FeedError::Unavailable`], [`FeedError::Log`].
     pub fn into_entries(self, log: &mut LogReader) -> Result<Vec<CommittedEntry>, FeedError> {
-        let (first, digests, committed) = match self.0 {
+        let (first, digests, committed, bytes_max) = match self.0 {
             Location::Memory(entries) => return Ok(entries),
             Location::Log {
                 first,
                 digests,
                 committed,
-            } => (first, digests, committed),
+                bytes_max,
+            } => (first, digests, committed, bytes_max),
         };
         let last = first + (digests.len() as u64 - 1);
-        match log.read(first..=last, REPLY_BYTES, committed) {
+        match log.read(first..=last, bytes_max, committed) {
             Ok(entries) => {
                 let entries = entries.into_iter().zip(digests);
                 Ok(entries

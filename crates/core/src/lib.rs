@@ -179,6 +179,7 @@ mod state_check;
 mod state_summary;
 mod status;
 mod stores;
+mod thresholds;
 mod url_similarity;
 mod v2_request;
 mod v2_store;
@@ -271,6 +272,8 @@ pub use state_check::DigestResponse;
 pub use state_summary::{StateCapture, StateSummary};
 pub use status::MemberStatus;
 pub use stores::{Stores, response_limit};
+#[doc(hidden)]
+pub use thresholds::Thresholds;
 pub use v2_request::V2Request;
 #[doc(hidden)]
 pub use versions::COPY_VERSION_MAX;

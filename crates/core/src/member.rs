@@ -46,7 +46,7 @@ use crate::reconfig_check::ActivePeers;
 use crate::rng::SplitMix64;
 use crate::status::MemberStatus;
 use crate::stores::Stores;
-use crate::{SubmitResult, Token};
+use crate::{SubmitResult, Thresholds, Token};
 
 mod absences;
 mod apply;
@@ -111,6 +111,7 @@ pub use received_snapshot::update_snapshot_metadata;
 /// One cluster member. The crate page shows how to drive it.
 pub struct Member {
     config: Config,
+    thresholds: Thresholds,
     node: RawNode<MemoryLog>,
     stores: Stores,
     quota: Quota,
@@ -237,7 +238,8 @@ impl Member {
             applied.index >= base.index && applied.index <= memory.last().index,
             "recovery let a gap pass"
         );
-        let mut node = start_raft(&raft_config(&config, applied.index), memory, logger)?;
+        let (raft_config, thresholds) = (raft_config(&config, applied.index), options.thresholds);
+        let mut node = start_raft(&raft_config, thresholds.few_voters, memory, logger)?;
         let status = Arc::new(MemberStatus::new(config.cluster_id, config.member_id));
         let rng = SplitMix64::new(config.seed);
         let quota = Quota::new(stores.backend.clone(), config.quota_bytes);
@@ -258,6 +260,7 @@ impl Member {
             auto_compactor: AutoCompactor::new(config.auto_compaction, now_ms),
             quota_monitor: QuotaMonitor::new(&stores.alarms, node.raft.raft_log.last_index()),
             config,
+            thresholds,
             node,
             stores,
             quota,
@@ -297,7 +300,7 @@ impl Member {
             waiting_revocations: WaitingRevocations::default(),
             long_writes: LongWrites::default(),
             applied,
-            digests: RecentDigests::new(applied.index, applied.digest),
+            digests: RecentDigests::new(thresholds.recent_digests, applied.index, applied.digest),
             feeds: Subscriptions::default(),
             publish_state: PublishState::NotYet,
             flush: FlushState::new(now_ms),

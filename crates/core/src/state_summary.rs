@@ -22,8 +22,6 @@ use crate::{Request, Stores};
 
 /// Member id in the request that makes members capture their state. Requests for alarms have no use for one.
 const CAPTURE_MARK: u64 = u64::from_be_bytes(*b"qcapture");
-/// Size of the key-values that are read in one step, in bytes.
-const STEP_BYTES: usize = 512 << 10;
 
 /// Number of the items in one part of the state, and their CRC-32.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -109,13 +107,14 @@ impl StateCapture {
         self.index
     }
 
-    /// Reads all keys at the captured revision, and returns the summary. Calls `pause` after each step.
+    /// Reads all keys at the captured revision, and returns the summary. Calls `pause` after each `step_bytes` of key-values.
     ///
     /// # Errors
     /// The revision was compacted meanwhile, or the database cannot be read.
     pub fn summarize(
         &self,
         reader: &Reader,
+        step_bytes: usize,
         mut pause: impl FnMut(),
     ) -> Result<StateSummary, quorate_mvcc::Error> {
         let mut summary = self.without_keys;
@@ -127,7 +126,7 @@ impl StateCapture {
         };
         for mut cursor in reader.pin_range(&all, ReadLimit::NONE)?.cursors() {
             while cursor.summary().is_none() {
-                for kv in cursor.next_kvs(STEP_BYTES)? {
+                for kv in cursor.next_kvs(step_bytes)? {
                     summary.keys.add(&kv);
                 }
                 pause();

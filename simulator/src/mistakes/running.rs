@@ -282,7 +282,8 @@ impl Run {
             self.hosts[&number].machine.member_id,
         );
         let (to, is_snapshot) = (self.peer(number, id), image.is_some());
-        let image = image.and_then(|source| make_image(source, false).ok());
+        let step_rows = self.hosts[&number].machine.limits.export_rows;
+        let image = image.and_then(|source| make_image(source, false, step_rows).ok());
         let mut deliver = |to| {
             let machine = &mut self.host(to).machine;
             machine.running.as_mut()?.learn_peer(own, number);

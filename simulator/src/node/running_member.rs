@@ -18,6 +18,7 @@ use quorate_wal::{Batch, PrepareJob, PrepareStep, Synced, Wal};
 
 use super::incoming_snapshot::IncomingSnapshots;
 use super::machine_at;
+use super::snapshot_data::Batches;
 
 /// Running member, and the state of its background work.
 pub(crate) struct RunningMember {
@@ -33,7 +34,8 @@ pub(crate) struct RunningMember {
     pub(crate) snapshotter: Snapshotter,
     pub(crate) snapshot_dir: SnapshotDir,
     pub(crate) recovery: recovery::Options,
-    pub(crate) large_value_bytes: usize,
+    pub(crate) backend_thresholds: quorate_backend::Thresholds,
+    pub(crate) import_rows: usize,
     pub(crate) keep_snapshots: usize,
     /// True if old snapshot files were removed since the start.
     pub(crate) has_released: bool,
@@ -180,10 +182,10 @@ impl RunningMember {
     ) -> Result<Stores, String> {
         let restored = self
             .snapshot_dir
-            .install(install.index)
+            .install_with(install.index, &mut Batches(self.import_rows))
             .map_err(|e| e.to_string())
             .and_then(|backend| {
-                backend.set_large_value_bytes(self.large_value_bytes);
+                backend.set_thresholds(self.backend_thresholds);
                 recovery::restore_with_index(&backend, &self.recovery, key_index)
                     .map_err(|e| e.to_string())
             });

@@ -4,8 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_backend::TableRow;
 use quorate_core::{
-    BboltEncoder, CONF_STATE_KEY, ImageError, IncomingImage, RowEncoder, SnapshotSource,
+    BatchPipeline, BboltEncoder, BboltSizer, CONF_STATE_KEY, ImageError, IncomingImage, RowEncoder,
+    Sequential, SnapshotSource,
 };
 use quorate_disk::Disk;
 use quorate_proto::raftpb::Message;
@@ -40,17 +42,41 @@ pub(crate) enum SnapshotEnd {
 pub(crate) fn read_snapshot_data(
     source: SnapshotSource,
     is_rows: bool,
+    step_rows: usize,
 ) -> Result<SnapshotData, (String, bool)> {
     let bytes = if is_rows {
-        read_all(RowEncoder::new(source.state))?
+        read_all(RowEncoder::new(source.state).with_step_rows(step_rows))?
     } else {
-        read_all(BboltEncoder::open_for_member(source.state).map_err(|e| describe_error(&e))?)?
+        let sizer = BboltSizer::for_member(source.state).with_step_rows(step_rows);
+        read_all(measure(sizer).map_err(|e| describe_error(&e))?)?
     };
     Ok(SnapshotData {
         bytes,
         is_rows,
         end: SnapshotEnd::Complete,
     })
+}
+
+fn measure(mut sizer: BboltSizer) -> Result<BboltEncoder, ImageError> {
+    while sizer.step()? {}
+    sizer.finish()
+}
+
+/// Pipeline that imports an image in batches of this many rows.
+pub(super) struct Batches(pub(super) usize);
+
+impl BatchPipeline for Batches {
+    fn carry(
+        &mut self,
+        read: &mut (dyn FnMut() -> Result<Option<Vec<TableRow>>, ImageError> + Send),
+        write: &mut dyn FnMut(&[TableRow]) -> Result<(), ImageError>,
+    ) -> Result<(), ImageError> {
+        Sequential.carry(read, write)
+    }
+
+    fn batch_rows_max(&self) -> usize {
+        self.0
+    }
 }
 
 /// Replaces the voters in an image by those of an older cluster. Members of etcd send such images if their data was restored from

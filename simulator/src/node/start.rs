@@ -177,7 +177,8 @@ impl Machine {
             next_trim_ms: own_ms + self.limits.trim_ms,
             remotes,
             recovery: self.limits.recovery_options(),
-            large_value_bytes: self.limits.large_value_bytes,
+            backend_thresholds: self.limits.backend,
+            import_rows: self.limits.import_rows,
             keep_snapshots: self.limits.snapshots_kept,
             has_released: false,
             long_write: None,
@@ -221,9 +222,7 @@ impl Machine {
         stores: Stores,
         now_ms: u64,
     ) -> Result<Member, String> {
-        stores
-            .backend
-            .set_large_value_bytes(self.limits.large_value_bytes);
+        stores.backend.set_thresholds(self.limits.backend);
         let next = self.next_version.take();
         self.version = next.unwrap_or_else(|| self.version_for(&stores));
         let config = self.config(now_ms);
@@ -257,6 +256,7 @@ impl Machine {
             turn_work: limits.turn_work,
             has_list_jobs: false,
             stopwatch: Stopwatch::default(),
+            thresholds: limits.thresholds,
         }
     }
 

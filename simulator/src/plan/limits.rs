@@ -1,5 +1,5 @@
 //! Limits of a member. They are drawn small, so that members reach them often.
-use quorate_core::{AutoCompaction, Bounds};
+use quorate_core::{AutoCompaction, Bounds, Thresholds};
 use quorate_mvcc::WatchOptions;
 use quorate_server::recovery;
 
@@ -44,8 +44,16 @@ pub struct Limits {
     pub page_cache_bytes: usize,
     /// Size of the value cache, in bytes.
     pub value_cache_bytes: u64,
-    /// Size from which on values are stored apart from their keys, in bytes.
-    pub large_value_bytes: usize,
+    /// True if members draw the next four fields. The same on all members.
+    pub has_small_thresholds: bool,
+    /// Thresholds of the database.
+    pub backend: quorate_backend::Thresholds,
+    /// Thresholds of the member.
+    pub thresholds: Thresholds,
+    /// Rows per step of the encoder of a snapshot.
+    pub export_rows: usize,
+    /// Rows per transaction of the import of an image.
+    pub import_rows: usize,
     /// Rows per step of a compaction.
     pub compaction_rows: usize,
     /// Maximum number of rows per read of the database.
@@ -124,7 +132,11 @@ impl Default for Limits {
             segment_bytes: 1 << 15,
             page_cache_bytes: 1 << 20,
             value_cache_bytes: 1 << 16,
-            large_value_bytes: 512,
+            has_small_thresholds: false,
+            backend: quorate_backend::Thresholds::default(),
+            thresholds: Thresholds::default(),
+            export_rows: 1_000,
+            import_rows: 50_000,
             compaction_rows: 1_000,
             scan_rows: 4_096,
             event_log_bytes: 1 << 20,
@@ -188,8 +200,9 @@ fn draw_bounds(random: &mut Random) -> Bounds {
 }
 
 impl Limits {
-    pub(crate) fn draw(random: &mut Random) -> Self {
+    pub(crate) fn draw(random: &mut Random, has_small_thresholds: bool) -> Self {
         let mut limits = Self {
+            has_small_thresholds,
             tick_ms: random.choose(&[20, 50, 100, 100]),
             election_ticks: random.choose(&[5, 10, 10]),
             pre_vote: !random.one_in(5),
@@ -244,7 +257,10 @@ impl Limits {
         if self.has_quota {
             self.quota_bytes = i64::try_from(random.choose(&QUOTAS_BYTES)).unwrap_or(0);
         }
-        self.large_value_bytes = choose_size(
+        if self.has_small_thresholds {
+            self.draw_thresholds(&mut Random::for_purpose(seed, "thresholds"));
+        }
+        self.backend.large_value_bytes = choose_size(
             &mut Random::for_purpose(seed, "large values"),
             &[1, 1, 16, 512],
         );
@@ -256,6 +272,25 @@ impl Limits {
         self.turn_work = random
             .one_in(2)
             .then(|| choose_size(random, &[3, 40, 100, 600, 8_000]));
+    }
+
+    /// Draws the sizes that select a code path or end a step in `core` and `backend`.
+    fn draw_thresholds(&mut self, random: &mut Random) {
+        let mut below = |end: usize| usize::try_from(random.below(end as u64)).unwrap_or(0);
+        let usual = Thresholds::default();
+        self.thresholds = Thresholds {
+            short_list_items: [0, 0, 2][below(3)],
+            list_jobs: [1, 3, usual.list_jobs][below(3)],
+            feed_entries: [1, 5, usual.feed_entries][below(3)],
+            feed_bytes: [1, 500, usual.feed_bytes][below(3)],
+            flush_soon_bytes: [1_000, 10_000, usual.flush_soon_bytes][below(3)],
+            abandoned_authors: [0, 2, usual.abandoned_authors][below(3)],
+            recent_digests: [32, 256, usual.recent_digests][below(3)],
+            few_voters: [1, usual.few_voters][below(2)],
+        };
+        self.export_rows = [1, 3, 50][below(3)];
+        self.import_rows = [20, 200][below(2)];
+        self.backend = quorate_backend::Thresholds::draw(below);
     }
 
     /// Draws the member limits that have their own generator: mostly sizes for watches and scans, queue bounds,

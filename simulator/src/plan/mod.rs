@@ -90,7 +90,8 @@ impl Plan {
         let clients = random.between(1, 6);
         let think_ms = random.choose(&[20, 60, 150, 400]);
         let is_beyond = random.one_in(12);
-        let mut limits = Limits::draw(&mut Random::for_purpose(seed, "limits"));
+        let is_small = Random::for_purpose(seed, "small thresholds").one_in(2);
+        let mut limits = Limits::draw(&mut Random::for_purpose(seed, "limits"), is_small);
         limits.draw_quota(&mut Random::for_purpose(seed, "quota"));
         limits.draw_expiry_rate(&mut Random::for_purpose(seed, "spread"));
         limits.downgrades = Random::for_purpose(seed, "downgrades").one_in(2);

@@ -269,7 +269,11 @@ fn summary_of(machine: &Machine, index: u64) -> Option<StateSummary> {
         .state_capture()
         .filter(|c| c.index() == index)?;
     let summary = capture
-        .summarize(&member.stores().kv.reader(), || {})
+        .summarize(
+            &member.stores().kv.reader(),
+            machine.limits.scan_bytes,
+            || {},
+        )
         .ok()?;
     if machine.damage != Some(STATE_DIVERGED) {
         return Some(summary);

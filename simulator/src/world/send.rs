@@ -45,7 +45,8 @@ impl World {
                     return self.fail(Violation::new("a state for each snapshot", text));
                 };
                 let is_rows = self.snapshot_random.one_in(2);
-                match crate::node::make_image(source, is_rows) {
+                let step_rows = self.machines[&from].limits.export_rows;
+                match crate::node::make_image(source, is_rows, step_rows) {
                     Ok(image) if self.plan.is_restored && !image.is_rows => {
                         self.hit("image said who voted in an older cluster");
                         let bytes = with_older_voters(&image.bytes);

@@ -9,7 +9,7 @@ use quorate_snap::{ImageWriter, Layout};
 use super::ImageError;
 use crate::{DIGEST_KEY, digest_row};
 
-/// Maximum number of rows read from the tables in one step.
+/// Default of the maximum number of rows read from the tables in one step.
 const STEP_ROWS: usize = 1_000;
 /// Size of the values at which a step through the revision table ends, in bytes.
 const STEP_BYTES: usize = 256 << 10;
@@ -37,10 +37,15 @@ pub(super) trait RowSink {
     /// Adds a row to the current table.
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), ImageError>;
 
-    /// Adds a limited number of rows of the revision table, starting at `from`. Returns the revision of the last one,
+    /// Adds up to `rows_max` rows of the revision table, starting at `from`. Returns the revision of the last one,
     /// or `None` if there are no more.
-    fn revisions(&mut self, txn: &ReadTxn, from: Revision) -> Result<Option<Revision>, ImageError> {
-        let mut step = RevisionStep::default();
+    fn revisions(
+        &mut self,
+        txn: &ReadTxn,
+        from: Revision,
+        rows_max: usize,
+    ) -> Result<Option<Revision>, ImageError> {
+        let mut step = RevisionStep::new(rows_max);
         txn.visit_revisions(from, Revision::MAX, |revision, tombstone, record| {
             let written = self.row(revision.table_key(tombstone).as_bytes(), record);
             step.add(revision, record.len(), written)
@@ -50,15 +55,23 @@ pub(super) trait RowSink {
 }
 
 /// Progress of one step through the revision table.
-#[derive(Default)]
 struct RevisionStep {
-    rows: usize,
+    rows_left: usize,
     bytes: usize,
     last: Option<Revision>,
     error: Option<ImageError>,
 }
 
 impl RevisionStep {
+    fn new(rows_max: usize) -> Self {
+        Self {
+            rows_left: rows_max,
+            bytes: 0,
+            last: None,
+            error: None,
+        }
+    }
+
     /// Counts a row of which `bytes` were read; `written` is the sink's result for it. Breaks after an error, or when
     /// the step has reached its limit of rows or bytes.
     fn add(
@@ -67,11 +80,11 @@ impl RevisionStep {
         bytes: usize,
         written: Result<(), ImageError>,
     ) -> ControlFlow<()> {
-        self.rows += 1;
+        self.rows_left -= 1;
         self.bytes += bytes;
         self.last = Some(revision);
         self.error = written.err();
-        if self.error.is_some() || self.rows >= STEP_ROWS || self.bytes >= STEP_BYTES {
+        if self.error.is_some() || self.rows_left == 0 || self.bytes >= STEP_BYTES {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
@@ -96,8 +109,13 @@ impl RowSink for LayoutSink<'_> {
         RowSink::row(self.0, key, value)
     }
 
-    fn revisions(&mut self, txn: &ReadTxn, from: Revision) -> Result<Option<Revision>, ImageError> {
-        let mut step = RevisionStep::default();
+    fn revisions(
+        &mut self,
+        txn: &ReadTxn,
+        from: Revision,
+        rows_max: usize,
+    ) -> Result<Option<Revision>, ImageError> {
+        let mut step = RevisionStep::new(rows_max);
         txn.visit_heads(from, Revision::MAX, |revision, tombstone, head, len| {
             let measured = self
                 .0
@@ -119,8 +137,10 @@ impl<W: Write> RowSink for ImageWriter<W> {
 }
 
 /// Position of a reader of all tables.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct TableCursor {
+    /// Maximum number of rows in one step. At least 1.
+    pub(super) step_rows: usize,
     /// Index into [`Table::ALL`].
     table: usize,
     begun: bool,
@@ -158,13 +178,18 @@ impl BboltSizer {
     fn new_with(txn: ReadTxn, digest: bool) -> Self {
         Self {
             txn,
-            rows: TableCursor {
-                digest,
-                ..TableCursor::default()
-            },
+            rows: TableCursor::new(digest, STEP_ROWS),
             image: ImageWriter::measure(),
             digest,
         }
+    }
+
+    /// Sets the maximum number of rows in a step, also of the encoder.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_step_rows(mut self, rows: usize) -> Self {
+        self.rows.step_rows = rows.max(1);
+        self
     }
 
     /// Reads some rows. Returns false if there are no more.
@@ -185,10 +210,7 @@ impl BboltSizer {
         Ok(BboltEncoder {
             txn: self.txn,
             layout,
-            rows: TableCursor {
-                digest: self.digest,
-                ..TableCursor::default()
-            },
+            rows: TableCursor::new(self.digest, self.rows.step_rows),
             image: Some(image),
             buffer: Vec::new(),
             consumed: 0,
@@ -297,9 +319,17 @@ impl std::fmt::Debug for BboltEncoder {
 impl TableCursor {
     /// Creates a cursor whose rows include the running digest.
     pub(super) fn for_member() -> Self {
+        Self::new(true, STEP_ROWS)
+    }
+
+    fn new(digest: bool, step_rows: usize) -> Self {
         Self {
-            digest: true,
-            ..Self::default()
+            step_rows,
+            table: 0,
+            begun: false,
+            last: None,
+            next: Revision::default(),
+            digest,
         }
     }
 
@@ -324,8 +354,7 @@ impl TableCursor {
         if !more {
             *self = Self {
                 table: self.table + 1,
-                digest: self.digest,
-                ..Self::default()
+                ..Self::new(self.digest, self.step_rows)
             };
         }
         Ok(true)
@@ -337,7 +366,7 @@ impl TableCursor {
         txn: &ReadTxn,
         image: &mut impl RowSink,
     ) -> Result<bool, ImageError> {
-        let last = image.revisions(txn, self.next)?;
+        let last = image.revisions(txn, self.next, self.step_rows)?;
         let Some(Revision { main, sub }) = last else {
             return Ok(false);
         };
@@ -359,8 +388,8 @@ impl TableCursor {
             .last
             .as_deref()
             .map_or(Bound::Unbounded, Bound::Excluded);
-        let rows = txn.scan(table, from, STEP_ROWS)?;
-        let more = rows.len() == STEP_ROWS;
+        let rows = txn.scan(table, from, self.step_rows)?;
+        let more = rows.len() == self.step_rows;
         for (key, value) in &rows {
             // A stored digest came with an image and does not belong to this state.
             if table == Table::Meta && key == DIGEST_KEY {

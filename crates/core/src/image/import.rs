@@ -14,7 +14,7 @@ use crate::DIGEST_KEY;
 
 /// Size of the rows at which a batch ends, in bytes. Each batch is written in one transaction.
 const BATCH_BYTES: usize = 8 << 20;
-/// Number of rows at which a batch ends.
+/// Default of the number of rows at which a batch ends.
 const BATCH_ROWS: usize = 50_000;
 /// Size of a row in addition to its key and value, in bytes.
 pub(super) const ROW_OVERHEAD_BYTES: usize = 96;
@@ -43,6 +43,12 @@ pub trait BatchPipeline {
         read: &mut (dyn FnMut() -> Result<Option<Vec<TableRow>>, ImageError> + Send),
         write: &mut dyn FnMut(&[TableRow]) -> Result<(), ImageError>,
     ) -> Result<(), ImageError>;
+
+    /// Returns the number of rows at which a batch ends.
+    #[doc(hidden)]
+    fn batch_rows_max(&self) -> usize {
+        BATCH_ROWS
+    }
 }
 
 /// Pipeline that reads and writes one batch after the other on the calling thread.
@@ -106,6 +112,7 @@ pub(super) fn import_image_with(
         image,
         tables: image.tables()?.into_iter(),
         open: None,
+        rows_max: pipeline.batch_rows_max(),
         without: &import.without,
         info: SnapshotInfo::default(),
     };
@@ -140,6 +147,7 @@ struct BatchReader<'a> {
     tables: vec::IntoIter<Table>,
     /// Table being read, and its remaining rows.
     open: Option<(Table, Rows<'a>)>,
+    rows_max: usize,
     without: &'a [Table],
     info: SnapshotInfo,
 }
@@ -157,7 +165,7 @@ impl BatchReader<'_> {
             }
             bytes += ROW_OVERHEAD_BYTES + key.len() + value.len();
             batch.push((table, key, value));
-            if bytes >= BATCH_BYTES || batch.len() >= BATCH_ROWS {
+            if bytes >= BATCH_BYTES || batch.len() >= self.rows_max {
                 break;
             }
         }

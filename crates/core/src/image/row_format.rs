@@ -75,6 +75,14 @@ impl RowEncoder {
         }
     }
 
+    /// Sets the maximum number of rows that are read at once.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_step_rows(mut self, rows: usize) -> Self {
+        self.rows.step_rows = rows.max(1);
+        self
+    }
+
     /// Replaces the buffered records with the next ones. The buffer stays empty at the end of the snapshot.
     fn refill(&mut self) -> Result<(), ImageError> {
         self.records.bytes.clear();

@@ -3,7 +3,7 @@ use quorate_wal::LastCommitted;
 
 use super::Member;
 use crate::CommittedEntry;
-use crate::feed::{FeedError, FeedId, FeedReply, Location, REPLY_BYTES, REPLY_ENTRIES_MAX};
+use crate::feed::{FeedError, FeedId, FeedReply, Location};
 use crate::raft_conversion::wal_entry_from_raft;
 
 #[doc(hidden)]
@@ -54,22 +54,24 @@ impl Member {
     /// Returns applied entries from `first` on, or what a reader needs to get them from the write-ahead log.
     fn locate_entries(&self, first: u64) -> Location {
         let (log, applied) = (self.node.store(), self.applied);
+        let (entries_max, bytes_max) = (self.thresholds.feed_entries, self.thresholds.feed_bytes);
         let digest_at = |index| {
             self.digest_at(index)
                 .or_else(|| self.feeds.digest_at(index))
         };
         if first < log.first_kept() {
-            let indexes = (first..=applied.index).take(REPLY_ENTRIES_MAX);
+            let indexes = (first..=applied.index).take(entries_max);
             let (index, term) = (applied.index, applied.term);
             return Location::Log {
                 first,
                 digests: indexes.map(digest_at).collect(),
                 committed: LastCommitted { index, term },
+                bytes_max,
             };
         }
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for entry in log.entries_between(first - 1, applied.index) {
-            if entries.len() == REPLY_ENTRIES_MAX || bytes >= REPLY_BYTES {
+            if entries.len() == entries_max || bytes >= bytes_max {
                 break;
             }
             bytes += entry.data.len();

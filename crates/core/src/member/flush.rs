@@ -3,9 +3,6 @@ use super::Member;
 
 /// Milliseconds between flushes that store only a new applied index.
 const IDLE_FLUSH_MS: u64 = 5_000;
-/// Number of unflushed bytes from which the configured flush interval applies. Smaller flushes wait longer: each flush
-/// needs several disk syncs, which slow down the log, and the log already makes the data durable.
-const FLUSH_SOON_BYTES: u64 = 4 << 20;
 
 /// State of the last flush.
 #[derive(Debug)]
@@ -33,7 +30,8 @@ impl Member {
         let backend = &self.stores.backend;
         let pending = backend.pending_bytes();
         let interval_ms = self.config.flush_interval_ms;
-        let interval_ms = if pending >= FLUSH_SOON_BYTES || self.callers.compactions.has_waiting() {
+        let is_much = pending >= self.thresholds.flush_soon_bytes;
+        let interval_ms = if is_much || self.callers.compactions.has_waiting() {
             interval_ms
         } else if pending > 0 {
             interval_ms.max(self.flush.small_interval_ms)

@@ -8,11 +8,6 @@ use super::Member;
 use crate::stores::CHECKED_KEY_WORK;
 use crate::{Error, SubmitResult, Token};
 
-/// Largest number of items that the member lists itself.
-const SHORT_LIST_ITEMS_MAX: usize = 2_048;
-/// Maximum number of unfinished jobs. Further requests for long lists are rejected with "too many requests".
-const LIST_JOBS_MAX: usize = 64;
-
 /// A long list to build on another thread. Report its result with [`Member::handle_listed`].
 pub struct ListJob {
     token: Token,
@@ -56,6 +51,11 @@ impl ListJobs {
         };
         (self.is_running, self.caller) = (true, Some(job.token));
         Some(job)
+    }
+
+    /// Returns the number of unfinished jobs.
+    fn len(&self) -> usize {
+        self.waiting.len() + usize::from(self.is_running)
     }
 
     /// Removes a caller that disconnected.
@@ -115,7 +115,7 @@ impl Member {
     fn keys_of_lease(&mut self, token: Token, id: LeaseId) {
         /// Divisor of the length of a short list after the turn's budget is spent. So few keys cost no more than their request.
         const SPENT_DIVISOR: usize = 32;
-        let mut count_max = SHORT_LIST_ITEMS_MAX;
+        let mut count_max = self.thresholds.short_list_items;
         if self.long_writes.is_turn_spent() {
             count_max /= SPENT_DIVISOR;
         }
@@ -152,9 +152,9 @@ impl Member {
         build: impl FnOnce() -> SubmitResult + Send + 'static,
     ) {
         let jobs = &mut self.callers.list_jobs;
-        if count <= SHORT_LIST_ITEMS_MAX || !jobs.is_enabled {
+        if count <= self.thresholds.short_list_items || !jobs.is_enabled {
             self.reply(token, build());
-        } else if jobs.waiting.len() + usize::from(jobs.is_running) >= LIST_JOBS_MAX {
+        } else if jobs.len() >= self.thresholds.list_jobs {
             self.reply(token, SubmitResult::Failed(Error::TooManyRequests));
         } else {
             let build = Box::new(build);

@@ -2,7 +2,7 @@
 use quorate_proto::etcdserverpb as pb;
 
 use super::{Member, Stopwatch};
-use crate::History;
+use crate::{History, Thresholds};
 
 /// Optional features of a member. The default enables none that needs more than [`Member::take_actions`].
 ///
@@ -40,6 +40,8 @@ pub struct MemberOptions {
     pub has_list_jobs: bool,
     /// Clock for measurements.
     pub stopwatch: Stopwatch,
+    /// Sizes that select a code path or end a step.
+    pub thresholds: Thresholds,
 }
 
 impl Default for MemberOptions {
@@ -60,6 +62,7 @@ impl Default for MemberOptions {
             turn_work: None,
             has_list_jobs: false,
             stopwatch: Stopwatch::default(),
+            thresholds: Thresholds::default(),
         }
     }
 }
@@ -83,6 +86,8 @@ impl Member {
             turn_work,
             has_list_jobs,
             stopwatch,
+            // The constructor has taken these.
+            thresholds: _,
         } = options;
         self.leader_due_ms = leader_within_ms.map(|ms| self.now_ms + ms);
         self.own_revisions = keeps_authors.then(Default::default);

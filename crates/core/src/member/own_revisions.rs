@@ -17,9 +17,6 @@ use crate::ids::is_request_of;
 use crate::internal_raft_request::{self, Content};
 use crate::{ApplyResult, Request, Token};
 
-/// Most authors that are kept beside those of waiting callers. Their requests were lost, or are late.
-const ABANDONED_MAX: usize = 16_384;
-
 /// Origin of a write.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -118,7 +115,8 @@ impl Member {
     pub(super) fn keep_author(&mut self, author: Option<Author>) {
         if let (Some(own), Some(author)) = (&mut self.own_revisions, author) {
             own.proposed.insert(self.ids.last(), author);
-            while own.proposed.len() > self.callers.waiters.len() + ABANDONED_MAX {
+            let kept_max = self.callers.waiters.len() + self.thresholds.abandoned_authors;
+            while own.proposed.len() > kept_max {
                 own.proposed.pop_first();
             }
         }

@@ -35,9 +35,6 @@ pub(super) fn raft_config(config: &Config, applied: u64) -> raft::Config {
     }
 }
 
-/// Maximum number of voters with which raft starts directly.
-const FEW_VOTERS: usize = 64;
-
 /// Starts raft on a log.
 ///
 /// At a start, raft adds its voters one by one, and visits all others for each. This takes many seconds for ten
@@ -48,12 +45,13 @@ const FEW_VOTERS: usize = 64;
 /// Returns an error if raft rejects its configuration or the log.
 pub(super) fn start_raft(
     config: &raft::Config,
+    few_voters: usize,
     mut log: MemoryLog,
     logger: &slog::Logger,
 ) -> raft::Result<RawNode<MemoryLog>> {
     let conf_state = log.conf_state().clone();
     let is_joint = !conf_state.voters_outgoing.is_empty();
-    if conf_state.voters.len() <= FEW_VOTERS || is_joint {
+    if conf_state.voters.len() <= few_voters || is_joint {
         return RawNode::new(config, log, logger);
     }
     log.set_conf_state(ConfState {
@@ -92,7 +90,7 @@ mod tests {
                 ..raft::Config::default()
             };
             let logger = slog::Logger::root(slog::Discard, slog::o!());
-            let node = start_raft(&config, log, &logger).unwrap();
+            let node = start_raft(&config, 64, log, &logger).unwrap();
             let mut found = node.raft.prs().conf().to_conf_state();
             found.voters.sort_unstable();
             assert_eq!(found, conf_state);

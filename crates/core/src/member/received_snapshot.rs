@@ -33,7 +33,6 @@ use raft::eraftpb::Snapshot;
 use super::log_snapshots::snapshot_body;
 use super::{Member, Stores};
 use crate::actions::{FailureKind, LogEvent, PeerChange, SnapshotInstall, SnapshotToSave};
-use crate::digest::RecentDigests;
 use crate::handles::StoreHandles;
 use crate::memory_log::EntryId;
 use crate::quota::Quota;
@@ -215,7 +214,7 @@ impl Member {
         });
         old.lessor.demote();
         self.applied = applied;
-        self.digests = RecentDigests::new(applied.index, applied.digest);
+        self.digests.reset(applied.index, applied.digest);
         self.feeds.skip_to(applied.index);
         self.log_snapshots.skip_to(position.index);
         self.node.mut_store().set_snapshot_at(Some(position));

@@ -65,7 +65,8 @@ impl SnapshotDir {
     ///
     /// # Errors
     /// The same as for [`install_image_with`].
-    pub(crate) fn install_with(
+    #[doc(hidden)]
+    pub fn install_with(
         &self,
         index: u64,
         pipeline: &mut dyn BatchPipeline,

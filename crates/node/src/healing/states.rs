@@ -14,6 +14,9 @@ use tokio::time::{Instant, sleep};
 use crate::peers::ClusterClient;
 use crate::tasks::{self, Workers};
 
+/// Size of the key-values that a summary reads between two pauses, in bytes.
+const STEP_BYTES: usize = 512 << 10;
+
 /// Topic of a request for a summary. The body is the index of the capture, 8 bytes, big endian. The response is the summary,
 /// [`PENDING`], or empty if there is none.
 pub(crate) const STATE_TOPIC: &str = "state";
@@ -113,7 +116,7 @@ impl StateSummaries {
         lower_thread_priority();
         let mut throttle = Throttle::new(self.cluster.view.clone());
         let mut step_start = Instant::now();
-        let summary = capture.summarize(&self.cluster.live.reader(), || {
+        let summary = capture.summarize(&self.cluster.live.reader(), STEP_BYTES, || {
             thread::sleep(throttle.delay_after(step_start.elapsed()));
             step_start = Instant::now();
         });

@@ -1,7 +1,7 @@
 //! Converts the configuration to that of the member.
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use quorate_core::{History, MemberOptions, has_new_history};
+use quorate_core::{History, MemberOptions, Thresholds, has_new_history};
 use quorate_disk::RealDisk;
 use quorate_net::ms;
 use quorate_proto::etcdserverpb as pb;
@@ -112,6 +112,7 @@ pub(crate) fn member_options(
         turn_work: Some(TURN_WORK),
         has_list_jobs: true,
         stopwatch: metrics::stopwatch(config),
+        thresholds: Thresholds::default(),
     })
 }
 

@@ -57,6 +57,7 @@ pub(crate) struct RunningMember {
     pub(crate) snapshots_to_save: VecDeque<SnapshotToSave>,
     /// Result of a long write that the member does not have yet.
     pub(crate) long_write: Option<quorate_core::LongWriteResult>,
+    pub(crate) list_jobs: VecDeque<ListJob>,
     pub(crate) segment_job: Option<PrepareJob>,
     pub(crate) install: Option<(SnapshotInstall, Option<KeyIndexBuilder>)>,
     /// True if the next tick stores the history.

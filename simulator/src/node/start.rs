@@ -182,6 +182,7 @@ impl Machine {
             keep_snapshots: self.limits.snapshots_kept,
             has_released: false,
             long_write: None,
+            list_jobs: Default::default(),
             is_history_unstored: false,
             proposing_comparison: None,
             member,
@@ -254,7 +255,7 @@ impl Machine {
             has_leader_in_headers: false,
             small_flush_interval_ms: limits.small_flush_ms,
             turn_work: limits.turn_work,
-            has_list_jobs: false,
+            has_list_jobs: true,
             stopwatch: Stopwatch::default(),
             thresholds: limits.thresholds,
         }

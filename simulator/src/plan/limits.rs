@@ -280,7 +280,7 @@ impl Limits {
         let usual = Thresholds::default();
         self.thresholds = Thresholds {
             short_list_items: [0, 0, 2][below(3)],
-            list_jobs: [1, 3, usual.list_jobs][below(3)],
+            list_jobs: [1, 3, 8][below(3)],
             feed_entries: [1, 5, usual.feed_entries][below(3)],
             feed_bytes: [1, 500, usual.feed_bytes][below(3)],
             flush_soon_bytes: [1_000, 10_000, usual.flush_soon_bytes][below(3)],

@@ -1,5 +1,5 @@
 //! Execution of a member's actions, like in the server's raft loop and its threads.
-use quorate_core::{Actions, LogEvent, LongWriteJob, Output, SubmitResult, Token};
+use quorate_core::{Actions, ListJob, LogEvent, LongWriteJob, Output, SubmitResult, Token};
 
 use super::events::split_machine;
 use super::trace_format::format_log_event;
@@ -9,6 +9,8 @@ use crate::check::Violation;
 
 /// Milliseconds until the versions of other members are known.
 const VERSIONS_MS: u64 = 5;
+/// Longest time that a long list takes, in milliseconds. Further requests must be able to arrive meanwhile.
+const LIST_MS_MAX: u64 = 500;
 
 impl World {
     /// Executes the actions of a member until it has no more that can be done immediately.
@@ -18,7 +20,7 @@ impl World {
                 mut actions,
                 key_index,
                 long_write,
-                list_job: _,
+                list_job,
                 introductions,
                 unstored_history,
                 own_revisions: _,
@@ -39,6 +41,7 @@ impl World {
             let writes_here = writes_here && self.random.one_in(2);
             self.run_actions_once(number, actions, long_write, writes_here);
             self.begin_handshakes(number, introductions);
+            self.begin_list(number, list_job);
             if self.machines.get(&number).is_some_and(|m| !m.has_power()) {
                 return self.lose_power(number);
             }
@@ -229,6 +232,26 @@ impl World {
         }
         if done {
             self.hit("log segment was prepared ahead");
+        }
+    }
+
+    fn begin_list(&mut self, number: u64, job: Option<ListJob>) {
+        if let Some(job) = job
+            && let Some(running) = self.running(number)
+        {
+            running.list_jobs.push_back(job);
+            let ms = self.random.below(LIST_MS_MAX);
+            self.after(ms, number, Event::List);
+        }
+    }
+
+    /// Builds a long list. The leases may have changed since its request.
+    pub(super) fn finish_list(&mut self, number: u64) {
+        if let Some(running) = self.running(number)
+            && let Some((token, result)) = running.list_jobs.pop_front().map(ListJob::run)
+        {
+            running.member.handle_listed(token, result);
+            self.hit("long list was built");
         }
     }
 

@@ -168,6 +168,7 @@ impl World {
             Event::Flush => return self.flush(number),
             Event::LongWrite => self.finish_long_write(number),
             Event::Compact => return self.compact(number),
+            Event::List => self.finish_list(number),
             Event::Defragment => return self.defragment_step(number),
             Event::SaveSnapshot => {
                 running.save_snapshot()?;

@@ -114,6 +114,7 @@ enum Event {
     Flush,
     Compact,
     LongWrite,
+    List,
     Defragment,
     SaveSnapshot,
     PrepareSegment,

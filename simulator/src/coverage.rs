@@ -71,7 +71,7 @@ pub const NAMES: &[&str] = &[
     "request refused for corrupt data", "request refused for lack of space", "quota used up",
     "history compacted to make space", "alarm ended by itself",
     "change of members refused when applied",
-    "put acknowledged", "put failed", "put refused for lack of space", "put lost with its member", "read answered",
+    "put acknowledged", "author was reported", "put failed", "put refused for lack of space", "put lost with its member", "read answered",
     "watch stream crossed an installation", "log entry committed by another leader",
     // Clients whose responses are compared with the model.
     "token waits for the log", "token refused", "refused at the door", "lease not found", "lease renewed",

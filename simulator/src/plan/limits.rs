@@ -34,6 +34,10 @@ pub struct Limits {
     pub untrimmed_event_bytes: usize,
     /// Work budget of a turn and of one request; `None` if there are no long writes.
     pub turn_work: Option<usize>,
+    /// True if the member reports the authors of its revisions.
+    pub keeps_authors: bool,
+    /// True if lease revocations are accepted up to a larger gap of unapplied entries.
+    pub has_priority_requests: bool,
     /// Unflushed bytes that start a flush.
     pub flush_bytes: u64,
     /// Maximum size of the entries in a batch, in bytes.
@@ -127,6 +131,8 @@ impl Default for Limits {
             trim_ms: 5_000,
             untrimmed_event_bytes: 1 << 20,
             turn_work: None,
+            keeps_authors: false,
+            has_priority_requests: false,
             flush_bytes: 1 << 20,
             batch_bytes: 1 << 12,
             segment_bytes: 1 << 15,
@@ -272,6 +278,9 @@ impl Limits {
         self.turn_work = random
             .one_in(2)
             .then(|| choose_size(random, &[3, 40, 100, 600, 8_000]));
+        let random = &mut Random::for_purpose(seed, "features");
+        self.keeps_authors = !random.one_in(4);
+        self.has_priority_requests = random.one_in(2);
     }
 
     /// Draws the sizes that select a code path or end a step in `core` and `backend`.

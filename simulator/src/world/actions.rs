@@ -23,8 +23,8 @@ impl World {
                 list_job,
                 introductions,
                 unstored_history,
-                own_revisions: _,
-                skipped_revisions: _,
+                own_revisions,
+                skipped_revisions,
                 feed_replies: _,
                 missed_since_ms: _,
             } = running.member.take_output();
@@ -39,6 +39,7 @@ impl World {
                 && running.unwritten.is_empty()
                 && fatal.is_none();
             let writes_here = writes_here && self.random.one_in(2);
+            self.check_authors(number, &own_revisions, skipped_revisions, &actions.replies);
             self.run_actions_once(number, actions, long_write, writes_here);
             self.begin_handshakes(number, introductions);
             self.begin_list(number, list_job);

@@ -6,6 +6,7 @@ use quorate_core::{
     Submission, SubmitResult, Ticket, Token,
 };
 
+use super::authors::authors_of;
 use super::{Event, World};
 use crate::Random;
 use crate::check::Violation;
@@ -174,6 +175,7 @@ impl World {
             self.deliver_reply(number, token, SubmitResult::Failed(Error::from(refusal)));
         }
         if let Some(running) = self.running(number) {
+            (running.member).announce_authors(&mut authors_of(&verdicts.passed));
             running.member.handle_submissions(verdicts.passed);
         }
     }

@@ -16,6 +16,7 @@ use crate::{Canary, Random, Trace};
 mod actions;
 mod admission;
 mod aimed_faults;
+mod authors;
 mod caches;
 mod client_api;
 mod committed_entry;

@@ -35,6 +35,8 @@ pub const NAMES: &[&str] = &[
     "compaction ended", "compaction in several steps", "long compaction was hurried after the faults",
     "history compacted by itself", "entry overwritten in a log",
     "long write ended", "events were trimmed", "leader's flush was far behind", "follower's flush was far behind",
+    "feed entries were compared", "feed read entries from before a restart", "feed read entries from before a snapshot",
+    "feed reader was too far behind", "feed was overtaken by a snapshot",
     // Messages.
     "message lost", "message lost to a cut link", "message came twice", "message overtook another", "message damaged and refused", "image damaged and refused",
     "message for another member dropped", "link cut one way", "member cut off", "leader cut off",

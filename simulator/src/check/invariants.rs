@@ -60,6 +60,14 @@ impl Invariants {
         None
     }
 
+    /// Returns true if members have shown another digest after an entry, and none of them may be wrong.
+    pub(crate) fn contradicts(&self, index: u64, digest: u64) -> bool {
+        let known = usize::try_from(index)
+            .ok()
+            .and_then(|at| self.digests.get(at));
+        !self.may_digests_differ && known.is_some_and(|known| ![0, digest].contains(known))
+    }
+
     /// Ends the comparison of digests for the rest of the run.
     pub(crate) fn allow_different_digests(&mut self) {
         self.may_digests_differ = true;

@@ -79,6 +79,8 @@ pub struct Plan {
     pub has_rejoins: bool,
     /// True if the members tell each other their histories. Otherwise they know as little as beside etcd.
     pub has_handshakes: bool,
+    /// Lag in bytes at which the feed of a member ends; `None` if members have no feed readers.
+    pub feed_lag_bytes: Option<u64>,
 }
 
 impl Plan {
@@ -122,6 +124,9 @@ impl Plan {
             has_repairs: !Random::for_purpose(seed, "repairs").one_in(3),
             has_rejoins: false,
             has_handshakes: !Random::for_purpose(seed, "stories").one_in(3),
+            feed_lag_bytes: Random::for_purpose(seed, "feeds")
+                .pick(&[None, None, None, Some(5_000), Some(50_000), Some(u64::MAX)])
+                .flatten(),
         };
         if let Some(focus) = plan.focus {
             plan.focus_on(focus);
@@ -163,6 +168,7 @@ impl Plan {
             has_repairs: false,
             has_rejoins: false,
             has_handshakes: true,
+            feed_lag_bytes: None,
         }
     }
 

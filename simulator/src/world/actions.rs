@@ -25,7 +25,8 @@ impl World {
                 unstored_history,
                 own_revisions,
                 skipped_revisions,
-                feed_replies: _,
+                feed_replies,
+                // The world of the archive checks the times of entries.
                 missed_since_ms: _,
             } = running.member.take_output();
             if let Some(install) = actions.install {
@@ -40,6 +41,7 @@ impl World {
                 && fatal.is_none();
             let writes_here = writes_here && self.random.one_in(2);
             self.check_authors(number, &own_revisions, skipped_revisions, &actions.replies);
+            self.pass_to_feed(number, &actions.persist, feed_replies);
             self.run_actions_once(number, actions, long_write, writes_here);
             self.begin_handshakes(number, introductions);
             self.begin_list(number, list_job);

@@ -59,6 +59,7 @@ impl World {
         self.count_start(number, &found, has_other_limits);
         let first = 1 + self.random.below(self.plan.limits.tick_ms);
         self.after(first, number, Event::Tick);
+        self.start_feed(number);
         self.start_comparisons(number);
         self.promote_when_caught_up(number);
         self.finish_event(number, Ok(()));

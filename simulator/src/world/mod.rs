@@ -28,6 +28,7 @@ mod digest;
 mod disk_damage;
 mod event_queue;
 mod events;
+mod feeds;
 mod final_phases;
 mod first_start;
 mod introductions;
@@ -116,6 +117,7 @@ enum Event {
     Compact,
     LongWrite,
     List,
+    ReadFeed,
     Defragment,
     SaveSnapshot,
     PrepareSegment,
@@ -166,6 +168,10 @@ pub struct World {
     admission_limits: Option<AdmissionLimits>,
     /// Admission queues, by machine.
     admissions: BTreeMap<u64, MemberAdmission>,
+    /// Readers of the feeds, by machine.
+    feeds: BTreeMap<u64, feeds::FeedReader>,
+    /// Random choices of these readers.
+    feed_random: Random,
     /// Limits by prefix; `None` if the run has none.
     limits: Option<limits::Limits>,
     /// Lists of members that are checked again after a linearizable read.
@@ -222,6 +228,8 @@ impl World {
             waiting: BTreeMap::new(),
             admission_limits: admission::draw_limits(plan.seed),
             admissions: BTreeMap::new(),
+            feeds: BTreeMap::new(),
+            feed_random: Random::for_purpose(plan.seed, "feed readers"),
             limits: limits::Limits::draw(plan.seed),
             member_lists: BTreeMap::new(),
             disk_copy: None,

@@ -45,6 +45,8 @@ impl World {
     /// Carries out a plan to repair.
     pub(super) fn repair(&mut self, mut starting: Box<Starting>, decision: Decision) {
         let number = starting.number;
+        // A repair may replace the WAL.
+        self.feeds.remove(&number);
         let rows = self.fetch_state(number, &decision);
         let Some(machine) = self.machines.get_mut(&number) else {
             return;

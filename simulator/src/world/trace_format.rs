@@ -110,6 +110,7 @@ pub(super) fn format_event(event: &Event) -> String {
         Event::LongWrite => "finishes a long write",
         Event::Compact => "compacts some of its history",
         Event::List => "finishes a long list",
+        Event::ReadFeed => "has its feed read",
         Event::Defragment => "defragments some of its database",
         Event::SaveSnapshot => "saves a snapshot of its log",
         Event::PrepareSegment => "prepares a log segment",

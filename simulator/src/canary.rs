@@ -31,6 +31,8 @@ pub enum Canary {
     Stream,
     /// A lease never expires although nobody renews it.
     Lease,
+    /// A stalled watch stream gets no more events.
+    Watcher,
 }
 
 /// Events of the matching kind that pass unchanged before the planted bug.
@@ -56,6 +58,7 @@ impl Canary {
         Canary::Divergence,
         Canary::Stream,
         Canary::Lease,
+        Canary::Watcher,
     ];
 
     /// Returns the name of the canary.
@@ -70,15 +73,19 @@ impl Canary {
             Canary::Divergence => "a member that differs and goes on",
             Canary::Stream => "a stream left open",
             Canary::Lease => "a lease without an end",
+            Canary::Watcher => "a forgotten watcher",
         }
     }
 
     /// Returns the first seed to try. Its clients must use the feature that the bug breaks.
     pub fn first_seed(self) -> u64 {
         match self {
-            Canary::Revision | Canary::Event | Canary::Read | Canary::Answer | Canary::Lease => {
-                MIXED_SEEDS_FROM + 1
-            }
+            Canary::Revision
+            | Canary::Event
+            | Canary::Read
+            | Canary::Answer
+            | Canary::Lease
+            | Canary::Watcher => MIXED_SEEDS_FROM + 1,
             Canary::Disk | Canary::Hang | Canary::Divergence | Canary::Stream => 1,
         }
     }
@@ -95,6 +102,7 @@ impl Canary {
             Canary::Divergence => Some("members that differ stop"),
             Canary::Stream => Some("resources return to their floor"),
             Canary::Lease => Some("lease promises"),
+            Canary::Watcher => Some("watch promises"),
         }
     }
 }
@@ -203,6 +211,17 @@ impl Workload for CanaryWorkload {
 
     fn is_idle(&self) -> bool {
         self.inner.is_idle()
+    }
+
+    fn begin_quiet(&mut self, world: &mut World) -> Result<(), Violation> {
+        match self.canary {
+            Some(Canary::Watcher) => Ok(()),
+            _ => self.inner.begin_quiet(world),
+        }
+    }
+
+    fn end_quiet(&mut self, world: &mut World) -> Result<(), Violation> {
+        self.inner.end_quiet(world)
     }
 
     fn longest_lease_ms(&self) -> Option<u64> {

@@ -89,7 +89,7 @@ pub const NAMES: &[&str] = &[
     "login refused", "refused before hashing", "watcher asked for", "watch stream broken off", "watch stream stalled",
     "watcher resumed elsewhere", "watcher created", "watcher told of events", "watcher told of progress", "watch response in fragments",
     "watcher canceled", "watcher overtaken by a compaction", "watch stream complete at the end",
-    "stream told of progress", "stream told of progress before a watcher was created",
+    "quiet phase began with watchers behind", "stream told of progress", "stream told of progress before a watcher was created",
     "request refused for good", "outcome of a request unknown", "request applied",
     "request refused by the log", "write refused by a limit", "counts of limits compared",
     "request refused before the log", "request refused: too many requests",

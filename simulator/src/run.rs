@@ -13,6 +13,8 @@ use crate::node::Machine;
 use crate::plan::{Focus, HEALING_SEEDS_FROM, Plan, ShrinkOptions};
 use crate::{Trace, World};
 
+mod quiet_phase;
+
 /// Result of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RunResult {
@@ -157,12 +159,14 @@ impl Run<'_> {
         }
         self.converge("after the faults")?;
         self.wait_idle()?;
+        self.run_quiet_phase()?;
         let states = self.wait_agreement()?;
         self.workload.check(self.world)?;
         self.world.run_recovery_drill(&states);
         self.deliver_events()?;
         self.world.restart_everything();
         self.converge("after the restart of everything")?;
+        self.run_quiet_phase()?;
         self.wait_agreement()?;
         self.check_unchanged(&states)?;
         self.workload.check(self.world)
@@ -174,7 +178,8 @@ impl Run<'_> {
         self.run_ms(BEYOND_ATLAS_MS)?;
         self.check_serving_or_stopped()?;
         self.world.restart_everything();
-        self.check_serving_or_stopped()
+        self.check_serving_or_stopped()?;
+        self.run_quiet_phase()
     }
 
     /// Checks that every member runs or has reported why it stopped. If a majority is sound, every running member must serve a

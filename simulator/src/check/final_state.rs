@@ -253,13 +253,8 @@ pub(crate) fn check_leaks(world: &World) -> Result<(), Violation> {
         };
         let number = machine.number;
         let leak = |text: String| Err(Violation::new("resources return to their floor", text));
-        let waiting = running.member.pending_counts();
-        if let Some((what, count)) = waiting.iter().find(|(_, count)| *count > 0) {
-            return leak(format!("{count} {what} still wait on m{number}"));
-        }
-        if !running.inbox.is_empty() {
-            let count = running.inbox.len();
-            return leak(format!("m{number} has not taken {count} submissions"));
+        if let Some(what) = running.pending_queue() {
+            return leak(format!("{what} still wait on m{number}"));
         }
         let stats = running.hub.stats();
         if stats.streams > 0 || stats.watchers > 0 || stats.pending_bytes > 0 {

@@ -324,7 +324,12 @@ impl ClientWatcher {
 
     /// Returns true if all events so far were delivered.
     pub fn is_complete(&self, model: &Model) -> bool {
-        self.is_created && self.next_expected(model).is_none()
+        self.is_complete_at(model, i64::MAX)
+    }
+
+    /// Returns true if all events up to a revision were delivered.
+    pub fn is_complete_at(&self, model: &Model, revision: i64) -> bool {
+        self.is_created && self.next_expected(model).is_none_or(|due| due > revision)
     }
 
     /// Checks that `event` reports `change`, with the right previous value. That value may be missing if it is below

@@ -45,11 +45,27 @@ pub trait Workload {
     /// The violation that the event shows.
     fn note(&mut self, world: &mut World, event: WorkloadEvent) -> Result<(), Violation>;
 
-    /// Starts no more operations, and closes all watch streams.
+    /// Starts no more operations. Watch streams stay open.
     fn stop(&mut self, world: &mut World);
 
-    /// Returns true if nothing is pending, except for leases.
+    /// Returns true if nothing is pending, except for leases and watch events.
     fn is_idle(&self) -> bool;
+
+    /// Lets stalled clients read again, at the start of a quiet phase.
+    ///
+    /// # Errors
+    /// The violation that their responses show.
+    fn begin_quiet(&mut self, _: &mut World) -> Result<(), Violation> {
+        Ok(())
+    }
+
+    /// Checks that all watchers are current, and closes their streams. The members are idle.
+    ///
+    /// # Errors
+    /// A watcher lacks an event.
+    fn end_quiet(&mut self, _: &mut World) -> Result<(), Violation> {
+        Ok(())
+    }
 
     /// Returns the longest TTL of all leases that can expire, in milliseconds.
     fn longest_lease_ms(&self) -> Option<u64> {

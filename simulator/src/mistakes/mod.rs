@@ -10,6 +10,7 @@
 //! | an address is no identity | the member of another cluster at a reused address does not enter this one |
 //! | a loss is remembered | a member that has found out that it has lost data does not restart under its id |
 //! | there is a way out | in the end, `--survivor`, the printed advice, and new volumes for members that stay apart give one cluster of all members |
+//! | all work ends | after that, without requests, no member has a request, an entry or a job pending |
 mod crash_points;
 mod holdings;
 mod host;
@@ -34,6 +35,8 @@ use crate::{Random, Report, RunResult, Trace};
 /// First seed of this world.
 pub const MISTAKE_SEEDS_FROM: u64 = 4_000_000_000_000;
 const STEP_MS: u64 = 100;
+/// Time limit of the quiet phase, in milliseconds.
+const QUIET_MS_MAX: u64 = 20_000;
 
 type CheckResult<T = ()> = Result<T, Violation>;
 
@@ -70,7 +73,10 @@ struct Run {
 /// Runs one seed.
 pub(crate) fn run_seed(seed: u64, trace: Trace) -> Report {
     let mut run = Run::new(seed, trace);
-    let ended = run.err_for_a_while().and_then(|()| run.find_way_out());
+    let ended = run
+        .err_for_a_while()
+        .and_then(|()| run.find_way_out())
+        .and_then(|()| run.stay_quiet());
     Report {
         seed,
         ended: ended.map_or_else(RunResult::Violated, |()| RunResult::Clean),
@@ -139,6 +145,23 @@ impl Run {
         }
         self.settle()?;
         self.compare_with_leaders()
+    }
+
+    /// Runs without requests until no member has work.
+    fn stay_quiet(&mut self) -> CheckResult {
+        let pending = |host: &Host| {
+            let running = host.machine.running.as_ref()?;
+            let what = running.pending_job().or_else(|| running.pending_queue())?;
+            Some(format!("m{} still has {what}", running.number))
+        };
+        let end_ms = self.now_ms + QUIET_MS_MAX;
+        while let Some(text) = self.hosts.values().find_map(pending) {
+            if self.now_ms >= end_ms {
+                return Err(Violation::new("all work ends", text));
+            }
+            self.step()?;
+        }
+        Ok(())
     }
 
     fn numbers(&self) -> Vec<u64> {

@@ -193,6 +193,37 @@ impl RunningMember {
         restored.map_err(|why| format!("cannot install a snapshot: {why}"))
     }
 
+    /// Names an unfinished job of the driver, if there is one.
+    pub(crate) fn pending_job(&self) -> Option<&'static str> {
+        let jobs = [
+            (self.is_writing || !self.unwritten.is_empty(), "a WAL write"),
+            (self.flush.is_some(), "a flush"),
+            (
+                self.compaction.is_some() || self.member.status().is_compacting(),
+                "a compaction",
+            ),
+            (self.defragmentation.is_some(), "a defragmentation"),
+            (
+                self.install.is_some() || !self.incoming_snapshots.is_empty(),
+                "a received snapshot",
+            ),
+            (!self.snapshots_to_save.is_empty(), "a snapshot to save"),
+            (self.long_write.is_some(), "a long write"),
+            (self.member.pending_lists() > 0, "a long list"),
+            (self.is_watch_due, "work for watchers"),
+        ];
+        jobs.into_iter()
+            .find_map(|(is_pending, name)| is_pending.then_some(name))
+    }
+
+    /// Names a queue of requests or entries that is not empty, if there is one.
+    pub(crate) fn pending_queue(&self) -> Option<&'static str> {
+        let counts = self.member.pending_counts().into_iter();
+        counts
+            .chain([("submissions", self.inbox.len())])
+            .find_map(|(name, count)| (count > 0).then_some(name))
+    }
+
     /// Returns the history if it must be stored.
     pub(crate) fn take_unstored_history(&mut self) -> Option<quorate_core::History> {
         std::mem::take(&mut self.is_history_unstored).then(|| self.member.history_summary().history)

@@ -211,6 +211,13 @@ impl World {
         );
     }
 
+    /// Returns true if the reader of a member lacks an entry up to `applied`.
+    pub(super) fn is_feed_behind(&self, number: u64, applied: u64) -> bool {
+        self.feeds
+            .get(&number)
+            .is_some_and(|reader| reader.next <= applied)
+    }
+
     /// Returns true if the committed entries from `first` on may exceed the limit of a feed.
     fn may_lag(&self, first: u64) -> bool {
         let entries = self.committed_from(first).iter();

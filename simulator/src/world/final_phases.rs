@@ -77,17 +77,26 @@ impl World {
 
     /// Returns true if no member has pending work for its disk.
     pub(crate) fn is_idle(&self) -> bool {
-        self.machines().filter_map(|m| m.running.as_ref()).all(|r| {
-            r.unwritten.is_empty()
-                && !r.is_writing
-                && r.compaction.is_none()
-                && r.defragmentation.is_none()
-                && r.install.is_none()
-                && r.incoming_snapshots.is_empty()
-                && r.snapshots_to_save.is_empty()
-                && !r.is_watch_due
-                && !r.member.status().is_compacting()
-                && r.member.status().proposals_pending() == 0
+        self.machines()
+            .filter_map(|m| m.running.as_ref())
+            .all(|r| r.pending_job().is_none() && r.member.status().proposals_pending() == 0)
+    }
+
+    /// Describes any work that is pending on a member. Beyond the atlas there may be no quorum, and damaged members may retry forever, so
+    /// only the work that needs no other member counts there.
+    pub(crate) fn pending_work(&self) -> Option<String> {
+        self.machines().find_map(|machine| {
+            let (number, running) = (machine.number, machine.running.as_ref()?);
+            let what = if self.is_feed_behind(number, running.member.status().applied()) {
+                "a feed read"
+            } else if self.plan.is_beyond && self.may_fail(number) {
+                running.is_watch_due.then_some("work for watchers")?
+            } else {
+                running
+                    .pending_job()
+                    .or_else(|| running.pending_queue().filter(|_| !self.plan.is_beyond))?
+            };
+            Some(format!("m{number} still has {what}"))
         })
     }
 

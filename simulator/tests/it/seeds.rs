@@ -40,7 +40,11 @@ fn different_seeds_give_different_runs() {
 fn seeds_pass_all_checks_and_cover_basic_events() {
     let mut coverage = quorate_simulator::coverage::Coverage::default();
     let mut committed = 0;
-    for seed in (1_000..1_010).chain(1_000_500..1_000_510) {
+    let with_many_leases = [5_002_000_000_004];
+    for seed in (1_000..1_010)
+        .chain(1_000_500..1_000_510)
+        .chain(with_many_leases)
+    {
         let report = run(seed);
         assert_eq!(
             report.ended,
@@ -58,6 +62,10 @@ fn seeds_pass_all_checks_and_cover_basic_events() {
         "put acknowledged",
         "events were trimmed",
         "long write ended",
+        "long list was built",
+        "author was reported",
+        "feed read entries from before a snapshot",
+        "quiet phase began with watchers behind",
     ] {
         assert!(coverage.count(name) > 0, "{name:?} never happened");
     }

@@ -91,6 +91,12 @@ impl Member {
         }
     }
 
+    /// Returns the number of unfinished list jobs, which [`Self::pending_counts`] lacks.
+    #[doc(hidden)]
+    pub fn pending_lists(&self) -> usize {
+        self.callers.list_jobs.len() + self.callers.list_jobs.key_requests.len()
+    }
+
     /// Replies with the ids of all leases, ordered by expiry.
     pub(super) fn list_leases(&mut self, token: Token) {
         let lessor = &self.stores.lessor;

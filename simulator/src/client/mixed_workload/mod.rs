@@ -137,8 +137,6 @@ pub struct MixedWorkload {
     /// Counter that makes written values unique.
     last_value: u64,
     is_stopped: bool,
-    /// True if all streams were closed at the last periodic check.
-    are_streams_closed: bool,
 }
 
 impl MixedWorkload {
@@ -176,7 +174,6 @@ impl MixedWorkload {
             timeout_ms: TIMEOUT_FACTOR * quorate_core::request_timeout_ms(election_ms),
             last_value: 0,
             is_stopped: false,
-            are_streams_closed: false,
             random,
         }
     }
@@ -410,10 +407,21 @@ impl Workload for MixedWorkload {
     fn stop(&mut self, _: &mut World) {
         self.is_stopped = true;
         self.network.stop();
+        self.build_watch_backlog();
+    }
+
+    fn begin_quiet(&mut self, world: &mut World) -> CheckResult {
+        self.update_model(world)?;
+        self.end_all_stalls(world)
+    }
+
+    fn end_quiet(&mut self, world: &mut World) -> CheckResult {
+        self.update_model(world)?;
+        self.check_and_close_streams(world)
     }
 
     fn is_idle(&self) -> bool {
-        self.pending.is_empty() && self.are_streams_closed && self.backups.is_empty()
+        self.pending.is_empty() && self.watch_streams.are_attached() && self.backups.is_empty()
     }
 
     fn longest_lease_ms(&self) -> Option<u64> {

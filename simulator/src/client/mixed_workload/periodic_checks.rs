@@ -36,7 +36,6 @@ impl MixedWorkload {
     /// Handles requests that have timed out, checks leases, and maintains watch streams.
     pub(super) fn run_periodic_checks(&mut self, world: &mut World) -> CheckResult {
         world.set_alarm(TIMEOUT_CHECK_MS, TIMEOUT_ALARM);
-        self.are_streams_closed = self.watch_streams.is_empty();
         let now_ms = world.now_ms();
         let late: Vec<Token> = self
             .pending

@@ -15,6 +15,9 @@ use crate::check::{ClientWatcher, Violation, WatchResponseKind};
 const STREAMS_MAX: usize = 4;
 /// Maximum number of watchers on a stream.
 const WATCHERS_MAX: usize = 3;
+/// Maximum number of watchers that are added when the faults end, and of the past revisions that each requests.
+const CROWD_WATCHERS_MAX: u64 = 16;
+const CROWD_REVISIONS_MAX: i64 = 30;
 /// Maximum time that a client does not read, in milliseconds.
 const STALL_MS: u64 = 1_500;
 /// Maximum time until a member notices that a client is gone, in milliseconds.
@@ -41,11 +44,14 @@ pub(super) struct WatchStreams {
     detached: Vec<ClientWatcher>,
     /// Streams whose clients are gone: machine, stream, and the time at which the member notices it.
     abandoned: Vec<(u64, StreamId, u64)>,
+    /// True if new streams are stalled from the start.
+    stalls_new: bool,
 }
 
 impl WatchStreams {
-    pub(super) fn is_empty(&self) -> bool {
-        self.streams.is_empty() && self.detached.is_empty() && self.abandoned.is_empty()
+    /// Returns true if every watcher has a stream, and every stream has a client.
+    pub(super) fn are_attached(&self) -> bool {
+        self.detached.is_empty() && self.abandoned.is_empty()
     }
 
     /// Returns the workload's number for the stream that has `id` in the watch hub of `machine`.
@@ -118,7 +124,7 @@ impl MixedWorkload {
             watchers: BTreeMap::new(),
             next_watch_id: 1,
             canceling: BTreeSet::new(),
-            is_stalled: false,
+            is_stalled: self.watch_streams.stalls_new,
         };
         self.watch_streams.streams.insert(number, stream);
         Some(number)
@@ -390,7 +396,7 @@ impl MixedWorkload {
         Ok(())
     }
 
-    /// Closes abandoned streams and resumes waiting watchers. After the clients have stopped, it also closes complete streams.
+    /// Closes abandoned streams and resumes waiting watchers.
     pub(super) fn maintain_streams(&mut self, world: &mut World) -> CheckResult {
         self.close_abandoned(world);
         let ready = world.ready();
@@ -400,29 +406,66 @@ impl MixedWorkload {
         {
             self.resume_watchers(world, machine)?;
         }
-        if !self.is_stopped {
-            return Ok(());
+        Ok(())
+    }
+
+    /// Adds a crowd of watchers, and stalls streams until the quiet phase. The hubs must then catch up without a write to wake them.
+    pub(super) fn build_watch_backlog(&mut self) {
+        for stream in self.watch_streams.streams.values_mut() {
+            stream.is_stalled |= self.random.one_in(2);
         }
-        let numbers: Vec<u64> = self.watch_streams.streams.keys().copied().collect();
-        for number in numbers {
-            let Some(stream) = self.watch_streams.streams.get_mut(&number) else {
-                continue;
-            };
-            stream.is_stalled = false;
-            let (machine, id) = (stream.machine, stream.id);
-            self.read_watch_stream(world, machine, id)?;
-            let Some(stream) = self.watch_streams.streams.get(&number) else {
-                continue;
-            };
-            if stream.watchers.values().all(|w| w.is_complete(&self.model)) {
-                world.hit("watch stream complete at the end");
-                if let Some(hub) = world.hub(machine) {
-                    hub.close_stream(id);
-                    world.schedule_watches(machine);
-                }
-                self.watch_streams.streams.remove(&number);
+        self.watch_streams.stalls_new = !self.random.one_in(4);
+        let oldest = self.model.keys().revision() - CROWD_REVISIONS_MAX;
+        for _ in 0..self.random.below(CROWD_WATCHERS_MAX + 1) {
+            let mut request = self.draw_watch();
+            if self.random.one_in(2) {
+                (request.key, request.range_end) = (Bytes::new(), "\0".into());
             }
+            if request.start_revision > 0 {
+                request.start_revision = request.start_revision.max(oldest);
+            }
+            self.watch_streams
+                .detached
+                .push(ClientWatcher::new(request));
         }
+    }
+
+    /// Makes all clients read again. From now on they read only when their hub reports a stream as ready.
+    pub(super) fn end_all_stalls(&mut self, world: &mut World) -> CheckResult {
+        self.watch_streams.stalls_new = false;
+        let stalled = self
+            .watch_streams
+            .streams
+            .iter()
+            .filter(|(_, stream)| stream.is_stalled);
+        for number in Vec::from_iter(stalled.map(|(number, _)| *number)) {
+            let hub = world.hub(self.watch_streams.streams[&number].machine);
+            if hub.is_some_and(|hub| hub.stats().slow_watchers > 1) {
+                world.hit("quiet phase began with watchers behind");
+            }
+            self.end_stall(world, number)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that every watcher has had all events of its member, whose hub must be idle. Then closes all streams.
+    pub(super) fn check_and_close_streams(&mut self, world: &mut World) -> CheckResult {
+        while let Some((&number, stream)) = self.watch_streams.streams.first_key_value() {
+            let machine = stream.machine;
+            let revision = world.reader(machine).map_or(0, |r| r.current_revision());
+            let mut watchers = stream.watchers.iter();
+            if let Some((id, watcher)) =
+                watchers.find(|(_, w)| !w.is_complete_at(&self.model, revision))
+            {
+                let text = format!(
+                    "m{machine} is idle at revision {revision}, and watcher {id} of stream {number} is behind: {watcher:?}"
+                );
+                return Err(Violation::new("watch promises", text));
+            }
+            world.hit("watch stream complete at the end");
+            self.close_stream(world, number);
+        }
+        self.watch_streams.detached.clear();
         Ok(())
     }
 }

@@ -377,7 +377,7 @@ impl World {
         }
     }
 
-    fn toggle_full_disk(&mut self, victim: u64, random: &mut Random) {
+    pub(super) fn toggle_full_disk(&mut self, victim: u64, random: &mut Random) {
         if let Some(at) = self.nemesis.full.iter().position(|n| *n == victim) {
             self.nemesis.full.remove(at);
             return self.fill_disk(victim, false, random);

@@ -22,24 +22,6 @@ fn assert_reaches(seed: u64, name: &str) {
 }
 
 #[test]
-fn compaction_with_one_row_per_step_ends_in_time_after_the_faults() {
-    assert_reaches(1_000_084, "long compaction was hurried after the faults");
-}
-
-#[test]
-fn progress_of_a_stream_may_come_before_a_watcher_is_created() {
-    assert_reaches(
-        1_000_084,
-        "stream told of progress before a watcher was created",
-    );
-}
-
-#[test]
-fn member_with_a_failed_read_and_a_full_disk_may_be_refused_and_starts_again() {
-    assert_reaches(1_001_133, "repair after a failed read found no room");
-}
-
-#[test]
 fn member_without_writes_is_not_repaired_from_another_history() {
     assert_reaches(
         4_000_000_009_114,

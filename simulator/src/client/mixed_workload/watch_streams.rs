@@ -497,3 +497,42 @@ fn check_stream_progress(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Trace;
+    use crate::plan::Plan;
+
+    #[test]
+    fn progress_of_a_stream_may_come_before_a_watcher_is_created() {
+        let plan = Plan::quiet(1, 1);
+        let (mut clients, mut world) = (MixedWorkload::new(&plan), World::new(plan, Trace::Off));
+        while world.step(2_000) {}
+        clients.update_model(&world).unwrap();
+        let number = clients.open_stream(&mut world, 1).unwrap();
+        let watcher = ClientWatcher::new(WatchCreate {
+            start_revision: 9,
+            ..WatchCreate::default()
+        });
+        clients
+            .create_watcher(&mut world, number, 0, watcher)
+            .unwrap();
+        let progress = WatchResponse {
+            watch_id: WatchResponse::NO_WATCH_ID,
+            revision: 1,
+            ..WatchResponse::default()
+        };
+        assert_eq!(
+            clients.handle_watch_response(&mut world, number, &progress),
+            Ok(())
+        );
+        // Once the watcher exists, the same revision is before its start.
+        clients.end_stall(&mut world, number).unwrap();
+        assert!(
+            clients
+                .handle_watch_response(&mut world, number, &progress)
+                .is_err()
+        );
+    }
+}

@@ -122,6 +122,33 @@ fn run_waits_until_a_member_that_cannot_be_read_has_restarted() {
 }
 
 #[test]
+fn compaction_with_one_row_per_step_ends_in_time_after_the_faults() {
+    let limits = Limits {
+        compaction_rows: 1,
+        ..Limits::default()
+    };
+    let (mut world, _) = Scenario::serving(1, limits);
+    for _ in 0..200 {
+        world.put(1, "k", "v");
+    }
+    world.run_ms(2_000);
+    // One event for each row would take about 100 s.
+    world.end_faults();
+    world.set_sync_ms(500);
+    world.propose(
+        1,
+        Request::Compaction(pb::CompactionRequest {
+            revision: 200,
+            physical: false,
+        }),
+    );
+    world.run_until("the end of the compaction", 10_000, |w| {
+        w.hits("compaction ended") > 0
+    });
+    assert!(world.hits("long compaction was hurried after the faults") > 0);
+}
+
+#[test]
 fn run_waits_until_watchers_of_a_closed_stream_are_dropped() {
     let (mut world, _) = Scenario::serving(1, Limits::default());
     world.run_ms(3_000);

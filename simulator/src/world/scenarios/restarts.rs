@@ -3,6 +3,7 @@ use quorate_core::{MemberChange, Request, Submission, Token, backend_path};
 use quorate_disk::SimDisk;
 use quorate_proto::membershippb::ClusterVersionSetRequest;
 
+use super::faults::uncached_limits;
 use super::{Scenario, proposal};
 use crate::Random;
 use crate::node::{CLUSTER_VERSION, DATA_DIR, EMPTY_DISK, STATE_DIVERGED, peer_url};
@@ -109,4 +110,24 @@ fn member_whose_first_start_on_an_empty_disk_fails_is_not_repaired() {
     world.run_ms(2_000);
     assert!(world.hits("repair of a new log was refused") > 0);
     assert_eq!(world.hits("member was repaired"), 0);
+}
+
+#[test]
+fn member_with_a_failed_read_and_a_full_disk_may_be_refused_and_starts_again() {
+    let (mut world, leader) = Scenario::serving(3, uncached_limits());
+    let number = 1 + leader % 3;
+    // Without history summaries, a repair must keep the old database.
+    (
+        world.world.plan.has_repairs,
+        world.world.plan.has_handshakes,
+    ) = (true, false);
+    world.run_ms(2_000);
+    world.world.toggle_full_disk(number, &mut Random::new(1));
+    world.fail_reads(number);
+    world.put(leader, "k", "flushed");
+    world.run_until("a refusal", 20_000, |w| {
+        w.hits("repair after a failed read found no room") > 0
+    });
+    world.heal_and_check();
+    assert!(world.world.is_ready(number));
 }

@@ -265,6 +265,11 @@ impl<H: History> WatchHub<H> {
         if live_revision > self.synced_revision {
             self.streams.at_mut(at).add_future_start(live_revision);
         }
+        self.begin_delivery(watcher, start_revision, next);
+    }
+
+    /// Gives a new watcher its first state. `next` is the first revision that it needs.
+    fn begin_delivery(&mut self, watcher: u32, start_revision: i64, next: i64) {
         self.enter_state(watcher, next);
         let compact_revision = self.source.compact_revision();
         if start_revision > 0 && start_revision < compact_revision {

@@ -7,7 +7,9 @@ use quorate_core::{
     SnapshotToSave, Stores, Submission, Token,
 };
 use quorate_disk::File;
-use quorate_mvcc::{CompactionJob, CompactionProgress, KeyIndexBuilder, Reader, WatchHub};
+use quorate_mvcc::{
+    CompactionJob, CompactionProgress, FileRead, KeyIndexBuilder, Reader, WatchHub,
+};
 use quorate_node::CacheTrimmer;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
@@ -73,6 +75,8 @@ pub(crate) struct RunningMember {
     pub(crate) remotes: Vec<pb::Member>,
     pub(crate) current_stores: CurrentStores,
     pub(crate) hub: WatchHub<Reader>,
+    /// File reads of the hub that have not run yet.
+    pub(crate) hub_reads: Vec<FileRead>,
     pub(crate) hub_generation: u64,
     pub(crate) is_watch_due: bool,
     /// Index up to which the digests were compared.
@@ -283,17 +287,23 @@ impl RunningMember {
         self.is_watch_due = false;
         let generation = self.current_stores.generation();
         if std::mem::replace(&mut self.hub_generation, generation) != generation {
-            self.hub.replace_source(self.current_stores.reader());
+            self.hub
+                .replace_source(self.current_stores.reader().memory_only());
+        }
+        // The newer half runs now, so reads overtake each other, and other events come between.
+        for read in self.hub_reads.split_off(self.hub_reads.len() / 2) {
+            self.hub.finish_read(read.run());
         }
         let mut more = true;
         for _ in 0..WATCH_STEPS_MAX {
             let advanced = self.hub.advance();
             more = advanced.map_err(|e| format!("cannot read history for watchers: {e}"))?;
+            self.hub_reads.extend(self.hub.take_reads());
             if !more {
                 break;
             }
         }
-        Ok(more)
+        Ok(more || !self.hub_reads.is_empty())
     }
 }
 

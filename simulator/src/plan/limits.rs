@@ -438,7 +438,8 @@ impl Limits {
             live_batch_bytes: self.live_bytes,
             stretch_rows: self.scan_rows,
             stretch_bytes: self.stretch_bytes,
-            watchers_per_step: 4,
+            watchers_per_step: [1, 4, 4, 64][(seed % 4) as usize],
+            stretches_kept: [0, 1, 32][(seed % 3) as usize],
             live_revisions_per_step: 1 + self.watch_revisions / 4,
             ..WatchOptions::default()
         }

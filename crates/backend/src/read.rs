@@ -11,9 +11,6 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-/// Most rows that [`ReadTxn::scan`] reads from one source in a step. Larger results need several steps.
-const SCAN_STEP_ROWS: usize = 1024;
-
 /// A consistent view of all tables: everything that was committed before it began, and nothing after.
 ///
 /// It neither waits for a flush nor delays one. But as long as it lives, the memory of its memtables, the pages of its commit and
@@ -115,8 +112,9 @@ impl ReadTxn {
     ) -> Result<Vec<(Bytes, Bytes)>, Error> {
         let mut out = Vec::new();
         let mut from = from.map(Bytes::copy_from_slice);
+        let step_rows = self.snapshot.file().pages().thresholds().scan_step_rows;
         while out.len() < max_rows {
-            let limit = (max_rows - out.len()).min(SCAN_STEP_ROWS);
+            let limit = (max_rows - out.len()).min(step_rows);
             let steps = self.scan_steps(table, from.as_ref().map(Bytes::as_ref), limit)?;
             // If a source returned only a part of its rows, rows of other sources after its last row must wait for the next step.
             let boundary = steps

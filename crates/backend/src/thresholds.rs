@@ -27,6 +27,8 @@ pub struct Thresholds {
     pub trims_per_search: u32,
     /// Most blocks that such a search examines while it holds the lock.
     pub search_step_blocks: usize,
+    /// Most rows that a scan reads from the file, and from each memtable, before it merges them.
+    pub scan_step_rows: usize,
 }
 
 impl Default for Thresholds {
@@ -43,6 +45,7 @@ impl Default for Thresholds {
             unused_trims_max: 120,
             trims_per_search: 12,
             search_step_blocks: 256,
+            scan_step_rows: 1024,
         }
     }
 }
@@ -63,6 +66,7 @@ impl Thresholds {
             unused_trims_max: [1, 3, usual.unused_trims_max][below(3)],
             trims_per_search: [1, 2, usual.trims_per_search][below(3)],
             search_step_blocks: [1, 3, usual.search_step_blocks][below(3)],
+            scan_step_rows: [2, 7, usual.scan_step_rows][below(3)],
         }
     }
 }

@@ -441,7 +441,6 @@ impl Limits {
             watchers_per_step: [1, 4, 4, 64][(seed % 4) as usize],
             stretches_kept: [0, 1, 32][(seed % 3) as usize],
             live_revisions_per_step: 1 + self.watch_revisions / 4,
-            ..WatchOptions::default()
         }
     }
 }

@@ -10,7 +10,6 @@ use quorate_frontend::{Message, Registry, Status};
 use quorate_mvcc::{Error, ReadLimit};
 
 use crate::fair_semaphore::FairSemaphore;
-use crate::file_reads::CONNECTION_JOBS_MAX;
 
 /// Least number of permits for each kind of work, so that a long piece of work does not hold up all others.
 const PERMITS_MIN: usize = 2;
@@ -34,7 +33,6 @@ pub(crate) const SMALL_READ: ReadLimit = ReadLimit {
 #[derive(Clone, Debug)]
 pub(crate) struct WorkPermits {
     reads: Arc<FairSemaphore>,
-    pub(crate) file_reads: Arc<FairSemaphore>,
     password_hashes: Arc<FairSemaphore>,
     store_hashes: Arc<FairSemaphore>,
 }
@@ -49,11 +47,7 @@ impl WorkPermits {
             semaphore.grow_to(processors);
             semaphore
         };
-        // They mostly wait for the disk, and a few connections must not take all permits.
-        let file_reads = semaphore("file_read");
-        file_reads.grow_to(4 * CONNECTION_JOBS_MAX);
         Self {
-            file_reads,
             reads: semaphore("large_read"),
             password_hashes: semaphore("password_hash"),
             store_hashes: semaphore("store_hash"),

@@ -1,4 +1,4 @@
-//! Small reads that need the database file, run on the blocking pool.
+//! Small reads that need the database file, run on a blocking pool of their own.
 //!
 //! Such a read takes microseconds if the kernel has cached its pages, which is less than a thread switch. So the waiting reads of a
 //! connection share one job. Reads of different connections never do, because each may also wait for the disk.
@@ -8,14 +8,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_frontend::Status;
 use quorate_frontend::connection_info::CallOrigin;
+use quorate_frontend::{Registry, Status};
+use quorate_proto::TXN_STACK_BYTES;
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
 use crate::fair_semaphore::FairSemaphore;
 
-/// Most jobs of one connection at a time.
-pub(crate) const CONNECTION_JOBS_MAX: usize = 4;
+/// Smallest and largest number of threads. The allocator keeps several MiB for each.
+const THREADS: (usize, usize) = (4, 16);
+
+/// One connection may use the threads, divided by this number.
+const CONNECTION_DIVISOR: usize = 4;
 
 /// Most reads of one job.
 const JOB_READS_MAX: usize = 32;
@@ -26,9 +31,48 @@ const JOB_TIME: Duration = Duration::from_millis(1);
 /// A read. It returns the function that hands its result over on the connection thread.
 type Read = Box<dyn FnOnce() -> Box<dyn FnOnce() + Send> + Send>;
 
+/// The threads that all connection threads of a member share. They start on demand, and end when they are idle.
+#[derive(Debug)]
+pub(crate) struct FileThreads {
+    /// Only its blocking pool is used. `None` during the drop.
+    runtime: Option<Runtime>,
+    permits: Arc<FairSemaphore>,
+    count: usize,
+}
+
+impl FileThreads {
+    /// Allows one thread for each MiB of the event log's budget, which is a share of the memory limit.
+    pub(crate) fn new(registry: &Registry, event_log_bytes: usize) -> Arc<Self> {
+        let count = (event_log_bytes >> 20).clamp(THREADS.0, THREADS.1);
+        let runtime = Builder::new_current_thread()
+            .max_blocking_threads(count)
+            .thread_name("file-read")
+            .thread_stack_size(TXN_STACK_BYTES)
+            .build();
+        Arc::new(Self {
+            runtime: Some(runtime.expect("a runtime without I/O needs nothing from the system")),
+            permits: FairSemaphore::new("file_read", count, registry.unserved_calls("file_read")),
+            count,
+        })
+    }
+}
+
+impl Drop for FileThreads {
+    /// Waits for the running reads, which keep the database open. Tokio allows that wait only outside a runtime.
+    fn drop(&mut self) {
+        let runtime = &mut self.runtime;
+        std::thread::scope(|scope| {
+            drop(std::thread::Builder::new().spawn_scoped(scope, || drop(runtime.take())))
+        });
+        if let Some(runtime) = runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
 /// The file reads of one connection thread.
 pub(crate) struct FileReads {
-    permits: Arc<FairSemaphore>,
+    threads: Arc<FileThreads>,
     connections: RefCell<BTreeMap<u64, Queue>>,
 }
 
@@ -42,10 +86,10 @@ struct Queue {
 }
 
 impl FileReads {
-    pub(crate) fn new(permits: Arc<FairSemaphore>) -> Rc<Self> {
+    pub(crate) fn new(threads: Arc<FileThreads>) -> Rc<Self> {
         let connections = RefCell::default();
         Rc::new(Self {
-            permits,
+            threads,
             connections,
         })
     }
@@ -74,7 +118,8 @@ impl FileReads {
         let mut connections = self.connections.borrow_mut();
         let queue = connections.entry(origin.connection).or_default();
         let result = change(queue);
-        if !queue.reads.is_empty() && !queue.has_new_job && queue.jobs < CONNECTION_JOBS_MAX {
+        let jobs_max = self.threads.count / CONNECTION_DIVISOR;
+        if !queue.reads.is_empty() && !queue.has_new_job && queue.jobs < jobs_max {
             (queue.jobs, queue.has_new_job) = (queue.jobs + 1, true);
             // The job serves several calls.
             origin.deadline = None;
@@ -86,13 +131,14 @@ impl FileReads {
     }
 
     async fn run_job(self: Rc<Self>, origin: CallOrigin) {
-        let permit = self.permits.acquire(origin).await;
+        let permit = self.threads.permits.acquire(origin).await;
         let mut reads = self.with_queue(origin, |queue| {
             queue.has_new_job = false;
             let count = queue.reads.len().min(JOB_READS_MAX);
             VecDeque::from_iter(queue.reads.drain(..count))
         });
-        let job = tokio::task::spawn_blocking(move || {
+        let runtime = self.threads.runtime.as_ref().expect("it is not dropped");
+        let job = runtime.spawn_blocking(move || {
             let (_permit, begun, mut done) = (permit, Instant::now(), Vec::new());
             while let Some(read) = reads.pop_front() {
                 done.push(read());
@@ -110,5 +156,27 @@ impl FileReads {
                 .rev()
                 .for_each(|read| queue.reads.push_front(read));
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn small_memory_limit_allows_few_threads_for_any_number_of_connections() {
+        let reads = FileReads::new(FileThreads::new(&Registry::new(1), 4 << 20));
+        let read = |connection| {
+            let origin = CallOrigin {
+                connection,
+                ..CallOrigin::UNKNOWN
+            };
+            reads.run(origin, || format!("{:?}", std::thread::current().id()))
+        };
+        let all = async { futures_util::future::try_join_all((0..500).map(read)).await };
+        let threads = tokio::task::LocalSet::new().run_until(all).await.unwrap();
+        assert!(BTreeSet::from_iter(threads).len() <= 4);
     }
 }

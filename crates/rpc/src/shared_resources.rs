@@ -1,5 +1,5 @@
 //! Resources that the services of all threads of a member share.
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 use quorate_frontend::memory_budget::ConnectionUsage;
@@ -8,6 +8,7 @@ use tokio::sync::Semaphore;
 
 use crate::background::BackgroundThread;
 use crate::blocking::{BlockingPool, WorkPermits};
+use crate::file_reads::FileThreads;
 
 /// Limits, locks and the background thread of one member.
 #[derive(Debug)]
@@ -15,7 +16,9 @@ pub(crate) struct SharedResources {
     pub(crate) background: BackgroundThread,
     /// Lock that lets the member run one defragmentation at a time.
     pub(crate) defragment_lock: Arc<Semaphore>,
-    pub(crate) permits: WorkPermits,
+    /// Set by the first connection thread.
+    pub(crate) file_threads: OnceLock<Arc<FileThreads>>,
+    permits: WorkPermits,
     /// Memory of the large responses to calls without a connection.
     own_usage: Arc<ConnectionUsage>,
 }
@@ -32,6 +35,7 @@ impl ResourceSlot {
             let resources = Arc::new(SharedResources {
                 background: BackgroundThread::default(),
                 defragment_lock: Arc::new(Semaphore::new(1)),
+                file_threads: OnceLock::new(),
                 permits: WorkPermits::new(registry),
                 own_usage: ConnectionUsage::new(Arc::default()),
             });

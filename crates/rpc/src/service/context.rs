@@ -29,7 +29,7 @@ use super::watch_driver::WatchDriver;
 use super::watchdog::{CommitWatchdog, LeaderWatchdog};
 use crate::blocking::{BlockingPool, drop_on_pool};
 use crate::encode::{self, Header};
-use crate::file_reads::FileReads;
+use crate::file_reads::{FileReads, FileThreads};
 use crate::leader_client::LeaderLink;
 use crate::raft_client::{Mailboxes, RaftClient, unexpected_result_status};
 use crate::shared_resources::SharedResources;
@@ -147,7 +147,8 @@ impl Context {
         let store = (generation, current.reader.clone());
         let (intake, stores) = (handles.intake.clone(), handles.live.clone());
         let resources = mailboxes.resources.share(&registry);
-        let file_reads = FileReads::new(resources.permits.file_reads.clone());
+        let new_threads = || FileThreads::new(&registry, current.reader.event_log().bytes_max());
+        let file_reads = FileReads::new(resources.file_threads.get_or_init(new_threads).clone());
         let watch = WatchDriver::new(store, watch_options, intake, stores, file_reads.clone());
         // The registry counts one thread more than there are connection threads, for the metrics listeners.
         let threads = registry.threads().saturating_sub(1);

@@ -192,7 +192,9 @@ impl WatchDriver {
     }
 
     /// Opens a watch stream for a client.
-    pub(super) fn open(&self, now_ms: u64, origin: CallOrigin) -> StreamId {
+    pub(super) fn open(&self, now_ms: u64, mut origin: CallOrigin) -> StreamId {
+        // Connections have even numbers. The reads for watchers thus get their own queue, and do not delay requests.
+        origin.connection |= 1;
         let stream = self.hub.borrow_mut().open_stream(now_ms);
         self.streams
             .borrow_mut()

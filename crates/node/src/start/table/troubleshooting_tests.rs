@@ -33,6 +33,8 @@ const EXEMPT: &[&str] = &[
     "defragmentation is already",
     "faster than it can be defragmented",
     "replaced during defragmentation",
+    // The read is repeated on another thread.
+    "the data is not in memory",
     // Only `quoratectl data` or the embedding API returns these.
     "contains no {format} member",
     "still have the lost keys",

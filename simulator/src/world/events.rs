@@ -381,6 +381,7 @@ impl World {
     /// Installs the received snapshot that waits on a member, and gives the member its new stores.
     fn install(&mut self, number: u64) -> EventResult {
         self.plan_power_loss_in_install(number);
+        let digests_kept = self.plan.limits.thresholds.recent_digests as u64;
         let Some(running) = self.running(number) else {
             return Ok(());
         };
@@ -395,7 +396,10 @@ impl World {
         let stores = running.restore(install, key_index)?;
         drop(running.member.handle_installed(stores));
         running.compared_index = install.index - 1;
-        if running.member.digest_at(install.index).is_none() {
+        // The entries that have waited for the snapshot are applied too, and may have displaced its digest.
+        let oldest = (running.member.status().applied() + 1).saturating_sub(digests_kept);
+        let checked = install.index.max(oldest);
+        if running.member.digest_at(checked).is_none() {
             let text = format!(
                 "m{number} does not know its digest after snapshot {}",
                 install.index

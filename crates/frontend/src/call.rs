@@ -165,6 +165,17 @@ impl Call {
         }
     }
 
+    /// Returns a function that tells whether [`Call::expect_response`] would succeed at that time.
+    #[doc(hidden)]
+    pub fn room_check(&self) -> impl Fn() -> bool + use<> {
+        let connection = self.connection.clone();
+        move || {
+            connection
+                .as_ref()
+                .is_none_or(|connection| connection.unsent.has_room())
+        }
+    }
+
     /// Returns true if so many responses are unread that only small ones may be made without reserved memory.
     #[doc(hidden)]
     pub fn is_memory_short(&self) -> bool {

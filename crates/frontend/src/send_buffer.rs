@@ -262,11 +262,16 @@ impl ByteBudget {
             .any(|budget| budget.total_unreserved() >= budget.limits.hard_limit_bytes / 2)
     }
 
-    /// Sets `bytes` aside for a response of this connection, unless its unread and expected ones fill its soft limit, or
-    /// those of all connections take much memory.
-    pub(crate) fn expect_response(self: &Rc<Self>, bytes: usize) -> Option<ExpectedResponse> {
+    /// Returns false if the unread and expected responses of this connection fill its soft limit, or those of all connections
+    /// take much memory.
+    pub(crate) fn has_room(&self) -> bool {
         let taken = self.bytes.get() + self.expected.get();
-        if taken >= self.limits.soft_limit_bytes || self.is_halfway_to_hard_limit() {
+        taken < self.limits.soft_limit_bytes && !self.is_halfway_to_hard_limit()
+    }
+
+    /// Sets `bytes` aside for a response of this connection, if it has room.
+    pub(crate) fn expect_response(self: &Rc<Self>, bytes: usize) -> Option<ExpectedResponse> {
+        if !self.has_room() {
             return None;
         }
         self.expected.set(self.expected.get() + bytes);

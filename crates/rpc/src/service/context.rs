@@ -197,7 +197,7 @@ impl Context {
         Ref::map(self.stores(), |current| &current.reader)
     }
 
-    /// Runs a small read on this thread. If it needs the file, runs it again on the blocking pool.
+    /// Runs a small read on this thread. If it needs the file, runs it again on a file thread.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         origin: CallOrigin,

@@ -5,7 +5,7 @@
 //! (`Mailboxes::published`). The task takes the flag and advances the hub, which reads the log and queues responses for the
 //! matching watchers (`mvcc/src/watch/delivery.rs`). Then it wakes their streams, which send the responses (`watch.rs`).
 //!
-//! The hub's reader is memory-only. The driver runs the hub's file reads on the blocking pool.
+//! The hub's reader is memory-only. The driver runs the hub's file reads on the file threads.
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::{Future as _, poll_fn};

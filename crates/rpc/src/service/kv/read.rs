@@ -38,11 +38,6 @@ pub(super) trait ReadRequest: Send + Sync + 'static {
         limit: Option<ReadLimit>,
     ) -> Result<(Message, Self::Summary), Error>;
 
-    /// Returns the limit of a small read on the blocking pool, for which memory is set aside.
-    fn file_read_limit(&self, _reader: &Reader) -> ReadLimit {
-        SMALL_READ
-    }
-
     /// Pins the revision for a large read.
     fn pin(&self, reader: &Reader, limit: ReadLimit) -> Result<PinnedRead, Error>;
 
@@ -77,16 +72,6 @@ impl ReadRequest for pb::RangeRequest {
         let result = reader.range_within(self, limit.unwrap_or(usual))?;
         let answer = encode::range(&Header::new(view, result.revision), &result);
         Ok((answer, result.kvs.len()))
-    }
-
-    fn file_read_limit(&self, reader: &Reader) -> ReadLimit {
-        if !self.range_end.is_empty() {
-            return SMALL_READ;
-        }
-        ReadLimit {
-            bytes_max: reader.record_len(&self.key).unwrap_or(0) + TINY_READ.bytes_max,
-            ..SMALL_READ
-        }
     }
 
     fn pin(&self, reader: &Reader, limit: ReadLimit) -> Result<PinnedRead, Error> {
@@ -193,7 +178,7 @@ pub(super) fn read_inline_or_on_pool(
                 .would_block()
                 .then(|| read_file(&context, call, request.clone()));
             return UnaryResponse::later(async move {
-                let read = match OptionFuture::from(small.flatten()).await {
+                let read = match OptionFuture::from(small).await {
                     None | Some(Ok(Err(Error::TooLarge))) => {
                         Box::pin(read_large(&context, &pool, request.clone())).await
                     }
@@ -213,21 +198,18 @@ pub(super) fn read_inline_or_on_pool(
 /// Result of [`ReadRequest::read_small`].
 type SmallRead<R> = Result<(Message, <R as ReadRequest>::Summary), Error>;
 
-/// Begins a small read on the blocking pool. Returns `None` if there is no memory for its response.
+/// Begins a small read on a file thread.
 fn read_file<R: ReadRequest>(
     context: &Context,
     call: &Call,
     request: Arc<R>,
-) -> Option<impl Future<Output = Result<SmallRead<R>, Status>> + use<R>> {
+) -> impl Future<Output = Result<SmallRead<R>, Status>> + use<R> {
     let (reader, view) = (context.reader().blocking(), context.handles.view.clone());
-    let limit = request.file_read_limit(&reader);
-    let room = call.expect_response(limit.bytes_max)?;
-    let read = move || request.read_small(&reader, &view, Some(limit));
-    let read = context.file_reads.run(call.origin(), read);
-    Some(async move {
-        let _room = room;
-        read.await
-    })
+    let read =
+        move |has_room: bool| request.read_small(&reader, &view, (!has_room).then_some(TINY_READ));
+    context
+        .file_reads
+        .respond(call.origin(), Box::new(call.room_check()), read)
 }
 
 /// Measures and encodes a large read on the blocking pool. Returns its response and its summary for the metrics.

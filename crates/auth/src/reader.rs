@@ -296,16 +296,7 @@ impl AuthReader {
         operation: &Operation<'_>,
         keys_of_lease: impl Fn(LeaseId) -> Vec<Bytes>,
     ) -> Result<(), Error> {
-        if !self.is_enabled() {
-            return Ok(());
-        }
-        authorize::authorize(
-            &self.shared.snapshot(),
-            identity,
-            stage,
-            operation,
-            keys_of_lease,
-        )
+        self.authorize_borrowed(identity, stage, operation, keys_of_lease)
     }
 
     /// Checks that the caller has the listed accesses.
@@ -336,6 +327,9 @@ impl AuthReader {
         operation: &Operation<'_>,
         keys_of_lease: impl Fn(LeaseId) -> K,
     ) -> Result<(), Error> {
+        if !self.is_enabled() {
+            return Ok(());
+        }
         authorize::authorize(
             &self.shared.snapshot(),
             identity,

@@ -195,7 +195,10 @@ impl Backend {
     pub fn value(&self, rev: Revision) -> Result<Option<Bytes>, Error> {
         match self.shared.value_in_memory(rev) {
             Some(value) => Ok(Some(value)),
-            None => self.access.check().and_then(|()| self.shared.value(rev)),
+            None => self
+                .access
+                .check()
+                .and_then(|()| self.shared.value_in_file(rev)),
         }
     }
 
@@ -354,9 +357,14 @@ impl Shared {
     }
 
     pub(crate) fn value(&self, rev: Revision) -> Result<Option<Bytes>, Error> {
-        if let Some(value) = self.value_in_memory(rev) {
-            return Ok(Some(value));
+        match self.value_in_memory(rev) {
+            Some(value) => Ok(Some(value)),
+            None => self.value_in_file(rev),
         }
+    }
+
+    /// Reads and caches a record that was not found in memory.
+    fn value_in_file(&self, rev: Revision) -> Result<Option<Bytes>, Error> {
         // The snapshot is taken after the search in the memtables, so it has all rows that were flushed since.
         let block =
             self.read_file(|snapshot| snapshot.blocks().read(rev, &[], self.cache.around(rev)))?;

@@ -150,7 +150,6 @@ mod state;
 mod value_cache;
 
 mod damage;
-mod dirty_pages;
 mod paged_file;
 mod redb_file;
 mod redb_storage;

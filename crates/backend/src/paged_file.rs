@@ -26,7 +26,6 @@
 
 use crate::checksum::crc32c_append;
 use crate::damage::{Damage, PageDamage, REMEDY};
-use crate::dirty_pages::DirtyPages;
 use crate::error::Error;
 use crate::superblock::{Decoded, FORMAT_VERSION, SUPERBLOCK_BYTES, Superblock, is_bbolt};
 use crate::thresholds::Thresholds;
@@ -67,8 +66,6 @@ pub(crate) struct PagedFile {
     len: AtomicU64,
     superblock: Mutex<SuperblockState>,
     groups: RwLock<Vec<Option<Group>>>,
-    /// Pages that redb wrote since the last sync, unless there were too many.
-    dirty_pages: DirtyPages,
     /// Held during every write.
     write_lock: Mutex<()>,
     /// Set by the first failed write or sync. Nothing is written after that.
@@ -192,7 +189,6 @@ impl PagedFile {
                 pending: false,
             }),
             groups: RwLock::new(groups),
-            dirty_pages: DirtyPages::default(),
             write_lock: Mutex::new(()),
             failed: AtomicBool::new(false),
             is_bulk_loading: AtomicBool::new(false),
@@ -245,17 +241,13 @@ impl PagedFile {
             .store(is_bulk_loading, Ordering::Release);
     }
 
-    /// Writes the cached pages to the file and syncs it; the writer may continue during the sync. Does nothing after a failed
-    /// write, which has already returned its error.
+    /// Syncs the file; the writer may continue meanwhile. Does nothing after a failed write, which has already returned its error.
     pub(crate) fn write_back(&self) -> Result<(), Error> {
-        let writer = self.write_lock.lock();
         if self.failed.load(Ordering::Acquire) {
             return Ok(());
         }
-        let written = self.dirty_pages.write_out(&*self.file, &self.thresholds());
-        drop(writer);
-        written
-            .and_then(|()| self.file.sync_data())
+        self.file
+            .sync_data()
             .inspect_err(|_| self.block_writes())
             .map_err(|source| io_error(&self.path, source))
     }
@@ -283,8 +275,6 @@ impl PagedFile {
             return Ok(());
         }
         self.write_guarded(|| {
-            self.dirty_pages
-                .write_out(&*self.file, &self.thresholds())?;
             self.write_checksums()?;
             self.sync_superblock(&mut self.superblock.lock())
         })
@@ -408,7 +398,7 @@ impl PagedFile {
     /// Reads pages of one group and verifies each of them.
     fn read_pages(&self, first: u64, out: &mut [u8]) -> io::Result<()> {
         self.load_group(first / GROUP_PAGES)?;
-        let read = self.dirty_pages.read(&*self.file, first, out);
+        let read = read_exact_at(&*self.file, out, page_offset(first));
         read.map_err(|error| {
             let text = format!("cannot read at byte {}: {error}", page_offset(first));
             io::Error::new(error.kind(), format!("{text}; if this persists, {REMEDY}"))
@@ -438,7 +428,10 @@ impl PagedFile {
         Ok(())
     }
 
-    /// Writes pages of one group, at the next sync at the latest, and records their checksums.
+    /// Writes pages of one group, and records their checksums.
+    ///
+    /// Neighbouring writes are not merged. Linux would cache them as one large folio, and treat all of it as dirty when one of
+    /// its pages is reused.
     fn write_pages(&self, first: u64, data: &[u8]) -> io::Result<()> {
         self.load_group(first / GROUP_PAGES)?;
         {
@@ -452,8 +445,7 @@ impl PagedFile {
             }
             group.dirty = true;
         }
-        self.dirty_pages
-            .write(&*self.file, first, data, &self.thresholds())
+        self.file.write_all_at(data, page_offset(first))
     }
 
     /// Writes the checksum pages that have changed.
@@ -503,8 +495,6 @@ impl PagedFile {
         }
         drop(superblock);
         if len < self.len.load(Ordering::Acquire) {
-            self.dirty_pages
-                .write_out(&*self.file, &self.thresholds())?;
             self.clear_checksums(len)?;
         }
         self.file.set_len(physical_len(len))?;
@@ -572,7 +562,7 @@ fn checksums_offset(group: u64) -> u64 {
     (SUPERBLOCK_PAGES + group * (GROUP_PAGES + 1)) * PAGE_BYTES
 }
 
-pub(crate) fn page_offset(page: u64) -> u64 {
+fn page_offset(page: u64) -> u64 {
     checksums_offset(page / GROUP_PAGES) + (1 + page % GROUP_PAGES) * PAGE_BYTES
 }
 

@@ -9,12 +9,6 @@ pub struct Thresholds {
     pub large_value_bytes: usize,
     /// Rows per chunk of a memtable, which thus grows without moving its rows.
     pub memtable_chunk_rows: usize,
-    /// Most pages in the write-back cache. If there are more, all are written.
-    pub dirty_pages_max: usize,
-    /// Most pages in one write from that cache.
-    pub write_pages_max: usize,
-    /// Smallest write that bypasses that cache.
-    pub write_through_bytes: usize,
     /// Size up to which consecutive wanted rows share a block of the value cache.
     pub block_run_bytes: usize,
     /// Most bytes that a miss of the value cache reads on each side of the wanted row.
@@ -36,9 +30,6 @@ impl Default for Thresholds {
         Self {
             large_value_bytes: 512,
             memtable_chunk_rows: 1024,
-            dirty_pages_max: 2048,
-            write_pages_max: 256,
-            write_through_bytes: 64 << 10,
             block_run_bytes: 8 << 10,
             around_bytes_max: 4096,
             around_divisor: 1024,
@@ -57,9 +48,6 @@ impl Thresholds {
         Self {
             large_value_bytes: [1, 16, usual.large_value_bytes][below(3)],
             memtable_chunk_rows: [1, 3, usual.memtable_chunk_rows][below(3)],
-            dirty_pages_max: [1, 5, usual.dirty_pages_max][below(3)],
-            write_pages_max: [1, 3, usual.write_pages_max][below(3)],
-            write_through_bytes: [4 << 10, 8 << 10, usual.write_through_bytes][below(3)],
             block_run_bytes: [1, 300, usual.block_run_bytes][below(3)],
             around_bytes_max: [100, 500, usual.around_bytes_max][below(3)],
             around_divisor: [1, 16, usual.around_divisor][below(3)],

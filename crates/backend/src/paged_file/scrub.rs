@@ -72,7 +72,7 @@ impl PagedFile {
         };
         let expected = group.checksums[to_usize(page % GROUP_PAGES)?];
         let mut content = [0; PAGE_LEN];
-        self.dirty_pages.read(direct, page, &mut content)?;
+        read_exact_at(direct, &mut content, page_offset(page))?;
         let is_stored = group.dirty || entry(&stored_checksums(direct, page)?, page) == expected;
         Ok(is_stored && (expected == UNWRITTEN || expected == self.checksum(page, &content)))
     }

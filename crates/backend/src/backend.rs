@@ -26,6 +26,7 @@ mod damaged_file;
 mod defragment;
 mod file_writer;
 mod memory_only;
+mod relocation;
 mod replaced_file;
 mod tuning;
 mod usage;
@@ -37,6 +38,7 @@ pub use defragment::{
 use file_writer::FileWriter;
 pub use memory_only::forbid_file_reads;
 pub(crate) use memory_only::{FileAccess, debug_assert_may_block};
+pub use relocation::RelocationJob;
 
 /// The storage backend: tables in a file, and the batches that were applied since the last flush.
 ///

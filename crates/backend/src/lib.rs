@@ -79,7 +79,7 @@
 //! A row of [`Table::Key`] with a value of about 512 bytes or more keeps only its *head*: key, revisions, lease, and the position
 //! of the value. The values lie packed in *chunks*, rows of a second table that fill their pages exactly. Readers get whole
 //! records, except from [`ReadTxn::visit_heads`], which reads no chunk. A chunk is deleted together with its last value, in the
-//! same transaction; a defragmentation frees the rest of the deleted values.
+//! same transaction. A compaction of `quorate_mvcc` also moves the surviving values out of sparse chunks.
 //!
 //! Files of format version 1 have no chunks. They are read and written in that format until a defragmentation copies them.
 //!
@@ -149,6 +149,7 @@ mod size_accounting;
 mod state;
 mod value_cache;
 
+mod chunk_usage;
 mod damage;
 mod paged_file;
 mod redb_file;
@@ -169,11 +170,11 @@ pub use bytes;
 pub use quorate_disk;
 
 pub use apply::ApplyTxn;
-#[doc(hidden)]
-pub use backend::forbid_file_reads;
 pub use backend::{
     Backend, COPY_SUFFIX, DefragmentJob, DefragmentOptions, DefragmentResult, DefragmentStep,
 };
+#[doc(hidden)]
+pub use backend::{RelocationJob, forbid_file_reads};
 #[doc(hidden)]
 pub use damage::DamagedValue;
 pub use error::Error;

@@ -20,10 +20,11 @@ use std::sync::Arc;
 
 mod chunks;
 mod copy;
+mod relocate;
 mod snapshot;
 
 use chunks::{CHUNKS, ChunkWriter, LIVE_BYTES};
-pub(crate) use snapshot::{Snapshot, owned_row};
+pub(crate) use snapshot::{Snapshot, ValuePlace, owned_row};
 
 /// Name of the table of the state row.
 const STATE_TABLE: &str = "quorate";

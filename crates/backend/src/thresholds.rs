@@ -23,6 +23,12 @@ pub struct Thresholds {
     pub search_step_blocks: usize,
     /// Most rows that a scan reads from the file, and from each memtable, before it merges them.
     pub scan_step_rows: usize,
+    /// Unused bytes in chunks that never cause a relocation.
+    pub unused_bytes_min: u64,
+    /// Bytes of values after which a relocation commits. Each commit also writes redb's map of free pages.
+    pub relocation_step_bytes: usize,
+    /// Number of emptied chunks after which it commits. Each may need a read from the disk.
+    pub relocation_step_chunks: usize,
 }
 
 impl Default for Thresholds {
@@ -37,6 +43,9 @@ impl Default for Thresholds {
             trims_per_search: 12,
             search_step_blocks: 256,
             scan_step_rows: 1024,
+            unused_bytes_min: 1 << 20,
+            relocation_step_bytes: 4 << 20,
+            relocation_step_chunks: 512,
         }
     }
 }
@@ -55,6 +64,9 @@ impl Thresholds {
             trims_per_search: [1, 2, usual.trims_per_search][below(3)],
             search_step_blocks: [1, 3, usual.search_step_blocks][below(3)],
             scan_step_rows: [2, 7, usual.scan_step_rows][below(3)],
+            unused_bytes_min: [1, 40 << 10, usual.unused_bytes_min][below(3)],
+            relocation_step_bytes: [2 << 10, 20 << 10, usual.relocation_step_bytes][below(3)],
+            relocation_step_chunks: [2, 9, usual.relocation_step_chunks][below(3)],
         }
     }
 }

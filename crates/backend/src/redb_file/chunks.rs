@@ -1,7 +1,7 @@
 //! Large values, packed into chunks.
 //!
 //! Each transaction writes the values that it adds one after another, into new chunks. So a chunk never changes, and values of
-//! neighbouring revisions share it. It is deleted in the transaction that deletes the last [`Head`] that refers to it.
+//! neighbouring revisions share it. It is deleted in the transaction that deletes or relocates the last [`Head`] that refers to it.
 //!
 //! In a damaged file no chunk is added or deleted: new values stay in their rows, and unused chunks stay until the file is copied.
 
@@ -214,15 +214,18 @@ impl<'a> ChunkReader<'a> {
         })
     }
 
+    /// Returns the length of a row's whole record, and the numbers of the chunks that have its value.
+    pub(super) fn extent(&self, row: &[u8]) -> Result<(usize, Range<u64>), redb::Error> {
+        let head = self.chunks.map_or(Ok(None), |_| decode(row))?;
+        Ok(head.map_or((row.len(), 0..0), |head| (head.record_len(), head.chunks())))
+    }
+
     pub(super) fn stored_row<'r>(
         &self,
         revision: Revision,
         stored: AccessGuard<'r, &'static [u8]>,
     ) -> Result<StoredRow<'r>, redb::Error> {
-        let head = self.chunks.map_or(Ok(None), |_| decode(stored.value()))?;
-        let (record_len, chunks) = head.map_or((stored.value().len(), 0..0), |head| {
-            (head.record_len(), head.chunks())
-        });
+        let (record_len, chunks) = self.extent(stored.value())?;
         Ok(StoredRow {
             revision,
             stored,

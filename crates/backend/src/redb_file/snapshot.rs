@@ -7,11 +7,11 @@ use crate::block::{Block, ROW_OVERHEAD_BYTES, ReadAround};
 use crate::damage::{PageDamage, cause};
 use crate::error::Error;
 use crate::paged_file::corrupt;
-use crate::revision::{Revision, RevisionRow};
+use crate::revision::{Revision, RevisionKey, RevisionRow};
 use crate::table::Table;
 use bytes::Bytes;
 use redb::{AccessGuard, ReadOnlyTable, ReadableDatabase, ReadableTable};
-use std::ops::{Bound, ControlFlow};
+use std::ops::{Bound, ControlFlow, Range};
 use std::sync::Arc;
 
 type Rows = ReadOnlyTable<&'static [u8], &'static [u8]>;
@@ -25,6 +25,14 @@ pub(crate) struct Snapshot {
     chunks: Option<Chunks>,
     /// Keeps the file open, since redb's reads fail after it is closed.
     file: Arc<RedbFile>,
+}
+
+/// The place of a row's value.
+pub(crate) struct ValuePlace {
+    pub(crate) key: RevisionKey,
+    pub(crate) record_len: usize,
+    /// Numbers of its chunks; empty if the value is in the row.
+    pub(crate) chunks: Range<u64>,
 }
 
 /// Reader of blocks. It keeps the last chunk, which redb's small cache may drop at once.
@@ -157,6 +165,30 @@ impl Snapshot {
             let (head, record_len) = reader.head(stored)?;
             Ok(row(rev, tombstone, head, record_len))
         })
+    }
+
+    /// Calls a function with the rows from `from` on, while it returns true. Returns the revision of the first row after these.
+    pub(crate) fn visit_places(
+        &self,
+        from: Revision,
+        mut visit: impl FnMut(ValuePlace) -> bool,
+    ) -> Result<Option<Revision>, Error> {
+        let reader = self.reader(Table::Key);
+        let (mut wants_more, mut next) = (true, None);
+        self.visit_stored_revisions(from, Revision::MAX, |rev, tombstone, stored| {
+            if !wants_more {
+                next = Some(rev);
+                return Ok(ControlFlow::Break(()));
+            }
+            let (key, (record_len, chunks)) = (rev.table_key(tombstone), reader.extent(stored)?);
+            wants_more = visit(ValuePlace {
+                key,
+                record_len,
+                chunks,
+            });
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(next)
     }
 
     /// Returns the record of a revision, also of a tombstone.

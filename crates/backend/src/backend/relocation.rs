@@ -1,0 +1,210 @@
+//! Relocation: moves the surviving values out of sparse chunks, so that the file reuses their space.
+//!
+//! A chunk does not know its rows. So the job reads the use of all chunks, scans the heads to find the runs
+//! ([`ChunkUsage`]), and scans them again to move the values. It stores no progress, because each commit only replaces rows by
+//! equal ones.
+
+use super::{Backend, Shared};
+use crate::chunk_usage::ChunkUsage;
+use crate::error::Error;
+use crate::redb_file::{RedbFile, Snapshot, ValuePlace};
+use crate::revision::{Revision, RevisionKey};
+use crate::table::Table;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::{Arc, Weak};
+
+/// A relocation begins when the unused bytes in chunks exceed the size in use, divided by this number.
+const BEGIN_DIVISOR: u64 = 4;
+/// It lowers them to the size in use, divided by this number. The margin keeps the scans rare.
+const END_DIVISOR: u64 = 5;
+
+/// A relocation in small steps. Reads, flushes and other writes may run between them, and the job may be dropped at any time.
+#[doc(hidden)]
+pub struct RelocationJob {
+    backend: Backend,
+    /// The file to which the numbers of the chunks belong.
+    file: Weak<RedbFile>,
+    /// Newest row that the scans read.
+    last: Option<Revision>,
+    /// Row at which the running scan continues.
+    from: Revision,
+    /// Bytes of values after which the next commit follows, if the thresholds allow as many. It doubles with each commit.
+    step_bytes: usize,
+    phase: Phase,
+}
+
+enum Phase {
+    Counting(ChunkUsage),
+    Linking(ChunkUsage),
+    Moving { sparse: BTreeSet<u64>, batch: Batch },
+    Done,
+}
+
+/// The rows of the next commit.
+#[derive(Default)]
+struct Batch {
+    keys: Vec<RevisionKey>,
+    bytes: usize,
+    chunks: BTreeSet<u64>,
+}
+
+impl Backend {
+    /// Creates the job that should follow a deletion of rows. After it, the unused space in chunks is at most a quarter of the
+    /// size in use, plus 1 MiB.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn relocate(&self) -> RelocationJob {
+        RelocationJob {
+            backend: self.clone(),
+            file: Arc::downgrade(self.snapshot().file()),
+            last: self.flushed_revision(),
+            from: Revision::MIN,
+            step_bytes: usize::MAX,
+            phase: Phase::Counting(ChunkUsage::default()),
+        }
+    }
+}
+
+impl RelocationJob {
+    /// Begins with the smallest commits, which free the space for larger ones.
+    pub(super) fn for_full_disk(self) -> Self {
+        Self {
+            step_bytes: 1,
+            ..self
+        }
+    }
+
+    /// Runs one step, and returns true if more are needed. The job ends early if the file is damaged or was replaced.
+    ///
+    /// # Errors
+    /// Same as [`MaintenanceTxn::commit`](crate::MaintenanceTxn::commit), or the file is unreadable.
+    ///
+    /// # Durability
+    /// A step commits at most once. After a crash, each value is at its old place or at its new one.
+    pub fn step(&mut self) -> Result<bool, Error> {
+        let phase = std::mem::replace(&mut self.phase, Phase::Done);
+        let snapshot = self.backend.snapshot();
+        if self.backend.has_damage() || self.file.as_ptr() != Arc::as_ptr(snapshot.file()) {
+            return Ok(false);
+        }
+        let next = match phase {
+            Phase::Counting(usage) => self.count(snapshot.file(), usage),
+            Phase::Linking(usage) => self.link(&snapshot, usage),
+            Phase::Moving { sparse, batch } => self.move_values(&snapshot, sparse, batch),
+            Phase::Done => Ok(Phase::Done),
+        };
+        self.phase = match next {
+            Err(error) if self.backend.gets_around(&error) => Phase::Done,
+            next => next?,
+        };
+        Ok(!matches!(self.phase, Phase::Done))
+    }
+
+    fn count(&self, file: &RedbFile, mut usage: ChunkUsage) -> Result<Phase, Error> {
+        let allowed =
+            self.rows_bytes() / BEGIN_DIVISOR + file.pages().thresholds().unused_bytes_min;
+        Ok(if file.read_chunk_usage(&mut usage)? {
+            Phase::Counting(usage)
+        } else if usage.unused_bytes() > allowed {
+            Phase::Linking(usage)
+        } else {
+            Phase::Done
+        })
+    }
+
+    fn link(&mut self, snapshot: &Snapshot, mut usage: ChunkUsage) -> Result<Phase, Error> {
+        let has_more = self.scan(snapshot, |place| {
+            usage.link(place.chunks);
+            true
+        })?;
+        if has_more {
+            return Ok(Phase::Linking(usage));
+        }
+        self.from = Revision::MIN;
+        Ok(Phase::Moving {
+            sparse: usage.sparsest(self.rows_bytes() / END_DIVISOR),
+            batch: Batch::default(),
+        })
+    }
+
+    fn move_values(
+        &mut self,
+        snapshot: &Snapshot,
+        sparse: BTreeSet<u64>,
+        mut batch: Batch,
+    ) -> Result<Phase, Error> {
+        let limits = snapshot.file().pages().thresholds();
+        let bytes_max = self.step_bytes.min(limits.relocation_step_bytes);
+        let has_room = |batch: &Batch| {
+            batch.bytes < bytes_max && batch.chunks.len() < limits.relocation_step_chunks
+        };
+        let has_more = self.scan(snapshot, |place| {
+            if !place.chunks.is_empty() && sparse.contains(&place.chunks.start) {
+                batch.keys.push(place.key);
+                batch.bytes += place.record_len;
+                batch.chunks.extend(place.chunks);
+            }
+            has_room(&batch)
+        })?;
+        if !(batch.keys.is_empty() || has_more && has_room(&batch)) {
+            self.backend
+                .shared
+                .rewrite(&std::mem::take(&mut batch).keys)?;
+            self.step_bytes = self.step_bytes.saturating_mul(2);
+        }
+        Ok(match has_more {
+            true => Phase::Moving { sparse, batch },
+            false => Phase::Done,
+        })
+    }
+
+    /// Visits the next rows while `visit` returns true. Returns false at the end of the scan.
+    fn scan(
+        &mut self,
+        snapshot: &Snapshot,
+        mut visit: impl FnMut(ValuePlace) -> bool,
+    ) -> Result<bool, Error> {
+        let mut rows_left = snapshot.file().pages().thresholds().scan_step_rows;
+        let next = snapshot.visit_places(self.from, |place| {
+            rows_left -= 1;
+            visit(place) && rows_left > 0
+        })?;
+        self.from = next.unwrap_or(self.from);
+        Ok(next.is_some() && next <= self.last)
+    }
+
+    fn rows_bytes(&self) -> u64 {
+        self.backend.shared.view.read().durable.rows_bytes
+    }
+}
+
+impl Shared {
+    /// Writes the values of rows into new chunks. Their records stay the same, so neither the cache nor a running
+    /// defragmentation needs to know.
+    fn rewrite(&self, keys: &[RevisionKey]) -> Result<(), Error> {
+        // The rows are read under the lock, or a deleted one could come back.
+        let mut file = self.writer.lock();
+        let old = Arc::clone(&self.view.read().snapshot);
+        let mut rows = Vec::with_capacity(keys.len());
+        for key in keys {
+            rows.extend(
+                old.get(Table::Key, key.as_bytes())?
+                    .map(|record| (*key, record)),
+            );
+        }
+        let (guard, snapshot) =
+            self.write_file(&mut file, |engine, state| engine.rewrite(&rows, state))?;
+        self.view.write().snapshot = snapshot;
+        guard.disarm();
+        Ok(())
+    }
+}
+
+impl fmt::Debug for RelocationJob {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RelocationJob")
+            .field("from", &self.from)
+            .finish_non_exhaustive()
+    }
+}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use quorate_backend::{ReadTxn, Revision, Table};
+use quorate_backend::{ReadTxn, RelocationJob, Revision, Table};
 
 use crate::Error;
 use crate::hash::{CompactionHash, KeptRows, KvHasher};
@@ -37,7 +37,7 @@ const INDEX_CHUNKS_PER_STEP: usize = 16;
 ///
 /// # Durability
 /// The requested compact revision is stored with the batch that requested it. If a restart interrupts the job,
-/// [`Store::pending_compaction`](crate::Store::pending_compaction) creates it again, until its last step has stored that it is
+/// [`Store::pending_compaction`](crate::Store::pending_compaction) creates it again, until it has stored that it is
 /// finished:
 ///
 /// | state found at restart | cause | action |
@@ -102,6 +102,8 @@ enum State {
         hash: u32,
         gone: Vec<(Revision, bool)>,
     },
+    /// Frees the space that the deleted values share with others.
+    Relocating(RelocationJob, CompactionSummary),
     Ended(CompactionSummary),
 }
 
@@ -158,6 +160,11 @@ impl CompactionJob {
             State::Finishing { hash, gone } => {
                 let (hash, gone) = (*hash, std::mem::take(gone));
                 self.finish(hash, &gone)?;
+            }
+            State::Relocating(job, summary) => {
+                if !job.step()? {
+                    self.state = State::Ended(*summary);
+                }
             }
             State::Ended(_) => {}
         }
@@ -341,11 +348,12 @@ impl CompactionJob {
                 revision,
             });
         }
-        self.state = State::Ended(CompactionSummary {
+        let summary = CompactionSummary {
             revision: self.revision,
             deleted_rows: self.deleted_rows,
             hash: self.keeps_hash.then_some(hash),
-        });
+        };
+        self.state = State::Relocating(self.shared.backend.relocate(), summary);
         Ok(())
     }
 }

@@ -28,6 +28,7 @@ mod file_writer;
 mod memory_only;
 mod relocation;
 mod replaced_file;
+mod shrink;
 mod tuning;
 mod usage;
 

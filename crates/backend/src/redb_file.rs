@@ -13,14 +13,19 @@ use crate::superblock::CHUNKS_VERSION;
 use crate::table::{CONSISTENT_INDEX_KEY, TERM_KEY, Table};
 use bytes::Bytes;
 use quorate_disk::Disk;
-use redb::{Builder, Database, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
-use std::ops::Bound;
+use redb::{
+    Builder, Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
+    WriteTransaction,
+};
+use std::ops::{Bound, Range};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 mod chunks;
 mod copy;
 mod relocate;
+mod shrink;
 mod snapshot;
 
 use chunks::{CHUNKS, ChunkWriter, LIVE_BYTES};
@@ -36,11 +41,15 @@ const DIGEST_KEY: &[u8] = b"digest";
 const DAMAGE_KEY: &[u8] = b"damage";
 /// Suffix of the file name while the file is being created.
 const TEMPORARY_SUFFIX: &str = ".new";
+/// Progress that a repair reports only before it falls back to an older commit. Source: redb 4.4.0 `src/db.rs` `do_repair`.
+const FALLBACK_PROGRESS: Range<f64> = 0.1..0.5;
 
 /// A redb database in a file. The caller must not write from two threads at once.
 pub(crate) struct RedbFile {
     database: Database,
     storage: RedbStorage,
+    /// True if the opening had to rebuild redb's map of free pages.
+    pub(crate) was_rebuilt: bool,
 }
 
 /// An opened file and the state that was read from it.
@@ -103,14 +112,33 @@ impl RedbFile {
     /// Opens or creates the redb database in a paged file.
     pub(crate) fn with_pages(pages: Arc<PagedFile>, options: &Options) -> Result<RedbFile, Error> {
         let storage = RedbStorage::new(pages);
+        RedbFile::with_storage(storage.clone(), storage, options)
+    }
+
+    /// Opens or creates the redb database on `backend`, which leads to `storage`.
+    fn with_storage(
+        storage: RedbStorage,
+        backend: impl StorageBackend,
+        options: &Options,
+    ) -> Result<RedbFile, Error> {
+        let was_rebuilt = Arc::new(AtomicBool::new(false));
+        let rebuilds = Arc::clone(&was_rebuilt);
         let database = Builder::new()
             .set_cache_size(options.page_cache_bytes)
-            // Every commit stores the data that quick repair needs. If that data is missing, a full repair could end at an older
-            // commit, which must not happen without the operator's consent.
-            .set_repair_callback(redb::RepairSession::abort)
-            .create_with_backend(storage.clone())
+            // Only an interrupted `shrink` needs a repair. It must not end at an older commit without the operator's consent.
+            .set_repair_callback(move |repair| {
+                rebuilds.store(true, Ordering::Relaxed);
+                if FALLBACK_PROGRESS.contains(&repair.progress()) {
+                    repair.abort();
+                }
+            })
+            .create_with_backend(backend)
             .map_err(|error| storage.convert_error(error))?;
-        Ok(RedbFile { database, storage })
+        Ok(RedbFile {
+            database,
+            storage,
+            was_rebuilt: was_rebuilt.load(Ordering::Relaxed),
+        })
     }
 
     /// Opens the same file again, at its last commit. Reads of this one must have failed, and no write may be in progress.

@@ -87,10 +87,18 @@ fn defragment(flags: &Flags) -> Outcome<(String, String)> {
         if let Some(dirs) = etcd_directories(flags) {
             return Ok(defragment_etcd(&RealDisk, &dirs)?);
         }
-        open_data_dir(flags)?
-            .defragment(DefragmentOptions::default())?
-            .run()?;
-        Ok(())
+        let backend = open_data_dir(flags)?;
+        match backend.defragment(DefragmentOptions::default())?.run() {
+            Err(quorate_backend::Error::Io { source, .. })
+                if matches!(
+                    source.kind(),
+                    io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+                ) =>
+            {
+                Ok(backend.shrink()?)
+            }
+            copied => Ok(copied.map(drop)?),
+        }
     };
     run().map_err(|error| {
         Failure::error(format!("Failed to defragment etcd data[{dir}] ({error})"))

@@ -17,6 +17,7 @@ use quorate_snap::Snapshotter;
 use quorate_wal::{Batch, Entry, HardState, Recovered, Wal};
 
 use crate::data_dir::recovery::{self, Restore};
+use crate::data_dir::unused_space::shrink_if_disk_is_full;
 use crate::data_dir::{force_new_cluster, is_one_history, notes};
 
 mod error;
@@ -148,6 +149,7 @@ pub(crate) fn open_with_lock(
     }
     continue_short_log(&backend, &mut wal, &mut recovered, options.alone)?;
     let mut log = check_log_matches_backend(&backend, recovered)?;
+    let backend = shrink_if_disk_is_full(&snapshot_dir, backend).map_err(Error::Backend)?;
     let stores = restore(&backend, &options.recovery, None).map_err(Error::Recovery)?;
     log.conf_state = conf_state(&stores.cluster, &log.entries, backend.durable().index)?;
     if options.alone && has_log {

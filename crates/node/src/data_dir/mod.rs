@@ -11,6 +11,7 @@ mod repairs;
 pub(crate) mod reserve;
 mod set_aside;
 pub(crate) mod snapshot_dir;
+pub(crate) mod unused_space;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -8,6 +8,7 @@ use quorate_core::backend_path;
 use crate::config::{Config, GoDuration};
 
 mod automatic;
+mod demand;
 
 pub(crate) use automatic::run_defragment_thread;
 

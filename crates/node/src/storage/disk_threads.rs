@@ -193,11 +193,11 @@ fn run_backend(
     queue: &Queue,
     options: &DiskThreadOptions,
     metrics: &Metrics,
-    compacted: &SyncSender<()>,
+    compacted: &SyncSender<u64>,
 ) {
     let mut compaction: Option<(CompactionJob, CompactionTimer, Throttle)> = None;
     let (mut next_step, mut next_trim) = (Instant::now(), Instant::now());
-    let mut caches = CacheTrimmer::new(EVENT_BYTES_MIN);
+    let (mut caches, mut peak_bytes) = (CacheTrimmer::new(EVENT_BYTES_MIN), 0);
     loop {
         if Instant::now() >= next_trim {
             // A small cache stays however short memory is.
@@ -225,8 +225,8 @@ fn run_backend(
                 metrics.observe_backend_commit(started);
             }
             Ok(BackendCommand::Compact(mut job)) => {
-                let is_large = handles.live.backend().sizes().in_use_bytes > HASHED_BYTES_MAX;
-                if is_large && !options.compares_hashes {
+                peak_bytes = handles.live.backend().sizes().in_use_bytes;
+                if peak_bytes > HASHED_BYTES_MAX && !options.compares_hashes {
                     job.skip_hash();
                 }
                 let throttle = Throttle::new(handles.view.clone());
@@ -248,7 +248,7 @@ fn run_backend(
                 timer.end(&summary, handles.live.backend().sizes());
                 queue.push(Event::Compacted);
                 // If the channel is full, the defragment thread has been woken already.
-                let _ = compacted.try_send(());
+                let _ = compacted.try_send(peak_bytes);
             }
             Ok(progress) => {
                 let pause = options.compaction_pause.unwrap_or_else(|| match progress {

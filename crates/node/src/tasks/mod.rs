@@ -40,7 +40,7 @@ pub(crate) const ENGINE: Task = on_demand("engine");
 pub(crate) const CHORES: Task = on_demand("chores");
 /// Flushes and compacts on demand, and trims the caches periodically.
 pub(crate) const BACKEND: Periodic = every(5_000, "backend");
-/// Defragments when that frees enough space. It also checks after each compaction.
+/// Defragments after the data has shrunk. It also checks after each compaction.
 pub(crate) const DEFRAGMENT: Periodic = every(10_000, "defragment");
 /// Appends to the WAL, and syncs it.
 pub(crate) const WAL: Task = on_demand("wal");

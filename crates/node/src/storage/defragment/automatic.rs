@@ -1,4 +1,4 @@
-//! Defragmentations that start by themselves, to return the space of compacted history, to convert an older format, and to
+//! Defragmentations that start by themselves, to return space after the data has shrunk, to convert an older format, and to
 //! remove a damaged page.
 use std::ops::ControlFlow;
 use std::path::PathBuf;
@@ -13,54 +13,60 @@ use quorate_background::{Throttle, lower_thread_priority};
 use quorate_core::{Handles, StoreHandles};
 use quorate_disk::{Disk, RealDisk};
 
+use super::demand::Demand;
 use super::{log_finished, log_started};
+use crate::data_dir::unused_space::{GAIN_BYTES_MIN, is_oversized, margin_bytes};
 use crate::tasks;
 
-/// Smallest gain that is worth a copy, and smallest database that is converted, in bytes.
-const GAIN_BYTES_MIN: u64 = 64 << 20;
-/// Bounds of the free space that a copy leaves to the log and to flushes, in bytes. Between them it is half the size in use.
-const RESERVE_BYTES_MIN: u64 = 32 << 20;
-const RESERVE_BYTES_MAX: u64 = 256 << 20;
 /// Bytes that a step copies while no entry is applied. Larger steps need fewer syncs.
 const IDLE_STEP_BYTES: usize = 8 << 20;
 /// Time before the next attempt after a failure. It doubles with each further failure, up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_secs(60);
 const RETRY_MAX: Duration = Duration::from_secs(3_600);
 
-/// Defragments the database whenever that is due. Checks after each compaction, which `compacted` reports, and every
-/// period. Returns when the sender of `compacted` is dropped.
-pub(crate) fn run_defragment_thread(path: PathBuf, handles: &Handles, compacted: &Receiver<()>) {
+/// Defragments the database whenever that is due. Checks every period, and after each compaction, which `compacted` reports with the
+/// size in use before it. Returns when the sender of `compacted` is dropped.
+pub(crate) fn run_defragment_thread(path: PathBuf, handles: &Handles, compacted: &Receiver<u64>) {
     lower_thread_priority();
     let mut defragmenter = Defragmenter::new(Arc::new(RealDisk), path);
-    let (mut retry, mut not_before) = (RETRY_MIN, Instant::now());
-    let mut wait = tasks::DEFRAGMENT.period;
+    let (mut retry, mut not_before, started) = (RETRY_MIN, Instant::now(), Instant::now());
     let in_use_bytes = || handles.live.backend().sizes().in_use_bytes;
-    let mut failed_bytes = 0;
+    let (mut demand, mut failed_bytes) = (Demand::new(in_use_bytes()), 0);
+    let wait = |demand: &mut Demand, duration| {
+        let woken = compacted.recv_timeout(duration);
+        woken.map(|peak_bytes| {
+            demand.handle_compaction(started.elapsed(), peak_bytes, in_use_bytes())
+        })
+    };
     loop {
-        let woken = compacted.recv_timeout(std::mem::replace(&mut wait, tasks::DEFRAGMENT.period));
-        if woken != Err(RecvTimeoutError::Disconnected) {
-            lower_reported_size(&handles.live.current());
+        let woken = wait(&mut demand, tasks::DEFRAGMENT.period);
+        if woken == Err(RecvTimeoutError::Disconnected) {
+            return;
         }
-        match woken {
-            Err(RecvTimeoutError::Disconnected) => return,
-            Err(RecvTimeoutError::Timeout) if handles.view.is_compacting() => continue,
-            // A database that has become much smaller since the failure may fit now.
-            _ if Instant::now() < not_before && in_use_bytes() >= failed_bytes / 4 * 3 => continue,
-            _ => {}
+        defragmenter.note_size(&handles.live.backend());
+        lower_reported_size(&handles.live.current());
+        // A database that has become much smaller since the failure may fit now.
+        let is_early = Instant::now() < not_before && in_use_bytes() >= failed_bytes / 4 * 3;
+        if is_early || (woken.is_err() && handles.view.is_compacting()) {
+            continue;
         }
+        let needed_bytes = demand.needed_bytes(started.elapsed(), in_use_bytes());
         let mut throttle = Throttle::new(handles.view.clone());
         let between_steps = |job: &mut DefragmentJob, worked| {
             job.set_step_bytes(match throttle.check_member_idle() {
                 true => IDLE_STEP_BYTES,
                 false => DefragmentOptions::default().step_bytes,
             });
-            pause(compacted, throttle.delay_after(worked).max(job.pause_min()))
-        };
-        match defragmenter.run_if_due(&handles.live.backend(), between_steps) {
-            // The next check is at once, because a compaction may have ended during the copy.
-            Outcome::Done => {
-                (retry, wait, not_before) = (RETRY_MIN, Duration::ZERO, Instant::now())
+            match wait(
+                &mut demand,
+                throttle.delay_after(worked).max(job.pause_min()),
+            ) {
+                Err(RecvTimeoutError::Disconnected) => ControlFlow::Break(()),
+                _ => ControlFlow::Continue(()),
             }
+        };
+        match defragmenter.run_if_due(&handles.live.backend(), needed_bytes, between_steps) {
+            Outcome::Done => (retry, not_before) = (RETRY_MIN, Instant::now()),
             Outcome::Skipped => {}
             Outcome::Failed(error) => {
                 tracing::warn!(error, "failed to defragment automatically");
@@ -87,27 +93,14 @@ fn lower_reported_size(stores: &StoreHandles) {
     }
 }
 
-fn reserve_bytes(in_use_bytes: u64) -> u64 {
-    (in_use_bytes / 2).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX)
-}
-
-/// Sleeps for `duration`, or until a compaction ends. Breaks if the channel is closed, which means that the thread must
-/// end.
-fn pause(compacted: &Receiver<()>, duration: Duration) -> ControlFlow<()> {
-    match compacted.recv_timeout(duration) {
-        Err(RecvTimeoutError::Disconnected) => ControlFlow::Break(()),
-        _ => ControlFlow::Continue(()),
-    }
-}
-
 /// Decides when the database is copied, and copies it.
 struct Defragmenter {
     disk: Arc<dyn Disk>,
     /// Path of the database.
     path: PathBuf,
     gain_bytes_min: u64,
-    /// Space that the last copy took beyond the size in use, in bytes. Another copy would not free it.
-    overhead_bytes: u64,
+    /// Largest size in use that the file has held, in bytes. The reported size forgets it near the quota.
+    held_bytes: u64,
 }
 
 /// Result of [`Defragmenter::run_if_due`].
@@ -126,7 +119,15 @@ impl Defragmenter {
             disk,
             path,
             gain_bytes_min: GAIN_BYTES_MIN,
-            overhead_bytes: 0,
+            held_bytes: 0,
+        }
+    }
+
+    /// Updates `held_bytes`. A file holds no more than its size, and at least half of that.
+    fn note_size(&mut self, backend: &Backend) {
+        if let Ok(file_bytes) = backend.disk_bytes() {
+            let held_bytes = self.held_bytes.max(backend.sizes().total_bytes);
+            self.held_bytes = held_bytes.clamp(file_bytes / 2, file_bytes);
         }
     }
 
@@ -134,40 +135,28 @@ impl Defragmenter {
     fn run_if_due(
         &mut self,
         backend: &Backend,
+        needed_bytes: u64,
         between_steps: impl FnMut(&mut DefragmentJob, Duration) -> ControlFlow<()>,
     ) -> Outcome {
-        let result = self.is_due(backend).and_then(|is_due| match is_due {
-            true => self.run(backend, between_steps),
-            false => Ok(Outcome::Skipped),
-        });
+        if !self.is_due(backend, needed_bytes) {
+            return Outcome::Skipped;
+        }
+        let result = self.run(backend, between_steps);
         result.unwrap_or_else(|error| match error {
             Error::Defragmenting | Error::Replaced => Outcome::Skipped,
             error => Outcome::Failed(error.to_string()),
         })
     }
 
-    /// Returns true if a copy frees `gain_bytes_min` and at least half of the size in use; an eighth is enough if the
-    /// disk will soon have no room for a copy. Also returns true for a database of an older format with
-    /// `gain_bytes_min` in use. A damaged database is due exactly when none of its values is known to be damaged.
-    fn is_due(&self, backend: &Backend) -> Result<bool, Error> {
+    /// Returns true if the file has held far more than `needed_bytes`, or if it has an older format and `gain_bytes_min` in use. A
+    /// damaged database is due exactly when none of its values is known to be damaged.
+    fn is_due(&self, backend: &Backend, needed_bytes: u64) -> bool {
         if backend.has_damage() {
-            return Ok(backend.damaged_values().is_empty());
+            return backend.damaged_values().is_empty();
         }
-        let in_use_bytes = backend.sizes().in_use_bytes;
-        let gain_bytes = backend
-            .disk_bytes()?
-            .saturating_sub(in_use_bytes + self.overhead_bytes);
         let is_old = backend.format_version() < FORMAT_VERSION;
-        let room_bytes = in_use_bytes + in_use_bytes / 2 + reserve_bytes(in_use_bytes);
-        let divisor = if self.failure_if_less_free(room_bytes).is_some() {
-            8
-        } else {
-            2
-        };
-        Ok(
-            gain_bytes >= self.gain_bytes_min.max(in_use_bytes / divisor)
-                || (is_old && in_use_bytes >= self.gain_bytes_min),
-        )
+        is_oversized(self.held_bytes, needed_bytes, self.gain_bytes_min)
+            || (is_old && backend.sizes().in_use_bytes >= self.gain_bytes_min)
     }
 
     /// Copies the database step by step, and calls `between_steps` between the steps. Returns `Skipped` if that breaks,
@@ -182,8 +171,8 @@ impl Defragmenter {
             ..DefragmentOptions::default()
         })?;
         let (sizes, started) = (backend.sizes(), Instant::now());
-        let reserve_bytes = reserve_bytes(sizes.in_use_bytes);
-        if let Some(failed) = self.failure_if_less_free(sizes.in_use_bytes + reserve_bytes) {
+        let margin_bytes = margin_bytes(sizes.in_use_bytes);
+        if let Some(failed) = self.failure_if_less_free(sizes.in_use_bytes + margin_bytes) {
             return Ok(failed);
         }
         tracing::info!(
@@ -191,22 +180,18 @@ impl Defragmenter {
             "starting automatic defragmentation"
         );
         log_started(&self.path, sizes);
-        // Rows that a compaction deletes during the copy leave free space in it, which is no overhead.
-        let mut in_use_bytes_max = sizes.in_use_bytes;
         loop {
             let step_started = Instant::now();
-            let step = job.step()?;
-            in_use_bytes_max = in_use_bytes_max.max(backend.sizes().in_use_bytes);
-            job = match step {
+            job = match job.step()? {
                 DefragmentStep::More(job) => job,
                 DefragmentStep::Done(result) => {
-                    self.overhead_bytes = backend.disk_bytes()?.saturating_sub(in_use_bytes_max);
+                    self.held_bytes = 0;
                     log_finished(&self.path, result, started.elapsed());
                     return Ok(Outcome::Done);
                 }
             };
             if job.is_copying()
-                && let Some(failed) = self.failure_if_less_free(reserve_bytes)
+                && let Some(failed) = self.failure_if_less_free(margin_bytes)
             {
                 return Ok(failed);
             }
@@ -233,12 +218,13 @@ mod tests {
     use quorate_disk::SimDisk;
 
     use super::*;
+    use crate::data_dir::unused_space::MARGIN_BYTES_MIN;
 
     /// Returns a database with revisions 1 to 1,000 of 4,000 bytes each.
     fn filled() -> (SimDisk, Backend, Defragmenter) {
         let disk = SimDisk::new(1);
         let mut defragmenter = Defragmenter::new(Arc::new(disk.clone()), "/db".into());
-        defragmenter.gain_bytes_min = 4 << 20;
+        defragmenter.gain_bytes_min = 3 << 20;
         let backend =
             Backend::open(Arc::new(disk.clone()), "/db".as_ref(), Options::default()).unwrap();
         let mut txn = backend.begin_apply(1, 1);
@@ -247,6 +233,7 @@ mod tests {
         }
         txn.commit(0);
         backend.freeze().unwrap().run().unwrap();
+        defragmenter.note_size(&backend);
         (disk, backend, defragmenter)
     }
 
@@ -259,7 +246,10 @@ mod tests {
     }
 
     fn run(defragmenter: &mut Defragmenter, backend: &Backend) -> Outcome {
-        defragmenter.run_if_due(backend, |_, _| ControlFlow::Continue(()))
+        defragmenter.note_size(backend);
+        defragmenter.run_if_due(backend, backend.sizes().in_use_bytes, |_, _| {
+            ControlFlow::Continue(())
+        })
     }
 
     #[test]
@@ -267,12 +257,13 @@ mod tests {
         let (_disk, backend, mut defragmenter) = filled();
         assert_eq!(run(&mut defragmenter, &backend), Outcome::Skipped);
         compact(&backend);
+        let while_needed =
+            defragmenter.run_if_due(&backend, 4_000_000, |_, _| panic!("the copy has begun"));
+        assert_eq!(while_needed, Outcome::Skipped);
         let before = backend.disk_bytes().unwrap();
         assert_eq!(run(&mut defragmenter, &backend), Outcome::Done);
         assert!(backend.disk_bytes().unwrap() * 3 < before);
         assert!(backend.value(Revision::new(500, 0)).unwrap().is_some());
-        // The new file is far larger than its few rows, but another copy would be as large.
-        defragmenter.gain_bytes_min = 1;
         assert_eq!(run(&mut defragmenter, &backend), Outcome::Skipped);
     }
 
@@ -280,13 +271,13 @@ mod tests {
     fn copy_leaves_a_reserve_of_free_space() {
         let (disk, backend, mut defragmenter) = filled();
         compact(&backend);
-        disk.set_capacity(Some(RESERVE_BYTES_MIN));
-        let refused = defragmenter.run_if_due(&backend, |_, _| panic!("the copy has begun"));
+        disk.set_capacity(Some(MARGIN_BYTES_MIN));
+        let refused = defragmenter.run_if_due(&backend, 0, |_, _| panic!("the copy has begun"));
         assert!(matches!(refused, Outcome::Failed(_)));
         disk.set_capacity(None);
-        let cancelled = defragmenter.run_if_due(&backend, |job, _| {
+        let cancelled = defragmenter.run_if_due(&backend, 0, |job, _| {
             job.set_step_bytes(1);
-            disk.set_capacity(Some(RESERVE_BYTES_MIN));
+            disk.set_capacity(Some(MARGIN_BYTES_MIN));
             ControlFlow::Continue(())
         });
         assert!(matches!(cancelled, Outcome::Failed(_)));
@@ -300,7 +291,7 @@ mod tests {
         let of_client = backend.defragment(DefragmentOptions::default()).unwrap();
         assert_eq!(run(&mut defragmenter, &backend), Outcome::Skipped);
         drop(of_client);
-        let stopped = defragmenter.run_if_due(&backend, |_, _| ControlFlow::Break(()));
+        let stopped = defragmenter.run_if_due(&backend, 0, |_, _| ControlFlow::Break(()));
         assert_eq!(stopped, Outcome::Skipped);
         assert_eq!(disk.list("/".as_ref()).unwrap(), ["db"]);
     }

@@ -26,7 +26,7 @@ const DELAY_MAX: Duration = Duration::from_millis(30);
 /// ([`record_write_latency`](crate::record_write_latency)). While they are slower, its share of the time falls, down to
 /// a fifth.
 pub struct Throttle {
-    status: Arc<MemberStatus>,
+    status: Option<Arc<MemberStatus>>,
     applied: u64,
     share: TimeShare,
 }
@@ -37,7 +37,17 @@ impl Throttle {
     pub fn new(status: Arc<MemberStatus>) -> Self {
         Self {
             applied: status.applied(),
-            status,
+            status: Some(status),
+            share: TimeShare::new(&WRITES),
+        }
+    }
+
+    /// Creates a throttle for work that may begin before the member runs.
+    #[must_use]
+    pub fn without_member() -> Self {
+        Self {
+            status: None,
+            applied: 0,
             share: TimeShare::new(&WRITES),
         }
     }
@@ -49,7 +59,7 @@ impl Throttle {
 
     /// Returns true if the member has applied nothing since the last call. Longer steps then delay nobody.
     pub fn check_member_idle(&mut self) -> bool {
-        let applied = self.status.applied();
+        let applied = self.status.as_ref().map_or(0, |status| status.applied());
         std::mem::replace(&mut self.applied, applied) == applied
     }
 }

@@ -55,6 +55,7 @@ mod directory;
 mod error_hints;
 mod mapped;
 mod no_sync;
+mod read_ahead;
 mod real;
 #[doc(hidden)]
 pub mod removed_file;
@@ -71,6 +72,8 @@ pub use error_hints::explain;
 pub use mapped::Mapped;
 #[doc(hidden)]
 pub use no_sync::NoSyncDisk;
+#[doc(hidden)]
+pub use read_ahead::ReadAhead;
 pub use real::RealDisk;
 pub use renamed::*;
 pub use sim::{

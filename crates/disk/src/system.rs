@@ -9,9 +9,13 @@ pub(crate) use linux::*;
 mod linux {
     use std::fs::File;
     use std::io;
+    use std::ops::Range;
     use std::os::fd::AsRawFd as _;
 
-    use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_getfl, fcntl_setfl};
+    use rustix::fs::{
+        Advice, FallocateFlags, OFlags, SeekFrom, fadvise, fallocate, fcntl_getfl, fcntl_setfl,
+        seek,
+    };
 
     /// Source: Linux `include/uapi/asm-generic/fcntl.h`.
     const F_SETSIG: libc::c_int = 10;
@@ -47,6 +51,17 @@ mod linux {
         Ok(before.contains(OFlags::DIRECT))
     }
 
+    /// Returns the first position from `from` on that is not in a hole. Fails if there is none.
+    pub(crate) fn next_data(file: &File, from: u64) -> io::Result<u64> {
+        Ok(seek(file, SeekFrom::Data(from))?)
+    }
+
+    /// Begins to read bytes into the page cache.
+    pub(crate) fn will_need(file: &File, bytes: Range<u64>) -> io::Result<()> {
+        let len = std::num::NonZeroU64::new(bytes.end - bytes.start);
+        Ok(fadvise(file, bytes.start, len, Advice::WillNeed)?)
+    }
+
     /// Reserves the blocks for the first `len` bytes, and extends the file to these.
     pub(crate) fn reserve(file: &File, len: u64) -> rustix::io::Result<()> {
         fallocate(file, FallocateFlags::empty(), 0, len)
@@ -57,12 +72,21 @@ mod linux {
 mod fallback {
     use std::fs::File;
     use std::io;
+    use std::ops::Range;
 
     pub(crate) fn is_only_handle(_: &File) -> io::Result<bool> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
     pub(crate) fn set_direct_io(_: &File, _: bool) -> io::Result<bool> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn next_data(_: &File, _: u64) -> io::Result<u64> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn will_need(_: &File, _: Range<u64>) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 

@@ -31,6 +31,7 @@ use crate::queue::{Event, LocalClient, Queue};
 use crate::report::metrics::Metrics;
 use crate::start::OpenedDir;
 use crate::storage::feed::Feeds;
+use crate::storage::warm_up::WarmUpGuard;
 use crate::tasks::Workers;
 
 /// Options for [`Node::start`].
@@ -84,6 +85,7 @@ pub struct Node {
     activity_calls: Option<mpsc::Receiver<ActivityCall>>,
     /// Dropping it ends the thread `scrub`.
     scrubber: Option<SyncSender<()>>,
+    _warm_up: Option<WarmUpGuard>,
     metrics: Metrics,
     clock: Clock,
     queue: Queue,

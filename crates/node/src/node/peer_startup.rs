@@ -31,11 +31,13 @@ use crate::peers::{
 };
 use crate::queue::{LocalClient, Queue};
 use crate::storage::snapshot::{NoSource, SnapshotEncoder, SnapshotReceiver};
+use crate::storage::warm_up::WarmUp;
 use crate::tasks::{self, Workers};
 
 /// Parts of the node that the peer connections need.
 pub(super) struct StartArgs<'a> {
     pub(super) config: &'a Config,
+    pub(super) budgets: quorate_config::MemoryBudgets,
     pub(super) handles: &'a Handles,
     pub(super) local_client: &'a LocalClient,
     pub(super) snapshot_receiver: &'a SnapshotReceiver,
@@ -73,7 +75,11 @@ pub(super) fn start(args: StartArgs<'_>) -> Result<Peers, StartError> {
     let peers = Peers {
         connections: PeerConnections {
             cluster: cluster.clone(),
-            snapshot_encoder: SnapshotEncoder::new(cluster.view.clone(), args.queue.clone()),
+            snapshot_encoder: SnapshotEncoder::new(
+                cluster.view.clone(),
+                args.queue.clone(),
+                WarmUp::new(config, args.budgets),
+            ),
             handshakes: Handshakes::new(config, cluster.clone(), args.history.clone()),
             capabilities: PeerCapabilities::default(),
             leader_priority: config.healing().leader_priority,
@@ -177,6 +183,7 @@ fn topics(args: &StartArgs<'_>, peers: &Peers) -> Topics {
         },
         repairs: RepairSource {
             cluster: client(),
+            encoder: peers.connections.snapshot_encoder.clone(),
             workers: args.workers.clone(),
             transfers: peers.transfers.clone(),
         },

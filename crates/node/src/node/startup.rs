@@ -34,8 +34,7 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
     dir: OpenedDir,
     mut options: Options<'_, R>,
 ) -> Result<Node, StartError> {
-    let (config, logger) = (options.config, options.logger);
-    let (opened, metrics) = (dir.opened, dir.metrics);
+    let (config, logger, opened) = (options.config, options.logger, dir.opened);
     startup_log::log_data_dir(config, logger, &opened);
     startup_log::log_serving(config, logger, &opened);
     let operator_log = startup_log::operator_log(config, logger, &opened);
@@ -47,7 +46,7 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
     let queue = Queue::with_message_bytes_max(options.budgets.uncommitted);
     let (handles, workers) = (handles_of(&member, &queue), Workers::new(&queue));
     let (place, recovery, restore) = (opened.place, dir.recovery, options.restore);
-    let (events, threads) = (queue.clone(), workers.clone());
+    let (events, threads, metrics) = (queue.clone(), workers.clone(), dir.metrics);
     let snapshot_receiver =
         SnapshotReceiver::new(place, recovery, restore, events, threads, metrics.clone());
     let peers_runtime =
@@ -55,6 +54,7 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
     let (insight, activity_calls) = SharedInsight::new(config, dir.is_forced);
     let peers = peer_startup::start(peer_startup::StartArgs {
         config,
+        budgets: options.budgets,
         history: member.history_summary().history,
         handles: &handles,
         local_client: &LocalClient::new(queue.clone()),
@@ -83,6 +83,7 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
         insight: insight.statistics.clone(),
         activity_calls: Some(activity_calls),
         scrubber: None,
+        _warm_up: dir.warm_up,
         metrics,
         clock,
         queue,

@@ -24,6 +24,7 @@ use crate::extras::backup::OpenArchive;
 use crate::extras::shadow::FirstCopy;
 use crate::report::metrics::Metrics;
 use crate::start::checks;
+use crate::storage::warm_up::WarmUpGuard;
 
 /// Time between two rounds of a start that waits.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -69,6 +70,7 @@ pub struct OpenedDir {
     pub(crate) shadow: Option<Record>,
     pub(crate) leader_within_ms: Option<u64>,
     pub(crate) metrics: Metrics,
+    pub(crate) warm_up: Option<WarmUpGuard>,
 }
 
 /// Reason why a member ends for good.

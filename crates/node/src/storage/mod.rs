@@ -5,3 +5,4 @@ pub(crate) mod feed;
 pub(crate) mod restore;
 pub(crate) mod snapshot;
 pub(crate) mod wal_thread;
+pub(crate) mod warm_up;

@@ -102,6 +102,11 @@ pub(crate) const FORGET: Task = on_demand("forget");
 /// Writes the audit log.
 pub(crate) const AUDIT: Task = on_demand("audit");
 
+// 6. Nothing waits for this thread. It changes no file, and ends within one step after the work that has started it.
+
+/// Reads the database file into the page cache.
+pub(crate) const WARM_UP: Task = on_demand("warm-up");
+
 impl<P> Task<P> {
     pub(crate) fn name(&self) -> &'static str {
         self.name

@@ -96,6 +96,7 @@ impl Request {
 /// Serves the requests of members that repair themselves.
 pub(crate) struct RepairSource {
     pub(crate) cluster: ClusterClient,
+    pub(crate) encoder: SnapshotEncoder,
     pub(crate) workers: Workers,
     pub(crate) transfers: Transfers,
 }
@@ -251,8 +252,7 @@ impl RepairSource {
             .read()
             .map_err(|error| error.to_string())?;
         tracing::warn!("remote-peer-id" = %MemberId(to), index = txn.applied().index, "sending the state to a member under repair");
-        let open =
-            SnapshotEncoder::new(self.cluster.view.clone(), self.cluster.queue.clone()).opener(txn);
+        let open = self.encoder.opener(txn);
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD_MAX);
         let view = self.cluster.view.clone();
         let send = move || {

@@ -23,6 +23,7 @@ use crate::start::{
 };
 use crate::storage::defragment;
 use crate::storage::disk_threads::free_space::has_room_to_start;
+use crate::storage::warm_up::WarmUp;
 
 /// Shortest time between two starts after a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(5);
@@ -206,6 +207,7 @@ impl Round<'_> {
         let machine = &mut self.starter.machine;
         self.asker.stop_listening();
         self.starter.opened_at = Instant::now();
+        let warm_up = WarmUp::new(config, *self.ctx.budgets).start();
         let metrics = Metrics::new();
         let disk: Arc<dyn Disk> = Arc::new(MeteredDisk::new(
             plain_disk(config),
@@ -258,6 +260,7 @@ impl Round<'_> {
             shadow: shadow.filter(|record| record.promotion.is_none()),
             leader_within_ms: decision.leader_within_ms,
             metrics,
+            warm_up,
         })
     }
 }

@@ -17,6 +17,7 @@ use tracing::Span;
 
 use crate::error::Failure;
 use crate::queue::{Event, Queue};
+use crate::storage::warm_up::{WarmUp, WarmUpGuard};
 
 /// Encodes outgoing snapshots. Cheap to clone.
 ///
@@ -28,12 +29,17 @@ use crate::queue::{Event, Queue};
 pub(crate) struct SnapshotEncoder {
     view: Arc<MemberStatus>,
     queue: Queue,
+    warm_up: WarmUp,
 }
 
 impl SnapshotEncoder {
     /// Creates an encoder. `view` shows when reading must pause for the member's other work.
-    pub(crate) fn new(view: Arc<MemberStatus>, queue: Queue) -> Self {
-        Self { view, queue }
+    pub(crate) fn new(view: Arc<MemberStatus>, queue: Queue, warm_up: WarmUp) -> Self {
+        Self {
+            view,
+            queue,
+            warm_up,
+        }
     }
 
     /// Returns the function with which the transport opens the snapshot that `txn` reads.
@@ -90,6 +96,7 @@ impl SnapshotEncoder {
             throttle: Throttle::new(Arc::clone(&self.view)),
             worked_since_pause: Duration::ZERO,
             span: tracing::info_span!("send_snapshot"),
+            _warm_up: self.warm_up.start(),
         }
     }
 }
@@ -132,6 +139,7 @@ struct SnapshotThrottle {
     /// Work since the last possible pause.
     worked_since_pause: Duration,
     span: Span,
+    _warm_up: Option<WarmUpGuard>,
 }
 
 impl SnapshotThrottle {

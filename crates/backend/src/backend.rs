@@ -373,7 +373,8 @@ impl Shared {
             self.read_file(|snapshot| snapshot.blocks().read(rev, &[], self.cache.around(rev)))?;
         Ok(block.and_then(|block| {
             let value = block.record(rev);
-            self.cache.insert(block);
+            self.cache
+                .insert(block, value.as_ref().map_or(0, Bytes::len));
             value
         }))
     }
@@ -424,6 +425,7 @@ impl Shared {
                     next += 1;
                     continue;
                 };
+                let bytes_before = bytes;
                 for &(rev, at) in missing[next..]
                     .iter()
                     .take_while(|(rev, _)| *rev <= block.last())
@@ -433,7 +435,7 @@ impl Shared {
                     values[at] = value.filter(|_| bytes <= bytes_max);
                     next += 1;
                 }
-                self.cache.insert(block);
+                self.cache.insert(block, bytes - bytes_before);
             }
             Ok(())
         })?;

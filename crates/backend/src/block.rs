@@ -50,6 +50,10 @@ impl Block {
         Some(self.records.slice(start..self.rows[at].1))
     }
 
+    pub(crate) fn record_bytes(&self) -> usize {
+        self.records.len()
+    }
+
     pub(crate) fn memory_bytes(&self) -> u64 {
         (BLOCK_OVERHEAD_BYTES + size_of_val(&*self.rows) + self.records.len()) as u64
     }

@@ -15,6 +15,8 @@ pub struct Thresholds {
     pub around_bytes_max: u64,
     /// Divisor of the value cache's free space. The quotient also limits these bytes.
     pub around_divisor: u64,
+    /// Most bytes of such rows that are read without hits among them.
+    pub around_credit_bytes: u64,
     /// Number of trims after which an unused block is dropped.
     pub unused_trims_max: u32,
     /// Number of trims between two searches for unused blocks.
@@ -39,6 +41,7 @@ impl Default for Thresholds {
             block_run_bytes: 8 << 10,
             around_bytes_max: 4096,
             around_divisor: 1024,
+            around_credit_bytes: 16 << 20,
             unused_trims_max: 120,
             trims_per_search: 12,
             search_step_blocks: 256,
@@ -60,6 +63,7 @@ impl Thresholds {
             block_run_bytes: [1, 300, usual.block_run_bytes][below(3)],
             around_bytes_max: [100, 500, usual.around_bytes_max][below(3)],
             around_divisor: [1, 16, usual.around_divisor][below(3)],
+            around_credit_bytes: [1, 2_000, usual.around_credit_bytes][below(3)],
             unused_trims_max: [1, 3, usual.unused_trims_max][below(3)],
             trims_per_search: [1, 2, usual.trims_per_search][below(3)],
             search_step_blocks: [1, 3, usual.search_step_blocks][below(3)],

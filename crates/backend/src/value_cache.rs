@@ -2,6 +2,9 @@
 //!
 //! The file is ordered by revision, so a range of keys is scattered over it. A miss therefore also caches the rows around the
 //! wanted one, which costs about as much as the miss itself. A full cache takes only wanted rows.
+//!
+//! A list of a small part of the keys would thus cache most of the file. So such neighbours are paid from a credit, which hits
+//! among them refill.
 
 use crate::block::{Block, ReadAround};
 use crate::revision::Revision;
@@ -10,12 +13,14 @@ use bytes::Bytes;
 use parking_lot::{RwLock, RwLockWriteGuard};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 
 /// A block is cached if it has at most the capacity, divided by this number.
 const BLOCK_DIVISOR: u64 = 8;
 /// Number of blocks among which the least recently used one is evicted.
 const EVICTION_CANDIDATES: usize = 4;
+/// Credit for each byte of a hit in a block with neighbours. The credit lasts if one in so many neighbours is used.
+const CREDIT_PER_HIT_BYTE: u64 = 8;
 
 /// A cache that grows with its use, up to a capacity. Entries are never stale, since the record of a revision never changes.
 pub(crate) struct ValueCache(RwLock<Blocks>);
@@ -26,6 +31,8 @@ struct Blocks {
     by_last: BTreeMap<Revision, Entry>,
     bytes: u64,
     capacity_bytes: u64,
+    /// Part of [`Thresholds::around_credit_bytes`] that is spent. Each trim halves it.
+    spent_bytes: AtomicU64,
     /// Number of trims so far, which is the clock of the cache.
     trims: u32,
     /// Revision after which the next eviction looks for candidates.
@@ -35,6 +42,7 @@ struct Blocks {
 
 struct Entry {
     block: Block,
+    has_neighbours: bool,
     /// Value of `trims` at the last use.
     used: AtomicU32,
 }
@@ -56,6 +64,11 @@ impl ValueCache {
         let entry = blocks.at_or_after(revision)?;
         let record = entry.block.record(revision)?;
         entry.used.store(blocks.trims, Relaxed);
+        if entry.has_neighbours {
+            let earned = record.len() as u64 * CREDIT_PER_HIT_BYTE;
+            let refill = |spent: u64| (spent > 0).then(|| spent.saturating_sub(earned));
+            let _ = blocks.spent_bytes.fetch_update(Relaxed, Relaxed, refill);
+        }
         Some(record)
     }
 
@@ -63,7 +76,10 @@ impl ValueCache {
     pub(crate) fn around(&self, revision: Revision) -> ReadAround {
         let blocks = self.0.read();
         let previous = blocks.by_last.range(..revision).next_back();
-        let share = blocks.free_bytes() / blocks.thresholds.around_divisor;
+        let share = match blocks.spent_bytes.load(Relaxed) < blocks.thresholds.around_credit_bytes {
+            true => blocks.free_bytes() / blocks.thresholds.around_divisor,
+            false => 0,
+        };
         ReadAround {
             after: previous.map_or(Revision::MIN, |(last, _)| *last),
             before: blocks
@@ -73,8 +89,9 @@ impl ValueCache {
         }
     }
 
-    /// Caches a block, unless it is too large, or another reader has cached some of its rows meanwhile.
-    pub(crate) fn insert(&self, block: Block) {
+    /// Caches a block, unless it is too large, or another reader has cached some of its rows meanwhile. Its records beyond
+    /// `wanted_bytes` are neighbours.
+    pub(crate) fn insert(&self, block: Block, wanted_bytes: usize) {
         let mut blocks = self.0.write();
         let next = blocks.at_or_after(block.first());
         let overlaps = next.is_some_and(|next| next.block.first() <= block.last());
@@ -83,7 +100,16 @@ impl ValueCache {
         }
         blocks.bytes += block.memory_bytes();
         let used = AtomicU32::new(blocks.trims);
-        blocks.by_last.insert(block.last(), Entry { block, used });
+        let neighbour_bytes = block.record_bytes().saturating_sub(wanted_bytes);
+        *blocks.spent_bytes.get_mut() += neighbour_bytes as u64;
+        blocks.by_last.insert(
+            block.last(),
+            Entry {
+                block,
+                has_neighbours: neighbour_bytes > 0,
+                used,
+            },
+        );
         while blocks.bytes > blocks.capacity_bytes {
             blocks.evict();
         }
@@ -112,6 +138,7 @@ impl ValueCache {
     pub(crate) fn trim(&self, capacity_bytes: u64) {
         let mut blocks = self.0.write();
         blocks.trims += 1;
+        *blocks.spent_bytes.get_mut() /= 2;
         let mut after = blocks
             .trims
             .is_multiple_of(blocks.thresholds.trims_per_search)
@@ -201,7 +228,7 @@ mod tests {
     fn blocks_never_overlap() {
         let cache = ValueCache::new(1 << 20);
         for mains in [&[3, 5][..], &[9], &[5, 6], &[1, 12]] {
-            cache.insert(block(mains));
+            cache.insert(block(mains), 100);
         }
         let cached = || Vec::from_iter((1..13).filter(|main| cache.get(revision(*main)).is_some()));
         assert_eq!(cached(), [3, 5, 9]);
@@ -215,7 +242,7 @@ mod tests {
     #[test]
     fn full_cache_keeps_its_capacity_and_takes_only_wanted_rows() {
         let cache = ValueCache::new(100_000);
-        (1..1_000).for_each(|main| cache.insert(block(&[main])));
+        (1..1_000).for_each(|main| cache.insert(block(&[main]), 100));
         assert!((99_000..=100_000).contains(&cache.bytes()));
         assert!(cache.around(revision(1_000)).bytes < crate::block::ROW_OVERHEAD_BYTES);
         cache.trim(10_000);
@@ -223,9 +250,25 @@ mod tests {
     }
 
     #[test]
+    fn neighbours_are_read_only_while_they_are_used() {
+        let cache = ValueCache::new(1 << 30);
+        cache.set_thresholds(Thresholds {
+            around_credit_bytes: 400,
+            ..Thresholds::default()
+        });
+        let reads_around = || cache.around(revision(99)).bytes > 0;
+        cache.insert(block(&[1, 2, 3]), 100);
+        assert!(reads_around());
+        cache.insert(block(&[4, 5, 6]), 100);
+        cache.insert(block(&[7]), 100);
+        assert!(cache.get(revision(7)).is_some() && !reads_around());
+        assert!(cache.get(revision(2)).is_some() && reads_around());
+    }
+
+    #[test]
     fn only_unused_blocks_expire() {
         let cache = ValueCache::new(1 << 20);
-        (1..1_000).for_each(|main| cache.insert(block(&[main])));
+        (1..1_000).for_each(|main| cache.insert(block(&[main]), 100));
         for _ in 0..Thresholds::default().unused_trims_max {
             cache.trim(1 << 20);
             assert!(cache.get(revision(7)).is_some());

@@ -38,7 +38,7 @@ impl Backend {
                     ..shared.cache.around(rev)
                 };
                 match blocks.read(rev, &revisions[at + 1..], around) {
-                    Ok(Some(block)) => shared.cache.insert(block),
+                    Ok(Some(block)) => shared.cache.insert(block, usize::MAX),
                     Ok(None) | Err(_) => return,
                 }
             }

@@ -23,6 +23,7 @@ tests:
       - {series: 'quorate_foreign_peers{kind="history"}', values: 1x6}
       - {series: quorate_backend_damaged_values, values: 2x6}
       - {series: 'quorate_disk_free_bytes{dir="data"}', values: 1000000x6}
+      - {series: quorate_backend_file_bytes, values: 2000000x6}
       - {series: etcd_server_quota_backend_bytes, values: 2147483648x6}
       - {series: quorate_server_quota_nearly_full, values: 1x6}
       - {series: 'quorate_limit_reached_prefixes{rule="quota-guard", mode="warn"}', values: 1x6}
@@ -49,6 +50,7 @@ tests:
           - {labels: '{alertname="QuorateMemberRejoined"}', value: 1}
           - {labels: '{alertname="QuorateForeignPeer"}', value: 1}
           - {labels: '{alertname="QuorateValuesDamaged"}', value: 1}
+          - {labels: '{alertname="QuorateDatabaseOutgrowsDisk"}', value: 1}
           - {labels: '{alertname="QuorateDiskNearlyFull"}', value: 1}
           - {labels: '{alertname="QuorateDiskFull"}', value: 1}
           - {labels: '{alertname="QuorateQuotaNearlyFull"}', value: 1}
@@ -99,6 +101,7 @@ tests:
       - {series: quorate_backup_lag_seconds, values: 0x2100}
       - {series: quorate_backup_newest_entry_age_seconds, values: 0+300x2100}
       - {series: 'quorate_disk_free_bytes{dir="data"}', values: 100000000x2100}
+      - {series: quorate_backend_file_bytes, values: 60000000x2100}
       - {series: etcd_server_quota_backend_bytes, values: 67108864x2100}
       - {series: quorate_certificate_expiry_days, values: 1x2000 0.34x100}
     promql_expr_test:

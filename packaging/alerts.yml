@@ -109,6 +109,13 @@ groups:
           summary: "{{ $labels.instance }} was last scrubbed {{ $value | humanizeDuration }} ago. Run `quoratectl scrub`."
   - name: quorate-resources
     rules:
+      - alert: QuorateDatabaseOutgrowsDisk
+        expr: quorate_disk_free_bytes{dir="data"} < ignoring (dir) quorate_backend_file_bytes
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has less free disk space than its database takes, so a snapshot from the leader may not fit. Run `quoratectl doctor`."
       # At this limit, the member logs `the disk is nearly full`.
       - alert: QuorateDiskNearlyFull
         expr: |

@@ -23,6 +23,16 @@ const GATHER_BUFFERS_MAX: usize = 1024;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealDisk;
 
+impl RealDisk {
+    /// Returns the size of the file system that has a path, in bytes, if it is known.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn size_bytes(self, path: &Path) -> Option<u64> {
+        let found = statvfs(path).ok().filter(|found| found.f_blocks > 0)?;
+        Some(found.f_blocks.saturating_mul(found.f_frsize))
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct RealFile(pub(crate) std::fs::File);
 

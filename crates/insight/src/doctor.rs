@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::humanized;
 use quorate_proto::etcdserverpb as pb;
 use serde::Serialize;
 
@@ -16,6 +15,7 @@ mod latency;
 mod limits;
 mod links;
 mod shadow;
+mod space;
 mod status;
 mod verdict;
 
@@ -27,7 +27,6 @@ const DAY_S: f64 = 86_400.0;
 /// Largest difference between two clocks that are both taken to be right.
 const CLOCK_SKEW_S: f64 = 3_600.0;
 const CERTIFICATE_DAYS_MIN: f64 = 30.0;
-const FREE_BYTES_MIN: f64 = 512.0 * 1024.0 * 1024.0;
 const SCRUB_AGE_S_MAX: f64 = 7.0 * DAY_S;
 const FOREIGN_REMEDY: &str = "stop the member that does not belong (the logs identify it), but do not delete its data; see \"Lineage checks\" in the manual";
 
@@ -222,11 +221,6 @@ impl Report {
         &mut self.findings[at]
     }
 
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "a small number of bytes"
-    )]
     fn check_resources(&mut self, examined: &Examined, metrics: &Metrics) {
         let who = Some(examined);
         for (file, days) in metrics.series("quorate_certificate_expiry_days") {
@@ -244,16 +238,7 @@ impl Report {
                 );
             }
         }
-        let free = metrics
-            .series("quorate_disk_free_bytes")
-            .map(|(_, bytes)| bytes);
-        if let Some(bytes) = free
-            .reduce(f64::min)
-            .filter(|bytes| *bytes < FREE_BYTES_MIN)
-        {
-            let problem = format!("only {} of disk space is free", humanized(bytes as u64));
-            self.add("space", who, problem, "free up disk space");
-        }
+        self.check_space(examined, metrics);
     }
 
     /// Finds client URLs that lead into different clusters.

@@ -20,6 +20,7 @@ const IDLE: &str = "Private writable memory that is mapped but not resident.";
 const NO_GO: &str = "The version is `none (rust)`.";
 const RESIDENT: &str = "Resident anonymous memory.";
 const STACK: &str = "The main thread's stack.";
+const ACCOUNTED: &str = "The largest size in use since the last defragmentation. For the real file, see `quorate_backend_file_bytes`.";
 const SYNC: &str = "Measures each fsync of the database file.";
 const V2_API: &str = "Counts v2 API key requests.";
 
@@ -78,7 +79,7 @@ pub(crate) const FAMILIES: &[Family] = &[
     etcd("etcd_grpc_proxy_events_coalescing_total", Counter, &[], "Total number of events coalescing").placeholder(PROXY),
     etcd("etcd_grpc_proxy_watchers_coalescing_total", Gauge, &[], "Total number of current watchers coalescing").placeholder(PROXY),
     etcd("etcd_mvcc_db_open_read_transactions", Gauge, &[], "The number of currently open read transactions").placeholder(NO_READ_TXN),
-    etcd("etcd_mvcc_db_total_size_in_bytes", Gauge, &[], "Total size of the underlying database physically allocated in bytes."),
+    etcd("etcd_mvcc_db_total_size_in_bytes", Gauge, &[], "Total size of the underlying database physically allocated in bytes.").note(ACCOUNTED),
     etcd("etcd_mvcc_db_total_size_in_use_in_bytes", Gauge, &[], "Total size of the underlying database logically in use in bytes."),
     etcd("etcd_mvcc_delete_total", Counter, &[], "Total number of deletes seen by this member."),
     etcd("etcd_mvcc_hash_duration_seconds", Histogram, &[], "The latency distribution of storage hash operation."),
@@ -185,6 +186,7 @@ pub(crate) const FAMILIES: &[Family] = &[
     etcd("promhttp_metric_handler_requests_total", Counter, &["code"], "Total number of scrapes by HTTP status code."),
     own("quorate_audit_dropped_lines_total", Counter, &[], "The total number of dropped audit log lines.").note("Only with `--audit-log`."),
     own("quorate_backend_damaged_values", Gauge, &[], "Number of stored values that are known to be damaged."),
+    own("quorate_backend_file_bytes", Gauge, &[], "Space that the database file takes on the disk, in bytes."),
     own("quorate_backend_flush_duration_seconds", Histogram, &[], "The latency distribution of flushes of applied entries to the database file."),
     own("quorate_backup_base_age_seconds", Gauge, &[], "Age of the newest base snapshot in the archive.").note(BACKUP),
     own("quorate_backup_breaks_total", Counter, &[], "The total number of times this member found that an object needed to restore the latest revision was missing or unusable.").note(BACKUP),
@@ -203,6 +205,7 @@ pub(crate) const FAMILIES: &[Family] = &[
     own("quorate_backup_writer", Gauge, &[], "Whether this member is the archive writer. 1 if so, 0 otherwise.").note(BACKUP),
     own("quorate_certificate_expiry_days", Gauge, &["file"], "Days until the first certificate in the file expires."),
     own("quorate_disk_free_bytes", Gauge, &["dir"], "Free space on the disk that holds the data directory or the WAL, in bytes."),
+    own("quorate_disk_size_bytes", Gauge, &["dir"], "Size of the disk that holds the data directory or the WAL, in bytes."),
     own("quorate_foreign_peers", Gauge, &["kind"], "For kind=history, the number of running members with a different lineage. For kind=cluster, 1 while a member of another cluster contacts this member or occupies a peer's address."),
     own("quorate_grpc_proxy_upstream_watchers", Gauge, &[], "Number of watchers that the proxy has open on members.").note("Only on `grpc-proxy`."),
     own("quorate_ignored_peer_up", Gauge, &["id", "url"], "Whether a peer with a different lineage is running. 1 if so, 0 once it has stopped.").note("Only if such a peer exists."),

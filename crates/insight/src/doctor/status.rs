@@ -27,7 +27,12 @@ impl Report {
                     self.add("status", None, problem, remedy).run("du");
                 }
             } else if kind == StatusError::Disk {
-                self.add("status", who, problem, "free up disk space");
+                self.add(
+                    "status",
+                    who,
+                    problem,
+                    "free up disk space, or enlarge the volume",
+                );
             } else {
                 let remedy = "check the member's log for the cause";
                 self.add("status", who, problem, remedy);

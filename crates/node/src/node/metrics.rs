@@ -23,7 +23,7 @@ pub(super) fn sources(node: &Node, config: &Config) -> Vec<MetricsSource> {
         Box::new(repair::metrics(config, node.transfers.clone())),
         Box::new(shared_settings(config)),
         feature_gates(config),
-        free_space(config),
+        disk_space(config, live.clone()),
         Box::new(move |text| {
             disk.render(text);
             peers::render_foreign_peers(&view, &transport, text);
@@ -47,7 +47,7 @@ fn feature_gates(config: &Config) -> MetricsSource {
     })
 }
 
-fn free_space(config: &Config) -> MetricsSource {
+fn disk_space(config: &Config, stores: CurrentStores) -> MetricsSource {
     let dirs = [("data", config.data_dir.clone()), ("wal", config.wal_dir())];
     Box::new(move |text| {
         text.own_metric("quorate_disk_free_bytes");
@@ -55,6 +55,16 @@ fn free_space(config: &Config) -> MetricsSource {
             if let Ok(Some(free)) = RealDisk.free_space(dir) {
                 text.labelled_sample(&[name], free.bytes);
             }
+        }
+        text.own_metric("quorate_disk_size_bytes");
+        for (name, dir) in &dirs {
+            if let Some(bytes) = RealDisk.size_bytes(dir) {
+                text.labelled_sample(&[name], bytes);
+            }
+        }
+        if let Ok(bytes) = stores.backend().disk_bytes() {
+            text.own_metric("quorate_backend_file_bytes")
+                .sample(&[], bytes);
         }
     })
 }

@@ -36,6 +36,7 @@ use std::fmt;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 mod scrub;
@@ -68,8 +69,8 @@ pub(crate) struct PagedFile {
     groups: RwLock<Vec<Option<Group>>>,
     /// Held during every write.
     write_lock: Mutex<()>,
-    /// Set by the first failed write or sync. Nothing is written after that.
-    failed: AtomicBool,
+    /// Error of the first failed write or sync. All later ones repeat it, since redb ignores that of an evicted page.
+    failure: OnceLock<(io::ErrorKind, String)>,
     /// True during a bulk load. Syncs are then skipped, since the file is useless after a crash anyway.
     is_bulk_loading: AtomicBool,
     damage: Damage,
@@ -190,7 +191,7 @@ impl PagedFile {
             }),
             groups: RwLock::new(groups),
             write_lock: Mutex::new(()),
-            failed: AtomicBool::new(false),
+            failure: OnceLock::new(),
             is_bulk_loading: AtomicBool::new(false),
             damage: Damage::default(),
             thresholds: RwLock::default(),
@@ -243,18 +244,23 @@ impl PagedFile {
 
     /// Syncs the file; the writer may continue meanwhile. Does nothing after a failed write, which has already returned its error.
     pub(crate) fn write_back(&self) -> Result<(), Error> {
-        if self.failed.load(Ordering::Acquire) {
+        if self.failure.get().is_some() {
             return Ok(());
         }
         self.file
             .sync_data()
-            .inspect_err(|_| self.block_writes())
+            .inspect_err(|error| self.fail(error))
             .map_err(|source| io_error(&self.path, source))
     }
 
     /// Rejects all further writes.
     pub(crate) fn block_writes(&self) {
-        self.failed.store(true, Ordering::Release);
+        self.fail(&io::Error::other("an earlier write failed"));
+    }
+
+    fn fail(&self, error: &io::Error) {
+        self.failure
+            .get_or_init(|| (error.kind(), error.to_string()));
     }
 
     pub(crate) fn damage(&self) -> &Damage {
@@ -296,10 +302,10 @@ impl PagedFile {
     /// Runs a function that writes. After the first failure, all further writes are rejected.
     fn write_guarded<T>(&self, write: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let _writer = self.write_lock.lock();
-        if self.failed.load(Ordering::Acquire) {
-            return Err(io::Error::other("an earlier write failed"));
+        if let Some((kind, text)) = self.failure.get() {
+            return Err(io::Error::new(*kind, text.clone()));
         }
-        write().inspect_err(|_| self.block_writes())
+        write().inspect_err(|error| self.fail(error))
     }
 
     /// Reads whole pages or a part of redb's header. A wrong checksum is an error that carries a [`PageDamage`].

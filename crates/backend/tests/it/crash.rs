@@ -5,7 +5,7 @@ use bytes::Bytes;
 use quorate_backend::{Backend, Error, Revision, Table};
 use quorate_disk::{CrashPolicy, Fault, OperationKind, SimDisk};
 
-const POLICIES: [CrashPolicy; 5] = [
+pub(crate) const POLICIES: [CrashPolicy; 5] = [
     CrashPolicy::KeepNone,
     CrashPolicy::KeepAll,
     CrashPolicy::Seeded(1),

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Applies and flushes records with the next revisions. Returns these.
-fn write(backend: &Backend, records: &[Bytes]) -> Vec<Revision> {
+pub(crate) fn write(backend: &Backend, records: &[Bytes]) -> Vec<Revision> {
     let first = backend.flushed_revision().map_or(1, |rev| rev.main + 1);
     let applied = backend.applied();
     let mut txn = backend.begin_apply(applied.index + 1, applied.term.max(1));
@@ -28,7 +28,7 @@ fn write(backend: &Backend, records: &[Bytes]) -> Vec<Revision> {
     revisions
 }
 
-fn delete(backend: &Backend, revisions: &[Revision]) {
+pub(crate) fn delete(backend: &Backend, revisions: &[Revision]) {
     let mut txn = backend.maintenance().unwrap();
     for rev in revisions {
         txn.delete_revision(*rev, false);
@@ -37,7 +37,7 @@ fn delete(backend: &Backend, revisions: &[Revision]) {
 }
 
 /// Returns the size of the pages of the file that were ever written.
-fn written_bytes(disk: &SimDisk) -> usize {
+pub(crate) fn written_bytes(disk: &SimDisk) -> usize {
     let file = disk.peek(Path::new(PATH)).unwrap();
     file.chunks(4096).filter(|page| *page != [0; 4096]).count() * 4096
 }

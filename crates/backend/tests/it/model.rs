@@ -5,7 +5,9 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
-use quorate_backend::{Applied, Backend, FlushJob, ReadTxn, Revision, Table, Thresholds};
+use quorate_backend::{
+    Applied, Backend, FlushJob, ReadTxn, RelocationJob, Revision, Table, Thresholds,
+};
 use quorate_disk::{CrashPolicy, SimDisk};
 use std::path::Path;
 use std::sync::Arc;
@@ -27,6 +29,7 @@ enum Op {
     },
     Read,
     Trim,
+    Relocate(u8),
     HoldReader,
     Reopen,
     Crash(u64),
@@ -53,6 +56,7 @@ fn op() -> impl Strategy<Value = Op> {
         3 => (writes(), 0..20_u8).prop_map(|(writes, deletes)| Op::Maintain { writes, deletes }),
         4 => Just(Op::Read),
         3 => Just(Op::Trim),
+        4 => (1..40_u8).prop_map(Op::Relocate),
         2 => Just(Op::HoldReader),
         1 => Just(Op::Reopen),
         1 => any::<u64>().prop_map(Op::Crash),
@@ -66,6 +70,7 @@ struct Run {
     disk: SimDisk,
     backend: Backend,
     job: Option<FlushJob>,
+    relocation: Option<RelocationJob>,
     current: Model,
     /// Expected content after the frozen memtables are flushed.
     frozen: Option<Model>,
@@ -82,6 +87,7 @@ impl Run {
             random,
             disk,
             job: None,
+            relocation: None,
             current: Model::default(),
             frozen: None,
             durable: Model::default(),
@@ -104,6 +110,13 @@ impl Run {
             Op::Maintain { writes, deletes } => self.maintain(&writes, deletes),
             Op::Read => self.read(),
             Op::Trim => self.backend.trim_cache(1 << 20),
+            Op::Relocate(steps) => {
+                let mut job = self
+                    .relocation
+                    .take()
+                    .unwrap_or_else(|| self.backend.relocate());
+                self.relocation = (0..steps).all(|_| job.step().unwrap()).then_some(job);
+            }
             Op::HoldReader => {
                 let reader = self.backend.read().unwrap();
                 self.held.push((reader, self.current.clone()));
@@ -268,6 +281,7 @@ impl Run {
 
     /// Opens the file on the disk, which must have the durable state.
     fn reopen(&mut self, disk: SimDisk) {
+        self.relocation = None;
         self.job = None;
         self.disk = disk;
         // The old handle is dropped first, since it holds the lock of the file.

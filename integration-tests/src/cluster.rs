@@ -23,6 +23,7 @@ mod scenario;
 mod translate;
 mod turns;
 pub mod twin;
+mod volume;
 mod watchers;
 
 pub use chaos::{ChaosOptions, FailedRun, RecordedRun, Report, chaos, record, run};
@@ -38,3 +39,4 @@ pub use overload::{OverloadReport, overload};
 pub use probe::Probe;
 pub use proxy::{LinkMode, LinkRules, Network, Place};
 pub use scenario::{LinkSelector, MemberSelector, Program, SCENARIOS, Scenario, Step};
+pub use volume::{DeviceCounts, Volume};

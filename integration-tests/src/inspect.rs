@@ -1,7 +1,7 @@
 //! Access to the memory and the files of a server from outside.
 
 use std::fs::{self, File};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::Path;
 
 use crate::{Failure, Outcome};
@@ -33,4 +33,28 @@ pub fn flip_bits(path: &Path, mark: &[u8]) -> Outcome {
         file.write_all_at(&[bytes[at] ^ 1], at as u64)?;
     }
     Ok(file.sync_all()?)
+}
+
+/// Returns the space that a file or a directory tree takes on its disk, in bytes. Missing files take none.
+#[must_use]
+pub fn disk_bytes(path: &Path) -> u64 {
+    let own = fs::symlink_metadata(path).map_or(0, |metadata| metadata.blocks() * 512);
+    let entries = fs::read_dir(path).into_iter().flatten().flatten();
+    own + entries.map(|entry| disk_bytes(&entry.path())).sum::<u64>()
+}
+
+/// Removes the files of a stopped server from the page cache, as a reboot does.
+///
+/// # Errors
+/// One cannot be read.
+pub fn evict_from_page_cache(path: &Path) -> Outcome {
+    if path.is_dir() {
+        return fs::read_dir(path)?.try_for_each(|entry| evict_from_page_cache(&entry?.path()));
+    }
+    let file = File::open(path)?;
+    file.sync_all()?;
+    #[cfg(target_os = "linux")]
+    rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)
+        .map_err(std::io::Error::from)?;
+    Ok(())
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::disk::{SlowDisk, SmallDisk, Stall};
+use super::volume::Volume;
 use crate::binary::Binary;
 use crate::certificates::TlsFiles;
 use crate::failure::{Failure, Outcome};
@@ -18,6 +19,7 @@ use crate::launcher::{Launch, Server, read_from};
 const TAIL_BYTES: u64 = 3_000;
 /// Size of a disk that will be filled, in MiB. It has space for a few preallocated log segments.
 const SMALL_DISK_MIB: u64 = 320;
+const VOLUME_BYTES: u64 = 4 << 30;
 
 /// Kind of a member's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -29,6 +31,8 @@ pub enum DiskKind {
     Small,
     /// Disk whose syncs can be delayed. Requires a C compiler.
     Slow,
+    /// A [`Volume`], whose speed can be limited.
+    Limited,
 }
 
 impl DiskKind {
@@ -41,6 +45,7 @@ impl DiskKind {
             DiskKind::Small => Some("it needs the right to mount a file system"),
             DiskKind::Slow if SlowDisk::is_supported() => None,
             DiskKind::Slow => Some("it needs a C compiler and a system that shows system calls"),
+            DiskKind::Limited => Volume::missing_requirement(),
         }
     }
 }
@@ -74,6 +79,7 @@ pub struct Member {
     child: Option<Server>,
     small: Option<SmallDisk>,
     slow: Option<SlowDisk>,
+    pub(super) volume: Option<Volume>,
 
     is_paused: bool,
 }
@@ -91,6 +97,7 @@ impl Member {
         fs::create_dir_all(&data)?;
         let small = (disk == DiskKind::Small).then(|| SmallDisk::mount(&data, SMALL_DISK_MIB));
         let slow = (disk == DiskKind::Slow).then(|| SlowDisk::new(&dir.join("control")));
+        let volume = (disk == DiskKind::Limited).then(|| Volume::mount(&data, VOLUME_BYTES));
         let [client_port, peer_port, proxy_port] = ports;
         Ok(Member {
             name,
@@ -105,6 +112,7 @@ impl Member {
             crash: None,
             small: small.transpose()?,
             slow: slow.transpose()?,
+            volume: volume.transpose()?,
             dir,
             child: None,
             is_paused: false,
@@ -167,9 +175,10 @@ impl Member {
     }
 
     fn launch(&self) -> Outcome<Server> {
-        let command = match &self.slow {
-            Some(slow) => slow.command(self.binary.path())?,
-            None => Command::new(self.binary.path()),
+        let command = match (&self.slow, &self.volume) {
+            (Some(slow), _) => slow.command(self.binary.path())?,
+            (_, Some(volume)) => volume.command(self.binary.path()),
+            (None, None) => Command::new(self.binary.path()),
         };
         let launch = Launch {
             dir: &self.dir,

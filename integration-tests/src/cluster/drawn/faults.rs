@@ -54,7 +54,7 @@ impl Faults {
         let mut kinds = vec![Kill, Kill, Stop, Pause, Pause, Isolate, CutLink, CutOneWay];
         kinds.extend([SlowLinks, ResetLinks, Lead, Defragment]);
         kinds.extend(match disk {
-            DiskKind::Plain => &[][..],
+            DiskKind::Plain | DiskKind::Limited => &[][..],
             DiskKind::Small => &[FillDisk; 4],
             DiskKind::Slow => &[SlowDisk, SlowDisk, HoldSyncs, HoldSyncs],
         });

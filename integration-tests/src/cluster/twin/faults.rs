@@ -41,7 +41,7 @@ impl Fault {
         let mut all = vec![Fault::Kill, Fault::Pause, Fault::FlippedBit];
         all.extend((members > 1).then_some(Fault::Partition));
         all.extend(match disk {
-            DiskKind::Plain => Vec::new(),
+            DiskKind::Plain | DiskKind::Limited => Vec::new(),
             DiskKind::Small => [Fault::FullDisk, Fault::NearlyFullDisk].repeat(2),
             DiskKind::Slow => [Fault::SlowDisk, Fault::StalledDisk].repeat(2),
         });

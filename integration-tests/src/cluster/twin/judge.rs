@@ -23,6 +23,9 @@ const ELECTION_NOISE_S: f64 = 2.5;
 const WORKLOAD_NOISE_S: f64 = 0.3;
 const CPU_NOISE_S: f64 = 0.2;
 const MEMORY_NOISE_MIB: f64 = 32.0;
+const DATABASE_NOISE_MIB: f64 = 16.0;
+/// One WAL segment.
+const DIRECTORY_NOISE_MIB: f64 = 64.0;
 
 /// A kind of step in which Quorate may do worse, because serving would return wrong data or destroy some.
 struct Intended {
@@ -140,6 +143,16 @@ impl Phase {
                 "peak memory in MiB",
                 meter.peak_mib.into(),
                 MEMORY_NOISE_MIB,
+            ),
+            Figure::new(
+                "database file in MiB",
+                meter.database_mib as f64,
+                DATABASE_NOISE_MIB,
+            ),
+            Figure::new(
+                "data directory in MiB",
+                meter.directory_mib as f64,
+                DIRECTORY_NOISE_MIB,
             ),
         ];
         Phase {

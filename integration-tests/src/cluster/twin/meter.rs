@@ -1,10 +1,10 @@
-//! CPU time and peak memory of the members during a step, across their restarts.
+//! CPU time, peak memory and disk usage of the members during a step, across their restarts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::cluster::{Cluster, Member};
-use crate::inspect::{memory_mib, reset_peak_memory};
+use crate::inspect::{disk_bytes, memory_mib, reset_peak_memory};
 
 #[derive(Debug, Default)]
 pub(super) struct Meter {
@@ -13,6 +13,9 @@ pub(super) struct Meter {
     cpu_before: Duration,
     /// Largest resident memory of one member.
     pub(super) peak_mib: u32,
+    /// Largest database file and largest data directory at the last sample.
+    pub(super) database_mib: u64,
+    pub(super) directory_mib: u64,
     /// Number of processes that have ended by themselves.
     pub(super) exits: u32,
 }
@@ -28,6 +31,10 @@ impl Meter {
 
     /// Reads the counters of all processes. Call it before one is stopped.
     pub(super) fn sample(&mut self, cluster: &Cluster) {
+        [self.database_mib, self.directory_mib] = ["member/snap/db", "member"].map(|path| {
+            let sizes = members(cluster).map(|member| disk_bytes(&member.data_dir().join(path)));
+            sizes.max().unwrap_or(0) >> 20
+        });
         for member in members(cluster) {
             self.cpu.extend(member.cpu().map(|cpu| (member.pid(), cpu)));
             self.peak_mib = self

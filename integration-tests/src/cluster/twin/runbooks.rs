@@ -13,17 +13,23 @@ use tonic_prost::ProstCodec;
 use super::play::Player;
 use crate::cluster::Place;
 use crate::cluster::disk::run;
+use crate::inspect::evict_from_page_cache;
 use crate::{Binary, Failure, Outcome};
 
 /// Key that is written after the state to which a procedure returns.
 const DISCARDED: &str = "discarded";
 /// Time until the operator notices a mistake.
 const MISTAKE_TIME: Duration = Duration::from_secs(4);
+/// Speed of a small cloud volume.
+const SLOW_IOPS: u64 = 500;
+const SLOW_MB_PER_S: u64 = 60;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Runbook {
     /// Restarts one member after the other, which also completes a migration.
     RollingRestart,
+    /// Restarts one member after the other with an empty page cache. A limited volume is slow from then on.
+    RollingReboot,
     /// Adds a learner, promotes it, and removes it.
     GrowAndShrink,
     /// Removes the last member, and adds a new one.
@@ -51,6 +57,7 @@ impl Runbook {
         use Runbook::*;
         let mut all = vec![
             RollingRestart,
+            RollingReboot,
             GrowAndShrink,
             ForceNewCluster,
             Rollback,
@@ -75,7 +82,7 @@ impl Runbook {
     /// Returns true if a member may have to exit, because it is removed or left behind.
     pub(super) fn ends_a_member(self) -> bool {
         use Runbook::*;
-        !matches!(self, RollingRestart | Restore | Rollback)
+        !matches!(self, RollingRestart | RollingReboot | Restore | Rollback)
     }
 
     /// Follows the procedure. Fails if a write that it was meant to discard is back.
@@ -103,6 +110,10 @@ impl Runbook {
                 player.cluster.member_mut(place).binary = player.binary.clone();
                 player.serve(player.places())
             }),
+            Runbook::RollingReboot => player
+                .places()
+                .rev()
+                .try_for_each(|place| reboot(player, place)),
             Runbook::GrowAndShrink => {
                 player.cluster.add(spare, None, true)?;
                 player.cluster.promote(spare)?;
@@ -261,4 +272,14 @@ fn serve_with_forgotten_member(player: &mut Player<'_>) -> Outcome {
     player.serve(player.places())?;
     player.sleep(2 * MISTAKE_TIME)?;
     player.kill([spare])
+}
+
+fn reboot(player: &mut Player<'_>, place: Place) -> Outcome {
+    player.stop(place)?;
+    let member = player.cluster.member(place);
+    evict_from_page_cache(&member.data_dir())?;
+    if let Some(volume) = &member.volume {
+        volume.limit(SLOW_IOPS, SLOW_MB_PER_S)?;
+    }
+    player.serve(player.places())
 }

@@ -109,6 +109,9 @@ impl Scenario {
                     .filter(|_| random.one_in(5))
                     .map(|name| Step::Workload(name)),
             );
+            if let Some(Step::Runbook(restart)) = steps.get_mut(1).filter(|_| random.one_in(2)) {
+                (*restart, scenario.disk) = (Runbook::RollingReboot, DiskKind::Limited);
+            }
         } else {
             steps.extend(scenario.draw_incidents(random));
         }
@@ -262,6 +265,7 @@ mod tests {
     fn seeds_draw_each_fault_and_each_runbook() {
         let drawn =
             String::from_iter((0..300).map(|seed| Scenario::draw(seed, &[], 1.0).to_string()));
+        assert!(drawn.contains("Limited disks"));
         let faults = [DiskKind::Small, DiskKind::Slow]
             .map(|disk| Fault::all(3, disk))
             .concat();

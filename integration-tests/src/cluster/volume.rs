@@ -1,0 +1,133 @@
+//! A volume with a limited speed: a loop device, and a child of this process's `blkio` cgroup.
+//!
+//! The kernel limits reads and writes separately, and adds no latency. So a cloud volume with the same limits is slower.
+
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::OnceLock;
+
+use super::disk::run;
+use crate::{Failure, Outcome};
+
+const SECTOR_BYTES: u64 = 512;
+
+/// An ext4 file system on its own device. Dropping it removes the device and the cgroup, so end its processes first.
+#[derive(Debug)]
+pub struct Volume {
+    dir: PathBuf,
+    /// `MAJOR:MINOR`.
+    device: String,
+    group: PathBuf,
+}
+
+/// The work of a device so far.
+#[derive(Clone, Copy, Debug)]
+pub struct DeviceCounts {
+    /// Number of read requests.
+    pub reads: u64,
+    /// Written bytes, with those of the file system's journal.
+    pub written_bytes: u64,
+}
+
+impl Volume {
+    /// Returns the reason why this process cannot create one, if there is one.
+    #[must_use]
+    pub fn missing_requirement() -> Option<&'static str> {
+        static IS_POSSIBLE: OnceLock<bool> = OnceLock::new();
+        let attempt = || -> Outcome {
+            let dir = tempfile::tempdir()?;
+            let volume = Volume::mount(dir.path(), 16 << 20)?;
+            volume.limit(1_000, 100)
+        };
+        let is_possible = *IS_POSSIBLE.get_or_init(|| attempt().is_ok());
+        (!is_possible).then_some(
+            "it needs root, loop devices, mkfs.ext4 and the blkio controller of cgroup v1",
+        )
+    }
+
+    /// Mounts a volume without a speed limit on an empty directory. Its image is a sparse file without a name.
+    ///
+    /// # Errors
+    /// A [requirement](Self::missing_requirement) is missing.
+    pub fn mount(dir: &Path, bytes: u64) -> Outcome<Volume> {
+        let groups = fs::read_to_string("/proc/self/cgroup")?;
+        let own = groups.lines().find_map(|line| line.split_once(":blkio:"));
+        let (_, own) = own.ok_or_else(|| Failure::new("there is no blkio cgroup"))?;
+        let image = tempfile::NamedTempFile::new_in(dir.parent().unwrap_or(dir))?;
+        File::set_len(image.as_file(), bytes)?;
+        let options = [
+            "-q",
+            "-m0",
+            "-b4096",
+            "-Elazy_itable_init=0,lazy_journal_init=0",
+        ];
+        run(Command::new("mkfs.ext4").args(options).arg(image.path()))?;
+        run(Command::new("mount")
+            .arg("-oloop")
+            .arg(image.path())
+            .arg(dir))?;
+        let device = fs::metadata(dir)?.dev();
+        let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+        let volume = Volume {
+            dir: dir.to_owned(),
+            device: format!("{major}:{minor}"),
+            group: format!(
+                "/sys/fs/cgroup/blkio{own}/quorate-{}-{minor}",
+                std::process::id()
+            )
+            .into(),
+        };
+        fs::create_dir(&volume.group)?;
+        Ok(volume)
+    }
+
+    /// Returns the command that runs a program within the limits.
+    #[must_use]
+    pub fn command(&self, program: &Path) -> Command {
+        let mut command = Command::new("sh");
+        command.args(["-ec", r#"echo $$ >"$0/cgroup.procs"; exec "$@""#]);
+        command.arg(&self.group).arg(program);
+        command
+    }
+
+    /// Sets the requests and the megabytes per second; 0 is no limit.
+    ///
+    /// # Errors
+    /// The kernel has no such limits.
+    pub fn limit(&self, iops: u64, mb_per_s: u64) -> Outcome {
+        for way in ["read", "write"] {
+            for (unit, limit) in [("iops", iops), ("bps", mb_per_s * 1_000_000)] {
+                let setting = self
+                    .group
+                    .join(format!("blkio.throttle.{way}_{unit}_device"));
+                fs::write(setting, format!("{} {limit}", self.device))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the counters of the device. Source: Linux `Documentation/block/stat.rst`.
+    ///
+    /// # Errors
+    /// They cannot be read.
+    pub fn counts(&self) -> Outcome<DeviceCounts> {
+        let text = fs::read_to_string(format!("/sys/dev/block/{}/stat", self.device))?;
+        match Vec::from_iter(text.split_whitespace().flat_map(str::parse::<u64>))[..] {
+            [reads, _, _, _, _, _, sectors, ..] => Ok(DeviceCounts {
+                reads,
+                written_bytes: sectors * SECTOR_BYTES,
+            }),
+            _ => Err(Failure::new(format!("unexpected counters {text:?}"))),
+        }
+    }
+}
+
+impl Drop for Volume {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir(&self.group);
+        // The loop device ends with its mount.
+        let _ = run(Command::new("umount").arg("-l").arg(&self.dir));
+    }
+}

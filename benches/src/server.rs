@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use quorate_integration_tests::cluster::Volume;
 use quorate_integration_tests::{Launch, TlsFiles, free_port};
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -36,6 +37,8 @@ pub struct ServerOptions {
     pub processor: Option<usize>,
     /// The server is killed if the machine has less than this left.
     pub reserve: Reserve,
+    /// The volume that is mounted on `parent`, if the server is to obey its limits.
+    pub volume: Option<Arc<Volume>>,
 }
 
 impl ServerOptions {
@@ -51,6 +54,7 @@ impl ServerOptions {
             quota_bytes: 32 << 30,
             processor: None,
             reserve: Reserve::usual(parent)?,
+            volume: None,
         })
     }
 }
@@ -115,7 +119,12 @@ impl Server {
             cluster_ports: Vec::new(),
             process: Arc::default(),
         };
-        let (process, options) = (Arc::downgrade(&server.process), server.options.clone());
+        let process = Arc::downgrade(&server.process);
+        // The thread may outlive the server, and must not keep its volume.
+        let options = ServerOptions {
+            volume: None,
+            ..server.options.clone()
+        };
         thread::spawn(move || {
             while let Some(process) = process.upgrade() {
                 lock(&process).monitor(&options);
@@ -321,7 +330,11 @@ impl Server {
             peer_url: &peer_url,
             initial_cluster: &Vec::from_iter(members).join(","),
         };
-        Ok(launch.spawn(Command::new(&self.options.binary), |command| {
+        let command = match &self.options.volume {
+            Some(volume) => volume.command(&self.options.binary),
+            None => Command::new(&self.options.binary),
+        };
+        Ok(launch.spawn(command, |command| {
             command
                 .args(self.tls().iter().flat_map(|files| files.args("")))
                 .args(peer_tls.iter().flat_map(|files| files.args("peer-")))

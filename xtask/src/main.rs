@@ -155,6 +155,11 @@ const COMMANDS: &[Command] = &[
         run: |args| bench("aged", args),
     },
     Command {
+        name: "bench-endurance",
+        usage: "bench-endurance --etcd PATH [--compactions N] [--only CASE] [--scale X] [--data DIR] [--pictures DIR]   long churn and a reboot, the same",
+        run: |args| bench("endurance", args),
+    },
+    Command {
         name: "bench-kubernetes",
         usage: "bench-kubernetes --etcd PATH [--only idle|small|large|beyond] [--seconds N] [--scale X] [--data DIR] [--picture FILE]   the load of a control plane, the same",
         run: |args| bench("kubernetes", args),

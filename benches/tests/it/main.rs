@@ -9,7 +9,8 @@ use quorate_benches::requests::{self, Requests};
 use quorate_benches::{
     Connector, Load, Outcome, Pace, Report, Server, ServerOptions, call_once, machine, runtime,
 };
-use quorate_integration_tests::{Authority, Binary, Client};
+use quorate_integration_tests::cluster::Volume;
+use quorate_integration_tests::{Authority, Binary, Client, skip};
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
 use quorate_proto::prost::Message as _;
 
@@ -222,6 +223,36 @@ fn all_workloads_on_aged_data_complete() -> Outcome<()> {
         table.contains("| defragment |") && table.contains("While they resume"),
         "{table}"
     );
+    Ok(())
+}
+
+#[test]
+fn churn_keeps_the_file_level_and_a_reboot_reads_it_in_order() -> Outcome<()> {
+    let output = Command::new(env!("CARGO_BIN_EXE_compare"))
+        .args(
+            "endurance --server quorate --only kubernetes --scale 0.08 --compactions 36 --quorate"
+                .split(' '),
+        )
+        .arg(Binary::quorate()?.path())
+        .output()?;
+    assert!(output.status.success(), "{output:?}");
+    let table = String::from_utf8(output.stdout)?;
+    let last = |name: &str| -> Option<f64> {
+        let row = table.lines().find(|line| line.contains(name))?;
+        row.split(' ').flat_map(str::parse).next_back()
+    };
+    let (file, reported) = last("database file")
+        .zip(last("reported size"))
+        .ok_or("no sizes")?;
+    assert!(file < 1.5 * reported, "{table}");
+    match Volume::missing_requirement() {
+        Some(reason) => skip(&format!("the reboot: {reason}"))?,
+        // The file has 64 chunks in each MiB.
+        None => assert!(
+            last("device reads").is_some_and(|reads| reads < 24.0 * file),
+            "{table}"
+        ),
+    }
     Ok(())
 }
 

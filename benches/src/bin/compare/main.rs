@@ -7,7 +7,9 @@
 mod aged;
 mod archive;
 mod backups;
+mod chart;
 mod cluster;
+mod endurance;
 mod healing;
 mod insight;
 mod kubernetes;
@@ -23,11 +25,12 @@ use quorate_benches::Outcome;
 
 type Benchmark = fn() -> Outcome<()>;
 
-const BENCHMARKS: [(&str, Benchmark); 14] = [
+const BENCHMARKS: [(&str, Benchmark); 15] = [
     ("aged", aged::main),
     ("archive", archive::main),
     ("backups", backups::main),
     ("cluster", cluster::main),
+    ("endurance", endurance::main),
     ("healing", healing::main),
     ("insight", insight::main),
     ("kubernetes", kubernetes::main),

@@ -14,7 +14,6 @@
 //! Server CPU is the user and system time of the server's process during a case, divided by the number of operations.
 //! Rates and latencies are the tool's. Compare figures only within one run, because the speed of machines changes.
 mod cases;
-mod chart;
 mod own_loads;
 mod pictures;
 mod stalled;

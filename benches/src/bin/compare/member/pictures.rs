@@ -10,7 +10,7 @@ use quorate_benches::requests::{self, Requests};
 use quorate_benches::{Load, Outcome, Pace, Report, Server, ServerOptions, Settings};
 use quorate_proto::etcdserverpb::RangeRequest;
 
-use super::chart::{self, Axis, Panel};
+use crate::chart::{self, Axis, Horizontal, Panel};
 
 const CLIENTS: [u64; 8] = [1, 4, 16, 64, 250, 1_000, 4_000, 16_000];
 const CONNECTIONS_MAX: u64 = 100;
@@ -94,7 +94,7 @@ pub(crate) fn draw(
         ];
         let names: Vec<&str> = servers.iter().map(|(name, _)| *name).collect();
         let title = format!("{}, on up to {CONNECTIONS_MAX} connections", picture.title);
-        let svg = chart::svg(&title, &names, &CLIENTS, &panels);
+        let svg = chart::svg(&title, &names, Horizontal::clients(&CLIENTS), &panels);
         fs::write(dir.join(format!("{}.svg", picture.name)), svg)?;
     }
     Ok(())

@@ -10,7 +10,7 @@
 //! cells say so. Memory is resident memory without mapped files.
 mod beyond_memory;
 mod cells;
-mod client;
+pub(crate) mod client;
 mod connections;
 mod leases;
 mod lists;

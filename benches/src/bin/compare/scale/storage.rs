@@ -1,10 +1,9 @@
 //! Restarts with 6 GiB of values of 10 KiB, and the size of the files after four fifths of them are deleted.
-use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
 use std::time::{Duration, Instant};
 
 use quorate_benches::{Outcome, Server, ServerOptions, Settings};
-use rustix::fs::{Advice, fadvise};
+use quorate_integration_tests::inspect::evict_from_page_cache;
 
 use super::Case;
 use super::cells::{gigabytes, seconds, series};
@@ -33,29 +32,19 @@ fn run(settings: &Settings, options: ServerOptions, cells: &mut Vec<String>) -> 
     server.terminate()?;
     let warm = server.start_again()?;
     server.terminate()?;
-    evict_from_page_cache(&server)?;
+    evict_from_page_cache(&server.data_dir())?;
     let cold = server.start_again()?;
     cells.push(series(&[warm, cold], |duration| seconds(*duration)));
 
     let full = database_bytes(&server)?;
     let client = Client::connect(&server)?;
     client.compact(client.delete_share(keys, 80)?)?;
-    let compacted = settled_database_bytes(&server, settings.period(5.0))?;
+    let compacted = settled_database_bytes(&server, settings.period(15.0))?;
     client.defragment()?;
     let defragmented = settled_database_bytes(&server, settings.period(1.0))?;
     cells.push(series(&[full, compacted, defragmented], |bytes| {
         gigabytes(*bytes)
     }));
-    Ok(())
-}
-
-/// Makes the next start read the files from the disk, as after a boot.
-fn evict_from_page_cache(server: &Server) -> Outcome<()> {
-    for (path, _) in server.files()? {
-        let file = File::open(server.data_dir().join(path))?;
-        file.sync_all()?;
-        fadvise(&file, 0, None, Advice::DontNeed)?;
-    }
     Ok(())
 }
 

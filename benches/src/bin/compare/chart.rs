@@ -1,4 +1,4 @@
-//! Line charts in SVG, with the number of clients on a logarithmic horizontal axis.
+//! Line charts in SVG.
 //!
 //! A chart has no background. Its colours are of medium brightness, so that they can be read on white and on black.
 
@@ -13,7 +13,7 @@ const TEXT_COLOUR: &str = "#768390";
 /// Colour and dashes of each line. The dashes tell them apart without colour.
 const STYLES: [(&str, &str); 2] = [("#2f81f7", "none"), ("#d9730d", "5 3")];
 
-/// Scale of a vertical axis.
+/// Scale of an axis.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Axis {
     Linear,
@@ -21,16 +21,40 @@ pub(crate) enum Axis {
     Logarithmic,
 }
 
+/// The horizontal axis of all panels.
+#[derive(Clone, Copy)]
+pub(crate) struct Horizontal<'a> {
+    pub(crate) title: &'static str,
+    pub(crate) axis: Axis,
+    /// In ascending order.
+    pub(crate) points: &'a [u64],
+}
+
+impl<'a> Horizontal<'a> {
+    pub(crate) fn clients(points: &'a [u64]) -> Self {
+        Self {
+            title: "clients",
+            axis: Axis::Logarithmic,
+            points,
+        }
+    }
+}
+
 /// One plot of a chart.
 pub(crate) struct Panel {
     pub(crate) title: &'static str,
     pub(crate) axis: Axis,
-    /// For each line, a value for each number of clients. Values that are not finite are left out.
+    /// For each line, a value for each point of the horizontal axis. Values that are not finite are left out.
     pub(crate) lines: Vec<Vec<f64>>,
 }
 
-/// Returns a chart with the panels side by side. `names` are those of the lines, and `clients` is in ascending order.
-pub(crate) fn svg(title: &str, names: &[&str], clients: &[u64], panels: &[Panel]) -> String {
+/// Returns a chart with the panels side by side. `names` are those of the lines.
+pub(crate) fn svg(
+    title: &str,
+    names: &[&str],
+    horizontal: Horizontal<'_>,
+    panels: &[Panel],
+) -> String {
     let width = PANEL_WIDTH * panels.len() as f64;
     let mut elements = vec![
         format!(
@@ -45,26 +69,33 @@ pub(crate) fn svg(title: &str, names: &[&str], clients: &[u64], panels: &[Panel]
         elements.push(text(x + 36.0, 20.0, "start", name));
     }
     for (place, panel) in panels.iter().enumerate() {
-        let same_axis = panels.iter().filter(|other| other.axis == panel.axis);
+        let same_axis = panels.iter().filter(|other| match panel.axis {
+            Axis::Linear => other.title == panel.title,
+            Axis::Logarithmic => other.axis == panel.axis,
+        });
         let values = same_axis.flat_map(|other| other.lines.iter().flatten().copied());
         elements.push(format!(
             r#"<g transform="translate({})">"#,
             PANEL_WIDTH * place as f64
         ));
-        elements.extend(plot(panel, clients, &ticks(panel.axis, values)));
+        elements.extend(plot(panel, horizontal, &ticks(panel.axis, values)));
         elements.push("</g>".to_owned());
     }
     elements.join("\n") + "\n</svg>\n"
 }
 
-fn plot(panel: &Panel, clients: &[u64], ticks: &[f64]) -> Vec<String> {
-    let clients: Vec<f64> = clients.iter().map(|count| *count as f64).collect();
-    let x = |count| LEFT + (RIGHT - LEFT) * share(Axis::Logarithmic, &clients, count);
+fn plot(panel: &Panel, horizontal: Horizontal<'_>, ticks: &[f64]) -> Vec<String> {
+    let counts: Vec<f64> = horizontal
+        .points
+        .iter()
+        .map(|count| *count as f64)
+        .collect();
+    let x = |count| LEFT + (RIGHT - LEFT) * share(horizontal.axis, &counts, count);
     let y = |value| BOTTOM - (BOTTOM - TOP) * share(panel.axis, ticks, value);
     let middle = f64::midpoint(LEFT, RIGHT);
     let mut elements = vec![
         text(middle, TOP - 14.0, "middle", panel.title),
-        text(middle, BOTTOM + 35.0, "middle", "clients"),
+        text(middle, BOTTOM + 35.0, "middle", horizontal.title),
     ];
     for tick in ticks {
         elements.push(format!(
@@ -73,11 +104,11 @@ fn plot(panel: &Panel, clients: &[u64], ticks: &[f64]) -> Vec<String> {
         ));
         elements.push(text(LEFT - 6.0, y(*tick) + 4.0, "end", &label(*tick)));
     }
-    for count in &clients {
+    for count in &counts {
         elements.push(text(x(*count), BOTTOM + 18.0, "middle", &label(*count)));
     }
     for (values, style) in panel.lines.iter().zip(STYLES) {
-        let points = clients
+        let points = counts
             .iter()
             .zip(values)
             .map(|(count, value)| (x(*count), y(*value)));
@@ -182,7 +213,12 @@ mod tests {
             axis: Axis::Logarithmic,
             lines: vec![vec![1.0, f64::NAN, 100.0]],
         };
-        let svg = svg("title", &["quorate"], &[1, 10, 100], &[panel]);
+        let svg = svg(
+            "title",
+            &["quorate"],
+            Horizontal::clients(&[1, 10, 100]),
+            &[panel],
+        );
         assert!(svg.contains(&format!(
             r#"points="{LEFT:.1},{BOTTOM:.1} {RIGHT:.1},{TOP:.1}""#
         )));

@@ -53,6 +53,9 @@ const SUPERBLOCK_PAGES: u64 = 2;
 const SUPERBLOCK_AT: [u64; 2] = [0, PAGE_BYTES];
 /// Checksum entry of a page that was never written.
 const UNWRITTEN: u32 = 0;
+/// Most pages in one write: those of a chunk. Linux caches a large write as one folio, and treats all of it as dirty when one of
+/// its pages is reused.
+const WRITE_PAGES_MAX: usize = 4;
 
 pub(crate) const PAGE_LEN: usize = 4096;
 const GROUP_LEN: usize = 1024;
@@ -435,9 +438,6 @@ impl PagedFile {
     }
 
     /// Writes pages of one group, and records their checksums.
-    ///
-    /// Neighbouring writes are not merged. Linux would cache them as one large folio, and treat all of it as dirty when one of
-    /// its pages is reused.
     fn write_pages(&self, first: u64, data: &[u8]) -> io::Result<()> {
         self.load_group(first / GROUP_PAGES)?;
         {
@@ -451,7 +451,10 @@ impl PagedFile {
             }
             group.dirty = true;
         }
-        self.file.write_all_at(data, page_offset(first))
+        let mut parts = (first..)
+            .step_by(WRITE_PAGES_MAX)
+            .zip(data.chunks(WRITE_PAGES_MAX * PAGE_LEN));
+        parts.try_for_each(|(page, part)| self.file.write_all_at(part, page_offset(page)))
     }
 
     /// Writes the checksum pages that have changed.

@@ -9,6 +9,7 @@ use crate::chunk_usage::ChunkUsage;
 use crate::error::Error;
 use crate::redb_file::{RedbFile, Snapshot, ValuePlace};
 use crate::revision::{Revision, RevisionKey};
+use crate::row_head::CHUNK_BYTES;
 use crate::table::Table;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -29,7 +30,8 @@ pub struct RelocationJob {
     last: Option<Revision>,
     /// Row at which the running scan continues.
     from: Revision,
-    /// Bytes of values after which the next commit follows, if the thresholds allow as many. It doubles with each commit.
+    /// Bytes of values after which the next commit follows, if the thresholds allow as many. It grows with each commit, more
+    /// slowly than the space that the earlier ones have freed.
     step_bytes: usize,
     phase: Phase,
 }
@@ -151,7 +153,7 @@ impl RelocationJob {
             self.backend
                 .shared
                 .rewrite(&std::mem::take(&mut batch).keys)?;
-            self.step_bytes = self.step_bytes.saturating_mul(2);
+            self.step_bytes = bytes_max + bytes_max / 8 + CHUNK_BYTES / 4;
         }
         Ok(match has_more {
             true => Phase::Moving { sparse, batch },

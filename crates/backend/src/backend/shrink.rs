@@ -4,7 +4,11 @@ use super::Backend;
 use crate::error::Error;
 use crate::paged_file::PagedFile;
 use crate::redb_file::RedbFile;
+use std::io::ErrorKind::{QuotaExceeded, StorageFull};
 use std::sync::Arc;
+
+/// Most relocations that may run out of space. Each can use the pages that the one before has freed.
+const ATTEMPTS_MAX: usize = 8;
 
 #[doc(hidden)]
 impl Backend {
@@ -16,15 +20,25 @@ impl Backend {
     /// # Durability
     /// After an error or a crash, the file has the same rows. Its next opening may have to read all of it.
     pub fn shrink(self) -> Result<(), Error> {
+        let path = self.snapshot().file().pages().path().to_owned();
+        let (disk, options) = (Arc::clone(&self.shared.disk), self.shared.options);
+        let mut result = self.relocate_and_close();
+        for _ in 1..ATTEMPTS_MAX {
+            if matches!(&result, Err(Error::Io { source, .. }) if matches!(source.kind(), StorageFull | QuotaExceeded))
+            {
+                result = Backend::open(Arc::clone(&disk), &path, options)?.relocate_and_close();
+            }
+        }
+        result?;
+        RedbFile::shrink(PagedFile::open(&*disk, &path, &options)?, &options)
+    }
+
+    fn relocate_and_close(self) -> Result<(), Error> {
         let mut relocation = self.relocate().for_full_disk();
         while relocation.step()? {}
         let mut txn = self.maintenance()?;
         txn.reset_high_water();
-        txn.commit()?;
-        let path = self.snapshot().file().pages().path().to_owned();
-        let (disk, options) = (Arc::clone(&self.shared.disk), self.shared.options);
-        drop((relocation, self));
-        RedbFile::shrink(PagedFile::open(&*disk, &path, &options)?, &options)
+        txn.commit()
     }
 
     /// Returns true if the file was opened after a [`shrink`](Self::shrink) that stopped while it moved pages.

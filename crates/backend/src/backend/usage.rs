@@ -45,6 +45,16 @@ impl Backend {
         }
     }
 
+    /// Returns the number of revision rows in the file.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    #[doc(hidden)]
+    pub fn stored_revisions(&self) -> Result<u64, Error> {
+        self.access.check()?;
+        self.snapshot().revision_count()
+    }
+
     /// Returns the space that the file takes on the disk, in bytes. It is less than [`Sizes::file_bytes`] if the file has holes.
     ///
     /// # Errors

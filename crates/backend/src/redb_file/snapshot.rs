@@ -10,7 +10,7 @@ use crate::paged_file::corrupt;
 use crate::revision::{Revision, RevisionKey, RevisionRow};
 use crate::table::Table;
 use bytes::Bytes;
-use redb::{AccessGuard, ReadOnlyTable, ReadableDatabase, ReadableTable};
+use redb::{AccessGuard, ReadOnlyTable, ReadableDatabase, ReadableTable, ReadableTableMetadata};
 use std::ops::{Bound, ControlFlow, Range};
 use std::sync::Arc;
 
@@ -350,6 +350,12 @@ impl Snapshot {
                 (rev, tombstone) => row(rev, tombstone, stored),
             },
         )
+    }
+
+    pub(crate) fn revision_count(&self) -> Result<u64, Error> {
+        self.rows(Table::Key)
+            .len()
+            .map_err(|error| self.file.storage.convert_read_error(error))
     }
 
     pub(super) fn last_revision(&self) -> Result<Option<Revision>, Error> {

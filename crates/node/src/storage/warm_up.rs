@@ -2,16 +2,22 @@
 //!
 //! That work follows the revisions, which are scattered over an aged file. Alone, it would need one disk read for each page.
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Instant;
 
+use quorate_backend::Backend;
 use quorate_background::Throttle;
 use quorate_config::MemoryBudgets;
 use quorate_core::backend_path;
-use quorate_disk::ReadAhead;
+use quorate_disk::{CopyOnWriteDisk, ReadAhead, RealDisk};
 
 use crate::config::Config;
 use crate::tasks;
+
+/// Bytes of the file per row at which the key index and a pass cost the same. The index needs one read for about 32 rows, and cloud
+/// volumes count 256 KiB as one read.
+const DENSE_ROW_BYTES: u64 = 8 << 10;
 
 /// Starts passes over the database file.
 #[derive(Clone)]
@@ -33,10 +39,29 @@ impl WarmUp {
         }
     }
 
+    /// Runs the pass of a start. It comes first if the key index alone would need more of the disk than the whole file does.
+    pub(crate) fn before_start(&self) -> Option<WarmUpGuard> {
+        let (mut pass, file_bytes) = ReadAhead::open(&self.path).ok()?;
+        let view = Arc::new(CopyOnWriteDisk::new(Arc::new(RealDisk)));
+        let rows = Backend::open(view, &self.path, Default::default())
+            .ok()?
+            .stored_revisions()
+            .ok()?;
+        if file_bytes / DENSE_ROW_BYTES > rows || file_bytes > self.budgets.free_bytes() {
+            return self.start();
+        }
+        while pass.step().is_some() {}
+        None
+    }
+
     /// Starts a pass on its own thread. Returns `None` if that is useless or fails, which only makes reads slower.
     pub(crate) fn start(&self) -> Option<WarmUpGuard> {
         let (mut pass, file_bytes) = ReadAhead::open(&self.path).ok()?;
-        let mut bytes_left = bytes_to_read(file_bytes, self.budgets.free_bytes())?;
+        let mut bytes_left = self.budgets.free_bytes();
+        // If most of the file stays uncached, the pass mainly takes the disk from the other reads.
+        if bytes_left < file_bytes / 2 {
+            return None;
+        }
         let (sender, stop) = sync_channel(0);
         let run = move || {
             let (mut throttle, mut started) = (Throttle::without_member(), Instant::now());
@@ -54,10 +79,4 @@ impl WarmUp {
             .ok()
             .map(|_| WarmUpGuard { _stop: sender })
     }
-}
-
-/// Returns the most bytes of a pass, or `None` if most of the file would stay uncached. The pass would then mainly take the disk
-/// from the other reads.
-fn bytes_to_read(file_bytes: u64, free_bytes: u64) -> Option<u64> {
-    (free_bytes >= file_bytes / 2).then_some(free_bytes)
 }

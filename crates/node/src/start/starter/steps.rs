@@ -207,7 +207,7 @@ impl Round<'_> {
         let machine = &mut self.starter.machine;
         self.asker.stop_listening();
         self.starter.opened_at = Instant::now();
-        let warm_up = WarmUp::new(config, *self.ctx.budgets).start();
+        let warm_up = WarmUp::new(config, *self.ctx.budgets).before_start();
         let metrics = Metrics::new();
         let disk: Arc<dyn Disk> = Arc::new(MeteredDisk::new(
             plain_disk(config),

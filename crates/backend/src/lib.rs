@@ -99,9 +99,8 @@
 //! | before the rename is durable | the complete old file; the next defragmentation overwrites the unused copy |
 //! | after that | the complete copy, with everything that was flushed to the old file |
 //!
-//! If the copy fails, for example because the disk is full, it is removed, and the old file stays in use. The rows are not
-//! rewritten in place, because that would not reliably free space: redb uses a free page of the requested size before it splits a
-//! larger one, wherever these pages are.
+//! If the copy fails, for example because the disk is full, it is removed, and the old file stays in use. A file in use
+//! cannot shrink in place: redb uses a free page of the requested size before it splits a larger one, wherever these pages are.
 //!
 //! # Example
 //!

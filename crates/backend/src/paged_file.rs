@@ -39,6 +39,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+mod discard;
 mod scrub;
 
 pub use scrub::ScrubStep;

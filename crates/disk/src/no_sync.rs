@@ -97,6 +97,10 @@ impl File for NoSyncFile {
         self.0.allocate(len)
     }
 
+    fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
+        self.0.punch_hole(offset, len)
+    }
+
     fn map(&self) -> io::Result<Mapped> {
         self.0.map()
     }

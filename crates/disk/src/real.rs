@@ -268,6 +268,10 @@ impl File for RealFile {
         self.extend_if_not_reserved(len, reserved)
     }
 
+    fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
+        system::punch_hole(&self.0, offset, len)
+    }
+
     fn map(&self) -> io::Result<Mapped> {
         Mapped::map(&self.0)
     }

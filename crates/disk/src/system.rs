@@ -62,6 +62,11 @@ mod linux {
         Ok(fadvise(file, bytes.start, len, Advice::WillNeed)?)
     }
 
+    pub(crate) fn punch_hole(file: &File, offset: u64, len: u64) -> io::Result<()> {
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        Ok(fallocate(file, flags, offset, len)?)
+    }
+
     /// Reserves the blocks for the first `len` bytes, and extends the file to these.
     pub(crate) fn reserve(file: &File, len: u64) -> rustix::io::Result<()> {
         fallocate(file, FallocateFlags::empty(), 0, len)
@@ -87,6 +92,10 @@ mod fallback {
     }
 
     pub(crate) fn will_need(_: &File, _: Range<u64>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn punch_hole(_: &File, _: u64, _: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 

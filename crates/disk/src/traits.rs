@@ -219,6 +219,15 @@ pub trait File: Send + Sync {
     /// `StorageFull` if there is no space, or any other I/O error.
     fn allocate(&self, len: u64) -> io::Result<()>;
 
+    /// Frees the space of `len` bytes at an offset, both multiples of 4096. They read as zeros afterwards; the size stays.
+    ///
+    /// # Errors
+    /// `Unsupported`, or any other I/O error.
+    #[doc(hidden)]
+    fn punch_hole(&self, _offset: u64, _len: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Maps the whole file for reading: a memory map for real files, a copy for simulated ones.
     ///
     /// The file must not be truncated while the map lives. If a real disk cannot read a mapped page, the process dies with a bus

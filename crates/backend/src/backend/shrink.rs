@@ -7,7 +7,7 @@ use crate::redb_file::RedbFile;
 use std::io::ErrorKind::{QuotaExceeded, StorageFull};
 use std::sync::Arc;
 
-/// Most relocations that may run out of space. Each can use the pages that the one before has freed.
+/// Most attempts on a full disk. Each has the space that the one before has freed.
 const ATTEMPTS_MAX: usize = 8;
 
 #[doc(hidden)]
@@ -22,15 +22,20 @@ impl Backend {
     pub fn shrink(self) -> Result<(), Error> {
         let path = self.snapshot().file().pages().path().to_owned();
         let (disk, options) = (Arc::clone(&self.shared.disk), self.shared.options);
-        let mut result = self.relocate_and_close();
+        let pages = || PagedFile::open(&*disk, &path, &options);
+        let attempt = |backend: Backend| {
+            backend.relocate_and_close()?;
+            RedbFile::shrink(pages()?, &options)
+        };
+        let mut result = attempt(self);
         for _ in 1..ATTEMPTS_MAX {
             if matches!(&result, Err(Error::Io { source, .. }) if matches!(source.kind(), StorageFull | QuotaExceeded))
             {
-                result = Backend::open(Arc::clone(&disk), &path, options)?.relocate_and_close();
+                RedbFile::discard_free_pages(pages()?, &options)?;
+                result = attempt(Backend::open(Arc::clone(&disk), &path, options)?);
             }
         }
-        result?;
-        RedbFile::shrink(PagedFile::open(&*disk, &path, &options)?, &options)
+        result
     }
 
     fn relocate_and_close(self) -> Result<(), Error> {

@@ -1,11 +1,11 @@
-//! Moves the pages of a closed file to its start, and cuts off the rest.
+//! Returns the free pages of a closed file to the disk: as holes, or by moving the others to its start.
 //!
-//! redb does this in commits without its map of free pages. After a crash, the next opening reads the whole file to rebuild it.
+//! redb moves pages in commits without its map of free pages. After a crash, the next opening reads the whole file to rebuild it.
 
 use super::RedbFile;
 use crate::error::Error;
 use crate::options::Options;
-use crate::paged_file::PagedFile;
+use crate::paged_file::{PAGE_BYTES, PAGE_LEN, PagedFile, io_error};
 use crate::redb_storage::RedbStorage;
 use parking_lot::Mutex;
 use redb::StorageBackend;
@@ -13,62 +13,115 @@ use std::io;
 use std::sync::Arc;
 
 impl RedbFile {
+    /// Turns all free pages into holes. redb uses holes and written pages alike, so a full disk can stop it despite free pages.
+    pub(crate) fn discard_free_pages(pages: PagedFile, options: &Options) -> Result<(), Error> {
+        let (file, state) = RedbFile::open_and_read_all(pages, options)?;
+        // Closing would commit, into pages that are free now.
+        state.lock().is_closed = true;
+        let pages = file.close();
+        let is_used = std::mem::take(&mut state.lock().is_used);
+        pages
+            .discard(&is_used)
+            .map_err(|source| io_error(pages.path(), source))
+    }
+
+    /// Opens a file, and reads each page that the last commit has, for its data or for redb itself.
+    fn open_and_read_all(
+        pages: PagedFile,
+        options: &Options,
+    ) -> Result<(RedbFile, Arc<Mutex<State>>), Error> {
+        let is_used = vec![false; page_at(pages.len())];
+        let state = Arc::new(Mutex::new(State {
+            is_used,
+            ..State::default()
+        }));
+        let storage = RedbStorage::new(Arc::new(pages));
+        let observed = ShrinkStorage {
+            storage: storage.clone(),
+            state: Arc::clone(&state),
+        };
+        let file = RedbFile::with_storage(storage, observed, options)?;
+        let read = || -> Result<_, redb::Error> { Ok(file.database.begin_write()?.stats()?) };
+        read().map_err(|error| file.storage.convert_error(error))?;
+        Ok((file, state))
+    }
+
     /// Shrinks a file. Fails before it moves a page if one is damaged, since the map could not be rebuilt then.
     pub(crate) fn shrink(pages: PagedFile, options: &Options) -> Result<(), Error> {
-        let storage = RedbStorage::new(Arc::new(pages));
-        let ordered = HeaderLast {
-            storage: storage.clone(),
-            header: Mutex::default(),
-        };
-        let mut file = RedbFile::with_storage(storage, ordered, options)?;
-        let database = &mut file.database;
-        let mut compact = || -> Result<bool, redb::Error> {
-            // The statistics read every page.
-            database.begin_write()?.stats()?;
-            Ok(database.compact()?)
-        };
-        compact().map_err(|error| file.storage.convert_error(error))?;
+        let (mut file, _) = RedbFile::open_and_read_all(pages, options)?;
+        file.database
+            .compact()
+            .map_err(|error| file.storage.convert_error(error))?;
         // This stores the map again.
         file.write(|_| Ok(()))
     }
 }
 
-/// Storage that writes redb's header only after the pages are durable.
+/// Storage that notes the pages in use, and writes redb's header only after the pages are durable.
 ///
 /// redb commits the moved pages with a single sync, and would find a torn commit by reading it. A [`PagedFile`] takes such pages
 /// for damage.
 #[derive(Debug)]
-struct HeaderLast {
+struct ShrinkStorage {
     storage: RedbStorage,
-    header: Mutex<Option<Vec<u8>>>,
+    state: Arc<Mutex<State>>,
 }
 
-impl StorageBackend for HeaderLast {
+#[derive(Debug, Default)]
+struct State {
+    /// True for each page that redb has read or written.
+    is_used: Vec<bool>,
+    /// The header that waits for the next sync.
+    header: Option<Vec<u8>>,
+    is_closed: bool,
+}
+
+impl ShrinkStorage {
+    /// Notes that redb uses some bytes, and returns the storage unless it is closed.
+    fn access(&self, offset: u64, len: usize) -> io::Result<&RedbStorage> {
+        let mut state = self.state.lock();
+        let pages = state.is_used.iter_mut().skip(page_at(offset));
+        pages
+            .take(len.div_ceil(PAGE_LEN))
+            .for_each(|is_used| *is_used = true);
+        match state.is_closed {
+            true => Err(io::ErrorKind::NotConnected.into()),
+            false => Ok(&self.storage),
+        }
+    }
+}
+
+impl StorageBackend for ShrinkStorage {
     fn len(&self) -> io::Result<u64> {
         self.storage.len()
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.storage.read(offset, out)
+        self.access(offset, out.len())?.read(offset, out)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.storage.set_len(len)
+        self.access(0, 0)?.set_len(len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        if let Some(header) = self.header.lock().take() {
-            self.storage.sync_data()?;
-            self.storage.write(0, &header)?;
+        let storage = self.access(0, 0)?;
+        if let Some(header) = self.state.lock().header.take() {
+            storage.sync_data()?;
+            storage.write(0, &header)?;
         }
-        self.storage.sync_data()
+        storage.sync_data()
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         if offset != 0 {
-            return self.storage.write(offset, data);
+            return self.access(offset, data.len())?.write(offset, data);
         }
-        *self.header.lock() = Some(data.to_vec());
+        self.state.lock().header = Some(data.to_vec());
         Ok(())
     }
+}
+
+fn page_at(offset: u64) -> usize {
+    usize::try_from(offset / PAGE_BYTES).expect("a file's pages can be counted")
 }

@@ -4,7 +4,7 @@ use crate::crash::POLICIES;
 use crate::large_values::{delete, write, written_bytes};
 use crate::support::{Model, PATH, Random, disk, key_value, open, read_all};
 use quorate_backend::{Backend, DefragmentOptions, Error, Revision, Thresholds};
-use quorate_disk::{CrashPolicy, Disk, SimDisk};
+use quorate_disk::{CrashPolicy, Disk, Fault, OperationKind, SimDisk};
 use std::path::Path;
 
 /// Opens a backend whose steps suit a small file.
@@ -128,9 +128,9 @@ fn bloated(count: u64) -> (SimDisk, Model) {
 }
 
 /// Cuts the power at each operation of `work`. The file must keep its content, and `work` must succeed afterwards.
-fn check_power_losses(work: impl Fn(Backend) -> Result<(), Error>) {
+fn check_power_losses(work: impl Fn(&SimDisk, Backend) -> Result<(), Error>) {
     let (original, expected) = bloated(12);
-    let run = |disk: &SimDisk| work(open_scaled(disk, 10_000)?);
+    let run = |disk: &SimDisk| work(disk, open_scaled(disk, 10_000)?);
     let sound = original.crash(&CrashPolicy::KeepAll);
     let before = sound.operations();
     run(&sound).unwrap();
@@ -152,26 +152,42 @@ fn check_power_losses(work: impl Fn(Backend) -> Result<(), Error>) {
 
 #[test]
 fn power_loss_during_relocation_loses_nothing() {
-    check_power_losses(|backend| relocate(&backend));
+    check_power_losses(|_, backend| relocate(&backend));
 }
 
 #[test]
 fn power_loss_during_shrink_loses_nothing() {
-    check_power_losses(Backend::shrink);
+    check_power_losses(|disk, backend| {
+        // This makes it discard the free pages first.
+        disk.inject_next(OperationKind::Write, Fault::NoSpace);
+        backend.shrink()
+    });
 }
 
 #[test]
-fn bloated_file_shrinks_on_a_full_disk() {
-    let (disk, expected) = bloated(600);
-    disk.set_capacity(Some(1 << 30));
-    let used_bytes = || (1 << 30) - disk.free_space(Path::new(PATH)).unwrap().unwrap().bytes;
-    let before = used_bytes();
-    disk.set_capacity(Some(before + (256 << 10)));
-    open(&disk).unwrap().shrink().unwrap();
-    disk.set_capacity(Some(1 << 30));
-    assert!(used_bytes() < before / 4, "{} of {before}", used_bytes());
-    let backend = open(&disk).unwrap();
-    assert!(content(&backend) == expected && !backend.was_shrink_interrupted());
+fn bloated_file_shrinks_after_a_flush_has_filled_the_disk() {
+    for (count, left_kib) in [(600, 256), (520, 40), (700, 3_000), (790, 600)] {
+        let (disk, expected) = bloated(count);
+        let used_bytes = || {
+            disk.set_capacity(Some(1 << 30));
+            (1 << 30) - disk.free_space(Path::new(PATH)).unwrap().unwrap().bytes
+        };
+        let before = used_bytes();
+        disk.set_capacity(Some(before + (left_kib << 10)));
+        let backend = open(&disk).unwrap();
+        let mut txn = backend.begin_apply(2, 1);
+        txn.put_revision(Revision::new(9_000, 0), false, key_value(1, 5 << 20));
+        txn.commit(0);
+        backend.freeze().unwrap().run().unwrap_err();
+        drop(backend);
+        open(&disk)
+            .unwrap()
+            .shrink()
+            .unwrap_or_else(|error| panic!("{count}: {error}"));
+        assert!(used_bytes() < before / 3, "{} of {before}", used_bytes());
+        let backend = open(&disk).unwrap();
+        assert!(content(&backend) == expected && !backend.was_shrink_interrupted());
+    }
 }
 
 #[test]

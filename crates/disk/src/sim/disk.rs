@@ -388,6 +388,15 @@ impl File for SimFile {
         state.reserve(self.id, memory_position(len)?)
     }
 
+    fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
+        self.check_writable()?;
+        let mut state = self.state.lock();
+        state.begin(OperationKind::Allocate, &self.path)?;
+        let bytes = memory_position(offset)?..memory_position(offset.saturating_add(len))?;
+        state.tree.file_mut(self.id)?.content.punch_hole(bytes);
+        Ok(())
+    }
+
     fn map(&self) -> io::Result<Mapped> {
         let mut guard = self.state.lock();
         let state = &mut *guard;

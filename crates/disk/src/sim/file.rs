@@ -128,6 +128,18 @@ impl Content {
         self.current[offset..end].copy_from_slice(bytes);
     }
 
+    /// Fills a range with zeros, as far as the file reaches, and frees its whole sectors.
+    pub(super) fn punch_hole(&mut self, bytes: std::ops::Range<usize>) {
+        let end = bytes.end.min(self.current.len());
+        self.write(&vec![0; end.saturating_sub(bytes.start)], bytes.start);
+        if let Some(sectors) = self
+            .reserved
+            .get_mut(bytes.start.div_ceil(SECTOR_BYTES)..end / SECTOR_BYTES)
+        {
+            sectors.fill(false);
+        }
+    }
+
     pub(super) fn set_len(&mut self, len: usize) {
         if len == self.current.len() {
             return;

@@ -180,6 +180,7 @@ impl File for ReserveFile {
         block_bytes() -> u64;
         sync_data() -> io::Result<()>;
         sync_all() -> io::Result<()>;
+        punch_hole(offset: u64, len: u64) -> io::Result<()>;
         map() -> io::Result<Mapped>;
         try_lock() -> io::Result<bool>;
     }

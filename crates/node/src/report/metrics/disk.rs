@@ -225,6 +225,10 @@ impl File for MeteredFile {
         self.file.allocate(len)
     }
 
+    fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
+        self.file.punch_hole(offset, len)
+    }
+
     fn map(&self) -> io::Result<Mapped> {
         self.file.map()
     }

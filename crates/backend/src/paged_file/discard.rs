@@ -1,0 +1,37 @@
+//! Returns the space of unused pages to the file system.
+
+use super::{GROUP_LEN, GROUP_PAGES, PAGE_BYTES, PagedFile, UNWRITTEN, page_offset};
+use std::io;
+
+impl PagedFile {
+    /// Turns the pages that are not in use into holes. `is_used` has an entry for each page. No database may be open on the file.
+    pub(crate) fn discard(&self, is_used: &[bool]) -> io::Result<()> {
+        // The checksums go first, so that no scrub takes a hole for damage after a crash.
+        for (slot, is_used) in is_used.chunks(GROUP_LEN).enumerate() {
+            self.load_group(slot as u64)?;
+            if let Some(Some(group)) = self.groups.write().get_mut(slot) {
+                for (sum, _) in group
+                    .checksums
+                    .iter_mut()
+                    .zip(is_used)
+                    .filter(|(_, is_used)| !**is_used)
+                {
+                    group.dirty |= std::mem::replace(sum, UNWRITTEN) != UNWRITTEN;
+                }
+            }
+        }
+        self.sync_data()?;
+        for (group, is_used) in (0..).zip(is_used.chunks(GROUP_LEN)) {
+            let mut page = group * GROUP_PAGES;
+            for run in is_used.chunk_by(bool::eq) {
+                if !run[0] {
+                    self.file
+                        .punch_hole(page_offset(page), run.len() as u64 * PAGE_BYTES)?;
+                }
+                page += run.len() as u64;
+            }
+        }
+        // A file system may hand out the blocks only when their release is durable.
+        self.file.sync_all()
+    }
+}

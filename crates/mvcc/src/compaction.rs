@@ -37,7 +37,7 @@ const INDEX_CHUNKS_PER_STEP: usize = 16;
 ///
 /// # Durability
 /// The requested compact revision is stored with the batch that requested it. If a restart interrupts the job,
-/// [`Store::pending_compaction`](crate::Store::pending_compaction) creates it again, until it has stored that it is
+/// [`Store::pending_compaction`](crate::Store::pending_compaction) creates it again, until its last step has stored that it is
 /// finished:
 ///
 /// | state found at restart | cause | action |
@@ -97,13 +97,11 @@ enum State {
         hasher: KvHasher,
         gone: Vec<(Revision, bool)>,
     },
-    /// Deletes the last rows and stores that the compaction has finished.
-    Finishing {
+    /// Frees the space that the deleted values share with others, and then stores that the compaction has finished.
+    Relocating {
         hash: u32,
-        gone: Vec<(Revision, bool)>,
+        job: Box<RelocationJob>,
     },
-    /// Frees the space that the deleted values share with others.
-    Relocating(RelocationJob, CompactionSummary),
     Ended(CompactionSummary),
 }
 
@@ -157,13 +155,10 @@ impl CompactionJob {
                 });
             }
             State::Rows { .. } => self.compact_rows()?,
-            State::Finishing { hash, gone } => {
-                let (hash, gone) = (*hash, std::mem::take(gone));
-                self.finish(hash, &gone)?;
-            }
-            State::Relocating(job, summary) => {
+            State::Relocating { hash, job } => {
+                let hash = *hash;
                 if !job.step()? {
-                    self.state = State::Ended(*summary);
+                    self.finish(hash)?;
                 }
             }
             State::Ended(_) => {}
@@ -239,7 +234,7 @@ impl CompactionJob {
     }
 
     /// Reads and hashes the next rows up to the compact revision, and deletes the obsolete ones once they fill a batch. Moves
-    /// on to `Finishing` if no row is left. Only the hash needs large values, so it is given up if one is damaged.
+    /// on to `Relocating` if no row is left. Only the hash needs large values, so it is given up if one is damaged.
     fn compact_rows(&mut self) -> Result<(), Error> {
         let State::Rows {
             from,
@@ -294,10 +289,10 @@ impl CompactionJob {
             read => read?,
         }
         let Some(last) = last else {
-            self.state = State::Finishing {
-                hash: hasher.finish(),
-                gone: std::mem::take(gone),
-            };
+            let (hash, gone) = (hasher.finish(), std::mem::take(gone));
+            self.delete(&gone)?;
+            let job = Box::new(self.shared.backend.relocate());
+            self.state = State::Relocating { hash, job };
             return Ok(());
         };
         *from = Revision {
@@ -307,35 +302,35 @@ impl CompactionJob {
         // A commit waits for the disk twice, so it pays to delete many rows at once.
         if gone.len() >= batch_rows.max(1) {
             let gone = std::mem::take(gone);
-            self.delete(&gone, false)?;
+            self.delete(&gone)?;
         }
         Ok(())
     }
 
-    /// Deletes rows, each given by its revision and tombstone flag. With `is_last`, also stores that the compaction has
-    /// finished.
-    fn delete(&mut self, rows: &[(Revision, bool)], is_last: bool) -> Result<(), Error> {
+    /// Deletes rows, each given by its revision and tombstone flag.
+    fn delete(&mut self, rows: &[(Revision, bool)]) -> Result<(), Error> {
+        if rows.is_empty() {
+            return Ok(());
+        }
         let mut txn = self.shared.backend.maintenance()?;
         for (revision, tombstone) in rows {
             txn.delete_revision(*revision, *tombstone);
-        }
-        if is_last {
-            txn.put(
-                Table::Meta,
-                FINISHED_KEY.as_bytes(),
-                encode_compact_revision(self.revision),
-            );
         }
         txn.commit()?;
         self.deleted_rows += rows.len() as u64;
         Ok(())
     }
 
-    /// Deletes the last rows, stores that the compaction has finished, and stores its hash if `keeps_hash` is set.
-    fn finish(&mut self, hash: u32, rows: &[(Revision, bool)]) -> Result<(), Error> {
-        let is_newest = self.shared.finished_compaction.load(Ordering::Acquire) < self.revision;
-        if is_newest || !rows.is_empty() {
-            self.delete(rows, is_newest)?;
+    /// Stores that the compaction has finished, and stores its hash if `keeps_hash` is set.
+    fn finish(&mut self, hash: u32) -> Result<(), Error> {
+        if self.shared.finished_compaction.load(Ordering::Acquire) < self.revision {
+            let mut txn = self.shared.backend.maintenance()?;
+            txn.put(
+                Table::Meta,
+                FINISHED_KEY.as_bytes(),
+                encode_compact_revision(self.revision),
+            );
+            txn.commit()?;
         }
         self.shared
             .finished_compaction
@@ -348,12 +343,11 @@ impl CompactionJob {
                 revision,
             });
         }
-        let summary = CompactionSummary {
+        self.state = State::Ended(CompactionSummary {
             revision: self.revision,
             deleted_rows: self.deleted_rows,
             hash: self.keeps_hash.then_some(hash),
-        };
-        self.state = State::Relocating(self.shared.backend.relocate(), summary);
+        });
         Ok(())
     }
 }

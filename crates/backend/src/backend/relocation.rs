@@ -19,6 +19,10 @@ use std::sync::{Arc, Weak};
 const BEGIN_DIVISOR: u64 = 4;
 /// It lowers them to the size in use, divided by this number. The margin keeps the scans rare.
 const END_DIVISOR: u64 = 5;
+/// A commit moves at most the size in use, divided by this number. The file holds these values twice until two commits later.
+const STEP_DIVISOR: u64 = 64;
+/// A relocation ends when the file has grown by the disk's free space, divided by this number.
+const GROWTH_DIVISOR: u64 = 4;
 
 /// A relocation in small steps. Reads, flushes and other writes may run between them, and the job may be dropped at any time.
 #[doc(hidden)]
@@ -33,6 +37,8 @@ pub struct RelocationJob {
     /// Bytes of values after which the next commit follows, if the thresholds allow as many. It grows with each commit, more
     /// slowly than the space that the earlier ones have freed.
     step_bytes: usize,
+    /// Space that the file took at the start; `None` if it may fill the disk.
+    disk_bytes: Option<u64>,
     phase: Phase,
 }
 
@@ -63,6 +69,7 @@ impl Backend {
             last: self.flushed_revision(),
             from: Revision::MIN,
             step_bytes: usize::MAX,
+            disk_bytes: self.disk_bytes().ok(),
             phase: Phase::Counting(ChunkUsage::default()),
         }
     }
@@ -73,11 +80,13 @@ impl RelocationJob {
     pub(super) fn for_full_disk(self) -> Self {
         Self {
             step_bytes: 1,
+            disk_bytes: None,
             ..self
         }
     }
 
-    /// Runs one step, and returns true if more are needed. The job ends early if the file is damaged or was replaced.
+    /// Runs one step, and returns true if more are needed. The job ends early if the file is damaged, was replaced,
+    /// or is filling its disk.
     ///
     /// # Errors
     /// Same as [`MaintenanceTxn::commit`](crate::MaintenanceTxn::commit), or the file is unreadable.
@@ -137,7 +146,10 @@ impl RelocationJob {
         mut batch: Batch,
     ) -> Result<Phase, Error> {
         let limits = snapshot.file().pages().thresholds();
-        let bytes_max = self.step_bytes.min(limits.relocation_step_bytes);
+        let share = usize::try_from(self.rows_bytes() / STEP_DIVISOR)
+            .unwrap_or(usize::MAX)
+            .max(16 * CHUNK_BYTES);
+        let bytes_max = self.step_bytes.min(share).min(limits.relocation_step_bytes);
         let has_room = |batch: &Batch| {
             batch.bytes < bytes_max && batch.chunks.len() < limits.relocation_step_chunks
         };
@@ -154,6 +166,9 @@ impl RelocationJob {
                 .shared
                 .rewrite(&std::mem::take(&mut batch).keys)?;
             self.step_bytes = bytes_max + bytes_max / 8 + CHUNK_BYTES / 4;
+            if self.is_filling_disk(snapshot.file()) {
+                return Ok(Phase::Done);
+            }
         }
         Ok(match has_more {
             true => Phase::Moving { sparse, batch },
@@ -174,6 +189,14 @@ impl RelocationJob {
         })?;
         self.from = next.unwrap_or(self.from);
         Ok(next.is_some() && next <= self.last)
+    }
+
+    /// Returns true if the file has grown by much of the free space, as it does while a slow reader keeps the old pages.
+    fn is_filling_disk(&self, file: &RedbFile) -> bool {
+        let sizes = self.disk_bytes.zip(self.backend.disk_bytes().ok());
+        let growth = sizes.map_or(0, |(before, now)| now.saturating_sub(before));
+        let free = self.backend.shared.disk.free_space(file.pages().path());
+        matches!(free, Ok(Some(free)) if growth > free.bytes / GROWTH_DIVISOR)
     }
 
     fn rows_bytes(&self) -> u64 {

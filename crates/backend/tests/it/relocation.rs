@@ -191,6 +191,17 @@ fn bloated_file_shrinks_after_a_flush_has_filled_the_disk() {
 }
 
 #[test]
+fn relocation_with_a_slow_reader_does_not_fill_the_disk() {
+    // The simulated disk shows growth only when the length doubles, which this file is about to do.
+    let (disk, _) = bloated(1_020);
+    let backend = open(&disk).unwrap();
+    let _reader = backend.read().unwrap();
+    disk.set_capacity(Some(written_bytes(&disk) as u64 + (2 << 20)));
+    relocate(&backend).unwrap();
+    write(&backend, &[key_value(1, 100_000)]);
+}
+
+#[test]
 fn damaged_value_ends_relocation_and_shrink_without_further_loss() {
     let (disk, expected) = bloated(100);
     let mut file = disk.peek(Path::new(PATH)).unwrap();

@@ -99,15 +99,17 @@ pub(crate) const CONF_CHANGE: u8 = 1;
 /// # Durability
 /// The log's header and the entries of the initial members are on stable storage when it returns.
 pub fn open(disk: &Arc<dyn Disk>, options: &Options, restore: Restore) -> Result<Opened, Error> {
-    open_with_lock(disk, options, restore, None)
+    open_with_lock(disk, options, restore, None, false)
 }
 
-/// Does the same as [`open`] with the lock of the directory, if the caller holds that already.
+/// Does the same as [`open`] with the lock of the directory, if the caller holds that already. `may_shrink` allows it to
+/// return the unused space of the database to a full disk.
 pub(crate) fn open_with_lock(
     disk: &Arc<dyn Disk>,
     options: &Options,
     restore: Restore,
     lock: Option<Box<dyn File>>,
+    may_shrink: bool,
 ) -> Result<Opened, Error> {
     let member_dir = options.data_dir.join("member");
     let snap_dir = member_dir.join("snap");
@@ -142,14 +144,16 @@ pub(crate) fn open_with_lock(
         ..options.backend
     };
     let snapshot_dir = SnapshotDir::new(disk, &snap_dir, backend_path, backend_options);
-    let backend = open_backend(&snapshot_dir, &recovered)?;
+    let mut backend = open_backend(&snapshot_dir, &recovered)?;
     let stored = notes::read_history(&**disk, &options.data_dir, identity);
     if has_log && !is_one_history(stored, Some(&backend), &recovered) {
         return Err(Error::LogOfOtherHistory(wal_dir));
     }
     continue_short_log(&backend, &mut wal, &mut recovered, options.alone)?;
     let mut log = check_log_matches_backend(&backend, recovered)?;
-    let backend = shrink_if_disk_is_full(&snapshot_dir, backend).map_err(Error::Backend)?;
+    if may_shrink {
+        backend = shrink_if_disk_is_full(&snapshot_dir, backend).map_err(Error::Backend)?;
+    }
     let stores = restore(&backend, &options.recovery, None).map_err(Error::Recovery)?;
     log.conf_state = conf_state(&stores.cluster, &log.entries, backend.durable().index)?;
     if options.alone && has_log {

@@ -42,6 +42,8 @@ pub struct DataDir {
     /// Paths and options of the files. The kind of start in them means nothing.
     options: Options,
     lock: Option<Box<dyn File>>,
+    /// False if the operator has turned automatic defragmentation off.
+    pub(crate) may_shrink: bool,
 }
 
 /// Kind of what a data directory has.
@@ -108,6 +110,7 @@ impl DataDir {
             disk,
             options,
             lock: None,
+            may_shrink: true,
         }
     }
 
@@ -200,7 +203,8 @@ impl DataDir {
             alone,
             ..self.options.clone()
         };
-        let opened = bootstrap::open_with_lock(disk, &options, restore, self.lock.take())?;
+        let opened =
+            bootstrap::open_with_lock(disk, &options, restore, self.lock.take(), self.may_shrink)?;
         if alone {
             notes::remove(&*self.disk, self.path(), notes::LOST)?;
         }

@@ -19,18 +19,18 @@ pub(crate) fn is_oversized(size_bytes: u64, needed_bytes: u64, gain_bytes_min: u
     size_bytes.saturating_sub(needed_bytes) >= gain_bytes_min.max(needed_bytes / 2)
 }
 
-/// Shrinks an oversized database in place if its disk lacks the margin. A failure to shrink it is only logged.
+/// Shrinks an oversized database in place if its disk is nearly full, and has no room for a copy. A failure to shrink it is only logged.
 pub(super) fn shrink_if_disk_is_full(
     place: &SnapshotDir,
     backend: Backend,
 ) -> Result<Backend, Error> {
     let (in_use_bytes, file_bytes) = (backend.sizes().in_use_bytes, backend.disk_bytes()?);
     // A startup probe that has ended the last attempt would end this one too.
-    let margin_bytes = match backend.was_shrink_interrupted() {
+    let wanted_bytes = match backend.was_shrink_interrupted() {
         true => MARGIN_BYTES_MIN,
-        false => margin_bytes(in_use_bytes),
+        false => (in_use_bytes + margin_bytes(in_use_bytes)).min(MARGIN_BYTES_MAX),
     };
-    let is_full = || matches!(place.disk.free_space(&place.snap_dir), Ok(Some(free)) if free.bytes < margin_bytes);
+    let is_full = || matches!(place.disk.free_space(&place.snap_dir), Ok(Some(free)) if free.bytes < wanted_bytes);
     if !is_oversized(file_bytes, in_use_bytes, GAIN_BYTES_MIN) || backend.has_damage() || !is_full()
     {
         return Ok(backend);

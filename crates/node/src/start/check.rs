@@ -194,7 +194,7 @@ impl Check {
             0 => String::new(),
             writes => format!(", and {writes} later writes in the WAL"),
         };
-        match bootstrap::open_with_lock(&view, &options, ctx.restore, lock) {
+        match bootstrap::open_with_lock(&view, &options, ctx.restore, lock, false) {
             Ok(opened) => {
                 self.lines.push(format!(
                     "The data directory can be opened: member {} of cluster {}, revision {}{later}.",

@@ -127,12 +127,14 @@ impl Starter {
         let asker =
             Asker::new(config, ctx.peer_tls).map_err(|e| Stop::Start(StartError::Runtime(e)))?;
         let options = bootstrap_options(config, ctx.budgets, Start::Restart);
+        let mut dir = DataDir::new(plain_disk(config), options);
+        dir.may_shrink = config.extras().defragments;
         let round = Round {
             starter: self,
             host,
             ctx,
             asker,
-            dir: DataDir::new(plain_disk(config), options),
+            dir,
         };
         round.run()
     }

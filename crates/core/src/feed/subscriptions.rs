@@ -182,9 +182,12 @@ impl Subscriptions {
     }
 
     /// Returns the index up to which the log may be released now. `wanted` is a new index up to which the member no
-    /// longer needs it. The part that feeds still need is released by later calls.
+    /// longer needs it. The part that feeds still need is released by later calls. Nothing is released after a stop, because
+    /// the readers resume at the next start.
     pub(crate) fn hold_back(&mut self, wanted: Option<u64>) -> Option<u64> {
-        let target = wanted.or(self.deferred_release)?;
+        let target = wanted
+            .or(self.deferred_release)
+            .filter(|_| !self.is_stopped)?;
         let needed_after = self.active().map(|s| s.next - 1).min();
         let index = target.min(needed_after.unwrap_or(u64::MAX));
         self.deferred_release = (index < target).then_some(target);

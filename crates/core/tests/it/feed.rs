@@ -355,6 +355,18 @@ fn a_reader_beyond_its_limit_goes_on_with_a_new_image() {
 }
 
 #[test]
+fn a_stop_keeps_the_log_that_a_reader_needs() {
+    let mut harness = serving();
+    let first = applied(&harness) + 1;
+    let _feed = Feed::open(&mut harness, first, NO_LIMIT);
+    put_large(&mut harness, 60);
+    assert!(harness.saved_snapshots.last() > Some(&first));
+    harness.member.stop();
+    harness.run_actions();
+    assert_eq!(harness.released, first - 1);
+}
+
+#[test]
 fn a_nearly_full_disk_lowers_the_limit() {
     let mut harness = serving();
     let mut feed = Feed::open(&mut harness, 1, NO_LIMIT);

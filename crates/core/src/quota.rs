@@ -100,9 +100,8 @@ impl Quota {
 
     /// Returns true if this size is 90 % of the quota or more.
     pub(crate) fn is_near_limit(&self, in_use_bytes: u64) -> bool {
-        self.limit_bytes.is_some_and(|limit| {
-            u128::from(in_use_bytes) * 100 >= u128::from(limit.unsigned_abs()) * NEARLY_FULL_PERCENT
-        })
+        self.limit_bytes
+            .is_some_and(|limit| in_use_bytes >= nearly_full_bytes(limit))
     }
 
     /// Returns the size in use, in bytes, at which a request last exceeded the quota, and resets it. Returns 0 if none
@@ -110,6 +109,12 @@ impl Quota {
     pub(crate) fn take_full_bytes(&self) -> u64 {
         self.full_bytes.swap(0, Ordering::Relaxed)
     }
+}
+
+/// Returns the smallest size that is 90 % of a quota.
+pub(crate) fn nearly_full_bytes(limit_bytes: i64) -> u64 {
+    let bytes = (u128::from(limit_bytes.unsigned_abs()) * NEARLY_FULL_PERCENT).div_ceil(100);
+    u64::try_from(bytes).unwrap_or(u64::MAX)
 }
 
 /// Returns the cost of a request in bytes.

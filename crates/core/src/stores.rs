@@ -49,11 +49,6 @@ pub struct Stores {
 }
 
 impl Stores {
-    /// Returns the number of all keys, and of those with a lease.
-    pub(crate) fn key_counts(&self) -> (usize, usize) {
-        (self.kv.reader().keys_total(), self.lessor.key_count())
-    }
-
     /// Rejects a request that an active CORRUPT or NOSPACE alarm forbids.
     pub(crate) fn check_alarms(&self, request: &Request) -> Result<(), Error> {
         let writes = matches!(

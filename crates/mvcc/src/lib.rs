@@ -105,6 +105,7 @@ pub mod validate;
 mod value_order;
 
 mod compaction;
+mod compaction_gain;
 mod hash;
 mod reader;
 mod restore;
@@ -123,6 +124,8 @@ pub use quorate_backend;
 pub use quorate_proto;
 
 pub use compaction::{CompactionJob, CompactionProgress, CompactionSummary};
+#[doc(hidden)]
+pub use compaction_gain::CompactionGain;
 pub use error::Error;
 pub use event::{EventKind, EventRecord, RevisionEvents};
 pub use event_log::{EventLog, LogRead};

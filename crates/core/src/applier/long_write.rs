@@ -51,8 +51,6 @@ pub struct LongWriteResult {
 pub(crate) struct Progress {
     /// Result of its permission check.
     pub(super) permission: Option<Result<(), quorate_auth::Error>>,
-    /// [`Stores::key_counts`] before it, if they are needed.
-    pub(super) key_counts: Option<(usize, usize)>,
     pub(super) partial_txn: Option<Box<PartialTxn>>,
     /// The fork that has made the write, and its result.
     pub(super) written: Option<Box<(Store, Result<KeysWritten, quorate_mvcc::Error>)>>,

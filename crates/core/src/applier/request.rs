@@ -4,7 +4,6 @@ use quorate_backend::ApplyTxn;
 use quorate_lease::Lessor;
 use quorate_mvcc::{CompactionJob, LeaseChanges, PartialTxn, ReadLimit, WorkMeter, WriteResult};
 use quorate_proto::LeaseId;
-use quorate_proto::etcdserverpb::AlarmType;
 
 use super::long_write::{KeysWritten, Progress};
 use crate::actions::LogEvent;
@@ -28,10 +27,8 @@ pub(crate) struct Effects {
     /// Compactions to run once the batch is durable, with the indexes of their entries.
     pub(crate) compactions: Vec<(u64, CompactionJob)>,
     pub(crate) revoked: Vec<LeaseId>,
-    /// Number of keys that were deleted with their leases. During a NOSPACE alarm, also of those with a lease that a client deleted.
+    /// Number of keys that were deleted with their leases.
     pub(crate) revoked_keys: u64,
-    /// True if a client deleted keys without a lease during a NOSPACE alarm.
-    pub(crate) deleted_while_full: bool,
     /// True if a request exceeded the quota.
     pub(crate) out_of_space: bool,
     pub(crate) cluster_changed: bool,
@@ -84,11 +81,6 @@ impl Stores {
         progress.permission = Some(Ok(()));
         let cost = quota::cost(request);
         let fits = cost == 0 || quota.check_room(cost);
-        let may_free_space = matches!(request, Request::DeleteRange(_) | Request::Txn(_))
-            && self.alarms.is_active(AlarmType::Nospace);
-        if may_free_space && progress.key_counts.is_none() {
-            progress.key_counts = Some(self.key_counts());
-        }
         let applied = match progress.written.take().map(|written| *written) {
             Some((fork, result)) => {
                 self.kv.join(fork);
@@ -96,14 +88,6 @@ impl Stores {
             }
             None => self.apply_to_backend(txn, ctx, request, &mut progress.partial_txn, effects),
         };
-        if let Some((keys_before, leased_before)) = progress.key_counts
-            && !is_interrupted(&applied)
-        {
-            let (keys, leased) = self.key_counts();
-            let deleted_leased = leased_before.saturating_sub(leased);
-            effects.revoked_keys += deleted_leased as u64;
-            effects.deleted_while_full |= keys_before.saturating_sub(keys) > deleted_leased;
-        }
         match applied {
             Ok(_) | Err(Error::AnswerTooLarge) if !fits => {
                 effects.out_of_space = true;

@@ -191,7 +191,7 @@ impl Member {
             .metrics()
             .deletes
             .add(effects.revoked_keys);
-        self.record_deletions(effects);
+        self.record_alarms(effects);
         if effects.cluster_changed {
             self.update_cluster_status();
             if version_before != self.stores.cluster.version() {

@@ -7,14 +7,15 @@
 //! | a member may run etcd | none, as in etcd |
 //! | no member was full, because the alarm was raised by hand | none |
 //! | a member has restarted since the alarm, and cannot know whether it was full | the member counts as one that was |
-//! | a member is full, and no keys were deleted since the alarm | none: the history stays |
+//! | a member is full, and the keys deleted since the alarm would not free enough | none: the history stays |
 //! | a member is full, keys were deleted, and a retention is configured | none: the history stays as long as the retention says |
-//! | a member is full, and keys were deleted | compacts the older half of the history, then all up to the deletion |
+//! | a member is full, and they would | compacts as little of the history as ends the alarm |
 //! | all members that were full have space again | ends the alarm; after a delay if it has not made the space itself |
 //!
 //! Differs from etcd, where an operator compacts, defragments and disarms.
 use std::collections::BTreeMap;
 
+use quorate_mvcc::CompactionGain;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction};
 
@@ -22,7 +23,7 @@ use super::Member;
 use crate::actions::LogEvent;
 use crate::applier::Effects;
 use crate::has_started::HasStarted as _;
-use crate::quota::{QuotaUsage, Space};
+use crate::quota::{QuotaUsage, Space, nearly_full_bytes};
 use crate::waiters::Waiter;
 use crate::{Alarms, AutoCompaction, Request};
 
@@ -37,9 +38,8 @@ const COMPACTION_DELAY_MS: u64 = 1_500;
 /// Milliseconds for which an alarm stays after a client's compaction has made space. A script that compacts, defragments and
 /// disarms still finds the alarm, as with etcd.
 const DISARM_DELAY_MS: u64 = 3_000;
-/// Keys with a lease count as deleted from this percentage of all keys on. A few end all the time, such as those of locks, and
-/// must not cost the history.
-const REVOKED_KEYS_PERCENT_MIN: u64 = 10;
+/// Bytes that a compaction frees beyond the need. Sizes are rounded to pages, and differ a little between members.
+const MARGIN_BYTES: u64 = 8 << 10;
 
 /// State of the quota's supervision.
 #[derive(Debug, Default)]
@@ -70,13 +70,11 @@ struct AlarmState {
     is_from_before_start: bool,
     /// Largest size in use at which this member was full, in bytes; 0 if it was not.
     full_bytes: u64,
-    /// Number of keys that ended with their leases.
-    revoked_keys: u64,
-    /// Revision up to which the leader compacts next, and the time from which it may.
-    deletion: Option<(i64, u64)>,
-    /// Revision of the last deletion.
-    deleted_revision: i64,
-    has_compacted_half: bool,
+    /// Revision at which this member first saw the alarm.
+    revision: Option<i64>,
+    /// The leader's last survey of the history, and the time from which it may compact.
+    gain: Option<(CompactionGain, u64)>,
+    has_compacted: bool,
     /// Time since when this leader sees that all members have space.
     freed_ms: Option<u64>,
 }
@@ -147,9 +145,8 @@ impl Member {
         }
     }
 
-    /// Records the current revision as the one to compact at, if a NOSPACE alarm is active and an applied batch deleted
-    /// keys. Keys with a lease count only once many of them are deleted.
-    pub(super) fn record_deletions(&mut self, effects: &Effects) {
+    /// Notes the beginning or the end of a NOSPACE alarm after an applied batch.
+    pub(super) fn record_alarms(&mut self, effects: &Effects) {
         if !self.track_alarm() {
             return;
         }
@@ -159,13 +156,6 @@ impl Member {
         alarm.is_from_before_start |= effects
             .alarms_index
             .is_some_and(|index| index <= *start_index);
-        alarm.revoked_keys += effects.revoked_keys;
-        let keys = || self.stores.kv.reader().keys_total() as u64 + alarm.revoked_keys;
-        let are_many_revoked = effects.revoked_keys > 0
-            && alarm.revoked_keys * 100 >= keys() * REVOKED_KEYS_PERCENT_MIN;
-        if effects.deleted_while_full || are_many_revoked {
-            alarm.deleted_revision = self.stores.kv.current_revision();
-        }
     }
 
     /// Measures this member's space, once per tick. During a NOSPACE alarm, a leader also proposes a compaction of
@@ -194,12 +184,15 @@ impl Member {
         let alarm = &mut self.quota_monitor.alarm;
         alarm.freed_ms = is_freed.then(|| alarm.freed_ms.unwrap_or(self.now_ms));
         let requests = if let Some(freed_ms) = alarm.freed_ms {
-            if !alarm.has_compacted_half && self.now_ms < freed_ms + DISARM_DELAY_MS {
+            if !alarm.has_compacted && self.now_ms < freed_ms + DISARM_DELAY_MS {
                 return;
             }
             self.end_alarms()
-        } else if full.any(|u| u.compacted_revision == Some(compact_revision)) {
-            Vec::from_iter(self.compact_deletions(compact_revision))
+        } else if own.compacted_revision.is_some()
+            && let Some(limit_bytes) = full.clone().filter_map(|u| u.limit_bytes).min()
+            && full.any(|u| u.compacted_revision == Some(compact_revision))
+        {
+            Vec::from_iter(self.compact_deletions(limit_bytes))
         } else {
             // No member is full, or the last compaction may still free enough.
             return;
@@ -226,6 +219,12 @@ impl Member {
             self.quota.take_full_bytes();
         }
         monitor.alarm.is_active = is_active;
+        if is_active {
+            monitor
+                .alarm
+                .revision
+                .get_or_insert(self.stores.kv.current_revision());
+        }
         is_active
     }
 
@@ -296,27 +295,38 @@ impl Member {
         requests
     }
 
-    /// Returns the next compaction request that frees the space of deleted keys: first for half of the history, then
-    /// for all up to the deletion. `compact_revision` is the revision of the last compaction. Returns `None` if
-    /// automatic compaction is on, nothing was deleted since, or the delay is not over.
-    fn compact_deletions(&mut self, compact_revision: i64) -> Option<Request> {
-        let alarm = &mut self.quota_monitor.alarm;
-        alarm.deletion.take_if(|(at, _)| *at <= compact_revision);
-        if self.config.auto_compaction != AutoCompaction::Off
-            || alarm.deleted_revision <= compact_revision.max(0)
-        {
+    /// Returns the compaction that ends the alarm of a member with this quota, if the keys deleted during the alarm would suffice for
+    /// that. Returns `None` if automatic compaction is on, or until the survey and the delay are over.
+    fn compact_deletions(&mut self, limit_bytes: i64) -> Option<Request> {
+        let (alarm, reader) = (&mut self.quota_monitor.alarm, self.stores.kv.reader());
+        let (since, now) = (alarm.revision?, reader.current_revision());
+        if self.config.auto_compaction != AutoCompaction::Off || now <= since {
             return None;
         }
-        let next = (alarm.deleted_revision, self.now_ms + COMPACTION_DELAY_MS);
-        let (deleted, due_ms) = *alarm.deletion.get_or_insert(next);
-        if self.now_ms < due_ms {
-            return None;
-        }
-        let revision = if std::mem::replace(&mut alarm.has_compacted_half, true) {
-            deleted
-        } else {
-            deleted - (deleted - compact_revision.max(0)) / 2
+        alarm
+            .gain
+            .take_if(|(gain, _)| gain.revisions.0 != reader.compact_revision());
+        let survey = || {
+            (
+                CompactionGain::new(&reader, since),
+                self.now_ms + COMPACTION_DELAY_MS,
+            )
         };
+        let (gain, due_ms) = alarm.gain.get_or_insert_with(survey);
+        if !gain.step(&reader) || self.now_ms < *due_ms {
+            return None;
+        }
+        let needed_bytes = self
+            .quota
+            .in_use_bytes()
+            .saturating_sub(nearly_full_bytes(limit_bytes))
+            + MARGIN_BYTES;
+        if gain.deleted_bytes < needed_bytes {
+            alarm.gain.take_if(|(gain, _)| gain.revisions.1 < now);
+            return None;
+        }
+        let revision = gain.revision_to_free(needed_bytes)?;
+        alarm.has_compacted = true;
         let notice = LogEvent::CompactionForSpace { revision };
         self.actions.notices.push(notice);
         Some(Request::Compaction(pb::CompactionRequest {

@@ -116,23 +116,32 @@ fn writes_work_again_after_keys_were_deleted() {
 }
 
 #[test]
-fn alarm_stays_until_a_tenth_of_the_quota_is_free() {
+fn history_stays_until_deleted_keys_would_end_the_alarm() {
     let mut harness = full(small_quota());
     delete(&mut harness, 4);
-    assert_eq!(settle(&mut harness), (true, true));
-    assert!(harness.member.quota().check_room(1_000));
+    assert_eq!(settle(&mut harness), (true, false));
     delete(&mut harness, 15);
     assert_eq!(settle(&mut harness), (false, true));
 }
 
 #[test]
-fn newer_half_of_history_stays_if_the_older_one_frees_enough() {
+fn compaction_goes_no_further_than_the_alarm_needs() {
     let mut harness = started(small_quota());
     fill(&mut harness, 3, 0);
     delete(&mut harness, 1);
     assert_eq!(settle(&mut harness), (false, true));
     let revision = harness.member.stores().kv.current_revision();
-    assert_eq!(compact_revision(&harness), revision - revision / 2);
+    assert!(compact_revision(&harness) < revision / 5);
+}
+
+#[test]
+fn history_of_other_keys_is_no_gain_of_a_deletion() {
+    let mut harness = started(small_quota());
+    harness.put("k", "good");
+    fill(&mut harness, 3, 0);
+    delete(&mut harness, 0);
+    assert!(harness.value("k").is_none());
+    assert_eq!(settle(&mut harness), (true, false));
 }
 
 #[test]
@@ -175,7 +184,7 @@ fn release_of_a_lock_does_not_cost_the_history() {
 }
 
 #[test]
-fn only_many_keys_that_end_with_leases_count_as_deleted() {
+fn keys_that_end_with_leases_count_as_deleted() {
     let mut harness = started(small_quota());
     for id in [1, 2] {
         harness.call(Request::LeaseGrant(pb::LeaseGrantRequest { id, ttl: 600 }));

@@ -127,8 +127,14 @@ impl Report {
         }
         if has_alarm(StatusError::NoSpace) {
             let problem = "Writes are refused: the database is full (alarm NOSPACE).";
-            let remedy = "find the largest prefixes, then delete unneeded keys and run `quoratectl compaction REVISION`, which discards older history";
-            self.add("alarm", None, problem.to_owned(), remedy)
+            let revision = statuses()
+                .filter_map(|status| Some(status.header?.revision))
+                .max()
+                .unwrap_or(0);
+            let remedy = format!(
+                "find the largest prefixes, and delete unneeded keys; to discard all history up to now, run `quoratectl compaction {revision}`"
+            );
+            self.add("alarm", None, problem.to_owned(), &remedy)
                 .critical()
                 .run("du");
         }

@@ -1,4 +1,4 @@
-//! The entries of `StatusResponse::errors`. etcd's protocol carries them as text, and only this file interprets that.
+//! The errors and warnings of a status. The protocol carries them as text, and only this file interprets that.
 use quorate_proto::etcdserverpb::StatusResponse;
 
 /// Entry of a member whose database is nearly full. etcd has no such warning.

@@ -37,6 +37,8 @@ mod schema;
 #[doc(hidden)]
 pub mod scrub;
 mod version;
+#[doc(hidden)]
+pub mod warnings;
 
 // Messages contain types of these crates.
 pub use bytes;

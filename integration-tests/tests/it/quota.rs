@@ -11,6 +11,7 @@ use quorate_proto::etcdserverpb::{
     DefragmentRequest, DefragmentResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse,
 };
+use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
 use tonic::{Code, Status};
 
 use crate::backups::quoratectl;
@@ -180,7 +181,11 @@ fn follower_with_smaller_quota_warns_and_its_alarm_ends_without_an_operator() {
         put(&cluster, small, &format!("big-{number}"), VALUE_BYTES).unwrap();
     }
     let warning = "warning: the database uses 90% of its quota or more";
-    assert_eq!(cluster.status(small).unwrap().errors, [warning]);
+    let warned: WarnedStatus = cluster
+        .call(small, "Maintenance/Status", WITH_WARNINGS)
+        .unwrap();
+    assert_eq!(warned.warnings, [warning]);
+    assert!(cluster.status(small).unwrap().errors.is_empty());
     assert!(metrics().contains(&metric(1)));
     wait_for_line(&cluster, small, &["database uses 90% of its quota"]);
 

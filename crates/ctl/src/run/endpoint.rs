@@ -8,6 +8,7 @@ use quorate_proto::etcdserverpb::{
     MemberListRequest, MemberListResponse, MoveLeaderRequest, MoveLeaderResponse, RangeRequest,
     RangeResponse, StatusRequest, StatusResponse,
 };
+use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::Instant;
 
@@ -177,16 +178,24 @@ pub(super) async fn status(invocation: Invocation) -> Outcome {
         match client
             .call(
                 "Maintenance/Status",
-                &StatusRequest {},
+                &WITH_WARNINGS,
                 s.deadline(),
                 RetryPolicy::Repeatable,
             )
             .await
         {
-            Ok(answer) => answers.push(EndpointResult {
-                endpoint,
-                response: answer,
-            }),
+            Ok(WarnedStatus { status, warnings }) => {
+                // Scripts that were written for etcdctl read the standard output.
+                for warning in warnings {
+                    print_error(&crate::terminal::escape_line(&format!(
+                        "{endpoint}: {warning}"
+                    )));
+                }
+                answers.push(EndpointResult {
+                    endpoint,
+                    response: status,
+                });
+            }
             Err(error) => {
                 failed = true;
                 print_error(&format!(

@@ -10,6 +10,7 @@ use quorate_core::{
 use quorate_frontend::{Call, Code, Message, Status, UnaryResponse};
 use quorate_insight::status_error::{BEHIND, DISK_WARNING, NEARLY_FULL_WARNING};
 use quorate_proto::scrub::{ScrubRequest, ScrubResponse};
+use quorate_proto::warnings::{WarnedStatus, WarningsRequest};
 use quorate_proto::{MemberId, etcdserverpb as pb};
 
 use super::context::{Context, decode};
@@ -17,7 +18,7 @@ use super::kv::panic_on_unexpected_result;
 use crate::alarm_text::alarm_text;
 use crate::raft_client::unexpected_result_status;
 
-/// Entry among the errors of a status while a value is known to be damaged, also an old one.
+/// Warning while a value is known to be damaged, also an old one.
 const DAMAGE_WARNING: &str =
     "warning: the database has a damaged value; see the member's log for its location and the fix";
 /// Free space below which a status has [`DISK_WARNING`].
@@ -48,13 +49,18 @@ pub(super) fn alarm(
 }
 
 pub(super) fn status(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
+    let WarningsRequest { wants_warnings } =
+        prost::Message::decode(body.clone()).unwrap_or_default();
     let scrub: ScrubRequest = prost::Message::decode(body).unwrap_or_default();
     let (context, call) = (context.clone(), call.clone());
     UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         let Some(begins) = scrub.begins else {
             context.authorize(&identity, &Operation::Status)?;
-            return Ok(context.encode(&status_of(&context)));
+            return Ok(match wants_warnings {
+                true => context.encode(&warned_status_of(&context)),
+                false => context.encode(&status_of(&context)),
+            });
         };
         context.authorize(&identity, &Operation::Maintenance)?;
         let mut status = context.handles.view.scrub();
@@ -64,25 +70,37 @@ pub(super) fn status(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryRe
     })
 }
 
+pub(super) fn warned_status_of(context: &Context) -> WarnedStatus {
+    let view = &context.handles.view;
+    let is_full = view
+        .alarms()
+        .iter()
+        .any(|alarm| alarm.alarm() == pb::AlarmType::Nospace);
+    let is_nearly_full = context.stores().quota.is_nearly_full() && !is_full;
+    let is_damaged = context.stores().backend.known_damage().is_some();
+    let conditions = [
+        (is_nearly_full, NEARLY_FULL_WARNING),
+        (view.is_behind(), BEHIND),
+        (is_damaged, DAMAGE_WARNING),
+        (view.disk_room() < DISK_ROOM_BYTES_MIN, DISK_WARNING),
+    ];
+    let found = conditions
+        .into_iter()
+        .filter_map(|(is_found, text)| is_found.then_some(text));
+    WarnedStatus {
+        status: status_of(context),
+        warnings: found
+            .chain(view.backup_warning())
+            .map(str::to_owned)
+            .collect(),
+    }
+}
+
 pub(super) fn status_of(context: &Context) -> pb::StatusResponse {
     let view = &context.handles.view;
     let sizes = context.stores().backend.sizes();
     let leader = view.leader().0;
     let no_leader = (leader == 0).then(|| Status::NO_LEADER.message().to_owned());
-    let alarms = view.alarms();
-    let is_full = |alarm: &pb::AlarmMember| alarm.alarm() == pb::AlarmType::Nospace;
-    let is_nearly_full = context.stores().quota.is_nearly_full() && !alarms.iter().any(is_full);
-    let warning = is_nearly_full.then(|| NEARLY_FULL_WARNING.to_owned());
-    let is_damaged = context.stores().backend.known_damage().is_some();
-    let faults = [
-        (view.is_behind(), BEHIND),
-        (is_damaged, DAMAGE_WARNING),
-        (view.disk_room() < DISK_ROOM_BYTES_MIN, DISK_WARNING),
-    ];
-    let faults = faults.into_iter().filter(|(is_found, _)| *is_found);
-    let faults = faults.map(|(_, text)| text).chain(view.backup_warning());
-    let faults = faults.map(str::to_owned);
-    let alarms = alarms.iter().map(alarm_text).chain(warning).chain(faults);
     let quota = context.options.quota_bytes;
     pb::StatusResponse {
         header: Some(context.header_now()),
@@ -92,7 +110,10 @@ pub(super) fn status_of(context: &Context) -> pb::StatusResponse {
         raft_index: view.committed(),
         raft_term: view.term(),
         raft_applied_index: view.applied(),
-        errors: no_leader.into_iter().chain(alarms).collect(),
+        errors: no_leader
+            .into_iter()
+            .chain(view.alarms().iter().map(alarm_text))
+            .collect(),
         db_size_in_use: to_i64(sizes.in_use_bytes),
         is_learner: view.is_learner(),
         storage_version: view.storage_version().to_string(),

@@ -1,5 +1,6 @@
 //! A member that does not keep up with its leader.
 use quorate_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
+use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
 
 use crate::echo_server::run;
 use crate::member::TestMember;
@@ -30,9 +31,10 @@ fn lagging_member_reports_its_lag_and_keeps_serving() {
             1
         );
         let status = client
-            .call("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {})
+            .call("/etcdserverpb.Maintenance/Status", &WITH_WARNINGS)
             .await;
-        let status: pb::StatusResponse = status.unwrap();
-        assert!(status.errors[0].contains("does not keep up"), "{status:?}");
+        let WarnedStatus { status, warnings } = status.unwrap();
+        assert!(warnings[0].contains("does not keep up"), "{warnings:?}");
+        assert!(status.errors.is_empty(), "{status:?}");
     });
 }

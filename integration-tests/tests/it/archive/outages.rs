@@ -123,7 +123,12 @@ fn a_store_that_fails_is_reported_and_loses_nothing() {
     site.wait_archived(1);
     break_store(&site);
     ctl("put /a 1");
-    wait_for("the backup fails", || ctl("endpoint status -w json"));
+    wait_for("the backup fails", || {
+        site.ctl(&member.endpoint(), "doctor")
+            .err()
+            .unwrap_or_default()
+    });
+    assert!(!ctl("endpoint status -w json").contains("errors"));
     assert!(member.log().contains("Not a directory"));
     ctl("put /a 2");
     mend_store(&site);

@@ -9,6 +9,7 @@ use quorate_client::{CallError, Client, RetryPolicy, Settings};
 use quorate_insight::doctor::{Examined, Report};
 use quorate_insight::service::{MemberActivity, PATH};
 use quorate_proto::etcdserverpb as pb;
+use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
 use tokio::time::Instant;
 
 use super::glimpse::{glimpse, ids};
@@ -224,8 +225,9 @@ impl Survey {
 
     async fn status(&self, endpoint: &str) -> Result<pb::StatusResponse, CallError> {
         let client = client_for_endpoint(&self.settings, endpoint).await?;
-        self.call(&client, "Maintenance/Status", pb::StatusRequest {})
+        self.call(&client, "Maintenance/Status", WITH_WARNINGS)
             .await
+            .map(WarnedStatus::merged)
     }
 
     async fn call<Q, A>(&self, client: &Client, method: &str, request: Q) -> Result<A, CallError>

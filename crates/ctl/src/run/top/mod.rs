@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use quorate_client::{CallError, Client, RetryPolicy, Settings};
 use quorate_insight::query;
-use quorate_proto::etcdserverpb::{
-    Member, MemberListRequest, MemberListResponse, StatusRequest, StatusResponse,
-};
+use quorate_proto::etcdserverpb::{Member, MemberListRequest, MemberListResponse};
+use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -282,14 +281,15 @@ async fn sample(
         None => client.insert(client_for_endpoint(settings, endpoint).await?),
     };
     let deadline = Instant::now().checked_add(timeout);
-    let status: StatusResponse = client
+    let status = client
         .call(
             "Maintenance/Status",
-            &StatusRequest {},
+            &WITH_WARNINGS,
             deadline,
             RetryPolicy::Repeatable,
         )
-        .await?;
+        .await
+        .map(WarnedStatus::merged)?;
     let metrics = fetch_metrics(settings, endpoint, timeout).await;
     Ok(Sample {
         at: Instant::now(),

@@ -28,7 +28,7 @@ use serde_json::to_string;
 use super::table::{Access, rules};
 use super::{ActivityCalls, MemberError, Observer, operator, reserve};
 use crate::service::context::Context;
-use crate::service::maintenance::status_of;
+use crate::service::maintenance::{status_of, warned_status_of};
 use crate::service::{limits, shadow};
 
 /// Longest time that growth refers to, in milliseconds.
@@ -348,7 +348,7 @@ pub(super) fn own_activity(
         ActivityRequest::Slow => own.slow_calls = insight.slow_calls.report(now_ms),
         ActivityRequest::Health => {
             env!("CARGO_PKG_VERSION").clone_into(&mut own.release);
-            own.status = Binary(status_of(context).encode_to_vec());
+            own.status = Binary(warned_status_of(context).merged().encode_to_vec());
             own.metrics = select_metrics(&context.registry.render());
             own.limits = limits::report(context, &[]);
             own.limits.retain(|row| row.reached.is_some());

@@ -3,7 +3,7 @@ use std::fmt::Write as _;
 
 use quorate_insight::service::{Author, History, Version};
 use quorate_insight::text::is_invisible;
-use quorate_kubernetes::{Secrets, View, decode_as};
+use quorate_kubernetes::{Secrets, View, decode_at};
 use serde::Serialize;
 
 use crate::diff::{DiffLine, diff};
@@ -86,9 +86,9 @@ pub struct Value {
 }
 
 impl Value {
-    /// Decodes a value, which was written at `revision` unless that is 0.
+    /// Decodes the value of a key, which was written at `revision` unless that is 0.
     #[must_use]
-    pub fn new(value: &[u8], revision: i64, extras: Extras, limits: &Limits) -> Self {
+    pub fn new(key: &[u8], value: &[u8], revision: i64, extras: Extras, limits: &Limits) -> Self {
         let view = View {
             secrets: if extras.secrets {
                 Secrets::Show
@@ -99,7 +99,7 @@ impl Value {
             revision: (revision > 0).then_some(revision),
             shows_managed_fields: extras.managed_fields,
         };
-        let decoded = decode_as(value, view);
+        let decoded = decode_at(key, value, view);
         let is_text =
             |text: &&str| !text.contains(|c: char| c.is_control() && !c.is_ascii_whitespace());
         let is_json = |text: &str| {
@@ -289,11 +289,11 @@ impl Shown {
 /// Describes versions, the newest first. If there are older ones, the last one is only compared with, so `history` should have one
 /// more than is wanted.
 #[must_use]
-pub fn describe(history: &History, extras: Extras, limits: &Limits) -> Vec<Shown> {
+pub fn describe(key: &[u8], history: &History, extras: Extras, limits: &Limits) -> Vec<Shown> {
     let versions = &history.versions;
     let decode = |at: usize| {
         let put = versions.get(at).filter(|version| version.version > 0)?;
-        Some(Value::new(&put.value.0, put.revision, extras, limits))
+        Some(Value::new(key, &put.value.0, put.revision, extras, limits))
     };
     let count = versions.len() - usize::from(history.has_more && versions.len() > 1);
     let mut all = Vec::from_iter(versions[..count].iter().map(Shown::listed));
@@ -334,6 +334,7 @@ mod tests {
     #[test]
     fn values_get_the_format_that_fits() {
         let json = Value::new(
+            b"k",
             br#"{"z":1.10, "a":[{},"\\\",[",2]}"#,
             0,
             Extras::default(),
@@ -344,8 +345,29 @@ mod tests {
             "{\n  \"z\": 1.10,\n  \"a\": [\n    {},\n    \"\\\\\\\",[\",\n    2\n  ]\n}"
         );
         let formats = [&b"{oops\n"[..], b"\x1b[2J", b"\xff"]
-            .map(|value| Value::new(value, 0, Extras::default(), &Limits::NONE).format);
+            .map(|value| Value::new(b"k", value, 0, Extras::default(), &Limits::NONE).format);
         assert_eq!(formats, [Format::Text, Format::Binary, Format::Binary]);
+    }
+
+    #[test]
+    fn unknown_format_is_hidden_under_the_key_of_a_secret() {
+        for (key, is_hidden) in [
+            ("/registry/secrets/a/b", true),
+            ("/own/secrets/a/b", true),
+            ("/registry/pods/secrets/b", false),
+        ] {
+            let value = Value::new(
+                key.as_bytes(),
+                b"hunter2",
+                0,
+                Extras::default(),
+                &Limits::NONE,
+            );
+            assert_eq!(
+                (value.has_hidden_data, value.text.contains("hunter2")),
+                (is_hidden, !is_hidden)
+            );
+        }
     }
 
     #[test]
@@ -359,6 +381,7 @@ mod tests {
             .map(version)
             .to_vec();
         let shown = describe(
+            b"k",
             &History {
                 versions,
                 has_more: true,
@@ -387,7 +410,7 @@ mod tests {
             ("[\"\u{202e}x\"]", "[\n  \"\\u202ex\"\n]"),
         ] {
             assert_eq!(
-                Value::new(value.as_bytes(), 0, Extras::default(), &Limits::NONE).text,
+                Value::new(b"k", value.as_bytes(), 0, Extras::default(), &Limits::NONE).text,
                 text
             );
         }

@@ -9,8 +9,9 @@
 //! assert_eq!(decoded.yaml, "apiVersion: example.com/v1\nkind: Widget\n");
 //! ```
 //!
-//! No value causes a panic. The depth is limited, and the output is at most a constant multiple of the input.
+//! No value causes a panic. The depth is limited, and the output is at most a constant multiple of the uncompressed input.
 
+mod compressed;
 mod metadata;
 mod node;
 mod object;
@@ -21,4 +22,4 @@ mod time;
 mod wire;
 mod yaml;
 
-pub use object::{Decoded, Secrets, View, decode, decode_as, decode_within};
+pub use object::{Decoded, Secrets, View, decode, decode_as, decode_at, decode_within};

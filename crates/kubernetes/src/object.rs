@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 use crate::node::{Node, NodesLeft};
 use crate::protobuf::{Decoder, UnknownFields};
 use crate::wire::{Fields, Value};
-use crate::{metadata, schema, secret, yaml};
+use crate::{compressed, metadata, schema, secret, yaml};
 
 /// Choice whether the data of Secrets is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +65,24 @@ pub fn decode_within(value: &[u8], secrets: Secrets, nodes_max: usize) -> Option
 
 /// Does the same in any view.
 pub fn decode_as(value: &[u8], view: View) -> Option<Decoded> {
+    let Some(frame) = value.strip_prefix(compressed::MAGIC) else {
+        return decode_plain(value, view);
+    };
+    let decoded = compressed::unwrap(frame).and_then(|plain| decode_plain(&plain, view));
+    Some(decoded.unwrap_or_else(|| malformed(value, view)))
+}
+
+/// Does the same for the value of a key. Under the key of a Secret, a value of an unknown format is hidden too.
+pub fn decode_at(key: &[u8], value: &[u8], view: View) -> Option<Decoded> {
+    // The API server's prefix is configurable.
+    let is_hidden = view.secrets == Secrets::Hide
+        && !value.is_empty()
+        && (key.starts_with(b"/registry/secrets/")
+            || key.rsplit(|byte| *byte == b'/').nth(2) == Some(b"secrets"));
+    decode_as(value, view).or_else(|| is_hidden.then(|| malformed(value, view)))
+}
+
+fn decode_plain(value: &[u8], view: View) -> Option<Decoded> {
     let left = NodesLeft(&Cell::new(view.nodes_max));
     if let Some(envelope) = value.strip_prefix(b"k8s\0") {
         Some(from_protobuf(envelope, view, left).unwrap_or_else(|| malformed(value, view)))

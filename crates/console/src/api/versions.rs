@@ -25,8 +25,9 @@ pub(super) async fn history(
         is_brief: true,
     };
     let history = query::history(cluster, &request).await?;
+    let key = key.to_vec();
     let show = move || {
-        let versions = describe(&history, extras, &Limits::CONSOLE);
+        let versions = describe(&key, &history, extras, &Limits::CONSOLE);
         let newest = versions.first().and_then(|shown| shown.value.as_ref());
         let is_editable = newest.is_some_and(|value| {
             matches!(value.format, Format::Text | Format::Json)
@@ -76,9 +77,11 @@ pub(super) async fn compare(
         0 => draft.into_bytes(),
         _ => value(cluster, key, revision).await?,
     };
+    let key = key.to_vec();
     let show = move || {
         let is_same = old == new;
-        let [old, new] = [old, new].map(|value| Value::new(&value, 0, extras, &Limits::CONSOLE));
+        let [old, new] =
+            [old, new].map(|value| Value::new(&key, &value, 0, extras, &Limits::CONSOLE));
         json!({
             "diff": diff(&old.text, &new.text),
             "is_same": is_same,

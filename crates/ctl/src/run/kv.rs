@@ -25,6 +25,7 @@ pub(super) async fn get(invocation: Invocation) -> Outcome {
     };
     for kv in answer.kvs.iter_mut().filter(|_| s.flags.bool("decode")) {
         let value = Value::new(
+            &kv.key,
             &kv.value,
             kv.mod_revision,
             super::insight::extras(&s),

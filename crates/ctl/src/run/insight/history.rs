@@ -44,7 +44,7 @@ pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
         history.versions.extend(older.versions);
     }
     history.has_more = history.versions.len() == wanted;
-    let versions = describe(&history, super::extras(&s), &Limits::NONE);
+    let versions = describe(key, &history, super::extras(&s), &Limits::NONE);
     let json = json!({
         "key": escape(key),
         "versions": versions,

@@ -84,6 +84,8 @@ const ROWS: [GateRow; 9] = [
     row(Gate::TxnModeWriteWithSharedBuffer, "TxnModeWriteWithSharedBuffer", Stage::Beta, true),
 ];
 
+/// Gate of etcd 3.8. It is accepted and not listed, since a defragmentation never blocks here.
+const NON_BLOCKING_DEFRAG: &str = "NonBlockingDefrag";
 const ALL_ALPHA: &str = "AllAlpha";
 const ALL_BETA: &str = "AllBeta";
 
@@ -217,7 +219,7 @@ impl fmt::Display for FeatureGates {
 fn known_name(name: &str) -> Option<&'static str> {
     ROWS.iter()
         .map(|row| row.name)
-        .chain([ALL_ALPHA, ALL_BETA])
+        .chain([ALL_ALPHA, ALL_BETA, NON_BLOCKING_DEFRAG])
         .find(|known| *known == name)
 }
 

@@ -32,7 +32,8 @@ fn reporting_next(dir: &Path) -> Binary {
 #[test]
 fn directory_of_3_8_without_snapshot_files_is_taken_over_only_with_the_flag() {
     let dir = tempfile::tempdir().unwrap();
-    let next = setup_on(&quorate(), dir.path()).with_args(&[NEXT]);
+    let next = setup_on(&quorate(), dir.path())
+        .with_args(&[NEXT, "--feature-gates=NonBlockingDefrag=true"]);
     let mut server = next.start().unwrap();
     ctl_at(&next, "put k kept");
     wait_for(r#""StorageVersion" : "3.8.0""#, || {

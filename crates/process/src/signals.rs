@@ -10,6 +10,17 @@ use quorate_log::Logger;
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
 
+/// Signals that have no effect on a Go program, but would end this one. Source: Go `runtime/sigtab_linux_generic.go`.
+const IGNORED: [Signal; 7] = [
+    Signal::USR1,
+    Signal::USR2,
+    Signal::ALARM,
+    Signal::VTALARM,
+    Signal::XCPU,
+    Signal::XFSZ,
+    Signal::IO,
+];
+
 /// Signal that requested the stop; 0 before.
 static RECEIVED: AtomicI32 = AtomicI32::new(0);
 /// True if there is something to shut down in order.
@@ -27,6 +38,10 @@ pub fn watch(logger: &Logger, on_signal: impl FnOnce() + Send + 'static) -> io::
         .build()?;
     let (mut terminate, mut interrupt) = {
         let _inside = runtime.enter();
+        for ignored in IGNORED {
+            // The handler stays after its stream is dropped.
+            drop(signal(SignalKind::from_raw(ignored.as_raw()))?);
+        }
         (
             signal(SignalKind::terminate())?,
             signal(SignalKind::interrupt())?,

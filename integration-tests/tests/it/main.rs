@@ -46,6 +46,7 @@ mod resources;
 mod rotation;
 mod server_log;
 mod shadow;
+mod signals;
 mod snapshots;
 mod tls;
 mod traces;

@@ -1,0 +1,18 @@
+//! Signals that must not end a member.
+use quorate_integration_tests::Binary;
+use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
+use rustix::process::{Pid, Signal, kill_process};
+
+#[test]
+fn signals_that_go_ignores_are_ignored() {
+    let setup = ClusterSetup {
+        members: 1,
+        ..ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[])
+    };
+    let cluster = Cluster::start(&setup).unwrap();
+    let pid = Pid::from_raw(cluster.member(0).pid().cast_signed()).unwrap();
+    for signal in [Signal::USR1, Signal::USR2, Signal::ALARM] {
+        kill_process(pid, signal).unwrap();
+        cluster.status(0).unwrap();
+    }
+}

@@ -202,9 +202,10 @@ impl World {
         let compact = actions.compact.is_some();
         running.compaction = actions.compact.take().or(running.compaction.take());
         let install = actions.install.is_some();
+        let is_pause = long_write.as_ref().is_some_and(LongWriteJob::is_pause);
         // The job runs at once, so that readers meet its unpublished changes in the index.
         let written = long_write.map(LongWriteJob::run);
-        let long_write = written.is_some();
+        let long_write = written.is_some() && !is_pause;
         running.long_write = written.or(running.long_write.take());
         let work = [
             (usize::from(flush), 2, (|| Event::Flush) as fn() -> Event),
@@ -213,6 +214,10 @@ impl World {
             (saves, 1, || Event::SaveSnapshot),
             (usize::from(install), 8, || Event::InstallSnapshot),
         ];
+        if is_pause {
+            // The next turn does not wait for the disk.
+            self.after(1, number, Event::LongWrite);
+        }
         for (count, times, event) in work {
             for _ in 0..count {
                 let ms = self.draw_disk_ms(number, times);

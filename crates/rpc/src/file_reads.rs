@@ -156,7 +156,7 @@ impl FileReads {
     }
 
     async fn run_job(self: Rc<Self>, origin: CallOrigin) {
-        let permit = self.threads.permits.acquire(origin).await;
+        let _permit = self.threads.permits.acquire(origin).await;
         let (mut reads, has_room) = self.with_queue(origin, |queue| {
             queue.has_new_job = false;
             let count = queue.reads.len().min(JOB_READS_MAX);
@@ -165,7 +165,7 @@ impl FileReads {
         });
         let runtime = self.threads.runtime.as_ref().expect("it is not dropped");
         let job = runtime.spawn_blocking(move || {
-            let (_permit, begun, mut done) = (permit, Instant::now(), Vec::new());
+            let (begun, mut done) = (Instant::now(), Vec::new());
             while let Some(read) = reads.pop_front() {
                 done.push(read(has_room));
                 if begun.elapsed() >= JOB_TIME {
@@ -176,6 +176,8 @@ impl FileReads {
         });
         let (done, left) = job.await.unwrap_or_default();
         done.into_iter().for_each(|hand_over| hand_over());
+        // The callers count their responses before the permit lets another job check the room.
+        tokio::task::yield_now().await;
         self.with_queue(origin, |queue| {
             queue.jobs -= 1;
             left.into_iter()

@@ -198,15 +198,17 @@ pub(super) fn read_inline_or_on_pool(
 /// Result of [`ReadRequest::read_small`].
 type SmallRead<R> = Result<(Message, <R as ReadRequest>::Summary), Error>;
 
-/// Begins a small read on a file thread.
+/// Begins a small read on a file thread. Without room for its response, it counts as large, and so waits for memory.
 fn read_file<R: ReadRequest>(
     context: &Context,
     call: &Call,
     request: Arc<R>,
 ) -> impl Future<Output = Result<SmallRead<R>, Status>> + use<R> {
     let (reader, view) = (context.reader().blocking(), context.handles.view.clone());
-    let read =
-        move |has_room: bool| request.read_small(&reader, &view, (!has_room).then_some(TINY_READ));
+    let read = move |has_room| match has_room {
+        true => request.read_small(&reader, &view, None),
+        false => Err(Error::TooLarge),
+    };
     context
         .file_reads
         .respond(call.origin(), Box::new(call.room_check()), read)

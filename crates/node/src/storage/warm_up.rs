@@ -39,15 +39,22 @@ impl WarmUp {
         }
     }
 
+    /// Returns a pass and the size of the file, if that leaves a third of the free memory to the member. A pass over a larger file
+    /// would evict its own beginning, and the pages that are in use.
+    fn open(&self) -> Option<(ReadAhead, u64)> {
+        let opened = ReadAhead::open(&self.path).ok();
+        opened.filter(|(_, file_bytes)| *file_bytes <= self.budgets.free_bytes() / 3 * 2)
+    }
+
     /// Runs the pass of a start. It comes first if the key index alone would need more of the disk than the whole file does.
     pub(crate) fn before_start(&self) -> Option<WarmUpGuard> {
-        let (mut pass, file_bytes) = ReadAhead::open(&self.path).ok()?;
+        let (mut pass, file_bytes) = self.open()?;
         let view = Arc::new(CopyOnWriteDisk::new(Arc::new(RealDisk)));
         let rows = Backend::open(view, &self.path, Default::default())
             .ok()?
             .stored_revisions()
             .ok()?;
-        if file_bytes / DENSE_ROW_BYTES > rows || file_bytes > self.budgets.free_bytes() {
+        if file_bytes / DENSE_ROW_BYTES > rows {
             return self.start();
         }
         while pass.step().is_some() {}
@@ -56,21 +63,15 @@ impl WarmUp {
 
     /// Starts a pass on its own thread. Returns `None` if that is useless or fails, which only makes reads slower.
     pub(crate) fn start(&self) -> Option<WarmUpGuard> {
-        let (mut pass, file_bytes) = ReadAhead::open(&self.path).ok()?;
-        let mut bytes_left = self.budgets.free_bytes();
-        // If most of the file stays uncached, the pass mainly takes the disk from the other reads.
-        if bytes_left < file_bytes / 2 {
-            return None;
-        }
+        let (mut pass, _) = self.open()?;
         let (sender, stop) = sync_channel(0);
         let run = move || {
             let (mut throttle, mut started) = (Throttle::without_member(), Instant::now());
-            while bytes_left > 0
-                && let Some(bytes) = pass.step()
+            while pass.step().is_some()
                 && stop.recv_timeout(throttle.delay_after(started.elapsed()))
                     == Err(RecvTimeoutError::Timeout)
             {
-                (bytes_left, started) = (bytes_left.saturating_sub(bytes), Instant::now());
+                started = Instant::now();
             }
         };
         let thread = std::thread::Builder::new().name(tasks::WARM_UP.name().to_owned());

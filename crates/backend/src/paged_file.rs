@@ -441,6 +441,7 @@ impl PagedFile {
     /// Writes pages of one group, and records their checksums.
     fn write_pages(&self, first: u64, data: &[u8]) -> io::Result<()> {
         self.load_group(first / GROUP_PAGES)?;
+        let mut is_reused = false;
         {
             let mut groups = self.groups.write();
             let slot = to_usize(first / GROUP_PAGES)?;
@@ -448,9 +449,18 @@ impl PagedFile {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             };
             for (page, content) in (first..).zip(data.chunks(PAGE_LEN)) {
-                group.checksums[to_usize(page % GROUP_PAGES)?] = self.checksum(page, content);
+                let sum = self.checksum(page, content);
+                let old =
+                    std::mem::replace(&mut group.checksums[to_usize(page % GROUP_PAGES)?], sum);
+                is_reused |= old != UNWRITTEN && old != sum;
             }
             group.dirty = true;
+        }
+        if is_reused {
+            // If the process is killed before the sync, a scrub must not compare the new pages with the old checksums.
+            let unwritten = UNWRITTEN.to_le_bytes().repeat(data.len() / PAGE_LEN);
+            let offset = checksums_offset(first / GROUP_PAGES) + first % GROUP_PAGES * 4;
+            self.file.write_all_at(&unwritten, offset)?;
         }
         let mut parts = (first..)
             .step_by(WRITE_PAGES_MAX)

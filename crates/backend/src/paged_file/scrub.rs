@@ -1,6 +1,6 @@
 //! Compares the bytes on the disk with their checksums, past all caches, while the file is in use.
 //!
-//! It does not know which pages redb uses. After a crash, an unused one may differ from its checksum too.
+//! It does not know which pages redb uses. After a power loss, an unused one may differ from its checksum too.
 
 use super::{
     GROUP_PAGES, PAGE_BYTES, PAGE_LEN, PagedFile, SUPERBLOCK_AT, UNWRITTEN, checksums_offset,

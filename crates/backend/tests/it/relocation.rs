@@ -127,7 +127,8 @@ fn bloated(count: u64) -> (SimDisk, Model) {
     (disk, content(&backend))
 }
 
-/// Cuts the power at each operation of `work`. The file must keep its content, and `work` must succeed afterwards.
+/// Cuts the power at each operation of `work`. The file must keep its content, and `work` must succeed afterwards. If only the
+/// process is killed, a scrub must find nothing.
 fn check_power_losses(work: impl Fn(&SimDisk, Backend) -> Result<(), Error>) {
     let (original, expected) = bloated(12);
     let run = |disk: &SimDisk| work(disk, open_scaled(disk, 10_000)?);
@@ -139,6 +140,13 @@ fn check_power_losses(work: impl Fn(&SimDisk, Backend) -> Result<(), Error>) {
         let disk = original.crash(&CrashPolicy::KeepAll);
         disk.power_off_at(at);
         let _ended = run(&disk);
+        let killed = disk.crash(&CrashPolicy::KeepAll);
+        let (backend, mut next) = (open(&killed).unwrap(), Some(0));
+        while let Some(from) = next {
+            let step = backend.scrub_step(&killed, from).unwrap();
+            assert!(step.suspects.is_empty(), "operation {at}: {step:?}");
+            next = step.next;
+        }
         for policy in &POLICIES {
             let crashed = disk.crash(policy);
             run(&crashed).unwrap_or_else(|error| panic!("operation {at}, {policy:?}: {error}"));

@@ -30,7 +30,7 @@ fn checks_find_a_client_that_lies_too_much_memory_a_panic_and_a_crash() {
     procedures::undo(&mut site).unwrap();
     site.stop(&[0]).unwrap();
     health::check_doctor(&mut site).unwrap();
-    site.cluster.member_mut(1).signal(Signal::USR2).unwrap();
+    site.cluster.member_mut(1).signal(Signal::ABORT).unwrap();
     let has_crashed = |site: &Site| site.cluster.member(1).crash.is_some();
     site.wait_until("the member ends", has_crashed).unwrap();
     site.settings.memory_limit_mib = Some(1);

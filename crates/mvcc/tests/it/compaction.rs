@@ -280,7 +280,7 @@ fn hash_without_live_keys_is_equal_before_and_after_compaction() {
 
 /// Every commit waits for the disk. So a compaction that finds only a few rows to delete must not commit for each of them.
 #[test]
-fn few_scattered_rows_are_deleted_in_final_compaction_commit() {
+fn few_scattered_rows_are_deleted_in_one_commit() {
     let mut db = Db::new(Options {
         compaction_batch_rows: 10,
         ..small_options()
@@ -302,7 +302,8 @@ fn few_scattered_rows_are_deleted_in_final_compaction_commit() {
     };
     let without_rows = syncs(10, 0);
     assert!(without_rows > 0);
-    assert_eq!(syncs(61, 3), without_rows);
+    // The finished mark has its own commit, after the relocation.
+    assert_eq!(syncs(61, 3), 2 * without_rows);
 }
 
 /// Returns a store at revision 4, in which the value of `big` at revision 2 is damaged and overwritten.

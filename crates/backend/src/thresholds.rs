@@ -31,6 +31,10 @@ pub struct Thresholds {
     pub relocation_step_bytes: usize,
     /// Number of emptied chunks after which it commits. Each may need a read from the disk.
     pub relocation_step_chunks: usize,
+    /// Number of pages that one step of a scrub reads. A power of two, at most the number in a checksum group.
+    pub scrub_step_pages: u64,
+    /// Most rows that may change between two steps of a defragmentation. If more change, it fails, so this is not drawn.
+    pub changed_rows_max: usize,
 }
 
 impl Default for Thresholds {
@@ -49,6 +53,8 @@ impl Default for Thresholds {
             unused_bytes_min: 1 << 20,
             relocation_step_bytes: 4 << 20,
             relocation_step_chunks: 512,
+            scrub_step_pages: 64,
+            changed_rows_max: 1 << 20,
         }
     }
 }
@@ -71,6 +77,8 @@ impl Thresholds {
             unused_bytes_min: [1, 40 << 10, usual.unused_bytes_min][below(3)],
             relocation_step_bytes: [2 << 10, 20 << 10, usual.relocation_step_bytes][below(3)],
             relocation_step_chunks: [2, 9, usual.relocation_step_chunks][below(3)],
+            scrub_step_pages: [1, 4, usual.scrub_step_pages][below(3)],
+            changed_rows_max: usual.changed_rows_max,
         }
     }
 }

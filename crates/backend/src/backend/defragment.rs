@@ -127,7 +127,7 @@ impl Backend {
         if file.changed_rows.is_some() {
             return Err(Error::Defragmenting);
         }
-        file.changed_rows = Some(ChangedRows::default());
+        file.changed_rows = Some(ChangedRows::new(&file.file));
         drop(file);
         Ok(DefragmentJob {
             shared: Arc::clone(&self.shared),
@@ -336,10 +336,8 @@ impl Shared {
             return Err(Error::Replaced);
         }
         self.recover(file);
-        let changed = file
-            .changed_rows
-            .replace(ChangedRows::default())
-            .unwrap_or_default();
+        let empty = ChangedRows::new(&file.file);
+        let changed = file.changed_rows.replace(empty).unwrap_or_default();
         if changed.overflowed {
             return Err(Error::Overtaken);
         }

@@ -13,9 +13,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Most rows that may change between two steps of a defragmentation. If more change, it fails.
-const CHANGED_ROWS_MAX: usize = 1 << 20;
-
 /// Most attempts of a write during which reads fail.
 const WRITE_ATTEMPTS_MAX: usize = 8;
 
@@ -32,14 +29,23 @@ pub(super) struct FileWriter {
 #[derive(Default)]
 pub(super) struct ChangedRows {
     pub(super) rows: BTreeSet<(Table, Bytes)>,
+    rows_max: usize,
     /// True if there were too many keys to record.
     pub(super) overflowed: bool,
 }
 
 impl ChangedRows {
-    /// Records a changed key, or sets `overflowed` if `CHANGED_ROWS_MAX` keys are recorded already.
+    /// Creates an empty set with the limit of `file`.
+    pub(super) fn new(file: &RedbFile) -> Self {
+        Self {
+            rows_max: file.pages().thresholds().changed_rows_max,
+            ..Self::default()
+        }
+    }
+
+    /// Records a changed key, or sets `overflowed` if `rows_max` keys are recorded already.
     fn add(&mut self, table: Table, key: Bytes) {
-        if self.rows.len() < CHANGED_ROWS_MAX {
+        if self.rows.len() < self.rows_max {
             self.rows.insert((table, key));
         } else {
             self.overflowed = true;

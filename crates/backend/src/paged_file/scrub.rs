@@ -10,9 +10,6 @@ use crate::superblock::{Decoded, SUPERBLOCK_BYTES, Superblock};
 use quorate_disk::{File, read_exact_at};
 use std::io;
 
-/// Number of pages that one step reads. It divides the number in a group.
-const STEP_PAGES: u64 = 64;
-
 /// Result of one step of a scrub.
 #[doc(hidden)]
 #[derive(Debug, Default)]
@@ -27,7 +24,8 @@ impl PagedFile {
     /// Checks the pages from the logical position `from` on. `direct` is this file, opened for direct I/O.
     pub(crate) fn scrub_step(&self, direct: &dyn File, from: u64) -> ScrubStep {
         let first = from / PAGE_BYTES;
-        let pages = first..(first + STEP_PAGES).min(self.len() / PAGE_BYTES);
+        let end = first + self.thresholds().scrub_step_pages;
+        let pages = first..end.min(self.len() / PAGE_BYTES);
         let mut step = ScrubStep {
             next: Some(pages.end * PAGE_BYTES)
                 .filter(|next| *next < self.len() && !pages.is_empty()),

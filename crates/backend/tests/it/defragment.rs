@@ -4,7 +4,7 @@ use crate::support::{Model, PATH, disk, flush, key_value, open, read_all, small_
 use bytes::Bytes;
 use quorate_backend::{
     Backend, DefragmentJob, DefragmentOptions, DefragmentResult, DefragmentStep, Error, Identity,
-    Options, Revision, Table,
+    Options, Revision, Table, Thresholds,
 };
 use quorate_disk::{CrashPolicy, Disk, Fault, OperationKind, SimDisk};
 use std::path::Path;
@@ -199,6 +199,22 @@ fn applies_flushes_and_compactions_work_between_defragment_steps() {
         drop(backend);
         check(&open(&disk).unwrap(), &model);
     }
+}
+
+#[test]
+fn overtaken_defragmentation_fails_and_keeps_the_database() {
+    let disk = disk(1);
+    let (backend, mut model) = filled(&disk);
+    backend.set_thresholds(Thresholds {
+        changed_rows_max: 3,
+        ..Thresholds::default()
+    });
+    let job = backend.defragment(OPTIONS).unwrap();
+    compact(&backend, &mut model, 2..10).unwrap();
+    assert!(matches!(run(job, || {}), Err(Error::Overtaken)));
+    check(&backend, &model);
+    defragment(&backend).unwrap();
+    check(&backend, &model);
 }
 
 #[test]

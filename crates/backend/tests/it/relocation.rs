@@ -142,6 +142,10 @@ fn check_power_losses(work: impl Fn(&SimDisk, Backend) -> Result<(), Error>) {
         let _ended = run(&disk);
         let killed = disk.crash(&CrashPolicy::KeepAll);
         let (backend, mut next) = (open(&killed).unwrap(), Some(0));
+        backend.set_thresholds(Thresholds {
+            scrub_step_pages: 1 << (at % 7),
+            ..Thresholds::default()
+        });
         while let Some(from) = next {
             let step = backend.scrub_step(&killed, from).unwrap();
             assert!(step.suspects.is_empty(), "operation {at}: {step:?}");

@@ -100,6 +100,12 @@ impl ReadTxn {
         }
     }
 
+    /// Returns the number of small rows that a scan should read at once.
+    #[doc(hidden)]
+    pub fn scan_step_rows(&self) -> usize {
+        self.snapshot.file().pages().thresholds().scan_step_rows
+    }
+
     /// Returns up to `max_rows` rows of a table from a bound on, ordered by key. It returns fewer only if the table ends.
     ///
     /// # Errors
@@ -112,7 +118,7 @@ impl ReadTxn {
     ) -> Result<Vec<(Bytes, Bytes)>, Error> {
         let mut out = Vec::new();
         let mut from = from.map(Bytes::copy_from_slice);
-        let step_rows = self.snapshot.file().pages().thresholds().scan_step_rows;
+        let step_rows = self.scan_step_rows();
         while out.len() < max_rows {
             let limit = (max_rows - out.len()).min(step_rows);
             let steps = self.scan_steps(table, from.as_ref().map(Bytes::as_ref), limit)?;

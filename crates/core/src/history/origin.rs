@@ -8,9 +8,6 @@ use sha1::{Digest as _, Sha1};
 
 use super::{Branch, Moment};
 
-/// Number of rows that are read at once.
-const STEP_ROWS: usize = 1_024;
-
 /// Fingerprint of the state before the first leader. It is the same for all members that were restored from one backup, by
 /// whichever program.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +34,11 @@ impl Origin {
         for table in [Table::Lease, Table::AuthUsers, Table::AuthRoles] {
             let mut from: Bound<Bytes> = Bound::Unbounded;
             loop {
-                let rows = txn.scan(table, from.as_ref().map(Bytes::as_ref), STEP_ROWS)?;
+                let rows = txn.scan(
+                    table,
+                    from.as_ref().map(Bytes::as_ref),
+                    txn.scan_step_rows(),
+                )?;
                 let Some((last, _)) = rows.last() else { break };
                 rows.iter().for_each(|(key, _)| hash.update(key));
                 (from, is_empty) = (Bound::Excluded(last.clone()), false);

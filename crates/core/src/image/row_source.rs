@@ -8,8 +8,8 @@ use quorate_snap::ImageReader;
 
 use super::ImageError;
 
-/// Number of rows that are read from a database at once. Each may be as large as a request.
-const STEP_ROWS: usize = 32;
+/// Divisor of the backend's scan step. Fewer rows are read at once, because each may be as large as a request.
+const STEP_DIVISOR: usize = 32;
 
 /// Keys and values of a table in order. It ends after its first error.
 pub(super) type Rows<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), ImageError>> + Send + 'a>;
@@ -72,7 +72,8 @@ impl Iterator for TableRows {
         if self.read.is_empty() {
             let from = self.from.take()?;
             let from = from.as_ref().map(Bytes::as_ref);
-            self.read = match self.txn.scan(self.table, from, STEP_ROWS) {
+            let step_rows = self.txn.scan_step_rows().div_ceil(STEP_DIVISOR);
+            self.read = match self.txn.scan(self.table, from, step_rows) {
                 Ok(rows) => rows.into(),
                 Err(error) => return Some(Err(error.into())),
             };

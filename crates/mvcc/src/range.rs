@@ -292,6 +292,10 @@ fn sort_then_read(
         let slice = |found: RangeMatch| keys_only.slice(found.keys_only);
         return Ok((found.into_iter().map(slice).collect(), more));
     }
+    let sizes = found
+        .iter()
+        .map(|found| found.version.record_bytes as usize);
+    view.check_bytes(sizes.sum())?;
     let mut kvs = Vec::new();
     view.records(found.iter().map(|found| found.version.revision), &mut kvs)?;
     Ok((kvs, more))

@@ -222,6 +222,14 @@ impl View<'_> {
         Ok(())
     }
 
+    /// Fails with `TooLarge` if the budget has fewer than `bytes` left, so that records which cannot fit are not read.
+    pub(crate) fn check_bytes(&self, bytes: usize) -> Result<(), ReadError> {
+        match self.budget {
+            Some(budget) if budget.bytes_left() < bytes => Err(Error::TooLarge.into()),
+            _ => Ok(()),
+        }
+    }
+
     /// Charges bytes that the read keeps in memory for its response.
     pub(crate) fn charge_bytes(&self, bytes: usize) -> Result<(), ReadError> {
         self.budget

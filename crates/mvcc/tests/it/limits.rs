@@ -54,6 +54,16 @@ fn read_beyond_key_or_byte_limit_is_rejected() {
 }
 
 #[test]
+fn read_that_cannot_fit_is_rejected_without_the_file() {
+    let db = filled().reopen(None);
+    let (reader, single) = (db.reader().memory_only(), range("k07", ""));
+    let fitting = reader.range_within(&single, bytes(500));
+    assert!(fitting.unwrap_err().would_block());
+    let read = reader.range_within(&single, bytes(50));
+    assert!(matches!(read, Err(Error::TooLarge)), "{read:?}");
+}
+
+#[test]
 fn read_limit_counts_all_data_read_not_only_data_returned() {
     let db = filled();
     let by_value = RangeRequest {

@@ -10,8 +10,9 @@ const BASE_BYTES: usize = 192 * MIB;
 /// Smallest limit from which the budgets are derived, in bytes. A member cannot work with less.
 pub(crate) const LIMIT_BYTES_MIN: usize = 64 * MIB;
 
-/// Memory that each call in progress counts, in bytes. A stream of etcd needs more.
-const CALL_BYTES: usize = 4 << 10;
+/// Part of the limit for each call in progress, in bytes. A waiting call takes about a quarter of it. A call in etcd takes more
+/// than all of it.
+const CALL_BYTES: usize = 8 << 10;
 
 /// Memory that each connection thread counts, in bytes. It has its own stack, buffers and free memory of the allocator.
 const THREAD_BYTES: usize = 32 * MIB;
@@ -28,7 +29,7 @@ pub struct MemoryBudgets {
     limit: usize,
     /// Largest number of connection threads.
     pub threads: usize,
-    /// Largest number of calls in progress on a thread.
+    /// Largest number of calls in progress.
     pub calls: usize,
     /// Receive windows of clients. Up to three times as much may be unread.
     pub windows: usize,

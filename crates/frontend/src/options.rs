@@ -32,7 +32,7 @@ pub struct Options {
     /// with unread responses waits as if it had reached its own limit. From twice as many on, all but small responses
     /// wait for the memory of large responses.
     pub thread_unsent_max_bytes: usize,
-    /// Maximum number of calls in progress per connection thread; more are rejected.
+    /// Maximum number of calls in progress per connection thread. The threads share the sum, and reject further calls.
     pub thread_streams_max: usize,
     /// Time without progress after which a connection with unread responses is closed while memory for responses is
     /// low, in milliseconds.

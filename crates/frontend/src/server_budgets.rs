@@ -30,6 +30,9 @@ pub(crate) struct ServerBudgets {
     pub(crate) unsent_max_bytes: usize,
     /// Bytes of unread responses: all, and those without reserved memory.
     pub(crate) unsent: [Arc<AtomicUsize>; 2],
+    pub(crate) streams_max: usize,
+    /// Sum for the calls in progress.
+    pub(crate) streams: Arc<AtomicUsize>,
 }
 
 impl ServerBudgets {
@@ -45,6 +48,8 @@ impl ServerBudgets {
             initial_window_bytes: initial.clamp(INITIAL_WINDOW_BYTES_MIN, INITIAL_WINDOW_BYTES_MAX),
             unsent_max_bytes: of_all(options.thread_unsent_max_bytes),
             unsent: Default::default(),
+            streams_max: of_all(options.thread_streams_max),
+            streams: Arc::default(),
         }
     }
 }

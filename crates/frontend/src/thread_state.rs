@@ -16,6 +16,7 @@ use crate::options::Options;
 use crate::request_budget::RequestQuota;
 use crate::send_buffer::{BudgetLimits, ByteBudget};
 use crate::server_budgets::ServerBudgets;
+use crate::shared_count::SharedCount;
 
 /// Interval of the thread's coarse clock, in milliseconds.
 pub(crate) const TICK_MS: u64 = 20;
@@ -36,6 +37,9 @@ const TICK_DELAY_MAX_MS: u64 = 500;
 /// Interval at which connections are inspected, in milliseconds.
 const INSPECT_MS: u64 = 500;
 
+/// Size that a call has in the count of all threads, which learn of changes in steps of bytes.
+const STREAM_BYTES: usize = 1024;
+
 /// Shared state of a connection thread.
 #[derive(Debug)]
 pub(crate) struct ThreadState {
@@ -50,6 +54,8 @@ pub(crate) struct ThreadState {
     pub(crate) read_buffer: RefCell<BytesMut>,
     /// Number of calls in progress.
     streams: Cell<usize>,
+    /// Their part in the sum of all threads, with [`STREAM_BYTES`] for each.
+    shared_streams: SharedCount,
     pub(crate) metrics: Arc<ThreadMetrics>,
     pub(crate) log: Rc<CloseLog>,
     pub(crate) busy_connections: TurnQueue,
@@ -91,6 +97,7 @@ impl ThreadState {
             ),
             read_buffer: RefCell::default(),
             streams: Cell::new(0),
+            shared_streams: SharedCount::new(budgets.streams.clone()),
             metrics,
             log: Rc::default(),
             busy_connections: TurnQueue::default(),
@@ -216,10 +223,16 @@ impl ThreadState {
     /// Counts a call until the returned guard is dropped. Returns `None` if there are too many calls.
     pub(crate) fn begin_stream(self: &Rc<Self>) -> Option<StreamGuard> {
         let streams = self.streams.get();
-        (streams < self.options.thread_streams_max).then(|| {
-            self.streams.set(streams + 1);
+        let of_others = self.shared_streams.of_others() / STREAM_BYTES;
+        (streams + of_others < self.budgets.streams_max).then(|| {
+            self.set_streams(streams + 1);
             StreamGuard(self.clone())
         })
+    }
+
+    fn set_streams(&self, streams: usize) {
+        self.streams.set(streams);
+        self.shared_streams.set(streams * STREAM_BYTES);
     }
 
     /// Creates the budget for the unread responses of a connection.
@@ -261,7 +274,7 @@ impl std::ops::Deref for StreamGuard {
 
 impl Drop for StreamGuard {
     fn drop(&mut self) {
-        self.0.streams.set(self.0.streams.get() - 1);
+        self.0.set_streams(self.0.streams.get() - 1);
     }
 }
 
@@ -282,5 +295,29 @@ impl Drop for ConnectionGuard {
         self.0
             .connections_open
             .set(self.0.connections_open.get() - 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn threads_share_the_limit_for_calls() {
+        let options = Options {
+            threads: 2,
+            thread_streams_max: 128,
+            ..Options::default()
+        };
+        let budgets = ServerBudgets::new(&options, 1 << 20);
+        let [busy, other] = [(); 2].map(|()| {
+            let (options, budgets) = (options.clone(), budgets.clone());
+            ThreadState::with_budgets(options, budgets, Clock::start(), Arc::default())
+        });
+        let calls = Vec::from_iter(std::iter::from_fn(|| busy.begin_stream()));
+        assert_eq!(calls.len(), 256);
+        assert!(other.begin_stream().is_none());
+        drop(calls);
+        assert!(other.begin_stream().is_some());
     }
 }

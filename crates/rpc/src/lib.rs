@@ -21,7 +21,7 @@
 //! |---|---|
 //! | connections | [`Options::max_connections`]; more wait in the kernel |
 //! | streams of a connection | [`Options::max_concurrent_streams`], [`STREAMS_MAX`] |
-//! | streams of a thread | [`Options::thread_streams_max`]; more calls are rejected |
+//! | streams of all threads | [`Options::thread_streams_max`]; more calls are rejected |
 //! | request message | [`Options::max_message_bytes`], also when decompressed; checked by its length prefix |
 //! | incomplete requests, and large writes until their response | [`Options::thread_unfinished_max_bytes`]; more requests are not read |
 //! | unread request data | 64 KiB per stream; up to 16 MiB on long paths, 512 MiB more in the server |

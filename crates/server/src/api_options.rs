@@ -47,7 +47,7 @@ pub(crate) fn api_server_options(
         thread_unfinished_max_bytes: defaults
             .thread_unfinished_max_bytes
             .min(budgets.requests / threads),
-        thread_streams_max: defaults.thread_streams_max.min(budgets.calls),
+        thread_streams_max: defaults.thread_streams_max.min(budgets.calls / threads),
         ..defaults
     }
 }

@@ -23,6 +23,9 @@ const CONNECTION_DIVISOR: u32 = 4;
 /// ones behind them would have to wait as long.
 const QUEUED_KIB_MAX: u32 = 128 * 1024;
 
+/// Part of the budget for each read that may wait for it, in KiB. A waiting read takes about 2 KiB of other memory.
+const KIB_PER_WAITING_READ: usize = 4;
+
 /// Interval at which waiting reservations poll for free memory.
 const BUDGET_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -50,6 +53,8 @@ pub struct MemoryBudget {
     kib: u32,
     /// One permit for each free KiB of the memory for whole responses.
     spare: Arc<Semaphore>,
+    /// One permit for each further read that may wait.
+    read_slots: Semaphore,
     /// Start times of the reservations that wait for memory. **Limit:** one for each call.
     waiting: Mutex<BTreeMap<u64, Instant>>,
     next_wait_id: AtomicU64,
@@ -69,6 +74,7 @@ impl MemoryBudget {
             free: Arc::new(Semaphore::new(kib as usize)),
             kib,
             spare: Arc::new(Semaphore::new(spare_kib as usize)),
+            read_slots: Semaphore::new((kib as usize).div_ceil(KIB_PER_WAITING_READ)),
             waiting: Mutex::default(),
             next_wait_id: AtomicU64::new(0),
         }
@@ -150,6 +156,16 @@ impl ConnectionUsage {
     pub fn try_reserve(self: &Arc<Self>, bytes: usize) -> Option<MemoryPermit> {
         let permit = self.budget.free.clone().try_acquire_many_owned(kib(bytes));
         Some(MemoryPermit::new(permit.ok()?, self.clone()))
+    }
+
+    /// Does the same as [`Self::reserve`] for a new read. If too many reads wait, it fails with "too many requests", unless the
+    /// connection has no other large response.
+    pub async fn reserve_for_read(self: &Arc<Self>, kib: u32) -> Result<MemoryPermit, Status> {
+        let slot = self.budget.read_slots.try_acquire();
+        if slot.is_err() && self.has_memory() {
+            return Err(Status::REQUEST_TOO_MANY_REQUESTS);
+        }
+        self.reserve(kib).await
     }
 
     /// Reserves memory for a response. First waits for the client to read other responses of the connection. Then waits for
@@ -339,6 +355,21 @@ mod tests {
         drop(taken);
         assert!(waiting.await.is_ok(), "a read waits and is not rejected");
         assert!(budget.waiting.lock().is_empty() && !budget.is_low());
+    }
+
+    #[tokio::test]
+    async fn full_queue_rejects_reads_except_the_first_of_a_connection() {
+        let budget = Arc::new(MemoryBudget::new(2 * KIB_PER_WAITING_READ * 1024));
+        let [own, other] = [(); 2].map(|()| ConnectionUsage::new(budget.clone()));
+        let unread = own.try_reserve(2 * KIB_PER_WAITING_READ * 1024).unwrap();
+        let mut waiting = [(); 2].map(|()| Box::pin(own.reserve_for_read(1)));
+        assert!(waiting.iter_mut().all(|read| read.now_or_never().is_none()));
+        let rejected = own.reserve_for_read(1).now_or_never().unwrap();
+        assert_eq!(rejected.unwrap_err(), Status::REQUEST_TOO_MANY_REQUESTS);
+        let mut first = Box::pin(other.reserve_for_read(1));
+        assert!(first.as_mut().now_or_never().is_none());
+        drop((unread, waiting));
+        assert!(first.await.is_ok() && own.reserve_for_read(1).await.is_ok());
     }
 
     #[tokio::test]

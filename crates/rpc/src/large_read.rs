@@ -48,23 +48,37 @@ pub(crate) struct LargeRead {
 }
 
 impl LargeRead {
-    /// Pins a revision by calling `pin`, and measures the response at that revision. Waits while there is no memory for
-    /// reading it. Fails if the response is too long for gRPC.
+    /// Waits for the memory that [`Self::measure`] needs. Thousands of calls may wait here, so the future is small.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    pub(crate) async fn reserve(pool: &BlockingPool) -> Result<MemoryPermit, Status> {
+        pool.usage.reserve_for_read(kib(RESERVED_BYTES)).await
+    }
+
+    /// Pins a revision by calling `pin`, and measures the response at that revision. Waits for more memory if it has much to
+    /// sort. Fails if the response is too long for gRPC.
     ///
     /// # Cancel safety
     ///
     /// Safe: the memory and the pin are released after the current step.
     pub(crate) async fn measure(
         pool: &BlockingPool,
+        permit: MemoryPermit,
         pin: impl Fn(ReadLimit) -> Result<PinnedRead, Error> + Send + Sync + 'static,
     ) -> Result<Self, Status> {
         let pin = Arc::new(pin);
-        let mut read = Self::begin(pool, pin.clone(), RESERVED_BYTES).await?;
+        let mut read = Self::begin(pool, pin.clone(), permit).await?;
         let sort_bytes = read.read.sort_bytes();
         if sort_bytes > PIECE_BYTES {
             // A read that waits for memory must keep neither memory nor a revision from others.
             drop(read);
-            read = Self::begin(pool, pin, RESERVED_BYTES.saturating_add(sort_bytes)).await?;
+            let kib = kib(RESERVED_BYTES.saturating_add(sort_bytes));
+            if kib > RESPONSE_KIB_MAX {
+                return Err(Status::ANSWER_TOO_LARGE);
+            }
+            read = Self::begin(pool, pin, pool.usage.reserve(kib).await?).await?;
         }
         while !read.cursors.is_empty() {
             read = pool.step(move || read.step().map(|()| read)).await?;
@@ -76,16 +90,12 @@ impl LargeRead {
         Ok(read)
     }
 
-    /// Reserves `bytes` of memory, and then pins the revision by calling `pin`. Measures nothing yet.
+    /// Pins the revision by calling `pin`. Measures nothing yet.
     async fn begin(
         pool: &BlockingPool,
         pin: Arc<impl Fn(ReadLimit) -> Result<PinnedRead, Error> + Send + Sync + 'static>,
-        bytes: usize,
+        permit: MemoryPermit,
     ) -> Result<Self, Status> {
-        if kib(bytes) > RESPONSE_KIB_MAX {
-            return Err(Status::ANSWER_TOO_LARGE);
-        }
-        let permit = pool.usage.reserve(kib(bytes)).await?;
         let read = pool.step(move || pin(LARGE_READ)).await?;
         let cursors = read.cursors();
         Ok(Self {

@@ -56,7 +56,8 @@ impl Filled {
     async fn measure_all(&self) -> LargeRead {
         let reader = self.store.reader();
         let pool = pool(1);
-        let read = LargeRead::measure(&pool, move |limit| reader.pin_range(&all(0), limit));
+        let permit = LargeRead::reserve(&pool).await.unwrap();
+        let read = LargeRead::measure(&pool, permit, move |limit| reader.pin_range(&all(0), limit));
         without_kept(read.await.unwrap())
     }
 
@@ -127,7 +128,8 @@ async fn transaction_has_the_same_bytes_whether_it_is_kept_or_not() {
     for is_kept in [true, false] {
         let (reader, request) = (reader.clone(), request.clone());
         let pool = pool(1);
-        let read = LargeRead::measure(&pool, move |limit| reader.pin_txn(&request, limit));
+        let permit = LargeRead::reserve(&pool).await.unwrap();
+        let read = LargeRead::measure(&pool, permit, move |limit| reader.pin_txn(&request, limit));
         let read = read.await.unwrap();
         assert_eq!(read.kv_count(), 73);
         let read = if is_kept { read } else { without_kept(read) };

@@ -220,11 +220,17 @@ async fn read_large<R: ReadRequest>(
     pool: &BlockingPool,
     request: Arc<R>,
 ) -> Result<(Message, R::Summary), Status> {
-    let (reader, pinned) = (context.reader().blocking(), request.clone());
-    let read = LargeRead::measure(pool, move |limit| pinned.pin(&reader, limit)).await?;
-    let header = context.whole_header(read.revision());
-    pool.step(move || Ok(request.encode_large(read, &header)))
-        .await
+    let permit = LargeRead::reserve(pool).await?;
+    // Only the calls that have memory allocate this large future.
+    Box::pin(async move {
+        let (reader, pinned) = (context.reader().blocking(), request.clone());
+        let pin = move |limit| pinned.pin(&reader, limit);
+        let read = LargeRead::measure(pool, permit, pin).await?;
+        let header = context.whole_header(read.revision());
+        pool.step(move || Ok(request.encode_large(read, &header)))
+            .await
+    })
+    .await
 }
 
 /// Returns `value`, the result of a read. Fails if the auth store has changed since the caller was identified.

@@ -9,7 +9,7 @@ use crate::connection_info::{CallOrigin, ConnectionInfo, InputBacklog};
 use crate::memory_budget::ConnectionUsage;
 use crate::metadata::Metadata;
 use crate::method::InsightMethod;
-use crate::send_buffer::{ByteBudget, ExpectedResponse};
+use crate::send_buffer::{ByteBudget, ExpectedResponse, Room};
 use crate::trace_headers::TraceHeaders;
 
 /// Most bytes of a `user-agent` that are kept.
@@ -165,14 +165,14 @@ impl Call {
         }
     }
 
-    /// Returns a function that tells whether [`Call::expect_response`] would succeed at that time.
+    /// Returns a function that tells how much room the connection has at that time.
     #[doc(hidden)]
-    pub fn room_check(&self) -> impl Fn() -> bool + use<> {
+    pub fn room_check(&self) -> impl Fn() -> Room + use<> {
         let connection = self.connection.clone();
         move || {
             connection
                 .as_ref()
-                .is_none_or(|connection| connection.unsent.has_room())
+                .map_or(Room::Enough, |connection| connection.unsent.room())
         }
     }
 

@@ -269,6 +269,15 @@ impl ByteBudget {
         taken < self.limits.soft_limit_bytes && !self.is_halfway_to_hard_limit()
     }
 
+    /// Returns the responses that this connection may make without reserved memory.
+    pub(crate) fn room(&self) -> Room {
+        match (self.has_room(), self.bytes.get()) {
+            (true, _) => Room::Enough,
+            (false, 0) => Room::OneTinyResponse,
+            (false, _) => Room::None,
+        }
+    }
+
     /// Sets `bytes` aside for a response of this connection, if it has room.
     pub(crate) fn expect_response(self: &Rc<Self>, bytes: usize) -> Option<ExpectedResponse> {
         if !self.has_room() {
@@ -375,6 +384,17 @@ impl ByteBudget {
             self.wake_children();
         }
     }
+}
+
+/// Room of a connection for responses without reserved memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Room {
+    /// It is within all limits.
+    Enough,
+    /// Memory is short, but its client has read everything, and so does not wait for others.
+    OneTinyResponse,
+    /// Memory is short, and it has unread responses.
+    None,
 }
 
 /// Room for a response that does not exist yet. It does not pause its connection, since the client has nothing to read.

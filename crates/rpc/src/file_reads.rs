@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_frontend::connection_info::CallOrigin;
+use quorate_frontend::send_buffer::Room;
 use quorate_frontend::{Registry, Status};
 use quorate_proto::TXN_STACK_BYTES;
 use tokio::runtime::{Builder, Runtime};
@@ -28,8 +29,8 @@ const JOB_READS_MAX: usize = 32;
 /// Time after which a job begins no further read, so that its results are sent.
 const JOB_TIME: Duration = Duration::from_millis(1);
 
-/// A read. It gets the result of [`Queue::has_room`], and returns the function that hands its result over on the connection thread.
-type Read = Box<dyn FnOnce(bool) -> Box<dyn FnOnce() + Send> + Send>;
+/// A read. It gets the result of [`Queue::room`], and returns the function that hands its result over on the connection thread.
+type Read = Box<dyn FnOnce(Room) -> Box<dyn FnOnce() + Send> + Send>;
 
 /// The threads that all connection threads of a member share. They start on demand, and end when they are idle.
 #[derive(Debug)]
@@ -83,8 +84,8 @@ struct Queue {
     jobs: usize,
     /// True if one of the jobs has not taken its reads yet.
     has_new_job: bool,
-    /// Tells whether the connection has room for more responses.
-    has_room: Option<Box<dyn Fn() -> bool>>,
+    /// Tells how much room the connection has for more responses.
+    room: Option<Box<dyn Fn() -> Room>>,
 }
 
 impl FileReads {
@@ -105,31 +106,31 @@ impl FileReads {
         self.push(origin, None, |_| read())
     }
 
-    /// Does the same for a read that makes a response. It gets the result of `has_room` at the start of its job, so a waiting read
+    /// Does the same for a read that makes a response. It gets the result of `room` at the start of its job, so a waiting read
     /// needs no reservation. The running jobs can exceed the room by what each reads in [`JOB_TIME`], and one response.
-    pub(crate) fn respond<T: Send + 'static, F: FnOnce(bool) -> T + Send + 'static>(
+    pub(crate) fn respond<T: Send + 'static, F: FnOnce(Room) -> T + Send + 'static>(
         self: &Rc<Self>,
         origin: CallOrigin,
-        has_room: Box<dyn Fn() -> bool>,
+        room: Box<dyn Fn() -> Room>,
         read: F,
     ) -> impl Future<Output = Result<T, Status>> + use<T, F> {
-        self.push(origin, Some(has_room), read)
+        self.push(origin, Some(room), read)
     }
 
-    fn push<T: Send + 'static, F: FnOnce(bool) -> T + Send + 'static>(
+    fn push<T: Send + 'static, F: FnOnce(Room) -> T + Send + 'static>(
         self: &Rc<Self>,
         origin: CallOrigin,
-        has_room: Option<Box<dyn Fn() -> bool>>,
+        room: Option<Box<dyn Fn() -> Room>>,
         read: F,
     ) -> impl Future<Output = Result<T, Status>> + use<T, F> {
         let (sender, receiver) = oneshot::channel();
-        let read: Read = Box::new(move |has_room| {
-            let result = (!sender.is_closed()).then(|| read(has_room));
+        let read: Read = Box::new(move |room| {
+            let result = (!sender.is_closed()).then(|| read(room));
             Box::new(move || drop(result.map(|result| sender.send(result))))
         });
         self.with_queue(origin, |queue| {
             queue.reads.push_back(read);
-            queue.has_room = queue.has_room.take().or(has_room);
+            queue.room = queue.room.take().or(room);
         });
         async { receiver.await.map_err(|_| Status::STOPPED) }
     }
@@ -157,17 +158,20 @@ impl FileReads {
 
     async fn run_job(self: Rc<Self>, origin: CallOrigin) {
         let _permit = self.threads.permits.acquire(origin).await;
-        let (mut reads, has_room) = self.with_queue(origin, |queue| {
+        let (mut reads, room) = self.with_queue(origin, |queue| {
             queue.has_new_job = false;
-            let count = queue.reads.len().min(JOB_READS_MAX);
-            let has_room = queue.has_room.as_ref().is_none_or(|has_room| has_room());
-            (VecDeque::from_iter(queue.reads.drain(..count)), has_room)
+            let room = queue.room.as_ref().map_or(Room::Enough, |room| room());
+            let count = queue.reads.len().min(match room {
+                Room::OneTinyResponse => 1,
+                Room::Enough | Room::None => JOB_READS_MAX,
+            });
+            (VecDeque::from_iter(queue.reads.drain(..count)), room)
         });
         let runtime = self.threads.runtime.as_ref().expect("it is not dropped");
         let job = runtime.spawn_blocking(move || {
             let (begun, mut done) = (Instant::now(), Vec::new());
             while let Some(read) = reads.pop_front() {
-                done.push(read(has_room));
+                done.push(read(room));
                 if begun.elapsed() >= JOB_TIME {
                     break;
                 }
@@ -196,18 +200,17 @@ mod tests {
     #[tokio::test]
     async fn room_is_checked_when_a_read_begins() {
         let reads = FileReads::new(FileThreads::new(&Registry::new(1), 4 << 20));
-        let has_room = Rc::new(std::cell::Cell::new(true));
-        let check = has_room.clone();
+        let room = Rc::new(std::cell::Cell::new(Room::Enough));
+        let check = room.clone();
         let queue_and_fill = async {
-            let read = reads.respond(
-                CallOrigin::UNKNOWN,
-                Box::new(move || check.get()),
-                |has_room| has_room,
-            );
-            has_room.set(false);
+            let read = reads.respond(CallOrigin::UNKNOWN, Box::new(move || check.get()), |room| {
+                room
+            });
+            room.set(Room::None);
             read.await.unwrap()
         };
-        assert!(!tokio::task::LocalSet::new().run_until(queue_and_fill).await);
+        let found = tokio::task::LocalSet::new().run_until(queue_and_fill).await;
+        assert_eq!(found, Room::None);
     }
 
     #[tokio::test]

@@ -9,6 +9,7 @@ use quorate_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::metrics::scrape;
 use crate::overload::memory_mib;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -117,4 +118,60 @@ async fn memory_of_ended_streams_goes_back_while_the_member_is_idle() {
     };
     let released = timeout(TIMEOUT, released).await;
     assert!(released.is_ok(), "{} MiB, {before} + {grown}", mib());
+}
+
+/// Returns the frames of `count` requests for the key `k`.
+fn range_frames(count: u32) -> Vec<u8> {
+    // HPACK: POST, http, and the path and content type as literals.
+    let header = b"\x83\x86\x04\x16/etcdserverpb.KV/Range\x0f\x10\x10application/grpc";
+    let message = b"\0\0\0\0\x03\x0a\x01k";
+    let frame = |kind_and_flags: [u8; 2], id: u32, payload: &[u8]| {
+        let len = [0, 0, u8::try_from(payload.len()).unwrap()];
+        [&len[..], &kind_and_flags, &id.to_be_bytes(), payload].concat()
+    };
+    let call = |id| [frame([1, 4], id, header), frame([0, 1], id, message)].concat();
+    (0..count).flat_map(|n| call(2 * n + 1)).collect()
+}
+
+#[tokio::test]
+async fn unread_gets_neither_exceed_the_memory_limit_nor_block_a_small_one() {
+    let setup = setup(&["--memory-limit=128MiB", "--max-procs=4"]);
+    let mut server = setup.start().unwrap();
+    let client = Client::connect(&setup.endpoint()).await.unwrap();
+    for (key, bytes) in [("small", 1_000), ("k", 1_000_000)] {
+        let put = pb::PutRequest {
+            key: key.into(),
+            value: vec![0; bytes].into(),
+            ..pb::PutRequest::default()
+        };
+        let _: pb::PutResponse = client.call("KV/Put", put).await.unwrap();
+    }
+    // After a restart, the values are only in the file.
+    server.terminate().unwrap();
+    let server = setup.start().unwrap();
+    let client = Client::connect(&setup.endpoint()).await.unwrap();
+    let requests = [GREETING, &range_frames(50)].concat();
+    let _unread = Vec::from_iter((0..400).map(|_| connect(&setup, &requests)));
+    let count = |name: &str| {
+        let samples = scrape(&setup.endpoint()).remove(name).unwrap().samples;
+        let ranges = samples
+            .into_iter()
+            .filter(|(series, _)| series.contains(r#""Range""#));
+        ranges.map(|(_, count)| count).sum::<f64>()
+    };
+    let settled = async {
+        while count("grpc_server_started_total") < 20_000.0 {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    timeout(TIMEOUT, settled).await.unwrap();
+    let get = pb::RangeRequest {
+        key: "small".into(),
+        ..pb::RangeRequest::default()
+    };
+    let small = timeout(TIMEOUT / 3, client.call("KV/Range", get)).await;
+    let small: pb::RangeResponse = small.unwrap().unwrap();
+    assert_eq!(small.kvs[0].value.len(), 1_000);
+    let mib = memory_mib(server.pid(), "RssAnon:");
+    assert!(mib < 100, "{mib} MiB");
 }

@@ -6,6 +6,7 @@ use std::time::Instant;
 use futures_util::future::OptionFuture;
 use quorate_auth::Identity;
 use quorate_core::{MemberStatus, OpCounts};
+use quorate_frontend::send_buffer::Room;
 use quorate_frontend::{Call, Message, Status, UnaryResponse};
 use quorate_mvcc::{Error, PinnedRead, ReadLimit, Reader, TxnResult};
 use quorate_proto::etcdserverpb as pb;
@@ -205,9 +206,10 @@ fn read_file<R: ReadRequest>(
     request: Arc<R>,
 ) -> impl Future<Output = Result<SmallRead<R>, Status>> + use<R> {
     let (reader, view) = (context.reader().blocking(), context.handles.view.clone());
-    let read = move |has_room| match has_room {
-        true => request.read_small(&reader, &view, None),
-        false => Err(Error::TooLarge),
+    let read = move |room| match room {
+        Room::Enough => request.read_small(&reader, &view, None),
+        Room::OneTinyResponse => request.read_small(&reader, &view, Some(TINY_READ)),
+        Room::None => Err(Error::TooLarge),
     };
     context
         .file_reads

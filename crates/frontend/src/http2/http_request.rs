@@ -72,7 +72,10 @@ pub(super) async fn serve<S: Service>(
             Some(_) if guard.is_none() => {
                 error(429, client.requests().refuse(TOO_MANY_CALLS).message())
             }
-            Some(request) => http.respond(request, &client).await,
+            Some(request) => {
+                send_continue_if_expected(&head, &stream);
+                http.respond(request, &client).await
+            }
         };
         let writer = BodyWriter {
             stream: &stream,
@@ -86,6 +89,18 @@ pub(super) async fn serve<S: Service>(
         biased;
         () = answer => {}
         () = poll_fn(|cx| stream.poll_closed(cx)) => {}
+    }
+}
+
+/// Sends status 100 to a client that waits for it before it sends its body.
+///
+/// Source: RFC 9110, section 10.1.1.
+fn send_continue_if_expected(head: &RequestHead, stream: &StreamHandle) {
+    let is_continue = |value: &Bytes| value.eq_ignore_ascii_case(b"100-continue");
+    if head.values("expect").any(is_continue) && stream.is_receiving() {
+        let fields = [(":status", &b"100"[..])].into_iter();
+        // An error means that the client is gone.
+        let _ = stream.send(|http2, id| http2.send_header(id, fields, false));
     }
 }
 

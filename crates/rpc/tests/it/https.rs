@@ -93,6 +93,25 @@ fn one_connection_serves_grpc_the_gateway_and_the_other_endpoints() {
 }
 
 #[test]
+fn client_that_expects_status_100_gets_it_before_its_body() {
+    let authority = Authority::new();
+    let member = start(&authority, Setup::default());
+    run(async {
+        let _leads = member.client().await;
+        let client = authority.connect(member.addr, "").await;
+        let mut put = request("POST", "/v3/kv/put");
+        put.headers_mut()
+            .insert("expect", "100-Continue".parse().unwrap());
+        let mut client = client.ready().await.unwrap();
+        let (mut response, mut send) = client.send_request(put, false).unwrap();
+        let interim = std::future::poll_fn(|cx| response.poll_informational(cx)).await;
+        assert_eq!(interim.unwrap().unwrap().status(), 100);
+        send.send_data(r#"{"key":"YQ=="}"#.into(), true).unwrap();
+        assert_eq!(response.await.unwrap().status(), 200);
+    });
+}
+
+#[test]
 fn watch_over_http2_ends_with_its_stream_and_with_the_server() {
     let authority = Authority::new();
     let member = start(&authority, Setup::default());

@@ -62,6 +62,8 @@ fn write_raft(handles: &Handles, text: &mut TextEncoder) {
     ] {
         text.etcd_metric(name).sample(&[], value);
     }
+    text.own_metric("quorate_server_lagging")
+        .sample(&[], view.is_behind().into());
     text.etcd_metric("etcd_server_learner_promote_failures");
     for (reason, count) in view.promotions().failed() {
         text.labelled_sample(&[&reason], count);

@@ -21,6 +21,7 @@ const NO_GO: &str = "The version is `none (rust)`.";
 const RESIDENT: &str = "Resident anonymous memory.";
 const STACK: &str = "The main thread's stack.";
 const ACCOUNTED: &str = "The largest size in use since the last defragmentation. For the real file, see `quorate_backend_file_bytes`.";
+const NOT_BLOCKING: &str = "Only with `--reported-version=3.8`. It has no samples, because defragmentation blocks no requests.";
 const SYNC: &str = "Measures each fsync of the database file.";
 const V2_API: &str = "Counts v2 API key requests.";
 
@@ -67,6 +68,7 @@ pub(crate) const FAMILIES: &[Family] = &[
     etcd("etcd_debugging_store_watchers", Gauge, &[], "Count of currently active watchers.").placeholder(V2_STORE),
     etcd("etcd_debugging_store_writes_total", Counter, &["action"], "Total number of writes (e.g. set/compareAndDelete) seen by this member.").note(V2_API),
     etcd("etcd_disk_backend_commit_duration_seconds", Histogram, &[], "The latency distributions of commit called by backend.").note(SYNC),
+    etcd("etcd_disk_backend_defrag_blocking_duration_seconds", Histogram, &[], "The latency distribution of the part of a backend defragmentation that blocks requests.").note(NOT_BLOCKING),
     etcd("etcd_disk_backend_defrag_duration_seconds", Histogram, &[], "The latency distribution of backend defragmentation."),
     etcd("etcd_disk_backend_snapshot_duration_seconds", Histogram, &[], "The latency distribution of backend snapshots."),
     etcd("etcd_disk_defrag_inflight", Gauge, &[], "Whether or not defrag is active on the member. 1 means active, 0 means not."),

@@ -1,6 +1,6 @@
 //! Metrics of the member: raft, store, backend and leases.
 use quorate_core::{Handles, Request};
-use quorate_metrics::TextEncoder;
+use quorate_metrics::{HistogramSnapshot, TextEncoder};
 
 use crate::alarm_text::alarm_name;
 
@@ -18,7 +18,16 @@ pub fn member_source(
         write_applies(&handles, text);
         write_own_requests(&handles, text);
         write_leases(&handles, text);
+        if is_3_8_or_later(&server_version) {
+            text.etcd_metric("etcd_disk_backend_defrag_blocking_duration_seconds")
+                .histogram(&[], &HistogramSnapshot::empty(0.1, 2.0, 13));
+        }
     }
+}
+
+/// Returns true if a member that reports `server_version` has the additions of etcd 3.8.
+pub(crate) fn is_3_8_or_later(server_version: &str) -> bool {
+    !server_version.starts_with("3.7.")
 }
 
 fn write_raft(handles: &Handles, text: &mut TextEncoder) {

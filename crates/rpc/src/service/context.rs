@@ -31,6 +31,7 @@ use crate::blocking::{BlockingPool, drop_on_pool};
 use crate::encode::{self, Header};
 use crate::file_reads::{FileReads, FileThreads};
 use crate::leader_client::LeaderLink;
+use crate::member_metrics::is_3_8_or_later;
 use crate::raft_client::{Mailboxes, RaftClient, unexpected_result_status};
 use crate::shared_resources::SharedResources;
 
@@ -238,6 +239,11 @@ impl Context {
     /// Encodes a response, and names the leader in its header.
     pub(crate) fn encode(&self, response: &impl prost::Message) -> Message {
         encode::response(response, self.handles.view.header_leader_id())
+    }
+
+    /// Creates the header of a response that has one only since etcd 3.8.
+    pub(crate) fn header_since_3_8(&self) -> Option<ResponseHeader> {
+        is_3_8_or_later(&self.options.server_version).then(|| self.header_now())
     }
 
     /// Creates a complete response header with the store's current revision.

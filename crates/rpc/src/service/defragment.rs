@@ -99,8 +99,7 @@ async fn run(context: Rc<Context>, permit: OwnedSemaphorePermit) -> Result<Messa
         Ok(what) => {
             let took = begun.elapsed();
             log.notify(&DefragmentEvent::Finished { what, took });
-            let is_3_7 = context.options.server_version.starts_with("3.7.");
-            let header = (!is_3_7).then(|| context.header_now());
+            let header = context.header_since_3_8();
             Ok(context.encode(&pb::DefragmentResponse { header }))
         }
         Err(error) => {

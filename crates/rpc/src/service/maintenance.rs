@@ -209,7 +209,8 @@ pub(super) fn move_leader(
             .await
         {
             SubmitResult::LeaderMoved => {
-                Ok(context.encode(&pb::MoveLeaderResponse { header: None }))
+                let header = context.header_since_3_8();
+                Ok(context.encode(&pb::MoveLeaderResponse { header }))
             }
             other => Err(unexpected_result_status(other)),
         }

@@ -11,6 +11,7 @@ use quorate_frontend::{Call, Code, Message, RequestStream, ResponseSink, Status}
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode};
+use crate::encode::{self, Header};
 
 /// Number of image bytes in a message.
 ///
@@ -26,6 +27,8 @@ struct OutgoingSnapshot {
     hash: ImageHash,
     remaining: u64,
     version: String,
+    /// Header of each message, if the reported version has one.
+    header: Option<Header>,
 }
 
 /// Handles `Snapshot`: sends the database as a bbolt image in messages of up to `CHUNK_BYTES`, then the hash of the image.
@@ -43,6 +46,8 @@ pub(super) async fn serve(
     let begun = Instant::now();
     let background = &context.resources.background;
     let mut throttle = Throttle::new(context.handles.view.clone());
+    // The image has at least the revision of this header.
+    let header = (context.header_since_3_8()).map(|header| context.whole_header(header.revision));
     let txn = context.handles.live.backend().read();
     let mut sizer = BboltSizer::new(txn.map_err(|e| image_error_status(e.into()))?);
     loop {
@@ -54,7 +59,8 @@ pub(super) async fn serve(
             break;
         }
     }
-    let sending = (context.file_reads).run(call.origin(), || OutgoingSnapshot::new(sizer));
+    let begin = move || OutgoingSnapshot::new(sizer, header);
+    let sending = context.file_reads.run(call.origin(), begin);
     let mut sending = sending.await?.map_err(image_error_status)?;
     while sending.remaining > 0 {
         let (next, chunks) = background
@@ -65,25 +71,22 @@ pub(super) async fn serve(
             outbound.send(chunk).await?;
         }
     }
-    let hash = Bytes::copy_from_slice(&sending.hash.finish());
-    let last = pb::SnapshotResponse {
-        blob: hash,
-        version: sending.version,
-        ..pb::SnapshotResponse::default()
-    };
-    outbound.send(Message::encode(&last)).await?;
+    let hash = std::mem::take(&mut sending.hash).finish();
+    let last = sending.message(Bytes::copy_from_slice(&hash));
+    outbound.send(last).await?;
     context.registry.maintenance().snapshot_written(begun);
     Ok(())
 }
 
 impl OutgoingSnapshot {
-    fn new(sizer: BboltSizer) -> Result<Self, ImageError> {
+    fn new(sizer: BboltSizer, header: Option<Header>) -> Result<Self, ImageError> {
         let image = sizer.finish()?;
         Ok(Self {
             remaining: image.image_bytes(),
             version: image.storage_version()?,
             hash: ImageHash::default(),
             image,
+            header,
         })
     }
 
@@ -98,14 +101,22 @@ impl OutgoingSnapshot {
             read.map_err(|e| Status::new(Code::Unknown, e.to_string()))?;
             self.hash.update(&blob);
             self.remaining -= u64::try_from(bytes).unwrap_or(u64::MAX);
-            chunks.push(Message::encode(&pb::SnapshotResponse {
-                header: None,
-                remaining_bytes: self.remaining,
-                blob: blob.into(),
-                version: self.version.clone(),
-            }));
+            chunks.push(self.message(blob.into()));
         }
         Ok(chunks)
+    }
+
+    fn message(&self, blob: Bytes) -> Message {
+        let response = pb::SnapshotResponse {
+            header: self.header.map(|header| header.public),
+            remaining_bytes: self.remaining,
+            blob,
+            version: self.version.clone(),
+        };
+        match self.header {
+            Some(header) => encode::response(&response, header.leader_id),
+            None => Message::encode(&response),
+        }
     }
 }
 

@@ -9,7 +9,34 @@ use quorate_rpc::{DefragmentEvent, DefragmentLog, ServiceOptions};
 
 use crate::echo_server::{connect, run};
 use crate::http1::exchange;
-use crate::member::{Client, MEMBER, TestMember, call_error};
+use crate::member::{Client, MEMBER, Setup, TestMember, call_error};
+
+#[test]
+fn additions_of_3_8_appear_only_with_that_version() {
+    for (version, is_added) in [("3.7.1", false), ("3.8.0", true)] {
+        let mut setup = Setup::default();
+        setup.service.server_version = version.to_owned();
+        let member = TestMember::with_setup(&setup);
+        run(async {
+            let client = member.client().await;
+            let request = pb::MoveLeaderRequest {
+                target_id: member.handles.view.member_id().0,
+            };
+            let moved = client.call("/etcdserverpb.Maintenance/MoveLeader", &request);
+            let moved: pb::MoveLeaderResponse = moved.await.unwrap();
+            assert_eq!(moved.header.is_some(), is_added);
+            let mut snapshot = client.open("/etcdserverpb.Maintenance/Snapshot").await;
+            snapshot.send(&pb::SnapshotRequest::default());
+            snapshot.finish();
+            let first: pb::SnapshotResponse = snapshot.next().await.unwrap();
+            assert_eq!(first.header.is_some(), is_added);
+            let mut socket = tokio::net::TcpStream::connect(member.addr).await.unwrap();
+            let metrics = exchange(&mut socket, "GET /metrics HTTP/1.1\r\nhost: x\r\n\r\n").await;
+            let name = "etcd_disk_backend_defrag_blocking_duration_seconds_count 0";
+            assert_eq!(metrics.contains(name), is_added);
+        });
+    }
+}
 
 #[test]
 fn status_member_list_and_hashes_are_returned() {

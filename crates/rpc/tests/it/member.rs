@@ -393,7 +393,10 @@ impl TestMember {
             ..MetricsOptions::default()
         };
         let mut registry = Registry::with_options(THREADS, measuring);
-        registry.add_source(member_source(handles.clone(), "3.7.1".to_owned()));
+        registry.add_source(member_source(
+            handles.clone(),
+            setup.service.server_version.clone(),
+        ));
         let registry = Arc::new(registry);
         let (addr, server) = setup.listen(&handles, clock, &registry);
         let has_client_cert_auth = setup.has_client_cert_auth;

@@ -57,7 +57,7 @@ pub enum Stage {
 /// A state that was built from the archive.
 pub struct Replay {
     applier: Applier,
-    /// Errors of newer bases, in place of which an older one was used.
+    /// Errors of the objects because of which another base than the best one was used.
     pub skipped: Vec<Error>,
     /// True if the base that was used is suspect.
     pub is_suspect: bool,
@@ -82,17 +82,20 @@ impl Replay {
     ) -> Result<Self, Error> {
         let (timeline, mut skipped) = (plan.history.timeline, Vec::new());
         let load = |base| Ok((base, Self::load(archive, timeline, base, options)?));
-        let (base, mut replay) = plan.open_base(options.checks_digests, &mut skipped, load)?;
+        let revision = plan.index.is_none().then_some(plan.revision);
+        let (index, mut from) = (plan.index.unwrap_or(u64::MAX), 0);
+        let (base, mut replay) = loop {
+            let (base, mut replay) =
+                plan.open_base(from, options.checks_digests, &mut skipped, load)?;
+            match replay.advance(archive, plan.history, index, revision, options) {
+                // A base after the damaged segment may have the requested revision.
+                Err(error @ Error::Object { .. }) => skipped.insert(0, error),
+                advanced => break advanced.map(|()| (base, replay))?,
+            }
+            from = replay.index() + 1;
+        };
         (replay.skipped, replay.is_suspect) = (skipped, plan.history.suspects.contains(&base));
         replay.source = Some((plan.family, timeline.id));
-        let revision = plan.index.is_none().then_some(plan.revision);
-        replay.advance(
-            archive,
-            plan.history,
-            plan.index.unwrap_or(u64::MAX),
-            revision,
-            options,
-        )?;
         match revision.is_none_or(|revision| revision == replay.revision()) {
             true => Ok(replay),
             false => Err(Error::NotCovered),

@@ -10,7 +10,7 @@ impl Catalog {
     pub fn check_restorable(&self, archive: &Archive, scope: Scope) -> Result<(), Error> {
         let plan = self.plan(archive, Target::Latest, scope)?;
         let (history, timeline) = (plan.history, plan.history.timeline);
-        let checked = plan.open_base(true, &mut Vec::new(), |base| {
+        let checked = plan.open_base(0, true, &mut Vec::new(), |base| {
             let read = match self.of(history).is_verified(base) {
                 true => archive.metadata(timeline, base).map(drop),
                 false => archive.check(timeline, Name::Base(base)),
@@ -29,14 +29,15 @@ impl Catalog {
 }
 
 impl Plan<'_> {
-    /// Returns the result of `open` for the best base that is usable. `skipped` gets the errors of the better ones.
+    /// Returns the result of `open` for the best usable base at or after the index `from`. `skipped` gets the errors of the better ones.
     pub(crate) fn open_base<T>(
         &self,
+        from: u64,
         skips_suspects: bool,
         skipped: &mut Vec<Error>,
         mut open: impl FnMut(BaseName) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        for base in self.bases() {
+        for base in (self.bases().into_iter()).filter(|base| base.end.position.index >= from) {
             let opened = match skips_suspects && self.history.suspects.contains(&base) {
                 true => Err(Fault::Suspect.of(&self.history.timeline.path(Name::Base(base)))),
                 false => open(base),

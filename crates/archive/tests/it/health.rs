@@ -42,6 +42,23 @@ fn segment_that_is_cut_or_changed_gets_a_base_after_it() {
 }
 
 #[test]
+fn revision_of_the_base_after_a_damaged_segment_is_restored() {
+    let mut member = Member::start("", "a");
+    let revisions = [(); 3].map(|()| member.put());
+    let name = member.names("/log/").remove(1);
+    (member.store.objects().entry(name.clone())).and_modify(|bytes| bytes.truncate(9));
+    member.run(IDLE_CHECK_MS);
+    assert_eq!(member.archived().end.revision, revisions[2]);
+
+    let replay = member.replay(Target::Revision(revisions[2])).unwrap();
+    assert_eq!(replay.revision(), revisions[2]);
+    assert!(replay.skipped[0].to_string().contains(&name));
+    let restore = |at: usize| member.restore(Target::Revision(revisions[at]));
+    assert_eq!(restore(0), Ok(revisions[0]));
+    assert!(restore(1).unwrap_err().contains(&name));
+}
+
+#[test]
 fn object_that_is_cut_is_replaced_also_by_a_writer_that_has_not_stored_it() {
     for (part, at, restarts, has_note) in [
         (".db", 0, false, true),

@@ -187,9 +187,7 @@ impl Opened {
         show_progress("");
         let replay = replay.map_err(failure)?;
         for error in &replay.skipped {
-            print_error(&format!(
-                "Warning: {error}; an older base snapshot was used"
-            ));
+            print_error(&format!("Warning: {error}; another base snapshot was used"));
         }
         if replay.is_suspect {
             print_error(&format!("Warning: the base snapshot {}", Fault::Suspect));

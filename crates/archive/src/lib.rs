@@ -37,6 +37,6 @@ pub use read::{
 };
 pub use store::{Store, StoreError, Upload};
 pub use write::{
-    Archived, BaseJob, BaseOutcome, Duty, Election, Notice, Report, Snapshot, Source, SourceError,
-    Writer, WriterOptions,
+    Archived, BaseJob, BaseOutcome, Duty, Election, LogSpan, Notice, Report, Snapshot, Source,
+    SourceError, Writer, WriterOptions,
 };

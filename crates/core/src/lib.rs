@@ -270,6 +270,8 @@ pub use size_text::humanized;
 pub use state_check::DigestResponse;
 #[doc(hidden)]
 pub use state_summary::{StateCapture, StateSummary};
+#[doc(hidden)]
+pub use status::LogBeginning;
 pub use status::MemberStatus;
 pub use stores::{Stores, response_limit};
 #[doc(hidden)]

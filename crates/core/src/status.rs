@@ -27,6 +27,7 @@ pub struct MemberStatus {
     appended: AtomicU64,
     committed: AtomicU64,
     applied: AtomicU64,
+    log_beginning: RwLock<LogBeginning>,
     leader_changes: AtomicU64,
     pending: AtomicU64,
     failed: AtomicU64,
@@ -54,6 +55,16 @@ pub struct MemberStatus {
     leader_in_headers: AtomicBool,
     counters: MemberMetrics,
     promotions: PromotionMetrics,
+}
+
+/// Place from which a member's log is unbroken, unless it has released entries since.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogBeginning {
+    /// Index of the first entry after the snapshot with which the member has started, or that it has received last.
+    pub index: u64,
+    /// True if it has received that snapshot since its start.
+    pub is_received: bool,
 }
 
 #[derive(Debug, Default)]
@@ -84,6 +95,7 @@ impl MemberStatus {
             appended: AtomicU64::new(0),
             committed: AtomicU64::new(0),
             applied: AtomicU64::new(0),
+            log_beginning: RwLock::default(),
             leader_changes: AtomicU64::new(0),
             pending: AtomicU64::new(0),
             failed: AtomicU64::new(0),
@@ -126,6 +138,16 @@ impl MemberStatus {
             true => self.leader().0,
             false => 0,
         }
+    }
+
+    /// Returns the place from which the log is unbroken.
+    #[doc(hidden)]
+    pub fn log_beginning(&self) -> LogBeginning {
+        *self.log_beginning.read()
+    }
+
+    pub(crate) fn set_log_beginning(&self, index: u64, is_received: bool) {
+        *self.log_beginning.write() = LogBeginning { index, is_received };
     }
 
     /// Returns the id of the cluster.

@@ -2,11 +2,12 @@
 use std::ops::RangeInclusive;
 
 use quorate_archive::{
-    Archive, BaseJob, Duty, Election, Report, Snapshot, Source, SourceError, TimelineId, Writer,
-    WriterOptions,
+    Archive, BaseJob, Duty, Election, LogSpan, Report, Snapshot, Source, SourceError, TimelineId,
+    Writer, WriterOptions,
 };
 use quorate_core::{
-    AppliedTimes, CommittedEntry, Contact, DatedMark, Observation, TimeMark, Timekeeper,
+    AppliedTimes, CommittedEntry, Contact, DatedMark, LogBeginning, Observation, TimeMark,
+    Timekeeper,
 };
 
 use super::history::History;
@@ -121,7 +122,12 @@ impl Member {
         for report in others.iter().filter(|r| r.member_id != own.member_id) {
             self.election.handle_report(now_ms, *report);
         }
-        let duty = self.election.decide(now_ms, own, is_alone);
+        let start = LogBeginning {
+            index: self.machine.first,
+            is_received: false,
+        };
+        let applied = history.last_index();
+        let duty = (self.election).decide(now_ms, own, LogSpan { start, applied }, is_alone);
         let reports = self.election.peers(own).chain([&*own]);
         reports.for_each(|report| self.writer.hear(report));
         if let Some(job) = self.job.take_if(|_| ends_job) {
@@ -144,7 +150,7 @@ impl Member {
         own.has_failed = self.writer.has_failed();
         own.is_busy = self.writer.is_base_running();
         own.archived = self.writer.archived();
-        self.sent = Some(self.election.report_for_peers(own, history.last_index()));
+        self.sent = Some(self.election.report_for_peers(own));
     }
 }
 

@@ -1,8 +1,10 @@
 //! Chooses the member that writes. Members exchange their reports in rounds. A wrong choice only costs time or requests.
 use std::collections::BTreeMap;
 
+use quorate_core::LogBeginning;
 use serde::{Deserialize, Serialize};
 
+use super::takeover::first_needed;
 use crate::Archived;
 
 /// Time after which the report of a silent member no longer counts, in milliseconds.
@@ -20,7 +22,7 @@ pub struct Report {
     pub archive: u64,
     /// Id of the member.
     pub member_id: u64,
-    /// Id of its leader; 0 if it has none, or lags far behind it.
+    /// Id of its leader; 0 if it has none, lags far behind it, or lacks the entries that continue the archive.
     pub leader: u64,
     /// True if it has the duty to write.
     pub is_writing: bool,
@@ -49,14 +51,23 @@ pub enum Duty {
     StandBy(Option<Archived>),
 }
 
+/// The entries that a member has in its log.
+#[derive(Clone, Copy, Debug)]
+pub struct LogSpan {
+    /// Place from which it has them.
+    pub start: LogBeginning,
+    /// Index of the last applied one.
+    pub applied: u64,
+}
+
 /// The choice of one member.
 #[derive(Debug, Default)]
 pub struct Election {
     /// The last report of each other member, with the time of its arrival.
     others: BTreeMap<u64, (u64, Report)>,
     candidate_since_ms: Option<u64>,
-    /// Applied index at which this member had caught up with the writer; 0 if there was none. Its WAL may lack earlier entries.
-    caught_up_index: Option<u64>,
+    /// True if this member leaves the duty to others, because it would leave a gap.
+    defers: bool,
 }
 
 impl Election {
@@ -82,8 +93,9 @@ impl Election {
     }
 
     /// Returns the duty of the member with the report `own`. `is_alone` is true if its cluster has no other member.
-    pub fn decide(&mut self, now_ms: u64, own: &Report, is_alone: bool) -> Duty {
+    pub fn decide(&mut self, now_ms: u64, own: &Report, log: LogSpan, is_alone: bool) -> Duty {
         (self.others).retain(|_, (at_ms, _)| now_ms.saturating_sub(*at_ms) < SILENCE_MS);
+        self.defers = self.must_defer(own, log);
         let others = self.others.values().map(|(_, report)| report);
         let others: Vec<_> = others
             .filter(|other| other.archive == own.archive && other.leader != 0)
@@ -98,7 +110,7 @@ impl Election {
         } else {
             let is_needed = writers().all(|writer| writer.has_failed && !own.has_failed);
             let is_best = others.iter().all(|other| own.rank() < other.rank());
-            let is_candidate = own.leader != 0 && is_needed && is_best;
+            let is_candidate = own.leader != 0 && !self.defers && is_needed && is_best;
             let since_ms = self.candidate_since_ms.take().unwrap_or(now_ms);
             let has_won = is_candidate && (is_alone || now_ms >= since_ms + CANDIDACY_MS);
             self.candidate_since_ms = (is_candidate && !has_won).then_some(since_ms);
@@ -113,29 +125,26 @@ impl Election {
         Duty::StandBy(ends.max_by_key(|archived| archived.end.position.index))
     }
 
-    /// Returns the report that the other members get. A member that has caught up, perhaps by a snapshot, counts as lagging until a
-    /// healthy writer has archived all earlier entries. Otherwise that writer would yield to it, and leave a gap.
-    pub fn report_for_peers(&mut self, own: &Report, applied: u64) -> Report {
-        let is_writer =
-            |other: &&Report| other.is_writing && other.leader != 0 && !other.has_failed;
-        let writer = self.peers(own).find(is_writer).copied();
-        let end = writer
-            .and_then(|writer| writer.archived)
-            .map(|archived| archived.end.position.index);
-        if own.leader == 0 || applied == 0 {
-            self.caught_up_index = None;
-        } else if writer.is_none() {
-            self.caught_up_index = Some(0);
-        } else if end.is_some_and(|end| applied >= end) {
-            self.caught_up_index.get_or_insert(applied);
-        }
-        let can_continue = self
-            .caught_up_index
-            .is_some_and(|index| end.unwrap_or(0) >= index);
-        match writer.is_none() || own.is_writing || can_continue {
-            true => *own,
-            false => Report { leader: 0, ..*own },
-        }
+    /// Returns the report that the other members get, as of the last decision. A member that defers counts as lagging, which members of
+    /// all releases understand.
+    pub fn report_for_peers(&self, own: &Report) -> Report {
+        let leader = if self.defers { 0 } else { own.leader };
+        Report { leader, ..*own }
+    }
+
+    /// Returns true if the member may lack entries that continue the archive, and a healthy one that it outranks can write instead.
+    /// The last in rank never defers, so the archive always has a writer.
+    fn must_defer(&self, own: &Report, log: LogSpan) -> bool {
+        let same_history = self.peers(own).filter(|other| other.leader == own.leader);
+        let ends = (same_history.chain([own])).filter_map(|report| Some(report.archived?.end));
+        let end = ends.max_by_key(|end| end.position.index);
+        let has_entries = match end.filter(|end| end.position.index > 0) {
+            Some(end) => log.start.index <= first_needed(end) && end.position.index <= log.applied,
+            None => !log.start.is_received,
+        };
+        let can_stand_in =
+            |other: &Report| other.leader != 0 && !other.has_failed && own.rank() < other.rank();
+        !own.is_writing && !has_entries && self.peers(own).any(can_stand_in)
     }
 }
 
@@ -155,63 +164,95 @@ impl Report {
 mod tests {
     use super::*;
 
+    type Member = (Election, Report, LogSpan);
+
     /// Runs rounds in which all members hear each other, and returns the ids of the writers.
-    fn settle(members: &mut [(Election, Report)], from_s: u64) -> Vec<u64> {
+    fn settle(members: &mut [Member], from_s: u64) -> Vec<u64> {
         for now_ms in (from_s..from_s + 7).map(|s| s * 1_000) {
-            let reports: Vec<_> = members.iter().map(|(_, report)| *report).collect();
-            for (election, own) in members.iter_mut() {
+            let reports = Vec::from_iter(members.iter().map(|m| m.0.report_for_peers(&m.1)));
+            for (election, own, log) in members.iter_mut() {
                 for other in reports.iter().filter(|r| r.member_id != own.member_id) {
                     election.handle_report(now_ms, *other);
                 }
-                own.is_writing = election.decide(now_ms, own, false) == Duty::Write;
+                own.is_writing = election.decide(now_ms, own, *log, false) == Duty::Write;
             }
         }
-        let writers = members.iter().filter(|(_, report)| report.is_writing);
-        writers.map(|(_, report)| report.member_id).collect()
+        let writers = members.iter().filter(|(_, report, _)| report.is_writing);
+        writers.map(|(_, report, _)| report.member_id).collect()
+    }
+
+    /// Returns members with these ids, of which the first leads.
+    fn cluster<const N: usize>(ids: [u64; N]) -> [Member; N] {
+        ids.map(|member_id| {
+            let report = Report {
+                member_id,
+                leader: ids[0],
+                ..Report::default()
+            };
+            (Election::default(), report, log(1, false, 30))
+        })
+    }
+
+    fn log(index: u64, is_received: bool, applied: u64) -> LogSpan {
+        let start = LogBeginning { index, is_received };
+        LogSpan { start, applied }
+    }
+
+    fn archived(index: u64) -> Option<Archived> {
+        let mut end = crate::Checkpoint::default();
+        (end.position.index, end.anchor) = (index, index);
+        Some(Archived {
+            timeline: crate::TimelineId(1),
+            end,
+            base_time_ms: 0,
+        })
     }
 
     #[test]
-    fn leader_yields_to_a_new_follower_only_after_its_snapshot_is_archived() {
-        let follower = Report {
-            member_id: 2,
-            leader: 1,
-            ..Report::default()
-        };
-        let (mut of_leader, mut of_follower) = (Election::default(), Election::default());
-        let leader_writes = |(archived_index, applied)| {
-            let mut end = crate::Checkpoint::default();
-            end.position.index = archived_index;
-            let archived = Some(Archived {
-                timeline: crate::TimelineId(1),
-                end,
-                base_time_ms: 0,
-            });
-            let leader = Report {
-                member_id: 1,
-                is_writing: true,
-                archived,
-                ..follower
-            };
-            of_follower.handle_report(0, leader);
-            of_leader.handle_report(0, of_follower.report_for_peers(&follower, applied));
-            of_leader.decide(0, &leader, false) == Duty::Write
-        };
-        let rounds = [(10, 0), (10, 20), (19, 25), (20, 30)];
-        assert_eq!(rounds.map(leader_writes), [true, true, true, false]);
+    fn leader_writes_until_the_follower_has_the_end_of_the_archive() {
+        let mut members = cluster([1, 2]);
+        let rounds = [
+            (10, log(1, false, 0), 1),
+            (10, log(21, true, 20), 1),
+            (20, log(21, true, 25), 1),
+            // The follower has restarted.
+            (20, log(21, false, 25), 1),
+            (21, log(21, false, 25), 2),
+        ];
+        for (from_s, (index, log, writer)) in (0..).step_by(10).zip(rounds) {
+            (members[0].1.archived, members[1].2) = (archived(index), log);
+            assert_eq!(settle(&mut members, from_s), [writer], "{index} {log:?}");
+        }
+    }
+
+    #[test]
+    fn successor_of_a_lost_writer_is_a_member_that_has_the_entries() {
+        // No member knows the end after all have restarted.
+        for end in [archived(10), None] {
+            for (lacking, writer) in [(&[2][..], 3), (&[2, 3], 1), (&[1, 2], 3), (&[1, 2, 3], 1)] {
+                let mut members = cluster([1, 2, 3]);
+                members[0].1.archived = end;
+                for id in lacking {
+                    members[id - 1].2 = log(21, true, 30);
+                }
+                assert_eq!(settle(&mut members, 0), [writer], "{lacking:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn member_without_the_entries_writes_if_no_other_one_can() {
+        let mut members = cluster([1, 2]);
+        (members[0].1.archived, members[0].1.has_failed) = (archived(10), true);
+        members[1].2 = log(21, true, 30);
+        assert_eq!(settle(&mut members, 0), [2]);
     }
 
     #[test]
     fn one_sound_member_writes_and_preferably_a_follower() {
-        let mut members = [1, 2, 3].map(|member_id| {
-            let report = Report {
-                member_id,
-                leader: 1,
-                ..Report::default()
-            };
-            (Election::default(), report)
-        });
+        let mut members = cluster([1, 2, 3]);
         assert_eq!(settle(&mut members, 0), [2]);
-        members.iter_mut().for_each(|(_, own)| own.leader = 2);
+        members.iter_mut().for_each(|(_, own, _)| own.leader = 2);
         assert_eq!(settle(&mut members, 10), [1]);
         members[0].1.has_failed = true;
         assert_eq!(settle(&mut members, 20), [3]);
@@ -220,7 +261,7 @@ mod tests {
         assert_eq!(settle(&mut members[..2], 40), [1]);
         members
             .iter_mut()
-            .for_each(|(_, own)| own.has_failed = true);
+            .for_each(|(_, own, _)| own.has_failed = true);
         assert_eq!(settle(&mut members, 50), [1]);
         members[2].1.archive = 7;
         assert_eq!(settle(&mut members, 60), [1, 3]);

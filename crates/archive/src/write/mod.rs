@@ -14,7 +14,7 @@ mod takeover;
 mod writer;
 
 pub use base_job::{BaseJob, BaseOutcome};
-pub use election::{Duty, Election, Report};
+pub use election::{Duty, Election, LogSpan, Report};
 pub use notice::Notice;
 pub use options::WriterOptions;
 pub use source::{Snapshot, Source, SourceError};

@@ -189,6 +189,14 @@ pub(super) fn is_in_log(source: &mut dyn Source, end: Checkpoint) -> Result<bool
     Ok(position == end.position)
 }
 
+/// Returns the index of the first entry that a writer needs to prove `end`, and to continue from there.
+pub(super) fn first_needed(end: Checkpoint) -> u64 {
+    match end.anchor {
+        0 => end.position.index.saturating_add(1),
+        anchor => anchor,
+    }
+}
+
 /// Returns position and anchor of an applied entry, from the entries before it.
 pub(super) fn checkpoint_at(
     archive: &Archive,

@@ -5,7 +5,7 @@ use super::check::{Check, Doubts, Finding};
 use super::descent::{note_descent, note_stop};
 use super::retention::{Expiry, Window};
 use super::session::Session;
-use super::takeover::{FUTURE_MS_MAX, Start, Tail, checkpoint_at, find_start};
+use super::takeover::{FUTURE_MS_MAX, Start, Tail, checkpoint_at, find_start, first_needed};
 use crate::{
     Archive, BaseJob, BaseName, BaseOutcome, Checkpoint, Duty, Error, Note, Notice, Report,
     Snapshot, Source, SourceError, Timeline, TimelineId, WriterOptions,
@@ -458,8 +458,5 @@ fn is_base_due(session: &Session, options: &WriterOptions, source: &dyn Source) 
 
 /// Keeps the entries with which a writer proves `end`, and all later ones.
 fn keep_after(source: &mut dyn Source, end: Checkpoint) {
-    source.keep_from(match end.anchor {
-        0 => end.position.index + 1,
-        anchor => anchor,
-    });
+    source.keep_from(first_needed(end));
 }

@@ -216,6 +216,8 @@ impl Member {
         self.applied = applied;
         self.digests.reset(applied.index, applied.digest);
         self.feeds.skip_to(applied.index);
+        self.shared_status
+            .set_log_beginning(applied.index + 1, true);
         self.log_snapshots.skip_to(position.index);
         self.node.mut_store().set_snapshot_at(Some(position));
         self.reset_compactions();

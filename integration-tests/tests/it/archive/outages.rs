@@ -8,6 +8,7 @@ use quorate_proto::etcdserverpb::{PutRequest, PutResponse};
 
 use super::{FAST, Site, wait_for};
 use crate::machine::share_machine;
+use crate::operators::wait_for_line;
 
 /// Flags with which a member keeps little log.
 const SHORT_LOG: [&str; 3] = [
@@ -158,4 +159,36 @@ fn another_member_continues_the_timeline_of_a_killed_writer() {
     site.wait_archived(2);
     assert_eq!(site.files("bases").len(), 1);
     site.backup("verify").unwrap();
+}
+
+#[test]
+fn follower_that_has_caught_up_by_a_snapshot_leaves_the_archive_to_the_leader() {
+    let _turn = share_machine();
+    let site = Site::in_directory();
+    let url = format!("--backup-url={}", site.url);
+    // Only the first entries of each writer are stored within the test.
+    let flags = [&url, "--backup-interval=10m", SHORT_LOG[1], SHORT_LOG[2]];
+    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &flags);
+    let mut cluster = Cluster::start(&setup).unwrap();
+    site.wait_archived(1);
+    let leader = cluster.wait_leader().unwrap();
+    let mut followers = cluster.places();
+    followers.retain(|place| *place != leader);
+    followers.sort_by_key(|place| cluster.id(*place));
+    let [writer, follower] = followers[..] else {
+        panic!("there are two followers");
+    };
+    wait_for_line(&cluster, writer, &["role as archive writer changed"]);
+    let endpoint = cluster.member(leader).endpoint();
+    site.ctl(&endpoint, "put /a 1").unwrap();
+    site.wait_archived(2);
+    cluster.kill(follower).unwrap();
+    for _ in 0..30 {
+        site.ctl(&endpoint, "put /a 2").unwrap();
+    }
+    cluster.start_with(follower, &[]).unwrap();
+    wait_for_line(&cluster, follower, &["applied snapshot"]);
+    cluster.kill(writer).unwrap();
+    site.wait_archived(32);
+    site.backup("restore out.db --to-revision 10").unwrap();
 }

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_archive::{Duty, Election, Report};
+use quorate_archive::{Duty, Election, LogSpan, Report};
 use quorate_backend::crc32c_append;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::AlarmType;
@@ -52,7 +52,11 @@ pub(super) async fn run(
         let mut own = own_report(&shared, *report.diverged.lock());
         own.has_failed |= accused == Some(shared.view.member_id());
         let is_alone = cluster.view.members().len() == 1;
-        let duty = election.decide(shared.now_ms(), &own, is_alone);
+        let log = LogSpan {
+            applied: shared.view.applied(),
+            start: shared.view.log_beginning(),
+        };
+        let duty = election.decide(shared.now_ms(), &own, log, is_alone);
         if own.is_writing != (duty == Duty::Write) {
             own.is_writing = !own.is_writing;
             tracing::info!(
@@ -60,7 +64,7 @@ pub(super) async fn run(
                 "this member's role as archive writer changed"
             );
         }
-        let sent = election.report_for_peers(&own, shared.view.applied());
+        let sent = election.report_for_peers(&own);
         *report.encoded.lock() = serde_json::to_vec(&sent).unwrap_or_default().into();
         publish(&shared, &election, &own, duty);
         update_warning(&shared, own.has_failed);

@@ -62,9 +62,9 @@ impl Actions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FailureKind {
-    /// Other members know of data that this member had, and no longer has.
+    /// Other members know of data that this member had, and no longer has. They have its history, or it has no client's data.
     DataLost,
-    /// The leader contradicts committed entries. Either it or this member has lost data.
+    /// A peer contradicts this member's log or members. Either it or this member has lost data.
     Contradicted,
     /// A peer holds another history, and this member is the one that must give way.
     OtherHistory,

@@ -121,7 +121,8 @@ fn member_with_data_keeps_it_when_the_majority_has_none() {
         }
         // An etcd member compares no histories, and would follow them.
         for place in [0, 2] {
-            assert_stops_for_lost_data(cluster, place);
+            assert_eq!(cluster.end_stop(place).unwrap().code(), Some(1));
+            wait_for_line(cluster, place, &["the two lineages cannot be compared"]);
         }
         // If another member can be reached, they stop before they serve.
         for place in [0, 2] {

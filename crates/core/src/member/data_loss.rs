@@ -26,6 +26,10 @@
 //! | a removed member contacts this one | it does not know of its removal | it is told |
 //! | a message of another cluster arrives | none | it is rejected on receipt |
 //!
+//! Each of these signs shows only that two members disagree. The other one may have started without its volume, and this one may have the
+//! last copy of the real data. So the failure is [`FailureKind::DataLost`], which is recorded and allows a rejoin, only if both are proven
+//! to have one history, or if no client has written to this member. Otherwise it is [`FailureKind::Contradicted`], and describes both.
+//!
 //! A member that is not the only voter stops a little later, so that the others can detect the same loss. Meanwhile it
 //! ignores the member that showed it the loss. Otherwise the two would vote for each other, and mix two histories.
 //!
@@ -89,7 +93,7 @@ pub(super) struct DataLossDetector {
     /// Entry that the last append was meant to follow.
     leader_entry: Option<LeaderEntry>,
     /// Time at which this member stops, with the reason.
-    scheduled_failure: Option<(u64, String)>,
+    scheduled_failure: Option<(u64, FailureKind, String)>,
 }
 
 /// A member list that shows another history.
@@ -453,7 +457,7 @@ impl Member {
 
     /// Counts a message that was rejected as `Ahead` or `Conflict` as evidence of lost data, and stops this member once
     /// the loss is certain. Ignores other reasons.
-    pub(super) fn check_data_loss(&mut self, why: RejectReason) {
+    pub(super) fn check_data_loss(&mut self, from: u64, why: RejectReason) {
         let last = self.node.raft.raft_log.last_index();
         let what = match why {
             RejectReason::Ahead if self.is_leader() => {
@@ -473,11 +477,11 @@ impl Member {
             .data_loss
             .add_evidence(why, self.now_ms, tick_ms, forget_ms)
         {
-            let kind = match why {
-                RejectReason::Conflict => FailureKind::Contradicted,
-                _ => FailureKind::DataLost,
-            };
-            self.fail_member(kind, format!("{what}: {ADVICE}"));
+            let (kind, text) = self.judge_loss(from, &what);
+            match why {
+                RejectReason::Conflict => self.fail_member(FailureKind::Contradicted, text),
+                _ => self.fail_member(kind, text),
+            }
         }
     }
 }

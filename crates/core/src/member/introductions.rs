@@ -46,6 +46,8 @@ pub enum Introduction {
 #[derive(Debug)]
 pub(super) struct Introductions {
     history: History,
+    /// Index at which it ended when this member started.
+    start_index: u64,
     /// True if the history has changed in a way that the log may not show any more at the next start.
     is_unstored: bool,
     peers: BTreeMap<u64, Peer>,
@@ -71,6 +73,8 @@ struct Peer {
     is_down: bool,
     /// True if its last history summary had a leader.
     has_leader: bool,
+    /// Its last history summary in words, if the two histories could not be compared.
+    description: String,
 }
 
 /// Result of comparing a peer's history with this member's.
@@ -121,6 +125,7 @@ impl Member {
         history.owner = self.config.member_id.0;
         history.skip_to(self.applied.index, self.applied.term);
         self.introductions = Some(Introductions {
+            start_index: history.index,
             history,
             is_unstored: false,
             peers: others.map(|m| (m.id, Peer::default())).collect(),
@@ -200,15 +205,18 @@ impl Member {
             return self.note_starting_peer(summary);
         }
         let history = &mut state.history;
-        if id == raft.leader_id && history.term == raft.term {
+        // Two histories can have the same term. Only entries that raft has accepted show that the leader continues this one.
+        if id == raft.leader_id && history.term == raft.term && history.index > state.start_index {
             state.is_unstored |= history.adopt(&summary.history);
         }
         state.is_unstored |= history.complete_from(&summary.history);
         state.is_unstored |= history.add_witness(&summary.history);
         let is_in_line = history.is_in_line_with(&summary.history);
+        let description = is_in_line.is_none().then(|| summary.describe(history));
         let Some(peer) = state.peer(id, members) else {
             return;
         };
+        peer.description = description.unwrap_or_default();
         let before = peer.acquaintance;
         let is_led = summary.has_leader && (is_blank || !summary.history.is_blank) && may_yield;
         let led_since_ms = match before {

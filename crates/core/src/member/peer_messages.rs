@@ -216,7 +216,7 @@ impl Member {
                 .notices
                 .push(LogEvent::MessageRefused { from, why });
         }
-        self.check_data_loss(why);
+        self.check_data_loss(from, why);
     }
 
     /// Handles an unreachable member: the last messages to it may be lost.

@@ -6,7 +6,7 @@ use quorate_core::{
 };
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::raftpb::{ConfChange, EntryType, Message, MessageType};
+use quorate_proto::raftpb::{ConfChange, Entry, EntryType, Message, MessageType};
 
 use crate::following::{LEADER, follower_with_options, from_leader};
 use crate::harness::{Harness, config};
@@ -174,5 +174,120 @@ fn member_that_expects_a_leader_stops_unless_it_has_had_one() {
         assert_eq!(member.failure_kind(), None);
         member.handle_tick(1_000);
         assert_eq!(member.failure_kind(), failure);
+    }
+}
+
+/// Returns a history whose beginning was not seen, like that of a directory of etcd with a snapshot.
+fn migrated() -> History {
+    let mut history = History::default();
+    history.skip_to(1, 1);
+    history
+}
+
+/// Delivers heartbeats that commit entries which a member lacks, and returns its failure.
+fn fall_short(member: &mut Member) -> (Option<FailureKind>, String) {
+    for tick in 1..=3 {
+        member.handle_time(tick * config().tick_ms);
+        member.handle_messages(vec![Message {
+            commit: Some(7),
+            ..from_leader(MessageType::MsgHeartbeat)
+        }]);
+    }
+    let why = member.take_actions().fatal.expect("it stops");
+    (member.failure_kind(), why)
+}
+
+#[test]
+fn loss_is_proven_only_by_a_common_history_or_in_a_member_without_writes() {
+    use FailureKind::{Contradicted, DataLost};
+    for (own, leader, kind, part) in [
+        (
+            history(1, false),
+            Some(history(1, false)),
+            DataLost,
+            "data was lost",
+        ),
+        (history(1, true), None, DataLost, "data was lost"),
+        (
+            history(1, false),
+            None,
+            Contradicted,
+            "the lineage is unknown",
+        ),
+        (
+            history(1, false),
+            Some(migrated()),
+            Contradicted,
+            "Here, it has revision 1",
+        ),
+        (
+            migrated(),
+            Some(history(2, false)),
+            Contradicted,
+            "history 0000000000000002 began",
+        ),
+    ] {
+        let mut member = stranger(own);
+        match leader {
+            Some(history) => hear(&mut member, history),
+            None => member.handle_introduction(MemberId(LEADER), Introduction::Untold),
+        }
+        let (found, why) = fall_short(&mut member);
+        assert!(
+            found == Some(kind) && why.contains(part),
+            "{found:?}: {why}"
+        );
+        assert_eq!(why.contains("data was lost"), kind == DataLost, "{why}");
+    }
+}
+
+#[test]
+fn member_list_of_an_unknown_history_stops_a_member_with_writes_without_a_verdict() {
+    for (is_blank, kind) in [
+        (true, FailureKind::DataLost),
+        (false, FailureKind::Contradicted),
+    ] {
+        let mut member = follower_that_lists_the_leader(history(1, is_blank));
+        let unknown = pb::Member {
+            id: 0x99,
+            ..pb::Member::default()
+        };
+        member.handle_member_list(MemberId(LEADER), &[unknown], true);
+        member.handle_tick(60_000);
+        assert_eq!(member.failure_kind(), Some(kind));
+    }
+}
+
+#[test]
+fn history_of_the_leader_is_adopted_only_after_its_entries_fit() {
+    let append = |index, count| {
+        let entry = |index| Entry {
+            term: Some(1),
+            index: Some(index),
+            ..Entry::default()
+        };
+        Message {
+            index: Some(index),
+            log_term: Some(index.min(1)),
+            entries: (index + 1..=index + count).map(entry).collect(),
+            commit: Some(index + count),
+            ..from_leader(MessageType::MsgApp)
+        }
+    };
+    for (message, kind) in [
+        (append(7, 1), FailureKind::Contradicted),
+        (append(0, 2), FailureKind::DataLost),
+    ] {
+        let (mut member, mut wal) =
+            follower_with_options(config(), options_with(migrated()), Vec::new());
+        let mut leader = history(2, false);
+        leader.skip_to(8, 1);
+        assert!(!responds(&mut member));
+        hear(&mut member, leader.clone());
+        member.handle_messages(vec![message]);
+        let persist = member.take_actions().persist;
+        member.handle_synced(&wal.append(&persist).unwrap());
+        hear(&mut member, leader);
+        assert_eq!(fall_short(&mut member).0, Some(kind));
     }
 }

@@ -1,4 +1,4 @@
-//! The decision whether the member list of a peer stops this member, and when.
+//! The decision whether the member list of a peer stops this member, when, and whether a loss is proven.
 use quorate_proto::MemberId;
 
 use super::{ADVICE, Member};
@@ -23,25 +23,40 @@ impl Member {
                 }
             };
             if must_stop && !self.data_loss.is_new_history && !self.has_failed() {
-                self.schedule_failure(&format!(
+                self.schedule_failure(id, &format!(
                     "member {} {} (if you bootstrapped this cluster again on purpose, stop that member instead)", MemberId(id), evidence.description
                 ));
             }
         }
     }
 
+    /// Returns the kind and the text of the failure after member `id` has shown a loss of data. `what` describes the evidence.
+    pub(super) fn judge_loss(&self, id: u64, what: &str) -> (FailureKind, String) {
+        let Some(both) = self.describe_doubt(id) else {
+            return (FailureKind::DataLost, format!("{what}: {ADVICE}"));
+        };
+        let text = format!(
+            "{what}, but the two lineages cannot be compared, so either member may have the wrong data; no loss is recorded. {both}. If \
+             the other members have started without their data, stop them and bring it back. Otherwise move this member's data aside, \
+             remove this member and add it again"
+        );
+        (FailureKind::Contradicted, text)
+    }
+
     /// Stops this member because it has lost data: at once if it is the only voter or has never published itself with
-    /// its current data, otherwise after half an election timeout. `what` describes the evidence.
-    fn schedule_failure(&mut self, what: &str) {
-        let mut why = format!("{what}: {ADVICE}");
+    /// its current data, otherwise after half an election timeout. `what` describes the evidence of member `id`.
+    fn schedule_failure(&mut self, id: u64, what: &str) {
+        let (kind, mut why) = self.judge_loss(id, what);
         if self.data_loss.has_rejected_learner {
             why.push_str(", with the highest --max-learners that the cluster has had");
         }
         if self.is_sole_voter() || self.data_loss.is_unpublished {
-            return self.fail_member(FailureKind::DataLost, why);
+            return self.fail_member(kind, why);
         }
         let at_ms = self.now_ms + self.config.election_timeout_ms() / 2;
-        self.data_loss.scheduled_failure.get_or_insert((at_ms, why));
+        self.data_loss
+            .scheduled_failure
+            .get_or_insert((at_ms, kind, why));
     }
 
     /// Stops this member if a stop for lost data was scheduled and is due.
@@ -50,9 +65,9 @@ impl Member {
         let failure = self
             .data_loss
             .scheduled_failure
-            .take_if(|(at_ms, _)| now_ms >= *at_ms);
-        if let Some((_, why)) = failure {
-            self.fail_member(FailureKind::DataLost, why);
+            .take_if(|(at_ms, ..)| now_ms >= *at_ms);
+        if let Some((_, kind, why)) = failure {
+            self.fail_member(kind, why);
         }
     }
 }

@@ -65,6 +65,19 @@ impl Member {
         }
     }
 
+    /// Describes this member's data and that of a peer, if it is unknown which of the two is the cluster's. Returns `None` if they have
+    /// one history, or if no client has written to this member.
+    pub(in crate::member) fn describe_doubt(&self, id: u64) -> Option<String> {
+        let state = self.introductions.as_ref().filter(|_| !self.is_blank())?;
+        let other = match state.peers.get(&id).map(|p| (p.acquaintance, p)) {
+            Some((Acquaintance::Admitted(Some(_)), _)) => return None,
+            Some((Acquaintance::Admitted(None), peer)) => &peer.description,
+            _ => "the lineage is unknown",
+        };
+        let own = self.history_summary().describe(&state.history);
+        Some(format!("Here, {own}. At member {}, {other}", MemberId(id)))
+    }
+
     /// Returns true if a peer has reported that it has a leader, or is an etcd member, which does not report that.
     pub(in crate::member) fn may_have_leader(&self, id: u64) -> bool {
         let peer = self

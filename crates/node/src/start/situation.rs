@@ -145,6 +145,8 @@ pub enum HistoryMatch {
     Contained,
     /// Too little is known.
     Unknown,
+    /// It has parted from the cluster's history, and is not known to have writes that this lacks.
+    Parted,
     /// It is another history.
     Another,
     /// It is another history, and `--set-aside` names it.

@@ -341,6 +341,7 @@ impl<'a> Survey<'a> {
         let is_split = self.led().any(|(answer, _)| self.is_apart_from(answer));
         match self.is_blank() || self.led().any(contains) && !is_split {
             true => HistoryMatch::Contained,
+            false if is_split => HistoryMatch::Parted,
             false => HistoryMatch::Unknown,
         }
     }
@@ -438,7 +439,7 @@ mod tests {
         let answers = [forced(2, 20), forced(3, 10)];
         let (replies, _) = survey(&answers).replies();
         assert!(matches!(replies[..], [Reply::Silent, Reply::Members(_)]));
-        assert_eq!(survey(&answers).history_match(false), HistoryMatch::Unknown);
+        assert_eq!(survey(&answers).history_match(false), HistoryMatch::Parted);
         assert_eq!(
             survey(&answers[1..]).history_match(false),
             HistoryMatch::Contained

@@ -180,8 +180,10 @@ static HISTORY: &[Row] = &[
         "--set-aside matches this member's lineage, but the survivor has no leader yet"),
     row(|s| s.history_match == HistoryMatch::Another, Plan::Refuse(Refusal::AnotherHistory),
         "the cluster has a leader and a different lineage"),
-    row(|s| s.last == LastFailure::OtherHistory && !s.is_lost && !s.is_empty() && (is_contained(s) || s.others == Others::Led), Plan::NoteLoss,
+    row(|s| s.last == LastFailure::OtherHistory && !s.is_lost && !s.is_empty() && (is_contained(s) || s.history_match == HistoryMatch::Parted), Plan::NoteLoss,
         "the member stopped because of a different lineage, and is not known to have writes that the cluster lacks"),
+    row(|s| s.last == LastFailure::OtherHistory && !s.is_lost && !s.is_empty() && s.others == Others::Led, Plan::Exit,
+        "the member stopped because of a different lineage, and the lineages cannot be compared now"),
 ];
 
 /// Rows for a database that must be replaced.

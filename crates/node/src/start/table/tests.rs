@@ -17,7 +17,7 @@ fn for_all(mut visit: impl FnMut(&Situation)) {
     let repairs = [Repair::Off, Repair::Waiting, Repair::Source, Repair::Failed];
     let rejoins = [Rejoin::Off, Rejoin::On, Rejoin::Barred];
     let others = [Others::Unasked, Others::Leaderless, Others::Led, Others::Restored];
-    let standings = [HistoryMatch::Contained, HistoryMatch::Unknown, HistoryMatch::Another, HistoryMatch::Disowned];
+    let standings = [HistoryMatch::Contained, HistoryMatch::Unknown, HistoryMatch::Parted, HistoryMatch::Another, HistoryMatch::Disowned];
     let places = [P::Free, P::NearArchive, P::Unclear, P::Voters, P::Wanted, P::NotListed, P::Nobody];
     fn take<T: Copy>(number: &mut usize, values: &[T]) -> T {
         let value = values[*number % values.len()];
@@ -50,6 +50,7 @@ fn check_safety(s: &Situation, plan: Plan) {
         }
         Plan::Repair(OldFiles::Kept) => s.has_room,
         Plan::Rejoin(OldFiles::Kept) => s.has_room || s.is_empty(),
+        Plan::NoteLoss => s.history_match != HistoryMatch::Unknown,
         Plan::Force => s.has_data() && matches!(s.force, Force::Flag | Force::Due),
         Plan::Restart => !s.is_lost && !s.is_empty(),
         Plan::Bootstrap => {

@@ -146,7 +146,10 @@ impl Applicant {
         } else if replies.is_empty() {
             Step::GiveUp
         } else if is_lost || self.founder_id.is_none() {
-            Step::Wait("no other voter responds; check that the other members are running")
+            Step::Wait(
+                "no other voter responds; check that the other members are running, and that --initial-cluster or --join has their \
+                 peer URLs",
+            )
         } else {
             Step::Wait(
                 "with --rejoin, a cluster is bootstrapped only when all initial members respond and are empty; start the other \

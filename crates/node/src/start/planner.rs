@@ -26,6 +26,9 @@ const SURVIVOR_ELECTIONS: u64 = 20;
 const USED_SURVIVOR: &str = "ignoring --survivor because an earlier startup already used this value; remove the flag (to use it \
     again, add a new tag, as in NAME:TAG)";
 
+const UNKNOWN_SURVIVOR: &str = "--initial-cluster lacks the address of the survivor; list all members there, or set --join to the \
+    survivor's peer URL";
+
 const UNLISTED: &str =
     "the running cluster does not list this member; it will exit if it has been removed";
 
@@ -321,6 +324,9 @@ impl Planner {
             detail: match row.plan {
                 Plan::Refuse(why) => refusal::describe(why, survey, is_first),
                 Plan::Exit if is_about_place && !flags.rejoins => "--rejoin is not set".to_owned(),
+                Plan::Wait if !situation.needs_repair() && survey.lacks_survivor_address() => {
+                    UNKNOWN_SURVIVOR.to_owned()
+                }
                 Plan::Wait | Plan::Exit if is_about_place => wait,
                 Plan::Restart if survey.is_removed() => UNLISTED.to_owned(),
                 Plan::Restart if flags.is_survivor() && !is_named && !self.has_run => {

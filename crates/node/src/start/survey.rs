@@ -2,7 +2,7 @@
 use quorate_core::{HasStarted as _, History, HistorySummary, Relation};
 use quorate_proto::{ClusterId, MemberId, etcdserverpb as pb};
 
-use super::{Flags, HistoryMatch, Others};
+use super::{Flags, HistoryMatch, Initial, Others};
 use crate::data_dir::bootstrap::{INITIAL_TERM, Start};
 use crate::data_dir::{DataCopy, Facts};
 use crate::peers::token_checksum;
@@ -157,6 +157,17 @@ impl<'a> Survey<'a> {
             replies.push(Reply::Silent);
         }
         (replies, reason)
+    }
+
+    /// Returns true if `--survivor` names another member, and neither a flag nor a running member leads to it.
+    pub(super) fn lacks_survivor_address(self) -> bool {
+        let flags = self.flags;
+        let mut names = (flags.initial_cluster().into_iter()).flat_map(|i| i.members.keys());
+        flags.survivor.is_some()
+            && !flags.is_survivor()
+            && flags.initial != Initial::Join
+            && !names.any(|name| flags.names_survivor(name))
+            && self.running().next().is_none()
     }
 
     /// Returns the history summaries of all members with the cluster id of the copy, also of those that do not run.
@@ -383,6 +394,7 @@ impl<'a> Survey<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::InitialClusterConfig;
 
     /// Returns the history summary of a member with one entry, in a branch with this id.
     fn summary(member_id: u64, branch: u64) -> HistorySummary {
@@ -413,6 +425,38 @@ mod tests {
             }),
             summary: Some(summary(id, branch)),
         }
+    }
+
+    #[test]
+    fn survivor_has_an_address_only_from_a_flag_or_a_running_member() {
+        let lacks = |listed: &str, initial, answers: &[Answer]| {
+            let cluster = InitialClusterConfig {
+                members: listed
+                    .split(' ')
+                    .map(|n| (n.to_owned(), Vec::new()))
+                    .collect(),
+                token: String::new(),
+                joins: true,
+            };
+            let flags = &Flags {
+                name: "m2".to_owned(),
+                survivor: Some("m3:june".to_owned()),
+                initial_cluster: Some(Ok(cluster)),
+                initial,
+                ..Flags::default()
+            };
+            let facts = &Facts::default();
+            Survey {
+                flags,
+                facts,
+                answers,
+            }
+            .lacks_survivor_address()
+        };
+        assert!(lacks("m1 m2", Initial::Existing, &[]));
+        assert!(!lacks("m1 m2 m3", Initial::Existing, &[]));
+        assert!(!lacks("m2", Initial::Join, &[]));
+        assert!(!lacks("m1 m2", Initial::Existing, &[forced(1, 10)]));
     }
 
     #[test]

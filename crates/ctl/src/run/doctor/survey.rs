@@ -87,7 +87,8 @@ impl Survey {
             let endpoints = BTreeSet::from_iter(&self.settings.endpoints);
             for url in endpoints.into_iter().filter(|url| responses.is_silent(url)) {
                 let problem = format!("no member is reachable at {url}");
-                let remedy = "check that this endpoint still belongs to the cluster";
+                let remedy = "if a member is starting there, its log says what it waits for; otherwise check that this endpoint still \
+                    belongs to the cluster";
                 report.add("endpoint", None, problem, remedy);
             }
         }

@@ -121,6 +121,17 @@ impl Applier {
         self.apply_with_result(now_ms, entries).map(drop)
     }
 
+    /// Returns the revision after the next entries. It flushes nothing, and runs no compaction.
+    ///
+    /// # Errors
+    /// Those of [`Self::apply`].
+    #[doc(hidden)]
+    pub fn revision_after(mut self, entries: &[CommittedEntry]) -> Result<i64, ApplyError> {
+        check_order(self.applied(), entries)?;
+        self.poison_on_error(|applier| applier.apply_batch(0, entries))?;
+        Ok(self.stores.kv.current_revision())
+    }
+
     /// Applies a request of root as the next entry, and returns its result.
     ///
     /// # Errors

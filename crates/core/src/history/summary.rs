@@ -48,9 +48,7 @@ impl HistorySummary {
         let end = match self.later_writes {
             _ if revision == 0 => format!("has no readable database, and ends at entry {index}"),
             0 => format!("has revision {revision}, and ends at entry {index}"),
-            writes => format!(
-                "has revision {revision} and {writes} later writes, and ends at entry {index}"
-            ),
+            _ => format!("has revision {revision} or a later one, and ends at entry {index}"),
         };
         let Some(Branch {
             id, first, begun, ..
@@ -59,12 +57,11 @@ impl HistorySummary {
             return format!("it {end}");
         };
         let beginning = match (first, begun.unix_ms / 1_000) {
-            (0, _) => format!("was restored at revision {}", begun.revision),
+            (0, _) => "was restored from a snapshot".to_owned(),
             (_, 0) => format!("began at entry {first}"),
             (_, seconds) => format!(
-                "began on {} at revision {}",
-                quorate_go_std::time::format_rfc3339_seconds(seconds.cast_signed()),
-                begun.revision
+                "began on {}",
+                quorate_go_std::time::format_rfc3339_seconds(seconds.cast_signed())
             ),
         };
         format!("history {id:016x} {beginning}, {end}")

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use quorate_backend::Backend;
-use quorate_core::{Cluster, History, HistorySummary, Origin, backend_path};
+use quorate_core::{
+    Applier, ApplySettings, Cluster, CommittedEntry, History, HistorySummary, Origin, backend_path,
+};
 use quorate_disk::{CopyOnWriteDisk, Disk, OpenMode};
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
 use quorate_wal::{Entry, Identity, Recovered, SnapshotMark, Wal};
@@ -108,6 +110,37 @@ impl DataDir {
             has_room,
             ..facts
         }
+    }
+
+    /// Adds the writes that only the WAL has to the revision of a copy, for a person to read. That takes as long as a restart, and
+    /// changes no file. Returns true if the copy has changed.
+    pub(crate) fn complete_revision(&self, facts: &mut Facts) -> bool {
+        let summary = facts.copy.as_mut().map(|copy| &mut copy.summary);
+        let Some(summary) = summary.filter(|summary| summary.later_writes > 0) else {
+            return false;
+        };
+        let revision = self.revision_after_wal();
+        revision.inspect(|revision| (summary.revision, summary.later_writes) = (*revision, 0));
+        revision.is_some()
+    }
+
+    fn revision_after_wal(&self) -> Option<i64> {
+        let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(self.disk.clone()));
+        let path = backend_path(self.path());
+        let backend = Backend::open(view.clone(), &path, Default::default()).ok()?;
+        let (log, applied) = (self.matching_wal(view, Some(&backend))?, backend.durable());
+        let later = log.entries.into_iter().filter(|e| e.index > applied.index);
+        let entries = Vec::from_iter(later.map(|entry| CommittedEntry {
+            entry,
+            digest: None,
+        }));
+        let settings = ApplySettings {
+            min_ttl_s: self.options.recovery.lease.min_ttl_s,
+            lease_checkpoint: false,
+            max_learners: self.options.recovery.max_learners,
+        };
+        let applier = Applier::open(backend, settings).ok()?;
+        applier.revision_after(&entries).ok()
     }
 
     /// Returns the facts of a member that has no peers, or whose stored history covers its database.

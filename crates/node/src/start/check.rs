@@ -74,8 +74,9 @@ impl Check {
         is_in_use: bool,
     ) -> Result<(), StartError> {
         let config = ctx.config;
-        // The report counts the writes in the WAL, so that is never skipped.
-        let facts = dir.read(false).map_err(StartError::Open)?;
+        // The revision in the report includes the writes in the WAL, so that is never skipped.
+        let mut facts = dir.read(false).map_err(StartError::Open)?;
+        dir.complete_revision(&mut facts);
         let flags = Flags::of(config, lookup_time(config, &facts).min(ANSWER_TIMEOUT));
         let asker = Asker::new(config, ctx.peer_tls).map_err(StartError::Runtime)?;
         let (mut machine, mut cause) = (StartMachine::default(), None);
@@ -186,13 +187,10 @@ impl Check {
         let lock = files
             .iter()
             .find_map(|path| RealDisk.open(path, OpenMode::Read).ok());
-        let later = match facts
-            .copy
-            .as_ref()
-            .map_or(0, |copy| copy.summary.later_writes)
-        {
-            0 => String::new(),
-            writes => format!(", and {writes} later writes in the WAL"),
+        let summary = facts.copy.as_ref().map(|copy| &copy.summary);
+        let (revision, later) = match summary {
+            Some(summary) if summary.later_writes > 0 => (summary.revision, " or a later one"),
+            summary => (summary.map_or(0, |summary| summary.revision), ""),
         };
         match bootstrap::open_with_lock(&view, &options, ctx.restore, lock, false) {
             Ok(opened) => {
@@ -200,7 +198,7 @@ impl Check {
                     "The data directory can be opened: member {} of cluster {}, revision {}{later}.",
                     opened.member_id,
                     opened.cluster_id,
-                    opened.stores.kv.current_revision()
+                    opened.stores.kv.current_revision().max(revision)
                 ));
             }
             Err(bootstrap::Error::LogMissing { .. }) if decision.plan == Plan::Force => {

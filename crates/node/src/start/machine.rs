@@ -160,6 +160,11 @@ impl StartMachine {
         self.handle_failure(kind, error.to_string(), []);
     }
 
+    /// Returns true if the refusal of a `plan` prints the revision, and the next decision has a more exact one.
+    pub(super) fn complete_revision(&mut self, dir: &DataDir, plan: Plan) -> bool {
+        plan == Plan::Refuse(Refusal::AnotherHistory) && dir.complete_revision(&mut self.facts)
+    }
+
     /// Completes a [`Step::Wait`] after the pause.
     pub fn handle_pause(&mut self) -> Step {
         self.planner.ask_again();

@@ -14,6 +14,7 @@ pub(crate) mod site;
 mod switches;
 mod two_damaged;
 mod two_volumes;
+mod verdicts;
 
 use std::fs;
 use std::path::Path;

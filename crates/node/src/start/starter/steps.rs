@@ -69,6 +69,7 @@ impl Round<'_> {
                 Step::Convert => self.take_over(decision.start.clone())?,
                 Step::Write => machine.write(dir, decision.plan)?,
                 Step::Open(start) => return Ok(Some(Ok(self.open(start, decision)?))),
+                Step::Refuse(_) if machine.complete_revision(dir, decision.plan) => Step::Poll,
                 Step::Refuse(error) => return Err(error),
                 Step::Exit => return Ok(Some(Err(self.exit(&decision.detail)))),
             };

@@ -1,6 +1,7 @@
 //! Runs the shell blocks of the manual as they are printed. The tests carry out the steps that a page gives in prose.
 
 mod backups;
+mod grown;
 mod page;
 mod recover;
 mod shadow;

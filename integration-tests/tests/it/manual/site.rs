@@ -16,6 +16,8 @@ pub(super) struct Site {
     servers: BTreeMap<usize, Server>,
     /// Client URL and peer URL of each member.
     urls: Vec<(String, String)>,
+    /// True if the flags of each member list only the members up to itself.
+    is_grown: bool,
     variables: BTreeMap<&'static str, String>,
     dir: TempDir,
 }
@@ -38,7 +40,28 @@ pub(super) fn shell(dir: &Path, script: &str) -> Command {
 impl Site {
     /// Starts a cluster in which `$KEY` has the value `first`.
     pub(super) fn start(count: usize) -> Self {
+        let mut site = Self::new(count, false);
+        site.serve_all(&"quorate $FLAGS".into());
+        site.sh("quoratectl put $KEY first");
+        site
+    }
+
+    /// Does the same, but adds the members one by one, as kubeadm does.
+    pub(super) fn grow(count: usize) -> Self {
+        let (mut site, start) = (Self::new(count, true), "quorate $FLAGS".into());
+        site.serve(1, &start).wait_ready().unwrap();
+        for member in 2..=count {
+            let add = "quoratectl member add $NAME --peer-urls $PEER_URL".into();
+            site.on(member).wait_for("added", &add);
+            site.serve(member, &start).wait_ready().unwrap();
+        }
+        site.sh("quoratectl put $KEY first");
+        site
+    }
+
+    fn new(count: usize, is_grown: bool) -> Self {
         let mut site = Self {
+            is_grown,
             servers: BTreeMap::new(),
             urls: (0..count).map(|_| (free_url(), free_url())).collect(),
             variables: BTreeMap::new(),
@@ -57,8 +80,6 @@ impl Site {
             &format!("file://{}", site.path("archive").display()),
         );
         site.set("KEY", "/app/config");
-        site.serve_all(&"quorate $FLAGS".into());
-        site.sh("quoratectl put $KEY first");
         site
     }
 
@@ -78,10 +99,16 @@ impl Site {
     /// Sets the variables of a member's machine for the following commands.
     pub(super) fn on(&mut self, member: usize) -> &mut Self {
         let ((client, peer), name) = (self.urls[member - 1].clone(), format!("m{member}"));
+        let mut initial = self.variables["INITIAL_CLUSTER"].clone();
+        if self.is_grown {
+            initial = Vec::from_iter(initial.split(',').take(member)).join(",");
+            if member > 1 {
+                initial += " --initial-cluster-state existing";
+            }
+        }
         let flags = format!(
             "--name {name} --data-dir {name} --listen-client-urls {client} --advertise-client-urls {client} \
-             --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster {}",
-            self.variables["INITIAL_CLUSTER"]
+             --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster {initial}"
         );
         self.set("FLAGS", &flags);
         self.set("NAME", &name);

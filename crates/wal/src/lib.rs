@@ -115,6 +115,7 @@ mod reader;
 mod record;
 mod recovery;
 mod renamed;
+mod salvage;
 mod segment;
 mod segment_header;
 mod types;
@@ -131,6 +132,8 @@ pub use options::Options;
 pub use reader::StoredRecord;
 pub use reader::{LastCommitted, LogReader};
 pub use renamed::*;
+#[doc(hidden)]
+pub use salvage::SalvagedLog;
 pub use segment::{PrepareJob, PrepareStep, PreparedSegment};
 pub use types::{Batch, Entry, HardState, Identity, Recovered, SnapshotMark, Synced, TornTail};
 pub use wal::Wal;

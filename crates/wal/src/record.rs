@@ -326,6 +326,16 @@ pub(crate) fn find_durability_proof(
     None
 }
 
+/// Returns the offset of the first intact record header after `offset`, which is a multiple of 8.
+pub(crate) fn find_header(bytes: &[u8], offset: u64, seed: u32) -> Option<u64> {
+    let offsets = (offset..file_len(bytes.len())).step_by(memory_len(ALIGNMENT_BYTES));
+    offsets.skip(1).find(|at| {
+        let here = bytes.get(memory_len(*at)..).unwrap_or_default();
+        here.get(HEADER_LEN - 1) == Some(&END_MARK)
+            && RecordHeader::decode(here, seed, *at).is_some()
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -139,15 +139,20 @@ impl SegmentHeader {
         })
     }
 
-    /// Returns the initial value of every record checksum in the segment. It differs per segment, so records of other segments
-    /// never parse.
+    /// Returns the [`seed`] of the segment.
     pub(crate) fn seed(&self) -> u32 {
-        let mut hasher = crc32fast::Hasher::new();
-        hasher.update(&self.identity.cluster_id.to_le_bytes());
-        hasher.update(&self.identity.member_id.to_le_bytes());
-        hasher.update(&self.sequence.to_le_bytes());
-        hasher.finalize()
+        seed(self.identity, self.sequence)
     }
+}
+
+/// Returns the initial value of every record checksum in a segment. It differs per segment, so records of other segments never
+/// parse.
+pub(crate) fn seed(identity: Identity, sequence: u64) -> u32 {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(&identity.cluster_id.to_le_bytes());
+    hasher.update(&identity.member_id.to_le_bytes());
+    hasher.update(&sequence.to_le_bytes());
+    hasher.finalize()
 }
 
 fn checksum(prefix: &[u8], rest: &[u8]) -> u32 {

@@ -15,4 +15,6 @@ mod recovery_decisions;
 #[cfg(test)]
 mod renamed;
 #[cfg(test)]
+mod salvage;
+#[cfg(test)]
 mod writer;

@@ -1,0 +1,257 @@
+//! Reads what a damaged log still proves, and changes nothing.
+//!
+//! | found | action |
+//! |---|---|
+//! | one flipped bit in a header, or in a payload of up to [`CORRECTABLE_BYTES_MAX`] | it is flipped back |
+//! | another damaged payload | only that record is missing |
+//! | another damaged header, a missing or foreign segment | a hole, which ends at the next intact header |
+//! | a record that continues another one than the previous | a hole to the end of the segment, whose bytes may be stale |
+//! | a torn write at the end | the log ends |
+
+use crate::fields::{Fields, all_zero, file_len, memory_len, used_len};
+use crate::io_context::io_context;
+use crate::record::{self, HEADER_BYTES, ParsedRecord, RecordHeader, RecordType};
+use crate::recovery::Listing;
+use crate::segment_header::{self, SEGMENT_HEADER_BYTES, SegmentHeader};
+use crate::{Entry, Error, HardState, Identity, SnapshotMark};
+use bytes::Bytes;
+use quorate_disk::{Disk, OpenMode, read_exact_at};
+use std::path::Path;
+
+/// Longest payload in which CRC-32 tells one flipped bit from two. Source: Koopman, "32-Bit Cyclic Redundancy Codes for Internet
+/// Applications", 2002: the Hamming distance is 4 up to 91,607 bits.
+const CORRECTABLE_BYTES_MAX: usize = 11_450;
+/// Unit in which a segment is read after an error, in bytes.
+const BLOCK_BYTES: usize = 4096;
+
+/// Content of a log that may be damaged.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct SalvagedLog {
+    /// Owner of the log; `None` if it is neither given nor readable.
+    pub identity: Option<Identity>,
+    /// Last readable hard state.
+    pub hard_state: HardState,
+    /// Newest readable snapshot mark; zeros if there is none.
+    pub snapshot: SnapshotMark,
+    /// All readable entries, including those before the snapshot mark. **Invariant:** their indexes ascend, but may have gaps.
+    pub entries: Vec<Entry>,
+    /// Index of the last entry that is known to have existed.
+    pub last_index: u64,
+    /// The commit index before the hole, if one follows the last entry. It may have had further entries.
+    hole: Option<u64>,
+}
+
+/// End of the last record of a segment, and the checksum of that record.
+type End = (u64, u32);
+
+impl SalvagedLog {
+    /// Reads the segments of the member `identity`, or else of the owner of the first intact one. A missing log counts as empty.
+    ///
+    /// # Errors
+    /// The directory cannot be listed, or a segment cannot be opened.
+    pub fn read(disk: &dyn Disk, dir: &Path, identity: Option<Identity>) -> Result<Self, Error> {
+        let mut log = SalvagedLog {
+            identity,
+            ..SalvagedLog::default()
+        };
+        let (segments, mut end) = (Listing::read(disk, dir)?.segments, None);
+        for (number, (sequence, path)) in segments.iter().enumerate() {
+            let is_last = number + 1 == segments.len();
+            end = log.read_segment(&mut read_file(disk, path)?, *sequence, end, is_last);
+        }
+        log.last_index = log.last_index.max(log.hard_state.commit);
+        Ok(log)
+    }
+
+    /// Returns true if damage may hide entries after [`Self::last_index`].
+    #[must_use]
+    pub fn has_unknown_end(&self) -> bool {
+        self.hole.is_some()
+    }
+
+    /// Returns the entries that follow an index, up to the first missing one.
+    #[must_use]
+    pub fn entries_after(&self, index: u64) -> &[Entry] {
+        let first = self.entries.partition_point(|entry| entry.index <= index);
+        let later = self.entries.get(first..).unwrap_or_default();
+        let run = (later.iter().zip(index..)).take_while(|(entry, last)| entry.index - 1 == *last);
+        later.get(..run.count()).unwrap_or_default()
+    }
+
+    /// Reads a segment that should follow one with the end `previous`. Returns its own end, if that is known.
+    fn read_segment(
+        &mut self,
+        bytes: &mut [u8],
+        sequence: u64,
+        previous: Option<End>,
+        is_last: bool,
+    ) -> Option<End> {
+        let head = bytes.get_mut(..memory_len(SEGMENT_HEADER_BYTES));
+        let head = head.unwrap_or_default();
+        correct(head, |head| SegmentHeader::decode(head).is_ok());
+        let decoded = SegmentHeader::decode(head).ok().filter(|(header, _)| {
+            header.sequence == sequence
+                && *self.identity.get_or_insert(header.identity) == header.identity
+        });
+        let start =
+            |(header, _): &(SegmentHeader, u32)| (header.previous_end, header.previous_chain);
+        if previous.is_none() || previous != decoded.as_ref().map(start) {
+            self.add_hole();
+        }
+        if let Some((header, _)) = &decoded {
+            self.add_mark(header.snapshot);
+            self.continue_at(header.next_index, header.hard_state.term);
+            self.hard_state = header.hard_state;
+        }
+        let seed = segment_header::seed(self.identity?, sequence);
+        self.read_records(bytes, seed, decoded.map(|(_, crc)| crc), is_last)
+    }
+
+    /// Reads the records of a segment. `chain` is the checksum that the next record must refer to, if that is known.
+    fn read_records(
+        &mut self,
+        bytes: &mut [u8],
+        seed: u32,
+        mut chain: Option<u32>,
+        is_last: bool,
+    ) -> Option<End> {
+        let mut end = SEGMENT_HEADER_BYTES;
+        loop {
+            let at = record::next_header_offset(end);
+            let header = read_header(bytes, at, seed);
+            let previous = header.map_or(0, |header| header.previous_crc);
+            if header.is_some() && chain.is_some_and(|chain| chain != previous) {
+                self.add_hole();
+                return None;
+            }
+            let parsed = record::read(bytes, at, seed, previous);
+            let used = || bytes.get(..used_len(bytes)).unwrap_or_default();
+            // A closed segment was durable as a whole, so any later record is a proof.
+            let durable = if is_last { end } else { 0 };
+            if matches!(parsed, ParsedRecord::Empty | ParsedRecord::Torn)
+                && record::find_durability_proof(used(), at, seed, durable).is_none()
+            {
+                return chain.map(|chain| (end, chain));
+            }
+            let Some(header) = header else {
+                self.add_hole();
+                (end, chain) = (record::find_header(bytes, at, seed)?, None);
+                continue;
+            };
+            let stop = at + HEADER_BYTES + u64::from(header.payload_len);
+            let payload = bytes.get_mut(memory_len(at + HEADER_BYTES)..memory_len(stop));
+            let is_intact = |payload: &[u8]| crc32fast::hash(payload) == header.payload_crc;
+            let payload = payload.and_then(|payload| correct(payload, is_intact));
+            self.add_record(&header, payload);
+            (end, chain) = (record::record_end(stop), Some(header.crc));
+        }
+    }
+
+    /// Applies a record, whose payload may be lost.
+    fn add_record(&mut self, header: &RecordHeader, payload: Option<&[u8]>) {
+        let (term, index) = (header.term, header.index);
+        match header.record_type {
+            RecordType::HardState => {
+                self.hard_state = HardState {
+                    term,
+                    vote: payload.and_then(|vote| Fields(vote).u64()).unwrap_or(0),
+                    commit: index,
+                };
+            }
+            RecordType::Snapshot => self.add_mark(SnapshotMark { index, term }),
+            RecordType::Entry => {
+                self.continue_at(index, term);
+                self.last_index = index;
+                self.entries.extend(payload.map(|payload| Entry {
+                    term,
+                    index,
+                    kind: header.kind,
+                    data: Bytes::copy_from_slice(payload),
+                }));
+            }
+        }
+    }
+
+    /// Removes the entries from `index` on, which a leader of `term` replaces, and those that it may have replaced in a hole.
+    fn continue_at(&mut self, index: u64, term: u64) {
+        self.last_index = index.saturating_sub(1);
+        self.truncate(self.last_index);
+        if let Some(commit) = self.hole.take()
+            && self.entries.last().is_some_and(|last| last.term != term)
+        {
+            self.truncate(commit);
+        }
+    }
+
+    fn add_mark(&mut self, mark: SnapshotMark) {
+        if mark.index <= self.snapshot.index {
+            return;
+        }
+        self.snapshot = mark;
+        let mut entries = self.entries.iter().rev();
+        let marked = entries.find(|entry| entry.index == mark.index);
+        if marked.map_or(mark.index > self.last_index, |entry| {
+            entry.term != mark.term
+        }) {
+            // The log restarts after a received snapshot, which replaces all that was not committed.
+            self.truncate(
+                self.hole
+                    .unwrap_or(self.hard_state.commit)
+                    .min(mark.index - 1),
+            );
+            self.last_index = mark.index;
+        }
+    }
+
+    fn add_hole(&mut self) {
+        self.hole.get_or_insert(self.hard_state.commit);
+    }
+
+    fn truncate(&mut self, last: u64) {
+        while self.entries.pop_if(|entry| entry.index > last).is_some() {}
+    }
+}
+
+/// Returns the record header at an offset, after correcting a flipped bit in it or in the zeros that end the log.
+fn read_header(bytes: &mut [u8], at: u64, seed: u32) -> Option<RecordHeader> {
+    let header = bytes.get_mut(memory_len(at)..memory_len(at + HEADER_BYTES))?;
+    let decode = |header: &[u8]| RecordHeader::decode(header, seed, at);
+    let is_valid = |header: &[u8]| all_zero(header) || decode(header).is_some();
+    decode(correct(header, is_valid)?)
+}
+
+/// Returns the bytes if they are valid, or become so by flipping one bit. Otherwise leaves them unchanged.
+fn correct(bytes: &mut [u8], is_valid: impl Fn(&[u8]) -> bool) -> Option<&[u8]> {
+    let flip = |bytes: &mut [u8], bit: usize| {
+        if let Some(byte) = bytes.get_mut(bit / 8) {
+            *byte ^= 1 << (bit % 8);
+        }
+    };
+    let is_whole = is_valid(bytes)
+        || bytes.len() <= CORRECTABLE_BYTES_MAX
+            && (0..bytes.len() * 8).any(|bit| {
+                flip(bytes, bit);
+                let is_found = is_valid(bytes);
+                if !is_found {
+                    flip(bytes, bit);
+                }
+                is_found
+            });
+    is_whole.then_some(bytes)
+}
+
+/// Reads a whole file. Unreadable blocks become ones, since zeros would look like the end of the log.
+fn read_file(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>, Error> {
+    let file = disk.open(path, OpenMode::Read);
+    let file = file.map_err(io_context("open", path))?;
+    let mut bytes = vec![0; memory_len(file.len().map_err(io_context("read", path))?)];
+    if read_exact_at(&*file, &mut bytes, 0).is_err() {
+        for (number, block) in bytes.chunks_mut(BLOCK_BYTES).enumerate() {
+            if read_exact_at(&*file, block, file_len(number * BLOCK_BYTES)).is_err() {
+                block.fill(u8::MAX);
+            }
+        }
+    }
+    Ok(bytes)
+}

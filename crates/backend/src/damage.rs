@@ -29,6 +29,18 @@ pub(crate) struct PageDamage {
     pub(crate) offset: u64,
     pub(crate) expected: u32,
     pub(crate) found: u32,
+    pub(crate) kind: DamageKind,
+}
+
+/// The check that a page has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DamageKind {
+    /// It differs from its page checksum.
+    Checksum,
+    /// It matches its page checksum, but not the checksum in its parent.
+    Stale,
+    /// It cannot be read.
+    Unreadable,
 }
 
 /// A large value that cannot be read. All other rows stay usable.
@@ -210,7 +222,15 @@ pub(crate) fn cause<T: std::error::Error + 'static>(error: &redb::Error) -> Opti
 impl fmt::Display for PageDamage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (found, expected) = (self.found, self.expected);
-        write!(f, "page has checksum {found:08x}, expected {expected:08x}")
+        match self.kind {
+            DamageKind::Checksum => {
+                write!(f, "page has checksum {found:08x}, expected {expected:08x}")
+            }
+            DamageKind::Stale => f.write_str(
+                "page belongs to another commit, as in a copy that was taken while the member was running",
+            ),
+            DamageKind::Unreadable => f.write_str("page is unreadable or missing"),
+        }
     }
 }
 

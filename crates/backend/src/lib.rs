@@ -66,7 +66,8 @@
 //! "State" means all tables, the consistent index, the term and the digest of the same batch. Opening reads only a few pages,
 //! however large the file is.
 //!
-//! Every page has a checksum that is verified whenever the page is read from the disk. Damage is an [`Error::Corrupt`] with its
+//! Every page has a checksum that is verified whenever the page is read from the disk. Its first read also verifies that it belongs
+//! to the last commit, which a slow copy of a file in use does not guarantee. Damage is an [`Error::Corrupt`] with its
 //! position, never a wrong value. It is found when the page is read, not when the file is opened. A damaged large value
 //! fails only its own reads, and the read transactions that were open when it was found. Its row can be deleted, and a
 //! defragmentation then removes the damaged page. After any other failed read the file is [unreadable](Backend::is_unreadable).
@@ -156,6 +157,7 @@ mod redb_storage;
 mod row_head;
 mod scan;
 mod superblock;
+mod tree;
 
 mod error;
 mod options;

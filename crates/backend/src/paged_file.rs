@@ -13,7 +13,7 @@
 //! | 1027 | checksums of the next 1024 pages, and so on |
 //!
 //! A checksum covers the page's number, the file's identity and the page's content. So it also detects a page from another
-//! position or another file, and a page that was never written.
+//! position or another file, and a page that was never written. [`unverified`] detects a page of another commit.
 //!
 //! A power loss keeps the last commit complete, because losing any part of these writes does no harm:
 //!
@@ -25,7 +25,7 @@
 //! | a shorter length | the superblock that allows it is synced before |
 
 use crate::checksum::crc32c_append;
-use crate::damage::{Damage, PageDamage, REMEDY};
+use crate::damage::{Damage, DamageKind, PageDamage, REMEDY};
 use crate::error::Error;
 use crate::superblock::{Decoded, FORMAT_VERSION, SUPERBLOCK_BYTES, Superblock, is_bbolt};
 use crate::thresholds::Thresholds;
@@ -41,8 +41,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 mod discard;
 mod scrub;
+mod unverified;
 
 pub use scrub::ScrubStep;
+use unverified::UnverifiedNodes;
 
 /// Size of a page in bytes.
 pub(crate) const PAGE_BYTES: u64 = 4096;
@@ -71,6 +73,7 @@ pub(crate) struct PagedFile {
     len: AtomicU64,
     superblock: Mutex<SuperblockState>,
     groups: RwLock<Vec<Option<Group>>>,
+    unverified: UnverifiedNodes,
     /// Held during every write.
     write_lock: Mutex<()>,
     /// Error of the first failed write or sync. All later ones repeat it, since redb ignores that of an evicted page.
@@ -130,15 +133,7 @@ impl PagedFile {
         path: &Path,
         options: &Options,
     ) -> Result<PagedFile, Error> {
-        let file = disk
-            .open(path, OpenMode::ReadWrite)
-            .map_err(|source| match source.kind() {
-                io::ErrorKind::NotFound => Error::NotFound {
-                    path: path.to_path_buf(),
-                },
-                _ => io_error(path, source),
-            })?;
-        lock(&*file, path)?;
+        let file = open_locked(disk, path, OpenMode::ReadWrite)?;
         let physical = file.len().map_err(|source| io_error(path, source))?;
         let (block, copy) = choose_superblock(&*file, path, physical)?;
         if let Some(expected) = options.identity
@@ -150,23 +145,7 @@ impl PagedFile {
                 found: block.identity,
             });
         }
-        let Some(len) = logical_len(physical) else {
-            return Err(corrupt(
-                path,
-                None,
-                format!("length {physical} is not a whole number of pages"),
-            ));
-        };
-        if len < block.committed_len {
-            return Err(corrupt(
-                path,
-                Some(physical),
-                format!(
-                    "file ends after {len} of {} committed bytes",
-                    block.committed_len
-                ),
-            ));
-        }
+        let len = check_length(path, physical, &block)?;
         // The superblock that was read may be only in the page cache. It must become durable here, because from now on the other
         // copy is overwritten, and this one must survive a crash.
         file.sync_data().map_err(|source| io_error(path, source))?;
@@ -188,6 +167,7 @@ impl PagedFile {
             identity: block.identity,
             format_version: block.version,
             len: AtomicU64::new(len),
+            unverified: UnverifiedNodes::new(&block.redb_header),
             superblock: Mutex::new(SuperblockState {
                 block,
                 synced_copy,
@@ -296,6 +276,7 @@ impl PagedFile {
             if is_header(offset, data.len()) {
                 return self.write_header(offset, data);
             }
+            self.unverified.overwrite(offset, data.len());
             for (first, span) in split_by_group(offset, data.len())? {
                 self.write_pages(first, &data[span])?;
             }
@@ -321,7 +302,8 @@ impl PagedFile {
         for (first, span) in split_by_group(offset, out.len())? {
             self.read_pages(first, &mut out[span])?;
         }
-        Ok(())
+        let verified = self.unverified.verify(offset, out);
+        verified.map_err(|damage| io::Error::new(io::ErrorKind::InvalidData, damage))
     }
 
     /// Reads redb's header from its copy in the superblock. Bytes after its end are zero.
@@ -393,16 +375,8 @@ impl PagedFile {
         Ok(())
     }
 
-    /// Returns the checksum of a page's number, the file's identity and the page's content. It is never `UNWRITTEN`.
     fn checksum(&self, page: u64, content: &[u8]) -> u32 {
-        let mut prefix = [0; 24];
-        prefix[..8].copy_from_slice(&page.to_le_bytes());
-        if let Some(identity) = self.identity {
-            prefix[8..16].copy_from_slice(&identity.cluster_id.to_le_bytes());
-            prefix[16..].copy_from_slice(&identity.member_id.to_le_bytes());
-        }
-        let sum = crc32c_append(crc32c_append(0, &prefix), content);
-        if sum == UNWRITTEN { 1 } else { sum }
+        page_checksum(self.identity, page, content)
     }
 
     /// Reads pages of one group and verifies each of them.
@@ -431,6 +405,7 @@ impl PagedFile {
                     offset: page_offset(page),
                     expected,
                     found,
+                    kind: DamageKind::Checksum,
                 };
                 return Err(io::Error::new(io::ErrorKind::InvalidData, damage));
             }
@@ -570,6 +545,18 @@ fn split_by_group(offset: u64, len: usize) -> io::Result<Vec<(u64, Range<usize>)
     Ok(out)
 }
 
+/// Returns the checksum of a page's number, the file's identity and the page's content. It is never `UNWRITTEN`.
+fn page_checksum(identity: Option<Identity>, page: u64, content: &[u8]) -> u32 {
+    let mut prefix = [0; 24];
+    prefix[..8].copy_from_slice(&page.to_le_bytes());
+    if let Some(identity) = identity {
+        prefix[8..16].copy_from_slice(&identity.cluster_id.to_le_bytes());
+        prefix[16..].copy_from_slice(&identity.member_id.to_le_bytes());
+    }
+    let sum = crc32c_append(crc32c_append(0, &prefix), content);
+    if sum == UNWRITTEN { 1 } else { sum }
+}
+
 fn encode_checksums(sums: &[u32; GROUP_LEN]) -> [u8; PAGE_LEN] {
     let mut bytes = [0; PAGE_LEN];
     for (bytes, sum) in bytes.as_chunks_mut::<4>().0.iter_mut().zip(sums) {
@@ -605,6 +592,41 @@ fn group_count(len: u64) -> usize {
 
 fn to_usize(value: u64) -> io::Result<usize> {
     usize::try_from(value).map_err(|_| io::ErrorKind::FileTooLarge.into())
+}
+
+/// Returns the length that redb sees in a file of `physical` bytes. Fails if the file is cut off.
+fn check_length(path: &Path, physical: u64, block: &Superblock) -> Result<u64, Error> {
+    let Some(len) = logical_len(physical) else {
+        return Err(corrupt(
+            path,
+            None,
+            format!("length {physical} is not a whole number of pages"),
+        ));
+    };
+    if len < block.committed_len {
+        return Err(corrupt(
+            path,
+            Some(physical),
+            format!(
+                "file ends after {len} of {} committed bytes",
+                block.committed_len
+            ),
+        ));
+    }
+    Ok(len)
+}
+
+fn open_locked(disk: &dyn Disk, path: &Path, mode: OpenMode) -> Result<Box<dyn File>, Error> {
+    let file = disk
+        .open(path, mode)
+        .map_err(|source| match source.kind() {
+            io::ErrorKind::NotFound => Error::NotFound {
+                path: path.to_path_buf(),
+            },
+            _ => io_error(path, source),
+        })?;
+    lock(&*file, path)?;
+    Ok(file)
 }
 
 fn lock(file: &dyn File, path: &Path) -> Result<(), Error> {

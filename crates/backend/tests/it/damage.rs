@@ -130,6 +130,28 @@ fn page_of_another_file_is_detected_or_harmless() {
 }
 
 #[test]
+fn page_of_another_commit_with_its_checksum_is_detected_or_harmless() {
+    let ((disk, model), path) = (filled(1), Path::new(PATH));
+    let good = disk.peek(path).unwrap();
+    let backend = open(&disk).unwrap();
+    (22..30).for_each(|main| put_and_flush(&backend, main, 300));
+    drop(backend);
+    let (newer, mut stale) = (disk.peek(path).unwrap(), 0);
+    for page in 3..good.len().min(newer.len()) / 4096 {
+        let (mut bad, checksum) = (good.clone(), 2 * 4096 + (page - 3) * 4);
+        for span in [page * 4096..(page + 1) * 4096, checksum..checksum + 4] {
+            bad[span.clone()].copy_from_slice(&newer[span]);
+        }
+        disk.poke(path, bad).unwrap();
+        match open(&disk).and_then(|backend| read_all(&backend.read()?, 100)) {
+            Ok(found) => assert_eq!(found, model, "page {page}"),
+            Err(error) => stale += usize::from(error.to_string().contains("another commit")),
+        }
+    }
+    assert!(stale > 0);
+}
+
+#[test]
 fn damaged_files_are_read_correctly_or_rejected() {
     for seed in 0..150 {
         fuzz::damaged_file(seed);

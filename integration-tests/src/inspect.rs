@@ -24,13 +24,25 @@ pub fn reset_peak_memory(pid: u32) {
 /// # Errors
 /// The file lacks the mark, or cannot be changed.
 pub fn flip_bits(path: &Path, mark: &[u8]) -> Outcome {
+    change_marks(path, mark, 1)
+}
+
+/// Inverts a byte in each occurrence of `mark` in a file, which no checksum can correct.
+///
+/// # Errors
+/// The file lacks the mark, or cannot be changed.
+pub fn invert_bytes(path: &Path, mark: &[u8]) -> Outcome {
+    change_marks(path, mark, u8::MAX)
+}
+
+fn change_marks(path: &Path, mark: &[u8], bits: u8) -> Outcome {
     let (bytes, file) = (fs::read(path)?, File::options().write(true).open(path)?);
     let marks = Vec::from_iter(memchr::memmem::find_iter(&bytes, mark));
     if marks.is_empty() {
         return Err(Failure::new("the file lacks the marked value"));
     }
     for at in marks {
-        file.write_all_at(&[bytes[at] ^ 1], at as u64)?;
+        file.write_all_at(&[bytes[at] ^ bits], at as u64)?;
     }
     Ok(file.sync_all()?)
 }

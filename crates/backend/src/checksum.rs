@@ -12,8 +12,32 @@ pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
     digest.finalize() as u32
 }
 
+/// Returns the position of the bit in the last `len` bytes of a message whose flip changes the CRC-32C by `difference`, counted from
+/// the lowest bit of the first of these bytes. Other damage can have the same effect, so the result needs another proof.
+pub(crate) fn find_flipped_bit(difference: u32, len: usize) -> Option<usize> {
+    /// The polynomial, with the lowest power in the highest bit.
+    const POLYNOMIAL: u32 = 0x82f6_3b78;
+    // The effect of a bit does not depend on the content, only on the number of steps that follow it.
+    let step = |effect: &u32| Some((effect >> 1) ^ ((effect & 1) * POLYNOMIAL));
+    let effects = std::iter::successors(Some(POLYNOMIAL), step);
+    let mut bits = (0..len * 8).rev().zip(effects);
+    bits.find_map(|(bit, effect)| (effect == difference).then_some(bit))
+}
+
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn each_flipped_bit_is_located() {
+        let good = *b"a prefix, and the bytes of a page";
+        let sum = |bytes: &[u8]| super::crc32c_append(0, bytes);
+        for bit in 0..good.len() * 8 {
+            let mut bad = good;
+            bad[bit / 8] ^= 1 << (bit % 8);
+            let found = super::find_flipped_bit(sum(&good) ^ sum(&bad), good.len() - 8);
+            assert_eq!(found, bit.checked_sub(64));
+        }
+    }
+
     #[test]
     fn another_implementation_agrees_at_each_length_and_alignment() {
         let bytes = Vec::from_iter((0..5_000_u32).map(|n| (n * n).to_le_bytes()[1]));

@@ -20,8 +20,7 @@ const SHOWN_KEY_BYTES_MAX: usize = 256;
 pub(crate) const REMEDY: &str = "follow \"A file is corrupt\" in the manual (`quoratectl data salvage` is the last resort, and can lose writes)";
 
 /// Advice for a damaged value.
-const VALUE_REMEDY: &str =
-    "put or delete the key if this is its current value, and then compact; or replace this member";
+const VALUE_REMEDY: &str = "follow \"A file is corrupt\" in the manual to salvage the value, or put or delete the key and compact";
 
 /// A page whose content does not match its checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,6 +7,11 @@ use std::ops::Bound;
 use std::path::Path;
 use std::sync::Arc;
 
+mod splice;
+
+#[doc(hidden)]
+pub use splice::spliced_file;
+
 const PATH: &str = "/db";
 const PAGE: usize = 4096;
 const SECTOR: usize = 512;

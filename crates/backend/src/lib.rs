@@ -188,7 +188,7 @@ pub use read::ReadTxn;
 pub use renamed::*;
 pub use revision::{Revision, RevisionKey, RevisionRow};
 #[doc(hidden)]
-pub use scan::{Scanned, Scanner};
+pub use scan::{Finding, Scanned, Scanner};
 pub use size_accounting::Sizes;
 pub use state::Applied;
 pub use superblock::FORMAT_VERSION;

@@ -40,11 +40,14 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 mod discard;
+mod raw;
 mod scrub;
 mod unverified;
 
+pub(crate) use raw::{Condition, RawFile, RawNode};
 pub use scrub::ScrubStep;
 use unverified::UnverifiedNodes;
+pub(crate) use unverified::stale_node;
 
 /// Size of a page in bytes.
 pub(crate) const PAGE_BYTES: u64 = 4096;

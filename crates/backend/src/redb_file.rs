@@ -14,8 +14,7 @@ use crate::table::{CONSISTENT_INDEX_KEY, TERM_KEY, Table};
 use bytes::Bytes;
 use quorate_disk::Disk;
 use redb::{
-    Builder, Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
-    WriteTransaction,
+    Builder, Database, ReadableDatabase, StorageBackend, TableDefinition, WriteTransaction,
 };
 use std::ops::{Bound, Range};
 use std::path::{Path, PathBuf};
@@ -29,14 +28,15 @@ mod shrink;
 mod snapshot;
 
 use chunks::{CHUNKS, ChunkWriter, LIVE_BYTES};
+pub(crate) use chunks::{CHUNKS_TABLE, LIVE_BYTES_TABLE};
 pub(crate) use snapshot::{Snapshot, ValuePlace, owned_row};
 
 /// Name of the table of the state row.
-const STATE_TABLE: &str = "quorate";
+pub(crate) const STATE_TABLE: &str = "quorate";
 /// Key of the state row.
-const STATE_KEY: &[u8] = b"state";
+pub(crate) const STATE_KEY: &[u8] = b"state";
 /// Key of the row of the digest, in the same table.
-const DIGEST_KEY: &[u8] = b"digest";
+pub(crate) const DIGEST_KEY: &[u8] = b"digest";
 /// Key in the same table that exists once a read has failed. **Shape**: the table keys of the damaged values, 17 bytes each.
 const DAMAGE_KEY: &[u8] = b"damage";
 /// Suffix of the file name while the file is being created.
@@ -255,18 +255,6 @@ impl RedbFile {
         self.write(|txn| {
             let mut table = txn.open_table(definition(STATE_TABLE))?;
             table.insert(DAMAGE_KEY, row.as_slice())?;
-            Ok(())
-        })
-    }
-
-    /// Reads the use of all chunks, and commits nothing, for which redb reads its lists of free pages.
-    pub(crate) fn check_bookkeeping(&self) -> Result<(), Error> {
-        self.write(|txn| {
-            if self.has_chunks() {
-                for row in txn.open_table(LIVE_BYTES)?.iter()? {
-                    row?;
-                }
-            }
             Ok(())
         })
     }

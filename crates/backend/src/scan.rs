@@ -1,39 +1,46 @@
 //! Reads of a whole file that continue behind damage.
+//!
+//! They follow redb's trees without redb, which stops at the first bad page, and does not open without its own tables.
 
-use crate::damage::PageDamage;
 use crate::error::Error;
-use crate::options::{Identity, Options};
-use crate::paged_file::PagedFile;
-use crate::redb_file::{RedbFile, Snapshot};
+use crate::options::Identity;
+use crate::paged_file::{RawFile, corrupt};
+use crate::redb_file::{CHUNKS_TABLE, DIGEST_KEY, STATE_KEY, STATE_TABLE};
 use crate::revision::Revision;
-use crate::row_head::key_of;
-use crate::state::Applied;
+use crate::row_head::Head;
+use crate::state::{Applied, StateRow};
 use crate::table::{Table, TableRow};
+use crate::tree::Link;
 use bytes::Bytes;
-use quorate_disk::{CopyOnWriteDisk, Disk};
-use std::ops::{Bound, ControlFlow};
+use quorate_disk::Disk;
+use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
 
-/// Number of bits of a sub revision in a position.
-const SUB_BITS: u32 = 32;
-/// Position of the largest revision.
-const POSITION_MAX: u128 = (1 << (63 + SUB_BITS)) - 1;
+mod survey;
+mod tree_reader;
+mod values;
 
-/// Reader of all rows of a file that may be damaged. It never changes the file.
+pub use survey::Finding;
+use survey::{Survey, key_of_row};
+use tree_reader::{TreeReader, Walk};
+use values::ValueReader;
+
+/// Reader of all rows of a file that may be damaged. It returns only what a checksum proves, and never changes the file.
 #[doc(hidden)]
 pub struct Scanner {
-    snapshot: Snapshot,
+    trees: TreeReader,
+    /// Roots of the tables that are not empty, by name.
+    roots: BTreeMap<String, Link>,
+    values: ValueReader,
     applied: Applied,
-    /// Damage that hides all large values.
-    chunk_root: Option<PageDamage>,
+    survey: Survey,
 }
 
 /// A row of [`Table::Key`], or a gap among them.
 #[doc(hidden)]
 #[derive(Debug)]
 pub enum Scanned {
-    /// A row, without its value if that is large.
+    /// A row, without its value.
     Row {
         /// Revision of the change.
         revision: Revision,
@@ -48,41 +55,53 @@ pub enum Scanned {
         after: Option<Revision>,
         /// Revision of the row behind them.
         before: Option<Revision>,
-        /// The damage.
-        error: Error,
     },
 }
 
 impl Scanner {
-    /// Opens a file, whatever its identity is.
+    /// Opens a file, whatever its identity is, and reads all of it.
     ///
     /// # Errors
-    /// Same as [`Backend::open`](crate::Backend::open), except for damage in [`Table::Key`] and its large values.
-    pub fn open(disk: Arc<dyn Disk>, path: &Path) -> Result<Scanner, Error> {
-        let options = Options::default();
-        let pages = PagedFile::open(&CopyOnWriteDisk::new(disk), path, &options)?;
-        let mut file = Arc::new(RedbFile::with_pages(Arc::new(pages), &options)?);
-        let chunk_root = file.chunk_root_damage();
-        if file.has_failed() {
-            file = file.reopen(&options)?;
-        }
-        Ok(Scanner {
-            applied: file.read_state()?.applied,
-            snapshot: file.snapshot_around(chunk_root)?,
-            chunk_root,
-        })
+    /// Same as [`Backend::open`](crate::Backend::open). Damage is an error only if the list of tables or the log position is lost.
+    pub fn open(disk: &dyn Disk, path: &Path) -> Result<Scanner, Error> {
+        Scanner::new(RawFile::open(disk, path)?)
     }
 
-    /// Returns true if no large value can be read. The file then does not open as a [`Backend`](crate::Backend).
-    #[must_use]
-    pub fn lacks_large_values(&self) -> bool {
-        self.chunk_root.is_some()
+    /// Returns the cluster and the member that a file belongs to. Reads only its header.
+    ///
+    /// # Errors
+    /// The file has no intact header, or cannot be opened.
+    pub fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Option<Identity>, Error> {
+        Ok(RawFile::open(disk, path)?.identity())
+    }
+
+    pub(crate) fn new(file: RawFile) -> Result<Scanner, Error> {
+        let mut scanner = Scanner {
+            trees: TreeReader::new(file),
+            roots: BTreeMap::new(),
+            values: ValueReader::new(None),
+            applied: Applied::default(),
+            survey: Survey::default(),
+        };
+        let commit = scanner.trees.commit;
+        for (name, table) in scanner.rows(commit.tables)? {
+            let name = String::from_utf8_lossy(&name).into_owned();
+            (scanner.roots).extend(commit.table_root(&table).map(|root| (name, root)));
+        }
+        scanner.values = ValueReader::new(scanner.root(CHUNKS_TABLE));
+        let rows = BTreeMap::from_iter(scanner.rows(scanner.root(STATE_TABLE))?);
+        let row = |key: &[u8]| rows.get(key).map_or(&[][..], |row| row);
+        let state = StateRow::decode(row(STATE_KEY));
+        let state = state.ok_or_else(|| scanner.error(None, &"bad state row"))?;
+        scanner.applied = state.with_digest(row(DIGEST_KEY)).applied;
+        scanner.survey = Survey::run(&mut scanner);
+        Ok(scanner)
     }
 
     /// Returns the cluster and the member that the file belongs to.
     #[must_use]
     pub fn identity(&self) -> Option<Identity> {
-        self.snapshot.file().pages().identity()
+        self.trees.file.identity()
     }
 
     /// Returns the log position of the file.
@@ -91,125 +110,95 @@ impl Scanner {
         self.applied
     }
 
+    /// Returns all damage in pages that are in use.
+    #[must_use]
+    pub fn findings(&self) -> Vec<Finding> {
+        self.survey.findings(self)
+    }
+
+    /// Returns true if all rows and values can be read, despite any [findings](Self::findings).
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        !self.survey.has_lost_rows
+    }
+
     /// Returns the rows of all tables but [`Table::Key`].
     ///
     /// # Errors
-    /// One of them cannot be read.
+    /// One of them is lost.
     pub fn other_rows(&mut self) -> Result<Vec<TableRow>, Error> {
-        let snapshot = self.snapshot()?;
-        let mut rows = Vec::new();
+        let mut all = Vec::new();
         for table in Table::ALL.into_iter().filter(|table| *table != Table::Key) {
-            snapshot.visit(table, Bound::Unbounded, |key, value| {
-                let copy = Bytes::copy_from_slice;
-                rows.push((table, copy(key), copy(value)));
-                ControlFlow::Continue(())
-            })?;
+            let rows = self.rows(self.root(table.name()))?;
+            all.extend(rows.into_iter().map(|(key, value)| (table, key, value)));
+        }
+        Ok(all)
+    }
+
+    /// Calls a function with each row of [`Table::Key`] and each gap, in order. Reads no large value.
+    pub fn visit_keys(&mut self, mut visitor: impl FnMut(Scanned)) {
+        let mut walk = Walk::new(self.root(Table::Key.name()));
+        let (mut after, mut is_in_gap) = (None, false);
+        while let Some(leaf) = self.trees.next_leaf(&mut walk) {
+            is_in_gap |= leaf.node().is_err();
+            for (key, row) in leaf.node().iter().flat_map(|node| node.rows()) {
+                let parsed = Revision::from_table_key(key);
+                let Some((revision, tombstone)) = parsed.filter(|(next, _)| Some(*next) > after)
+                else {
+                    is_in_gap = true;
+                    continue;
+                };
+                if std::mem::take(&mut is_in_gap) {
+                    let before = Some(revision);
+                    visitor(Scanned::Gap { after, before });
+                }
+                after = Some(revision);
+                visitor(Scanned::Row {
+                    revision,
+                    tombstone,
+                    key: key_of_row(row),
+                });
+            }
+        }
+        if is_in_gap {
+            let before = None;
+            visitor(Scanned::Gap { after, before });
+        }
+    }
+
+    /// Returns the whole record of a revision; `None` if it is lost or does not exist.
+    pub fn record(&mut self, revision: Revision) -> Option<Bytes> {
+        let root = self.root(Table::Key.name())?;
+        let row = [false, true].into_iter().find_map(|tombstone| {
+            let wanted = revision.table_key(tombstone);
+            let is_before = |key: &[u8]| key < wanted.as_bytes();
+            let leaf = self.trees.find(root, is_before);
+            let node = leaf.node().ok()?;
+            let (key, row) = node.row(node.partition_point(is_before))?;
+            (key == wanted.as_bytes()).then(|| Bytes::copy_from_slice(row))
+        })?;
+        match Head::decode(&row).filter(|_| self.trees.file.has_chunks()) {
+            Some(head) => (self.values.read(&mut self.trees, &head).record).map(Bytes::from),
+            None => Some(row),
+        }
+    }
+
+    fn root(&self, table: &str) -> Option<Link> {
+        self.roots.get(table).copied()
+    }
+
+    /// Returns all rows of a tree. Fails if one is lost.
+    fn rows(&mut self, root: Option<Link>) -> Result<Vec<(Bytes, Bytes)>, Error> {
+        let (mut walk, mut rows) = (Walk::new(root), Vec::new());
+        while let Some(leaf) = self.trees.next_leaf(&mut walk) {
+            let node = (leaf.node()).map_err(|damage| self.error(Some(damage.offset), &damage))?;
+            let copy = Bytes::copy_from_slice;
+            rows.extend(node.rows().map(|(key, value)| (copy(key), copy(value))));
         }
         Ok(rows)
     }
 
-    /// Calls a function with each row of [`Table::Key`] and each gap, in order. Reads no large value.
-    ///
-    /// # Errors
-    /// The file cannot be opened again after a failed read.
-    pub fn visit_keys(&mut self, mut visitor: impl FnMut(Scanned)) -> Result<(), Error> {
-        let (mut from, mut last) = (Some(Revision::MIN), None);
-        while let Some(start) = from {
-            let row = |revision, tombstone, head: &[u8], _| {
-                last = Some(revision);
-                visitor(Scanned::Row {
-                    revision,
-                    tombstone,
-                    key: Bytes::copy_from_slice(key_of(head)),
-                });
-                ControlFlow::Continue(())
-            };
-            let Err(error) = self.snapshot()?.visit_heads(start, Revision::MAX, row) else {
-                break;
-            };
-            from = self.first_behind_gap(last.map_or(0, |last| position_of(last) + 1))?;
-            visitor(Scanned::Gap {
-                after: last,
-                before: from,
-                error,
-            });
-        }
-        Ok(())
+    fn error(&self, offset: Option<u64>, what: &dyn ToString) -> Error {
+        corrupt(self.trees.file.path(), offset, what.to_string())
     }
-
-    /// Returns the whole record of a revision that `visit_keys` has found, or the reason why it cannot be read.
-    ///
-    /// # Errors
-    /// The outer error means that the file cannot be opened again after a failed read.
-    pub fn record(&mut self, revision: Revision) -> Result<Result<Bytes, Error>, Error> {
-        let read = self.snapshot()?.revision(revision);
-        Ok(read.map(Option::unwrap_or_default))
-    }
-
-    /// Reads the pages that hold no row: the use of the chunks, and redb's lists of free pages, which a commit reads.
-    ///
-    /// # Errors
-    /// One of them cannot be read.
-    pub fn check_bookkeeping(&mut self) -> Result<(), Error> {
-        self.snapshot()?.file().check_bookkeeping()
-    }
-
-    /// Returns a snapshot whose reads have not failed.
-    fn snapshot(&mut self) -> Result<&Snapshot, Error> {
-        if self.snapshot.file().has_failed() {
-            self.snapshot = self
-                .snapshot
-                .file()
-                .reopen(&Options::default())?
-                .snapshot_around(self.chunk_root)?;
-        }
-        Ok(&self.snapshot)
-    }
-
-    /// Returns the first readable revision behind a position at which reads fail. It doubles the distance until a read succeeds,
-    /// and then bisects.
-    fn first_behind_gap(&mut self, mut failing: u128) -> Result<Option<Revision>, Error> {
-        let mut distance = 1;
-        let (mut readable, mut first) = loop {
-            let position = POSITION_MAX.min(failing + distance);
-            match self.first_from(position)? {
-                Ok(first) => break (position, first),
-                Err(_) if position == POSITION_MAX => return Ok(None),
-                Err(_) => (failing, distance) = (position, distance * 2),
-            }
-        };
-        while readable - failing > 1 {
-            let middle = failing.midpoint(readable);
-            match self.first_from(middle)? {
-                Ok(found) => (readable, first) = (middle, found),
-                Err(_) => failing = middle,
-            }
-        }
-        Ok(first)
-    }
-
-    /// Returns the first revision from a position on, or the error of that read.
-    fn first_from(&mut self, position: u128) -> Result<Result<Option<Revision>, Error>, Error> {
-        let mut first = None;
-        let row = |revision, _, _: &[u8], _| {
-            first = Some(revision);
-            ControlFlow::Break(())
-        };
-        let read = (self.snapshot()?).visit_heads(revision_at(position), Revision::MAX, row);
-        Ok(read.map(|()| first))
-    }
-}
-
-/// Returns a revision as one number with the same order.
-fn position_of(revision: Revision) -> u128 {
-    let sub = u32::try_from(revision.sub).unwrap_or(u32::MAX);
-    u128::from(revision.main.unsigned_abs()) << SUB_BITS | u128::from(sub)
-}
-
-fn revision_at(position: u128) -> Revision {
-    let number = |part: u128| i64::try_from(part).unwrap_or(i64::MAX);
-    Revision::new(
-        number(position >> SUB_BITS),
-        number(position % (1 << SUB_BITS)),
-    )
 }

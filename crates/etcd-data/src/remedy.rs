@@ -5,8 +5,8 @@ use std::fmt;
 pub const LOST_LOG: &str = "check that --wal-dir is correct and that its volume is mounted; if the WAL is lost, replace this member \
     (in a single-member cluster, see \"The only member lost its WAL\" in the manual)";
 /// Advice for a log that is damaged or incomplete.
-pub const DAMAGED_LOG: &str = "replace this member (in a single-member cluster, move the WAL away and start with \
-    --force-new-cluster, which loses the writes that were only in the WAL)";
+pub const DAMAGED_LOG: &str = "replace this member (in a single-member cluster, keep the WAL and see \"The only member's WAL is \
+    corrupt\" in the manual)";
 /// Advice for data that only other members or a backup have.
 pub const LOST_DATA: &str =
     "replace this member (in a single-member cluster, restore a backup, which loses later writes)";

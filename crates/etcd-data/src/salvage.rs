@@ -1,26 +1,33 @@
-//! The search for damage in Quorate's database, and a copy of what is readable.
-use std::collections::BTreeMap;
+//! The search for damage in Quorate's database, and a copy of all that checksums or the WAL can prove.
+//!
+//! | the first row that applies | new database | loss |
+//! |---|---|---|
+//! | the scanner recovers all rows | an exact copy | none |
+//! | the WAL has all entries from the first on | [rebuilt](rebuild) | none |
+//! | the WAL begins before the lost changes | the [replayed](replay) keys | history |
+//! | only keys and values are lost | the readable keys | history, and the reported keys and revisions |
 use std::io::{self, Read as _, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_backend::{
-    Applied, Backend, CONSISTENT_INDEX_KEY, Revision, Scanned, Scanner, TERM_KEY, Table, TableRow,
-};
+use quorate_backend::{Backend, Scanner, Table, TableRow};
 use quorate_core::BboltEncoder;
 use quorate_disk::{CopyOnWriteDisk, Disk, OpenMode};
 use quorate_snap::ImageHash;
-use quorate_wal::{Recovered, Wal};
+use quorate_wal::{SalvagedLog, Wal};
 
-use crate::database::COMPACTION_KEYS;
 use crate::directories::{Directories, Format, exists, remove_if_exists, sync_dir};
 use crate::error::{Error, database_error, io_error};
 use crate::from_etcd::find_format;
 use crate::journal::Journal;
 
+mod copy;
 mod rebuild;
 mod replay;
+
+use copy::{copy_all, copy_current};
+pub(crate) use rebuild::continues;
 
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -46,13 +53,17 @@ pub(crate) struct Findings {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Salvaged {
-    /// True if the database was rebuilt from the WAL, with its history. Nothing is lost then, and `keys` may be 0.
+    /// True if the database was rebuilt from the WAL.
     pub is_rebuilt: bool,
-    /// True if no readable WAL continues the database. Writes that were never flushed to it are then lost.
+    /// True if the new database has all keys and their history.
+    pub has_history: bool,
+    /// True if the WAL may lack entries that follow the database. These writes are then lost.
     pub lacks_wal: bool,
-    /// Number of keys that were copied.
+    /// True if clients may have seen revisions that the new database gives to other changes.
+    pub may_reuse_revisions: bool,
+    /// Number of keys in the new database.
     pub keys: usize,
-    /// Revision of the new database. It has no earlier one.
+    /// Revision of the new database.
     pub revision: i64,
     /// Keys whose current value is damaged. They do not exist any more.
     pub lost_keys: Vec<Bytes>,
@@ -66,47 +77,24 @@ pub struct Salvaged {
 /// Reads all pages of the database that are in use, and changes nothing.
 pub(crate) fn find_damage(disk: &Arc<dyn Disk>, path: &Path) -> Findings {
     let mut findings = Findings::default();
-    if let Err(error) = findings.scan(disk, path) {
-        findings.add_fatal(error);
+    let mut add = |error: quorate_backend::Error, is_fatal| {
+        findings.texts.push(error.to_string());
+        if is_fatal {
+            findings.fatal.get_or_insert(error);
+        }
+    };
+    match Scanner::open(&**disk, path) {
+        Ok(scanner) => (scanner.findings().into_iter()).for_each(|f| add(f.error, f.is_fatal)),
+        Err(error) => add(error, true),
     }
     findings
 }
 
-impl Findings {
-    fn scan(&mut self, disk: &Arc<dyn Disk>, path: &Path) -> Result<(), quorate_backend::Error> {
-        let mut scanner = Scanner::open(Arc::clone(disk), path)?;
-        if let Err(error) = scanner.other_rows() {
-            self.add_fatal(error);
-        }
-        let mut revisions = Vec::new();
-        scanner.visit_keys(|scanned| match scanned {
-            Scanned::Row { revision, .. } => revisions.push(revision),
-            Scanned::Gap { error, .. } => self.add_fatal(error),
-        })?;
-        for revision in revisions {
-            match scanner.record(revision)? {
-                Ok(_) => {}
-                Err(error) if scanner.lacks_large_values() => self.add_fatal(error),
-                Err(error) => self.texts.push(error.to_string()),
-            }
-        }
-        let error = scanner.check_bookkeeping().err();
-        self.texts.extend(error.map(|error| error.to_string()));
-        Ok(())
-    }
-
-    fn add_fatal(&mut self, error: quorate_backend::Error) {
-        self.texts.push(error.to_string());
-        self.fatal.get_or_insert(error);
-    }
-}
-
-/// Replaces the damaged database of a stopped member with one that is rebuilt from the log, or else has the readable keys, without
-/// their history. The log stays, so
-/// the next start applies the entries that the database lacks. Returns `None`, and changes nothing, if there is no damage.
+/// Replaces the damaged database of a stopped member with the best copy in the module's table. The log stays, so the next start
+/// applies the entries that the database lacks. Returns `None`, and changes nothing, if the database has no damage.
 ///
 /// # Errors
-/// - [`Error::NotAlone`] if the cluster has other members, unless `is_forced`. They would disagree with this one.
+/// - [`Error::NotAlone`] if data is lost and the cluster has other members, unless `is_forced`. They would disagree with this one.
 /// - [`Error::NotSalvageable`] if the damage is in anything but keys and values: the file's header, leases, users or members.
 ///
 /// # Durability
@@ -146,7 +134,11 @@ pub fn salvage(
     if find_damage(disk, &path).texts.is_empty() {
         return Ok(None);
     }
-    let mut salvaged = rebuild_or_copy(disk, dirs, &unfinished, is_forced).inspect_err(|_| {
+    // The database of a slow copy may be older than the snapshot mark, and a start applies no entry before that.
+    let recovered = recover(disk, dirs, &path, &unfinished, is_forced, |log| {
+        log.snapshot.index
+    });
+    let (_, mut salvaged) = recovered.inspect_err(|_| {
         // The next call removes the file if this fails.
         let _ = disk.remove_file(&unfinished);
     })?;
@@ -157,68 +149,109 @@ pub fn salvage(
     Ok(Some(salvaged))
 }
 
-/// Reads the WAL without changing it. Returns `None` if it is missing or damaged.
-fn read_wal(disk: &Arc<dyn Disk>, dirs: &Directories) -> Option<Recovered> {
+/// Fails if the WAL exists and is too damaged for a start. Changes nothing.
+///
+/// # Errors
+/// [`Error::Wal`].
+pub fn check_wal(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<(), Error> {
     let view = Arc::new(CopyOnWriteDisk::new(Arc::clone(disk)));
-    let (_, log) = Wal::open(view, &dirs.wal, quorate_wal::Options::default()).ok()?;
-    Some(log)
+    match Wal::open(view, &dirs.wal, quorate_wal::Options::default()) {
+        Ok(_) | Err(quorate_wal::Error::NotFound { .. }) => Ok(()),
+        Err(error) => Err(Error::Wal(error)),
+    }
 }
 
-fn rebuild_or_copy(
+/// Writes the best copy of the database at `path` to `new`, and applies the log to it up to the index that `last` returns.
+fn recover(
     disk: &Arc<dyn Disk>,
     dirs: &Directories,
+    path: &Path,
     new: &Path,
     is_forced: bool,
-) -> Result<Salvaged, Error> {
-    let path = dirs.database(Format::Quorate);
+    last: impl FnOnce(&SalvagedLog) -> u64,
+) -> Result<(Backend, Salvaged), Error> {
+    use quorate_backend::Error::{Corrupt, ForeignFile};
     let unreadable = |source| Error::NotSalvageable(Box::new(source));
-    let scanner = match Scanner::open(Arc::clone(disk), &path) {
-        opened @ (Ok(_)
-        | Err(
-            quorate_backend::Error::Corrupt { .. } | quorate_backend::Error::ForeignFile { .. },
-        )) => opened,
+    let scanner = match Scanner::open(&**disk, path) {
+        opened @ (Ok(_) | Err(Corrupt { .. } | ForeignFile { .. })) => opened,
         Err(error) => return Err(unreadable(error)),
     };
-    let log = read_wal(disk, dirs);
-    let applied = scanner.as_ref().ok().map(Scanner::applied);
-    let rebuilt = log
-        .as_ref()
-        .map_or(Ok(None), |log| rebuild::rebuild(disk, log, applied, new))
-        .map_err(io::Error::other);
-    if let Some(revision) = rebuilt.map_err(io_error("rebuild", &path))? {
-        return Ok(Salvaged {
-            is_rebuilt: true,
-            revision,
-            ..Salvaged::default()
-        });
-    }
-    remove_if_exists(&**disk, new)?;
-    let mut scanner = scanner.map_err(unreadable)?;
-    let lacks_wal = !(log.as_ref()).is_some_and(|log| rebuild::continues(log, scanner.applied()));
-    let mut entries = log.map(|log| log.entries).unwrap_or_default();
-    let unapplied =
-        entries.split_off(entries.partition_point(|entry| entry.index <= scanner.applied().index));
-    let rows = scanner.other_rows().map_err(unreadable)?;
-    if !is_forced && rows.iter().filter(|row| row.0 == Table::Members).count() > 1 {
-        return Err(Error::NotAlone);
-    }
-    let scratch = new.with_file_name(REPLAY_FILE);
-    remove_if_exists(&**disk, &scratch)?;
-    let copied = replay::replay(disk, &entries, &mut scanner, &rows, &scratch)
-        .map_err(|error| io_error("apply the WAL to", &scratch)(io::Error::other(error)))
-        .and_then(|mut replayed| {
-            copy(disk, &mut scanner, replayed.as_mut(), rows, new).map_err(database_error(&path))
-        });
-    remove_if_exists(&**disk, &scratch)?;
-    let mut salvaged = Salvaged {
-        lacks_wal,
-        ..copied?
+    let owner = scanner.as_ref().ok().and_then(Scanner::identity);
+    let owner = owner.map(|owner| quorate_wal::Identity {
+        cluster_id: owner.cluster_id,
+        member_id: owner.member_id,
+    });
+    let log = SalvagedLog::read(&**disk, &dirs.wal, owner).map_err(Error::Wal)?;
+    let failed = |error| io_error("apply the WAL to", new)(io::Error::other(error));
+    let rebuilt = match &scanner {
+        Ok(scanner) if scanner.is_complete() => None,
+        _ => {
+            let applied = scanner.as_ref().ok().map(Scanner::applied);
+            rebuild::rebuild(disk, &log, applied, new).map_err(failed)?
+        }
     };
+    let mut salvaged = match rebuilt {
+        Some(salvaged) => salvaged,
+        None => {
+            remove_if_exists(&**disk, new)?;
+            let mut scanner = scanner.map_err(unreadable)?;
+            let rows = scanner.other_rows().map_err(unreadable)?;
+            match scanner.is_complete() {
+                true => copy_all(disk, &mut scanner, rows, new).map_err(database_error(new))?,
+                false if is_forced || is_alone(&rows) => {
+                    copy_without_history(disk, &mut scanner, &log, rows, new)?
+                }
+                false => return Err(Error::NotAlone),
+            }
+        }
+    };
+    let backend = Backend::open(Arc::clone(disk), new, quorate_backend::Options::default());
+    let backend = backend.map_err(database_error(new))?;
+    let applied = backend.applied();
+    salvaged.lacks_wal = !rebuild::completes(&log, applied);
+    // A later request on a lost key may change more or fewer keys than it did, and so shift all revisions after it.
+    let has_loss = !salvaged.lost_keys.is_empty() || !salvaged.lost_revisions.is_empty();
+    salvaged.may_reuse_revisions = salvaged.lacks_wal
+        || has_loss && log.last_index > applied.index
+        || (salvaged.lost_revisions.iter()).any(|(_, last)| last.is_none());
+    let last = match continues(&log, applied) {
+        true => last(&log),
+        false => applied.index,
+    };
+    rebuild::apply_up_to(&backend, &log, last, &mut salvaged).map_err(failed)?;
+    Ok((backend, salvaged))
+}
+
+fn is_alone(rows: &[TableRow]) -> bool {
+    rows.iter().filter(|row| row.0 == Table::Members).count() <= 1
+}
+
+/// Writes a new database with the current keys, as far as the file and the log prove them.
+fn copy_without_history(
+    disk: &Arc<dyn Disk>,
+    scanner: &mut Scanner,
+    log: &SalvagedLog,
+    rows: Vec<TableRow>,
+    new: &Path,
+) -> Result<Salvaged, Error> {
+    let (scratch, applied) = (new.with_file_name(REPLAY_FILE), scanner.applied().index);
+    remove_if_exists(&**disk, &scratch)?;
+    let copied = replay::replay(
+        disk,
+        replay::entries_up_to(log, applied),
+        scanner,
+        &rows,
+        &scratch,
+    )
+    .map_err(|error| io_error("apply the WAL to", &scratch)(io::Error::other(error)))
+    .and_then(|mut replayed| {
+        copy_current(disk, scanner, replayed.as_mut(), rows, new).map_err(database_error(new))
+    });
+    remove_if_exists(&**disk, &scratch)?;
+    let mut salvaged = copied?;
     // The copy has no history, so such a transaction fails when it is applied again.
-    if unapplied
-        .iter()
-        .any(|entry| replay::reads_before(entry, salvaged.revision))
-    {
+    let mut unapplied = log.entries_after(applied).iter();
+    if unapplied.any(|entry| replay::reads_before(entry, salvaged.revision)) {
         salvaged.lost_revisions.push((salvaged.revision + 1, None));
     }
     Ok(salvaged)
@@ -237,17 +270,8 @@ pub fn salvage_to_snapshot(
 ) -> Result<Salvaged, Error> {
     let _locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
     let kept = dirs.database(Format::Quorate);
-    let mut salvaged = rebuild_or_copy(disk, dirs, temporary, true)?;
-    let backend = Backend::open(
-        Arc::clone(disk),
-        temporary,
-        quorate_backend::Options::default(),
-    )
-    .map_err(database_error(temporary))?;
-    if let Some(log) = read_wal(disk, dirs).filter(|_| !salvaged.lacks_wal) {
-        rebuild::apply_rest(backend.clone(), &log, &mut salvaged)
-            .map_err(|error| io_error("apply the WAL to", temporary)(io::Error::other(error)))?;
-    }
+    // The stored commit index may lag behind acknowledged writes, so the entries after it count too.
+    let (backend, salvaged) = recover(disk, dirs, &kept, temporary, true, |_| u64::MAX)?;
     let txn = backend.read().map_err(database_error(temporary))?;
     let written = BboltEncoder::open(txn)
         .map_err(io::Error::other)
@@ -265,58 +289,6 @@ pub fn salvage_to_snapshot(
     Ok(Salvaged { kept, ..salvaged })
 }
 
-/// Writes a new database with the current version of each key, and with `other_rows`. The keys come from `replayed` if there is one.
-fn copy(
-    disk: &Arc<dyn Disk>,
-    scanner: &mut Scanner,
-    replayed: Option<&mut Scanner>,
-    mut other_rows: Vec<TableRow>,
-    path: &Path,
-) -> Result<Salvaged, quorate_backend::Error> {
-    let options = quorate_backend::Options {
-        identity: scanner.identity(),
-        ..quorate_backend::Options::default()
-    };
-    let backend = Backend::open(Arc::clone(disk), path, options)?;
-    let mut salvaged = copy_keys(replayed.unwrap_or(scanner), &backend, i64::MAX)?;
-    salvaged.revision = salvaged.revision.max(compact_revision(&other_rows));
-    other_rows.retain(|(table, key, _)| {
-        *table != Table::Meta || ![CONSISTENT_INDEX_KEY, TERM_KEY].contains(&&key[..])
-    });
-    let Applied {
-        index,
-        term,
-        digest,
-    } = scanner.applied();
-    let earlier = other_rows
-        .iter()
-        .find(|(table, key, _)| *table == Table::Meta && key == MARK_KEY);
-    let mark = earlier
-        .map_or(0, |(_, _, value)| decode_mark(value))
-        .max(index)
-        .saturating_add(1);
-    let mut txn = backend.begin_apply(index, term);
-    for (table, key, value) in other_rows {
-        txn.put(table, &key, value);
-    }
-    txn.put(
-        Table::Meta,
-        MARK_KEY,
-        Bytes::copy_from_slice(&mark.to_be_bytes()),
-    );
-    for key in COMPACTION_KEYS {
-        txn.put(
-            Table::Meta,
-            key,
-            table_key(Revision::new(salvaged.revision, 0)),
-        );
-    }
-    // With another digest, members that still have the lost keys notice the difference.
-    txn.commit(digest / 2);
-    backend.freeze().map(|job| job.run()).transpose()?;
-    Ok(salvaged)
-}
-
 /// Returns a number that changes whenever a salvage has changed the state outside the log; 0 if none has.
 ///
 /// # Errors
@@ -331,84 +303,4 @@ pub fn salvage_mark(backend: &Backend) -> Result<u64, quorate_backend::Error> {
 
 fn decode_mark(value: &[u8]) -> u64 {
     value.try_into().map_or(0, u64::from_be_bytes)
-}
-
-/// Copies the keys as they were at revision `end` to an empty database.
-fn copy_keys(
-    scanner: &mut Scanner,
-    backend: &Backend,
-    end: i64,
-) -> Result<Salvaged, quorate_backend::Error> {
-    let mut salvaged = Salvaged::default();
-    let current = current_versions(scanner, end, &mut salvaged)?;
-    backend.begin_bulk_load();
-    let (mut batch, mut bytes) = (Vec::new(), 0);
-    for (revision, key) in current {
-        let Ok(record) = scanner.record(revision)? else {
-            salvaged.lost_keys.push(key);
-            continue;
-        };
-        salvaged.keys += 1;
-        bytes += size_of::<TableRow>() + record.len();
-        batch.push((Table::Key, table_key(revision), record));
-        if bytes >= BATCH_BYTES {
-            backend.append_rows(&std::mem::take(&mut batch))?;
-            bytes = 0;
-        }
-    }
-    backend.append_rows(&batch)?;
-    salvaged.lost_keys.sort();
-    Ok(salvaged)
-}
-
-fn compact_revision(rows: &[TableRow]) -> i64 {
-    let marks = rows
-        .iter()
-        .filter(|(table, key, _)| *table == Table::Meta && COMPACTION_KEYS.contains(&&key[..]));
-    let revisions = marks.filter_map(|(_, _, value)| Revision::from_table_key(value));
-    revisions
-        .map(|(revision, _)| revision.main)
-        .max()
-        .unwrap_or(0)
-}
-
-/// Returns each key that is not deleted at revision `end`, by the revision of its last readable change. Records the newest and the lost revisions.
-fn current_versions(
-    scanner: &mut Scanner,
-    end: i64,
-    salvaged: &mut Salvaged,
-) -> Result<BTreeMap<Revision, Bytes>, quorate_backend::Error> {
-    let mut keys = BTreeMap::new();
-    scanner.visit_keys(|scanned| match scanned {
-        Scanned::Row { revision, .. }
-        | Scanned::Gap {
-            after: Some(revision),
-            ..
-        } if revision.main > end => {}
-        Scanned::Row {
-            revision,
-            tombstone,
-            key,
-        } => {
-            salvaged.revision = revision.main;
-            match tombstone {
-                true => keys.remove(&key),
-                false => keys.insert(key, revision),
-            };
-        }
-        Scanned::Gap { after, before, .. } => {
-            // A transaction may have further changes in the gap, so the revision before it counts too.
-            let last = before.map(|next| next.main - i64::from(next.sub == 0));
-            let first = after.map_or(1, |previous| previous.main);
-            salvaged.lost_revisions.push((first, last));
-        }
-    })?;
-    Ok(keys
-        .into_iter()
-        .map(|(key, revision)| (revision, key))
-        .collect())
-}
-
-fn table_key(revision: Revision) -> Bytes {
-    Bytes::copy_from_slice(revision.table_key(false).as_bytes())
 }

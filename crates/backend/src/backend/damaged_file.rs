@@ -15,6 +15,7 @@ use crate::damage::DamagedValue;
 use crate::error::Error;
 use crate::paged_file::{ScrubStep, io_error};
 use crate::redb_file::Snapshot;
+use crate::scan::{Finding, Scanner};
 use quorate_disk::{Disk, OpenMode};
 use std::sync::Arc;
 
@@ -74,6 +75,28 @@ impl Backend {
             step.suspects.clear();
         }
         Ok(step)
+    }
+
+    /// Reads all pages of the last commit past all caches, and returns their damage. Returns `None` if the file was replaced or
+    /// opened again meanwhile.
+    ///
+    /// # Errors
+    /// The file cannot be opened, or its list of tables is lost.
+    pub fn find_damage(&self, disk: &dyn Disk) -> Result<Option<Vec<Finding>>, Error> {
+        // No page of this or a later commit is reused while the snapshot lives, unless redb fails.
+        let snapshot = self.snapshot();
+        let (file, pages) = (snapshot.file(), snapshot.file().pages());
+        let direct = disk.open_direct(pages.path(), OpenMode::Read);
+        let direct = direct.map_err(|e| io_error(pages.path(), e))?;
+        // Between two writes, the header is that of a complete commit.
+        let writer = self.shared.writer.lock();
+        let raw = pages.raw(direct);
+        drop(writer);
+        let scanner = Scanner::new(raw);
+        if file.has_failed() || pages.file().is_removed().unwrap_or(true) {
+            return Ok(None);
+        }
+        Ok(Some(scanner?.findings()))
     }
 
     /// Notes that the file [may have a damaged page](Self::has_damage).

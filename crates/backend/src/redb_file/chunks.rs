@@ -16,17 +16,21 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
+/// Name of the table [`CHUNKS`].
+pub(crate) const CHUNKS_TABLE: &str = "quorate_chunks";
+/// Name of the table [`LIVE_BYTES`].
+pub(crate) const LIVE_BYTES_TABLE: &str = "quorate_chunk_live_bytes";
+
 /// Number of a chunk to its bytes, at most [`CHUNK_BYTES`].
-pub(super) const CHUNKS: TableDefinition<u64, &[u8]> = TableDefinition::new("quorate_chunks");
+pub(super) const CHUNKS: TableDefinition<u64, &[u8]> = TableDefinition::new(CHUNKS_TABLE);
 /// Number of a chunk to the number of its bytes that heads refer to. **Invariant:** it has the same keys as [`CHUNKS`].
-pub(super) const LIVE_BYTES: TableDefinition<u64, u64> =
-    TableDefinition::new("quorate_chunk_live_bytes");
+pub(super) const LIVE_BYTES: TableDefinition<u64, u64> = TableDefinition::new(LIVE_BYTES_TABLE);
 
 /// Most bytes that are reserved for a record before its chunks are found.
 const RESERVED_BYTES_MAX: usize = 16 << 20;
 
-/// The table of the chunks, or the damage at its root.
-pub(super) type Chunks = Result<ReadOnlyTable<u64, &'static [u8]>, PageDamage>;
+/// The table of the chunks.
+pub(super) type Chunks = ReadOnlyTable<u64, &'static [u8]>;
 
 /// Writer of chunks, for a batch of changes of table `key` in which no key occurs twice.
 pub(super) struct ChunkWriter<'txn> {
@@ -293,7 +297,6 @@ impl<'a> ChunkReader<'a> {
 
     /// Appends the record of a head to `self.record`.
     fn read_parts(&mut self, chunks: &Chunks, head: &Head<'_>) -> Result<(), redb::Error> {
-        let chunks = chunks.as_ref().map_err(|page| io::Error::other(*page))?;
         let (before, after) = head.around_value();
         self.record
             .reserve(head.record_len().min(RESERVED_BYTES_MAX));

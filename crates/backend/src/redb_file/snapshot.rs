@@ -4,7 +4,6 @@ use super::chunks::{CHUNKS, ChunkReader, Chunks, StoredRow};
 use super::{RedbFile, definition};
 use crate::backend::debug_assert_may_block;
 use crate::block::{Block, ROW_OVERHEAD_BYTES, ReadAround};
-use crate::damage::{PageDamage, cause};
 use crate::error::Error;
 use crate::paged_file::corrupt;
 use crate::revision::{Revision, RevisionKey, RevisionRow};
@@ -71,28 +70,11 @@ impl BlockReader<'_> {
 impl RedbFile {
     /// Opens a snapshot of the current state.
     pub(crate) fn snapshot(self: &Arc<Self>) -> Result<Snapshot, Error> {
-        self.snapshot_around(None)
-    }
-
-    /// Returns the damage that keeps the table of the chunks from opening. The file has failed then.
-    pub(crate) fn chunk_root_damage(&self) -> Option<PageDamage> {
-        let error = self.database.begin_read().ok()?.open_table(CHUNKS).err()?;
-        cause(&error.into()).copied()
-    }
-
-    /// Opens a snapshot in which all large values have this damage, if one is given.
-    pub(crate) fn snapshot_around(
-        self: &Arc<Self>,
-        chunk_root: Option<PageDamage>,
-    ) -> Result<Snapshot, Error> {
         let open = || -> Result<_, redb::Error> {
             let txn = self.database.begin_read()?;
             let [a, b, c, d, e, f, g, h, i, j] =
                 Table::ALL.map(|table| txn.open_table(definition(table.name())));
-            let chunks = self.has_chunks().then(|| match chunk_root {
-                Some(damage) => Ok(Err(damage)),
-                None => txn.open_table(CHUNKS).map(Ok),
-            });
+            let chunks = self.has_chunks().then(|| txn.open_table(CHUNKS));
             Ok(Snapshot {
                 tables: [a?, b?, c?, d?, e?, f?, g?, h?, i?, j?],
                 chunks: chunks.transpose()?,

@@ -2,14 +2,11 @@
 
 use crate::support::{Model, PATH, disk, flush, key_value, open, read_all};
 use bytes::Bytes;
-use quorate_backend::{
-    Backend, DefragmentOptions, Error, Revision, RevisionRow, Scanned, Scanner, Table, fuzz,
-};
+use quorate_backend::{Backend, DefragmentOptions, Error, Revision, RevisionRow, Table, fuzz};
 use quorate_disk::{CrashPolicy, Disk, SimDisk};
 use std::path::Path;
-use std::sync::Arc;
 
-fn filled(seed: u64) -> (SimDisk, Model) {
+pub(crate) fn filled(seed: u64) -> (SimDisk, Model) {
     let disk = disk(seed);
     let backend = open(&disk).unwrap();
     for index in 1..=20 {
@@ -161,11 +158,11 @@ fn damaged_files_are_read_correctly_or_rejected() {
 /// Lengths of the values of revisions 1 to 6, each flushed alone. The short ones share a page.
 const VALUE_LENS: [usize; 6] = [40_000, 600, 700, 40_000, 800, 20_000];
 
-fn revision(main: usize) -> Revision {
+pub(crate) fn revision(main: usize) -> Revision {
     Revision::new(i64::try_from(main).unwrap(), 0)
 }
 
-fn put_and_flush(backend: &Backend, main: usize, len: usize) {
+pub(crate) fn put_and_flush(backend: &Backend, main: usize, len: usize) {
     let mut txn = backend.begin_apply(main as u64, 1);
     txn.put_revision(revision(main), false, key_value(main as u64, len));
     txn.commit(0);
@@ -271,65 +268,6 @@ fn flushes_and_other_reads_succeed_while_a_reader_meets_damage() {
         let rows = txn.revisions(revision(7), Revision::MAX, 100, usize::MAX);
         assert_eq!(rows.unwrap().len(), 5);
     }
-}
-
-#[test]
-fn scanner_skips_exactly_the_rows_of_a_damaged_page() {
-    let (disk, model) = filled(1);
-    let path = Path::new(PATH);
-    let good = disk.peek(path).unwrap();
-    let all: Vec<_> = model.revisions().iter().map(|row| row.rev).collect();
-    let mut small_gaps = 0;
-    for page in (3..good.len() / 4096).filter(|page| good[page * 4096] != 0) {
-        let mut bad = good.clone();
-        bad[page * 4096 + 9] ^= 1;
-        disk.poke(path, bad).unwrap();
-        let Ok(mut scanner) = Scanner::open(Arc::new(disk.clone()), path) else {
-            continue;
-        };
-        let mut covered = Vec::new();
-        let cover = |scanned| match scanned {
-            Scanned::Row { revision, key, .. } => {
-                assert_eq!(key, "key");
-                covered.push(revision);
-            }
-            Scanned::Gap { after, before, .. } => {
-                let is_lost = |rev: &&_| Some(**rev) > after && before.is_none_or(|b| **rev < b);
-                let lost: Vec<_> = all.iter().filter(is_lost).collect();
-                assert!(lost.len() <= 20 || lost.len() == all.len(), "page {page}");
-                small_gaps += usize::from(lost.len() <= 20);
-                covered.extend(lost);
-            }
-        };
-        scanner.visit_keys(cover).unwrap();
-        assert_eq!(covered, all, "page {page}");
-    }
-    assert!(small_gaps >= 10, "{small_gaps}");
-}
-
-/// The only chunk of a file is the root of its table, which the opening of the table reads.
-#[test]
-fn scanner_reads_the_small_values_if_the_only_large_one_is_damaged() {
-    let (disk, path) = (disk(1), Path::new(PATH));
-    let backend = open(&disk).unwrap();
-    put_and_flush(&backend, 1, 1_000);
-    put_and_flush(&backend, 2, 100);
-    drop(backend);
-    let mut bytes = disk.peek(path).unwrap();
-    let large = key_value(1, 1_000);
-    let position = bytes.windows(600).position(|part| part == &large[200..800]);
-    bytes[position.unwrap()] ^= 1;
-    disk.poke(path, bytes).unwrap();
-    let mut scanner = Scanner::open(Arc::new(disk), path).unwrap();
-    let mut rows = 0;
-    let count = |scanned| rows += usize::from(matches!(scanned, Scanned::Row { .. }));
-    scanner.visit_keys(count).unwrap();
-    assert!(rows == 2 && scanner.lacks_large_values());
-    assert!(scanner.record(revision(1)).unwrap().is_err());
-    assert_eq!(
-        scanner.record(revision(2)).unwrap().unwrap(),
-        key_value(2, 100)
-    );
 }
 
 #[test]

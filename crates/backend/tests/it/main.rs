@@ -16,6 +16,7 @@ mod model;
 mod open_cost;
 mod relocation;
 mod renamed;
+mod scanner;
 mod support;
 mod tables;
 mod threads;

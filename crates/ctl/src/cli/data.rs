@@ -32,9 +32,12 @@ pub(super) const DATA: Command = command_group(
         ),
         subcommand(
             "salvage <data-dir>",
-            "Rebuilds a corrupt database from its readable keys and lists the lost ones",
+            "Repairs a corrupt database as far as possible and lists what is lost",
             &[
-                Flag::boolean("force", "salvage even if the cluster has other members"),
+                Flag::boolean(
+                    "force",
+                    "accept a loss even if the cluster has other members",
+                ),
                 Flag::text(
                     "snapshot",
                     "write the keys to a new snapshot file and leave the database unchanged",

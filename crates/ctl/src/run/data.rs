@@ -10,7 +10,7 @@ use std::sync::Arc;
 use quorate_core::{ClusterMember, humanized};
 use quorate_disk::{Disk, RealDisk};
 use quorate_etcd_data::{
-    Directories, Error, Format, Inspection, KeptFiles, MemberState, StartAction,
+    Directories, Error, Format, Inspection, KeptFiles, MemberState, Salvaged, StartAction,
 };
 
 use crate::failure::{Failure, Outcome, exit_status};
@@ -34,7 +34,7 @@ pub(super) fn inspect(invocation: &Invocation) -> Outcome {
     }
 }
 
-/// Runs `data salvage`: replaces a damaged database with its readable keys, and prints what is lost.
+/// Runs `data salvage`: replaces a damaged database with all that can be recovered, and prints what is lost.
 pub(super) fn salvage(invocation: &Invocation) -> Outcome {
     let (data_dir, dirs) = directories(invocation)?;
     let file = invocation.flags.string("snapshot");
@@ -48,8 +48,26 @@ pub(super) fn salvage(invocation: &Invocation) -> Outcome {
     };
     let Some(salvaged) = salvaged else {
         print(b"The database is not damaged; nothing was changed\n");
-        return Ok(());
+        return check_wal(&dirs);
     };
+    let mut text = describe_salvage(&salvaged);
+    let _ = match file.is_empty() {
+        true => writeln!(
+            text,
+            "Kept {}; remove it once the member is running",
+            salvaged.kept.display()
+        ),
+        false => writeln!(text, "Snapshot saved at {file}"),
+    };
+    print(text.as_bytes());
+    match file.is_empty() {
+        true => check_wal(&dirs),
+        false => Ok(()),
+    }
+}
+
+/// Returns what a salvage has lost and kept, as lines.
+fn describe_salvage(salvaged: &Salvaged) -> String {
     let mut text = String::new();
     for key in &salvaged.lost_keys {
         let _ = writeln!(text, "Lost key \"{}\"", key.escape_ascii());
@@ -62,33 +80,30 @@ pub(super) fn salvage(invocation: &Invocation) -> Outcome {
         );
     }
     if salvaged.lacks_wal {
-        text += "The WAL is missing or unusable: if the member crashed, the last few seconds of writes may be lost\n";
+        text += "The WAL is missing or incomplete: if the member crashed, the last few seconds of writes may be lost\n";
     }
     let (keys, revision) = (salvaged.keys, salvaged.revision);
-    let _ = match salvaged.is_rebuilt {
-        true => writeln!(
-            text,
-            "Rebuilt the database from the WAL at revision {revision}; nothing is lost"
-        ),
-        false => writeln!(
-            text,
-            "Salvaged {keys} keys at revision {revision}, without their history"
-        ),
+    text += &match (salvaged.is_rebuilt, salvaged.has_history) {
+        (true, _) => format!("Rebuilt the database from the WAL at revision {revision}"),
+        (_, true) => format!("Salvaged {keys} keys at revision {revision}, with their history"),
+        _ => format!("Salvaged {keys} keys at revision {revision}, without their history"),
     };
-    let _ = match file.is_empty() {
-        true => writeln!(
-            text,
-            "Kept {}; remove it once the member is running",
-            salvaged.kept.display()
-        ),
-        false => writeln!(text, "Snapshot saved at {file}"),
-    };
-    print(text.as_bytes());
-    Ok(())
+    if salvaged.has_history && !salvaged.lacks_wal {
+        text += "; nothing is lost";
+    }
+    if salvaged.may_reuse_revisions {
+        text += "\nRevisions may be reused: before clients reconnect, restore a snapshot of this data with --bump-revision and --mark-compacted";
+    }
+    text + "\n"
+}
+
+/// Fails if the member cannot start because of its WAL, which a salvage in place leaves as it is.
+fn check_wal(dirs: &Directories) -> Outcome {
+    quorate_etcd_data::check_wal(&disk(), dirs).map_err(failure)
 }
 
 /// Writes the snapshot under a temporary name next to `file`, and renames it when it is complete.
-fn salvage_to_snapshot(dirs: &Directories, file: &Path) -> Outcome<quorate_etcd_data::Salvaged> {
+fn salvage_to_snapshot(dirs: &Directories, file: &Path) -> Outcome<Salvaged> {
     let parent = file.parent().filter(|dir| !dir.as_os_str().is_empty());
     let temp = super::backup::opened::temp_dir(parent.unwrap_or(".".as_ref()))?;
     let failed =

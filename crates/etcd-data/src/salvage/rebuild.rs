@@ -1,11 +1,11 @@
-//! Rebuilds a damaged database without any loss, from a WAL that still begins with its first entry.
+//! Applies the entries of a WAL to a salvaged database, or rebuilds one without any loss if the WAL still has its first entry.
 use std::path::Path;
 use std::sync::Arc;
 
 use quorate_backend::{Applied, Backend, Identity};
 use quorate_core::{Applier, ApplySettings, CommittedEntry};
 use quorate_disk::Disk;
-use quorate_wal::Recovered;
+use quorate_wal::SalvagedLog;
 
 use super::{AnyError, Salvaged};
 
@@ -18,62 +18,55 @@ pub(super) const SETTINGS: ApplySettings = ApplySettings {
     max_learners: 1,
 };
 
-/// Applies the log to a new database at `path`, and returns its revision. `wanted` is the position of the damaged database, if that
-/// is readable. Returns `None`, and may leave a file, if the log lacks entries or leads to another running digest.
+/// Applies the log to a new database at `path`. `wanted` is the position of the damaged database, if that is readable. Returns
+/// `None`, and may leave a file, if the log lacks entries or leads to another running digest.
 ///
 /// # Errors
 /// The new database cannot be written.
 pub(super) fn rebuild(
     disk: &Arc<dyn Disk>,
-    log: &Recovered,
+    log: &SalvagedLog,
     wanted: Option<Applied>,
     path: &Path,
-) -> Result<Option<i64>, AnyError> {
-    if log.entries.first().is_none_or(|entry| entry.index != 1) {
+) -> Result<Option<Salvaged>, AnyError> {
+    let last = wanted.map_or(log.hard_state.commit, |wanted| wanted.index);
+    let (Some(identity), Some(end)) = (log.identity, log.entries_after(0).last()) else {
+        return Ok(None);
+    };
+    if end.index < last {
         return Ok(None);
     }
-    let identity = Some(Identity {
-        cluster_id: log.identity.cluster_id,
-        member_id: log.identity.member_id,
-    });
     let options = quorate_backend::Options {
-        identity,
+        identity: Some(Identity {
+            cluster_id: identity.cluster_id,
+            member_id: identity.member_id,
+        }),
         ..quorate_backend::Options::default()
     };
-    let mut applier = Applier::open(Backend::open(Arc::clone(disk), path, options)?, SETTINGS)?;
-    let last = wanted.map_or(log.hard_state.commit, |wanted| wanted.index);
-    apply_up_to(&mut applier, log, last)?;
-    let is_same = wanted.is_none_or(|wanted| applier.applied() == wanted);
-    Ok(is_same.then(|| applier.stores().kv.current_revision()))
+    let backend = Backend::open(Arc::clone(disk), path, options)?;
+    let mut salvaged = Salvaged {
+        is_rebuilt: true,
+        has_history: true,
+        ..Salvaged::default()
+    };
+    apply_up_to(&backend, log, last, &mut salvaged)?;
+    let is_same = wanted.is_none_or(|wanted| backend.applied() == wanted);
+    Ok(is_same.then_some(salvaged))
 }
 
-/// Applies all entries that a database lacks, and updates its description. The stored commit index may lag behind acknowledged
-/// writes, so the entries after it count too.
+/// Applies the entries that a database lacks, up to the index `last` or the first missing one, and updates its description.
 ///
 /// # Errors
 /// The database cannot be written.
-pub(super) fn apply_rest(
-    backend: Backend,
-    log: &Recovered,
+pub(super) fn apply_up_to(
+    backend: &Backend,
+    log: &SalvagedLog,
+    last: u64,
     salvaged: &mut Salvaged,
 ) -> Result<(), AnyError> {
-    let mut applier = Applier::open(backend, SETTINGS)?;
-    apply_up_to(&mut applier, log, u64::MAX)?;
-    let kv = &applier.stores().kv;
-    (salvaged.revision, salvaged.keys) = (kv.current_revision(), kv.reader().keys_total());
-    Ok(())
-}
-
-/// Returns true if a log has all entries that follow the position of a database.
-pub(super) fn continues(log: &Recovered, applied: Applied) -> bool {
-    let entries = log.entries.iter().map(|entry| (entry.index, entry.term));
-    let mut positions = entries.chain(log.snapshot.map(|mark| (mark.index, mark.term)));
-    positions.any(|position| position == (applied.index, applied.term))
-}
-
-fn apply_up_to(applier: &mut Applier, log: &Recovered, last: u64) -> Result<(), AnyError> {
-    let applied = applier.applied().index;
-    let entries = (log.entries.iter()).filter(|entry| applied < entry.index && entry.index <= last);
+    let mut applier = Applier::open(backend.clone(), SETTINGS)?;
+    let entries = log.entries_after(applier.applied().index).iter();
+    let entries = entries.take_while(|entry| entry.index <= last);
     let entries = Vec::from_iter(entries.map(|entry| CommittedEntry {
         entry: entry.clone(),
         digest: None,
@@ -81,5 +74,29 @@ fn apply_up_to(applier: &mut Applier, log: &Recovered, last: u64) -> Result<(), 
     for batch in entries.chunks(BATCH_ENTRIES) {
         applier.apply(0, batch)?;
     }
-    Ok(applier.flush()?)
+    applier.flush()?;
+    let kv = &applier.stores().kv;
+    (salvaged.revision, salvaged.keys) = (kv.current_revision(), kv.reader().keys_total());
+    Ok(())
+}
+
+/// Returns true if the entries of a log follow the position of a database. The entry at that position may be lost.
+pub(crate) fn continues(log: &SalvagedLog, applied: Applied) -> bool {
+    let mut entries = log.entries.iter();
+    match entries.find(|entry| entry.index >= applied.index) {
+        Some(entry) if entry.index == applied.index => entry.term == applied.term,
+        _ if log.snapshot.index == applied.index => log.snapshot.term == applied.term,
+        Some(next) => next.term >= applied.term,
+        None => log.last_index >= applied.index,
+    }
+}
+
+/// Returns true if a log provably has all entries that follow the position of a database.
+pub(super) fn completes(log: &SalvagedLog, applied: Applied) -> bool {
+    let later = log.entries_after(applied.index);
+    let last = later.last().map_or(applied.index, |entry| entry.index);
+    log.last_index > 0
+        && continues(log, applied)
+        && last == log.last_index
+        && !log.has_unknown_end()
 }

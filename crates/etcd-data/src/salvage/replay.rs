@@ -15,10 +15,11 @@ use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{InternalRaftRequest, PutRequest, TxnRequest, request_op};
 use quorate_proto::leasepb::Lease;
 use quorate_proto::mvccpb::KeyValue;
-use quorate_wal::Entry;
+use quorate_wal::{Entry, SalvagedLog};
 
+use super::AnyError;
+use super::copy::{compact_revision, copy_keys};
 use super::rebuild::SETTINGS;
-use super::{AnyError, compact_revision, copy_keys};
 
 /// Number of rows before the damage that are tried as the anchor.
 const ANCHORS_MAX: usize = 1_000;
@@ -43,7 +44,7 @@ pub(super) fn replay(
     }
     let (requests, entries): (Vec<_>, Vec<_>) = requests.into_iter().unzip();
     // Below the compact revision, versions that the requests have read may be gone.
-    let rows = rows_from(damaged, compact_revision(other_rows))?;
+    let rows = rows_from(damaged, compact_revision(other_rows));
     let Some((anchor, at)) = find_anchor(damaged, &rows, &requests)? else {
         return Ok(None);
     };
@@ -72,15 +73,22 @@ pub(super) fn replay(
     applier.flush()?;
     let newest = applier.stores().backend.flushed_revision();
     drop(applier);
-    let mut replayed = Scanner::open(Arc::clone(disk), path)?;
+    let mut replayed = Scanner::open(&**disk, path)?;
     for revision in rows.iter().flatten().filter(|row| row.main > anchor) {
-        if let Ok(record) = damaged.record(*revision)?
-            && record != replayed.record(*revision)??
+        if let Some(record) = damaged.record(*revision)
+            && Some(record) != replayed.record(*revision)
         {
             return Ok(None);
         }
     }
     Ok((rows.last() == Some(&newest)).then_some(replayed))
+}
+
+/// Returns the last run of consecutive entries up to an index.
+pub(super) fn entries_up_to(log: &SalvagedLog, last: u64) -> &[Entry] {
+    let (entries, _) = (log.entries).split_at(log.entries.partition_point(|e| e.index <= last));
+    let mut runs = entries.chunk_by(|a, b| a.index + 1 == b.index);
+    runs.next_back().unwrap_or_default()
 }
 
 /// Returns true if an entry has a transaction that may read at an older revision.
@@ -130,14 +138,14 @@ fn request_of(all: InternalRaftRequest) -> Option<Request> {
 }
 
 /// Returns the revision of each row from `first` on, and `None` for each gap.
-fn rows_from(scanner: &mut Scanner, first: i64) -> Result<Vec<Option<Revision>>, AnyError> {
+fn rows_from(scanner: &mut Scanner, first: i64) -> Vec<Option<Revision>> {
     let mut rows = Vec::new();
     scanner.visit_keys(|scanned| match scanned {
         Scanned::Row { revision, .. } if revision.main < first => {}
         Scanned::Row { revision, .. } => rows.push(Some(revision)),
         Scanned::Gap { .. } => rows.push(None),
-    })?;
-    Ok(rows)
+    });
+    rows
 }
 
 /// Returns an intact revision before the first damage, and the position of the only request that can have made it.
@@ -162,7 +170,7 @@ fn find_anchor(
     }
     let readable = rows
         .iter()
-        .map_while(|row| row.filter(|row| matches!(scanner.record(*row), Ok(Ok(_)))));
+        .map_while(|row| row.filter(|row| scanner.record(*row).is_some()));
     let readable = Vec::from_iter(readable);
     // The last revision may have further rows in the damage.
     let last = readable.last().map_or(0, |row| row.main);
@@ -172,7 +180,7 @@ fn find_anchor(
         .filter(|row| row.main < last)
         .take(ANCHORS_MAX)
     {
-        let kv = KeyValue::decode(scanner.record(*row)??)?;
+        let kv = KeyValue::decode(scanner.record(*row).unwrap_or_default())?;
         if let Some([at]) = writers.get(&(kv.key, kv.value)).map(Vec::as_slice) {
             return Ok(Some((row.main, *at)));
         }

@@ -6,3 +6,5 @@ mod conversions;
 mod crashes;
 #[cfg(test)]
 mod recorded;
+#[cfg(test)]
+mod salvage;

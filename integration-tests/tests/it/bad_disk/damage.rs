@@ -3,15 +3,18 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, thread};
 
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Server, ServerSetup};
+use quorate_wal::quorate_disk::RealDisk;
+use quorate_wal::{Batch, Wal};
 
 use super::{assert_refused, new_setup, read_files};
 use crate::backups::{quoratectl, run};
-use crate::healing::flip_marks;
+use crate::healing::{destroy_marks, flip_marks};
 
 /// Runs `quoratectl` against a member, and returns its exit code and all its output.
 fn ctl(setup: &ServerSetup, line: &str) -> (i32, String) {
@@ -64,7 +67,7 @@ fn stopped_member(padding: usize) -> ServerSetup {
     with_snapshot(with_marked_key(new_setup(), padding))
 }
 
-/// Lets a stopped member take a snapshot of its log, after which a salvage finds no entries in the WAL.
+/// Lets a stopped member take a snapshot of its log, and removes the earlier entries, as the release of a segment does.
 fn with_snapshot(setup: ServerSetup) -> ServerSetup {
     let mut server = setup
         .spawn_with(&["--snapshot-count=1", "--backend-batch-interval=1ms"])
@@ -72,6 +75,18 @@ fn with_snapshot(setup: ServerSetup) -> ServerSetup {
     server.wait_ready().unwrap();
     wait_for_log(&server, "saved snapshot");
     server.terminate().unwrap();
+    let (disk, dir) = (Arc::new(RealDisk), setup.data_dir().join("member/wal"));
+    let (_, log) = Wal::open(disk.clone(), &dir, Default::default()).unwrap();
+    fs::remove_dir_all(&dir).unwrap();
+    let mut wal = Wal::create(disk, &dir, log.identity, Default::default()).unwrap();
+    let batch = Batch {
+        snapshot: log.snapshot,
+        entries: log.entries,
+        hard_state: Some(log.hard_state),
+        must_sync: true,
+        ..Batch::default()
+    };
+    let _synced = wal.append(&[batch]).unwrap();
     setup
 }
 
@@ -100,7 +115,7 @@ const REPORT: [&str; 4] = [
 #[test]
 fn damaged_value_is_named_and_remembered_until_its_key_is_overwritten() {
     let setup = stopped_member(30_000);
-    flip_marks(&database(&setup));
+    destroy_marks(&database(&setup));
     let inspect = format!("data inspect {}", setup.data_dir().display());
     let save = format!("snapshot save {}.backup", setup.data_dir().display());
     fails(&setup, &inspect, &REPORT);
@@ -135,7 +150,7 @@ fn salvage_lists_the_lost_key_and_keeps_writes_that_only_the_log_has() {
     ok(&setup, "put late 1");
     server.kill().unwrap();
     fs::write(database(&setup), older).unwrap();
-    flip_marks(&database(&setup));
+    destroy_marks(&database(&setup));
     let damaged = fs::read(database(&setup)).unwrap();
     assert_has(
         &ok(&setup, &salvage),
@@ -150,7 +165,7 @@ fn salvage_lists_the_lost_key_and_keeps_writes_that_only_the_log_has() {
 #[test]
 fn salvage_keeps_a_transaction_that_depended_on_the_lost_key() {
     let setup = stopped_member(30_000);
-    flip_marks(&database(&setup));
+    destroy_marks(&database(&setup));
     let mut server = setup.start().unwrap();
     let txn = |compare: &str, key: &str| {
         let script = format!(
@@ -177,7 +192,7 @@ fn salvage_keeps_a_transaction_that_depended_on_the_lost_key() {
 #[test]
 fn damaged_small_value_fails_inspection_and_start_until_it_is_salvaged() {
     let setup = stopped_member(1);
-    flip_marks(&database(&setup));
+    destroy_marks(&database(&setup));
     let dir = setup.data_dir().display().to_string();
     let report = ["quorate.db is corrupt at byte", "quoratectl data salvage"];
     fails(
@@ -198,15 +213,14 @@ fn damaged_small_value_fails_inspection_and_start_until_it_is_salvaged() {
 
 #[test]
 fn damaged_log_is_left_behind_with_a_forced_start() {
-    let setup = stopped_member(1);
+    let setup = with_marked_key(new_setup(), 1);
     let wal_dir = setup.data_dir().join("member/wal");
     read_files(&wal_dir)
         .keys()
-        .for_each(|path| flip_marks(path));
+        .for_each(|path| destroy_marks(path));
     let report = [
         ".wal is corrupt at byte",
-        "move the WAL away",
-        "--force-new-cluster",
+        "The only member's WAL is corrupt",
     ];
     let log = setup.start_refused().unwrap().1;
     assert_has(
@@ -299,7 +313,7 @@ fn salvage_loses_nothing_while_the_wal_is_complete() {
     ok(&setup, "del k09");
     let before = ok(&setup, "endpoint hashkv");
     server.terminate().unwrap();
-    flip_marks(&database(&setup));
+    destroy_marks(&database(&setup));
     assert_has(
         &ok(
             &setup,
@@ -347,7 +361,7 @@ fn salvage_takes_a_lost_page_from_the_end_of_the_wal() {
     };
     let before = keys();
     server.terminate().unwrap();
-    flip_marks(&database(&setup));
+    destroy_marks(&database(&setup));
     let output = ok(
         &setup,
         &format!("data salvage {}", setup.data_dir().display()),
@@ -363,7 +377,7 @@ fn salvage_rebuilds_a_database_whose_only_page_of_keys_is_damaged() {
     let mut server = setup.start().unwrap();
     ok(&setup, "put k MARK");
     server.terminate().unwrap();
-    flip_marks(&database(&setup));
+    destroy_marks(&database(&setup));
     ok(
         &setup,
         &format!("data salvage {}", setup.data_dir().display()),
@@ -381,7 +395,7 @@ fn salvaged_snapshot_has_the_writes_that_only_the_wal_has() {
         ok(&setup, "put late 1");
         server.kill().unwrap();
         fs::write(database(&setup), older).unwrap();
-        flip_marks(&database(&setup));
+        destroy_marks(&database(&setup));
         let dir = setup.data_dir().display().to_string();
         let output = ok(&setup, &format!("data salvage {dir} --snapshot {dir}/1.db"));
         assert!(
@@ -418,7 +432,7 @@ fn salvage_rebuilds_a_database_whose_header_is_overwritten() {
 
 #[test]
 fn salvage_reports_a_transaction_that_needs_the_lost_history() {
-    let setup = stopped_member(0);
+    let setup = stopped_member(30_000);
     let older = fs::read(database(&setup)).unwrap();
     let mut server = setup.start().unwrap();
     let script = format!(
@@ -429,6 +443,7 @@ fn salvage_reports_a_transaction_that_needs_the_lost_history() {
     assert_has(&run(Path::new("sh"), &["-c", &script]).1, &["SUCCESS"]);
     server.kill().unwrap();
     fs::write(database(&setup), older).unwrap();
+    destroy_marks(&database(&setup));
     let line = format!(
         "data salvage {0} --snapshot {0}/1.db",
         setup.data_dir().display()
@@ -437,4 +452,76 @@ fn salvage_reports_a_transaction_that_needs_the_lost_history() {
         &ok(&setup, &line),
         &["Lost changes from revision 23 to the newest"],
     );
+}
+
+#[test]
+fn salvage_corrects_a_flipped_bit_and_keeps_the_history() {
+    for padding in [0, 300] {
+        let setup = stopped_member(padding);
+        let mut server = setup.start().unwrap();
+        let before = ok(&setup, "endpoint hashkv");
+        server.terminate().unwrap();
+        flip_marks(&database(&setup));
+        let dir = setup.data_dir().display().to_string();
+        fails(&setup, &format!("data inspect {dir}"), &["without loss"]);
+        assert_has(
+            &ok(&setup, &format!("data salvage {dir}")),
+            &["Salvaged 21 keys at revision 22, with their history; nothing is lost"],
+        );
+        let _server = setup.start().unwrap();
+        assert_eq!(ok(&setup, "endpoint hashkv"), before);
+    }
+}
+
+#[test]
+fn damaged_entry_that_the_database_has_costs_no_later_write() {
+    let setup = with_marked_key(new_setup(), 0);
+    let older = fs::read(database(&setup)).unwrap();
+    let mut server = setup.start().unwrap();
+    ok(&setup, "put late 1");
+    server.kill().unwrap();
+    fs::write(database(&setup), older).unwrap();
+    let segments = read_files(&setup.data_dir().join("member/wal"));
+    destroy_marks(segments.keys().next().unwrap());
+    let dir = setup.data_dir().display().to_string();
+    let salvage = format!("data salvage {dir}");
+    fails(&setup, &salvage, &["The only member's WAL is corrupt"]);
+    assert_has(
+        &ok(&setup, &format!("{salvage} --snapshot {dir}/1.db")),
+        &["Salvaged 22 keys at revision 23, with their history; nothing is lost"],
+    );
+}
+
+#[test]
+fn pages_of_two_commits_are_named_by_each_command_and_by_a_start() {
+    let setup = with_marked_key(new_setup(), 0);
+    let older = fs::read(database(&setup)).unwrap();
+    for _ in 0..3 {
+        let mut server = setup.start().unwrap();
+        ok(&setup, "put late 1");
+        server.terminate().unwrap();
+    }
+    // The two headers are older than all pages, and than their checksums.
+    let mut spliced = fs::read(database(&setup)).unwrap();
+    spliced.resize(spliced.len().max(older.len()), 0);
+    spliced[..8_192].copy_from_slice(&older[..8_192]);
+    fs::write(database(&setup), spliced).unwrap();
+    let (dir, file) = (setup.data_dir(), database(&setup));
+    let (dir, file, cause) = (
+        dir.display(),
+        file.display(),
+        ["while the member was running"],
+    );
+    for line in [
+        format!("data inspect {dir}"),
+        format!("hashkv {dir}"),
+        format!("snapshot status {file}"),
+        format!("snapshot restore {file} --skip-hash-check --data-dir {dir}/restored"),
+    ] {
+        fails(&setup, &line, &cause);
+    }
+    assert_has(&setup.start_refused().unwrap().1, &cause);
+    ok(&setup, &format!("data salvage {dir}"));
+    let _server = setup.start().unwrap();
+    assert_eq!(ok(&setup, "get late"), "late\n1\n");
 }

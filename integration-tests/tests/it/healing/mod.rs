@@ -77,6 +77,11 @@ pub(crate) fn flip_marks(path: &Path) {
     quorate_integration_tests::inspect::flip_bits(path, b"MARK").unwrap();
 }
 
+/// Damages each marked value so that a salvage cannot correct it.
+pub(crate) fn destroy_marks(path: &Path) {
+    quorate_integration_tests::inspect::invert_bytes(path, b"MARK").unwrap();
+}
+
 /// Returns all output of `quoratectl`, and its exit code after the word `exit`.
 pub(crate) fn ctl(endpoint: &str, line: &str) -> String {
     let mut command = std::process::Command::new(quoratectl());

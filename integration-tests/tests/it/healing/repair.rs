@@ -209,7 +209,7 @@ fn scrub_finds_nothing_under_writes_and_has_a_damaged_segment_released() {
 fn salvaged_snapshot_lacks_a_damaged_key_only_without_the_wal() {
     let _turn = share_machine();
     let cluster = cluster_with_mark(quorate(), 20_000);
-    flip_marks(&database(&cluster, 0));
+    super::destroy_marks(&database(&cluster, 0));
     let (dir, before) = (
         tempfile::tempdir().unwrap(),
         fs::read(database(&cluster, 0)).unwrap(),

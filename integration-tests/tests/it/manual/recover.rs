@@ -4,7 +4,7 @@ use quorate_integration_tests::polling::{wait_for, wait_until};
 
 use super::page::{Block, all_blocks, blocks};
 use super::site::Site;
-use crate::healing::{assert_has, flip_marks};
+use crate::healing::{assert_has, destroy_marks, flip_marks};
 use crate::machine::share_machine;
 
 const PAGE: &str = include_str!("../../../../docs/operate/recover.md");
@@ -138,6 +138,24 @@ fn keys_are_salvaged() {
     site.serve_all(&start);
     site.run(&verify);
     assert_has(&site.sh("quoratectl get other"), &["intact"]);
+}
+
+#[test]
+fn only_member_is_restored_from_its_corrupt_wal() {
+    let _turn = share_machine();
+    let [salvage] = section("The only member's WAL is corrupt");
+    let [restore, start, verify] = section("Restore a snapshot");
+    let mut site = Site::start(1);
+    site.sh("quoratectl put other MARK; quoratectl put $KEY second");
+    site.stop_all();
+    let segment = site.sh("ls m1/member/wal/*.wal");
+    destroy_marks(&site.path(segment.trim()));
+    assert_has(&site.run(&salvage), &["nothing is lost"]);
+    site.lose(1);
+    site.set("TOKEN", "restored");
+    site.run(&restore);
+    site.serve_all(&start);
+    site.wait_for("second", &verify);
 }
 
 #[test]

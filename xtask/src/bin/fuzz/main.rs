@@ -61,6 +61,7 @@ fn targets() -> Vec<Target> {
         ),
         target("archive_read", quorate_archive::fuzz::fuzz_archive, 500),
         target("backend_open", quorate_backend::fuzz::damaged_file, 300),
+        target("backend_splice", quorate_backend::fuzz::spliced_file, 50),
         target("mvcc_restore", stored::mvcc, 2_000),
         target("lease_restore", stored::lease, 2_000),
         target("auth_restore", stored::auth, 2_000),

@@ -47,7 +47,7 @@ pub(super) fn begin_after_database(
     skip_to(applied, wal, recovered)?;
     tracing::warn!(
         "consistent-index" = applied.index,
-        "the database had no WAL; writes after this index are lost"
+        "the database had no WAL; writes after this index are lost, and their revisions will be reused"
     );
     Ok(true)
 }
@@ -75,7 +75,7 @@ pub(super) fn continue_short_log(
         tracing::warn!(
             "last-index" = last,
             "consistent-index" = applied.index,
-            "the WAL is older than the database; continuing from the database, without any later writes"
+            "the WAL is older than the database; continuing from the database, without any later writes, whose revisions will be reused"
         );
     }
     Ok(())

@@ -1,0 +1,182 @@
+//! Reads the nodes of a damaged file, and recovers those that their links can prove.
+//!
+//! | page checksums | link | cause | result |
+//! |---|---|---|---|
+//! | match | matches | | [`Condition::Intact`] |
+//! | differ | matches | damage in the page checksums or in unused bytes; a slow copy | [`Condition::WrongPageChecksum`] |
+//! | differ by one bit in each page | matches after these are flipped back | flipped bits | [`Condition::Corrected`] |
+//! | match | differs | a slow copy; a lost write | [`Condition::Stale`] |
+//! | differ | differs | any other damage | [`Condition::Damaged`] |
+
+use super::unverified::stale_node;
+use super::{
+    GROUP_PAGES, PAGE_BYTES, PAGE_LEN, PagedFile, check_length, checksums_offset,
+    choose_superblock, io_error, open_locked, page_checksum, page_offset,
+};
+use crate::checksum::find_flipped_bit;
+use crate::damage::{DamageKind, PageDamage};
+use crate::error::Error;
+use crate::options::Identity;
+use crate::superblock::{CHUNKS_VERSION, Superblock};
+use crate::tree::{Commit, Link};
+use quorate_disk::{Disk, File, OpenMode, read_exact_at};
+use std::path::{Path, PathBuf};
+
+/// A database file that is only read, without redb.
+pub(crate) struct RawFile {
+    file: Box<dyn File>,
+    path: PathBuf,
+    block: Superblock,
+    len: u64,
+    /// Number and content of the page of checksums that was read last.
+    checksums: Option<(u64, Vec<u8>)>,
+}
+
+/// The bytes of a node, and how far they can be trusted.
+pub(crate) struct RawNode {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) condition: Condition,
+    /// The error that redb would get; `None` if the node is intact.
+    pub(crate) damage: Option<PageDamage>,
+    /// Positions in the node of the pages that differ from their checksums.
+    pub(crate) bad_pages: Vec<usize>,
+}
+
+/// Result of reading a node, as in the module's table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Condition {
+    Intact,
+    WrongPageChecksum,
+    Corrected,
+    Stale,
+    Damaged,
+}
+
+impl RawNode {
+    /// Returns true if the bytes are not the node.
+    pub(crate) fn is_lost(&self) -> bool {
+        matches!(self.condition, Condition::Stale | Condition::Damaged)
+    }
+}
+
+impl PagedFile {
+    /// Returns a reader of the last commit through another handle. The caller must prevent the reuse of that commit's pages.
+    pub(crate) fn raw(&self, file: Box<dyn File>) -> RawFile {
+        RawFile {
+            file,
+            path: self.path.clone(),
+            block: self.superblock.lock().block.clone(),
+            len: self.physical_len(),
+            checksums: None,
+        }
+    }
+}
+
+impl RawFile {
+    /// Opens and locks a file with an intact superblock, whatever its identity and length are.
+    pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<RawFile, Error> {
+        let file = open_locked(disk, path, OpenMode::Read)?;
+        let len = file.len().map_err(|source| io_error(path, source))?;
+        Ok(RawFile {
+            block: choose_superblock(&*file, path, len)?.0,
+            file,
+            path: path.to_owned(),
+            len,
+            checksums: None,
+        })
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(crate) fn identity(&self) -> Option<Identity> {
+        self.block.identity
+    }
+
+    /// Returns true if the format of the file has heads and chunks.
+    pub(crate) fn has_chunks(&self) -> bool {
+        self.block.version >= CHUNKS_VERSION
+    }
+
+    pub(crate) fn commit(&self) -> Commit {
+        Commit::decode(&self.block.redb_header).unwrap_or_default()
+    }
+
+    /// Fails if the file has a length with which it does not open as a database.
+    pub(crate) fn check_length(&self) -> Result<(), Error> {
+        check_length(&self.path, self.len, &self.block).map(drop)
+    }
+
+    pub(crate) fn read_node(&mut self, link: Link) -> RawNode {
+        let pages = usize::try_from(self.len / PAGE_BYTES).unwrap_or(usize::MAX);
+        let mut bytes = vec![0; link.pages().min(pages) * PAGE_LEN];
+        let bad = self.read_pages(link.page.into(), &mut bytes);
+        let condition = match (link.matches(&bytes), bad.is_empty()) {
+            (true, true) => Condition::Intact,
+            (true, false) => Condition::WrongPageChecksum,
+            (false, true) => Condition::Stale,
+            (false, false) if correct(link, &mut bytes, &bad) => Condition::Corrected,
+            (false, false) => Condition::Damaged,
+        };
+        RawNode {
+            damage: match condition {
+                Condition::Stale => Some(stale_node(link, &bytes)),
+                _ => bad.first().map(|(_, damage)| *damage),
+            },
+            bad_pages: bad.into_iter().map(|(at, _)| at).collect(),
+            bytes,
+            condition,
+        }
+    }
+
+    /// Reads consecutive pages. Returns the positions of those that are unreadable or differ from their checksums.
+    fn read_pages(&mut self, first: u64, out: &mut [u8]) -> Vec<(usize, PageDamage)> {
+        let is_in_one_group = first % GROUP_PAGES + out.len() as u64 / PAGE_BYTES <= GROUP_PAGES;
+        let is_read =
+            is_in_one_group && read_exact_at(&*self.file, out, page_offset(first)).is_ok();
+        let mut bad = Vec::new();
+        for (at, (page, content)) in (first..).zip(out.chunks_mut(PAGE_LEN)).enumerate() {
+            let offset = page_offset(page);
+            let kind = match is_read || read_exact_at(&*self.file, content, offset).is_ok() {
+                true => DamageKind::Checksum,
+                false => DamageKind::Unreadable,
+            };
+            let damage = PageDamage {
+                offset,
+                expected: self.stored_checksum(page),
+                found: page_checksum(self.block.identity, page, content),
+                kind,
+            };
+            if damage.found != damage.expected || kind == DamageKind::Unreadable {
+                bad.push((at, damage));
+            }
+        }
+        bad
+    }
+
+    /// Returns the checksum that the file has for a page; 0 if that cannot be read.
+    fn stored_checksum(&mut self, page: u64) -> u32 {
+        let group = page / GROUP_PAGES;
+        self.checksums.take_if(|(cached, _)| *cached != group);
+        let (_, checksums) = self.checksums.get_or_insert_with(|| {
+            let mut bytes = vec![0; PAGE_LEN];
+            if read_exact_at(&*self.file, &mut bytes, checksums_offset(group)).is_err() {
+                bytes.fill(0);
+            }
+            (group, bytes)
+        });
+        let at = usize::try_from(page % GROUP_PAGES).expect("a group is small");
+        u32::from_le_bytes(checksums.as_chunks().0[at])
+    }
+}
+
+/// Flips back the bit that the checksum of each bad page points to. Returns true if the node then matches its link.
+fn correct(link: Link, bytes: &mut [u8], bad: &[(usize, PageDamage)]) -> bool {
+    for (at, damage) in bad {
+        if let Some(bit) = find_flipped_bit(damage.expected ^ damage.found, PAGE_LEN) {
+            bytes[at * PAGE_LEN + bit / 8] ^= 1 << (bit % 8);
+        }
+    }
+    link.matches(bytes)
+}

@@ -1,0 +1,164 @@
+//! Reads all nodes of a file, and describes its damage.
+
+use super::Scanner;
+use super::tree_reader::Walk;
+use crate::damage::{DamagedValue, PageDamage};
+use crate::error::Error;
+use crate::paged_file::{Condition, corrupt};
+use crate::redb_file::{CHUNKS_TABLE, LIVE_BYTES_TABLE};
+use crate::revision::Revision;
+use crate::row_head::{Head, key_of};
+use crate::table::Table;
+use crate::tree::{Link, Node};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+/// Advice for a file in which all rows can be recovered.
+const LOSSLESS_REMEDY: &str = "`quoratectl data salvage` repairs this without loss";
+
+/// Damage that a [`Backend`](crate::Backend) would meet, even if a [`Scanner`] recovers from it.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Finding {
+    /// Position, description and remedy.
+    pub error: Error,
+    /// True if no member starts on the file.
+    pub is_fatal: bool,
+    /// The affected keys, as far as they are known.
+    pub keys: Vec<Bytes>,
+}
+
+/// The damage of a whole file.
+#[derive(Default)]
+pub(super) struct Survey {
+    /// Damaged nodes by their position, except those that `values` describe.
+    nodes: BTreeMap<u64, DamagedNode>,
+    values: Vec<DamagedValue>,
+    /// True if a node disagrees with its intact pages, or the reverse. A slow copy has such nodes.
+    may_mix_commits: bool,
+    pub(super) has_lost_rows: bool,
+}
+
+struct DamagedNode {
+    damage: PageDamage,
+    table: Option<Table>,
+    keys: Vec<Bytes>,
+}
+
+impl Survey {
+    pub(super) fn run(scanner: &mut Scanner) -> Survey {
+        let mut survey = Survey::default();
+        survey.add_tree(scanner, scanner.root(CHUNKS_TABLE), None);
+        let has_damaged_chunks = !survey.nodes.is_empty();
+        survey.add_tree(scanner, scanner.trees.commit.tables, None);
+        for root in survey.add_tree(scanner, scanner.trees.commit.system_tables, None) {
+            survey.add_tree(scanner, Some(root), None);
+        }
+        for (name, root) in scanner.roots.clone() {
+            if name != CHUNKS_TABLE {
+                let table = Table::ALL.into_iter().find(|table| table.name() == name);
+                survey.add_tree(scanner, Some(root), table);
+            }
+        }
+        if has_damaged_chunks {
+            survey.add_values(scanner);
+        }
+        survey
+    }
+
+    pub(super) fn findings(&self, scanner: &Scanner) -> Vec<Finding> {
+        let file = &scanner.trees.file;
+        let error = |offset, what: String, lossy: Error| match self.has_lost_rows {
+            true => lossy,
+            false => Error::Corrupt {
+                path: file.path().to_owned(),
+                offset: Some(offset),
+                what: format!("{what}; {LOSSLESS_REMEDY}"),
+            },
+        };
+        let length = file.check_length().err().map(|error| Finding {
+            error,
+            is_fatal: true,
+            keys: Vec::new(),
+        });
+        let nodes = self.nodes.iter().map(|(offset, node)| {
+            let lossy = corrupt(file.path(), Some(*offset), node.damage.to_string());
+            Finding {
+                error: error(*offset, node.damage.to_string(), lossy),
+                is_fatal: node.table.is_some(),
+                keys: node.keys.clone(),
+            }
+        });
+        let values = self.values.iter().map(|value| {
+            let lossy = value.to_error(file.path());
+            Finding {
+                error: error(value.page.offset, value.to_string(), lossy),
+                is_fatal: false,
+                keys: vec![value.key.clone()],
+            }
+        });
+        length.into_iter().chain(nodes).chain(values).collect()
+    }
+
+    /// Records the damaged nodes of a tree, which has the rows of `table`. Returns the roots that it links to, if it is a directory.
+    fn add_tree(
+        &mut self,
+        scanner: &mut Scanner,
+        root: Option<Link>,
+        table: Option<Table>,
+    ) -> Vec<Link> {
+        let (mut walk, mut roots) = (Walk::new(root), Vec::new());
+        while let Some(leaf) = scanner.trees.next_leaf(&mut walk) {
+            let node = leaf.node().ok();
+            self.has_lost_rows |= node.is_none() && table.is_some();
+            roots.extend(node.iter().flat_map(|n| scanner.trees.commit.links(*n)));
+            for raw in leaf.path() {
+                let Some(damage) = raw.damage else { continue };
+                self.may_mix_commits |= matches!(
+                    raw.condition,
+                    Condition::Stale | Condition::WrongPageChecksum
+                );
+                let found = self.nodes.entry(damage.offset).or_insert(DamagedNode {
+                    damage,
+                    table,
+                    keys: Vec::new(),
+                });
+                let rows = node.filter(|_| table == Some(Table::Key));
+                let rows = rows.into_iter().flat_map(Node::rows);
+                found.keys.extend(rows.map(|(_, row)| key_of_row(row)));
+            }
+        }
+        roots
+    }
+
+    /// Records the values that lie in damaged chunks.
+    fn add_values(&mut self, scanner: &mut Scanner) {
+        if !self.may_mix_commits {
+            let live_bytes = scanner.root(LIVE_BYTES_TABLE);
+            (scanner.values).use_intact_pages(&mut scanner.trees, live_bytes);
+        }
+        let mut walk = Walk::new(scanner.root(Table::Key.name()));
+        while let Some(leaf) = scanner.trees.next_leaf(&mut walk) {
+            for (key, row) in leaf.node().into_iter().flat_map(Node::rows) {
+                let Some(head) = Head::decode(row) else {
+                    continue;
+                };
+                let value = scanner.values.read(&mut scanner.trees, &head);
+                self.has_lost_rows |= value.record.is_none();
+                let Some(page) = value.damage else { continue };
+                self.nodes.remove(&page.offset);
+                self.values.push(DamagedValue {
+                    revision: Revision::from_table_key(key).unwrap_or_default().0,
+                    key: key_of_row(row),
+                    page,
+                });
+            }
+        }
+    }
+}
+
+/// Returns the key in a stored row of [`Table::Key`].
+pub(super) fn key_of_row(row: &[u8]) -> Bytes {
+    let record = Head::decode(row).map_or(row, |head| head.without_value());
+    Bytes::copy_from_slice(key_of(record))
+}

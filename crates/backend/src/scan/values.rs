@@ -1,0 +1,88 @@
+//! Reads the large values of a damaged file from their chunks.
+
+use super::tree_reader::{Leaf, TreeReader, Walk};
+use crate::damage::PageDamage;
+use crate::paged_file::PAGE_LEN;
+use crate::row_head::Head;
+use crate::tree::Link;
+use std::collections::BTreeSet;
+use std::ops::{Bound, Range};
+
+/// Offset of the chunk in a leaf without other rows: after the header, the end of the value and the chunk's number.
+const ONLY_CHUNK_AT: usize = 16;
+
+/// Reader of whole records.
+pub(super) struct ValueReader {
+    chunks: Option<Link>,
+    /// Numbers of all chunks; empty unless the intact pages of a lost leaf may be used.
+    numbers: BTreeSet<u64>,
+}
+
+/// Result of reading a large value.
+pub(super) struct Value {
+    /// The whole record; `None` if a part is lost.
+    pub(super) record: Option<Vec<u8>>,
+    /// The first damage at which redb would fail to read it.
+    pub(super) damage: Option<PageDamage>,
+}
+
+impl ValueReader {
+    pub(super) fn new(chunks: Option<Link>) -> ValueReader {
+        let numbers = BTreeSet::new();
+        ValueReader { chunks, numbers }
+    }
+
+    /// Lets reads use the intact pages of lost leaves. Only their page checksums prove these, so the file must not have pages of
+    /// several commits. `live_bytes` is the root of the table that lists the chunks.
+    pub(super) fn use_intact_pages(&mut self, trees: &mut TreeReader, live_bytes: Option<Link>) {
+        let mut walk = Walk::new(live_bytes);
+        while let Some(leaf) = trees.next_leaf(&mut walk) {
+            let Ok(node) = leaf.node() else {
+                return self.numbers.clear();
+            };
+            self.numbers
+                .extend(node.rows().map(|(key, _)| number_of(key)));
+        }
+    }
+
+    pub(super) fn read(&self, trees: &mut TreeReader, head: &Head<'_>) -> Value {
+        let (before, after) = head.around_value();
+        let (mut record, mut damage) = (before.to_vec(), None);
+        let is_whole = head.parts().all(|(number, part)| {
+            let Some(root) = self.chunks else {
+                return false;
+            };
+            let leaf = trees.find(root, |key| number_of(key) < number);
+            damage = damage.or(leaf.path().find_map(|node| node.damage));
+            let bytes = match leaf.node() {
+                Ok(node) => (node.rows().find(|(key, _)| number_of(key) == number))
+                    .and_then(|(_, chunk)| chunk.get(part)),
+                Err(_) => self.intact_part(&leaf, number, part),
+            };
+            record.extend_from_slice(bytes.unwrap_or_default());
+            bytes.is_some()
+        });
+        record.extend_from_slice(after);
+        Value {
+            record: is_whole.then_some(record),
+            damage,
+        }
+    }
+
+    /// Returns a part of the only chunk of a lost leaf, if it lies on pages that match their checksums.
+    fn intact_part<'a>(&self, leaf: &'a Leaf, number: u64, part: Range<usize>) -> Option<&'a [u8]> {
+        let (after, up_to) = leaf.bounds();
+        let after = after.map_or(Bound::Unbounded, |key| Bound::Excluded(number_of(key)));
+        let up_to = up_to.map_or(u64::MAX, number_of);
+        let following = self.numbers.range((after, Bound::Unbounded));
+        let is_alone = following.take_while(|next| **next <= up_to).eq([&number]);
+        let part = ONLY_CHUNK_AT + part.start..ONLY_CHUNK_AT + part.end;
+        let pages = part.start / PAGE_LEN..part.end.div_ceil(PAGE_LEN);
+        let is_intact = !leaf.raw.bad_pages.iter().any(|page| pages.contains(page));
+        leaf.raw.bytes.get(part).filter(|_| is_alone && is_intact)
+    }
+}
+
+fn number_of(key: &[u8]) -> u64 {
+    key.try_into().map_or(u64::MAX, u64::from_le_bytes)
+}

@@ -1,0 +1,180 @@
+//! Copies the readable rows of a damaged database to a new one.
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_backend::{
+    Applied, Backend, CONSISTENT_INDEX_KEY, Error, Revision, Scanned, Scanner, TERM_KEY, Table,
+    TableRow,
+};
+use quorate_disk::Disk;
+
+use super::{BATCH_BYTES, MARK_KEY, Salvaged, decode_mark};
+use crate::database::COMPACTION_KEYS;
+
+/// Writes a new database with the same state as a [complete](Scanner::is_complete) file, which has `other_rows`.
+pub(super) fn copy_all(
+    disk: &Arc<dyn Disk>,
+    scanner: &mut Scanner,
+    other_rows: Vec<TableRow>,
+    path: &Path,
+) -> Result<Salvaged, Error> {
+    let (backend, mut rows) = (create(disk, scanner, path)?, Vec::new());
+    let mut has_gap = false;
+    scanner.visit_keys(|scanned| match scanned {
+        Scanned::Row {
+            revision,
+            tombstone,
+            ..
+        } => rows.push((revision, tombstone)),
+        Scanned::Gap { .. } => has_gap = true,
+    });
+    if !append(scanner, &backend, rows)?.is_empty() || has_gap {
+        let source = std::io::Error::other("rows that were readable could not be read again");
+        let path = path.to_owned();
+        return Err(Error::Io { path, source });
+    }
+    commit(&backend, scanner.applied(), other_rows)?;
+    Ok(Salvaged {
+        has_history: true,
+        ..Salvaged::default()
+    })
+}
+
+/// Writes a new database with the current version of each key, and with `other_rows`. The keys come from `replayed` if there is one.
+pub(super) fn copy_current(
+    disk: &Arc<dyn Disk>,
+    scanner: &mut Scanner,
+    replayed: Option<&mut Scanner>,
+    mut other_rows: Vec<TableRow>,
+    path: &Path,
+) -> Result<Salvaged, Error> {
+    let (backend, applied) = (create(disk, scanner, path)?, scanner.applied());
+    let mut salvaged = copy_keys(replayed.unwrap_or(scanner), &backend, i64::MAX)?;
+    salvaged.revision = salvaged.revision.max(compact_revision(&other_rows));
+    let earlier = other_rows
+        .iter()
+        .find(|(table, key, _)| *table == Table::Meta && key == MARK_KEY);
+    let mark = earlier
+        .map_or(0, |(_, _, value)| decode_mark(value))
+        .max(applied.index)
+        .saturating_add(1);
+    let copy = Bytes::copy_from_slice;
+    other_rows.push((Table::Meta, copy(MARK_KEY), copy(&mark.to_be_bytes())));
+    let compacted = Revision::new(salvaged.revision, 0).table_key(false);
+    other_rows
+        .extend(COMPACTION_KEYS.map(|key| (Table::Meta, copy(key), copy(compacted.as_bytes()))));
+    // With another digest, members that still have the lost keys notice the difference.
+    let digest = applied.digest / 2;
+    commit(&backend, Applied { digest, ..applied }, other_rows)?;
+    Ok(salvaged)
+}
+
+/// Copies the keys as they were at revision `end` to an empty database.
+pub(super) fn copy_keys(
+    scanner: &mut Scanner,
+    backend: &Backend,
+    end: i64,
+) -> Result<Salvaged, Error> {
+    let mut salvaged = Salvaged::default();
+    let mut current = current_versions(scanner, end, &mut salvaged);
+    let rows = current.keys().map(|revision| (*revision, false));
+    let lost = append(scanner, backend, rows)?;
+    salvaged.lost_keys =
+        Vec::from_iter(lost.iter().filter_map(|revision| current.remove(revision)));
+    salvaged.lost_keys.sort();
+    Ok(salvaged)
+}
+
+fn create(disk: &Arc<dyn Disk>, scanner: &Scanner, path: &Path) -> Result<Backend, Error> {
+    let options = quorate_backend::Options {
+        identity: scanner.identity(),
+        ..quorate_backend::Options::default()
+    };
+    Backend::open(Arc::clone(disk), path, options)
+}
+
+/// Copies rows, each given by its revision and whether it is a tombstone, to an empty database. Returns those that are lost.
+fn append(
+    scanner: &mut Scanner,
+    backend: &Backend,
+    rows: impl IntoIterator<Item = (Revision, bool)>,
+) -> Result<Vec<Revision>, Error> {
+    backend.begin_bulk_load();
+    let (mut batch, mut bytes, mut lost) = (Vec::new(), 0, Vec::new());
+    for (revision, tombstone) in rows {
+        let Some(record) = scanner.record(revision) else {
+            lost.push(revision);
+            continue;
+        };
+        bytes += size_of::<TableRow>() + record.len();
+        let key = Bytes::copy_from_slice(revision.table_key(tombstone).as_bytes());
+        batch.push((Table::Key, key, record));
+        if bytes >= BATCH_BYTES {
+            backend.append_rows(&std::mem::take(&mut batch))?;
+            bytes = 0;
+        }
+    }
+    backend.append_rows(&batch)?;
+    Ok(lost)
+}
+
+/// Completes a new database, durably. A later row replaces an earlier one with its key.
+fn commit(backend: &Backend, applied: Applied, other_rows: Vec<TableRow>) -> Result<(), Error> {
+    let mut txn = backend.begin_apply(applied.index, applied.term);
+    for (table, key, value) in other_rows {
+        if table != Table::Meta || ![CONSISTENT_INDEX_KEY, TERM_KEY].contains(&&key[..]) {
+            txn.put(table, &key, value);
+        }
+    }
+    txn.commit(applied.digest);
+    backend.freeze().map(|job| job.run()).transpose().map(drop)
+}
+
+pub(super) fn compact_revision(rows: &[TableRow]) -> i64 {
+    let marks = rows
+        .iter()
+        .filter(|(table, key, _)| *table == Table::Meta && COMPACTION_KEYS.contains(&&key[..]));
+    let revisions = marks.filter_map(|(_, _, value)| Revision::from_table_key(value));
+    revisions
+        .map(|(revision, _)| revision.main)
+        .max()
+        .unwrap_or(0)
+}
+
+/// Returns each key that is not deleted at revision `end`, by the revision of its last readable change. Records the newest and the lost revisions.
+fn current_versions(
+    scanner: &mut Scanner,
+    end: i64,
+    salvaged: &mut Salvaged,
+) -> BTreeMap<Revision, Bytes> {
+    let mut keys = BTreeMap::new();
+    scanner.visit_keys(|scanned| match scanned {
+        Scanned::Row { revision, .. }
+        | Scanned::Gap {
+            after: Some(revision),
+            ..
+        } if revision.main > end => {}
+        Scanned::Row {
+            revision,
+            tombstone,
+            key,
+        } => {
+            salvaged.revision = revision.main;
+            match tombstone {
+                true => keys.remove(&key),
+                false => keys.insert(key, revision),
+            };
+        }
+        Scanned::Gap { after, before } => {
+            // A transaction may have further changes in the gap, so the revision before it counts too.
+            let last = before.map(|next| next.main - i64::from(next.sub == 0));
+            let first = after.map_or(1, |previous| previous.main);
+            salvaged.lost_revisions.push((first, last));
+        }
+    });
+    keys.into_iter()
+        .map(|(key, revision)| (revision, key))
+        .collect()
+}

@@ -3,14 +3,16 @@
 //! | finding | reaction |
 //! |---|---|
 //! | a damaged segment | a snapshot, after which the segment is released |
-//! | a page that differs from its checksum | a defragmentation. It leaves an unused page behind, and finds a used one unless memory has a copy |
+//! | a page that differs from its checksum | a search for the affected keys, and a defragmentation. That leaves an unused page behind, and finds a used one unless memory has a copy |
 //! | none | a leader compares the states of all members |
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
+use quorate_backend::Finding;
 use quorate_background::{Throttle, lower_thread_priority};
 use quorate_core::{MemberStatus, backend_path};
 use quorate_disk::RealDisk;
@@ -29,7 +31,11 @@ const START_DELAY: Duration = Duration::from_secs(600);
 /// Bytes of the log after which a pause may follow.
 const LOG_STEP_BYTES: usize = 256 << 10;
 
-const REMEDY: &str = "save a backup, then defragment this member to find out";
+/// Most keys that a finding names, and most bytes of each.
+const NAMED_KEYS_MAX: usize = 32;
+const NAMED_KEY_BYTES_MAX: usize = 256;
+
+const REMEDY: &str = "follow \"A file is corrupt\" in the manual";
 
 struct Scrubber {
     cluster: ClusterClient,
@@ -157,9 +163,15 @@ impl Scrubber {
         let Some(first) = first else {
             return Ok(None);
         };
-        self.cluster.live.backend().suspect_damage();
+        let backend = self.cluster.live.backend();
+        let effect = match backend.find_damage(&RealDisk) {
+            Ok(Some(findings)) => describe_effect(&findings),
+            Ok(None) => "their use could not be checked; scrub this member again".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        backend.suspect_damage();
         Ok(Some(format!(
-            "{} has pages with checksum mismatches ({count}, the first at byte {first}); they may be unused; {REMEDY}",
+            "{} has pages with checksum mismatches ({count}, the first at byte {first}); {effect}",
             backend_path(&self.data_dir).display()
         )))
     }
@@ -179,6 +191,25 @@ impl Scrubber {
             Err(RecvTimeoutError::Timeout) => Ok(()),
             _ => Err(Stopped),
         }
+    }
+}
+
+/// Says which keys the damage of a database affects, and what to do.
+fn describe_effect(findings: &[Finding]) -> String {
+    if findings.is_empty() {
+        return "they hold no data; defragment this member to remove them".to_owned();
+    }
+    let keys = BTreeSet::from_iter(findings.iter().flat_map(|finding| &finding.keys));
+    let names = Vec::from_iter(keys.iter().take(NAMED_KEYS_MAX).map(|key| {
+        let shown = key.get(..NAMED_KEY_BYTES_MAX).unwrap_or(key);
+        let rest = if shown.len() < key.len() { "..." } else { "" };
+        format!("\"{}{rest}\"", shown.escape_ascii())
+    }));
+    let (more, names) = (keys.len() - names.len(), names.join(", "));
+    match (keys.len(), more) {
+        (0, _) => format!("they are in use; {REMEDY}"),
+        (_, 0) => format!("the affected keys include {names}; {REMEDY}"),
+        _ => format!("the affected keys include {names} and {more} more; {REMEDY}"),
     }
 }
 

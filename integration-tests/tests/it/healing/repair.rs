@@ -129,7 +129,7 @@ fn damage_that_only_a_scrub_finds_is_repaired() {
     );
     assert_has(
         &found,
-        &["checksum mismatches", "defragment this member", "exit 1"],
+        &["checksum mismatches", "keys include \"marked\"", "exit 1"],
     );
     assert_repaired(&mut cluster, pid);
 }
@@ -143,7 +143,7 @@ fn member_with_a_damaged_value_stays_while_the_quorum_needs_it() {
     cluster.kill(1).unwrap();
     let (pid, endpoint) = (cluster.member(0).pid(), cluster.member(0).endpoint());
     wait_for("is corrupt", || ctl(&endpoint, "get marked"));
-    assert_has(&ctl(&endpoint, "scrub"), &["save a backup"]);
+    assert_has(&ctl(&endpoint, "scrub"), &["A file is corrupt"]);
     assert_has(&ctl(&endpoint, "put b 2"), &["exit 0"]);
     let report = ctl(&endpoint, "doctor --command-timeout=1s -w json");
     assert_has(&report, &[r#""tolerated_failures":0"#, "member replace"]);
@@ -165,7 +165,7 @@ fn member_that_can_serve_does_not_stop_again_after_a_failed_repair() {
     cluster.start_with(0, &[]).unwrap();
     let (pid, endpoint) = (cluster.member(0).pid(), cluster.member(0).endpoint());
     wait_for("is corrupt", || ctl(&endpoint, "get marked"));
-    assert_has(&ctl(&endpoint, "scrub"), &["save a backup"]);
+    assert_has(&ctl(&endpoint, "scrub"), &["A file is corrupt"]);
     fs::remove_file(note).unwrap();
     assert_repaired(&mut cluster, pid);
 }

@@ -6,9 +6,13 @@
 //! | file | none | release 0.1.2, a conversion, or a file system without links | renames the file, and then the new link |
 //! | none | Quorate's | a crash between these renames, or a copy without links | adds the link |
 //! | file | the same bytes | a copy that has followed the link | replaces the file with the link |
-//! | file | other bytes of Quorate | one name was replaced | fails, and keeps both |
+//! | file | another state of that database | the same, while the member was running | uses [one](two_copies), and renames the other to `quorate.db.copy.N` |
+//! | file without a database | Quorate's | a copy that has stored the link as text | renames it likewise, and adds the link |
+//! | file | another database of Quorate | one name was replaced | fails, and keeps both |
 //! | link | etcd's | a snapshot was copied over it | converts it, unless Quorate's WAL is there |
-use std::path::Path;
+//!
+//! Commands that only read use the file that a start would use, and change no name.
+use std::path::{Path, PathBuf};
 
 use quorate_disk::{Disk, OpenMode, RealDisk, read_exact_at};
 
@@ -18,10 +22,14 @@ use crate::directories::{
 use crate::error::{Error, io_error};
 use crate::log_reader::map;
 
+mod two_copies;
+
 /// Name of the link while it is created.
 const NEW_LINK: &str = "quorate.db.link";
 /// First bytes of Quorate's database.
 const QUORATE_MAGIC: &[u8] = b"QUORATEB";
+/// Positions of the two copies of its header.
+const QUORATE_HEADERS_AT: [u64; 2] = [0, 4096];
 /// Bytes 16 to 19 of etcd's. Source: bbolt 1.5 `internal/common/types.go`.
 const BBOLT_MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
 
@@ -54,17 +62,18 @@ pub fn link_database(dirs: &Directories) -> Result<(), Error> {
     dirs.rename(&RealDisk, &new_link, &link)
 }
 
-/// Gives `db` its link again if a copy of the directory has lost or followed it.
+/// Gives `db` its link again if a copy of the directory has lost or followed it. Returns the new path of a second copy.
 ///
 /// # Errors
 /// [`Error::TwoDatabases`], [`Error::InUse`], [`Error::Io`].
-pub fn restore_link(dirs: &Directories) -> Result<(), Error> {
-    if dirs.lacks_link(&RealDisk)? {
-        let _locks = dirs.lock_existing(&RealDisk, OpenMode::ReadWrite)?;
-        dirs.unlink_database(&RealDisk)?;
-        link_database(dirs)?;
+pub fn restore_link(dirs: &Directories) -> Result<Option<PathBuf>, Error> {
+    if !dirs.lacks_link(&RealDisk)? {
+        return Ok(None);
     }
-    Ok(())
+    let _locks = dirs.lock_existing(&RealDisk, OpenMode::ReadWrite)?;
+    let moved = dirs.unlink_database(&RealDisk)?;
+    link_database(dirs)?;
+    Ok(moved)
 }
 
 impl Directories {
@@ -91,33 +100,62 @@ impl Directories {
         Ok(self.contents(disk)?.1 == Content::Known(Format::Quorate) && !self.has_link(disk)?)
     }
 
-    /// Fails if the two names are different files of Quorate with different bytes.
-    pub(crate) fn check_one_database(&self, disk: &dyn Disk) -> Result<(), Error> {
+    /// Returns the path at which Quorate's database can be read, whatever a copy has done to the link. Changes nothing.
+    ///
+    /// # Errors
+    /// [`Error::TwoDatabases`]; a file cannot be read.
+    #[doc(hidden)]
+    pub fn find_database(&self, disk: &dyn Disk) -> Result<PathBuf, Error> {
         let (link, file) = (self.database(Format::Quorate), self.database(Format::Etcd));
-        match self.lacks_link(disk)?
-            && exists(disk, &link)?
-            && *map(disk, &link)? != *map(disk, &file)?
-        {
-            true => Err(Error::TwoDatabases(self.snap.clone())),
-            false => Ok(()),
+        if !self.lacks_link(disk)? {
+            return Ok(link);
         }
+        if !self.has_two_copies(disk)? {
+            return Ok(file);
+        }
+        if content(disk, &link)? == Content::Known(Format::Etcd) {
+            return Err(Error::TwoDatabases(self.snap.clone()));
+        }
+        two_copies::choose(disk, self, [&file, &link]).map(Path::to_owned)
     }
 
-    /// Leaves the database only the name of its format, as a conversion needs it.
-    pub(crate) fn unlink_database(&self, disk: &dyn Disk) -> Result<(), Error> {
+    /// Returns true if `db` is a database of Quorate, and `quorate.db` a file with other bytes.
+    fn has_two_copies(&self, disk: &dyn Disk) -> Result<bool, Error> {
         let (link, file) = (self.database(Format::Quorate), self.database(Format::Etcd));
-        self.check_one_database(disk)?;
-        if self.lacks_link(disk)?
-            || self.has_link(disk)? && self.has_database(disk, Format::Quorate)?
-        {
+        Ok(self.lacks_link(disk)?
+            && exists(disk, &link)?
+            && *map(disk, &link)? != *map(disk, &file)?)
+    }
+
+    /// Leaves the database only the name of its format, as a conversion needs it. Returns the new path of a second copy.
+    pub(crate) fn unlink_database(&self, disk: &dyn Disk) -> Result<Option<PathBuf>, Error> {
+        let (link, file) = (self.database(Format::Quorate), self.database(Format::Etcd));
+        let moved = match self.has_two_copies(disk)? {
+            true if self.find_database(disk)? == link => Some(self.move_aside(disk, &file)?),
+            true => Some(self.move_aside(disk, &link)?),
+            false => None,
+        };
+        if self.lacks_link(disk)? {
             self.rename(disk, &file, &link)?;
             // The rename does nothing if both are hard links to one file.
-            return remove_if_exists(disk, &file);
+            remove_if_exists(disk, &file)?;
+        } else if self.has_link(disk)? {
+            match self.has_database(disk, Format::Quorate)? {
+                true => self.rename(disk, &file, &link)?,
+                false => disk.remove_file(&link).map_err(io_error("remove", &link))?,
+            }
         }
-        if self.has_link(disk)? {
-            disk.remove_file(&link).map_err(io_error("remove", &link))?;
+        Ok(moved)
+    }
+
+    fn move_aside(&self, disk: &dyn Disk, path: &Path) -> Result<PathBuf, Error> {
+        let aside = |number: u64| self.snap.join(format!("quorate.db.copy.{number}"));
+        let mut number = 1;
+        while exists(disk, &aside(number))? {
+            number += 1;
         }
-        Ok(())
+        self.rename(disk, path, &aside(number))?;
+        Ok(aside(number))
     }
 
     pub(crate) fn has_link(&self, disk: &dyn Disk) -> Result<bool, Error> {
@@ -145,16 +183,17 @@ fn content(disk: &dyn Disk, path: &Path) -> Result<Content, Error> {
     if !exists(disk, path)? {
         return Ok(Content::Missing);
     }
-    let mut head = [0; 20];
     // Whoever opens an unreadable file reports the error, or repairs it.
-    Ok(
-        match disk
-            .open(path, OpenMode::Read)
-            .and_then(|file| read_exact_at(&*file, &mut head, 0))
-        {
-            Ok(()) if head.starts_with(QUORATE_MAGIC) => Content::Known(Format::Quorate),
-            Ok(()) if head.ends_with(&BBOLT_MAGIC) => Content::Known(Format::Etcd),
-            _ => Content::Unknown,
-        },
-    )
+    let Ok(file) = disk.open(path, OpenMode::Read) else {
+        return Ok(Content::Unknown);
+    };
+    let has = |at: u64, magic: &[u8]| {
+        let mut found = vec![0; magic.len()];
+        read_exact_at(&*file, &mut found, at).is_ok() && found == magic
+    };
+    Ok(match QUORATE_HEADERS_AT.map(|at| has(at, QUORATE_MAGIC)) {
+        [false, _] if has(16, &BBOLT_MAGIC) => Content::Known(Format::Etcd),
+        [false, false] => Content::Unknown,
+        _ => Content::Known(Format::Quorate),
+    })
 }

@@ -98,14 +98,11 @@ impl Directories {
     /// Returns the format of the database, Quorate's if there are both; without a database, that of the log. `None` if there is
     /// neither a database nor a log.
     pub(crate) fn format(&self, disk: &dyn Disk) -> Result<Option<Format>, Error> {
-        if self.has_database(disk, Format::Quorate)? {
+        if self.has_database(disk, Format::Quorate)? || self.lacks_link(disk)? {
             return Ok(Some(Format::Quorate));
         }
         if self.has_database(disk, Format::Etcd)? {
             return Ok(Some(Format::Etcd));
-        }
-        if self.lacks_link(disk)? {
-            return Err(Error::LinkMissing(self.database(Format::Quorate)));
         }
         self.log_format(disk)
     }

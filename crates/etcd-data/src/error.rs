@@ -69,12 +69,12 @@ pub enum Error {
         /// Database of Quorate.
         quorate: PathBuf,
     },
-    /// `db` and `quorate.db` in this directory are different databases of Quorate.
+    /// `db` and `quorate.db` in this directory belong to different members or lineages.
     #[error(
         "there are two databases in {0}, db and quorate.db; move away the one that does not belong to the WAL"
     )]
     TwoDatabases(PathBuf),
-    /// The database lacks the link with this path.
+    /// The database lacks the link with this path. This is not returned any more, since nothing needs the link.
     #[error("the link to the database is missing; run `ln -s db {0}`")]
     LinkMissing(PathBuf),
     /// A database of etcd has replaced the one that belongs to Quorate's log.

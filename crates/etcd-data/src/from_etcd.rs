@@ -69,6 +69,12 @@ pub enum Progress<'a> {
         /// Number of all rows.
         rows_total: u64,
     },
+    /// A copy of the directory had two states of Quorate's database, and one was moved aside.
+    #[doc(hidden)]
+    MovedSecondCopy {
+        /// Its new path.
+        path: &'a std::path::Path,
+    },
 }
 
 /// Result of [`take_over`].
@@ -124,7 +130,9 @@ pub fn take_over_if(
 ) -> Result<Option<TakeOver>, Error> {
     if dirs.lacks_link(&**disk)? {
         let _locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
-        dirs.unlink_database(&**disk)?;
+        if let Some(path) = &dirs.unlink_database(&**disk)? {
+            progress(Progress::MovedSecondCopy { path });
+        }
     }
     if complete_interrupted(&**disk, dirs, || progress(Progress::Completing))?.is_none()
         && !dirs.has_database(&**disk, Format::Etcd)?
@@ -198,7 +206,7 @@ pub fn check_take_over(
     options: &Options,
     check: &Check<'_>,
 ) -> Result<Option<(MemberState, u64)>, Error> {
-    dirs.check_one_database(disk)?;
+    dirs.find_database(disk)?;
     if exists(disk, &Journal::path(dirs))?
         || dirs.lacks_link(disk)?
         || find_format(disk, dirs)? != Some(Format::Etcd)

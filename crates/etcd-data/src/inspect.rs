@@ -67,7 +67,11 @@ pub enum StartAction {
 pub fn inspect(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<Inspection, Error> {
     let is_converting = exists(&**disk, &Journal::path(dirs))?;
     let format = dirs.format(&**disk)?.filter(|_| !is_converting);
-    let database_bytes = match format.map(|format| dirs.database(format)) {
+    let name = match dirs.lacks_link(&**disk)? {
+        true => format.and(Some(Format::Etcd)),
+        false => format,
+    };
+    let database_bytes = match name.map(|name| dirs.database(name)) {
         Some(path) if exists(&**disk, &path)? => file_bytes(&**disk, &path)?,
         _ => 0,
     };
@@ -125,13 +129,13 @@ fn restart_action(
     dirs: &Directories,
     inspection: &mut Inspection,
 ) -> Result<StartAction, Error> {
-    let path = dirs.database(Format::Quorate);
+    let path = dirs.find_database(&**disk)?;
     let findings = match exists(&**disk, &path)? {
         true => find_damage(disk, &path),
         false => Findings::default(),
     };
     inspection.damage = findings.texts;
-    let member = match StoppedMember::open(disk, dirs) {
+    let member = match StoppedMember::open(disk, dirs, &path) {
         Err(Error::StartFirst { .. }) => return Ok(StartAction::Recover),
         opened => opened?,
     };

@@ -115,7 +115,9 @@ pub fn drop_etcd_files(disk: &dyn Disk, dirs: &Directories) -> Result<Vec<KeptFi
 fn check_member(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
     let format = dirs.log_format(disk)?.ok_or_else(|| dirs.log_missing())?;
     let path = dirs.database(format);
-    if dirs.has_database(disk, format)? && file_bytes(disk, &path)? > 0 {
+    if dirs.has_database(disk, format)? && file_bytes(disk, &path)? > 0
+        || format == Format::Quorate && dirs.lacks_link(disk)?
+    {
         return Ok(());
     }
     let dir = dirs.data.clone();

@@ -269,7 +269,7 @@ pub fn salvage_to_snapshot(
     output: &mut dyn Write,
 ) -> Result<Salvaged, Error> {
     let _locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
-    let kept = dirs.database(Format::Quorate);
+    let kept = dirs.find_database(&**disk)?;
     // The stored commit index may lag behind acknowledged writes, so the entries after it count too.
     let (backend, salvaged) = recover(disk, dirs, &kept, temporary, true, |_| u64::MAX)?;
     let txn = backend.read().map_err(database_error(temporary))?;

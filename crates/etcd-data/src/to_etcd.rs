@@ -66,9 +66,12 @@ pub fn to_etcd(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<MemberState, 
     if find_format(&**disk, dirs)? != Some(Format::Quorate) {
         return Err(no_member());
     }
-    let member = StoppedMember::open(disk, dirs)?;
-    member.check_entries()?;
+    if dirs.lacks_link(&**disk)? {
+        dirs.unlink_database(&**disk)?;
+    }
     let path = dirs.database(Format::Quorate);
+    let member = StoppedMember::open(disk, dirs, &path)?;
+    member.check_entries()?;
     let txn = member.backend.read().map_err(database_error(&path))?;
     let image = BboltEncoder::open(txn).map_err(database_error(&path))?;
     let cluster = Cluster::restore(&member.backend, 0);
@@ -89,15 +92,18 @@ pub fn to_etcd(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<MemberState, 
 }
 
 impl StoppedMember {
-    /// Reads the log and opens the database through a copy-on-write view. Fails if they do not fit together.
-    pub(crate) fn open(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<Self, Error> {
+    /// Reads the log and opens the database at `path` through a copy-on-write view. Fails if they do not fit together.
+    pub(crate) fn open(
+        disk: &Arc<dyn Disk>,
+        dirs: &Directories,
+        path: &Path,
+    ) -> Result<Self, Error> {
         if dirs.segments(&**disk)?.is_empty() {
             return Err(dirs.log_missing());
         }
         let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(disk.clone()));
         let opened = Wal::open(view.clone(), &dirs.wal, quorate_wal::Options::default());
         let (_, mut log) = opened.map_err(Error::Wal)?;
-        let path = dirs.database(Format::Quorate);
         let mark = log.snapshot.unwrap_or_default();
         let too_old = |applied_index| {
             let received = [received_file(mark.index), image_file(mark.index)];
@@ -114,12 +120,12 @@ impl StoppedMember {
                 snapshot_index: mark.index,
             }
         };
-        if !exists(&**disk, &path)? {
+        if !exists(&**disk, path)? {
             return Err(too_old(0));
         }
-        let backend = Backend::open(view, &path, backend_options(log.identity, false));
-        let backend = backend.map_err(database_error(&path))?;
-        let summary = Summary::of_backend(&backend).map_err(database_error(&path))?;
+        let backend = Backend::open(view, path, backend_options(log.identity, false));
+        let backend = backend.map_err(database_error(path))?;
+        let summary = Summary::of_backend(&backend).map_err(database_error(path))?;
         let last_index = log.entries.last().map_or(mark.index, |entry| entry.index);
         if summary.index < mark.index {
             return Err(too_old(summary.index));

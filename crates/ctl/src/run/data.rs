@@ -40,7 +40,7 @@ pub(super) fn salvage(invocation: &Invocation) -> Outcome {
     let file = invocation.flags.string("snapshot");
     let salvaged = if file.is_empty() {
         check_owner(&data_dir.join("member"))?;
-        quorate_etcd_data::restore_link(&dirs).map_err(failure)?;
+        report_second_copy(quorate_etcd_data::restore_link(&dirs).map_err(failure)?);
         quorate_etcd_data::salvage(&disk(), &dirs, invocation.flags.bool("force"))
             .map_err(failure)?
     } else {
@@ -156,6 +156,17 @@ pub(super) fn to_etcd(invocation: &Invocation) -> Outcome {
     }
     print(text.as_bytes());
     Ok(())
+}
+
+/// Says where a second copy of the database was moved, if there was one.
+pub(super) fn report_second_copy(moved: Option<PathBuf>) {
+    if let Some(path) = moved {
+        let text = format!(
+            "Moved a second copy of the database to {}\n",
+            path.display()
+        );
+        print(text.as_bytes());
+    }
 }
 
 /// Runs `data export-log`: copies the log of a member in etcd's format.

@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 use quorate_backend::{Backend, DefragmentOptions, Options, Table};
 use quorate_core::quorate_mvcc::{self, HashKv, Store};
 use quorate_core::{BACKEND_FILE, Import, backend_path, import_image};
-use quorate_disk::RealDisk;
+use quorate_disk::{CopyOnWriteDisk, Disk, RealDisk};
 use quorate_etcd_data::{Directories, Format, defragment_etcd};
 use quorate_snap::ImageReader;
 
 use super::Invocation;
-use super::data::check_is_not_inside;
+use super::data::{check_is_not_inside, report_second_copy};
 use super::invocation::file_flag;
 use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
@@ -108,16 +108,19 @@ fn defragment(flags: &Flags) -> Outcome<(String, String)> {
 
 /// Returns the hash of the key history up to `--rev` in a backup, a database file or a data directory.
 fn hash_of_file(path: &Path, flags: &Flags) -> AnyResult<HashKv> {
-    let path = database_path(path);
+    let path = database_path(path)?;
     check_exists(&path)?;
+    let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(Arc::new(RealDisk)));
     let backend = match ImageReader::open(&RealDisk, &path) {
         Ok(image) => load_image(&image, &path)?,
-        Err(not_an_image) => open(&path, flags).map_err(|error| -> Box<dyn std::error::Error> {
-            match error {
-                quorate_backend::Error::ForeignFile { .. } => not_an_image.into(),
-                error => error.into(),
-            }
-        })?,
+        Err(not_an_image) => {
+            open(&view, &path, flags).map_err(|error| -> Box<dyn std::error::Error> {
+                match error {
+                    quorate_backend::Error::ForeignFile { .. } => not_an_image.into(),
+                    error => error.into(),
+                }
+            })?
+        }
     };
     let (store, _) = Store::restore(&backend, quorate_mvcc::Options::default())?;
     store
@@ -134,20 +137,20 @@ fn hash_of_file(path: &Path, flags: &Flags) -> AnyResult<HashKv> {
 
 /// Returns the database file that `path` means: the one in it if `path` is a data directory, Quorate's database if it is
 /// a missing `db` file of etcd next to that; otherwise `path` itself.
-fn database_path(path: &Path) -> PathBuf {
-    let sibling = path.with_file_name(BACKEND_FILE);
-    if path.is_dir() {
-        let dirs = Directories::new(path, None);
-        dirs.database(if is_etcds(&dirs) {
-            Format::Etcd
-        } else {
-            Format::Quorate
-        })
+fn database_path(path: &Path) -> AnyResult<PathBuf> {
+    let (dirs, sibling) = (
+        Directories::new(path, None),
+        path.with_file_name(BACKEND_FILE),
+    );
+    Ok(if path.is_dir() && is_etcds(&dirs) {
+        dirs.database(Format::Etcd)
+    } else if path.is_dir() {
+        dirs.find_database(&RealDisk)?
     } else if path.ends_with("db") && !path.exists() && sibling.exists() {
         sibling
     } else {
         path.to_owned()
-    }
+    })
 }
 
 /// Returns the directories of `--data-dir` if its database is still etcd's.
@@ -275,20 +278,26 @@ fn open_data_dir(flags: &Flags) -> AnyResult<Backend> {
         let dir = dir.display();
         return Err(format!("{dir} is still in etcd's format; use etcd's etcdutl").into());
     }
-    quorate_etcd_data::restore_link(&Directories::new(&dir, None))?;
+    report_second_copy(quorate_etcd_data::restore_link(&Directories::new(
+        &dir, None,
+    ))?);
     let path = backend_path(&dir);
     check_exists(&path)?;
-    Ok(open(&path, flags)?)
+    Ok(open(&(Arc::new(RealDisk) as Arc<dyn Disk>), &path, flags)?)
 }
 
 /// Opens a database. If it is in use and the program has the flag `--timeout`, waits that long, or without a limit for zero.
-fn open(path: &Path, flags: &Flags) -> Result<Backend, quorate_backend::Error> {
+fn open(
+    disk: &Arc<dyn Disk>,
+    path: &Path,
+    flags: &Flags,
+) -> Result<Backend, quorate_backend::Error> {
     let (timeout, begun) = (flags.duration("timeout"), Instant::now());
     let may_wait =
         || flags.kind("timeout").is_some() && (timeout.is_zero() || begun.elapsed() < timeout);
     loop {
         match Backend::open(
-            Arc::new(RealDisk),
+            Arc::clone(disk),
             path,
             Options {
                 create: false,

@@ -64,6 +64,7 @@ fn start_completes_the_names_after_an_upgrade_a_crash_or_a_copy() {
         "rm quorate.db",
         "rm quorate.db; ln db quorate.db",
         "rm quorate.db; cp db quorate.db",
+        "rm quorate.db; printf db > quorate.db",
     ] {
         sh(&setup, script);
         assert_eq!(session(&setup, &["get k"]), "k\nv\n", "{script}");
@@ -72,12 +73,61 @@ fn start_completes_the_names_after_an_upgrade_a_crash_or_a_copy() {
 }
 
 #[test]
-fn two_different_databases_are_both_kept() {
+fn offline_commands_read_a_copy_that_has_dropped_or_followed_the_link() {
     let setup = new_setup();
     session(&setup, &["put k old"]);
-    sh(&setup, "cp db copy");
+    sh(&setup, "cp db old");
     session(&setup, &["put k new"]);
-    sh(&setup, "mv copy quorate.db");
+    let dir = setup.data_dir().display().to_string();
+    let hash = ok(&setup, &format!("hashkv {dir}"));
+    for script in [
+        "rm quorate.db",
+        "cp old quorate.db",
+        "mv db quorate.db; cp old db",
+    ] {
+        sh(&setup, script);
+        let before = read_files(&snap(&setup));
+        assert_eq!(ok(&setup, &format!("hashkv {dir}")), hash, "{script}");
+        let described = ok(&setup, &format!("data inspect {dir} -w json"));
+        assert!(described.contains("\"revision\":3"), "{described}");
+        let saved = ok(
+            &setup,
+            &format!("data salvage {dir} --snapshot {dir}/saved"),
+        );
+        assert!(saved.contains("nothing is lost"), "{saved}");
+        fs::remove_file(setup.data_dir().join("saved")).unwrap();
+        assert!(read_files(&snap(&setup)) == before);
+    }
+    ok(&setup, &format!("data to-etcd {dir}"));
+    assert_eq!(session(&setup, &["get k"]), "k\nnew\n");
+}
+
+#[test]
+fn start_uses_the_better_of_two_states_and_keeps_the_other() {
+    for script in [
+        "rm quorate.db; cp old quorate.db",
+        "mv db quorate.db; cp old db",
+        // The newer one is cut off, and the WAL continues the older one.
+        "rm quorate.db; cp old quorate.db; truncate -s -4096 db; cp db old",
+    ] {
+        let setup = new_setup();
+        session(&setup, &["put k old"]);
+        sh(&setup, "cp db old");
+        session(&setup, &["put k new"]);
+        sh(&setup, script);
+        assert_eq!(session(&setup, &["get k"]), "k\nnew\n", "{script}");
+        sh(&setup, HAS_BOTH_NAMES);
+        sh(&setup, "cmp old quorate.db.copy.1");
+    }
+}
+
+#[test]
+fn two_databases_of_different_lineages_are_both_kept() {
+    let setup = new_setup();
+    session(&setup, &["put k old"]);
+    sh(&setup, "mv db ../../copy; cd ../..; rm -r member");
+    session(&setup, &["put k new"]);
+    sh(&setup, "mv ../../copy quorate.db");
     let before = read_files(&snap(&setup));
     assert_refused(&setup, &["there are two databases"]);
     assert!(read_files(&snap(&setup)) == before);

@@ -56,6 +56,9 @@ pub(crate) fn take_over(options: &Options, config: &Config) -> Result<(), Error>
         Progress::Completing => {
             tracing::warn!("data-dir" = %data_dir, "completing an interrupted conversion of the data directory");
         }
+        Progress::MovedSecondCopy { path } => {
+            tracing::warn!(path = %path.display(), "found a second copy of the database and moved it aside; you can remove it once the member is running");
+        }
         Progress::Checking => {
             tracing::info!("data-dir" = %data_dir, "found an etcd data directory; checking it");
         }

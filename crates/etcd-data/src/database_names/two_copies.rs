@@ -1,0 +1,75 @@
+//! Chooses between the two files that a copy of a running member's directory has if it followed the link.
+//!
+//! | the first row that applies | choice |
+//! |---|---|
+//! | their members differ, or a revision that both have | none |
+//! | one cannot be read at all | the other |
+//! | only the older one is intact, and the WAL continues it | the older one |
+//! | otherwise | the newer one |
+use std::path::Path;
+
+use quorate_backend::Error::{Corrupt, ForeignFile};
+use quorate_backend::{Scanned, Scanner};
+use quorate_disk::Disk;
+use quorate_wal::SalvagedLog;
+
+use crate::directories::Directories;
+use crate::error::{Error, database_error};
+use crate::salvage::continues;
+
+/// Returns the file to use, which is the first one if both are equally good.
+///
+/// # Errors
+/// [`Error::TwoDatabases`] if they are not two states of one database.
+pub(super) fn choose<'a>(
+    disk: &dyn Disk,
+    dirs: &Directories,
+    paths: [&'a Path; 2],
+) -> Result<&'a Path, Error> {
+    let refusal = || Error::TwoDatabases(dirs.snap.clone());
+    let [first, second] = paths.map(|path| readable(path, Scanner::read_identity(disk, path)));
+    if first?.zip(second?).is_some_and(|(a, b)| a != b) {
+        return Err(refusal());
+    }
+    let [first, second] = paths.map(|path| readable(path, Scanner::open(disk, path)));
+    let mut copies = match (first?, second?) {
+        (Some(first), Some(second)) => [(paths[0], first), (paths[1], second)],
+        (None, Some(_)) => return Ok(paths[1]),
+        (_, None) => return Ok(paths[0]),
+    };
+    copies.sort_by_key(|(_, copy)| std::cmp::Reverse(copy.applied().index));
+    let [(newer_path, mut newer), (older_path, mut older)] = copies;
+    if contradict(&mut newer, &mut older) {
+        return Err(refusal());
+    }
+    if newer.findings().is_empty() || !older.findings().is_empty() {
+        return Ok(newer_path);
+    }
+    let log = SalvagedLog::read(disk, &dirs.wal, None).map_err(Error::Wal)?;
+    let applied = older.applied();
+    let is_enough = applied == newer.applied()
+        || log.snapshot.index <= applied.index && continues(&log, applied);
+    Ok(if is_enough { older_path } else { newer_path })
+}
+
+/// Returns `None` if a read has failed because of the content of a file.
+fn readable<T>(path: &Path, read: Result<T, quorate_backend::Error>) -> Result<Option<T>, Error> {
+    match read {
+        Err(Corrupt { .. } | ForeignFile { .. }) => Ok(None),
+        read => read.map(Some).map_err(database_error(path)),
+    }
+}
+
+/// Returns true if two files have different changes at one revision.
+fn contradict(a: &mut Scanner, b: &mut Scanner) -> bool {
+    let mut revisions = Vec::new();
+    a.visit_keys(|scanned| {
+        if let Scanned::Row { revision, .. } = scanned {
+            revisions.push(revision);
+        }
+    });
+    revisions.into_iter().any(|revision| {
+        let both = b.record(revision).zip(a.record(revision));
+        both.is_some_and(|(b, a)| a != b)
+    })
+}

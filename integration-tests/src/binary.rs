@@ -110,7 +110,13 @@ impl Binary {
             })
             && self.predates_database_link()?
         {
-            std::fs::rename(link.with_file_name("db"), link)?;
+            let output = std::process::Command::new(Binary::quorate()?.quoratectl()?.path)
+                .args(["data", "downgrade"])
+                .arg(data_dir)
+                .output()?;
+            if !output.status.success() {
+                return Err(Failure::new(String::from_utf8_lossy(&output.stderr)));
+            }
         }
         Ok(())
     }

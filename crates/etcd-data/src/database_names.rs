@@ -20,6 +20,8 @@ use crate::directories::{
     Directories, ETCD_DATABASE_FILE, Format, exists, remove_if_exists, sync_dir,
 };
 use crate::error::{Error, io_error};
+use crate::from_etcd::find_format;
+use crate::journal::Journal;
 use crate::log_reader::map;
 
 mod two_copies;
@@ -74,6 +76,30 @@ pub fn restore_link(dirs: &Directories) -> Result<Option<PathBuf>, Error> {
     let moved = dirs.unlink_database(&RealDisk)?;
     link_database(dirs)?;
     Ok(moved)
+}
+
+/// Gives the database the one name that releases before 0.1.3 expect. The member may be running; its next start adds the link again.
+/// Returns the new path of a second copy.
+///
+/// # Errors
+/// [`Error::NoMember`], [`Error::Converting`], and those of [`restore_link`].
+///
+/// # Durability
+/// The name is durable when this returns.
+pub fn remove_link(dirs: &Directories) -> Result<Option<PathBuf>, Error> {
+    if exists(&RealDisk, &Journal::path(dirs))? {
+        return Err(Error::Converting(dirs.data.clone()));
+    }
+    if find_format(&RealDisk, dirs)? != Some(Format::Quorate) {
+        return Err(Error::NoMember {
+            dir: dirs.data.clone(),
+            format: Format::Quorate,
+        });
+    }
+    // With the link, one rename is all, and a running member finds the file under the same path as before.
+    let lock = || dirs.lock_existing(&RealDisk, OpenMode::ReadWrite);
+    let _locks = dirs.lacks_link(&RealDisk)?.then(lock).transpose()?;
+    dirs.unlink_database(&RealDisk)
 }
 
 impl Directories {

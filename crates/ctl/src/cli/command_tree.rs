@@ -21,6 +21,7 @@ pub(crate) enum Action {
     CheckPerf,
     Compaction,
     Completion,
+    DataDowngrade,
     DataDropEtcd,
     DataExportLog,
     DataInspect,

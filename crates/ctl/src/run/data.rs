@@ -158,6 +158,18 @@ pub(super) fn to_etcd(invocation: &Invocation) -> Outcome {
     Ok(())
 }
 
+/// Runs `data downgrade`: gives the database the name that releases before 0.1.3 expect.
+pub(super) fn downgrade(invocation: &Invocation) -> Outcome {
+    let (data_dir, dirs) = directories(invocation)?;
+    report_second_copy(quorate_etcd_data::remove_link(&dirs).map_err(failure)?);
+    let text = format!(
+        "Prepared {} for release 0.1.2 or earlier; the next start of a later release undoes this\n",
+        data_dir.display()
+    );
+    print(text.as_bytes());
+    Ok(())
+}
+
 /// Says where a second copy of the database was moved, if there was one.
 pub(super) fn report_second_copy(moved: Option<PathBuf>) {
     if let Some(path) = moved {

@@ -5,7 +5,7 @@
 //! | the scanner recovers all rows | an exact copy | none |
 //! | the WAL has all entries from the first on | [rebuilt](rebuild) | none |
 //! | the WAL begins before the lost changes | the [replayed](replay) keys | history |
-//! | only keys and values are lost | the readable keys | history, and the reported keys and revisions |
+//! | only keys and values are lost | the readable keys, and those of an [earlier state](earlier) | history, and the reported keys and revisions |
 use std::io::{self, Read as _, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,10 +23,12 @@ use crate::from_etcd::find_format;
 use crate::journal::Journal;
 
 mod copy;
+mod earlier;
 mod rebuild;
 mod replay;
 
 use copy::{copy_all, copy_current};
+use earlier::EarlierState;
 pub(crate) use rebuild::continues;
 
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
@@ -235,18 +237,21 @@ fn copy_without_history(
     new: &Path,
 ) -> Result<Salvaged, Error> {
     let (scratch, applied) = (new.with_file_name(REPLAY_FILE), scanner.applied().index);
-    remove_if_exists(&**disk, &scratch)?;
-    let copied = replay::replay(
-        disk,
-        replay::entries_up_to(log, applied),
-        scanner,
-        &rows,
-        &scratch,
-    )
-    .map_err(|error| io_error("apply the WAL to", &scratch)(io::Error::other(error)))
-    .and_then(|mut replayed| {
-        copy_current(disk, scanner, replayed.as_mut(), rows, new).map_err(database_error(new))
-    });
+    let failed = |error| io_error("apply the WAL to", &scratch)(io::Error::other(error));
+    let copy = || {
+        remove_if_exists(&**disk, &scratch)?;
+        let entries = replay::entries_up_to(log, applied);
+        let mut replayed =
+            replay::replay(disk, entries, scanner, &rows, &scratch).map_err(failed)?;
+        let mut earlier = None;
+        if replayed.is_none() {
+            remove_if_exists(&**disk, &scratch)?;
+            earlier = EarlierState::rebuild(disk, log, scanner, &rows, &scratch).map_err(failed)?;
+        }
+        copy_current(disk, scanner, replayed.as_mut(), earlier, rows, new)
+            .map_err(database_error(new))
+    };
+    let copied = copy();
     remove_if_exists(&**disk, &scratch)?;
     let mut salvaged = copied?;
     // The copy has no history, so such a transaction fails when it is applied again.

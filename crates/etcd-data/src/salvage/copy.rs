@@ -10,6 +10,7 @@ use quorate_backend::{
 };
 use quorate_disk::Disk;
 
+use super::earlier::EarlierState;
 use super::{BATCH_BYTES, MARK_KEY, Salvaged, decode_mark};
 use crate::database::COMPACTION_KEYS;
 
@@ -30,7 +31,7 @@ pub(super) fn copy_all(
         } => rows.push((revision, tombstone)),
         Scanned::Gap { .. } => has_gap = true,
     });
-    if !append(scanner, &backend, rows)?.is_empty() || has_gap {
+    if !append(&backend, rows, |revision| scanner.record(revision))?.is_empty() || has_gap {
         let source = std::io::Error::other("rows that were readable could not be read again");
         let path = path.to_owned();
         return Err(Error::Io { path, source });
@@ -42,21 +43,23 @@ pub(super) fn copy_all(
     })
 }
 
-/// Writes a new database with the current version of each key, and with `other_rows`. The keys come from `replayed` if there is one.
+/// Writes a new database with the current version of each key, and with `other_rows`. The keys come from `replayed` if there is one,
+/// and lost rows from `earlier`.
 pub(super) fn copy_current(
     disk: &Arc<dyn Disk>,
     scanner: &mut Scanner,
     replayed: Option<&mut Scanner>,
+    earlier: Option<EarlierState>,
     mut other_rows: Vec<TableRow>,
     path: &Path,
 ) -> Result<Salvaged, Error> {
     let (backend, applied) = (create(disk, scanner, path)?, scanner.applied());
-    let mut salvaged = copy_keys(replayed.unwrap_or(scanner), &backend, i64::MAX)?;
+    let mut salvaged = copy_keys(replayed.unwrap_or(scanner), earlier, &backend, i64::MAX)?;
     salvaged.revision = salvaged.revision.max(compact_revision(&other_rows));
-    let earlier = other_rows
+    let previous = other_rows
         .iter()
         .find(|(table, key, _)| *table == Table::Meta && key == MARK_KEY);
-    let mark = earlier
+    let mark = previous
         .map_or(0, |(_, _, value)| decode_mark(value))
         .max(applied.index)
         .saturating_add(1);
@@ -74,13 +77,16 @@ pub(super) fn copy_current(
 /// Copies the keys as they were at revision `end` to an empty database.
 pub(super) fn copy_keys(
     scanner: &mut Scanner,
+    mut earlier: Option<EarlierState>,
     backend: &Backend,
     end: i64,
 ) -> Result<Salvaged, Error> {
     let mut salvaged = Salvaged::default();
-    let mut current = current_versions(scanner, end, &mut salvaged);
+    let mut current = current_versions(scanner, earlier.as_ref(), end, &mut salvaged);
     let rows = current.keys().map(|revision| (*revision, false));
-    let lost = append(scanner, backend, rows)?;
+    let lost = append(backend, rows, |revision| {
+        (scanner.record(revision)).or_else(|| earlier.as_mut()?.scanner.record(revision))
+    })?;
     salvaged.lost_keys =
         Vec::from_iter(lost.iter().filter_map(|revision| current.remove(revision)));
     salvaged.lost_keys.sort();
@@ -97,14 +103,14 @@ fn create(disk: &Arc<dyn Disk>, scanner: &Scanner, path: &Path) -> Result<Backen
 
 /// Copies rows, each given by its revision and whether it is a tombstone, to an empty database. Returns those that are lost.
 fn append(
-    scanner: &mut Scanner,
     backend: &Backend,
     rows: impl IntoIterator<Item = (Revision, bool)>,
+    mut read: impl FnMut(Revision) -> Option<Bytes>,
 ) -> Result<Vec<Revision>, Error> {
     backend.begin_bulk_load();
     let (mut batch, mut bytes, mut lost) = (Vec::new(), 0, Vec::new());
     for (revision, tombstone) in rows {
-        let Some(record) = scanner.record(revision) else {
+        let Some(record) = read(revision) else {
             lost.push(revision);
             continue;
         };
@@ -146,10 +152,19 @@ pub(super) fn compact_revision(rows: &[TableRow]) -> i64 {
 /// Returns each key that is not deleted at revision `end`, by the revision of its last readable change. Records the newest and the lost revisions.
 fn current_versions(
     scanner: &mut Scanner,
+    earlier: Option<&EarlierState>,
     end: i64,
     salvaged: &mut Salvaged,
 ) -> BTreeMap<Revision, Bytes> {
     let mut keys = BTreeMap::new();
+    let mut apply = |revision: Revision, key, tombstone| {
+        salvaged.revision = revision.main;
+        match tombstone {
+            true => keys.remove(&key),
+            false => keys.insert(key, revision),
+        };
+    };
+    let exact_revision = earlier.map_or(0, |earlier| earlier.exact_revision);
     scanner.visit_keys(|scanned| match scanned {
         Scanned::Row { revision, .. }
         | Scanned::Gap {
@@ -160,18 +175,20 @@ fn current_versions(
             revision,
             tombstone,
             key,
-        } => {
-            salvaged.revision = revision.main;
-            match tombstone {
-                true => keys.remove(&key),
-                false => keys.insert(key, revision),
-            };
-        }
+        } => apply(revision, key, tombstone),
         Scanned::Gap { after, before } => {
+            let known = earlier
+                .iter()
+                .flat_map(|e| e.changes_between(after, before));
+            known
+                .for_each(|(revision, (key, tombstone))| apply(*revision, key.clone(), *tombstone));
             // A transaction may have further changes in the gap, so the revision before it counts too.
             let last = before.map(|next| next.main - i64::from(next.sub == 0));
             let first = after.map_or(1, |previous| previous.main);
-            salvaged.lost_revisions.push((first, last));
+            if last.is_none_or(|last| last > exact_revision) {
+                let first = first.max(exact_revision + 1);
+                salvaged.lost_revisions.push((first, last));
+            }
         }
     });
     keys.into_iter()

@@ -30,6 +30,22 @@ pub(super) fn rebuild(
     path: &Path,
 ) -> Result<Option<Salvaged>, AnyError> {
     let last = wanted.map_or(log.hard_state.commit, |wanted| wanted.index);
+    let rebuilt = rebuild_up_to(disk, log, last, path)?;
+    let same = rebuilt.filter(|(applied, _)| wanted.is_none_or(|wanted| *applied == wanted));
+    Ok(same.map(|(_, salvaged)| salvaged))
+}
+
+/// Applies the log up to the index `last` to a new database at `path`. Returns its position and description, or `None` if the log
+/// lacks entries.
+///
+/// # Errors
+/// The new database cannot be written.
+pub(super) fn rebuild_up_to(
+    disk: &Arc<dyn Disk>,
+    log: &SalvagedLog,
+    last: u64,
+    path: &Path,
+) -> Result<Option<(Applied, Salvaged)>, AnyError> {
     let (Some(identity), Some(end)) = (log.identity, log.entries_after(0).last()) else {
         return Ok(None);
     };
@@ -50,8 +66,7 @@ pub(super) fn rebuild(
         ..Salvaged::default()
     };
     apply_up_to(&backend, log, last, &mut salvaged)?;
-    let is_same = wanted.is_none_or(|wanted| backend.applied() == wanted);
-    Ok(is_same.then_some(salvaged))
+    Ok(Some((backend.applied(), salvaged)))
 }
 
 /// Applies the entries that a database lacks, up to the index `last` or the first missing one, and updates its description.

@@ -49,7 +49,7 @@ pub(super) fn replay(
         return Ok(None);
     };
     let backend = Backend::open(Arc::clone(disk), path, Default::default())?;
-    let base = copy_keys(damaged, &backend, anchor)?;
+    let base = copy_keys(damaged, None, &backend, anchor)?;
     if !base.lost_keys.is_empty() || !base.lost_revisions.is_empty() {
         return Ok(None);
     }

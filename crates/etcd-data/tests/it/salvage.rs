@@ -346,3 +346,37 @@ fn garbage_in_the_database_costs_nothing_while_the_first_segment_exists() {
     let kinds = Member::crashed(true).check(Damage::Garbage, true);
     assert_eq!(kinds, ["end"].into());
 }
+
+#[test]
+fn wal_that_ends_before_the_database_restores_the_keys_that_it_has() {
+    /// A revision whose entry is in the first two segments.
+    const IN_WAL: i64 = 50;
+    let mut member = Member::crashed(true);
+    let segments = member.files.keys().filter(|path| **path != database());
+    for path in Vec::from_iter(segments.skip(2).cloned()) {
+        member.files.remove(&path);
+    }
+    assert!(!member.files.contains_key(&member.flushed_end.0));
+    member.changes.truncate(usize::try_from(FLUSHED).unwrap());
+    let mut expected = member.keys();
+    expected.retain(|_, (_, revision)| *revision <= IN_WAL);
+    let (mut places, mut repaired) = (member.places(), 0);
+    places.retain(|(path, _)| *path == database());
+    for place in places {
+        let (salvaged, found) = match to_snapshot(&member.damaged(place, Damage::Garbage)) {
+            Err(Error::NotSalvageable(_)) => continue,
+            // Without the position of the database, nothing shows that the WAL has lost its last segments.
+            Ok((salvaged, _)) if salvaged.is_rebuilt => continue,
+            result => result.unwrap(),
+        };
+        let place = format!("byte {}", place.1);
+        member.assert_reported(&salvaged, &found, &place);
+        // Without the branch above the keys, no row confirms the WAL.
+        if !found.0.is_empty() {
+            let is_kept = |(key, version)| found.0.get(key) == Some(version);
+            assert!(expected.iter().all(is_kept), "{place}: {salvaged:?}");
+            repaired += usize::from(!salvaged.has_history);
+        }
+    }
+    assert!(repaired >= 10, "{repaired}");
+}

@@ -1,0 +1,81 @@
+//! An earlier state of a damaged database, rebuilt from a WAL that has its first entry but ends before the database does.
+//!
+//! A slow copy has such a WAL if that was copied first. The state has the old rows that the database has lost.
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_backend::{Revision, Scanned, Scanner, Table, TableRow};
+use quorate_disk::Disk;
+use quorate_wal::SalvagedLog;
+
+use super::copy::compact_revision;
+use super::{AnyError, MARK_KEY, rebuild};
+
+/// The rebuilt database.
+pub(super) struct EarlierState {
+    pub(super) scanner: Scanner,
+    /// Revision up to which it replaces lost rows exactly. It is 0 if a compaction may hide a later deletion of its keys.
+    pub(super) exact_revision: i64,
+    /// The last change of each key, with true if it is a deletion.
+    last_changes: BTreeMap<Revision, (Bytes, bool)>,
+}
+
+impl EarlierState {
+    /// Rebuilds it at `path`. Returns `None`, and may leave a file, unless the readable rows of `damaged` confirm it.
+    pub(super) fn rebuild(
+        disk: &Arc<dyn Disk>,
+        log: &SalvagedLog,
+        damaged: &mut Scanner,
+        other_rows: &[TableRow],
+        path: &Path,
+    ) -> Result<Option<EarlierState>, AnyError> {
+        let end = log.entries_after(0).last().map_or(0, |entry| entry.index);
+        let last = end.min(log.hard_state.commit);
+        let was_salvaged = (other_rows.iter()).any(|row| row.0 == Table::Meta && row.1 == MARK_KEY);
+        if was_salvaged || last >= damaged.applied().index {
+            return Ok(None);
+        }
+        let Some((_, rebuilt)) = rebuild::rebuild_up_to(disk, log, last, path)? else {
+            return Ok(None);
+        };
+        let (mut scanner, mut keys, mut revisions) =
+            (Scanner::open(&**disk, path)?, BTreeMap::new(), Vec::new());
+        scanner.visit_keys(|scanned| {
+            if let Scanned::Row {
+                revision,
+                tombstone,
+                key,
+            } = scanned
+            {
+                keys.insert(key, (revision, tombstone));
+                revisions.push(revision);
+            }
+        });
+        let is_same = |revision| Some(damaged.record(revision)? == scanner.record(revision)?);
+        let mut comparisons = revisions.into_iter().filter_map(is_same).peekable();
+        if comparisons.peek().is_none() || !comparisons.all(|is_same| is_same) {
+            return Ok(None);
+        }
+        let is_exact = compact_revision(other_rows) <= rebuilt.revision;
+        let changes = keys.into_iter();
+        let changes = changes.map(|(key, (revision, tombstone))| (revision, (key, tombstone)));
+        Ok(Some(EarlierState {
+            scanner,
+            exact_revision: if is_exact { rebuilt.revision } else { 0 },
+            last_changes: changes.collect(),
+        }))
+    }
+
+    /// Returns the last changes of keys between two revisions, in order.
+    pub(super) fn changes_between(
+        &self,
+        after: Option<Revision>,
+        before: Option<Revision>,
+    ) -> impl Iterator<Item = (&Revision, &(Bytes, bool))> {
+        let [after, before] = [after, before].map(|bound| bound.map_or(Unbounded, Excluded));
+        self.last_changes.range((after, before))
+    }
+}

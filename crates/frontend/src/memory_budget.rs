@@ -23,8 +23,8 @@ const CONNECTION_DIVISOR: u32 = 4;
 /// ones behind them would have to wait as long.
 const QUEUED_KIB_MAX: u32 = 128 * 1024;
 
-/// Part of the budget for each read that may wait for it, in KiB. A waiting read takes about 2 KiB of other memory.
-const KIB_PER_WAITING_READ: usize = 4;
+/// Part of the budget for each read that may wait, in KiB. A waiting read takes about 2 KiB of other memory.
+const KIB_PER_WAITING_READ: u32 = 4;
 
 /// Interval at which waiting reservations poll for free memory.
 const BUDGET_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -53,8 +53,8 @@ pub struct MemoryBudget {
     kib: u32,
     /// One permit for each free KiB of the memory for whole responses.
     spare: Arc<Semaphore>,
-    /// One permit for each further read that may wait.
-    read_slots: Semaphore,
+    /// Number of [`WaitingRead`]s.
+    waiting_reads: AtomicU32,
     /// Start times of the reservations that wait for memory. **Limit:** one for each call.
     waiting: Mutex<BTreeMap<u64, Instant>>,
     next_wait_id: AtomicU64,
@@ -74,7 +74,7 @@ impl MemoryBudget {
             free: Arc::new(Semaphore::new(kib as usize)),
             kib,
             spare: Arc::new(Semaphore::new(spare_kib as usize)),
-            read_slots: Semaphore::new((kib as usize).div_ceil(KIB_PER_WAITING_READ)),
+            waiting_reads: AtomicU32::new(0),
             waiting: Mutex::default(),
             next_wait_id: AtomicU64::new(0),
         }
@@ -104,6 +104,8 @@ impl MemoryBudget {
 pub struct ConnectionUsage {
     budget: Arc<MemoryBudget>,
     reserved_kib: AtomicU32,
+    /// Number of its [`WaitingRead`]s.
+    waiting_reads: AtomicU32,
     /// Total number of their bytes sent so far; wraps around.
     sent: AtomicU64,
     /// Queue of the reservations that wait for the connection's share.
@@ -115,6 +117,7 @@ impl ConnectionUsage {
         Arc::new(Self {
             budget,
             reserved_kib: AtomicU32::new(0),
+            waiting_reads: AtomicU32::new(0),
             sent: AtomicU64::new(0),
             turn: tokio::sync::Mutex::new(()),
         })
@@ -158,14 +161,16 @@ impl ConnectionUsage {
         Some(MemoryPermit::new(permit.ok()?, self.clone()))
     }
 
-    /// Does the same as [`Self::reserve`] for a new read. If too many reads wait, it fails with "too many requests", unless the
-    /// connection has no other large response.
-    pub async fn reserve_for_read(self: &Arc<Self>, kib: u32) -> Result<MemoryPermit, Status> {
-        let slot = self.budget.read_slots.try_acquire();
-        if slot.is_err() && self.has_memory() {
-            return Err(Status::REQUEST_TOO_MANY_REQUESTS);
+    /// Counts a read that waits for the file or for memory. If too many wait in the server, it fails with "too many requests",
+    /// unless it is the only one of its connection.
+    pub fn begin_waiting_read(self: &Arc<Self>) -> Result<WaitingRead, Status> {
+        let of_server = self.budget.waiting_reads.fetch_add(1, Ordering::Relaxed);
+        let of_connection = self.waiting_reads.fetch_add(1, Ordering::Relaxed);
+        let read = WaitingRead(self.clone());
+        match of_connection == 0 || of_server < self.budget.kib / KIB_PER_WAITING_READ {
+            true => Ok(read),
+            false => Err(Status::REQUEST_TOO_MANY_REQUESTS),
         }
-        self.reserve(kib).await
     }
 
     /// Reserves memory for a response. First waits for the client to read other responses of the connection. Then waits for
@@ -195,6 +200,17 @@ impl ConnectionUsage {
             }
             tokio::time::sleep(BUDGET_POLL_INTERVAL).await;
         }
+    }
+}
+
+/// Counts a waiting read while it exists.
+#[derive(Debug)]
+pub struct WaitingRead(Arc<ConnectionUsage>);
+
+impl Drop for WaitingRead {
+    fn drop(&mut self) {
+        self.0.waiting_reads.fetch_sub(1, Ordering::Relaxed);
+        self.0.budget.waiting_reads.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -357,19 +373,17 @@ mod tests {
         assert!(budget.waiting.lock().is_empty() && !budget.is_low());
     }
 
-    #[tokio::test]
-    async fn full_queue_rejects_reads_except_the_first_of_a_connection() {
-        let budget = Arc::new(MemoryBudget::new(2 * KIB_PER_WAITING_READ * 1024));
+    #[test]
+    fn too_many_waiting_reads_are_rejected_except_the_first_of_a_connection() {
+        let budget = Arc::new(MemoryBudget::new(2 * KIB_PER_WAITING_READ as usize * 1024));
         let [own, other] = [(); 2].map(|()| ConnectionUsage::new(budget.clone()));
-        let unread = own.try_reserve(2 * KIB_PER_WAITING_READ * 1024).unwrap();
-        let mut waiting = [(); 2].map(|()| Box::pin(own.reserve_for_read(1)));
-        assert!(waiting.iter_mut().all(|read| read.now_or_never().is_none()));
-        let rejected = own.reserve_for_read(1).now_or_never().unwrap();
-        assert_eq!(rejected.unwrap_err(), Status::REQUEST_TOO_MANY_REQUESTS);
-        let mut first = Box::pin(other.reserve_for_read(1));
-        assert!(first.as_mut().now_or_never().is_none());
-        drop((unread, waiting));
-        assert!(first.await.is_ok() && own.reserve_for_read(1).await.is_ok());
+        let waiting = [(); 2].map(|()| own.begin_waiting_read().unwrap());
+        let rejected = own.begin_waiting_read().unwrap_err();
+        assert_eq!(rejected, Status::REQUEST_TOO_MANY_REQUESTS);
+        let _first = other.begin_waiting_read().unwrap();
+        assert!(other.begin_waiting_read().is_err());
+        drop(waiting);
+        assert!(other.begin_waiting_read().is_ok());
     }
 
     #[tokio::test]

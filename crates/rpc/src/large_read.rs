@@ -54,7 +54,7 @@ impl LargeRead {
     ///
     /// Safe.
     pub(crate) async fn reserve(pool: &BlockingPool) -> Result<MemoryPermit, Status> {
-        pool.usage.reserve_for_read(kib(RESERVED_BYTES)).await
+        pool.usage.reserve(kib(RESERVED_BYTES)).await
     }
 
     /// Pins a revision by calling `pin`, and measures the response at that revision. Waits for more memory if it has much to

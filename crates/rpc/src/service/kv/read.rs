@@ -173,8 +173,12 @@ pub(super) fn read_inline_or_on_pool(
     let read = permitted.map(|()| request.read_small(&context.reader(), view, limit));
     let result = match read {
         Ok(Err(error)) if error.would_block() || matches!(error, Error::TooLarge) => {
-            let (context, request) = (context.clone(), Arc::new(request));
             let pool = context.pool(call);
+            let waiting = match pool.usage.begin_waiting_read() {
+                Ok(waiting) => waiting,
+                Err(status) => return UnaryResponse::Now(Err(status)),
+            };
+            let (context, request) = (context.clone(), Arc::new(request));
             let small = error
                 .would_block()
                 .then(|| read_file(&context, call, request.clone()));
@@ -185,6 +189,7 @@ pub(super) fn read_inline_or_on_pool(
                     }
                     Some(read) => read.and_then(|read| Ok(read?)),
                 };
+                drop(waiting);
                 let result = read.and_then(|read| recheck_auth(&context, &identity, read));
                 request.record(&context, begun, result)
             });

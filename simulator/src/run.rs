@@ -90,7 +90,7 @@ pub const V2_SEEDS_FROM: u64 = 1_000_000_000_000;
 /// Runs a seed with the workload that belongs to it.
 pub fn run_seed(seed: u64, options: &ShrinkOptions, trace: Trace) -> Report {
     if (crate::ARCHIVE_SEEDS_FROM..HEALING_SEEDS_FROM).contains(&seed) {
-        return crate::archive::run_seed(seed);
+        return crate::archive::run_seed(seed, trace);
     } else if seed >= crate::SHADOW_SEEDS_FROM {
         return crate::shadow::run_seed(seed, trace);
     }

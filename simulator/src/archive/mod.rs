@@ -28,7 +28,7 @@ use self::faulty_store::FaultyStore;
 use self::history::{History, SETTINGS};
 use crate::check::Violation;
 use crate::coverage::Coverage;
-use crate::{Random, Report, RunResult};
+use crate::{Random, Report, RunResult, Trace};
 
 /// First seed of this world.
 pub const ARCHIVE_SEEDS_FROM: u64 = 2_000_000_000_000;
@@ -70,12 +70,15 @@ struct Run {
 }
 
 /// Runs one seed.
-pub(crate) fn run_seed(seed: u64) -> Report {
+pub(crate) fn run_seed(seed: u64, mut trace: Trace) -> Report {
     let mut run = Run::new(seed);
     let ended = run
         .run()
         .map_or_else(RunResult::Violated, |()| RunResult::Clean);
     let objects = run.store.inner.objects().clone();
+    for (name, bytes) in &objects {
+        trace.write_line(run.now_ms, &format!("{name}: {} bytes", bytes.len()));
+    }
     let bytes = objects.keys().flat_map(|name| name.bytes());
     Report {
         seed,
@@ -88,7 +91,7 @@ pub(crate) fn run_seed(seed: u64) -> Report {
         committed: run.clusters.iter().map(|c| c.history.last_index()).sum(),
         faults: run.store.faults().count,
         coverage: run.coverage.clone(),
-        lines: Vec::new(),
+        lines: trace.lines(),
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Instant;
 use futures_util::future::OptionFuture;
 use quorate_auth::Identity;
 use quorate_core::{MemberStatus, OpCounts};
+use quorate_frontend::memory_budget::{QueuedRead, ReadQueue};
 use quorate_frontend::send_buffer::Room;
 use quorate_frontend::{Call, Message, Status, UnaryResponse};
 use quorate_mvcc::{Error, PinnedRead, ReadLimit, Reader, TxnResult};
@@ -174,8 +175,12 @@ pub(super) fn read_inline_or_on_pool(
     let result = match read {
         Ok(Err(error)) if error.would_block() || matches!(error, Error::TooLarge) => {
             let pool = context.pool(call);
-            let waiting = match pool.usage.begin_waiting_read() {
-                Ok(waiting) => waiting,
+            let queue = match error.would_block() {
+                true => ReadQueue::File,
+                false => ReadQueue::Large,
+            };
+            let queued = match pool.usage.queue_read(queue) {
+                Ok(queued) => queued,
                 Err(status) => return UnaryResponse::Now(Err(status)),
             };
             let (context, request) = (context.clone(), Arc::new(request));
@@ -183,13 +188,15 @@ pub(super) fn read_inline_or_on_pool(
                 .would_block()
                 .then(|| read_file(&context, call, request.clone()));
             return UnaryResponse::later(async move {
+                let large = |queued| Box::pin(read_large(&context, &pool, queued, request.clone()));
                 let read = match OptionFuture::from(small).await {
-                    None | Some(Ok(Err(Error::TooLarge))) => {
-                        Box::pin(read_large(&context, &pool, request.clone())).await
+                    None => large(queued).await,
+                    Some(Ok(Err(Error::TooLarge))) => {
+                        drop(queued);
+                        large(pool.usage.queue_read(ReadQueue::Large)?).await
                     }
                     Some(read) => read.and_then(|read| Ok(read?)),
                 };
-                drop(waiting);
                 let result = read.and_then(|read| recheck_auth(&context, &identity, read));
                 request.record(&context, begun, result)
             });
@@ -225,6 +232,7 @@ fn read_file<R: ReadRequest>(
 async fn read_large<R: ReadRequest>(
     context: &Context,
     pool: &BlockingPool,
+    _queued: QueuedRead,
     request: Arc<R>,
 ) -> Result<(Message, R::Summary), Status> {
     let permit = LargeRead::reserve(pool).await?;

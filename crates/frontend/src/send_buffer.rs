@@ -273,7 +273,7 @@ impl ByteBudget {
     pub(crate) fn room(&self) -> Room {
         match (self.has_room(), self.bytes.get()) {
             (true, _) => Room::Enough,
-            (false, 0) => Room::OneTinyResponse,
+            (false, ..TINY_RESPONSE_BYTES) => Room::OneTinyResponse,
             (false, _) => Room::None,
         }
     }
@@ -386,14 +386,17 @@ impl ByteBudget {
     }
 }
 
+/// Largest response that needs no reserved memory while memory is short, in bytes.
+pub const TINY_RESPONSE_BYTES: usize = 16 * 1024;
+
 /// Room of a connection for responses without reserved memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Room {
     /// It is within all limits.
     Enough,
-    /// Memory is short, but its client has read everything, and so does not wait for others.
+    /// Memory is short, but it has less than one such response unread, and so does not wait for others.
     OneTinyResponse,
-    /// Memory is short, and it has unread responses.
+    /// Memory is short, and it has more unread responses.
     None,
 }
 

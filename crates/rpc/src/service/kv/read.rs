@@ -7,7 +7,7 @@ use futures_util::future::OptionFuture;
 use quorate_auth::Identity;
 use quorate_core::{MemberStatus, OpCounts};
 use quorate_frontend::memory_budget::{QueuedRead, ReadQueue};
-use quorate_frontend::send_buffer::Room;
+use quorate_frontend::send_buffer::{Room, TINY_RESPONSE_BYTES};
 use quorate_frontend::{Call, Message, Status, UnaryResponse};
 use quorate_mvcc::{Error, PinnedRead, ReadLimit, Reader, TxnResult};
 use quorate_proto::etcdserverpb as pb;
@@ -22,7 +22,7 @@ use crate::service::read_metrics;
 
 /// Limit of a small read while unread responses take much memory. Larger reads then wait for memory of their own.
 const TINY_READ: ReadLimit = ReadLimit {
-    bytes_max: 16 * 1024,
+    bytes_max: TINY_RESPONSE_BYTES,
     ..SMALL_READ
 };
 

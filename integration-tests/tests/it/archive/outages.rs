@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
+use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Client, Random};
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse};
 
@@ -166,22 +167,27 @@ fn follower_that_has_caught_up_by_a_snapshot_leaves_the_archive_to_the_leader() 
     let _turn = share_machine();
     let site = Site::in_directory();
     let url = format!("--backup-url={}", site.url);
-    // Only the first entries of each writer are stored within the test.
-    let flags = [&url, "--backup-interval=10m", SHORT_LOG[1], SHORT_LOG[2]];
+    // The writer is killed before its second segment is due.
+    let flags = [&url, "--backup-interval=20s", SHORT_LOG[1], SHORT_LOG[2]];
     let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &flags);
     let mut cluster = Cluster::start(&setup).unwrap();
     site.wait_archived(1);
-    let leader = cluster.wait_leader().unwrap();
-    let mut followers = cluster.places();
-    followers.retain(|place| *place != leader);
-    followers.sort_by_key(|place| cluster.id(*place));
-    let [writer, follower] = followers[..] else {
-        panic!("there are two followers");
+    let writes = |place: &Place| {
+        let log = fs::read_to_string(cluster.member(*place).log_path()).unwrap();
+        let last = log
+            .lines()
+            .rfind(|line| line.contains("role as archive writer"));
+        last.is_some_and(|line| line.contains(r#""writes":true"#))
     };
-    wait_for_line(&cluster, writer, &["role as archive writer changed"]);
+    let (leader, writer, follower) = eventually("one follower that writes", || {
+        let (leader, mut followers) = (cluster.wait_leader()?, cluster.places());
+        followers.retain(|place| *place != leader);
+        match followers.into_iter().partition::<Vec<_>, _>(writes) {
+            (writers, others) if writers.len() == 1 => Ok((leader, writers[0], others[0])),
+            _ => Err(cluster.failure("the roles")),
+        }
+    });
     let endpoint = cluster.member(leader).endpoint();
-    site.ctl(&endpoint, "put /a 1").unwrap();
-    site.wait_archived(2);
     cluster.kill(follower).unwrap();
     for _ in 0..30 {
         site.ctl(&endpoint, "put /a 2").unwrap();
@@ -189,6 +195,6 @@ fn follower_that_has_caught_up_by_a_snapshot_leaves_the_archive_to_the_leader() 
     cluster.start_with(follower, &[]).unwrap();
     wait_for_line(&cluster, follower, &["applied snapshot"]);
     cluster.kill(writer).unwrap();
-    site.wait_archived(32);
-    site.backup("restore out.db --to-revision 10").unwrap();
+    site.wait_archived(31);
+    site.backup("restore out.db --to-revision 29").unwrap();
 }

@@ -293,8 +293,6 @@ impl Planner {
             && flags.set_aside.is_none();
         let (place, voters, wait) = self.place(survey, waited_ms);
         let (repair, source) = self.repair(survey, waited_ms, now);
-        let is_barred =
-            flags.missing_volume.is_some() || !facts.repairs.allows(Fault::Loss, now.unix_ms);
         let situation = Situation {
             last: self.last,
             content: facts.content,
@@ -304,11 +302,7 @@ impl Planner {
             restores: founding::restores(survey, self.has_archive),
             force: self.force(survey, waited_ms),
             repair,
-            rejoin: match (flags.rejoins, is_barred) {
-                (false, _) => Rejoin::Off,
-                (true, false) => Rejoin::On,
-                (true, true) => Rejoin::Barred,
-            },
+            rejoin: Rejoin::of(flags, facts, now.unix_ms),
             others: answers.map_or(Others::Unasked, |_| survey.others()),
             history_match: survey.history_match_with(source, is_first),
             place,

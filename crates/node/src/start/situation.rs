@@ -2,7 +2,7 @@
 use quorate_core::FailureKind;
 
 use super::Flags;
-use crate::data_dir::{Content, Facts, Repairs, bootstrap};
+use crate::data_dir::{Content, Facts, Fault, Repairs, bootstrap};
 use crate::error::{Failure, JoinError, StartError, is_of_full_disk};
 
 /// All that the table decides by.
@@ -187,6 +187,18 @@ pub enum Shadowing {
     Arrived,
     /// It was promoted by force, and still has the source's revision.
     Forced,
+}
+
+impl Rejoin {
+    pub(super) fn of(flags: &Flags, facts: &Facts, unix_ms: u64) -> Self {
+        let is_barred =
+            flags.missing_volume.is_some() || !facts.repairs.allows(Fault::Loss, unix_ms);
+        match (flags.rejoins, is_barred) {
+            (false, _) => Self::Off,
+            (true, false) => Self::On,
+            (true, true) => Self::Barred,
+        }
+    }
 }
 
 impl Shadowing {

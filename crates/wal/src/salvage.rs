@@ -6,7 +6,7 @@
 //! | another damaged payload | only that record is missing |
 //! | another damaged header, a missing or foreign segment | a hole, which ends at the next intact header |
 //! | a record that continues another one than the previous | a hole to the end of the segment, whose bytes may be stale |
-//! | a torn write at the end | the log ends |
+//! | a torn write at the end | a hole, because zeros in an acknowledged record look the same |
 
 use crate::fields::{Fields, all_zero, file_len, memory_len, used_len};
 use crate::io_context::io_context;
@@ -132,6 +132,9 @@ impl SalvagedLog {
             if matches!(parsed, ParsedRecord::Empty | ParsedRecord::Torn)
                 && record::find_durability_proof(used(), at, seed, durable).is_none()
             {
+                if is_last && has_remains(used().get(memory_len(at)..).unwrap_or_default()) {
+                    self.add_hole();
+                }
                 return chain.map(|chain| (end, chain));
             }
             let Some(header) = header else {
@@ -211,6 +214,12 @@ impl SalvagedLog {
     fn truncate(&mut self, last: u64) {
         while self.entries.pop_if(|entry| entry.index > last).is_some() {}
     }
+}
+
+/// Returns true if the bytes after the last record are more than zeros with one flipped bit.
+fn has_remains(tail: &[u8]) -> bool {
+    let mut set = tail.iter().filter(|byte| **byte != 0);
+    set.next().is_some_and(|first| !first.is_power_of_two()) || set.next().is_some()
 }
 
 /// Returns the record header at an offset, after correcting a flipped bit in it or in the zeros that end the log.

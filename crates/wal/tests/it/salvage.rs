@@ -58,6 +58,19 @@ fn intact_log_has_what_opening_returns() {
 }
 
 #[test]
+fn zeros_in_the_last_record_leave_the_end_unknown() {
+    let entries = [entry(1, 1, filler(1, 100)), entry(1, 2, vec![7; 2_000])];
+    let disk = log_of(&entries);
+    let path = segments(&disk).pop().unwrap();
+    let mut bytes = disk.peek(&path).unwrap();
+    bytes[1024..1536].fill(0);
+    disk.poke(&path, bytes).unwrap();
+    let log = read(&disk);
+    assert_eq!(log.entries, entries[..1]);
+    assert!(log.has_unknown_end());
+}
+
+#[test]
 fn flipped_bit_costs_nothing() {
     let entries = sixty_entries();
     let disk = log_of(&entries);

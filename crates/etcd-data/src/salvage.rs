@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | the scanner recovers all rows | an exact copy | none |
 //! | the WAL has all entries from the first on | [rebuilt](rebuild) | none |
+//! | it ends early, and more than keys and values is lost | rebuilt up to its end | the later writes |
 //! | the WAL begins before the lost changes | the [replayed](replay) keys | history |
 //! | only keys and values are lost | the readable keys, and those of an [earlier state](earlier) | history, and the reported keys and revisions |
 use std::io::{self, Read as _, Write};
@@ -174,7 +175,7 @@ fn recover(
 ) -> Result<(Backend, Salvaged), Error> {
     use quorate_backend::Error::{Corrupt, ForeignFile};
     let unreadable = |source| Error::NotSalvageable(Box::new(source));
-    let scanner = match Scanner::open(&**disk, path) {
+    let mut scanner = match Scanner::open(&**disk, path) {
         opened @ (Ok(_) | Err(Corrupt { .. } | ForeignFile { .. })) => opened,
         Err(error) => return Err(unreadable(error)),
     };
@@ -185,11 +186,15 @@ fn recover(
     });
     let log = SalvagedLog::read(&**disk, &dirs.wal, owner).map_err(Error::Wal)?;
     let failed = |error| io_error("apply the WAL to", new)(io::Error::other(error));
-    let rebuilt = match &scanner {
+    let position = scanner.as_ref().ok().map(Scanner::applied);
+    let ends_early = position.is_some_and(|position| position.index > log.last_index);
+    let rebuilt = match &mut scanner {
         Ok(scanner) if scanner.is_complete() => None,
-        _ => {
-            let applied = scanner.as_ref().ok().map(Scanner::applied);
-            rebuild::rebuild(disk, &log, applied, new).map_err(failed)?
+        scanner => {
+            // Without the leases, users and members of the database, an earlier state is all that can be kept.
+            let is_unusable = ends_early && scanner.as_mut().is_ok_and(|s| s.other_rows().is_err());
+            let wanted = position.filter(|_| !is_unusable);
+            rebuild::rebuild(disk, &log, wanted, new).map_err(failed)?
         }
     };
     let mut salvaged = match rebuilt {
@@ -210,7 +215,7 @@ fn recover(
     let backend = Backend::open(Arc::clone(disk), new, quorate_backend::Options::default());
     let backend = backend.map_err(database_error(new))?;
     let applied = backend.applied();
-    salvaged.lacks_wal = !rebuild::completes(&log, applied);
+    salvaged.lacks_wal = ends_early || !rebuild::completes(&log, applied);
     // A later request on a lost key may change more or fewer keys than it did, and so shift all revisions after it.
     let has_loss = !salvaged.lost_keys.is_empty() || !salvaged.lost_revisions.is_empty();
     salvaged.may_reuse_revisions = salvaged.lacks_wal
@@ -221,6 +226,9 @@ fn recover(
         false => applied.index,
     };
     rebuild::apply_up_to(&backend, &log, last, &mut salvaged).map_err(failed)?;
+    if ends_early && salvaged.is_rebuilt {
+        salvaged.lost_revisions.push((salvaged.revision + 1, None));
+    }
     Ok((backend, salvaged))
 }
 

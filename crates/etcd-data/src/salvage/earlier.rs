@@ -17,14 +17,15 @@ use super::{AnyError, MARK_KEY, rebuild};
 /// The rebuilt database.
 pub(super) struct EarlierState {
     pub(super) scanner: Scanner,
-    /// Revision up to which it replaces lost rows exactly. It is 0 if a compaction may hide a later deletion of its keys.
+    /// Revision up to which it replaces lost rows exactly. It is 0 if no readable row confirms it, or if a compaction may hide a
+    /// later deletion of its keys.
     pub(super) exact_revision: i64,
     /// The last change of each key, with true if it is a deletion.
     last_changes: BTreeMap<Revision, (Bytes, bool)>,
 }
 
 impl EarlierState {
-    /// Rebuilds it at `path`. Returns `None`, and may leave a file, unless the readable rows of `damaged` confirm it.
+    /// Rebuilds it at `path`. Returns `None`, and may leave a file, if the readable rows of `damaged` contradict it.
     pub(super) fn rebuild(
         disk: &Arc<dyn Disk>,
         log: &SalvagedLog,
@@ -56,10 +57,11 @@ impl EarlierState {
         });
         let is_same = |revision| Some(damaged.record(revision)? == scanner.record(revision)?);
         let mut comparisons = revisions.into_iter().filter_map(is_same).peekable();
-        if comparisons.peek().is_none() || !comparisons.all(|is_same| is_same) {
+        let is_confirmed = comparisons.peek().is_some();
+        if !comparisons.all(|is_same| is_same) {
             return Ok(None);
         }
-        let is_exact = compact_revision(other_rows) <= rebuilt.revision;
+        let is_exact = is_confirmed && compact_revision(other_rows) <= rebuilt.revision;
         let changes = keys.into_iter();
         let changes = changes.map(|(key, (revision, tombstone))| (revision, (key, tombstone)));
         Ok(Some(EarlierState {

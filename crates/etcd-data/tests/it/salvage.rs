@@ -364,19 +364,15 @@ fn wal_that_ends_before_the_database_restores_the_keys_that_it_has() {
     places.retain(|(path, _)| *path == database());
     for place in places {
         let (salvaged, found) = match to_snapshot(&member.damaged(place, Damage::Garbage)) {
-            Err(Error::NotSalvageable(_)) => continue,
             // Without the position of the database, nothing shows that the WAL has lost its last segments.
-            Ok((salvaged, _)) if salvaged.is_rebuilt => continue,
+            Ok((salvaged, _)) if salvaged.is_rebuilt && !salvaged.lacks_wal => continue,
             result => result.unwrap(),
         };
         let place = format!("byte {}", place.1);
         member.assert_reported(&salvaged, &found, &place);
-        // Without the branch above the keys, no row confirms the WAL.
-        if !found.0.is_empty() {
-            let is_kept = |(key, version)| found.0.get(key) == Some(version);
-            assert!(expected.iter().all(is_kept), "{place}: {salvaged:?}");
-            repaired += usize::from(!salvaged.has_history);
-        }
+        let is_kept = |(key, version)| found.0.get(key) == Some(version);
+        assert!(expected.iter().all(is_kept), "{place}: {salvaged:?}");
+        repaired += usize::from(!salvaged.has_history);
     }
     assert!(repaired >= 10, "{repaired}");
 }

@@ -74,7 +74,7 @@ pub enum Error {
         "there are two databases in {0}, db and quorate.db; move away the one that does not belong to the WAL"
     )]
     TwoDatabases(PathBuf),
-    /// The database lacks the link with this path. This is not returned any more, since nothing needs the link.
+    /// The database lacks the link with this path. Nothing needs the link, so this exists only for programs that name it.
     #[error("the link to the database is missing; run `ln -s db {0}`")]
     LinkMissing(PathBuf),
     /// A database of etcd has replaced the one that belongs to Quorate's log.

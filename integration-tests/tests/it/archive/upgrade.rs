@@ -1,9 +1,17 @@
 //! Tests of an archive that an earlier release has begun. `cargo xtask upgrade` builds that release and runs them.
 
+use std::fs;
+
 use quorate_integration_tests::{Binary, ServerSetup};
 
 use super::{FAST, Site};
 use crate::upgrade::released;
+
+/// Returns true if the archive notes that a base was read back.
+fn has_verified_base(site: &Site) -> bool {
+    let mut notes = fs::read_dir(site.files("bases")[0].parent().unwrap()).unwrap();
+    notes.any(|note| note.unwrap().path().extension() == Some("verified".as_ref()))
+}
 
 #[test]
 #[ignore = "needs the last release: cargo xtask upgrade"]
@@ -11,6 +19,7 @@ fn archive_is_continued_by_the_upgraded_member_and_on_the_way_back() {
     let (site, current) = (Site::in_directory(), Binary::quorate().unwrap());
     let url = format!("--backup-url={}", site.url);
     let data_dir = site.dir.path().join("data");
+    let mut is_first_base_verified = None;
     for (revision, binary) in (2..).zip([&released(), &current, &released(), &current]) {
         let setup = ServerSetup::new(binary).unwrap().with_data_dir(&data_dir);
         let member = setup.with_args(&[&url, FAST]);
@@ -20,9 +29,15 @@ fn archive_is_continued_by_the_upgraded_member_and_on_the_way_back() {
             .unwrap();
         site.wait_archived(revision);
         server.terminate().unwrap();
+        is_first_base_verified.get_or_insert_with(|| has_verified_base(&site));
     }
-    // The release has not read its base back, so the first upgrade stores another one.
-    assert_eq!(site.files("bases").len(), 2);
+    // Releases before 0.1.3 do not read their base back, so the first upgrade stores another one.
+    let bases = if is_first_base_verified == Some(true) {
+        1
+    } else {
+        2
+    };
+    assert_eq!(site.files("bases").len(), bases);
     site.backup("verify").unwrap();
     for (moment, count) in [("--to-revision 2", 1), ("--to-revision 4", 3), ("", 4)] {
         let (restored, _server) = site.start_restored(&current, moment);

@@ -17,6 +17,8 @@ pub struct TimelineCatalog {
     pub histories: Vec<History>,
     /// Its bases, the oldest first.
     pub bases: Vec<BaseName>,
+    /// Those of them that were read back after they were stored, and still have that size.
+    verified: Vec<BaseName>,
     /// Bases whose size has changed since they were verified. They count as missing.
     pub(crate) damaged: Vec<(BaseName, Fault)>,
     /// Its segments with their sizes in bytes, ordered by their first index.
@@ -93,6 +95,7 @@ impl TimelineCatalog {
             timeline,
             histories: Vec::new(),
             bases: Vec::new(),
+            verified: Vec::new(),
             damaged: Vec::new(),
             segments: Vec::new(),
             notes: Vec::new(),
@@ -111,17 +114,7 @@ impl TimelineCatalog {
                 Name::Oldest(..) => {}
             }
         }
-        for (base, size_bytes) in bases {
-            match catalog
-                .verified_sizes(base)
-                .min_by_key(|bytes| bytes.abs_diff(size_bytes))
-            {
-                Some(bytes) if bytes != size_bytes => catalog
-                    .damaged
-                    .push((base, Fault::of_size(size_bytes, bytes))),
-                _ => catalog.bases.push(base),
-            }
-        }
+        catalog.add_bases(&bases);
         (catalog.bases).sort_by_key(|base| (base.end.position.index, base.end.time_ms));
         (catalog.segments).sort_by_key(|(name, _)| (name.from, name.end.position));
         catalog.notes.sort_unstable();
@@ -132,6 +125,28 @@ impl TimelineCatalog {
         }
         catalog.histories = histories;
         catalog
+    }
+
+    /// Adds the listed bases, and compares their sizes with the notes. A note has only an index and a time, which the bases of two
+    /// branches may share. So a note that fits one base says nothing about another.
+    fn add_bases(&mut self, listed: &[(BaseName, u64)]) {
+        let moment = |base: &BaseName| (base.end.position.index, base.end.time_ms);
+        for &(base, size_bytes) in listed {
+            let fits_another = |bytes: &u64| {
+                let mut twins = listed.iter().filter(|(b, _)| moment(b) == moment(&base));
+                *bytes != size_bytes && twins.any(|(_, twin_bytes)| twin_bytes == bytes)
+            };
+            let noted = self.verified_sizes(base).filter(|b| !fits_another(b));
+            match noted.min_by_key(|bytes| bytes.abs_diff(size_bytes)) {
+                Some(bytes) if bytes != size_bytes => {
+                    self.damaged.push((base, Fault::of_size(size_bytes, bytes)));
+                }
+                noted => {
+                    self.bases.push(base);
+                    self.verified.extend(noted.map(|_| base));
+                }
+            }
+        }
     }
 
     /// Lists the bases and the notes of a timeline, and leaves out its segments.
@@ -149,7 +164,7 @@ impl TimelineCatalog {
 
     /// Returns true if a base was read back after it was stored. Releases up to 0.1.2 did not do that.
     pub(crate) fn is_verified(&self, base: BaseName) -> bool {
-        self.verified_sizes(base).next().is_some()
+        self.verified.contains(&base)
     }
 
     fn verified_sizes(&self, BaseName { end, .. }: BaseName) -> impl Iterator<Item = u64> {

@@ -141,6 +141,8 @@ impl Check<'_> {
         looks_around: bool,
     ) -> Result<Option<Finding>, Error> {
         let mut catalog = TimelineCatalog::load_bases(self.archive, self.session.timeline)?;
+        let times = catalog.bases.iter().map(|base| base.end.time_ms);
+        self.session.latest_base_ms = times.max().unwrap_or(0);
         self.mark_suspects(&mut catalog, source, looks_around)?;
         self.update_notes(&catalog)?;
         let checks = &mut self.session.checks;

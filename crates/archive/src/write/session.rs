@@ -16,6 +16,8 @@ pub(super) struct Session {
     /// Descent of the timeline, if it is known.
     pub(super) descent: Option<Descent>,
     pub(super) checks: Checks,
+    /// Latest time of any base at the last check, in milliseconds since 1970. A former writer may have stored one late.
+    pub(super) latest_base_ms: u64,
     /// Revision and time after which the first put of a client must be noted.
     pub(super) awaits_put: Option<(i64, u64)>,
     builder: SegmentBuilder,
@@ -32,6 +34,7 @@ impl Session {
             log_bytes: tail.map_or(0, |tail| tail.log_bytes),
             descent: None,
             checks: Checks::default(),
+            latest_base_ms: 0,
             awaits_put: None,
             builder: SegmentBuilder::after(end),
             is_sealed: false,
@@ -43,9 +46,9 @@ impl Session {
         self.builder.end().position.index
     }
 
-    /// Returns the time of the last mark that was read.
-    pub(super) fn filled_time_ms(&self) -> u64 {
-        self.builder.end().time_ms
+    /// Returns the latest time that is known to be in the timeline, or in the segment that will follow.
+    pub(super) fn latest_time_ms(&self) -> u64 {
+        self.builder.end().time_ms.max(self.latest_base_ms)
     }
 
     pub(super) fn has_entries(&self) -> bool {

@@ -244,7 +244,7 @@ impl Writer {
         }
         let last = self.next_base.as_ref().map(Snapshot::index);
         let is_full = session.fill(source, last, self.options.segment_bytes)?;
-        if session.filled_time_ms() > source.time_ms().saturating_add(FUTURE_MS_MAX) {
+        if session.latest_time_ms() > source.time_ms().saturating_add(FUTURE_MS_MAX) {
             let timeline = session.timeline;
             self.leave(timeline, "it ends in the future, so a clock was wrong");
             return Ok(None);

@@ -1,6 +1,6 @@
 //! Counts the rare layouts of an archive that its checks have met. Most need two writers in one timeline.
 use quorate_archive::{
-    Catalog, History, Name, Note, SegmentName, Selector, TimelineCatalog, TimelineId,
+    BaseName, Catalog, History, Name, Note, SegmentName, Selector, TimelineCatalog, TimelineId,
 };
 
 use super::Run;
@@ -18,6 +18,19 @@ impl Run {
         if own.histories.iter().any(|h| looks_like_fork(h, own)) {
             self.coverage
                 .hit("base without a position lay beside a longer history");
+        }
+        let is_in_future = |base: &BaseName| base.end.time_ms > self.now_ms + JUMP_MS_MIN;
+        let has_late_base = |left: &TimelineCatalog| {
+            let mut earlier = left
+                .bases
+                .iter()
+                .rev()
+                .skip_while(|base| is_in_future(base));
+            earlier.any(is_in_future)
+        };
+        if timelines.iter().any(has_late_base) {
+            self.coverage
+                .hit("base from a wrong clock lay before a later one");
         }
         if timelines.iter().any(|other| covers_beyond_tail(own, other)) {
             self.coverage
@@ -61,6 +74,11 @@ impl Run {
         };
         if catalog.timelines.iter().any(is_twin) {
             self.coverage.hit("twin of a replayed segment was damaged");
+        }
+        let moment = |base: &BaseName| (base.end.position.index, base.end.time_ms);
+        let mut pairs = catalog.timelines.iter().flat_map(|t| t.bases.windows(2));
+        if pairs.any(|pair| moment(&pair[0]) == moment(&pair[1])) {
+            self.coverage.hit("two bases had one index and time");
         }
     }
 

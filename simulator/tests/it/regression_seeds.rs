@@ -71,3 +71,24 @@ fn diverged_member_keeps_a_copy_of_its_wal() {
 fn empty_member_of_a_cluster_without_origin_is_repaired() {
     assert_reaches(4_000_000_015_804, "member was repaired after a mistake");
 }
+
+/// Lost segments cut that base off, so a restore would take it for a fork.
+#[test]
+fn timeline_with_a_late_base_from_a_wrong_clock_is_left() {
+    assert_reaches(
+        2_000_000_901_722,
+        "base from a wrong clock lay before a later one",
+    );
+}
+
+/// Only one of the two was read back, and the other one has another size.
+#[test]
+fn note_of_one_base_does_not_condemn_its_twin() {
+    assert_reaches(2_000_000_905_922, "two bases had one index and time");
+}
+
+/// The histories cannot be compared. As the leader, the member with the shorter log would add an entry at each of its failed starts.
+#[test]
+fn member_behind_a_voter_of_unknown_history_is_not_elected() {
+    assert_reaches(4_000_000_970_596, "member rejoined after a mistake");
+}

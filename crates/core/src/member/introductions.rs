@@ -57,6 +57,8 @@ pub(super) struct Introductions {
 #[derive(Debug, Default)]
 struct Peer {
     acquaintance: Acquaintance,
+    /// Commit index in its last history summary, or 0 after its connection has ended.
+    commit_index: u64,
     /// True if it must be asked although its messages may pass.
     is_stale: bool,
     /// True while it is asked.
@@ -93,8 +95,10 @@ enum Acquaintance {
     #[default]
     Unmet,
     Untold,
-    /// It has this commit index, or 0 after its connection has ended; `None` if it is not known to have the same history.
-    Admitted(Option<u64>),
+    /// It has the same history.
+    InLine,
+    /// Too little is known to compare the two histories.
+    Unproven,
     /// It has another history, with a leader since this time.
     Foreign(Option<u64>),
 }
@@ -225,9 +229,10 @@ impl Member {
         };
         (peer.waiting_since_ms, peer.is_down, peer.has_leader) = (None, false, summary.has_leader);
         peer.set_url(&summary.peer_url);
+        peer.commit_index = summary.history.index;
         peer.acquaintance = match is_in_line {
-            Some(true) => Acquaintance::Admitted(Some(summary.history.index)),
-            None => Acquaintance::Admitted(None),
+            Some(true) => Acquaintance::InLine,
+            None => Acquaintance::Unproven,
             Some(false) => Acquaintance::Foreign(is_led.then(|| led_since_ms.unwrap_or(now_ms))),
         };
         if let Acquaintance::Foreign(led_since_ms) = peer.acquaintance {
@@ -282,12 +287,7 @@ impl Member {
 
     /// Returns true if raft may exchange messages with a peer.
     pub(super) fn is_introduced(&self, id: u64) -> bool {
-        let is_open = |peer: &Peer| {
-            matches!(
-                peer.acquaintance,
-                Acquaintance::Untold | Acquaintance::Admitted(_)
-            )
-        };
+        let is_open = |peer: &Peer| peer.is_admitted() || peer.acquaintance == Acquaintance::Untold;
         let state = self.introductions.as_ref();
         state.is_none_or(|state| state.peers.get(&id).is_some_and(is_open))
     }
@@ -316,17 +316,15 @@ impl Member {
         false
     }
 
-    /// Returns true if a voter has committed entries that this log lacks. Only voters that have lost them would elect this member.
+    /// Returns true if a voter has committed entries that this log lacks. Only voters that have lost them, or have another history, would
+    /// elect this member.
     fn lacks_committed_entries(&self) -> bool {
         let last = self.node.raft.raft_log.last_index();
-        let mut voters = self
-            .stores
-            .cluster
-            .voters()
+        let voters = self.stores.cluster.voters();
+        let mut peers = voters
+            .filter(|m| self.may_communicate_with(m.id))
             .filter_map(|m| self.introductions.as_ref()?.peers.get(&m.id));
-        voters.any(
-            |peer| matches!(peer.acquaintance, Acquaintance::Admitted(Some(index)) if index > last),
-        )
+        peers.any(|peer| peer.is_admitted() && peer.commit_index > last)
     }
 
     /// Makes the requests due that wait for a connection or for a pause, and admits the peers that cannot be asked.
@@ -344,11 +342,8 @@ impl Member {
         for (id, peer) in &mut state.peers {
             let link_ms = self.active_peers.0.get(&MemberId(*id)).copied();
             let is_new_link = std::mem::replace(&mut peer.link_ms, link_ms) != link_ms;
-            if let Acquaintance::Admitted(Some(index)) = &mut peer.acquaintance
-                && is_new_link
-                && link_ms.is_none()
-            {
-                *index = 0;
+            if is_new_link && link_ms.is_none() {
+                peer.commit_index = 0;
             }
             // A member that joins has no links before it knows the members, which only the messages of an introduced peer tell it.
             let is_reachable =
@@ -360,8 +355,8 @@ impl Member {
                 }
                 Acquaintance::Foreign(_) => true,
                 _ if self.data_loss.is_ignored(*id) => true,
-                Acquaintance::Admitted(_) if needs_leader && *id == raft.leader_id => is_reachable,
-                Acquaintance::Admitted(_) | Acquaintance::Untold => {
+                _ if peer.is_admitted() && needs_leader && *id == raft.leader_id => is_reachable,
+                Acquaintance::InLine | Acquaintance::Unproven | Acquaintance::Untold => {
                     peer.is_stale |= is_new_link;
                     peer.is_stale && is_reachable
                 }
@@ -396,11 +391,7 @@ impl Member {
     pub(super) fn skip_history(&mut self) {
         if let Some(state) = &mut self.introductions {
             let leader = state.peers.get(&self.node.raft.leader_id);
-            let is_in_line = matches!(
-                leader.map(|peer| peer.acquaintance),
-                Some(Acquaintance::Admitted(Some(_)))
-            );
-            if !is_in_line {
+            if leader.is_none_or(|peer| peer.acquaintance != Acquaintance::InLine) {
                 state.history.forget();
             }
             state.history.skip_to(self.applied.index, self.applied.term);
@@ -416,7 +407,7 @@ impl Member {
         };
         state.is_unstored = true;
         for (id, peer) in &mut state.peers {
-            if let Acquaintance::Admitted(_) = peer.acquaintance {
+            if peer.is_admitted() {
                 let follows = leads && raft.prs().get(*id).is_some_and(|p| p.matched > 0);
                 if !follows && *id != raft.leader_id {
                     peer.acquaintance = Acquaintance::Unmet;
@@ -429,6 +420,14 @@ impl Member {
 }
 
 impl Peer {
+    /// Returns true if it has told its history, and that is not known to be another one.
+    fn is_admitted(&self) -> bool {
+        matches!(
+            self.acquaintance,
+            Acquaintance::InLine | Acquaintance::Unproven
+        )
+    }
+
     fn set_url(&mut self, url: &str) {
         if !url.is_empty() {
             url.clone_into(&mut self.url);

@@ -58,10 +58,12 @@ impl Member {
             None | Some(Acquaintance::Unmet) => HistoryCheck::Pending,
             Some(Acquaintance::Foreign(_)) => HistoryCheck::Conclusive,
             // Before its first branch, a history is in line with all that have its origin.
-            Some(Acquaintance::Admitted(Some(_))) if !state.history.branches.is_empty() => {
+            Some(Acquaintance::InLine) if !state.history.branches.is_empty() => {
                 HistoryCheck::Conclusive
             }
-            Some(Acquaintance::Admitted(_) | Acquaintance::Untold) => HistoryCheck::Inconclusive,
+            Some(Acquaintance::InLine | Acquaintance::Unproven | Acquaintance::Untold) => {
+                HistoryCheck::Inconclusive
+            }
         }
     }
 
@@ -70,8 +72,8 @@ impl Member {
     pub(in crate::member) fn describe_doubt(&self, id: u64) -> Option<String> {
         let state = self.introductions.as_ref().filter(|_| !self.is_blank())?;
         let other = match state.peers.get(&id).map(|p| (p.acquaintance, p)) {
-            Some((Acquaintance::Admitted(Some(_)), _)) => return None,
-            Some((Acquaintance::Admitted(None), peer)) => &peer.description,
+            Some((Acquaintance::InLine, _)) => return None,
+            Some((Acquaintance::Unproven, peer)) => &peer.description,
             _ => "the lineage is unknown",
         };
         let own = self.history_summary().describe(&state.history);

@@ -9,7 +9,7 @@
 //! | a member has restarted since the alarm, and cannot know whether it was full | the member counts as one that was |
 //! | a member is full, and the keys deleted since the alarm would not free enough | none: the history stays |
 //! | a member is full, keys were deleted, and a retention is configured | none: the history stays as long as the retention says |
-//! | a member is full, and they would | compacts as little of the history as ends the alarm |
+//! | a member is full, and the keys deleted since the alarm would free enough | compacts as little of the history as ends the alarm |
 //! | all members that were full have space again | ends the alarm; after a delay if it has not made the space itself |
 //!
 //! Differs from etcd, where an operator compacts, defragments and disarms.

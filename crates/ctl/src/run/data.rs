@@ -38,32 +38,24 @@ pub(super) fn inspect(invocation: &Invocation) -> Outcome {
 pub(super) fn salvage(invocation: &Invocation) -> Outcome {
     let (data_dir, dirs) = directories(invocation)?;
     let file = invocation.flags.string("snapshot");
-    let salvaged = if file.is_empty() {
-        check_owner(&data_dir.join("member"))?;
-        report_second_copy(quorate_etcd_data::restore_link(&dirs).map_err(failure)?);
-        quorate_etcd_data::salvage(&disk(), &dirs, invocation.flags.bool("force"))
-            .map_err(failure)?
-    } else {
-        Some(salvage_to_snapshot(&dirs, file.as_ref())?)
-    };
-    let Some(salvaged) = salvaged else {
-        print(b"The database is not damaged; nothing was changed\n");
-        return check_wal(&dirs);
-    };
-    let mut text = describe_salvage(&salvaged);
-    let _ = match file.is_empty() {
-        true => writeln!(
-            text,
-            "Kept {}; remove it once the member is running",
+    if !file.is_empty() {
+        let text = describe_salvage(&salvage_to_snapshot(&dirs, file.as_ref())?);
+        print(format!("{text}Snapshot saved at {file}\n").as_bytes());
+        return Ok(());
+    }
+    check_owner(&data_dir.join("member"))?;
+    report_second_copy(quorate_etcd_data::restore_link(&dirs).map_err(failure)?);
+    let salvaged = quorate_etcd_data::salvage(&disk(), &dirs, invocation.flags.bool("force"));
+    let text = match salvaged.map_err(failure)? {
+        None => "The database is not damaged; nothing was changed\n".to_owned(),
+        Some(salvaged) => format!(
+            "{}Kept {}; remove it once the member is running\n",
+            describe_salvage(&salvaged),
             salvaged.kept.display()
         ),
-        false => writeln!(text, "Snapshot saved at {file}"),
     };
     print(text.as_bytes());
-    match file.is_empty() {
-        true => check_wal(&dirs),
-        false => Ok(()),
-    }
+    check_wal(&dirs)
 }
 
 /// Returns what a salvage has lost and kept, as lines.

@@ -27,6 +27,8 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      # It keeps the dependencies, not the crates of this repository.
+      - uses: Swatinem/rust-cache@v2
       - run: .ci/run
 
   compose:

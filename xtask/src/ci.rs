@@ -1,8 +1,14 @@
 //! Runs the steps of continuous integration.
 //!
+//! The first tests are those of a plain `cargo test`. All tests then run with their whole loops, each in its own process. Those of the
+//! product crates that mostly wait reuse the unoptimized build. The others, and the programs that they start, have the profile `ci`.
+//!
 //! After the build, two queues of steps run side by side. Tests with real processes mostly wait for timers, and fail if they get no
 //! processor in time. So the steps that only compute run with the lowest priority, and take what those leave.
 
+use std::error::Error;
+use std::path::PathBuf;
+use std::process::Command;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
@@ -14,20 +20,21 @@ use crate::test_programs::{self, Test};
 use crate::test_runner::Runner;
 use crate::workspace::{cargo, root, run_command, target_dir};
 use crate::{
-    Outcome, book, dependencies, features, layers, optional, promises, sim, tidy, upgrade,
+    Outcome, book, build_server, dependencies, features, layers, optional, promises, sim, tidy,
+    upgrade,
 };
 
 /// Manifest of the code generator. It is outside of the workspace.
 const PROTOGEN: &str = "tools/protogen/Cargo.toml";
 
-/// Variable with the path of `protoc`.
-const PROTOC: &str = "PROTOC";
+/// Cargo's profile with some optimization.
+pub(crate) const PROFILE: &str = "ci";
 
 /// Highest nice value.
 const NICE_MAX: i32 = 19;
 
 /// Ignored tests that do not need etcd. Other commands run them.
-const TESTS_OF_OTHER_COMMANDS: [&str; 7] = [
+const TESTS_OF_OTHER_COMMANDS: [&str; 8] = [
     optional::S3_TESTS,
     optional::S3_CONTRACT_TEST,
     optional::BROWSER_TESTS,
@@ -35,7 +42,11 @@ const TESTS_OF_OTHER_COMMANDS: [&str; 7] = [
     upgrade::TESTS,
     "all_bit_flips_in_fixed_log_are_detected_or_harmless",
     FUZZ_SMOKE_TEST,
+    WHOLE_LOOPS_TEST,
 ];
+
+/// Fails unless the tests are told to run their whole loops.
+const WHOLE_LOOPS_TEST: &str = "tests::loops_are_whole";
 
 /// Runs each seeded fuzz target for a short time, and the canary, which must fail.
 const FUZZ_SMOKE_TEST: &str = "tests::short_run_of_all_targets";
@@ -69,6 +80,8 @@ const fn slow(name: &'static str, run: fn(&Scope) -> Outcome) -> Step {
 struct Scope {
     /// True if it includes what is slow and rarely breaks.
     is_full: bool,
+    /// True if the caller has run `cargo test`.
+    is_rest: bool,
     runner: Runner,
     /// Result of the build.
     tests: OnceLock<Vec<Test>>,
@@ -103,7 +116,14 @@ const FIRST: &[Step] = &[
     step("features", |_| features::run(&[])),
     step("fmt", |_| fmt()),
     step("book", |_| book::run(&[])),
+    step("cargo test", |scope| match scope.is_rest {
+        true => Err(LeftOut("--rest is set".to_owned()).into()),
+        false => run_command(cargo().arg("test")),
+    }),
     step("build", build),
+    step("whole loops", |scope| {
+        scope.run_ignored(&[WHOLE_LOOPS_TEST])
+    }),
 ];
 
 /// Steps that depend on timers.
@@ -147,34 +167,47 @@ const COMPUTING: &[Step] = &[
 ];
 
 /// Steps after the two queues. They build, and then depend on timers.
-const LAST: &[Step] = &[
-    slow("examples", |_| examples()),
-    slow("server without features", |_| server_without_features()),
-];
+const LAST: &[Step] = &[slow("server without features", |_| {
+    server_without_features()
+})];
 
 /// Returns the features that build the programs for packages and for fuzzing, and all that needs `protoc` if that is there.
 pub(crate) fn features() -> &'static str {
-    match std::env::var_os(PROTOC) {
-        Some(_) => {
+    match has_protoc() {
+        true => {
             "xtask/dist,xtask/fuzz,quorate-examples/etcd-client,quorate-third-party-tests/etcd-client"
         }
-        None => "xtask/dist,xtask/fuzz",
+        false => "xtask/dist,xtask/fuzz",
     }
 }
 
-/// Runs the steps: with `--full` also the slow ones, and with `--reference DIR` all of them and the tests that need etcd.
+fn has_protoc() -> bool {
+    Command::new("protoc").arg("--version").output().is_ok()
+}
+
+/// Returns the path of a program that the build has made.
+pub(crate) fn program(name: &str) -> Result<PathBuf, Box<dyn Error>> {
+    Ok(target_dir()?.join(PROFILE).join(name))
+}
+
+/// Runs the steps: with `--full` also the slow ones, and with `--reference DIR` all of them and the tests that need etcd. `--rest`
+/// leaves out `cargo test`.
 pub(crate) fn run(args: &[String]) -> Outcome {
-    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let (rest, args): (Vec<_>, Vec<_>) = args
+        .iter()
+        .map(String::as_str)
+        .partition(|arg| *arg == "--rest");
     let reference = match args[..] {
         [] | ["--full"] => None,
         ["--reference", dir] | ["--full", "--reference", dir] | ["--reference", dir, "--full"] => {
             Some(Reference::in_dir(dir.as_ref())?)
         }
-        _ => return Err("usage: cargo xtask ci [--full] [--reference DIR]".into()),
+        _ => return Err("usage: cargo xtask ci [--rest] [--full] [--reference DIR]".into()),
     };
     let scope = Scope {
         is_full: !args.is_empty(),
-        runner: Runner::new(reference),
+        is_rest: !rest.is_empty(),
+        runner: Runner::new(reference, true),
         ..Scope::default()
     };
     let begun = Instant::now();
@@ -192,8 +225,8 @@ pub(crate) fn run(args: &[String]) -> Outcome {
     results.extend(computing.map_err(|_| "a step has panicked")??);
     results.extend(run_queue(LAST, &scope)?);
     println!("{}", results.join("\n"));
-    if std::env::var_os(PROTOC).is_none() {
-        println!("ci: LEFT OUT the examples and tests with etcd-client: {PROTOC} is not set");
+    if !has_protoc() {
+        println!("ci: LEFT OUT the examples and tests with etcd-client: protoc is not on PATH");
     }
     if !scope.is_full {
         println!("ci: LEFT OUT the slow steps and tests: --full runs them");
@@ -278,15 +311,15 @@ fn server_without_features() -> Outcome {
 }
 
 fn build(scope: &Scope) -> Outcome {
-    let args = [
-        "build",
-        "--workspace",
-        "--bins",
-        "--tests",
-        "--features",
-        features(),
-    ];
-    let tests = test_programs::build(&args)?;
+    let mut tests = test_programs::build(&["test", "--no-run"])?;
+    tests.retain(|test| !test.only_computes());
+    build_server(PROFILE)?;
+    let built = test_programs::waiting_crates()?;
+    let mut args = vec!["build", "--profile", PROFILE, "--bins", "--tests"];
+    args.extend(["--features", features(), "--workspace"]);
+    args.extend(built.iter().flat_map(|name| ["--exclude", name]));
+    tests.extend(test_programs::build(&args)?);
+    tests.sort();
     scope.tests.get_or_init(|| tests);
     Ok(())
 }
@@ -295,11 +328,6 @@ fn build(scope: &Scope) -> Outcome {
 fn slow_tests() -> impl Iterator<Item = &'static str> {
     let lines = include_str!("slow_tests.txt").lines();
     lines.filter(|line| !line.is_empty() && !line.starts_with('#'))
-}
-
-/// Runs the examples in the documentation.
-fn examples() -> Outcome {
-    run_command(cargo().args(["test", "--workspace", "--features", features(), "--doc"]))
 }
 
 fn doc() -> Outcome {

@@ -106,11 +106,12 @@ const TOOLS: &[&str] = &[
     "quorate-integration-tests",
     "quorate-simulator",
     "quorate-third-party-tests",
-    WORKSPACE_HACK,
+    "test-size",
+    "workspace-hack",
 ];
 
-/// Package that unifies features. The tests of every crate may depend on it.
-const WORKSPACE_HACK: &str = "workspace-hack";
+/// Tools that the tests of every crate may depend on.
+const TEST_TOOLS: &[&str] = &["quorate-integration-tests", "test-size", "workspace-hack"];
 
 /// Libraries that only these crates may depend on, except for tests.
 #[rustfmt::skip]
@@ -209,7 +210,7 @@ fn check_edges(packages: &[Package]) -> Vec<String> {
             if !for_tests && restriction.is_some_and(|(_, allowed)| !allowed.contains(&name)) {
                 breaches.push(format!("{name} names {used}, which is for others"));
             }
-            if !members.contains(used) || (*for_tests && used == WORKSPACE_HACK) {
+            if !members.contains(used) || (*for_tests && TEST_TOOLS.contains(&used)) {
                 continue;
             }
             // Tests may depend on all lower crates.

@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::process::Command;
 use std::{env, fmt};
 
-use crate::Outcome;
-use crate::workspace::{cargo, root, run_command, target_dir};
+use crate::workspace::{cargo, root, run_command};
+use crate::{Outcome, ci};
 
 /// Tests that need an S3 server.
 pub(crate) const S3_TESTS: &str = "archive::s3::";
@@ -51,7 +51,7 @@ pub(crate) fn monitoring() -> Outcome {
     with("QUORATE_PROMETHEUS", |dir| {
         let mut command = Command::new("python3");
         command.arg(root().join("packaging/check-monitoring.py"));
-        run_command(command.arg(target_dir()?.join("debug/quorate")).arg(dir))
+        run_command(command.arg(ci::program("quorate")?).arg(dir))
     })
 }
 

@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use crate::workspace::{cargo, run_command, target_dir};
-use crate::{Outcome, mutants};
+use crate::workspace::{cargo, run_command};
+use crate::{Outcome, ci, mutants};
 
 const PROGRAM: [&str; 8] = [
     "run",
@@ -27,7 +27,7 @@ pub(crate) fn run(args: &[String]) -> Outcome {
 /// Runs a few seeds of both kinds of clients and of the archive, and the canary: wrong answers that the checks must find. Uses the build
 /// of the tests, which exists already and is nearly as fast.
 pub(crate) fn smoke() -> Outcome {
-    let program = target_dir()?.join("debug/simulator");
+    let program = ci::program("simulator")?;
     let runs = [
         "canary",
         "--quiet --jobs 2 --seeds 300",

@@ -6,7 +6,7 @@ use std::thread;
 use crate::reference::Reference;
 use crate::test_programs::{self, Test};
 use crate::test_runner::{Runner, processors};
-use crate::{Outcome, build_server};
+use crate::{Outcome, build_server, ci};
 
 /// Package of the process tests.
 const PROCESS_TESTS: &str = "quorate-integration-tests";
@@ -18,13 +18,13 @@ const STRESS_TIMES: usize = 20;
 
 /// Runs tests once, with the unoptimized build.
 pub(crate) fn test(args: &[String]) -> Outcome {
-    let options = Options::parse(args, "quick", 1)?;
+    let options = Options::parse(args, "dev", 1)?;
     options.run(&options.build()?)
 }
 
 /// Runs tests repeatedly with the build of continuous integration, while a busy loop competes for each processor.
 pub(crate) fn stress(args: &[String]) -> Outcome {
-    let options = Options::parse(args, "dev", STRESS_TIMES)?;
+    let options = Options::parse(args, ci::PROFILE, STRESS_TIMES)?;
     let tests = options.build()?;
     for _ in 0..processors() {
         // The thread ends with the process.
@@ -113,7 +113,7 @@ impl<'a> Options<'a> {
     }
 
     fn run(&self, tests: &[Test]) -> Outcome {
-        let runner = Runner::new(self.reference.clone());
+        let runner = Runner::new(self.reference.clone(), self.profile == ci::PROFILE);
         let outcome = runner.run(&Vec::from_iter(tests).repeat(self.times));
         outcome.and(runner.report())
     }

@@ -4,15 +4,14 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, fmt};
+use std::{fmt, fs};
 
 use serde_json::Value as Json;
 
 use crate::workspace::{cargo, output_of, root};
 
-/// Folders of the packages whose tests have no timers. They spend their time computing, so only they are worth optimizing.
-const COMPUTING: &str =
-    "simulator fuzz xtask wal snap backend mvcc lease auth core archive shadow limits etcd-data";
+/// Folders of the packages whose tests have no timers. They spend their time computing.
+const COMPUTING: &str = "simulator fuzz xtask test-size wal snap backend mvcc lease auth core archive shadow limits etcd-data";
 
 /// One test of a test program.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,16 +23,24 @@ pub(crate) struct Test {
     pub(crate) is_ignored: bool,
 }
 
+/// Returns the names of the product crates whose tests mostly wait. These take far longer to optimize than to run.
+pub(crate) fn waiting_crates() -> std::io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(root().join("crates"))? {
+        let folder = entry?.file_name();
+        if COMPUTING.split(' ').all(|name| folder != name) {
+            names.push(format!("quorate-{}", folder.display()));
+        }
+    }
+    Ok(names)
+}
+
 /// Runs a cargo command that builds test programs, and returns their tests, sorted by package and name.
 pub(crate) fn build(args: &[&str]) -> Result<Vec<Test>, Box<dyn Error>> {
     let mut command = cargo();
     command
         .args(args)
         .arg("--message-format=json-render-diagnostics");
-    if env::var_os("RUSTC_WRAPPER").is_none() {
-        command.env("RUSTC_WRAPPER", root().join("xtask/quick-tests.sh"));
-        command.env("QUORATE_OPTIMIZED_TESTS", COMPUTING);
-    }
     let mut tests = Vec::new();
     for message in serde_json::Deserializer::from_str(&output_of(&mut command)?).into_iter() {
         let message: Json = message?;

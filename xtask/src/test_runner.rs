@@ -34,6 +34,8 @@ const TIMES_FILE: &str = "test-times.txt";
 pub(crate) struct Runner {
     /// Programs of etcd for the tests.
     pub(crate) reference: Option<Reference>,
+    /// True if the exhaustive loops of the tests run whole.
+    is_exhaustive: bool,
     results: Mutex<Results>,
 }
 
@@ -63,9 +65,10 @@ pub(crate) fn processors() -> usize {
 }
 
 impl Runner {
-    pub(crate) fn new(reference: Option<Reference>) -> Self {
+    pub(crate) fn new(reference: Option<Reference>, is_exhaustive: bool) -> Self {
         Self {
             reference,
+            is_exhaustive,
             results: Mutex::default(),
         }
     }
@@ -125,6 +128,9 @@ impl Runner {
         let mut command = test.command();
         if let Some(reference) = &self.reference {
             reference.pass_to(&mut command);
+        }
+        if self.is_exhaustive {
+            command.env(test_size::VARIABLE, "1");
         }
         match machine {
             Machine::Shared => command.env(SHARED_MACHINE, "1"),

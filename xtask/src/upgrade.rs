@@ -4,8 +4,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::Outcome;
 use crate::workspace::{cargo, root, run_command, target_dir};
+use crate::{Outcome, build_server, ci};
 
 /// Commit of the last release, 0.1.3.
 pub(crate) const LAST_RELEASE: &str = "2ef10c65";
@@ -21,10 +21,11 @@ pub(crate) const TESTS: &str = "upgrade::";
 
 /// Runs the tests.
 pub(crate) fn run(_: &[String]) -> Outcome {
-    run_command(cargo().arg("build"))?;
+    build_server(ci::PROFILE)?;
     for (commit, skipped) in RELEASES {
         let mut test = cargo();
         test.args(["test", "--package=quorate-integration-tests", "--test=it"]);
+        test.args(["--profile", ci::PROFILE]);
         test.args(["--", "--ignored", TESTS]);
         test.args(skipped.iter().flat_map(|name| ["--skip", name]));
         run_command(test.env("QUORATE_RELEASED_BIN", build_released(commit)?))?;

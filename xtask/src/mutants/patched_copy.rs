@@ -12,8 +12,11 @@ const PARTS: &[&str] = &[
     "Cargo.toml",
     "clippy.toml",
     "crates",
+    "integration-tests/Cargo.toml",
+    "integration-tests/src",
     "rust-toolchain.toml",
     "simulator",
+    "test-size",
     "workspace-hack",
 ];
 

@@ -16,8 +16,8 @@ const REQUIRED: &[&str] = &[
     ".ci/run",
 ];
 
-/// Command that runs all tests.
-const TEST_COMMAND: &str = "cargo xtask ci";
+/// Command that tests the product.
+const TEST_COMMAND: &str = "cargo test";
 
 /// Packages that may have a `clippy.toml` of their own: those that use threads, clocks or files, and tools.
 const OWN_CLIPPY: &[&str] = &[

@@ -42,13 +42,13 @@ fn missing_files_are_found() {
 #[test]
 fn ci_must_run_command_of_readme() {
     let good = Tree::from_files(&[
-        ("README.md", "```sh\ncargo xtask ci\n```\n"),
-        (".ci/run", "cargo xtask ci\n"),
+        ("README.md", "```sh\ncargo test\n```\n"),
+        (".ci/run", "cargo test\ncargo xtask ci --rest\n"),
     ]);
     assert!(repository::check_ci_command(&good).is_empty());
     let bad = Tree::from_files(&[
-        ("README.md", "cargo test\n"),
-        (".ci/run", "cargo xtask ci --fast\n"),
+        ("README.md", "cargo xtask ci\n"),
+        (".ci/run", "cargo test --lib\n"),
     ]);
     assert_eq!(repository::check_ci_command(&bad).len(), 2);
 }

@@ -1,8 +1,9 @@
 //! Transaction for applied log entries.
 
-use crate::backend::Shared;
+use crate::backend::{Backend, Shared};
 use crate::checksum::crc32c_append;
 use crate::error::Error;
+use crate::last_change::Fate;
 use crate::revision::{Revision, RevisionRow};
 use crate::state::Applied;
 use crate::table::{Table, is_consistent_index_key};
@@ -14,7 +15,7 @@ use std::sync::Arc;
 ///
 /// Writes stay in this transaction until [`commit`](ApplyTxn::commit), which makes all of them and the new [`Applied`] visible
 /// atomically. They become durable, also atomically, when their memtable is flushed. Dropping the transaction discards its
-/// writes, but not the state that callers derived from them in memory: see
+/// writes, and poisons the stores that it has changed: see
 /// [the crate's page](crate#a-transaction-that-is-dropped).
 pub struct ApplyTxn {
     shared: Arc<Shared>,
@@ -26,6 +27,7 @@ pub struct ApplyTxn {
     /// CRC-32C of the records since the last [`take_content`](ApplyTxn::take_content).
     content: u32,
     writes: BTreeMap<(Table, Bytes), Option<Bytes>>,
+    fate: Arc<Fate>,
 }
 
 impl ApplyTxn {
@@ -39,7 +41,19 @@ impl ApplyTxn {
             last_revision,
             content: 0,
             writes: BTreeMap::new(),
+            fate: Arc::default(),
         }
+    }
+
+    pub(crate) fn fate(&self) -> &Arc<Fate> {
+        &self.fate
+    }
+
+    /// Returns true if the transaction was begun by this backend, or by one of its clones.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn belongs_to(&self, backend: &Backend) -> bool {
+        backend.has_state(&self.shared)
     }
 
     /// Returns the log index of the last entry in this batch.
@@ -167,7 +181,8 @@ impl ApplyTxn {
         };
         let rows = std::mem::take(&mut self.rows);
         let writes = std::mem::take(&mut self.writes);
-        self.shared.commit(rows, writes, applied);
+        let sequence = self.shared.commit(rows, writes, applied);
+        self.fate.set_committed(sequence);
     }
 
     /// Records a put, or a deletion if `value` is `None`.
@@ -184,6 +199,7 @@ impl ApplyTxn {
 
 impl Drop for ApplyTxn {
     fn drop(&mut self) {
+        self.fate.end();
         self.shared.end_apply();
     }
 }

@@ -3,6 +3,7 @@
 use crate::apply::ApplyTxn;
 use crate::error::Error;
 use crate::flush::FlushJob;
+use crate::last_change::LastChange;
 use crate::maintenance::MaintenanceTxn;
 use crate::memtable::Memtable;
 use crate::options::{Identity, Options};
@@ -155,6 +156,20 @@ impl Backend {
     #[must_use]
     pub fn durable(&self) -> Applied {
         self.shared.view.read().durable.applied
+    }
+
+    /// Returns true if the transaction of a change is durable in the file. Its log index cannot show that, because several
+    /// transactions may have the same one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_flushed(&self, change: &LastChange) -> bool {
+        let view = self.shared.view.read();
+        let pending = view.memtables().filter_map(|m| m.read().first_sequence());
+        change.is_committed_before(pending.min().unwrap_or(view.sequence + 1))
+    }
+
+    pub(crate) fn has_state(&self, shared: &Arc<Shared>) -> bool {
+        Arc::ptr_eq(&self.shared, shared)
     }
 
     /// Returns the newest revision that was written to the file; `None` if there is none. Compaction deletes no newer one.
@@ -442,13 +457,14 @@ impl Shared {
         Ok(values)
     }
 
-    /// Moves the writes of a batch into the active memtable, where new readers see them together with `applied`.
+    /// Moves the writes of a batch into the active memtable, where new readers see them together with `applied`. Returns the sequence
+    /// number of the commit.
     pub(crate) fn commit(
         &self,
         rows: Vec<RevisionRow>,
         writes: BTreeMap<(Table, Bytes), Option<Bytes>>,
         applied: Applied,
-    ) {
+    ) -> u64 {
         let first = rows.first().map(|row| row.rev);
         let last = rows.last().map(|row| row.rev);
         let mut view = self.view.write();
@@ -460,6 +476,7 @@ impl Shared {
                 .fetch_min(first.main, Ordering::AcqRel);
             view.last_revision = last;
         }
+        view.sequence
     }
 
     /// Marks the open `ApplyTxn` as ended, so that the next one may begin.

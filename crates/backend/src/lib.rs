@@ -27,8 +27,8 @@
 //!
 //! An [`ApplyTxn`] that is dropped before its commit has no effect, and a single `?` is enough to drop it. But the stores of
 //! `quorate_mvcc`, `quorate_lease` and `quorate_auth` keep state in memory that belongs to the tables, and they have changed it
-//! by then. Such a store is then **ahead of the database**, and its next use reports corruption or panics. So always commit the
-//! transaction, whatever the results of its requests are, and return errors after that:
+//! by then. Such a store is then **poisoned**: its later changes return an error, or panic if they cannot return one. The database
+//! is unharmed. So always commit the transaction, whatever the results of its requests are, and return errors after that:
 //!
 //! ```
 //! use quorate_backend::{ApplyTxn, Backend, Options, Table, quorate_disk::SimDisk};
@@ -53,7 +53,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! If the transaction is lost anyway, for example after a panic, discard the state in memory and restore it from the backend.
+//! If the transaction is lost anyway, for example after a panic, discard all stores and restore them from the backend.
 //!
 //! # State after a crash
 //!
@@ -139,6 +139,7 @@ mod backend;
 
 mod apply;
 mod flush;
+mod last_change;
 mod maintenance;
 mod read;
 
@@ -180,6 +181,8 @@ pub use backend::{RelocationJob, forbid_file_reads};
 pub use damage::DamagedValue;
 pub use error::Error;
 pub use flush::FlushJob;
+#[doc(hidden)]
+pub use last_change::LastChange;
 pub use maintenance::MaintenanceTxn;
 pub use options::{Identity, Options, PAGE_CACHE_BYTES_DEFAULT, VALUE_CACHE_BYTES_DEFAULT};
 #[doc(hidden)]

@@ -27,8 +27,8 @@ pub(crate) struct MemtableData {
     chunk_rows: usize,
     /// Rows of the other tables, indexed by [`Table::slot`]. The map of [`Table::Key`] stays empty.
     tables: [BTreeMap<Bytes, Versions>; Table::COUNT],
-    /// True if a batch was committed to the memtable, even one without rows.
-    used: bool,
+    /// Number of the first commit to the memtable, even of one without rows.
+    first_sequence: Option<u64>,
     /// Memory use in bytes.
     bytes: u64,
     /// Upper limit of how much the rows will add to the size of the file, in bytes.
@@ -69,7 +69,7 @@ impl Memtable {
                 chunks: Vec::new(),
                 chunk_rows,
                 tables: Default::default(),
-                used: false,
+                first_sequence: None,
                 bytes: 0,
                 logical_bytes: 0,
             }),
@@ -89,7 +89,7 @@ impl Memtable {
         sequence: u64,
     ) {
         let mut data = self.data.write();
-        data.used = true;
+        data.first_sequence.get_or_insert(sequence);
         for row in rows {
             data.push(row);
         }
@@ -116,7 +116,11 @@ impl Memtable {
 impl MemtableData {
     /// Returns true if a batch was committed to the memtable, even one without rows.
     pub(crate) fn is_used(&self) -> bool {
-        self.used
+        self.first_sequence.is_some()
+    }
+
+    pub(crate) fn first_sequence(&self) -> Option<u64> {
+        self.first_sequence
     }
 
     pub(crate) fn bytes(&self) -> u64 {

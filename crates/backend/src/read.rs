@@ -189,8 +189,6 @@ impl ReadTxn {
     /// Calls a function with each revision row from `from` to `to`, without `to`, in order, until the function breaks. It gets
     /// the revision, true for a tombstone, and the record, which is not copied and is valid only during the call.
     ///
-    /// The function must not call back into the backend.
-    ///
     /// # Errors
     /// Same as [`get`](ReadTxn::get).
     pub fn visit_revisions(

@@ -1,10 +1,11 @@
 //! Tests of rejected operations. They must not change the file.
 
-use crate::support::{PATH, disk, flush, open, small_options};
+use crate::support::{PATH, disk, flush, key_value, open, small_options};
 use bytes::Bytes;
 use quorate_backend::{Backend, Error, Identity, Options, Revision, Table};
 use quorate_disk::{Disk, Fault, OperationKind, RealDisk, SimDisk};
 use std::ffi::OsString;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -326,4 +327,29 @@ fn deleting_unflushed_revision_panics() {
     txn.commit(0);
     let mut maintenance = backend.maintenance().unwrap();
     maintenance.delete_revision(Revision::new(2, 0), false);
+}
+
+#[test]
+fn visitor_may_read_write_and_flush() {
+    let backend = open(&disk(1)).unwrap();
+    let append = |main| {
+        let mut txn = backend.begin_apply(1, 1);
+        txn.put_revision(Revision::new(main, 0), false, key_value(1, 2_000));
+        txn.commit(0);
+    };
+    append(2);
+    flush(&backend);
+    append(3);
+    let mut visited = Vec::new();
+    let visit = |rev: Revision, _, record: &[u8]| {
+        assert_eq!(backend.value(rev).unwrap().unwrap(), record);
+        append(rev.main + 2);
+        flush(&backend);
+        visited.push(rev.main);
+        ControlFlow::Continue(())
+    };
+    let txn = backend.read().unwrap();
+    txn.visit_revisions(Revision::MIN, Revision::MAX, visit)
+        .unwrap();
+    assert_eq!(visited, [2, 3]);
 }

@@ -9,6 +9,7 @@ use quorate_backend::{
     Applied, Backend, FlushJob, ReadTxn, RelocationJob, Revision, Table, Thresholds,
 };
 use quorate_disk::{CrashPolicy, SimDisk};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -20,6 +21,8 @@ enum Op {
         writes: Vec<(u8, u8, Option<u16>)>,
         commit: bool,
     },
+    /// A transaction with a valid write, and then an invalid call of this kind.
+    Misuse(u8),
     Seal,
     Flush,
     DropJob,
@@ -50,6 +53,7 @@ fn op() -> impl Strategy<Value = Op> {
         10 => (0..3_u64, vec((0..3_u8, any::<bool>(), 0..2500_u16), 0..12), writes(), 0..10_u8).prop_map(
             |(gap, revisions, writes, commit)| Op::Apply { gap, revisions, writes, commit: commit > 0 }
         ),
+        1 => (0..5_u8).prop_map(Op::Misuse),
         4 => Just(Op::Seal),
         4 => Just(Op::Flush),
         1 => Just(Op::DropJob),
@@ -104,6 +108,7 @@ impl Run {
                 writes,
                 commit,
             } => self.apply(gap, &revisions, &writes, commit),
+            Op::Misuse(kind) => self.misuse(kind),
             Op::Seal => self.freeze(),
             Op::Flush => self.flush(),
             Op::DropJob => self.job = None,
@@ -189,6 +194,24 @@ impl Run {
             self.current = next;
             self.last = last;
         }
+    }
+
+    fn misuse(&self, kind: u8) {
+        let (backend, applied) = (&self.backend, self.current.applied);
+        let call = || {
+            let mut txn = backend.begin_apply(applied.index + 1, applied.term);
+            let next = Revision::new(self.last.main + 1, 0);
+            txn.put_revision(next, false, Bytes::new());
+            match kind {
+                0 => txn.put_revision(next, true, Bytes::new()),
+                1 => txn.put(Table::Key, b"no revision", Bytes::new()),
+                2 => txn.delete(Table::Meta, b"consistent_index"),
+                3 => drop(backend.begin_apply(applied.index + 2, applied.term)),
+                _ => backend.maintenance().unwrap().delete_revision(next, false),
+            }
+            txn.commit(0);
+        };
+        assert!(catch_unwind(AssertUnwindSafe(call)).is_err());
     }
 
     fn freeze(&mut self) {
@@ -352,7 +375,7 @@ fn write(table: u8, key: u8, value: Option<u16>) -> (Table, Vec<u8>, Option<Byte
 #[test]
 fn random_operations_match_map_model() {
     let config = ProptestConfig {
-        cases: 96,
+        cases: test_size::pick(6, 96),
         failure_persistence: None,
         ..ProptestConfig::default()
     };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use quorate_backend::{ReadTxn, RelocationJob, Revision, Table};
+use quorate_backend::{LastChange, ReadTxn, RelocationJob, Revision, Table};
 
 use crate::Error;
 use crate::hash::{CompactionHash, KeptRows, KvHasher};
@@ -33,7 +33,7 @@ const INDEX_CHUNKS_PER_STEP: usize = 16;
 ///
 /// The store has already set the new compact revision when it creates the job. The job only frees memory and disk space, and adds
 /// to [`Reader::compaction_hashes`](crate::Reader::compaction_hashes). Run jobs one after another, in the order in which they
-/// were created.
+/// were created. Any other order removes the same rows, but spoils these hashes.
 ///
 /// # Durability
 /// The requested compact revision is stored with the batch that requested it. If a restart interrupts the job,
@@ -83,7 +83,7 @@ pub struct CompactionSummary {
 enum State {
     /// Waits until the new compact revision is published, no reader needs older revisions, and all rows up to it are in the file.
     Waiting {
-        scheduled_index: u64,
+        request: LastChange,
     },
     /// Compacts the index and collects the revisions to keep.
     Index {
@@ -107,15 +107,15 @@ enum State {
 
 impl CompactionJob {
     /// Creates the job that compacts at `revision`. `previous` is the compact revision before, `keeps_hash` asks to store a
-    /// hash, and `scheduled_index` is the log index that must be durable before the job begins.
+    /// hash, and `request` is the transaction that must be durable before the job begins.
     pub(crate) fn new(
         shared: Arc<Shared>,
         revision: i64,
         previous: i64,
         keeps_hash: bool,
-        scheduled_index: u64,
+        request: LastChange,
     ) -> CompactionJob {
-        let state = State::Waiting { scheduled_index };
+        let state = State::Waiting { request };
         CompactionJob {
             shared,
             revision,
@@ -140,10 +140,12 @@ impl CompactionJob {
     /// Does a limited part of the compaction, and returns whether the job has more to do, must wait or has finished.
     ///
     /// # Errors
-    /// The backend fails. Finished steps stay done, and this can be called again; but after a failed write the backend must be
-    /// opened again.
+    /// - [`Error::Poisoned`]: the transaction that requested the compaction was dropped. Nothing is removed.
+    /// - The backend fails. Finished steps stay done, and this can be called again; but after a failed write the backend must be
+    ///   opened again.
     pub fn step(&mut self) -> Result<CompactionProgress, Error> {
         match &mut self.state {
+            State::Waiting { request } if request.is_dropped() => return Err(Error::Poisoned),
             State::Waiting { .. } => return Ok(self.wait()),
             State::Index { .. } => self.compact_index(),
             // The stored marks still ask for this compaction, and the next one deletes its rows too.
@@ -185,14 +187,14 @@ impl CompactionJob {
     /// Moves on to compacting the index if the compact revision is published and durable, and no reader pins an older
     /// one. Otherwise returns `Blocked`.
     fn wait(&mut self) -> CompactionProgress {
-        let State::Waiting { scheduled_index } = self.state else {
+        let State::Waiting { request } = &self.state else {
             unreachable!("called in this state only");
         };
         let revisions = &self.shared.revisions;
         if revisions.compact() < self.revision || revisions.is_pinned_below(self.revision) {
             return CompactionProgress::Blocked;
         }
-        if self.shared.backend.durable().index < scheduled_index {
+        if !self.shared.backend.has_flushed(request) {
             return CompactionProgress::Blocked;
         }
         // The hash covers all rows only if the previous compaction has no rows left to delete. Differs from etcd: there the

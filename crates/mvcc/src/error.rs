@@ -68,8 +68,10 @@ pub enum Error {
         /// Length of the value found, in bytes.
         found_len: usize,
     },
-    /// An earlier write failed halfway. Restart to recover.
-    #[error("an earlier failure left the store unusable")]
+    /// An earlier write failed halfway, or its transaction was dropped. [Restore](crate::Store::restore) the store to recover.
+    #[error(
+        "an earlier failure left the store unusable: a write failed halfway, or its transaction was dropped"
+    )]
     Poisoned,
     /// The backend failed.
     #[error("backend failed: {0}")]

@@ -25,10 +25,10 @@
 //! # Always commit the transaction
 //!
 //! Each call changes [`Store`] at once, before the transaction is committed. If the transaction is dropped instead, for example
-//! by a `?` after a call, the store is **ahead of the database**, and its next use reports corruption or panics. A rejected
-//! request changes nothing. So always commit the transaction, whatever the calls return, and return errors after that, as in the
-//! example below. After an error that [poisons](Error::Poisoned) the store, or if the transaction was dropped anyway, discard the
-//! store and [restore](Store::restore) it from the backend.
+//! by a `?` after a call, the store is **poisoned**: later writes return [`Error::Poisoned`], and [`Store::publish`] panics.
+//! Readers keep the last published state, and no stored data is harmed. A rejected request changes nothing. So always commit the
+//! transaction, whatever the calls return, and return errors after that, as in the example below. To recover from poisoning,
+//! [restore](Store::restore) the store from the same backend, together with its lessor.
 //!
 //! # Example
 //!

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use quorate_backend::{ApplyTxn, Backend, Table};
+use quorate_backend::{ApplyTxn, Backend, LastChange, Table};
 use quorate_proto::LeaseId;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest};
 
@@ -36,7 +36,10 @@ pub use work::WorkMeter;
 ///
 /// All writes of a batch go through one [`ApplyTxn`] and see each other. Readers and watchers see them together, after
 /// [`Store::publish`]. If a request fails before its first change, nothing has changed. Only errors of the backend or damaged
-/// data can cause a failure after that. Such a failure poisons the store: the member must stop and recover.
+/// data can cause a failure after that. Such a failure poisons the store, and so does a transaction that is dropped
+/// after it has changed the store. All later writes then return [`Error::Poisoned`].
+///
+/// A write panics if its transaction belongs to another backend.
 #[derive(Debug)]
 pub struct Store {
     shared: Arc<Shared>,
@@ -49,6 +52,7 @@ pub struct Store {
     /// Compaction that was not finished before the restart.
     pending: Option<Compaction>,
     poisoned: bool,
+    last_change: LastChange,
     is_fork: bool,
 }
 
@@ -112,6 +116,7 @@ impl Store {
             unpublished: Vec::new(),
             pending,
             poisoned: false,
+            last_change: LastChange::default(),
             is_fork: false,
         };
         Ok((store, restored.leases))
@@ -181,10 +186,10 @@ impl Store {
         lease_exists: impl Fn(i64) -> bool,
         response_limit: Option<ReadLimit>,
     ) -> Result<WriteResult<PutResult>, Error> {
+        let mut set = self.begin(txn, response_limit)?;
         if request.lease != 0 && !lease_exists(request.lease) {
             return Err(Error::LeaseNotFound);
         }
-        let mut set = self.begin(response_limit)?;
         let outcome = self.put_key(MeteredRecords::new(txn, meter), &mut set, request);
         self.finish(txn, set, outcome, |prev, changes| PutResult {
             revision: changes.revision,
@@ -231,7 +236,7 @@ impl Store {
         request: &DeleteRangeRequest,
         response_limit: Option<ReadLimit>,
     ) -> Result<WriteResult<DeleteResult>, Error> {
-        let mut set = self.begin(response_limit)?;
+        let mut set = self.begin(txn, response_limit)?;
         let outcome = self.delete(MeteredRecords::new(txn, meter), &mut set, request);
         self.finish(txn, set, outcome, |(deleted, prevs), changes| {
             DeleteResult {
@@ -252,7 +257,7 @@ impl Store {
         txn: &mut ApplyTxn,
         keys: &[Bytes],
     ) -> Result<LeaseChanges, Error> {
-        let mut set = self.begin(None)?;
+        let mut set = self.begin(txn, None)?;
         let mut ranges = keys.iter().cloned().map(KeyRange::single);
         let outcome = ranges.try_for_each(|range| self.add_tombstones(&mut set, &range).map(drop));
         self.finish(txn, set, outcome, |(), changes| changes)
@@ -323,7 +328,10 @@ impl Store {
             mut responses,
         } = match partial.take() {
             Some(partial) => *partial,
-            None => self.begin_txn(records, request, &lease_exists, response_limit)?,
+            None => {
+                let set = self.begin(txn, response_limit)?;
+                self.begin_txn(records, set, request, &lease_exists)?
+            }
         };
         assert_eq!(
             set.main,
@@ -373,7 +381,7 @@ impl Store {
     /// # Durability
     /// The compact revision is stored with the batch. So after a restart it is never lower than the published one.
     pub fn compact(&mut self, txn: &mut ApplyTxn, revision: i64) -> Result<CompactionJob, Error> {
-        self.check_poisoned()?;
+        self.check_usable(txn)?;
         if revision <= self.compact {
             return Err(Error::Compacted);
         }
@@ -387,15 +395,14 @@ impl Store {
             encode_compact_revision(revision),
         );
         self.compact = revision;
-        // A batch becomes durable as a whole, but may still end before its last entry.
-        let first_index = txn.index().min(self.shared.backend.applied().index + 1);
+        self.last_change.record(txn);
         let shared = Arc::clone(&self.shared);
         Ok(CompactionJob::new(
             shared,
             revision,
             previous,
             true,
-            first_index,
+            self.last_change.clone(),
         ))
     }
 
@@ -407,12 +414,17 @@ impl Store {
             revision,
             previous,
             false,
-            0,
+            LastChange::default(),
         ))
     }
 
     /// Makes all changes up to now visible to readers, then to watchers. Call it after the batch is committed.
+    ///
+    /// # Panics
+    /// The transaction with the last change is still open, or was dropped. Nothing is published then.
+    #[track_caller]
     pub fn publish(&mut self) {
+        self.last_change.assert_committed();
         // A client may read as soon as it gets an event, so readers must see the changes first.
         self.shared.revisions.publish(self.current, self.compact);
         if !self.unpublished.is_empty() {
@@ -422,8 +434,12 @@ impl Store {
         }
     }
 
-    fn check_poisoned(&self) -> Result<(), Error> {
-        if self.poisoned {
+    fn check_usable(&self, txn: &ApplyTxn) -> Result<(), Error> {
+        assert!(
+            txn.belongs_to(&self.shared.backend),
+            "the transaction belongs to another backend than the store"
+        );
+        if self.poisoned || self.last_change.is_dropped() {
             Err(Error::Poisoned)
         } else {
             Ok(())
@@ -431,8 +447,8 @@ impl Store {
     }
 
     /// Begins a write at the next main revision, which is used only if a key changes.
-    fn begin(&self, response_limit: Option<ReadLimit>) -> Result<WriteSet, Error> {
-        self.check_poisoned()?;
+    fn begin(&self, txn: &ApplyTxn, response_limit: Option<ReadLimit>) -> Result<WriteSet, Error> {
+        self.check_usable(txn)?;
         Ok(WriteSet {
             main: self.current + 1,
             next_sub: 0,
@@ -446,11 +462,10 @@ impl Store {
     fn begin_txn(
         &self,
         records: MeteredRecords<'_>,
+        set: WriteSet,
         request: &TxnRequest,
         lease_exists: &dyn Fn(i64) -> bool,
-        response_limit: Option<ReadLimit>,
     ) -> Result<PartialTxn, Error> {
-        let set = self.begin(response_limit)?;
         self.view(records, |view| {
             let mut path = TxnPath::from_compares(view, self.current, request)?;
             PreCheck::new(view, self.current, self.compact, lease_exists)
@@ -473,6 +488,7 @@ impl Store {
     ) -> Result<WriteResult<T>, Error> {
         let outcome = outcome.inspect_err(|_| self.poisoned = set.next_sub > 0)?;
         if set.next_sub > 0 {
+            self.last_change.record(txn);
             for event in &set.events {
                 let is_tombstone = event.kind == EventKind::Delete;
                 txn.put_revision(event.revision, is_tombstone, event.record.clone());

@@ -28,6 +28,7 @@ impl Store {
         Store {
             shared: Arc::clone(&self.shared),
             unpublished: Vec::new(),
+            last_change: self.last_change.clone(),
             is_fork: true,
             ..*self
         }
@@ -48,6 +49,7 @@ impl Store {
         );
         self.unpublished.append(&mut fork.unpublished);
         (self.current, self.poisoned) = (fork.current, fork.poisoned);
+        self.last_change = std::mem::take(&mut fork.last_change);
     }
 
     /// Loads the values that a write would read now into the cache. Those for its response are left out unless `has_response`.

@@ -49,11 +49,12 @@ use crate::{KeyRange, Reader};
 /// let stream = hub.open_stream(0);
 /// hub.create(stream, WatchCreate { key: "greeting".into(), ..Default::default() });
 ///
-/// # let mut txn = backend.begin_apply(1, 1);
-/// # let put = PutRequest { key: "greeting".into(), value: "hello".into(), ..Default::default() };
-/// store.put(&mut txn, &put, |_lease| false)?;
-/// # txn.commit(0);
+/// let mut txn = backend.begin_apply(1, 1);
+/// let put = PutRequest { key: "greeting".into(), value: "hello".into(), ..Default::default() };
+/// let result = store.put(&mut txn, &put, |_lease| false);
+/// txn.commit(0);
 /// store.publish();
+/// result?;
 ///
 /// while hub.advance()? {}
 /// assert_eq!(hub.take_ready(), [stream]);

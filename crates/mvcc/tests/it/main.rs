@@ -14,6 +14,7 @@ mod growth;
 mod harness;
 mod hooked_disk;
 mod limits;
+mod misuse;
 mod model;
 mod paging;
 mod pinned;

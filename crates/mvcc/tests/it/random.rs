@@ -1,5 +1,5 @@
 //! Random operations on the store, compared with the model: writes, reads at any revision, compactions in steps, flushes,
-//! restarts, crashes.
+//! restarts, crashes. The caller also makes mistakes: invalid requests, dropped transactions, and compactions out of order.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use quorate_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
 };
 
-use crate::harness::{Db, LEASES, decode, lease_exists, op, small_options};
+use crate::harness::{self, Db, LEASES, decode, lease_exists, op, small_options};
 use crate::model::{Failure, Model, ModelRange, ModelResponse, encode};
 
 #[derive(Clone, Debug)]
@@ -26,7 +26,10 @@ enum Step {
     Write(Vec<Write>),
     /// Difference between the current revision and the compact revision. A negative one requests a future revision.
     Compact(i64),
-    CompactionSteps(usize),
+    /// Steps of the oldest compaction, or else of the newest.
+    CompactionSteps(usize, bool),
+    /// Writes in a transaction that is dropped. With true, it also compacts.
+    Drop(Vec<Write>, bool),
     Flush,
     Reopen,
     Crash(Option<u64>),
@@ -214,7 +217,8 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         12 => vec(write(), 1..4).prop_map(Step::Write),
         2 => (-1..12_i64).prop_map(Step::Compact),
-        4 => (1..8_usize).prop_map(Step::CompactionSteps),
+        4 => (1..8_usize, prop::bool::weighted(0.8)).prop_map(|(count, is_oldest)| Step::CompactionSteps(count, is_oldest)),
+        1 => (vec(write(), 0..3), any::<bool>()).prop_map(|(writes, compacts)| Step::Drop(writes, compacts)),
         3 => Just(Step::Flush),
         1 => Just(Step::Reopen),
         1 => prop::option::of(any::<u64>()).prop_map(Step::Crash),
@@ -254,7 +258,8 @@ impl Run {
         match step {
             Step::Write(writes) => self.write(writes),
             Step::Compact(below) => self.compact(below),
-            Step::CompactionSteps(count) => self.step_compaction(count),
+            Step::CompactionSteps(count, is_oldest) => self.step_compaction(count, is_oldest),
+            Step::Drop(writes, compacts) => self.drop_txn(writes, compacts),
             Step::Flush => self.db().flush(),
             Step::Reopen => self.reopen(None),
             Step::Crash(seed) => self.reopen(Some(
@@ -303,14 +308,43 @@ impl Run {
         self.save_model();
     }
 
-    fn step_compaction(&mut self, count: usize) {
+    /// Drops a transaction. If it has changed the store, checks that this is poisoned, and restores it.
+    fn drop_txn(&mut self, writes: Vec<Write>, compacts: bool) {
+        let (db, mut ahead) = (self.db.as_mut().unwrap(), self.model.clone());
+        let mut txn = db.backend.begin_apply(db.index + 1, 1);
+        for write in writes {
+            write_one(&mut db.store, &mut txn, &mut ahead, write);
+        }
+        let job = compacts.then(|| db.store.compact(&mut txn, ahead.current).ok());
+        drop(txn);
+        let job = job.flatten();
+        if job.is_none() && ahead.current == self.model.current {
+            return;
+        }
+        let mut txn = db.backend.begin_apply(db.index, 1);
+        let put = db
+            .store
+            .put(&mut txn, &harness::put("a", "1"), lease_exists);
+        assert!(matches!(put, Err(Error::Poisoned)));
+        let compaction = db.store.compact(&mut txn, ahead.current);
+        assert!(matches!(compaction, Err(Error::Poisoned)));
+        txn.commit(0);
+        db.flush();
+        assert!(job.is_none_or(|mut job| matches!(job.run(), Err(Error::Poisoned))));
+        assert_eq!(db.reader().current_revision(), self.model.current);
+        self.step_compaction(3, true);
+        self.reopen(None);
+    }
+
+    fn step_compaction(&mut self, count: usize, is_oldest: bool) {
         for _ in 0..count {
-            let Some(job) = self.jobs.first_mut() else {
+            let at = usize::from(!is_oldest) * self.jobs.len().saturating_sub(1);
+            let Some(job) = self.jobs.get_mut(at) else {
                 return;
             };
             if let CompactionProgress::Done(summary) = job.step().unwrap() {
                 assert_eq!(summary.revision, job.revision());
-                self.jobs.remove(0);
+                self.jobs.remove(at);
             }
         }
     }
@@ -473,7 +507,7 @@ impl Run {
     fn finish(&mut self) {
         self.db().flush();
         while !self.jobs.is_empty() {
-            self.step_compaction(1);
+            self.step_compaction(1, true);
         }
         if self.model.compact >= 0 {
             let rows = self
@@ -676,7 +710,7 @@ fn to_model_response(result: &OpResult) -> ModelResponse {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 20_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: test_size::pick(16, ProptestConfig::default().cases), max_shrink_iters: 20_000, ..ProptestConfig::default() })]
     #[test]
     fn random_operations_match_store_model(steps in vec(step(), 1..70)) {
         let mut run = Run::new();

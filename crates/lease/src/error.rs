@@ -35,6 +35,9 @@ pub enum Error {
     /// The backend cannot be read.
     #[error("leases cannot be read: {0}")]
     Backend(#[from] quorate_backend::Error),
+    /// A transaction was dropped after it had changed the lessor. [Restore](crate::Lessor::restore) the lessor to recover.
+    #[error("a transaction was dropped after it had changed the lessor")]
+    Poisoned,
 }
 
 /// Returns the id in the key of a row, or the key itself if it is no id.

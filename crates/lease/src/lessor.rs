@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_backend::{ApplyTxn, Backend, Table};
+use quorate_backend::{ApplyTxn, Backend, LastChange, Table};
 use quorate_proto::LeaseId;
 
 use crate::attachments::{Attachments, KeySnapshot};
@@ -44,6 +44,7 @@ pub struct Lessor {
     expiry_timers: Wheel,
     /// Timers of long leases while primary. A timer fires when the remaining TTL must be replicated again.
     checkpoint_timers: Wheel,
+    last_change: LastChange,
 }
 
 /// Options of a [`Lessor`].
@@ -134,6 +135,7 @@ impl Lessor {
             expiry_sequence: NonZeroU32::MIN,
             expiry_timers: Wheel::new(),
             checkpoint_timers: Wheel::new(),
+            last_change: LastChange::default(),
         };
         let txn = backend.read()?;
         let mut after: Option<Bytes> = None;
@@ -171,7 +173,7 @@ impl Lessor {
     /// an id before the request went into the log.
     ///
     /// # Errors
-    /// [`Error::NotFound`] for id 0, [`Error::TtlTooLarge`], [`Error::Exists`]. Nothing has changed then.
+    /// [`Error::NotFound`] for id 0, [`Error::TtlTooLarge`], [`Error::Exists`], [`Error::Poisoned`]. Nothing has changed then.
     pub fn grant(
         &mut self,
         txn: &mut ApplyTxn,
@@ -179,6 +181,7 @@ impl Lessor {
         ttl_s: i64,
         now_ms: u64,
     ) -> Result<Granted, Error> {
+        self.check_usable()?;
         self.advance_clock(now_ms);
         if id == NO_LEASE {
             return Err(Error::NotFound);
@@ -190,6 +193,7 @@ impl Lessor {
             return Err(Error::Exists);
         }
         let ttl_s = ttl_s.max(self.options.min_ttl_s);
+        self.last_change.record(txn);
         txn.put(Table::Lease, &record::key(id), record::encode(id, ttl_s, 0));
         let sequence = self.next_expiry_sequence();
         let slot = self.leases.insert(Lease {
@@ -209,9 +213,11 @@ impl Lessor {
     /// [`keys`](Self::keys) returns them before this call.
     ///
     /// # Errors
-    /// [`Error::NotFound`]. Nothing has changed then.
+    /// [`Error::NotFound`], [`Error::Poisoned`]. Nothing has changed then.
     pub fn revoke(&mut self, txn: &mut ApplyTxn, id: LeaseId) -> Result<(), Error> {
+        self.check_usable()?;
         let slot = self.slot(id).ok_or(Error::NotFound)?;
+        self.last_change.record(txn);
         txn.delete(Table::Lease, &record::key(id));
         self.expiry_timers.cancel(slot);
         self.checkpoint_timers.cancel(slot);
@@ -330,7 +336,9 @@ impl Lessor {
     ///   lease that does not exist. If this lessor is demoted first, the caller sends the request to the new leader.
     /// - [`Error::CheckpointStored`]: the caller must first replicate a checkpoint of 0. Otherwise the next leader would give the
     ///   renewed lease only the checkpointed remaining TTL, and it would end early.
+    /// - [`Error::Poisoned`].
     pub fn renew(&mut self, id: LeaseId, now_ms: u64) -> Result<i64, Error> {
+        self.check_usable()?;
         self.advance_clock(now_ms);
         if !self.primary {
             return Err(Error::NotPrimary);
@@ -432,8 +440,14 @@ impl Lessor {
     ///
     /// This does not change when the lease ends under this leader, only how long it lives under the next one. With `persist`, the
     /// value is also written to the backend, so that it survives a restart.
+    ///
+    /// # Panics
+    /// The lessor is [poisoned](Error::Poisoned).
+    #[track_caller]
     pub fn checkpoint(&mut self, txn: &mut ApplyTxn, id: LeaseId, remaining_s: i64, persist: bool) {
+        self.last_change.assert_not_dropped();
         let Some(slot) = self.slot(id) else { return };
+        self.last_change.record(txn);
         self.leases.set_remaining_s(slot, remaining_s);
         let lease = self.leases.get(slot);
         if persist {
@@ -497,6 +511,13 @@ impl Lessor {
     /// Returns the keys of all leases as they are now, without copying them.
     pub fn key_snapshot_of_all(&self) -> KeySnapshot {
         self.attachments.snapshot_all()
+    }
+
+    fn check_usable(&self) -> Result<(), Error> {
+        match self.last_change.is_dropped() {
+            true => Err(Error::Poisoned),
+            false => Ok(()),
+        }
     }
 
     /// Returns the slot of a lease in the table, or `None` if the lease does not exist.

@@ -19,7 +19,11 @@ enum Step {
     Tick(u64, usize),
     Promote(u64),
     Demote,
-    Restart { reopen: bool },
+    Restart {
+        reopen: bool,
+    },
+    /// Grants a lease, or with false revokes it, in a transaction that is dropped.
+    Drop(i64, bool),
 }
 
 /// Returns ids around zero and at both limits.
@@ -44,6 +48,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => prop_oneof![0..3_000u64, Just(0)].prop_map(Step::Promote),
         1 => Just(Step::Demote),
         1 => any::<bool>().prop_map(|reopen| Step::Restart { reopen }),
+        1 => (prop_oneof![4 => id(), 1 => Just(0)], any::<bool>()).prop_map(|(id, grants)| Step::Drop(id, grants)),
     ]
 }
 
@@ -199,8 +204,33 @@ impl Fixture {
                 model.primary = false;
             }
             Step::Restart { reopen } => self.restart(reopen),
+            Step::Drop(id, grants) => self.drop_txn(LeaseId(id), grants),
         }
         self.compare()
+    }
+
+    /// Drops a transaction. If it has changed the lessor, checks that this is poisoned, and restores it.
+    fn drop_txn(&mut self, id: LeaseId, grants: bool) {
+        let Self { store, lessor, .. } = self;
+        let (mut txn, now_ms) = (
+            store.backend().begin_apply(store.index, 1),
+            self.model.now_ms,
+        );
+        let result = match grants {
+            true => lessor.grant(&mut txn, id, 10, now_ms).map(drop),
+            false => lessor.revoke(&mut txn, id),
+        };
+        drop(txn);
+        if result.is_err() {
+            return;
+        }
+        let later = [
+            store.apply(|txn| lessor.grant(txn, LeaseId(99), 10, now_ms).err()),
+            store.apply(|txn| lessor.revoke(txn, id).err()),
+            lessor.renew(id, now_ms).err(),
+        ];
+        assert!(later.iter().all(|e| matches!(e, Some(Error::Poisoned))));
+        self.restart(grants);
     }
 
     fn renew(&mut self, id: i64) -> Result<(), TestCaseError> {
@@ -347,7 +377,7 @@ fn options(revokes_per_second: u64) -> Options {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: test_size::pick(20, 300), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn lessor_matches_model(steps in prop::collection::vec(step(), 1..80)) {

@@ -99,4 +99,7 @@ pub enum Error {
     /// The backend cannot be read or written.
     #[error("auth store: {0}")]
     Backend(#[from] quorate_backend::Error),
+    /// A transaction was dropped after it had changed the store. [Restore](crate::AuthStore::restore) the store to recover.
+    #[error("auth store: a transaction was dropped after it had changed the store")]
+    Poisoned,
 }

@@ -13,8 +13,8 @@
 //! # Always commit the transaction
 //!
 //! Each call changes [`AuthStore`] at once, before the transaction is committed. If the transaction is dropped instead, for
-//! example by a `?` after a call, the store is **ahead of the database**: this member then checks permissions with users and
-//! roles that are not stored. A rejected request changes nothing. So always commit the transaction, whatever the calls return,
+//! example by a `?` after a call, the store is **poisoned**: it returns [`Error::Poisoned`] or panics, and its readers keep the last
+//! published state. A rejected request changes nothing. So always commit the transaction, whatever the calls return,
 //! and return errors after that, as in the example below. If the transaction was dropped anyway, discard the store and
 //! [restore](AuthStore::restore) it from the backend.
 //!

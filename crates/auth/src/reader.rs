@@ -180,8 +180,9 @@ impl AuthReader {
         }
     }
 
-    /// Sets the Unix time that belongs to the time `now_ms`, for the times in JWT tokens. Must be called about once a second, since
-    /// the clock of the system may be changed.
+    /// Sets the Unix time that belongs to the time `now_ms`, for the times in JWT tokens. Until the first call, `now_ms` itself
+    /// counts as the Unix time. With any other clock, call it before the first token and then about once a second, since the clock
+    /// of the system may be changed. Otherwise the tokens of other issuers do not expire on time.
     pub fn set_unix_time(&self, now_ms: u64, unix_ms: u64) {
         if let Some(accepted) = self.shared.jwt_keys() {
             accepted.set_unix_time(now_ms, unix_ms);
@@ -357,7 +358,7 @@ impl AuthReader {
         Err(Error::AuthOldRevision)
     }
 
-    /// Removes expired simple tokens, and returns their number. Must be called about once a second.
+    /// Removes expired simple tokens, and returns their number. An expired token is refused in any case, so this only frees memory.
     pub fn sweep_tokens(&self, now_ms: u64) -> usize {
         self.shared
             .simple_tokens()

@@ -21,6 +21,7 @@ impl AuthStore {
         txn: &mut ApplyTxn,
         request: &pb::AuthRoleAddRequest,
     ) -> Result<(), Error> {
+        self.check_usable()?;
         if request.name.is_empty() {
             return Err(Error::RoleEmpty);
         }
@@ -41,6 +42,7 @@ impl AuthStore {
         txn: &mut ApplyTxn,
         request: &pb::AuthRoleDeleteRequest,
     ) -> Result<(), Error> {
+        self.check_usable()?;
         if self.state.enabled && request.role == ROOT {
             return Err(Error::InvalidAuthMgmt);
         }
@@ -90,6 +92,7 @@ impl AuthStore {
         txn: &mut ApplyTxn,
         request: &pb::AuthRoleGrantPermissionRequest,
     ) -> Result<(), Error> {
+        self.check_usable()?;
         let granted = request.perm.as_ref().ok_or(Error::PermissionNotGiven)?;
         let range = KeyRange {
             key: &granted.key,
@@ -124,6 +127,7 @@ impl AuthStore {
         txn: &mut ApplyTxn,
         request: &pb::AuthRoleRevokePermissionRequest,
     ) -> Result<(), Error> {
+        self.check_usable()?;
         let list = self.role(&request.role)?;
         let same_key = list.positions_of(&request.key);
         let mut kept: Vec<Permission> = list.decode(same_key.clone()).collect();

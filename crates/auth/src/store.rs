@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_backend::{ApplyTxn, Backend, Table};
+use quorate_backend::{ApplyTxn, Backend, LastChange, Table};
 use quorate_proto::LeaseId;
 
 use crate::double_buffer::DoubleBuffer;
@@ -20,12 +20,16 @@ use crate::{
 /// Each change is written in the transaction of its log entry, together with the auth revision. Later entries see it at once,
 /// and [readers](AuthReader) see it after [`publish`](Self::publish). A rejected request changes nothing.
 ///
+/// A transaction that is dropped after it has changed the store poisons it. All changes, permission checks and logins then return
+/// [`Error::Poisoned`], or panic if they cannot return an error.
+///
 /// Source: etcd v3.7.1 `server/auth/store.go`.
 pub struct AuthStore {
     pub(crate) state: DoubleBuffer,
     pub(crate) holders: UsersByRole,
     pub(crate) shared: Arc<Shared>,
     options: Options,
+    last_change: LastChange,
 }
 
 /// Options of an [`AuthStore`].
@@ -69,6 +73,7 @@ impl AuthStore {
             holders: UsersByRole::new(&state.users),
             state: DoubleBuffer::new(state),
             options,
+            last_change: LastChange::default(),
         })
     }
 
@@ -77,7 +82,12 @@ impl AuthStore {
     ///
     /// Tokens stay valid if both stores have the same auth revision. Otherwise this member has missed changes, perhaps to the
     /// users of the tokens, and all simple tokens are removed.
+    ///
+    /// # Panics
+    /// Same as [`publish`](Self::publish).
+    #[track_caller]
     pub fn adopt(&mut self, reader: &AuthReader) {
+        self.last_change.assert_committed();
         let shared = reader.shared();
         if shared.snapshot().revision != self.state.revision {
             shared.invalidate_all();
@@ -91,8 +101,13 @@ impl AuthStore {
         AuthReader::new(Arc::clone(&self.shared))
     }
 
-    /// Makes all changes visible to readers. Must be called after the transaction with the changes was committed.
+    /// Makes all changes visible to readers. Call it after the transaction with the changes was committed.
+    ///
+    /// # Panics
+    /// That transaction is still open, or was dropped. Nothing is published then.
+    #[track_caller]
     pub fn publish(&mut self) {
+        self.last_change.assert_committed();
         self.shared.publish(self.state.state());
     }
 
@@ -124,6 +139,7 @@ impl AuthStore {
         operation: &Operation<'_>,
         keys_of_lease: impl Fn(LeaseId) -> Vec<Bytes>,
     ) -> Result<(), Error> {
+        self.check_usable()?;
         authorize::authorize(&self.state, identity, stage, operation, keys_of_lease)
     }
 
@@ -137,6 +153,7 @@ impl AuthStore {
         accesses: &[Access<'_>],
         keys_of_lease: impl Fn(LeaseId) -> Vec<Bytes>,
     ) -> Result<(), Error> {
+        self.check_usable()?;
         authorize::authorize_accesses(&self.state, identity, accesses, keys_of_lease)
     }
 
@@ -152,6 +169,7 @@ impl AuthStore {
         operation: &Operation<'_>,
         keys_of_lease: impl Fn(LeaseId) -> K,
     ) -> Result<(), Error> {
+        self.check_usable()?;
         authorize::authorize(&self.state, identity, stage, operation, keys_of_lease)
     }
 
@@ -160,6 +178,7 @@ impl AuthStore {
     /// # Errors
     /// [`Error::RootUserNotExist`], [`Error::RootRoleNotExist`].
     pub fn enable(&mut self, txn: &mut ApplyTxn) -> Result<(), Error> {
+        self.check_usable()?;
         if self.state.enabled {
             return Ok(());
         }
@@ -172,12 +191,18 @@ impl AuthStore {
             record::ENABLED_KEY,
             record::encode_enabled(true),
         );
+        self.last_change.record(txn);
         self.state.set_enabled(true);
         Ok(())
     }
 
     /// Turns authentication off, increments the auth revision and removes all simple tokens. Does nothing if it is off already.
+    ///
+    /// # Panics
+    /// The store is [poisoned](Error::Poisoned).
+    #[track_caller]
     pub fn disable(&mut self, txn: &mut ApplyTxn) {
+        self.last_change.assert_not_dropped();
         if !self.state.enabled {
             return;
         }
@@ -206,6 +231,7 @@ impl AuthStore {
         index: u64,
         now_ms: u64,
     ) -> Result<String, Error> {
+        self.check_usable()?;
         if !self.state.enabled {
             return Err(Error::AuthNotEnabled);
         }
@@ -216,8 +242,16 @@ impl AuthStore {
         self.shared.assign_token(simple_token, index, name, now_ms)
     }
 
-    /// Increments the auth revision, which invalidates older identities.
+    pub(crate) fn check_usable(&self) -> Result<(), Error> {
+        match self.last_change.is_dropped() {
+            true => Err(Error::Poisoned),
+            false => Ok(()),
+        }
+    }
+
+    /// Ends a change: increments the auth revision, which invalidates older identities.
     pub(crate) fn advance_revision(&mut self, txn: &mut ApplyTxn) {
+        self.last_change.record(txn);
         let revision = record::encode_revision(self.state.advance_revision());
         txn.put(Table::Auth, record::REVISION_KEY, revision);
     }

@@ -19,6 +19,7 @@ impl AuthStore {
         txn: &mut ApplyTxn,
         request: &pb::AuthUserAddRequest,
     ) -> Result<(), Error> {
+        self.check_usable()?;
         if request.name.is_empty() {
             return Err(Error::UserEmpty);
         }
@@ -54,6 +55,7 @@ impl AuthStore {
         txn: &mut ApplyTxn,
         request: &pb::AuthUserDeleteRequest,
     ) -> Result<(), Error> {
+        self.check_usable()?;
         if self.state.enabled && request.name == ROOT {
             return Err(Error::InvalidAuthMgmt);
         }
@@ -79,6 +81,7 @@ impl AuthStore {
         txn: &mut ApplyTxn,
         request: &pb::AuthUserChangePasswordRequest,
     ) -> Result<(), Error> {
+        self.check_usable()?;
         let mut user = self.user(&request.name)?.clone();
         user.password = Secret(if user.has_no_password() {
             Bytes::new()
@@ -113,6 +116,7 @@ impl AuthStore {
         txn: &mut ApplyTxn,
         request: &pb::AuthUserGrantRoleRequest,
     ) -> Result<(), Error> {
+        self.check_usable()?;
         let user = self.user(&request.user)?;
         if request.role != ROOT && !self.state.roles.contains_key(&request.role) {
             return Err(Error::RoleNotFound);
@@ -137,6 +141,7 @@ impl AuthStore {
         txn: &mut ApplyTxn,
         request: &pb::AuthUserRevokeRoleRequest,
     ) -> Result<(), Error> {
+        self.check_usable()?;
         if self.state.enabled && request.name == ROOT && request.role == ROOT {
             return Err(Error::InvalidAuthMgmt);
         }

@@ -113,14 +113,16 @@ impl Error {
 
     /// Returns true if this member must stop applying entries, because its state in memory may no longer match the log.
     pub(crate) fn is_fatal(&self) -> bool {
+        use quorate_auth::Error as Auth;
+        use quorate_lease::Error as Lease;
         use quorate_mvcc::Error as Mvcc;
         match self {
             Self::Mvcc(e) => matches!(
                 e,
                 Mvcc::Corrupt { .. } | Mvcc::CorruptMeta { .. } | Mvcc::Poisoned | Mvcc::Backend(_)
             ),
-            Self::Lease(e) => matches!(e, quorate_lease::Error::Backend(_)),
-            Self::Auth(e) => matches!(e, quorate_auth::Error::Backend(_)),
+            Self::Lease(e) => matches!(e, Lease::Backend(_) | Lease::Poisoned),
+            Self::Auth(e) => matches!(e, Auth::Backend(_) | Auth::Poisoned),
             _ => false,
         }
     }

@@ -1,10 +1,11 @@
 //! Compares permission checks with a model that checks each key separately. Requests, permissions, changes and restarts are
 //! random.
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_auth::{Error, Identity, Operation, Stage};
+use quorate_auth::{AuthStore, Error, Identity, Operation, Stage};
 use quorate_proto::LeaseId;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request;
@@ -82,6 +83,8 @@ enum Step {
     Enable,
     Disable,
     Restart(bool),
+    /// Adds a role, or with `None` turns authentication on, in a transaction that is dropped.
+    Drop(Option<usize>),
     Check(Caller, CheckedRequest),
 }
 
@@ -216,6 +219,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => Just(Step::Enable),
         1 => Just(Step::Disable),
         2 => any::<bool>().prop_map(Step::Restart),
+        1 => prop::option::of(0..3usize).prop_map(Step::Drop),
         40 => (who, checked_request()).prop_map(|(who, ask)| Step::Check(who, ask)),
     ]
 }
@@ -413,7 +417,7 @@ impl Model {
             }
             Step::Disable if !self.enabled => return Ok(()),
             Step::Disable => self.enabled = false,
-            Step::Restart(_) | Step::Check(..) => return Ok(()),
+            Step::Restart(_) | Step::Drop(_) | Step::Check(..) => return Ok(()),
         }
         self.revision += 1;
         Ok(())
@@ -581,8 +585,40 @@ fn change(fixture: &mut Fixture, step: &Step) -> Result<(), Error> {
             }
             Ok(())
         }
+        Step::Drop(role) => {
+            drop_txn(fixture, role.map(|r| ROLES[r]));
+            Ok(())
+        }
         Step::Check(..) => Ok(()),
     }
+}
+
+/// Drops a transaction. If it has changed the store, checks that this is poisoned, and restores it.
+fn drop_txn(fixture: &mut Fixture, role: Option<&str>) {
+    let state = |auth: &AuthStore| (auth.is_enabled(), auth.revision());
+    let (before, reader) = (state(&fixture.auth), fixture.reader());
+    let add = |name: &str| pb::AuthRoleAddRequest { name: name.into() };
+    let mut txn = fixture.backend().begin_apply(fixture.index, 1);
+    let _ = match role {
+        Some(role) => fixture.auth.role_add(&mut txn, &add(role)),
+        None => fixture.auth.enable(&mut txn),
+    };
+    drop(txn);
+    if state(&fixture.auth) == before {
+        return;
+    }
+    let mut txn = fixture.backend().begin_apply(fixture.index, 1);
+    let (root, auth) = (fixture.identity("root"), &mut fixture.auth);
+    let later = [
+        auth.role_add(&mut txn, &add("later")).err(),
+        (auth.authorize(&root, Stage::Apply, &Operation::Compact, keys_of_lease)).err(),
+        auth.authenticate("root", "letters", 1, 0).err(),
+    ];
+    txn.commit(0);
+    assert!(later.iter().all(|e| matches!(e, Some(Error::Poisoned))));
+    assert!(catch_unwind(AssertUnwindSafe(|| auth.publish())).is_err());
+    assert_eq!((reader.is_enabled(), reader.revision()), before);
+    fixture.restart(role.is_some());
 }
 
 fn compare(fixture: &Fixture, model: &Model) -> Result<(), TestCaseError> {
@@ -684,7 +720,7 @@ fn run(steps: &[Step]) -> Result<(), TestCaseError> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: test_size::pick(25, 400), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn random_operations_match_auth_model(steps in prop::collection::vec(step(), 1..80)) {

@@ -3,8 +3,8 @@
 //! **This crate is offered** for other programs: its documented items keep working in later releases.
 //!
 //! The log is a directory of segments. [`Wal::append`] writes any number of [`Batch`]es (entries, hard state, snapshot mark) with
-//! one vectored write and one sync. It does not copy payloads. It returns [`Synced`], a token that only this function creates:
-//! code that must run after the sync requires the token. [`Wal::open`] reads the log back, and [`Wal::open_or_create`] also
+//! one vectored write, and one sync if a batch has [`must_sync`](Batch::must_sync). It does not copy payloads. It returns [`Synced`], a
+//! token that only this function creates, so code that waits for the sync can require it. [`Wal::open`] reads the log back, and [`Wal::open_or_create`] also
 //! creates a missing one.
 //!
 //! The log does not interpret raft's data. It has no threads and no clock: the next segment is prepared by a [`PrepareJob`],
@@ -72,7 +72,7 @@
 //! | state found | cause | action |
 //! |---|---|---|
 //! | no segment | no log | [`Error::NotFound`] |
-//! | last segment is locked | another process uses the log | [`Error::InUse`] |
+//! | last segment is locked | this or another process has the log open | [`Error::InUse`] |
 //! | a segment has another magic | a log of etcd, or any other file | [`Error::NotALog`], nothing is changed |
 //! | intact segment header, newer version | a newer release wrote it | [`Error::NewerFormat`], nothing is changed |
 //! | intact segment header, another cluster or member, or not the requested one | files of another member | [`Error::ForeignIdentity`], nothing is changed |

@@ -13,6 +13,8 @@ pub(crate) struct LogExtent {
     next: u64,
     /// First index and term of each run. **Invariant:** the first run starts at `first` unless there are no entries.
     runs: Vec<TermRun>,
+    /// Index of the entry that a mark has contradicted, and of the last entry that was discarded with it. `None` once a mark covers that.
+    discarded: Option<(u64, u64)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,12 +48,19 @@ impl LogExtent {
             first: next,
             next,
             runs: Vec::new(),
+            discarded: None,
         }
     }
 
     /// Returns index and term of the newest snapshot; zeros if there is none.
     pub(crate) fn mark(&self) -> SnapshotMark {
         self.mark
+    }
+
+    /// Returns the index up to which entries may be removed from the disk. An entry that a mark has contradicted stays, because a
+    /// reader would otherwise take the discarded entries after it for valid.
+    pub(crate) fn releasable(&self) -> u64 {
+        (self.discarded).map_or(self.mark.index, |(contradicted, _)| contradicted - 1)
     }
 
     /// Returns the index of the first entry, or of the next one if there are no entries.
@@ -111,13 +120,19 @@ impl LogExtent {
         };
         let is_before_gap = mark.index < self.first && !matches_log;
         self.mark = mark;
+        self.discarded.take_if(|(_, last)| *last <= mark.index);
         if is_before_gap {
             // Entries between the mark and `first` are missing. The reader reports this at the end if no later mark covers the
             // gap.
             return Ok(Truncation::DropFront(0));
         }
         if !matches_log {
+            let (last, earlier) = (self.next - 1, self.discarded);
             *self = LogExtent::new(mark, mark.index + 1);
+            self.discarded = match earlier {
+                Some((contradicted, earlier_last)) => Some((contradicted, earlier_last.max(last))),
+                None => (last > mark.index).then_some((mark.index, last)),
+            };
             return Ok(Truncation::KeepFront(0));
         }
         let dropped = (mark.index + 1).saturating_sub(self.first);
@@ -133,7 +148,7 @@ impl LogExtent {
         Ok(Truncation::DropFront(dropped))
     }
 
-    fn term_at(&self, index: u64) -> Option<u64> {
+    pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
         if index < self.first || index >= self.next {
             return None;
         }

@@ -52,7 +52,7 @@ pub struct HardState {
 pub struct SnapshotMark {
     /// Last index that the snapshot covers.
     pub index: u64,
-    /// Term of that index.
+    /// Term of the entry at that index, which may be lower than the current term.
     pub term: u64,
 }
 
@@ -73,7 +73,8 @@ pub struct Batch {
     pub must_sync: bool,
 }
 
-/// Proof that batches are durable. Only [`Wal::append`](crate::Wal::append) creates it.
+/// Proof that batches were written. It proves durability **only for those with [`Batch::must_sync`]**, and for the ones before them.
+/// Only [`Wal::append`](crate::Wal::append) creates it.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "what waits for durability takes this token"]
 pub struct Synced {

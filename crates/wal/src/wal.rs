@@ -230,7 +230,8 @@ impl Wal {
     /// switches to a new one, which takes further syncs.
     ///
     /// # Errors
-    /// - [`Error::OutOfOrder`], [`Error::TooLarge`]: nothing was written and the log stays usable.
+    /// - [`Error::OutOfOrder`], [`Error::TooLarge`]: nothing was written and the log stays usable. Each batch after which
+    ///   [`Wal::open`] would fail is out of order.
     /// - [`Error::Io`] while a new segment is created: the same, so the caller can wait until the disk has space.
     ///   [`Wal::is_poisoned`] returns false in this case.
     /// - Any other [`Error::Io`] poisons the log. After a restart the batches may or may not be there. All later calls return
@@ -295,7 +296,7 @@ impl Wal {
         if self.poisoned {
             return Err(Error::Poisoned);
         }
-        let index = index.min(self.extent.mark().index);
+        let index = index.min(self.extent.releasable());
         while let Some(oldest) = self.closed.front()
             && oldest.max_index <= index
         {
@@ -528,6 +529,10 @@ impl<'a> Plan<'a> {
         if let Some(mark) = batch.snapshot
             && mark != self.extent.mark()
         {
+            // A snapshot that replaces the log comes with its own hard state.
+            if batch.hard_state.is_none() {
+                self.check_term(mark)?;
+            }
             self.extent.set_mark(mark)?;
             self.items.push((Item::Snapshot(mark), false));
         }
@@ -555,6 +560,7 @@ impl<'a> Plan<'a> {
         {
             self.set_hard_state(state)?;
         }
+        self.check_commit()?;
         if self.items.len() > start
             && let Some((_, last_of_batch)) = self.items.last_mut()
         {
@@ -565,22 +571,38 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    /// Adds a hard state record. Fails if the term goes back, or if the commit index is after the last entry.
+    /// Adds a hard state record. Fails if the term goes back.
     fn set_hard_state(&mut self, state: HardState) -> Result<(), Error> {
         if state.term < self.hard_state.term {
             let bound = self.hard_state.term;
             return Err(out_of_order("term decreases", bound, state.term));
         }
-        if state.commit >= self.extent.next() {
-            let bound = self.extent.next() - 1;
-            return Err(out_of_order(
-                "commit is beyond the last entry",
-                bound,
-                state.commit,
-            ));
-        }
         self.hard_state = state;
         self.items.push((Item::HardState(state), false));
         Ok(())
+    }
+
+    /// Fails if a mark has another term than the committed entry at its index. It would discard all later entries.
+    fn check_term(&self, mark: SnapshotMark) -> Result<(), Error> {
+        match self.extent.term_at(mark.index) {
+            Some(term) if term != mark.term && mark.index <= self.hard_state.commit => {
+                let what = "snapshot mark does not have the term of its committed entry";
+                Err(out_of_order(what, term, mark.term))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if the commit index is after the last entry. Such a log could not be opened.
+    fn check_commit(&self) -> Result<(), Error> {
+        let (commit, last) = (self.hard_state.commit, self.extent.next() - 1);
+        match commit > last {
+            true => Err(out_of_order(
+                "commit is beyond the last entry",
+                last,
+                commit,
+            )),
+            false => Ok(()),
+        }
     }
 }

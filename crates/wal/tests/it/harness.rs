@@ -104,7 +104,7 @@ impl Model {
             let held = self.entries.iter().find(|entry| entry.index == mark.index);
             if held.is_some_and(|entry| entry.term == mark.term) {
                 self.entries.retain(|entry| entry.index > mark.index);
-            } else if self.snapshot != Some(mark) {
+            } else if self.snapshot.is_none_or(|old| old.index != mark.index) {
                 self.entries.clear();
             }
             self.snapshot = Some(mark);

@@ -1,11 +1,60 @@
 //! Random histories, checked against the model.
 
-use crate::harness::{Model, Script, open, sim_disk};
-use proptest::prelude::{ProptestConfig, any, prop_assert_eq, proptest};
+use crate::harness::{Model, Script, create, entry, open, options, sim_disk};
+use proptest::collection::vec;
+use proptest::option::weighted;
+use proptest::prelude::{ProptestConfig, Strategy, any, prop_assert, prop_assert_eq, proptest};
 use quorate_disk::CrashPolicy;
+use quorate_wal::{Batch, Error, HardState, SnapshotMark};
+
+/// Parts of a batch that obey no rule. Each has a term, and an index relative to the end of the log.
+#[derive(Debug, Clone)]
+struct WildBatch {
+    mark: Option<(u64, i64)>,
+    /// The first entry, and the number of entries.
+    entries: ((u64, i64), u64),
+    commit: Option<(u64, i64)>,
+}
+
+fn wild_batch() -> impl Strategy<Value = WildBatch> {
+    let position = || (1..4_u64, -4..3_i64);
+    let entries = (position(), 0..5_u64);
+    (
+        weighted(0.3, position()),
+        entries,
+        weighted(0.4, position()),
+    )
+        .prop_map(|(mark, entries, commit)| WildBatch {
+            mark,
+            entries,
+            commit,
+        })
+}
+
+impl WildBatch {
+    fn after(&self, log: &Model) -> Batch {
+        let at = |offset| log.last_index().saturating_add_signed(offset);
+        let ((term, offset), count) = self.entries;
+        let entry = |number| entry(term, at(offset) + number, vec![7; 500]);
+        Batch {
+            ticket: 0,
+            entries: (0..count).map(entry).collect(),
+            hard_state: self.commit.map(|(term, offset)| HardState {
+                term: (log.hard_state.term + term).saturating_sub(2),
+                vote: 0,
+                commit: at(offset),
+            }),
+            snapshot: self.mark.map(|(term, offset)| SnapshotMark {
+                index: at(offset).max(1),
+                term,
+            }),
+            must_sync: true,
+        }
+    }
+}
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: test_size::pick(50, 300), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn random_operations_match_log_model(
@@ -20,6 +69,23 @@ proptest! {
         result.unwrap();
         let (_, recovered) = open(&disk, &script.options).unwrap();
         prop_assert_eq!(&Model::from_recovered(recovered), &script.states[progress.tried]);
+    }
+
+    #[test]
+    fn log_opens_with_all_that_it_has_accepted_of_any_batches(batches in vec(wild_batch(), 1..40)) {
+        let (disk, options) = (sim_disk(1), options(4 << 10));
+        let (mut wal, mut model) = (create(&disk, &options).unwrap(), Model::default());
+        for batch in batches {
+            let batch = batch.after(&model);
+            match wal.append(std::slice::from_ref(&batch)) {
+                Ok(_) => model.apply(&batch),
+                Err(error) => prop_assert!(matches!(error, Error::OutOfOrder { .. }), "{}", error),
+            }
+            wal.release_to(u64::MAX).unwrap();
+            prop_assert!(model.hard_state.commit <= model.last_index());
+        }
+        let (_, recovered) = open(&disk.crash(&CrashPolicy::KeepNone), &options).unwrap();
+        prop_assert_eq!(Model::from_recovered(recovered), model);
     }
 
     #[test]

@@ -335,3 +335,49 @@ fn new_segment_takes_only_a_part_of_the_free_space() {
     let free = quorate_disk::Disk::free_space(&disk, dir()).unwrap();
     assert_eq!(free.unwrap().bytes >> 20, 14);
 }
+
+#[test]
+fn mark_with_the_current_term_instead_of_that_of_its_entry_is_rejected() {
+    for (commit, hard_state) in [(10, None), (10, state(2, 1, 10)), (5, None)] {
+        let (disk, options) = (SimDisk::new(1), options(1 << 16));
+        let mut wal = create(&disk, &options).unwrap();
+        let entries = Batch {
+            hard_state: state(2, 1, commit),
+            ..entries_batch(1, (1..=10).map(|index| entry(1, index, "e")).collect())
+        };
+        let _ = wal.append(&[entries]).unwrap();
+        let mark = Batch {
+            snapshot: Some(SnapshotMark { index: 5, term: 2 }),
+            hard_state,
+            ..Batch::default()
+        };
+        assert!(matches!(wal.append(&[mark]), Err(Error::OutOfOrder { .. })));
+        let (_, log) = open(&disk.kill(), &options).unwrap();
+        assert_eq!(log.entries.len(), 10);
+    }
+}
+
+#[test]
+fn entries_that_a_mark_has_discarded_do_not_return_after_a_release() {
+    let (disk, options) = (SimDisk::new(1), options(1 << 16));
+    let mut wal = create(&disk, &options).unwrap();
+    for indexes in [1..=6, 7..=9] {
+        wal.cut();
+        let entries = indexes.map(|index| entry(1, index, "e")).collect();
+        let _ = wal.append(&[entries_batch(1, entries)]).unwrap();
+    }
+    for (index, segments) in [(6, 2), (9, 1)] {
+        let mark = Batch {
+            snapshot: Some(SnapshotMark { index, term: 2 }),
+            ..Batch::default()
+        };
+        let _ = wal.append(&[mark]).unwrap();
+        for _ in 0..2 {
+            wal.release_to(index).unwrap();
+            drop(wal);
+            let recovered;
+            (wal, recovered) = open(&disk, &options).unwrap();
+            assert_eq!((recovered.entries, wal.segment_count()), (vec![], segments));
+        }
+    }
+}

@@ -14,7 +14,7 @@ pub enum Error {
         path: PathBuf,
     },
     /// Another process, or another handle of this process, has the file open. The file was not changed.
-    #[error("database {path} is in use by another process")]
+    #[error("database {path} is already open in this or another process")]
     Locked {
         /// Path of the file.
         path: PathBuf,

@@ -41,7 +41,7 @@ pub enum Error {
         dir: PathBuf,
     },
     /// Another process has the log open.
-    #[error("{path} is in use by another process")]
+    #[error("{path} is already open in this or another process")]
     InUse {
         /// The locked file.
         path: PathBuf,

@@ -117,7 +117,7 @@ fn hash_of_file(path: &Path, flags: &Flags) -> AnyResult<HashKv> {
             open(&view, &path, flags).map_err(|error| -> Box<dyn std::error::Error> {
                 match error {
                     quorate_backend::Error::ForeignFile { .. } => not_an_image.into(),
-                    error => error.into(),
+                    error => explain(error),
                 }
             })?
         }
@@ -283,7 +283,17 @@ fn open_data_dir(flags: &Flags) -> AnyResult<Backend> {
     ))?);
     let path = backend_path(&dir);
     check_exists(&path)?;
-    Ok(open(&(Arc::new(RealDisk) as Arc<dyn Disk>), &path, flags)?)
+    open(&(Arc::new(RealDisk) as Arc<dyn Disk>), &path, flags).map_err(explain)
+}
+
+/// Returns the error of an opening for the user. This program has no database open yet, so only another process can hold the lock.
+fn explain(error: quorate_backend::Error) -> Box<dyn std::error::Error> {
+    match error {
+        quorate_backend::Error::Locked { path } => {
+            format!("database {} is in use by another process", path.display()).into()
+        }
+        error => error.into(),
+    }
 }
 
 /// Opens a database. If it is in use and the program has the flag `--timeout`, waits that long, or without a limit for zero.

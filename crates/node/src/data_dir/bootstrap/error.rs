@@ -138,7 +138,7 @@ impl fmt::Display for Error {
             ),
             Self::InUse(path) => write!(
                 f,
-                "data directory {} is in use by another process",
+                "data directory {} is in use by another process, or by another member in this one",
                 path.display()
             ),
             Self::Etcd(path) => write!(

@@ -32,7 +32,7 @@ use crate::net::{Protocol, Rewind, detect};
 use crate::options::Options;
 use crate::server_budgets::{ServerBudgets, WINDOW_BUDGET_BYTES};
 use crate::service_api::Service;
-use crate::thread_state::ThreadState;
+use crate::thread_state::{Shutdown, ThreadState};
 
 /// Maximum number of accepted sockets that wait for one thread.
 const ACCEPTED_QUEUE_MAX: usize = 1_024;
@@ -100,6 +100,7 @@ pub struct ConnectionThread {
     acceptor: Option<Acceptor>,
     http_options: Arc<HttpOptions>,
     release_memory: fn(),
+    shutdown: Shutdown,
     stop: watch::Receiver<bool>,
 }
 
@@ -184,6 +185,7 @@ impl ApiServer {
                 acceptor: acceptor.take(),
                 http_options: Arc::default(),
                 release_memory: || {},
+                shutdown: Shutdown::Confirmed,
                 stop: stopped.clone(),
             })
             .collect();
@@ -221,6 +223,15 @@ impl ApiServer {
     pub fn set_memory_release(&mut self, release: fn()) {
         for worker in &mut self.workers {
             worker.release_memory = release;
+        }
+    }
+
+    /// Makes a stop close each connection after its last response, without waiting for its client. That client may run on the very
+    /// thread that waits for the stop.
+    #[doc(hidden)]
+    pub fn stop_without_clients(&mut self) {
+        for worker in &mut self.workers {
+            worker.shutdown = Shutdown::Unconfirmed;
         }
     }
 
@@ -328,17 +339,17 @@ impl ConnectionThread {
             });
         }
         service.stop();
-        drain(&thread).await;
+        drain(&thread, self.shutdown).await;
     }
 }
 
 /// Asks all connections to shut down, and waits until they are closed, at most [`Options::drain_ms`].
-async fn drain(thread: &Rc<ThreadState>) {
+async fn drain(thread: &Rc<ThreadState>, shutdown: Shutdown) {
     let until_ms = thread
         .clock
         .now_ms()
         .saturating_add(thread.options.drain_ms);
-    thread.drain();
+    thread.drain(shutdown);
     while thread.connection_count() > 0 && thread.clock.now_ms() < until_ms {
         tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
     }

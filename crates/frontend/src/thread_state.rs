@@ -67,8 +67,18 @@ pub(crate) struct ThreadState {
     connections_open: Cell<usize>,
     /// Time of the last tick at which the thread was in use or had a connection.
     connected_ms: Cell<u64>,
-    is_draining: Cell<bool>,
+    /// `None` until the thread shuts down.
+    shutdown: Cell<Option<Shutdown>>,
     inspected_ms: Cell<u64>,
+}
+
+/// Way in which HTTP/2 connections end when their thread shuts down. Running calls finish in both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Shutdown {
+    /// The client confirms that it starts no further call, and closes its side. Calls that are on their way are still served.
+    Confirmed,
+    /// Nothing waits for the client.
+    Unconfirmed,
 }
 
 impl ThreadState {
@@ -106,7 +116,7 @@ impl ThreadState {
             flush_due_ms: Cell::new(u64::MAX),
             connections_open: Cell::new(0),
             connected_ms: Cell::new(0),
-            is_draining: Cell::new(false),
+            shutdown: Cell::new(None),
             inspected_ms: Cell::new(0),
             options,
             budgets,
@@ -203,13 +213,18 @@ impl ThreadState {
 
     /// Returns true if the thread is shutting down.
     pub(crate) fn is_draining(&self) -> bool {
-        self.is_draining.get()
+        self.shutdown.get().is_some()
+    }
+
+    /// Returns true unless the thread is shutting down without waiting for its clients.
+    pub(crate) fn waits_for_clients(&self) -> bool {
+        self.shutdown.get() != Some(Shutdown::Unconfirmed)
     }
 
     /// Marks the thread as shutting down. Each HTTP/2 connection ends its bidirectional streams, asks its client to start no
     /// new calls, and closes after its last call.
-    pub(crate) fn drain(&self) {
-        self.is_draining.set(true);
+    pub(crate) fn drain(&self, shutdown: Shutdown) {
+        self.shutdown.set(Some(shutdown));
         self.drain_connections();
     }
 

@@ -240,7 +240,10 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     /// Begins a graceful shutdown or sends a ping, if the thread has requested that.
     fn apply_control_flags(&mut self) {
         if self.state.take_drain() {
-            self.http2.http2().shut_down();
+            match self.thread.waits_for_clients() {
+                true => self.http2.http2().shut_down(),
+                false => self.http2.http2().go_away(ErrorCode::NO_ERROR, b""),
+            }
             self.calls.iter_mut().for_each(RunningCall::stop);
         }
         if self.state.take_ping() {
@@ -415,9 +418,10 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         for _ in 0..READS_MAX {
             buffer.clear();
             buffer.reserve(READ_BYTES);
-            let read = ready!(pin!(self.io.read_buf(buffer)).poll(cx));
-            if !read.is_ok_and(|count| count > 0) {
-                return Poll::Ready(());
+            match pin!(self.io.read_buf(buffer)).poll(cx) {
+                Poll::Pending if self.thread.waits_for_clients() => return Poll::Pending,
+                Poll::Ready(Ok(1..)) => {}
+                Poll::Pending | Poll::Ready(_) => return Poll::Ready(()),
             }
         }
         cx.waker().wake_by_ref();

@@ -1,4 +1,5 @@
 //! Threads of the client connections: start and shutdown.
+use std::io;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -6,7 +7,6 @@ use std::time::{Duration, Instant};
 use quorate_core::Handles;
 use quorate_net::Listener;
 use quorate_node::TurnLog;
-use quorate_proto::TXN_STACK_BYTES;
 use quorate_rpc::{
     ApiServer, Clock, Extras, LeaderClient, LeaderLink, Mailboxes, Registry, ServiceOptions,
     Services, Stop, Traffic, V2Options,
@@ -14,7 +14,9 @@ use quorate_rpc::{
 
 use crate::api_options::{api_server_options, http_options, service_options};
 use crate::config::{Config, MemoryBudgets};
+use crate::member::Host;
 use crate::observability::{Instrumentation, release_idle_memory};
+use crate::serving_thread;
 use crate::traces::Tracer;
 
 /// Time in which most calls finish during a shutdown. This member leads until then, so that their reads get a response. After
@@ -71,6 +73,7 @@ impl BoundServer {
         listeners: Vec<(Listener, Traffic)>,
         parts: &ServiceParts,
         tracer: Option<&Tracer>,
+        host: Host,
     ) -> Self {
         let mut announcements = Vec::new();
         for (listener, traffic) in &listeners {
@@ -86,6 +89,9 @@ impl BoundServer {
         server.set_response_budget(parts.budgets.large_responses);
         server.set_memory_release(release_idle_memory);
         server.set_http_options(http_options(config, &parts.handles.auth));
+        if host == Host::Other {
+            server.stop_without_clients();
+        }
         Self {
             server,
             announcements,
@@ -126,24 +132,28 @@ impl Drop for RunningServer {
 }
 
 /// Starts the connection threads, which serve the clients, and logs the addresses that are served.
+///
+/// # Errors
+/// A thread cannot start. The others are stopped then.
 pub(crate) fn start_connection_threads(
     config: &Config,
     bound_server: BoundServer,
     parts: &ServiceParts,
-) -> RunningServer {
+) -> io::Result<RunningServer> {
     let ApiServer { workers, stop } = bound_server.server;
     let options = ServiceOptions {
         leader: LeaderLink(Some(parts.leader.clone())),
         ..service_options(config)
     };
     let client_cert_auth = config.client_tls.options.client_cert_auth;
-    let mut threads = Vec::new();
+    let threads = Vec::new();
+    let mut server = RunningServer { stop, threads };
     for worker in workers {
         let index = worker.index();
         let (parts, mut options) = (parts.clone(), options.clone());
         options.seed = options.seed.wrapping_add(index as u64);
         let instrumentation = bound_server.instrumentation.clone();
-        let serve = move || {
+        let serve = move |on_started: &dyn Fn()| {
             quorate_backend::forbid_file_reads();
             let insight = (parts.extras.insight.as_ref()).map(|options| options.insight.clone());
             let mut log = TurnLog::for_this_thread();
@@ -157,30 +167,24 @@ pub(crate) fn start_connection_threads(
                     None => services,
                 }
             };
-            let served = worker.run_timed(
-                || instrumentation.wrap(services()),
-                |turn| {
-                    if let Some(insight) = &insight {
-                        let turns = &insight.stalls.connection_turns;
-                        log.record(turns, turn.ended, turn.took, || turn.cause());
-                    }
-                },
-            );
-            if let Err(e) = served {
-                tracing::error!(error = %e, "a connection thread ended");
-            }
+            let make = || {
+                let services = instrumentation.wrap(services());
+                on_started();
+                services
+            };
+            worker.run_timed(make, |turn| {
+                if let Some(insight) = &insight {
+                    let turns = &insight.stalls.connection_turns;
+                    log.record(turns, turn.ended, turn.took, || turn.cause());
+                }
+            })
         };
-        match thread::Builder::new()
-            .name(format!("conn-{index}"))
-            .stack_size(TXN_STACK_BYTES)
-            .spawn(serve)
-        {
-            Ok(thread) => threads.push(thread),
-            Err(e) => tracing::error!(error = %e, "cannot start a connection thread"),
-        }
+        let thread = serving_thread::spawn(format!("conn-{index}"), serve)?;
+        server.threads.push(thread);
     }
+    tracing::info!("ready to serve client requests");
     for (message, traffic, address) in bound_server.announcements {
         tracing::info!(traffic = traffic.name(), address, "{message}");
     }
-    RunningServer { stop, threads }
+    Ok(server)
 }

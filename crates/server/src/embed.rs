@@ -16,17 +16,20 @@ use crate::error::{Cause, Error, StartError};
 use crate::lifetime::{self, Program, Stage};
 use crate::log::Logger;
 use crate::member::{Host, MainEvent};
+use crate::peer_addresses::PeerAddresses;
 
 /// Value of `--data-dir` that stands for a new temporary directory.
 const TEMPORARY: &str = "<temporary>";
 
 /// Flags that come before those of the caller.
-const DEFAULT_FLAGS: [(&str, &str); 5] = [
+const DEFAULT_FLAGS: [(&str, &str); 6] = [
     ("data-dir", TEMPORARY),
     ("listen-client-urls", ANY_PORT_URL),
     ("advertise-client-urls", ANY_PORT_URL),
     ("listen-peer-urls", ANY_PORT_URL),
     ("initial-advertise-peer-urls", ANY_PORT_URL),
+    // Each connection thread needs four descriptors, and Cargo runs one test per processor.
+    ("max-procs", "1"),
 ];
 
 /// Handle of a member that runs in this process. Dropping it stops the member.
@@ -38,8 +41,8 @@ pub struct Server {
     events: Sender<MainEvent>,
     /// Thread that has started the member and will stop it, until it has been joined.
     thread: Option<JoinHandle<()>>,
-    /// Directory with the peer sockets of [`start_cluster`]. The last member removes it.
-    socket_dir: Option<Arc<TempDir>>,
+    /// Peer addresses of [`start_cluster`]. The last member releases them.
+    peer_addresses: Option<Arc<PeerAddresses>>,
 }
 
 #[derive(Debug, Default)]
@@ -81,6 +84,7 @@ impl Progress {
 /// - By default it advertises the URLs that it listens on. An advertised URL with port 0 gets the port of the first listener.
 ///   The cluster keeps the first peer URL, so a member that keeps its directory and has peers needs a fixed peer port.
 /// - `ETCD_*` variables are not read. With `--config-file`, the defaults are those of the program.
+/// - It has one thread for client connections, so that many members fit into the limit of open files. `--max-procs` adds more.
 /// - It logs through [`tracing`], and ignores the format and the outputs of the log.
 /// - It handles no signals and changes no setting of the process, so `--memory-mlock` is an error, and it serves no profiles.
 /// - A data directory that is in use is an error.
@@ -124,7 +128,7 @@ pub fn start(flags: &[&str]) -> Result<Server, Error> {
             progress,
             events,
             thread: Some(thread),
-            socket_dir: None,
+            peer_addresses: None,
         }),
         Err(error) => {
             // A panic is the error already.
@@ -137,7 +141,8 @@ pub fn start(flags: &[&str]) -> Result<Server, Error> {
 /// Starts a new cluster of `count` members in this process, each as [`start`] does with `flags`.
 ///
 /// The members are named `m1`, `m2` and so on. They have temporary directories and free client ports, and reach each other through
-/// Unix sockets. For members that keep their data, call [`start`] with the flags of each.
+/// Unix sockets. They use `127.0.0.1` instead if the path of the temporary directory is long, or has special characters. For members
+/// that keep their data, call [`start`] with the flags of each.
 ///
 /// ```
 /// # fn main() -> Result<(), quorate_server::Error> {
@@ -152,9 +157,10 @@ pub fn start(flags: &[&str]) -> Result<Server, Error> {
 /// # Errors
 /// Returns the error of the first member that cannot start. The others are stopped then.
 pub fn start_cluster(count: usize, flags: &[&str]) -> Result<Vec<Server>, Error> {
-    let dir = TempDir::with_prefix("quorate-").map_err(|e| Error::new(Cause::TemporaryDir(e)))?;
-    let dir = Arc::new(dir);
-    let url = |number| format!("unix://{}/{number}", dir.path().display());
+    let addresses =
+        PeerAddresses::reserve(count).map_err(|e| Error::new(Cause::TemporaryDir(e)))?;
+    let addresses = Arc::new(addresses);
+    let url = |number: usize| &addresses.urls[number - 1];
     let members = Vec::from_iter((1..=count).map(|number| format!("m{number}={}", url(number))));
     let start_member = |number| {
         let own = [
@@ -164,7 +170,7 @@ pub fn start_cluster(count: usize, flags: &[&str]) -> Result<Vec<Server>, Error>
             format!("--initial-cluster={}", members.join(",")),
         ];
         let mut server = start(&[flags, &own.each_ref().map(String::as_str)].concat())?;
-        server.socket_dir = Some(Arc::clone(&dir));
+        server.peer_addresses = Some(Arc::clone(&addresses));
         Ok(server)
     };
     (1..=count).map(start_member).collect()
@@ -293,7 +299,7 @@ impl Server {
         }
     }
 
-    /// Stops the member as SIGTERM stops the program, and waits until its threads have ended and its files are closed.
+    /// Stops the member, and waits until its threads have ended and its files are closed. Running calls get up to a second to finish.
     /// It can then be started again. A hash that a client has requested may still read the database for a while.
     ///
     /// # Errors

@@ -35,6 +35,14 @@
 //!
 //! With `backup`, `cargo update idna_adapter --precise 1.0.0` saves 19 packages that only host names outside of ASCII need.
 //!
+//! # Conflicts with other packages
+//!
+//! | symptom | cause | remedy |
+//! |---|---|---|
+//! | the build fails with `PROTOC version not usable` | a build script of `raft` rejects any `protoc` but version 3 in the variable `PROTOC` | unset `PROTOC`, and put `protoc` on `PATH` if another package needs it |
+//! | Cargo cannot select a version of `redb` | the file format needs exactly `redb` 4.4.0, and a build has only one 4.x | depend on `redb = "4.4"`, or on version 5 |
+//! | `rustls` panics because it cannot choose a `CryptoProvider` | this crate enables `aws-lc-rs`, and your program `ring` | call `install_default` of your provider first |
+//!
 //! # Threads
 //!
 //! [`start`] embeds a member, and [`run()`] is the program `quorate`. Both open the listeners, start a node, which restores its
@@ -73,11 +81,13 @@ mod listen;
 mod member;
 mod metrics;
 mod observability;
+mod peer_addresses;
 mod ports;
 mod proxies;
 pub mod recovery;
 mod renamed;
 mod run;
+mod serving_thread;
 mod shadow;
 mod startup_log;
 #[cfg_attr(not(feature = "traces"), path = "no_traces.rs")]
@@ -91,6 +101,6 @@ pub use quorate_core;
 pub use quorate_log as log;
 
 pub use embed::{Server, start, start_cluster};
-pub use error::Error;
+pub use error::{Error, ErrorKind};
 pub use proxies::run_proxy;
 pub use run::run;

@@ -11,6 +11,7 @@ use quorate_rpc::Traffic;
 
 use crate::bound_urls::has_port_0;
 use crate::config::{Config, TlsConfig, Url};
+use crate::error::StartError;
 use crate::startup_log::listen_error;
 
 /// Listeners of a member. Each kind is open or closed as a whole.
@@ -42,9 +43,9 @@ impl Listeners {
     ///
     /// # Errors
     /// Returns an error in etcd's words if an address cannot be used, or lacks a certificate.
-    pub(crate) fn open(config: &Config, acceptors: &Acceptors) -> Result<Self, String> {
+    pub(crate) fn open(config: &Config, acceptors: &Acceptors) -> Result<Self, StartError> {
         let (grpc_urls, http_urls) = (&config.listen_client_urls, &config.listen_client_http_urls);
-        check_urls(config)?;
+        check_urls(config).map_err(StartError::Setup)?;
         warn_about_plain_peer_urls(&config.listen_peer_urls, &config.peer_tls);
         warn_about_plain_client_urls(grpc_urls.iter().chain(http_urls), &config.client_tls);
         let mut listeners = Self::default();
@@ -64,7 +65,7 @@ impl Listeners {
         &mut self,
         config: &Config,
         acceptors: &Acceptors,
-    ) -> Result<(), String> {
+    ) -> Result<(), StartError> {
         if self.peers.is_empty() {
             self.peers = self.listen(
                 config,
@@ -81,7 +82,7 @@ impl Listeners {
         &mut self,
         config: &Config,
         acceptors: &Acceptors,
-    ) -> Result<(), String> {
+    ) -> Result<(), StartError> {
         if !self.clients.is_empty() {
             return Ok(());
         }
@@ -108,7 +109,7 @@ impl Listeners {
         kind: &'static str,
         urls: &[Url],
         acceptor: Option<&TlsAcceptor>,
-    ) -> Result<Vec<Listener>, String> {
+    ) -> Result<Vec<Listener>, StartError> {
         let mut options = SocketOptions::default();
         options.reuse_port = config.socket_reuse_port;
         let mut by_address: BTreeMap<String, Vec<&Url>> = BTreeMap::new();
@@ -133,11 +134,11 @@ impl Listeners {
 }
 
 /// Returns further handles of the same sockets.
-pub(crate) fn clones(listeners: &[Listener]) -> Result<Vec<Listener>, String> {
+pub(crate) fn clones(listeners: &[Listener]) -> Result<Vec<Listener>, StartError> {
     let clones = listeners.iter().map(Listener::try_clone);
     clones
         .collect::<Result<_, _>>()
-        .map_err(|error| format!("cannot share a listener: {error}"))
+        .map_err(|error| StartError::Listen(format!("cannot share a listener: {error}"), error))
 }
 
 /// Checks that URLs with TLS have a certificate, and that no address is in both `--listen-client-urls` and
@@ -204,16 +205,20 @@ fn bind(
     chosen: Option<u16>,
     options: SocketOptions,
     files: &mut SocketFiles,
-) -> Result<Listener, String> {
+) -> Result<Listener, StartError> {
+    let failed = |network, address: &str, error| {
+        StartError::Listen(listen_error(network, address, &error), error)
+    };
     if url.is_unix() {
         let listener = Listener::bind_unix(Path::new(url.host()))
-            .map_err(|error| listen_error("unix", url.host(), &error))?;
+            .map_err(|error| failed("unix", url.host(), error))?;
         files.0.insert(url.host().into());
         return Ok(listener);
     }
-    let port = (url.usable_port()).map_err(|error| format!("listen tcp: {error}"))?;
+    let port =
+        (url.usable_port()).map_err(|error| StartError::Setup(format!("listen tcp: {error}")))?;
     Listener::bind_tcp(url.host(), chosen.unwrap_or(port), options)
-        .map_err(|error| listen_error("tcp", &address(url), &error))
+        .map_err(|error| failed("tcp", &address(url), error))
 }
 
 /// Returns `host:port`, with `127.0.0.1` for `localhost`, or the path of a Unix socket.
@@ -240,6 +245,7 @@ mod tests {
             SocketOptions::default(),
             &mut SocketFiles::default(),
         )
+        .map_err(|error| error.to_string())
     }
 
     #[test]

@@ -222,10 +222,11 @@ impl RunningMember {
 
     fn serve(&mut self, ports: &mut Ports) -> Result<(), StartError> {
         let tracer = self.exporter.as_ref().map(Exporter::tracer);
-        let server = BoundServer::new(&self.config, ports.take_clients()?, &self.parts, tracer);
-        tracing::info!("ready to serve client requests");
+        let listeners = ports.take_clients()?;
+        let server = BoundServer::new(&self.config, listeners, &self.parts, tracer, self.host);
         Note::remove(&RealDisk, &self.config.data_dir);
-        self.server = Some(start_connection_threads(&self.config, server, &self.parts));
+        let server = start_connection_threads(&self.config, server, &self.parts);
+        self.server = Some(server.map_err(StartError::Thread)?);
         self.has_served = true;
         Ok(())
     }

@@ -41,7 +41,7 @@ impl Ports {
         startup_log::log_listeners(&config, logger);
         tls::add_self_signed(&mut config).map_err(StartError::Setup)?;
         let acceptors = Acceptors::start(&config, logger, threads).map_err(StartError::Setup)?;
-        let listeners = Listeners::open(&config, &acceptors).map_err(StartError::Setup)?;
+        let listeners = Listeners::open(&config, &acceptors)?;
         if host == Host::Other {
             bound_urls::advertise(&listeners, &mut config);
         }
@@ -59,20 +59,20 @@ impl Ports {
 
     /// Returns the listeners for peers, which it opens if they are closed.
     pub(crate) fn take_peers(&mut self) -> Result<Vec<Listener>, StartError> {
-        (self.listeners.open_peers(&self.config, &self.acceptors)).map_err(StartError::Setup)?;
+        self.listeners.open_peers(&self.config, &self.acceptors)?;
         Ok(std::mem::take(&mut self.listeners.peers))
     }
 
     /// Returns the listeners for clients, which it opens if they are closed. Call it only when the member is ready to serve.
     pub(crate) fn take_clients(&mut self) -> Result<Vec<(Listener, Traffic)>, StartError> {
-        (self.listeners.open_clients(&self.config, &self.acceptors)).map_err(StartError::Setup)?;
+        self.listeners.open_clients(&self.config, &self.acceptors)?;
         Ok(std::mem::take(&mut self.listeners.clients))
     }
 
     /// Returns the listeners for metrics, on which a member responds from now on.
     pub(crate) fn take_metrics(&mut self) -> Result<Vec<Listener>, StartError> {
         self.probes = None;
-        clones(&self.listeners.metrics).map_err(StartError::Setup)
+        clones(&self.listeners.metrics)
     }
 
     /// Responds to probes, so that none ends a member that waits or repairs itself.
@@ -97,10 +97,9 @@ impl Ports {
 impl start::Host for Starting<'_> {
     fn peer_listeners(&mut self) -> Result<Vec<Listener>, String> {
         let ports = &mut *self.0;
-        ports
-            .listeners
-            .open_peers(&ports.config, &ports.acceptors)?;
-        clones(&ports.listeners.peers)
+        let opened = ports.listeners.open_peers(&ports.config, &ports.acceptors);
+        let listeners = opened.and_then(|()| clones(&ports.listeners.peers));
+        listeners.map_err(|error| error.to_string())
     }
 
     fn announce(&mut self, plan: Plan, reason: &str) -> bool {

@@ -73,6 +73,11 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
     if config.memory_mlock {
         memory_lock::lock_process().map_err(StartError::Setup)?;
     }
+    if cfg!(debug_assertions) {
+        tracing::info!(
+            "this is a debug build, which is several times slower; build with --release to serve or measure"
+        );
+    }
     raise_open_file_limit();
     #[cfg(feature = "profiler")]
     crate::observability::start_heap_sampling(config);

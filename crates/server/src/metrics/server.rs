@@ -1,12 +1,12 @@
 //! Thread that serves `listen-metrics-urls`.
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 
 use quorate_net::Listener;
-use quorate_proto::TXN_STACK_BYTES;
 use quorate_rpc::{MetricsListener, ServiceOptions, Stop};
 
 use crate::connection_limits::ConnectionLimits;
 use crate::connection_threads::ServiceParts;
+use crate::serving_thread;
 
 /// The running metrics listeners. Dropping this closes them, and waits for the thread.
 pub(crate) struct MetricsServer {
@@ -36,16 +36,14 @@ impl MetricsServer {
         let (thread, mut parts) = (parts.threads, parts.clone());
         // These listeners keep no statistics, and serve no console.
         parts.extras.insight = None;
-        let serve = move || {
-            let services = || parts.services(thread, options);
-            if let Err(e) = listener_server.run(services) {
-                tracing::error!(error = %e, "the metrics listener ended");
-            }
+        let serve = move |on_started: &dyn Fn()| {
+            listener_server.run(|| {
+                let services = parts.services(thread, options);
+                on_started();
+                services
+            })
         };
-        let thread = thread::Builder::new()
-            .name("metrics".to_owned())
-            .stack_size(TXN_STACK_BYTES)
-            .spawn(serve)?;
+        let thread = serving_thread::spawn("metrics".to_owned(), serve)?;
         Ok(Some(Self {
             stop,
             thread: Some(thread),

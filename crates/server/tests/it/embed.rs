@@ -1,14 +1,16 @@
 //! Members inside the process of the test.
 use std::collections::BTreeSet;
+use std::error::Error as _;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use std::{env, fs, thread};
+use std::{env, fs, io, thread};
 
 use parking_lot::Mutex;
 use quorate_client::{Client, RetryPolicy, Settings};
 use quorate_proto::etcdserverpb as pb;
-use quorate_server::{Server, start};
+use quorate_server::{ErrorKind, Server, start};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::span;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -65,10 +67,15 @@ fn members(server: &Server) -> Vec<pb::Member> {
 
 /// Runs the test `name` again in a process of its own, with its own temporary directory. Returns false in that process.
 fn has_run_alone(name: &str) -> bool {
+    has_run_alone_in(name, "plain")
+}
+
+/// Does the same with a temporary directory whose name begins with `prefix`.
+fn has_run_alone_in(name: &str, prefix: &str) -> bool {
     if env::var_os(IS_ALONE).is_some() {
         return false;
     }
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tempfile::TempDir::with_prefix(prefix).unwrap();
     let output = Command::new(env::current_exe().unwrap())
         .args(["--exact", &format!("embed::{name}"), "--include-ignored"])
         .env(IS_ALONE, "1")
@@ -163,8 +170,9 @@ fn member_starts_again_with_its_data_but_not_twice_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let flag = format!("--data-dir={}", dir.path().display());
     let mut server = ready(&[&flag, SMALL]);
-    let error = start(&[&flag]).unwrap_err().to_string();
-    assert!(error.contains("is in use"), "{error}");
+    let error = start(&[&flag]).unwrap_err();
+    assert!(error.to_string().contains("is in use"), "{error}");
+    assert_eq!(error.kind(), ErrorKind::DataDirInUse);
     for value in ["one", "two", "three"] {
         put(&server, value);
         server.stop().unwrap();
@@ -185,11 +193,16 @@ fn errors_say_what_is_wrong() {
         ("--election-timeout=1", "--election-timeout"),
         ("--version", "do not start a member"),
         ("--memory-mlock", "whole host process"),
-        (&taken, "address already in use"),
     ] {
-        let error = start(&[flag]).unwrap_err().to_string();
-        assert!(error.contains(expected), "{flag}: {error}");
+        let error = start(&[flag]).unwrap_err();
+        assert!(error.to_string().contains(expected), "{flag}: {error}");
+        assert_eq!(error.kind(), ErrorKind::InvalidConfig);
     }
+    let error = start(&[&taken]).unwrap_err();
+    assert!(error.to_string().ends_with("address already in use"));
+    assert_eq!(error.kind(), ErrorKind::AddressInUse);
+    let source = error.source().unwrap().downcast_ref::<io::Error>();
+    assert_eq!(source.unwrap().kind(), io::ErrorKind::AddrInUse);
 }
 
 #[test]
@@ -197,12 +210,93 @@ fn member_without_a_quorum_is_not_ready_and_still_stops() {
     let cluster = "--initial-cluster=default=http://127.0.0.1:0,absent=http://127.0.0.1:1";
     let server = start(&[cluster, SMALL]).unwrap();
     let error = server.wait_until_ready(Duration::from_millis(100));
-    assert!(error.unwrap_err().to_string().contains("not ready"));
+    assert_eq!(error.unwrap_err().kind(), ErrorKind::NotReady);
     server.stop().unwrap();
 }
 
+fn limit_open_files(count: u64) {
+    let limit = Rlimit {
+        current: Some(count),
+        ..getrlimit(Resource::Nofile)
+    };
+    setrlimit(Resource::Nofile, limit).unwrap();
+}
+
 #[test]
-fn fifty_members_in_one_process_keep_their_data_apart() {
+fn member_that_lacks_descriptors_fails_or_serves() {
+    if has_run_alone("member_that_lacks_descriptors_fails_or_serves") {
+        return;
+    }
+    put(&ready(&[SMALL]), "value");
+    let is_ready = |limit: u64| {
+        limit_open_files(limit);
+        let flags = [
+            SMALL,
+            "--max-procs=2",
+            "--listen-metrics-urls=http://127.0.0.1:0",
+        ];
+        let server = start(&flags).and_then(|s| s.wait_until_ready(TIMEOUT).map(|()| s));
+        limit_open_files(1_024);
+        let Ok(server) = server.inspect_err(|e| assert_eq!(e.kind(), ErrorKind::Failed, "{e}"))
+        else {
+            return false;
+        };
+        // Connections go to the threads in turn.
+        (0..2).for_each(|_| put(&server, "value"));
+        let count = |prefix| resources().iter().filter(|r| r.starts_with(prefix)).count();
+        assert_eq!((count("conn-"), count("metrics")), (2, 1));
+        true
+    };
+    assert!(!is_ready(10) && (11..100).any(is_ready));
+}
+
+/// The client runs on the thread that waits for the stop, so it cannot confirm the end of its connection.
+#[tokio::test]
+async fn stop_does_not_wait_for_an_idle_client() {
+    let mut fastest = Duration::MAX;
+    for _ in 0..5 {
+        let server = ready(&[SMALL]);
+        let mut settings = Settings::default();
+        settings.endpoints = server.client_urls().to_vec();
+        let client = Client::new(settings).await.unwrap();
+        let request = pb::StatusRequest::default();
+        let call = client.call(
+            "Maintenance/Status",
+            &request,
+            None,
+            RetryPolicy::Repeatable,
+        );
+        let _: pb::StatusResponse = call.await.unwrap();
+        let begun = Instant::now();
+        server.stop().unwrap();
+        fastest = fastest.min(begun.elapsed());
+        // A stop that waits for the client takes the whole second that running calls get.
+        if fastest < Duration::from_secs(1) {
+            return;
+        }
+    }
+    panic!("the fastest stop took {fastest:?}");
+}
+
+#[test]
+fn cluster_starts_in_a_temporary_directory_that_fits_no_url() {
+    let name = "cluster_starts_in_a_temporary_directory_that_fits_no_url";
+    if ![&"long".repeat(30), "a, b"]
+        .iter()
+        .all(|prefix| has_run_alone_in(name, prefix))
+    {
+        let servers = cluster();
+        put(&servers[0], "value");
+        assert_eq!(get(&servers[2]), "value");
+    }
+}
+
+#[test]
+fn fifty_members_fit_into_1024_descriptors_and_keep_their_data_apart() {
+    if has_run_alone("fifty_members_fit_into_1024_descriptors_and_keep_their_data_apart") {
+        return;
+    }
+    limit_open_files(1_024);
     let servers: Vec<_> = (0..50).map(|_| ready(&[SMALL])).collect();
     for (n, server) in servers.iter().enumerate() {
         put(server, &n.to_string());
@@ -234,8 +328,8 @@ fn removed_member_ends_with_its_reason() {
     while removed.wait_until_ready(Duration::ZERO).is_ok() && Instant::now() < deadline {
         thread::sleep(Duration::from_millis(10));
     }
-    let error = removed.stop().unwrap_err().to_string();
-    assert!(error.contains("permanently removed"), "{error}");
+    let error = removed.stop().unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Removed, "{error}");
 }
 
 #[test]
@@ -243,7 +337,7 @@ fn members_leave_no_thread_and_no_file() {
     if has_run_alone("members_leave_no_thread_and_no_file") {
         return;
     }
-    assert_leaves_nothing(20, || put(&ready(&[SMALL]), "value"));
+    assert_leaves_nothing(test_size::pick(2, 20), || put(&ready(&[SMALL]), "value"));
     assert_leaves_nothing(1, || {
         let tls = ["--auto-tls", "--listen-client-urls=https://127.0.0.1:0"];
         ready(&[tls[0], tls[1], "--listen-metrics-urls=http://127.0.0.1:0"]);
@@ -255,7 +349,9 @@ fn members_leave_no_thread_and_no_file() {
 #[test]
 fn thousand_starts_leave_no_thread_and_no_file() {
     if !has_run_alone("thousand_starts_leave_no_thread_and_no_file") {
-        assert_leaves_nothing(1_000, || ready(&[SMALL]).stop().unwrap());
+        assert_leaves_nothing(test_size::pick(3, 1_000), || {
+            ready(&[SMALL]).stop().unwrap()
+        });
     }
 }
 

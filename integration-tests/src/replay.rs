@@ -68,7 +68,7 @@ pub fn replay_group(binary: &Binary, group: &str) -> Outcome<usize> {
             .unwrap_or_default()
             .to_string_lossy()
             .into_owned();
-        if name.starts_with(&format!("{group}-")) {
+        if name.starts_with(group) {
             files.push(path);
         }
     }

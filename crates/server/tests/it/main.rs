@@ -7,3 +7,4 @@ mod embed;
 mod features;
 mod join;
 mod renamed;
+mod smoke;

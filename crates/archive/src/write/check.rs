@@ -58,6 +58,8 @@ pub(super) struct Checks {
     settled: BTreeSet<Timeline>,
     /// True if these are all.
     are_settled: bool,
+    /// Notes about other timelines at the last check.
+    notes_of_others: Vec<Note>,
     /// True if a restore does not choose this timeline by itself.
     pub(super) needs_name: bool,
     /// Bases that are known to be from sound members, as of these findings.
@@ -110,6 +112,15 @@ impl Checks {
         Ok(read.is_empty())
     }
 
+    /// Takes the notes of the own timeline. If the store has lost one about another timeline, none is settled any more.
+    fn compare_notes(&mut self, notes: &[Note]) {
+        if !self.notes_of_others.iter().all(|note| notes.contains(note)) {
+            self.unsettle();
+        }
+        let is_of_other = |note: &Note| matches!(note, Note::Covers(..) | Note::Seen(_));
+        self.notes_of_others = notes.iter().copied().filter(is_of_other).collect();
+    }
+
     /// Makes the next check look at all other timelines again.
     pub(super) fn unsettle(&mut self) {
         (self.settled, self.are_settled) = (BTreeSet::new(), false);
@@ -146,6 +157,7 @@ impl Check<'_> {
         self.mark_suspects(&mut catalog, source, looks_around)?;
         self.update_notes(&catalog)?;
         let checks = &mut self.session.checks;
+        checks.compare_notes(&catalog.notes);
         if looks_around || !checks.are_settled {
             checks.are_settled = note_others(self.archive, source, &catalog, &mut checks.settled)?;
         }

@@ -1,5 +1,7 @@
 //! Tests of the writer's checks, and of rehearsals.
-use quorate_archive::{Catalog, Error, Notice, Rehearsal, Report, Target, Timeline, WriterOptions};
+use quorate_archive::{
+    Catalog, Error, Notice, Rehearsal, Report, Target, Timeline, TimelineId, WriterOptions,
+};
 
 use crate::member::{Member, OPTIONS, with_keys, with_options};
 
@@ -243,4 +245,20 @@ fn entries_that_two_writers_have_stored_are_one_branch() {
     let catalog = Catalog::load(&member.archive).unwrap().timelines.remove(0);
     let branches = catalog.branches(&member.archive).unwrap();
     assert_eq!((catalog.histories.len(), branches.len()), (2, 1));
+}
+
+#[test]
+fn lost_note_about_another_timeline_is_put_back() {
+    let mut member = Member::start("", "a");
+    member.put();
+    let segment = member.names("/log/").remove(0);
+    let own = member.archived().timeline;
+    let other = segment.replace(&own.to_string(), &TimelineId(own.0 + 1).to_string());
+    let bytes = member.store.objects()[&segment].clone();
+    member.store.objects().insert(other, bytes);
+    member.run(3 * IDLE_CHECK_MS);
+    let note = member.names(".covers").remove(0);
+    member.store.objects().remove(&note);
+    member.run(IDLE_CHECK_MS);
+    assert_eq!(member.names(".covers"), [note]);
 }

@@ -25,15 +25,19 @@ impl History {
         segments: &[(SegmentName, u64)],
     ) -> Vec<Self> {
         let bases: BTreeMap<_, _> = bases.iter().map(|b| (b.end.position, *b)).collect();
-        let mut ends: BTreeSet<Position> = bases.keys().copied().collect();
-        let mut leads_to = BTreeMap::new();
+        let mut leads_to: BTreeMap<Position, &(SegmentName, u64)> = BTreeMap::new();
         for segment @ (name, _) in segments {
             let is_reached = bases.contains_key(&name.from) || leads_to.contains_key(&name.from);
-            if is_reached && !leads_to.contains_key(&name.end.position) {
+            // A lower revision at the same position means that the writer has not marked its last entries yet. The marks of another
+            // writer, with which the path may go on, would not date them.
+            let rival = leads_to.get(&name.end.position);
+            if is_reached && rival.is_none_or(|(rival, _)| rival.end.revision < name.end.revision) {
                 leads_to.insert(name.end.position, segment);
-                ends.remove(&name.from);
-                ends.insert(name.end.position);
             }
+        }
+        let mut ends: BTreeSet<Position> = bases.keys().chain(leads_to.keys()).copied().collect();
+        for (name, _) in leads_to.values() {
+            ends.remove(&name.from);
         }
         let walk_back = |mut at: Position| {
             let mut history = Self {

@@ -107,6 +107,7 @@ pub const RARE_NAMES: &[&str] = &[
     "repair of a new log was refused", "repair after a failed read found no room",
     "member rejoined after a state did not fit its log",
     "member without writes saw a source of another history",
+    "no timeline was the newest", "twin of a segment had no marks",
     "two bases had one index and time", "base from a wrong clock lay before a later one",
     "twin of a replayed segment was damaged", "base without a position lay beside a longer history",
     "timeline was covered beyond its newest base's segments", "time before a jump on another path was refused",

@@ -1,6 +1,7 @@
 //! Counts the rare layouts of an archive that its checks have met. Most need two writers in one timeline.
 use quorate_archive::{
-    BaseName, Catalog, History, Name, Note, SegmentName, Selector, TimelineCatalog, TimelineId,
+    BaseName, Catalog, History, Lineage, Name, Note, SegmentName, Selector, Standing,
+    TimelineCatalog, TimelineId,
 };
 
 use super::Run;
@@ -18,6 +19,11 @@ impl Run {
         if own.histories.iter().any(|h| looks_like_fork(h, own)) {
             self.coverage
                 .hit("base without a position lay beside a longer history");
+        }
+        let lineage = Lineage::of(&timelines);
+        let is_newest = |t: &TimelineCatalog| lineage.standing(t.timeline.id) == Standing::Newest;
+        if !timelines.iter().any(is_newest) {
+            self.coverage.hit("no timeline was the newest");
         }
         let is_in_future = |base: &BaseName| base.end.time_ms > self.now_ms + JUMP_MS_MIN;
         let has_late_base = |left: &TimelineCatalog| {
@@ -74,6 +80,13 @@ impl Run {
         };
         if catalog.timelines.iter().any(is_twin) {
             self.coverage.hit("twin of a replayed segment was damaged");
+        }
+        let mut pairs = catalog.timelines.iter().flat_map(|t| t.segments.windows(2));
+        if pairs.any(|pair| {
+            let (a, b) = (pair[0].0.end, pair[1].0.end);
+            a.position == b.position && a.revision != b.revision
+        }) {
+            self.coverage.hit("twin of a segment had no marks");
         }
         let moment = |base: &BaseName| (base.end.position.index, base.end.time_ms);
         let mut pairs = catalog.timelines.iter().flat_map(|t| t.bases.windows(2));

@@ -92,3 +92,15 @@ fn note_of_one_base_does_not_condemn_its_twin() {
 fn member_behind_a_voter_of_unknown_history_is_not_elected() {
     assert_reaches(4_000_000_970_596, "member rejoined after a mistake");
 }
+
+/// A lost note makes three timelines replace each other in a circle. One of them has an older history before a gap.
+#[test]
+fn history_before_a_gap_is_never_the_newest() {
+    assert_reaches(2_000_000_916_109, "no timeline was the newest");
+}
+
+/// Two writers reach the same position, and one has not marked its entries.
+#[test]
+fn time_is_dated_by_the_writer_that_has_marked_the_entries() {
+    assert_reaches(2_000_000_916_869, "twin of a segment had no marks");
+}

@@ -269,9 +269,10 @@ fn newest<'a>(
     let mut last = histories.to_vec();
     last.retain(|history| {
         let is_followed = |h: &&History| h.timeline == history.timeline && h.follows(history);
-        lineage.standing(history.timeline.id) == Standing::Newest
-            && !histories.iter().any(is_followed)
+        !histories.iter().any(is_followed)
     });
+    let unfollowed = last.clone();
+    last.retain(|history| lineage.standing(history.timeline.id) == Standing::Newest);
     let mut newest = Vec::new();
     for history in History::without_continued(archive, last)? {
         let mut longer = histories.to_vec();
@@ -281,7 +282,8 @@ fn newest<'a>(
         }
     }
     match newest.is_empty() {
-        true => History::without_continued(archive, histories.to_vec()),
+        // After lost notes, timelines may replace each other in a circle.
+        true => History::without_continued(archive, unfollowed),
         false => Ok(newest),
     }
 }

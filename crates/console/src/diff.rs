@@ -70,6 +70,7 @@ mod tests {
 
     #[test]
     fn few_changes_in_many_equal_lines_stay_few() {
+        let changes = test_size::pick(2, 20);
         let text = |changed: &str| {
             let line = |at: usize| {
                 if at % 4_000 == 9 {
@@ -78,11 +79,14 @@ mod tests {
                     ["1,", "2,", "3,"][at % 3]
                 }
             };
-            Vec::from_iter((0..80_000).map(line)).join("\n")
+            Vec::from_iter((0..changes * 4_000).map(line)).join("\n")
         };
         let lines = diff(&text("old"), &text("new"));
         let count = |sign| lines.iter().filter(|line| line.0 == sign).count();
-        assert_eq!(['-', '+', '@', ' '].map(count), [20, 20, 20, 120]);
+        assert_eq!(
+            ['-', '+', '@', ' '].map(count),
+            [changes, changes, changes, 6 * changes]
+        );
     }
 
     #[test]

@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn reading_damaged_images_does_not_panic() {
-        for seed in 0..1_500 {
+        for seed in 0..test_size::pick(30, 1_500) {
             super::fuzz_image(seed);
         }
     }

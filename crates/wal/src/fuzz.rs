@@ -299,7 +299,7 @@ fn damage(random: &mut SplitMix64, disk: &SimDisk) {
 mod tests {
     #[test]
     fn damaged_logs_open_consistently_or_return_error() {
-        for seed in 0..3000 {
+        for seed in 0..test_size::pick(150, 3000) {
             super::fuzz_open(seed);
         }
     }
@@ -332,7 +332,7 @@ mod tests {
 
     #[test]
     fn bit_flips_in_random_logs_are_detected_or_harmless() {
-        for seed in 0..1000 {
+        for seed in 0..test_size::pick(50, 1000) {
             super::fuzz_flip(seed);
         }
     }

@@ -59,7 +59,7 @@ fn options(binaries: Vec<Binary>, members: usize, time: Duration) -> ChaosOption
 /// Runs scenarios one after the other and prints their reports.
 fn run_each(options: &ChaosOptions, scenarios: impl Iterator<Item = &'static Scenario>) {
     let _machine_lock = lock_machine();
-    for scenario in scenarios {
+    for scenario in test_size::sample(20, scenarios) {
         if let Some(obstacle) = scenario.disk.missing_requirement() {
             skip(&format!("{}: {obstacle}", scenario.name)).unwrap();
             continue;

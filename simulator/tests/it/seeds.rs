@@ -26,8 +26,11 @@ fn same_seed_gives_identical_run() {
         a.events
     };
     for first in [1, 231, 1_000_001] {
-        let events: u64 = (first..first + 20).map(twice).sum();
-        assert!(events > 20_000, "{events} events from seed {first} on");
+        let events: u64 = (first..first + test_size::pick(1, 20)).map(twice).sum();
+        assert!(
+            events > test_size::pick(100, 20_000),
+            "{events} events from seed {first} on"
+        );
     }
 }
 

@@ -72,14 +72,16 @@ fn requests_of_a_day(writes: bool) -> u64 {
         requests: AtomicU64::new(0),
     });
     member.writer = Writer::new(Archive::new(store.clone(), None), OPTIONS);
-    for _ in 0..DAY_MS / OPTIONS.interval_ms {
+    // A short run extrapolates the writes from one hour.
+    let parts = if writes { test_size::pick(24, 1) } else { 1 };
+    for _ in 0..DAY_MS / parts / OPTIONS.interval_ms {
         if writes {
             member.put_value("value");
         }
         member.run(OPTIONS.interval_ms);
     }
     assert_eq!(member.archived().end.revision, member.revision());
-    store.requests.load(Relaxed)
+    store.requests.load(Relaxed) * parts
 }
 
 #[test]

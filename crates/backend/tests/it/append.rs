@@ -108,7 +108,7 @@ fn power_loss_leaves_only_complete_row_batches() {
         model(&first),
         model(&[first.clone(), second.clone()].concat()),
     ];
-    for at in 0..sound.operations() {
+    for at in test_size::sample(13, 0..sound.operations()) {
         let disk = disk(1);
         disk.power_off_at(disk.operations() + at);
         let mut done = 0;

@@ -125,7 +125,7 @@ fn power_loss_at_any_operation_leaves_consistent_state() {
     run(&sound, &mut progress).unwrap();
     let operations = sound.operations();
     assert!(operations > 300, "{operations}");
-    for at in before..operations {
+    for at in test_size::sample(97, before..operations) {
         let disk = disk(1);
         disk.power_off_at(at);
         let mut progress = Progress::default();
@@ -200,7 +200,7 @@ fn full_or_failing_disk_leaves_consistent_state() {
         (OperationKind::Read, Fault::Fail),
     ];
     for (kind, fault) in faults {
-        for skipped in (0..90).step_by(3) {
+        for skipped in test_size::sample(17, (0..90).step_by(3)) {
             let disk = disk(1);
             let mut progress = Progress::default();
             // The fault hits the operation with this number, or the next one to which it can happen.
@@ -240,7 +240,7 @@ fn silent_write_errors_are_detected_or_harmless() {
         Fault::MisdirectWrite { sectors: -3 },
     ];
     for fault in faults {
-        for at in 0..60 {
+        for at in test_size::sample(23, 0..60) {
             let disk = disk(1);
             disk.inject(20 + at * 9, fault);
             let mut progress = Progress::default();

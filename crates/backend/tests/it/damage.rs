@@ -60,7 +60,7 @@ fn one_intact_superblock_copy_is_enough() {
     let path = Path::new(PATH);
     let good = disk.peek(path).unwrap();
     for copy in [0, 4096] {
-        for bit in (0..512 * 8).step_by(7) {
+        for bit in test_size::sample(60, (0..512 * 8).step_by(7)) {
             let mut bad = good.clone();
             bad[copy + bit / 8] ^= 1 << (bit % 8);
             disk.poke(path, bad).unwrap();
@@ -150,7 +150,7 @@ fn page_of_another_commit_with_its_checksum_is_detected_or_harmless() {
 
 #[test]
 fn damaged_files_are_read_correctly_or_rejected() {
-    for seed in 0..150 {
+    for seed in 0..test_size::pick(5, 150) {
         fuzz::damaged_file(seed);
     }
 }

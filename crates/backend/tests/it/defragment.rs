@@ -293,7 +293,7 @@ fn power_loss_during_defragmentation_leaves_consistent_state() {
     let operations = sound.operations();
     assert!(operations > from + 100, "{from} {operations}");
     let mut copies = 0;
-    for at in from..operations {
+    for at in test_size::sample(211, from..operations) {
         let disk = filled.crash(&CrashPolicy::KeepAll);
         disk.power_off_at(at);
         // Closing the file returns no error, so a run may not notice a power loss at that time.
@@ -321,7 +321,10 @@ fn power_loss_during_defragmentation_leaves_consistent_state() {
             assert!(!disk.exists(Path::new(COPY)).unwrap(), "{context}");
         }
     }
-    assert!(copies > 10, "{copies} crashes left a copy");
+    assert!(
+        copies > test_size::pick(0, 10),
+        "{copies} crashes left a copy"
+    );
 }
 
 /// A full disk stops the defragmentation, and the database stays in use.
@@ -333,7 +336,7 @@ fn full_disk_stops_defragmentation_but_not_database() {
     defragment(&backend).unwrap();
     let operations = sound.operations();
     let mut failed = 0;
-    for at in from..operations {
+    for at in test_size::sample(61, from..operations) {
         let disk = disk(1);
         let (backend, mut model) = filled(&disk);
         assert_eq!(disk.operations(), from);
@@ -355,7 +358,7 @@ fn full_disk_stops_defragmentation_but_not_database() {
         drop(backend);
         check(&open(&disk).unwrap(), &model);
     }
-    assert!(failed > 20, "{failed}");
+    assert!(failed > test_size::pick(0, 20), "{failed}");
 }
 
 #[test]

@@ -164,7 +164,7 @@ fn replaced_file_is_truncated_only_without_readers_and_other_names() -> Result<(
     use std::os::unix::fs::OpenOptionsExt as _;
     const O_PATH: i32 = 0o10_000_000;
     let records = vec![key_value(1, 1 << 20); 18];
-    for user in ["none", "reader", "link", "handle"] {
+    for user in test_size::sample(4, ["none", "reader", "link", "handle"]) {
         let (has_reader, has_link) = (user == "reader", user == "link");
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("db");

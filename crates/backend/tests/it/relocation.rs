@@ -85,11 +85,11 @@ impl Churn {
 #[test]
 fn file_stays_within_its_bound_under_churn() {
     const STEP_BYTES: usize = 128 << 10;
-    for seed in 0..8 {
+    for seed in 0..test_size::pick(2, 8) {
         let (disk, mut churn, has_slow_reader) = (disk(seed), Churn::new(seed), seed % 2 == 1);
         let backend = open_scaled(&disk, STEP_BYTES).unwrap();
         let (mut bound, mut reader, mut pinned_bytes) = (0, None, 0);
-        for round in 0..100 {
+        for round in 0..test_size::pick(15, 100) {
             let added_bytes = churn.add(&backend, round);
             // A reader keeps all pages that are written while it is open. Each new byte may move about two others.
             pinned_bytes += if reader.is_some() { 3 * added_bytes } else { 0 };
@@ -136,7 +136,7 @@ fn check_power_losses(work: impl Fn(&SimDisk, Backend) -> Result<(), Error>) {
     let before = sound.operations();
     run(&sound).unwrap();
     assert!(sound.operations() > before + 100);
-    for at in before..sound.operations() {
+    for at in test_size::sample(47, before..sound.operations()) {
         let disk = original.crash(&CrashPolicy::KeepAll);
         disk.power_off_at(at);
         let _ended = run(&disk);
@@ -178,7 +178,8 @@ fn power_loss_during_shrink_loses_nothing() {
 
 #[test]
 fn bloated_file_shrinks_after_a_flush_has_filled_the_disk() {
-    for (count, left_kib) in [(600, 256), (520, 40), (700, 3_000), (790, 600)] {
+    for (count, left_kib) in test_size::sample(4, [(600, 256), (520, 40), (700, 3_000), (790, 600)])
+    {
         let (disk, expected) = bloated(count);
         let used_bytes = || {
             disk.set_capacity(Some(1 << 30));

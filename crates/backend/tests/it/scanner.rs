@@ -146,7 +146,7 @@ fn open_file_names_the_keys_of_a_damaged_page_but_not_of_an_unused_one() {
 
 #[test]
 fn spliced_files_are_read_correctly_or_rejected() {
-    for seed in 0..12 {
+    for seed in 0..test_size::pick(1, 12) {
         fuzz::spliced_file(seed);
     }
 }

@@ -379,7 +379,7 @@ fn large_records_span_page_groups() {
     let disk = disk(1);
     let backend = open(&disk).unwrap();
     let record = |main: i64| {
-        let len = 1_500_000 + usize::try_from(main).unwrap() * 700_001;
+        let len = 1_500_000 + usize::try_from(main).unwrap() * test_size::pick(1_001, 700_001);
         Bytes::from(vec![main.to_le_bytes()[0]; len])
     };
     for main in 2..10_i64 {
@@ -403,7 +403,7 @@ fn large_records_span_page_groups() {
         assert!(found == Some(record(main)), "{main}");
     }
     assert!(backend.value(Revision::new(20, 0)).unwrap() == Some(record(3)));
-    assert!(backend.sizes().file_bytes > 3 * (4 << 20));
+    assert!(backend.sizes().file_bytes > test_size::pick(2, 3) * (4 << 20));
 }
 
 #[test]

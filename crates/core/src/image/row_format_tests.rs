@@ -86,7 +86,7 @@ fn truncated_row_snapshot_is_rejected_and_leaves_no_file() {
     let cuts = (0..200)
         .chain((200..state.len()).step_by(9_973))
         .chain(state.len() - 20..state.len());
-    for cut in cuts {
+    for cut in test_size::sample(13, cuts) {
         let refused = receive(&disk, &state[..cut], 1 << 16).unwrap_err();
         let text = refused.to_string();
         assert!(
@@ -106,7 +106,7 @@ fn failed_write_of_row_snapshot_leaves_no_file() {
     let (state, index) = (encode_rows(&backend), backend.applied().index);
     for fault in [Fault::Fail, Fault::NoSpace] {
         let mut failed = 0;
-        for at in (0..40).chain((40..).step_by(37)) {
+        for at in test_size::sample(7, (0..40).chain((40..).step_by(37))) {
             let sim = SimDisk::new(3);
             sim.create_dir_all(Path::new(DIR)).unwrap();
             sim.inject(sim.operations() + at, fault);
@@ -125,7 +125,7 @@ fn failed_write_of_row_snapshot_leaves_no_file() {
                 break;
             }
         }
-        assert!(failed > 10, "{fault:?}: {failed}");
+        assert!(failed > test_size::pick(1, 10), "{fault:?}: {failed}");
     }
 }
 
@@ -134,7 +134,7 @@ fn changed_byte_in_row_snapshot_causes_no_panic() {
     let disk = new_disk();
     let state = encode_rows(&sample(&disk));
     let mut refused = 0;
-    for at in (0..2_000).chain((2_000..state.len()).step_by(4_999)) {
+    for at in test_size::sample(25, (0..2_000).chain((2_000..state.len()).step_by(4_999))) {
         let mut bad = state.clone();
         bad[at] ^= 0x81;
         let mut reader = RowDecoder::default();
@@ -159,7 +159,7 @@ fn changed_byte_in_row_snapshot_causes_no_panic() {
             }
         }
     }
-    assert!(refused > 100, "{refused}");
+    assert!(refused > test_size::pick(2, 100), "{refused}");
 }
 
 #[test]

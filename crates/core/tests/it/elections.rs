@@ -86,7 +86,7 @@ fn election_timeouts_are_derived_from_seed() {
 /// Source: etcd v3.7.1 server/etcdserver/server.go adjustTicks.
 #[test]
 fn first_election_is_earlier_if_quorum_is_connected_in_time() {
-    for seed in 0..20 {
+    for seed in 0..test_size::pick(2, 20) {
         let config = Config { seed, ..config() };
         let ticks = config.election_ticks as u64 - 2;
         let usual = pre_vote_ticks_with(config.clone(), None);

@@ -123,7 +123,7 @@ fn several_log_batches_can_wait_for_sync_at_once() {
 
 #[test]
 fn acknowledged_writes_survive_a_crash_at_any_point() {
-    for seed in 0..60_u64 {
+    for seed in test_size::sample(7, 0..60_u64) {
         let mut harness = started();
         let mut acknowledged = Vec::new();
         for i in 0..(seed % 37) {

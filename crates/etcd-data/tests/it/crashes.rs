@@ -23,7 +23,7 @@ fn changing_operations(start: &SimDisk, run: impl Fn(&Member)) -> Vec<u64> {
 
 /// Cuts the power before each operation of a run that may change the disk, and checks each kind of result.
 fn crash_everywhere(start: &SimDisk, run: impl Fn(&Member), check: impl Fn(&Member, u64)) {
-    for at in changing_operations(start, &run) {
+    for at in test_size::sample(11, changing_operations(start, &run)) {
         let member = Member { disk: start.kill() };
         member.disk.power_off_at(at);
         run(&member);
@@ -104,7 +104,7 @@ fn interrupted(etcd: &Member) -> Vec<Member> {
         .filter(|m| m.files("").contains_key(JOURNAL))
         .collect();
     assert!(committed.len() > 10);
-    committed
+    test_size::sample(7, committed).collect()
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn error_of_any_operation_is_reported_and_the_next_start_succeeds() {
     );
     converted.take_over().unwrap();
     let (operations, expected) = (converted.disk.operations(), converted.content());
-    for at in 0..operations {
+    for at in test_size::sample(17, 0..operations) {
         let member = Member {
             disk: etcd.disk.kill(),
         };

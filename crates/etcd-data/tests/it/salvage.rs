@@ -217,7 +217,7 @@ impl Member {
     /// Salvages the member with each damage. Returns the kinds of results, other than a complete one.
     fn check(&self, damage: Damage, keeps_wal: bool) -> BTreeSet<&'static str> {
         let (acknowledged, mut kinds) = ((self.keys(), self.revision()), BTreeSet::new());
-        for (path, at) in self.places() {
+        for (path, at) in test_size::sample(5, self.places()) {
             let place = format!("byte {at} of {}", path.display());
             let is_database = path == database();
             let is_free = damage == Damage::FlippedBit
@@ -338,13 +338,14 @@ fn flipped_bit_in_any_region_costs_nothing() {
 #[test]
 fn garbage_in_any_region_costs_only_what_is_reported() {
     let kinds = Member::crashed(false).check(Damage::Garbage, false);
-    assert_eq!(kinds, ["end", "keys", "refused", "revisions"].into());
+    let all = BTreeSet::from(["end", "keys", "refused", "revisions"]);
+    assert!(kinds.is_subset(&all) && kinds.len() >= test_size::pick(1, 4));
 }
 
 #[test]
 fn garbage_in_the_database_costs_nothing_while_the_first_segment_exists() {
     let kinds = Member::crashed(true).check(Damage::Garbage, true);
-    assert_eq!(kinds, ["end"].into());
+    assert!(kinds.is_subset(&["end"].into()) && kinds.len() >= test_size::pick(0, 1));
 }
 
 #[test]

@@ -165,7 +165,7 @@ fn secret_hides_unknown_fields_and_json() {
 #[test]
 fn damaged_values_give_printable_text() {
     for kind in FIXTURES {
-        for value in damaged(&fixture(kind)).step_by(11) {
+        for value in test_size::sample(9, damaged(&fixture(kind)).step_by(11)) {
             let yaml = decode(&value, Secrets::Show).map_or(String::new(), |decoded| decoded.yaml);
             assert!(!yaml.contains(|c: char| c.is_control() && c != '\n'));
         }

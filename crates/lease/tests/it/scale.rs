@@ -49,16 +49,16 @@ fn hundred_thousand_leases_can_expire_at_once() {
 
 #[test]
 fn million_leases_can_be_promoted_and_renewed() {
-    const COUNT: i64 = 1_000_000;
+    let count = test_size::pick(20_000, 1_000_000);
     let mut store = TestBackend::new();
     let mut lessor = store.lessor(Options::default());
-    for from in (1..COUNT).step_by(10_000) {
+    for from in (1..count).step_by(10_000) {
         grant(&mut store, &mut lessor, from..from + 10_000, 3_600, 0);
     }
     let mut lessor = store.lessor(Options::default());
-    assert_eq!(lessor.lease_count(), 1_000_000);
+    assert_eq!(lessor.lease_count() as i64, count);
     lessor.promote(0, 1_000);
-    for id in 1..=COUNT {
+    for id in 1..=count {
         assert_eq!(lessor.renew(LeaseId(id), 3_000_000).unwrap(), 3_600);
     }
     // The timers that the promotion set fire, find their leases renewed, and are set again.

@@ -47,12 +47,15 @@ fn named(member: &Member) -> Vec<String> {
 
 #[test]
 fn narrowest_dominant_prefix_is_blocked_also_after_a_restart_until_it_is_freed() {
-    for (bytes, namespaces, keys, prefix, stop) in [
-        (5_000, 1, usize::MAX, "/registry/jobs/ns0/", 90),
-        (5_000, 2, usize::MAX, JOBS, 90),
-        (5_000, 40, usize::MAX, JOBS, 90),
-        (50_000, 1, 1, "/registry/jobs/ns0/0", 94),
-    ] {
+    for (bytes, namespaces, keys, prefix, stop) in test_size::sample(
+        4,
+        [
+            (5_000, 1, usize::MAX, "/registry/jobs/ns0/", 90),
+            (5_000, 2, usize::MAX, JOBS, 90),
+            (5_000, 40, usize::MAX, JOBS, 90),
+            (50_000, 1, 1, "/registry/jobs/ns0/0", 94),
+        ],
+    ) {
         let mut member = filled(Enforce);
         let key = |number| format!("{JOBS}ns{}/{}", number % namespaces, number % keys);
         let refusal = run_away(&mut member, bytes, key).unwrap();

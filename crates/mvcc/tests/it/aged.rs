@@ -132,14 +132,17 @@ const READS: [(&str, Read); 6] = [
 
 #[test]
 fn reads_cost_a_small_multiple_of_their_result_at_any_size() {
-    for (keys, value_bytes) in [
-        (3_000, 100),
-        (30_000, 100),
-        (1_000, 1_000),
-        (10_000, 1_000),
-        (200, 6_000),
-        (2_000, 6_000),
-    ] {
+    for (keys, value_bytes) in test_size::sample(
+        2,
+        [
+            (3_000, 100),
+            (30_000, 100),
+            (1_000, 1_000),
+            (10_000, 1_000),
+            (200, 6_000),
+            (2_000, 6_000),
+        ],
+    ) {
         let db = aged(keys, 1, value_bytes);
         for (name, read) in READS {
             let bytes = bytes_read(&db, LARGE_CACHE, |store, backend| {
@@ -170,7 +173,7 @@ fn long_lists_read_each_chunk_once() {
 
 #[test]
 fn data_beyond_the_cache_costs_about_a_page_for_each_row() {
-    for keys in [2_000, 20_000] {
+    for keys in test_size::sample(2, [2_000, 20_000]) {
         let db = aged(keys, 1, 100);
         for (name, read) in READS {
             let bytes = bytes_read(&db, 64 << 10, |store, backend| {
@@ -277,7 +280,7 @@ fn wide_watchers_that_resume_one_after_another_share_two_scans() {
 /// The second history has too many changes for the key index, so some of its watchers share the scan.
 #[test]
 fn many_watchers_of_one_slow_stream_read_little_in_vain() {
-    for (versions, pages_per_event) in [(2, 2.0), (20, 1.5)] {
+    for (versions, pages_per_event) in test_size::sample(2, [(2, 2.0), (20, 1.5)]) {
         let bytes = bytes_read(&aged(10_000, versions, 100), 0, |store, _| {
             let options = WatchOptions {
                 outbox_bytes_max: 256 << 10,

@@ -60,7 +60,7 @@ fn faults_24_history_from_compact_revision_includes_its_deletion() {
 
 #[test]
 fn faults_25_26_crash_between_compaction_steps_keeps_data_correct() {
-    for revision in [2, 13, 14, 16, 17, 19, 20] {
+    for revision in test_size::sample(7, [2, 13, 14, 16, 17, 19, 20]) {
         let mut steps = 0;
         loop {
             let mut db = busy_store();

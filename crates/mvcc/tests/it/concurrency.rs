@@ -67,7 +67,7 @@ fn check_read(reader: &Reader, revision: i64) -> bool {
 
 fn run_concurrently(options: Options) {
     let mut db = Db::new(options);
-    let rounds = 400;
+    let rounds = test_size::pick(40, 400);
     let ended = AtomicBool::new(false);
     let (send, receive) = std::sync::mpsc::channel::<CompactionJob>();
     let readers = [db.reader(), db.reader()];

@@ -246,13 +246,13 @@ fn run(seed: u64, steps: usize) -> (usize, usize) {
 #[test]
 fn random_runs_lose_repeat_or_reorder_no_events() {
     let (mut rounds, mut compacted) = (0, 0);
-    for seed in 0..600 {
+    for seed in 0..test_size::pick(60, 600) {
         let lived = run(seed, 400);
         rounds += lived.0;
         compacted += lived.1;
     }
     assert!(
-        rounds > 1500 && compacted > 300,
+        rounds > test_size::pick(100, 1500) && compacted > test_size::pick(15, 300),
         "{rounds} settled states, {compacted} compacted watchers"
     );
 }

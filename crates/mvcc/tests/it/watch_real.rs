@@ -218,7 +218,7 @@ impl Pair {
 #[test]
 fn watchers_of_real_store_lose_repeat_or_reorder_no_events() {
     let (mut compacted, mut deferred, mut reads) = (0, 0, 0);
-    for seed in 0..300 {
+    for seed in 0..test_size::pick(30, 300) {
         let mut random = SplitMix64::new(seed);
         let mut pair = Pair::new(&mut random);
         for _ in 0..250 {
@@ -252,9 +252,15 @@ fn watchers_of_real_store_lose_repeat_or_reorder_no_events() {
             .flat_map(|(_, client)| client.watchers.values());
         compacted += watchers.filter(|seen| seen.compacted).count();
     }
-    assert!(compacted > 20, "{compacted} compacted watchers");
-    assert!(deferred > 200, "{deferred} deferred responses");
-    assert!(reads > 2000, "{reads} file reads");
+    assert!(
+        compacted > test_size::pick(0, 20),
+        "{compacted} compacted watchers"
+    );
+    assert!(
+        deferred > test_size::pick(10, 200),
+        "{deferred} deferred responses"
+    );
+    assert!(reads > test_size::pick(100, 2000), "{reads} file reads");
 }
 
 const DELETED_KEYS: usize = 300;

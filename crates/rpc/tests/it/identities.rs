@@ -251,7 +251,7 @@ fn grants() -> impl Strategy<Value = [Grant; 3]> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: test_size::pick(1, 2), max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn calls_are_allowed_as_in_the_model_with_simple_tokens(grants in grants()) {

@@ -93,7 +93,7 @@ fn draw_request(random: &mut SplitMix64) -> Request {
 #[test]
 fn changes_lead_from_any_accounts_to_any_others() {
     let mut reopened = 0;
-    for seed in 0..300 {
+    for seed in 0..test_size::pick(40, 300) {
         let mut random = SplitMix64::new(seed);
         let (mut own, source) = (
             Store::draw(&mut random),
@@ -138,7 +138,7 @@ fn draw_any_request(random: &mut SplitMix64) -> Request {
 #[test]
 fn listing_counts_as_complete_only_if_no_password_has_changed() {
     let (mut random, mut explained) = (SplitMix64::new(1), 0);
-    for _ in 0..200 {
+    for _ in 0..test_size::pick(20, 200) {
         let mut source = Store::draw(&mut random);
         for _ in 0..20 {
             let before = Accounts::of_backend(&source.0).unwrap();
@@ -160,5 +160,5 @@ fn listing_counts_as_complete_only_if_no_password_has_changed() {
             explained += usize::from(is_complete && before != after);
         }
     }
-    assert!(explained > 500, "{explained}");
+    assert!(explained > test_size::pick(25, 500), "{explained}");
 }

@@ -162,7 +162,7 @@ fn flipped_bytes_cause_no_panic_or_unexpected_error() {
     let whole = sample();
     let bytes = write(&whole);
     let mut refused = 0;
-    for at in 0..bytes.len() {
+    for at in test_size::sample(199, 0..bytes.len()) {
         for flip in [0x01, 0x80, 0xff] {
             let mut bad = bytes.clone();
             bad[at] ^= flip;
@@ -173,7 +173,7 @@ fn flipped_bytes_cause_no_panic_or_unexpected_error() {
             }
         }
     }
-    assert!(refused > 1_000, "{refused}");
+    assert!(refused > test_size::pick(5, 1_000), "{refused}");
     // Every byte of the page number, kind and count matters in the root page and in the first other page.
     let root = bytes.len() - 4096;
     for at in (root..root + 12).chain(8192..8192 + 12) {

@@ -1,6 +1,7 @@
 //! Tests of saving, loading, renaming damaged files and releasing, on both kinds of disks and through crashes.
 
 use quorate_disk::{CrashPolicy, Disk, Fault, OpenMode, OperationKind, RealDisk, SimDisk};
+use quorate_random::SplitMix64;
 use quorate_snap::{Error, Identity, Snapshot, SnapshotId, Snapshotter};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -295,4 +296,26 @@ fn snapshots_are_saved_and_released_on_real_disk() {
     assert_eq!(snapshotter.list().unwrap().len(), 5);
     let loaded = snapshotter.load_newest().unwrap();
     assert_eq!(loaded.snapshot, Some(snapshot(1, 7)));
+}
+
+/// The ids come in any order and repeat, and a release may ask to keep nothing.
+#[test]
+fn newest_snapshot_survives_any_calls_and_a_power_loss() {
+    for seed in 0..20 {
+        let (disk, mut random) = (SimDisk::new(seed), SplitMix64::new(seed));
+        let (snapshotter, mut newest) = (open(&disk).unwrap(), None);
+        for _ in 0..20 {
+            let (term, index) = (random.below(3), random.below(4));
+            match random.below(3) {
+                0 => drop(snapshotter.release(usize::from(index > 1)).unwrap()),
+                _ => {
+                    snapshotter.save(&snapshot(term, index)).unwrap();
+                    newest = newest.max(Some(id(term, index)));
+                }
+            }
+        }
+        let reopened = open(&disk.crash(&CrashPolicy::KeepNone)).unwrap();
+        let loaded = reopened.load_newest().unwrap().snapshot;
+        assert_eq!(loaded.map(|snapshot| snapshot.id), newest);
+    }
 }

@@ -26,7 +26,7 @@ fn decode(decoder: &mut Decoder, bytes: &[u8], piece: usize) -> Result<Vec<Messa
 #[test]
 fn fuzz_targets_pass_for_many_seeds() {
     for (name, target) in TARGETS {
-        for seed in 0..2000 {
+        for seed in 0..test_size::pick(100, 2000) {
             let run = std::panic::catch_unwind(|| target(seed));
             assert!(run.is_ok(), "{name}, seed {seed}");
         }

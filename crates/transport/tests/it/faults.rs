@@ -395,7 +395,7 @@ fn full_disk_rejects_snapshot_and_leaves_no_file() {
 
 #[test]
 fn truncated_or_corrupt_snapshots_leave_no_files() {
-    for checksums in [true, false] {
+    for checksums in test_size::sample(2, [true, false]) {
         let pair = Pair::start(|config| {
             config.checksums = checksums;
             config.snapshot_timeout = Duration::from_millis(500);

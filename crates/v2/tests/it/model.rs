@@ -226,7 +226,7 @@ fn without_prev_ttl(line: &[u8]) -> serde_json::Value {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: test_size::pick(15, 200), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn tree_behaves_like_the_model(steps in prop::collection::vec(steps(), 1..80)) {

@@ -40,7 +40,7 @@ fn check_after(script: &Script, progress: Progress, disk: &SimDisk, seed: u64) {
 
 #[test]
 fn power_loss_at_any_operation_keeps_durable_entries() {
-    for seed in 0..6 {
+    for seed in 0..test_size::pick(1, 6) {
         let script = Script::draw(seed, 24, 4096, 900);
         let disk = sim_disk(seed);
         script.run(&disk).1.unwrap();
@@ -98,7 +98,7 @@ fn power_loss_during_segment_reuse_keeps_durable_entries() {
 #[test]
 fn log_survives_loss_of_any_subset_of_unsynced_sectors() {
     let mut subsets = 0_u32;
-    for seed in 100..116 {
+    for seed in 100..test_size::pick(103, 116) {
         let script = Script::draw(seed, 8, 4096, 700);
         let disk = sim_disk(seed);
         script.run(&disk).1.unwrap();
@@ -119,7 +119,7 @@ fn log_survives_loss_of_any_subset_of_unsynced_sectors() {
             }
         }
     }
-    assert!(subsets > 2000, "{subsets}");
+    assert!(subsets > test_size::pick(100, 2000), "{subsets}");
 }
 
 #[test]

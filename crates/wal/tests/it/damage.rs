@@ -79,7 +79,7 @@ fn every_flipped_bit_is_harmless_or_reported_with_position() {
         let files = files(&disk);
         let (mut same, mut refused) = (0, 0);
         for (which, (_, bytes)) in files.iter().enumerate() {
-            for bit in 0..(used(bytes) + 600).min(bytes.len()) * 8 {
+            for bit in test_size::sample(67, 0..(used(bytes) + 600).min(bytes.len()) * 8) {
                 let mut damaged = bytes.clone();
                 damaged[bit / 8] ^= 1 << (bit % 8);
                 match open_with(&files, &options, which, damaged) {
@@ -101,7 +101,10 @@ fn every_flipped_bit_is_harmless_or_reported_with_position() {
                 }
             }
         }
-        assert!(same > 100 && refused > 10_000, "{same} {refused}");
+        assert!(
+            same > test_size::pick(0, 100) && refused > test_size::pick(100, 10_000),
+            "{same} {refused}"
+        );
     }
 }
 

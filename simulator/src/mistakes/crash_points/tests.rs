@@ -61,7 +61,7 @@ fn starts_survive_a_crash_at_some_writes() {
 
 #[test]
 fn starts_survive_a_crash_at_each_write() {
-    crash_at_every(1);
+    crash_at_every(test_size::pick(97, 1));
 }
 
 fn crash_at_every(stride: usize) {

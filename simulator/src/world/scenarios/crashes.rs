@@ -72,7 +72,7 @@ fn faults_c2_crash_at_any_durable_step_in_any_role_loses_no_write() {
     let mut hits = 0;
     for role in [Role::Single, Role::Leader, Role::Follower, Role::Learner] {
         for step in STEPS {
-            for seed in 0..SEEDS {
+            for seed in test_size::sample(4, 0..SEEDS) {
                 let (mut world, victim) = cluster_with_role(role, seed);
                 world.set_sync_ms(1 + seed * 3);
                 for number in 0..20 + seed * 3 {
@@ -96,5 +96,5 @@ fn faults_c2_crash_at_any_durable_step_in_any_role_loses_no_write() {
             }
         }
     }
-    assert_eq!(hits, 4 * STEPS.len() * 4);
+    assert_eq!(hits, 4 * STEPS.len() * test_size::pick(1, 4));
 }

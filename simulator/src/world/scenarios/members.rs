@@ -326,7 +326,7 @@ fn learner_above_limit_is_rejected() {
 
 #[test]
 fn faults_n5_membership_changes_under_faults_lose_no_write() {
-    for seed in 500..540 {
+    for seed in 500..test_size::pick(502, 540) {
         let mut random = Random::new(seed);
         let (faults, sync_ms) = draw_faults(&mut random);
         let limits = Limits {

@@ -60,7 +60,7 @@ fn run_with_faults(seed: u64, count: u64, ms: u64) -> Scenario {
 #[test]
 fn faults_c1_c3_n1_n2_n3_acknowledged_writes_survive_random_faults() {
     let (mut writes, mut reads, mut installs) = (0, 0, 0);
-    for seed in 0..120 {
+    for seed in 0..test_size::pick(6, 120) {
         let world = run_with_faults(seed, 3, 3_000);
         writes += world.oracle.write_count();
         reads += world.oracle.reads;
@@ -68,14 +68,16 @@ fn faults_c1_c3_n1_n2_n3_acknowledged_writes_survive_random_faults() {
     }
     println!("{writes} writes, {reads} reads, {installs} snapshots installed");
     assert!(
-        writes > 10_000 && reads > 1_000 && installs > 20,
+        writes > test_size::pick(200, 10_000)
+            && reads > test_size::pick(20, 1_000)
+            && installs > test_size::pick(0, 20),
         "the runs do something"
     );
 }
 
 #[test]
 fn five_members_lose_no_write_under_random_faults() {
-    for seed in 1_000..1_020 {
+    for seed in 1_000..test_size::pick(1_002, 1_020) {
         run_with_faults(seed, 5, 3_000);
     }
 }

@@ -229,7 +229,7 @@ fn change_members(world: &mut Scenario, random: &mut Random, added: &mut Vec<Mem
 #[test]
 fn faults_18_links_survive_installs_membership_changes_and_restarts() {
     let (mut installs, mut changes) = (0, 0);
-    for seed in 0..60 {
+    for seed in 0..test_size::pick(4, 60) {
         let mut random = Random::new(seed);
         let (faults, sync_ms) = draw_faults(&mut random);
         let limits = Limits {
@@ -269,7 +269,10 @@ fn faults_18_links_survive_installs_membership_changes_and_restarts() {
         installs += world.installs();
     }
     println!("{installs} installs, {changes} changes");
-    assert!(installs > 50, "snapshots are installed all the time");
+    assert!(
+        installs > test_size::pick(0, 50),
+        "snapshots are installed all the time"
+    );
 }
 
 #[test]

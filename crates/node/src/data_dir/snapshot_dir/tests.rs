@@ -379,7 +379,7 @@ fn crash_at_every_operation(fixture: &Fixture) {
     done.unwrap();
     fixture.check(&disk.crash(&CrashPolicy::KeepNone), marked);
     let mut found = BTreeMap::new();
-    for off_at in 0.. {
+    for off_at in test_size::sample(37, 0..) {
         let (disk, marked, done) = fixture.install(Some(off_at));
         *found.entry(marked).or_insert(0) += 1;
         for policy in [CrashPolicy::KeepNone, CrashPolicy::Seeded(off_at)] {
@@ -390,7 +390,10 @@ fn crash_at_every_operation(fixture: &Fixture) {
         }
     }
     // The crashes have reached all stages.
-    assert_eq!(found.len(), 3, "{found:?}");
+    assert!(
+        (test_size::pick(2, 3)..=3).contains(&found.len()),
+        "{found:?}"
+    );
 }
 
 #[test]
@@ -403,11 +406,11 @@ fn power_loss_while_start_finishes_install_leaves_new_state() {
 fn crash_start_at_every_operation(fixture: &Fixture) {
     // This is the first operation after which the mark of the second snapshot is durable. Its image is installed by the
     // next start.
-    let (disk, ..) = (0..)
+    let (disk, ..) = test_size::sample(3, 0..)
         .map(|off_at| fixture.install(Some(off_at)))
         .find(|(_, marked, _)| *marked == SECOND)
         .unwrap();
-    for off_at in 0.. {
+    for off_at in test_size::sample(37, 0..) {
         let again = disk.crash(&CrashPolicy::KeepNone);
         again.power_off_at(off_at);
         let is_open = open(&again).is_ok();

@@ -24,7 +24,7 @@ fn for_all(mut visit: impl FnMut(&Situation)) {
         *number /= values.len();
         value
     }
-    for mut number in 0.. {
+    for mut number in test_size::sample(101, 0..) {
         let (n, flag) = (&mut number, [false, true]);
         let situation = Situation {
             last: take(n, &lasts), content: take(n, &contents), is_lost: take(n, &flag), has_room: take(n, &flag),
@@ -175,10 +175,9 @@ fn every_combination_has_a_safe_plan_that_changes_only_on_purpose() {
             changes.insert(purpose);
         }
     });
-    assert_eq!(
-        (reached.len(), changes.len()),
-        (rows().count() + 1 - SHADOW_ROWS, 5)
-    );
+    let all = rows().count() + 1 - SHADOW_ROWS;
+    assert!((test_size::pick(all / 2, all)..=all).contains(&reached.len()));
+    assert!((test_size::pick(1, 5)..=5).contains(&changes.len()));
 }
 
 #[test]

@@ -270,7 +270,7 @@ fn disk_fault_at_any_operation_leaves_durable_database_or_none() {
     let (rows_sent, sent) = state(FIRST);
     for fault in [Fault::Fail, Fault::NoSpace] {
         let mut refused = 0;
-        for at in 0.. {
+        for at in test_size::sample(29, 0..) {
             let fixture = Fixture::new();
             fixture.disk.inject(fixture.disk.operations() + at, fault);
             let arrived = fixture.receive(&sent, FIRST);
@@ -289,7 +289,7 @@ fn disk_fault_at_any_operation_leaves_durable_database_or_none() {
                 break;
             }
         }
-        assert!(refused > 10, "{refused}");
+        assert!(refused > test_size::pick(0, 10), "{refused}");
     }
 }
 

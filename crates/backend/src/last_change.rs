@@ -34,6 +34,10 @@ impl Fate {
 pub struct LastChange(Option<Arc<Fate>>);
 
 impl LastChange {
+    pub(crate) fn committed(sequence: Option<u64>) -> Self {
+        Self(sequence.map(|sequence| Arc::new(Fate(sequence.into()))))
+    }
+
     /// Records a change in `txn`.
     ///
     /// # Panics

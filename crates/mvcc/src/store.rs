@@ -414,7 +414,8 @@ impl Store {
             revision,
             previous,
             false,
-            LastChange::default(),
+            // The store may have been restored from a request that is not flushed yet.
+            self.shared.backend.unflushed_change(),
         ))
     }
 

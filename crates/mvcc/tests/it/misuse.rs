@@ -83,3 +83,14 @@ fn transaction_of_another_backend_is_refused() {
     let mut txn = other.backend.begin_apply(1, 1);
     drop(db.store.put(&mut txn, &put("a", "lost"), lease_exists));
 }
+
+#[test]
+fn compaction_of_a_restored_store_waits_for_the_flush_of_its_request() {
+    let mut db = with_durable_key();
+    let revision = db.put("a", "newer").revision;
+    drop(db.compact(revision).unwrap());
+    (db.store, _) = Store::restore(&db.backend, small_options()).unwrap();
+    let progress = db.store.pending_compaction().unwrap().run().unwrap();
+    assert_eq!(progress, CompactionProgress::Blocked);
+    assert_key_survives(db);
+}

@@ -67,7 +67,8 @@ pub struct Batch {
     pub entries: Vec<Entry>,
     /// Hard state. It is written only if it differs from the last one written.
     pub hard_state: Option<HardState>,
-    /// Mark of a durable snapshot. If the log has no entry with this index and term, the log restarts after the mark.
+    /// Mark of a durable snapshot. If the log has no entry with this index and term, the log restarts after the mark,
+    /// and all its entries are discarded. That is rejected if the entry at this index is committed.
     pub snapshot: Option<SnapshotMark>,
     /// True if the batch must be durable when `append` returns. A batch with a snapshot mark always is.
     pub must_sync: bool,

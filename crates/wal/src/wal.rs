@@ -1,12 +1,9 @@
 //! Writer of the log.
 
-use crate::encoder::{Encoder, Item};
-use crate::error::out_of_order;
-use crate::fields::file_len;
+use crate::encoder::Encoder;
 use crate::io_context::io_context;
 use crate::log_extent::LogExtent;
 use crate::options::inline_len;
-use crate::record::PAYLOAD_BYTES_MAX;
 use crate::recovery::{self, Listing, Opened};
 use crate::segment::{
     PrepareJob, PreparedSegment, UnnamedSegment, recycled_name, segment_len, segment_name,
@@ -20,7 +17,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 mod open_or_create;
+mod plan;
 mod preallocation;
+
+use plan::Plan;
 
 /// Divisor of the disk's free space. The quotient is the largest size of a new segment, unless it is below
 /// [`TIGHT_SEGMENT_BYTES`].
@@ -29,8 +29,6 @@ const TIGHT_SEGMENT_BYTES: u64 = 1 << 20;
 /// Mean size of appends in bytes from which on segments are only reserved. Filling them with zeros would double the traffic to
 /// the disk, and save little of the time of such an append.
 const LARGE_APPEND_BYTES: u64 = 32 << 10;
-/// Maximum size of one append in bytes.
-const APPEND_BYTES_MAX: u64 = 2 << 30;
 /// Maximum capacity of the scratch buffer that is kept between appends, in bytes.
 const SCRATCH_BYTES_KEPT: usize = 1 << 20;
 
@@ -271,7 +269,8 @@ impl Wal {
     }
 
     /// Removes the oldest segments whose entries are all covered by both `index` and the newest snapshot mark. Keeps one removed
-    /// segment under another name, to reuse it as the next segment.
+    /// segment under another name, to reuse it as the next segment. If a mark has discarded entries, their segments and the one
+    /// before them stay until a mark covers their indexes.
     ///
     /// # Errors
     /// [`Error::Io`]: some of these segments may remain; the caller may call again. [`Error::Poisoned`].
@@ -362,28 +361,6 @@ impl Wal {
         let free = self.disk.free_space(&self.dir).ok().flatten();
         let share = free.map_or(u64::MAX, |free| free.bytes / FREE_SPACE_DIVISOR);
         wanted.min(share.max(TIGHT_SEGMENT_BYTES))
-    }
-
-    /// Checks the batches against the content of the log and lists the records to write.
-    fn plan<'a>(&self, batches: &'a [Batch]) -> Result<Plan<'a>, Error> {
-        let mut plan = Plan {
-            items: Vec::with_capacity(batches.iter().map(|batch| batch.entries.len() + 1).sum()),
-            extent: self.extent.clone(),
-            hard_state: self.hard_state,
-            len_max: 0,
-            max_index: 0,
-            must_sync: false,
-        };
-        for batch in batches {
-            plan.add(batch)?;
-        }
-        if plan.len_max > APPEND_BYTES_MAX {
-            return Err(Error::TooLarge {
-                bytes: plan.len_max,
-                bytes_max: APPEND_BYTES_MAX,
-            });
-        }
-        Ok(plan)
     }
 
     /// Switches to a new segment if the active one has less than `len_max` free bytes.
@@ -507,102 +484,5 @@ impl ActiveSegment {
     /// Returns true if the appends so far were so large that the next segment is only reserved.
     fn has_large_appends(&self) -> bool {
         self.appended_bytes > self.appends * LARGE_APPEND_BYTES
-    }
-}
-
-/// Records of an append, and the state of the log after it.
-struct Plan<'a> {
-    /// Records, each with true if it is the last one of its batch.
-    items: Vec<(Item<'a>, bool)>,
-    extent: LogExtent,
-    hard_state: HardState,
-    len_max: u64,
-    max_index: u64,
-    must_sync: bool,
-}
-
-impl<'a> Plan<'a> {
-    /// Checks a batch against the planned state and adds its records. Skips a mark or hard state that has not changed.
-    fn add(&mut self, batch: &'a Batch) -> Result<(), Error> {
-        let start = self.items.len();
-        self.must_sync |= batch.must_sync || batch.snapshot.is_some();
-        if let Some(mark) = batch.snapshot
-            && mark != self.extent.mark()
-        {
-            // A snapshot that replaces the log comes with its own hard state.
-            if batch.hard_state.is_none() {
-                self.check_term(mark)?;
-            }
-            self.extent.set_mark(mark)?;
-            self.items.push((Item::Snapshot(mark), false));
-        }
-        for entry in &batch.entries {
-            let bytes = file_len(entry.data.len());
-            if bytes > PAYLOAD_BYTES_MAX {
-                return Err(Error::TooLarge {
-                    bytes,
-                    bytes_max: PAYLOAD_BYTES_MAX,
-                });
-            }
-            if entry.index <= self.hard_state.commit {
-                return Err(out_of_order(
-                    "entry replaces a committed one",
-                    self.hard_state.commit,
-                    entry.index,
-                ));
-            }
-            self.extent.push(entry.index, entry.term)?;
-            self.max_index = self.max_index.max(entry.index);
-            self.items.push((Item::Entry(entry), false));
-        }
-        if let Some(state) = batch.hard_state
-            && state != self.hard_state
-        {
-            self.set_hard_state(state)?;
-        }
-        self.check_commit()?;
-        if self.items.len() > start
-            && let Some((_, last_of_batch)) = self.items.last_mut()
-        {
-            *last_of_batch = true;
-        }
-        let added = self.items.get(start..).unwrap_or_default();
-        self.len_max += added.iter().map(|(item, _)| item.len_max()).sum::<u64>();
-        Ok(())
-    }
-
-    /// Adds a hard state record. Fails if the term goes back.
-    fn set_hard_state(&mut self, state: HardState) -> Result<(), Error> {
-        if state.term < self.hard_state.term {
-            let bound = self.hard_state.term;
-            return Err(out_of_order("term decreases", bound, state.term));
-        }
-        self.hard_state = state;
-        self.items.push((Item::HardState(state), false));
-        Ok(())
-    }
-
-    /// Fails if a mark has another term than the committed entry at its index. It would discard all later entries.
-    fn check_term(&self, mark: SnapshotMark) -> Result<(), Error> {
-        match self.extent.term_at(mark.index) {
-            Some(term) if term != mark.term && mark.index <= self.hard_state.commit => {
-                let what = "snapshot mark does not have the term of its committed entry";
-                Err(out_of_order(what, term, mark.term))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Fails if the commit index is after the last entry. Such a log could not be opened.
-    fn check_commit(&self) -> Result<(), Error> {
-        let (commit, last) = (self.hard_state.commit, self.extent.next() - 1);
-        match commit > last {
-            true => Err(out_of_order(
-                "commit is beyond the last entry",
-                last,
-                commit,
-            )),
-            false => Ok(()),
-        }
     }
 }

@@ -338,7 +338,12 @@ fn new_segment_takes_only_a_part_of_the_free_space() {
 
 #[test]
 fn mark_with_the_current_term_instead_of_that_of_its_entry_is_rejected() {
-    for (commit, hard_state) in [(10, None), (10, state(2, 1, 10)), (5, None)] {
+    for (commit, hard_state) in [
+        (10, None),
+        (10, state(2, 1, 5)),
+        (5, None),
+        (5, state(2, 1, 5)),
+    ] {
         let (disk, options) = (SimDisk::new(1), options(1 << 16));
         let mut wal = create(&disk, &options).unwrap();
         let entries = Batch {

@@ -226,8 +226,9 @@ impl Lessor {
         Ok(())
     }
 
-    /// Returns the keys attached to a lease in byte order, or `None` if the lease does not exist.
+    /// Returns the keys attached to a lease in byte order, or `None` unless the lease [exists](Self::exists).
     pub fn keys(&self, id: LeaseId) -> Option<Vec<Bytes>> {
+        self.check_usable().ok()?;
         self.slot(id).map(|slot| self.attachments.keys(slot))
     }
 
@@ -250,9 +251,9 @@ impl Lessor {
             .map_or(0, |slot| self.attachments.len_of(slot))
     }
 
-    /// Returns true if the lease exists.
+    /// Returns true if the lease exists. A [poisoned](Error::Poisoned) lessor confirms none, so that no key gets a lease that is not stored.
     pub fn exists(&self, id: LeaseId) -> bool {
-        self.slot(id).is_some()
+        self.check_usable().is_ok() && self.slot(id).is_some()
     }
 
     /// Returns the number of leases.
@@ -375,7 +376,7 @@ impl Lessor {
     pub fn expired(&mut self, now_ms: u64, limit: usize) -> Vec<LeaseId> {
         self.advance_clock(now_ms);
         let mut expired = Vec::new();
-        if !self.primary {
+        if !self.primary || self.last_change.is_dropped() {
             return expired;
         }
         let mut steps = TIMER_STEPS_MAX;

@@ -9,8 +9,8 @@
 //! time, however many there are.
 //!
 //! Each call changes the lessor at once, before the transaction is committed. If the caller drops the transaction, for example
-//! with a `?`, the lessor is **poisoned**: grants, revocations and renewals return [`Error::Poisoned`], and checkpoints panic. So
-//! always commit the transaction first, and return errors after that. To recover, [restore](Lessor::restore) the lessor.
+//! with a `?`, the lessor is **poisoned**: grants, revocations and renewals return [`Error::Poisoned`], checkpoints panic, and
+//! no lease exists or expires. So always commit the transaction first, and return errors after that. To recover, [restore](Lessor::restore) the lessor.
 //!
 //! The lessor does not see the keys. After each commit, [attach](Lessor::attach) every key that was put, also one without a lease, and
 //! [detach](Lessor::detach) every key that was deleted. Otherwise the end of a lease deletes a key that no longer belongs to it.

@@ -230,6 +230,8 @@ impl Fixture {
             lessor.renew(id, now_ms).err(),
         ];
         assert!(later.iter().all(|e| matches!(e, Some(Error::Poisoned))));
+        assert!(!lessor.exists(id) && lessor.keys(id).is_none());
+        assert_eq!(lessor.expired(now_ms + 100_000, 1_000), []);
         self.restart(grants);
     }
 

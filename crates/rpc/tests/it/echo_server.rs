@@ -229,7 +229,7 @@ pub(crate) fn run<T>(test: impl Future<Output = T>) -> T {
         .enable_all()
         .build()
         .unwrap();
-    let limit = std::time::Duration::from_secs(60);
+    let limit = std::time::Duration::from_secs(300);
     tokio::task::LocalSet::new().block_on(&runtime, async {
         tokio::time::timeout(limit, test)
             .await

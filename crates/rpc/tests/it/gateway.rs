@@ -256,7 +256,9 @@ fn large_revision_is_one_chunk_whether_or_not_the_request_has_ended() {
     run(async {
         let client = member.client().await;
         // Seven values are queued as one message. Twenty are read from the store in parts.
-        for (keys, end) in [(7, "0\r\n\r\n"), (7, ""), (20, "0\r\n\r\n"), (20, "")] {
+        for (keys, end) in
+            test_size::sample(4, [(7, "0\r\n\r\n"), (7, ""), (20, "0\r\n\r\n"), (20, "")])
+        {
             for n in 0..keys {
                 client
                     .put(&format!("a{n}"), &"v".repeat(500_000 + n))

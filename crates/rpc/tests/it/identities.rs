@@ -218,7 +218,9 @@ fn check(token_provider: TokenProvider, grants: &[Grant; 3]) {
         let mut clients = clients(&member, &authority, grants).await;
         // `AuthDisable` is the last request, and all other callers must have tried it before root does.
         clients.sort_by_key(|(.., caller)| *caller == Caller::User("root"));
-        for request in all_requests() {
+        let mut requests = all_requests();
+        let last = requests.pop();
+        for request in test_size::sample(5, requests).chain(last) {
             for (credentials, client, caller) in &clients {
                 if client.route == Route::Gateway && request.path.is_empty() {
                     continue;

@@ -196,13 +196,13 @@ async fn events_sent(member: &TestMember) -> usize {
 
 #[test]
 fn each_release_of_a_lock_wakes_one_of_many_waiters() {
-    const WAITERS: usize = 1_000;
+    let waiters: usize = test_size::pick(100, 1_000);
     let member = TestMember::start();
     run(async {
         let client = member.client().await;
         let (_, first) = lock(&client, "a", 0).await.unwrap();
         let holders = Rc::new(Cell::new(0));
-        let waiting: Vec<_> = (0..WAITERS)
+        let waiting: Vec<_> = (0..waiters)
             .map(|_| {
                 let (client, holders) = (client.clone(), holders.clone());
                 spawn_local(async move {
@@ -224,7 +224,7 @@ fn each_release_of_a_lock_wakes_one_of_many_waiters() {
             let counted = client.call("/etcdserverpb.KV/Range", &queue).await;
             counted.map(|counted: pb::RangeResponse| counted.count)
         };
-        while count().await.unwrap() <= i64::try_from(WAITERS).unwrap() {
+        while count().await.unwrap() <= i64::try_from(waiters).unwrap() {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
         unlock(&client, &first).await.unwrap();
@@ -232,9 +232,9 @@ fn each_release_of_a_lock_wakes_one_of_many_waiters() {
             waiting.await.unwrap();
         }
         // The count is updated every second.
-        while events_sent(&member).await < WAITERS / 2 {
+        while events_sent(&member).await < waiters / 2 {
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
-        assert!(events_sent(&member).await <= WAITERS);
+        assert!(events_sent(&member).await <= waiters);
     });
 }

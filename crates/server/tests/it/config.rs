@@ -105,10 +105,15 @@ fn rejected_configuration_exits_with_status_1_and_creates_no_data_dir() {
             "open /does/not/exist.yml",
         ),
     ] {
-        let args: Vec<&str> = [data_flag.as_str()]
-            .into_iter()
-            .chain(args.iter().copied())
-            .collect();
+        let args: Vec<&str> = [
+            data_flag.as_str(),
+            "--listen-peer-urls=http://127.0.0.1:0",
+            "--listen-client-urls=http://127.0.0.1:0",
+            "--advertise-client-urls=http://127.0.0.1:0",
+        ]
+        .into_iter()
+        .chain(args.iter().copied())
+        .collect();
         let output = quorate(&args, variables);
         assert_eq!(output.status.code(), Some(1), "{args:?}");
         let lines = log_lines(&output);

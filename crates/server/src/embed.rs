@@ -84,7 +84,7 @@ impl Progress {
 /// - By default it advertises the URLs that it listens on. An advertised URL with port 0 gets the port of the first listener.
 ///   The cluster keeps the first peer URL, so a member that keeps its directory and has peers needs a fixed peer port.
 /// - `ETCD_*` variables are not read. With `--config-file`, the defaults are those of the program.
-/// - It has one thread for client connections, so that many members fit into the limit of open files. `--max-procs` adds more.
+/// - By default it has one thread for client connections, so that many members fit into the limit of open files. `--max-procs` adds more.
 /// - It logs through [`tracing`], and ignores the format and the outputs of the log.
 /// - It handles no signals and changes no setting of the process, so `--memory-mlock` is an error, and it serves no profiles.
 /// - A data directory that is in use is an error.

@@ -16,7 +16,7 @@ pub struct Error(Arc<Cause>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// A flag is invalid, or names something that cannot be used, such as a certificate.
+    /// A flag is invalid, or a certificate cannot be used.
     InvalidConfig,
     /// Another socket listens on one of the member's addresses.
     AddressInUse,
@@ -74,6 +74,7 @@ impl std::error::Error for Error {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match &*self.0 {
             Cause::TemporaryDir(error) => Some(error),
+            Cause::Start(StartError::Node(error)) => error.source().or(Some(error)),
             Cause::Start(error) => error.source(),
             Cause::Failed(failure) => Some(failure),
             Cause::Flags(_) | Cause::NotReady | Cause::Removed => None,

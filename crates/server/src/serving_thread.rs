@@ -5,7 +5,8 @@ use std::thread::{self, JoinHandle};
 
 use quorate_proto::TXN_STACK_BYTES;
 
-/// Runs `serve` on a new thread, and waits until it calls the function that it gets, to report that it serves.
+/// Runs `serve` on a new thread, and waits until it calls the function that it gets, to report that it serves. It must not fail
+/// after that.
 ///
 /// # Errors
 /// The thread cannot be created, or `serve` fails before that call. The thread has ended then.

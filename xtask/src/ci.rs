@@ -317,6 +317,7 @@ fn build(scope: &Scope) -> Outcome {
     let built = test_programs::waiting_crates()?;
     let mut args = vec!["build", "--profile", PROFILE, "--bins", "--tests"];
     args.extend(["--features", features(), "--workspace"]);
+    args.push("--features=quorate-integration-tests/optimized,quorate-benches/optimized");
     args.extend(built.iter().flat_map(|name| ["--exclude", name]));
     tests.extend(test_programs::build(&args)?);
     tests.sort();

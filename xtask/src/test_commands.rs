@@ -83,10 +83,7 @@ impl<'a> Options<'a> {
     }
 
     fn build(&self) -> Result<Vec<Test>, Box<dyn Error>> {
-        if NEED_PROGRAMS.contains(&self.package) {
-            build_server(self.profile)?;
-        }
-        let args = [
+        let mut args = vec![
             "test",
             "--no-run",
             "--profile",
@@ -94,7 +91,12 @@ impl<'a> Options<'a> {
             "--package",
             self.package,
         ];
-        let mut tests = test_programs::build(&[&args, &self.targets[..]].concat())?;
+        args.extend(&self.targets);
+        if NEED_PROGRAMS.contains(&self.package) {
+            build_server(self.profile)?;
+            args.extend((self.profile == ci::PROFILE).then_some("--features=optimized"));
+        }
+        let mut tests = test_programs::build(&args)?;
         tests.retain(|test| self.filters.is_empty() || test.matches(&self.filters));
         let matching = tests.len();
         tests.retain(|test| test.is_ignored == self.is_ignored);

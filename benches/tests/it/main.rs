@@ -60,6 +60,7 @@ fn closed_loop_writes_and_reads_more_than_the_windows() -> Outcome<()> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "optimized"), ignore = "needs the profile ci")]
 fn overloaded_server_responds_to_every_put_and_stores_only_the_acknowledged() -> Outcome<()> {
     const PUTS: u64 = 300_000;
     /// Exit code with which a test asks `cargo xtask` to run it alone.

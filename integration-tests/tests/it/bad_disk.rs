@@ -295,6 +295,7 @@ async fn start_and_check(setup: &ServerSetup, keys: usize, len: usize, damage: &
 
 /// Without space the server must stop acknowledging writes. After a restart with space, all acknowledged writes must exist.
 #[tokio::test]
+#[cfg_attr(not(feature = "optimized"), ignore = "needs the profile ci")]
 async fn full_disk_loses_no_acknowledged_write() {
     const LEN: usize = 1_000_000;
     const PUTS_MAX: usize = 300;

@@ -151,6 +151,7 @@ async fn distant_client_writes_in_bulk() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "optimized"), ignore = "needs the profile ci")]
 async fn distant_client_gets_the_values_of_all_its_deletions() {
     let (setup, server) = start_member();
     let near = Client::connect(&setup.endpoint()).await.unwrap();

@@ -96,6 +96,7 @@ fn compact(endpoint: &str) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "optimized"), ignore = "needs the profile ci")]
 fn guard_blocks_a_runaway_writer_alone_and_releases_it() {
     for (clients, bytes, keys) in [(8, 900_000, 1), (32, 20_000, usize::MAX)] {
         let setup = setup(&["--quota-backend-bytes=16000000", "--quota-guard=enforce"]);

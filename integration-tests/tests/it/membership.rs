@@ -499,6 +499,7 @@ fn member_is_reached_at_updated_peer_url() {
 
 /// 2.4, 2.5, 2.35, A1: a snapshot contains users and roles, and all members decide alike.
 #[test]
+#[cfg_attr(not(feature = "optimized"), ignore = "needs the profile ci")]
 fn member_caught_up_by_snapshot_knows_users_and_roles() {
     on_clusters(&SMALL_LOG, |cluster| {
         let (leader, behind) = leader_and_follower(cluster);

@@ -176,6 +176,7 @@ fn overload_causes_no_leader_change_and_no_lease_expiry() {
 
 /// More is in flight than the members have memory for, and more is written than they can keep.
 #[test]
+#[cfg_attr(not(feature = "optimized"), ignore = "needs the profile ci")]
 fn members_stay_within_their_memory_limit_under_large_writes() {
     const LIMIT_MIB: u64 = 256;
     let _machine_lock = lock_machine();

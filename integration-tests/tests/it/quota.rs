@@ -134,6 +134,7 @@ fn free_space(cluster: &Cluster, place: Place) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "optimized"), ignore = "needs the profile ci")]
 fn writes_fail_above_quota_until_space_is_freed_and_alarm_disarmed() {
     on_clusters(&[QUOTA], |cluster| {
         let (leader, other) = leader_and_follower(cluster);

@@ -229,6 +229,7 @@ fn relative_nice(cluster: &Cluster, place: Place, thread: &str) -> Option<i32> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "optimized"), ignore = "needs the profile ci")]
 fn snapshot_transfer_keeps_its_cpu_share() {
     let _machine_share = share_machine();
     let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &SMALL_LOG);

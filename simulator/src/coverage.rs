@@ -108,7 +108,7 @@ pub const RARE_NAMES: &[&str] = &[
     "member rejoined after a state did not fit its log",
     "member without writes saw a source of another history",
     "no timeline was the newest", "twin of a segment had no marks",
-    "two bases had one index and time", "base from a wrong clock lay before a later one",
+    "two bases had one index and time", "base from a wrong clock had no position",
     "twin of a replayed segment was damaged", "base without a position lay beside a longer history",
     "timeline was covered beyond its newest base's segments", "time before a jump on another path was refused",
     "shadow served a read", "shadow closed its watch", "shadow copied users", "shadow took a new copy", "shadow refused a snapshot",

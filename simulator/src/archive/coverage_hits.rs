@@ -25,18 +25,10 @@ impl Run {
         if !timelines.iter().any(is_newest) {
             self.coverage.hit("no timeline was the newest");
         }
-        let is_in_future = |base: &BaseName| base.end.time_ms > self.now_ms + JUMP_MS_MIN;
-        let has_late_base = |left: &TimelineCatalog| {
-            let mut earlier = left
-                .bases
-                .iter()
-                .rev()
-                .skip_while(|base| is_in_future(base));
-            earlier.any(is_in_future)
-        };
-        if timelines.iter().any(has_late_base) {
-            self.coverage
-                .hit("base from a wrong clock lay before a later one");
+        let future_ms = self.now_ms + JUMP_MS_MIN;
+        let mut bases = timelines.iter().flat_map(|t| &t.bases);
+        if bases.any(|base| base.end.time_ms > future_ms && base.end.anchor == 0) {
+            self.coverage.hit("base from a wrong clock had no position");
         }
         if timelines.iter().any(|other| covers_beyond_tail(own, other)) {
             self.coverage

@@ -75,10 +75,7 @@ fn empty_member_of_a_cluster_without_origin_is_repaired() {
 /// Lost segments cut that base off, so a restore would take it for a fork.
 #[test]
 fn timeline_with_a_late_base_from_a_wrong_clock_is_left() {
-    assert_reaches(
-        2_000_000_901_722,
-        "base from a wrong clock lay before a later one",
-    );
+    assert_reaches(2_000_000_901_722, "base from a wrong clock had no position");
 }
 
 /// Only one of the two was read back, and the other one has another size.

@@ -238,6 +238,7 @@ pub(crate) fn auth(seed: u64) {
     }
     let mut txn = backend.begin_apply(2, 1);
     let _ = store.enable(&mut txn);
+    txn.commit(0);
     store.publish();
     for name in NAMES {
         let identity = reader.identity_of_common_name(name);

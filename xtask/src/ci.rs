@@ -311,14 +311,19 @@ fn server_without_features() -> Outcome {
 }
 
 fn build(scope: &Scope) -> Outcome {
+    let waiting = test_programs::waiting_crates()?;
     let mut tests = test_programs::build(&["test", "--no-run"])?;
-    tests.retain(|test| !test.only_computes());
+    tests.retain(|test| waiting.iter().any(|folder| test.dir.ends_with(folder)));
     build_server(PROFILE)?;
-    let built = test_programs::waiting_crates()?;
+    let excluded = Vec::from_iter(
+        waiting
+            .iter()
+            .map(|folder| format!("--exclude=quorate-{folder}")),
+    );
     let mut args = vec!["build", "--profile", PROFILE, "--bins", "--tests"];
     args.extend(["--features", features(), "--workspace"]);
     args.push("--features=quorate-integration-tests/optimized,quorate-benches/optimized");
-    args.extend(built.iter().flat_map(|name| ["--exclude", name]));
+    args.extend(excluded.iter().map(String::as_str));
     tests.extend(test_programs::build(&args)?);
     tests.sort();
     scope.tests.get_or_init(|| tests);

@@ -13,6 +13,9 @@ use crate::workspace::{cargo, output_of, root};
 /// Folders of the packages whose tests have no timers. They spend their time computing.
 const COMPUTING: &str = "simulator fuzz xtask test-size wal snap backend mvcc lease auth core archive shadow limits etcd-data";
 
+/// Folders of the other product crates whose whole loops take minutes without optimization.
+const WITH_LONG_LOOPS: [&str; 2] = ["console", "node"];
+
 /// One test of a test program.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Test {
@@ -23,16 +26,20 @@ pub(crate) struct Test {
     pub(crate) is_ignored: bool,
 }
 
-/// Returns the names of the product crates whose tests mostly wait. These take far longer to optimize than to run.
+/// Returns the folders of the product crates whose tests mostly wait. These take far longer to optimize than to run.
 pub(crate) fn waiting_crates() -> std::io::Result<Vec<String>> {
-    let mut names = Vec::new();
+    let mut folders = Vec::new();
     for entry in fs::read_dir(root().join("crates"))? {
-        let folder = entry?.file_name();
-        if COMPUTING.split(' ').all(|name| folder != name) {
-            names.push(format!("quorate-{}", folder.display()));
+        let folder = entry?.file_name().display().to_string();
+        if COMPUTING
+            .split(' ')
+            .chain(WITH_LONG_LOOPS)
+            .all(|name| folder != name)
+        {
+            folders.push(folder);
         }
     }
-    Ok(names)
+    Ok(folders)
 }
 
 /// Runs a cargo command that builds test programs, and returns their tests, sorted by package and name.

@@ -165,8 +165,7 @@ impl Backend {
     #[must_use]
     pub fn has_flushed(&self, change: &LastChange) -> bool {
         let view = self.shared.view.read();
-        let pending = view.memtables().filter_map(|m| m.read().first_sequence());
-        change.is_committed_before(pending.min().unwrap_or(view.sequence + 1))
+        change.is_committed_before(view.first_unflushed().unwrap_or(view.sequence + 1))
     }
 
     /// Returns the newest commit, unless all are flushed.
@@ -174,8 +173,7 @@ impl Backend {
     #[must_use]
     pub fn unflushed_change(&self) -> LastChange {
         let view = self.shared.view.read();
-        let is_pending = view.memtables().any(|memtable| memtable.read().is_used());
-        LastChange::committed(is_pending.then_some(view.sequence))
+        LastChange::committed(view.first_unflushed().map(|_| view.sequence))
     }
 
     pub(crate) fn has_state(&self, shared: &Arc<Shared>) -> bool {
@@ -286,6 +284,12 @@ impl View {
     /// Returns the memtables, the newest first.
     fn memtables(&self) -> impl Iterator<Item = &Arc<Memtable>> {
         std::iter::once(&self.active).chain(self.frozen.iter().rev())
+    }
+
+    /// Returns the sequence number of the oldest commit that is not flushed yet.
+    fn first_unflushed(&self) -> Option<u64> {
+        let memtables = self.memtables();
+        memtables.filter_map(|m| m.read().first_sequence()).min()
     }
 
     /// Returns the lowest main revision that is not flushed yet, or `NOTHING_PENDING`.

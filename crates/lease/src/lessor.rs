@@ -376,7 +376,7 @@ impl Lessor {
     pub fn expired(&mut self, now_ms: u64, limit: usize) -> Vec<LeaseId> {
         self.advance_clock(now_ms);
         let mut expired = Vec::new();
-        if !self.primary || self.last_change.is_dropped() {
+        if !self.primary || self.check_usable().is_err() {
             return expired;
         }
         let mut steps = TIMER_STEPS_MAX;

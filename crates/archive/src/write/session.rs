@@ -1,4 +1,6 @@
 //! Appends the entries of one member to a timeline, from a takeover on.
+use quorate_core::DatedMark;
+
 use super::check::Checks;
 use super::takeover::Tail;
 use crate::format::segment::SegmentBuilder;
@@ -20,6 +22,8 @@ pub(super) struct Session {
     pub(super) latest_base_ms: u64,
     /// Revision and time after which the first put of a client must be noted.
     pub(super) awaits_put: Option<(i64, u64)>,
+    /// Time of the timeline's last mark, if a former writer has left later entries without one. The next mark is late then.
+    undated_since_ms: Option<u64>,
     builder: SegmentBuilder,
     /// True if a put of the segment has failed. It is repeated unchanged, because it may have arrived.
     is_sealed: bool,
@@ -36,8 +40,21 @@ impl Session {
             checks: Checks::default(),
             latest_base_ms: 0,
             awaits_put: None,
+            undated_since_ms: None,
             builder: SegmentBuilder::after(end),
             is_sealed: false,
+        }
+    }
+
+    /// Continues the timeline of a former writer. Its last segment may have been full before its next mark.
+    pub(super) fn after(timeline: Timeline, tail: Tail, source: &dyn Source) -> Self {
+        let end = tail.end;
+        let is_missing = |dated: &DatedMark| {
+            dated.mark.index <= end.position.index && dated.mark.revision > end.revision
+        };
+        Self {
+            undated_since_ms: (source.marks_after(0).iter().any(is_missing)).then_some(end.time_ms),
+            ..Self::new(timeline, end, Some(tail))
         }
     }
 
@@ -75,7 +92,10 @@ impl Session {
             for entry in source.read(self.filled_index() + 1..=last)? {
                 self.builder.push(&entry);
                 if let Some(dated) = marks.next_if(|dated| dated.mark.index == entry.entry.index) {
-                    self.builder.mark(dated);
+                    self.builder.mark(DatedMark {
+                        late_since_ms: self.undated_since_ms.take().or(dated.late_since_ms),
+                        ..dated
+                    });
                 }
                 if self.builder.content().len() >= segment_bytes {
                     return Ok(true);

@@ -284,7 +284,7 @@ impl Writer {
             Start::Base(timeline, tail) => (timeline, tail),
             Start::Append(timeline, tail) => {
                 self.known = Some(timeline.id);
-                self.session = Some(Session::new(timeline, tail.end, Some(tail)));
+                self.session = Some(Session::after(timeline, tail, source));
                 self.notices.push(Notice::Continued(timeline, tail.end));
                 self.has_failed = false;
                 keep_after(source, tail.end);

@@ -51,7 +51,7 @@ pub(crate) struct Member {
 pub(crate) struct State {
     applier: Applier,
     log: Vec<CommittedEntry>,
-    times: AppliedTimes,
+    pub(crate) times: AppliedTimes,
     pub(crate) salvage_mark: u64,
 }
 

@@ -1,6 +1,6 @@
 //! Tests of times and of the retention, after stalls and with wrong clocks.
 use quorate_archive::Target::{Latest, Revision, Time};
-use quorate_core::Contact;
+use quorate_core::{Contact, TimeMark};
 
 use crate::member::{DAY_MS, HOUR_MS, Member, OPTIONS};
 
@@ -24,6 +24,35 @@ fn time_in_a_stall_is_refused_and_the_times_around_it_are_not() {
     let refusal = member.restore(Time(stalled_ms + 10_000)).unwrap_err();
     assert!(refusal.contains("one of the revisions 3 to 5"), "{refusal}");
     assert_eq!(member.restore(Time(member.now_ms)), Ok(before + 2));
+}
+
+/// The first writer has one mark for two entries, and stores only the first entry. Its successor has applied that one much earlier.
+#[test]
+fn entries_that_a_writer_left_without_a_mark_are_not_dated_by_its_successor() {
+    let mut member = Member::start("", "a");
+    let mut options = OPTIONS;
+    options.segment_bytes = 1;
+    member.restart("", options);
+    member.run(2_000);
+    let first_ms = member.now_ms;
+    member.put_value("early");
+    member.put_value("late");
+    member.now_ms += 60_000;
+    member.run(1_000);
+    assert_eq!(member.archived().end.position.index, 2);
+
+    member.restart("", OPTIONS);
+    for (index, revision, time_ms) in [(2, 3, first_ms), (3, 4, first_ms + 60_000)] {
+        member.state.times.record(TimeMark {
+            index,
+            revision,
+            time_ms,
+        });
+    }
+    member.run(6_000);
+    let refusal = member.restore(Time(first_ms + 30_000)).unwrap_err();
+    assert!(refusal.contains("one of the revisions 2 to 4"), "{refusal}");
+    assert_eq!(member.restore(Time(first_ms + 60_000)), Ok(4));
 }
 
 #[test]

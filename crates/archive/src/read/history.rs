@@ -14,6 +14,8 @@ pub struct History {
     pub suspects: Vec<BaseName>,
     /// Segments from the first base on, each with its size in bytes. Each begins where the one before it ends.
     pub segments: Vec<(SegmentName, u64)>,
+    /// Position at which a further segment from its end joins a better path.
+    joins: Option<Position>,
 }
 
 impl History {
@@ -26,25 +28,37 @@ impl History {
     ) -> Vec<Self> {
         let bases: BTreeMap<_, _> = bases.iter().map(|b| (b.end.position, *b)).collect();
         let mut leads_to: BTreeMap<Position, &(SegmentName, u64)> = BTreeMap::new();
+        // For each position that is reached, the index of the newest base on the path to it.
+        let mut base_indexes: BTreeMap<_, _> = bases.keys().map(|at| (*at, at.index)).collect();
         for segment @ (name, _) in segments {
-            let is_reached = bases.contains_key(&name.from) || leads_to.contains_key(&name.from);
+            let Some(base_index) = base_indexes.get(&name.from).copied() else {
+                continue;
+            };
             // A lower revision at the same position means that the writer has not marked its last entries yet. The marks of another
-            // writer, with which the path may go on, would not date them.
-            let rival = leads_to.get(&name.end.position);
-            if is_reached && rival.is_none_or(|(rival, _)| rival.end.revision < name.end.revision) {
+            // writer, with which the path may go on, would not date them. Of two equal paths, the one with the newer base counts,
+            // because a writer checks only its newest base.
+            let is_better = |(rival, _): &&(SegmentName, u64)| {
+                (rival.end.revision, base_indexes[&rival.from]) < (name.end.revision, base_index)
+            };
+            if leads_to.get(&name.end.position).is_none_or(is_better) {
                 leads_to.insert(name.end.position, segment);
+                let at_end = bases.get(&name.end.position);
+                let newest = at_end.map_or(base_index, |base| base.end.position.index);
+                base_indexes.insert(name.end.position, newest);
             }
         }
         let mut ends: BTreeSet<Position> = bases.keys().chain(leads_to.keys()).copied().collect();
         for (name, _) in leads_to.values() {
             ends.remove(&name.from);
         }
+        let onward = BTreeMap::from_iter(segments.iter().map(|(s, _)| (s.from, s.end.position)));
         let walk_back = |mut at: Position| {
             let mut history = Self {
                 timeline,
                 bases: Vec::from_iter(bases.get(&at).copied()),
                 suspects: Vec::new(),
                 segments: Vec::new(),
+                joins: onward.get(&at).copied(),
             };
             while let Some(segment) = leads_to.get(&at) {
                 at = segment.0.from;
@@ -141,10 +155,11 @@ impl History {
         Ok(kept)
     }
 
-    /// Returns true if one of the `others` passes through its end.
+    /// Returns true if one of the `others` passes through its end, or is joined by it.
     pub(crate) fn is_continued(&self, archive: &Archive, others: &[&Self]) -> Result<bool, Error> {
         for other in others.iter().rev() {
-            if other.contains(archive, self.end().position)?
+            if self.joins.is_some_and(|at| other.has_object_at(at))
+                || other.contains(archive, self.end().position)?
                 || self.end().anchor == 0 && other.has_last_base_of(archive, self)?
             {
                 return Ok(true);

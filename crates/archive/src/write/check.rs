@@ -174,6 +174,13 @@ impl Check<'_> {
         if looks_around || self.session.checks.needs_name {
             self.session.checks.needs_name = self.needs_name()?;
         }
+        if looks_around && self.session.checks.needs_name {
+            // A late object of a former writer may have extended a timeline that was settled.
+            let checks = &mut self.session.checks;
+            checks.unsettle();
+            checks.are_settled = note_others(self.archive, source, &catalog, &mut checks.settled)?;
+            self.session.checks.needs_name = self.needs_name()?;
+        }
         match found {
             Err(error) if error.is_of_object() => Ok(Some(Finding::Unusable(error.to_string()))),
             found => found,

@@ -20,6 +20,31 @@ impl Run {
             self.coverage
                 .hit("base without a position lay beside a longer history");
         }
+        if own.histories.iter().any(|h| has_way_around_base(h, own)) {
+            self.coverage.hit("segment led around the newest base");
+        }
+        let mut starts = own.segments.iter().map(|(name, _)| name.from);
+        if starts.any(|from| {
+            own.histories
+                .iter()
+                .any(|h| h.end().position == from && h.end().anchor != 0)
+        }) {
+            self.coverage
+                .hit("path with a position joined a better one");
+        }
+        let is_extended = |other: &TimelineCatalog| {
+            let notes = [
+                0,
+                other.histories.last().map_or(0, |h| h.end().position.index),
+            ];
+            notes[1] > 0
+                && (notes.iter())
+                    .all(|at| own.notes.contains(&Note::Covers(other.timeline.id, *at)))
+        };
+        if timelines.iter().any(is_extended) {
+            self.coverage
+                .hit("first base of a timeline came after it was covered");
+        }
         let lineage = Lineage::of(&timelines);
         let is_newest = |t: &TimelineCatalog| lineage.standing(t.timeline.id) == Standing::Newest;
         if !timelines.iter().any(is_newest) {
@@ -105,6 +130,15 @@ fn looks_like_fork(history: &History, timeline: &TimelineCatalog) -> bool {
     end.anchor == 0
         && others().any(passes)
         && others().all(|other| other.start().position.index <= end.position.index)
+}
+
+/// Returns true if a segment of another writer begins before the newest base of a history, and joins the history after it.
+fn has_way_around_base(history: &History, timeline: &TimelineCatalog) -> bool {
+    let base_index = history.bases[history.bases.len() - 1].end.position.index;
+    timeline.segments.iter().any(|(name, _)| {
+        (name.from.index + 1..name.end.position.index).contains(&base_index)
+            && segments_of(history).any(|own| own.end.position == name.end.position)
+    })
 }
 
 /// Returns true if a timeline has noted that it covers another one further than the path from that one's newest base leads.

@@ -38,7 +38,7 @@ fn damaged_twin_of_a_replayed_segment_is_named() {
 #[test]
 fn base_of_a_writer_without_a_log_is_no_fork() {
     assert_reaches(
-        2_000_000_000_860,
+        2_000_000_902_477,
         "base without a position lay beside a longer history",
     );
 }
@@ -76,6 +76,29 @@ fn empty_member_of_a_cluster_without_origin_is_repaired() {
 #[test]
 fn timeline_with_a_late_base_from_a_wrong_clock_is_left() {
     assert_reaches(2_000_000_901_722, "base from a wrong clock had no position");
+}
+
+/// All bases on the other writer's path are damaged.
+#[test]
+fn restore_takes_the_path_with_the_newest_base() {
+    assert_reaches(2_000_000_919_882, "segment led around the newest base");
+}
+
+/// The better path begins at a base without a position, so it does not contain the end of the other one.
+#[test]
+fn path_that_joins_another_is_no_fork() {
+    assert_reaches(
+        2_000_000_000_860,
+        "path with a position joined a better one",
+    );
+}
+
+#[test]
+fn timeline_that_grows_after_it_was_settled_is_covered_again() {
+    assert_reaches(
+        2_000_000_001_455,
+        "first base of a timeline came after it was covered",
+    );
 }
 
 /// Only one of the two was read back, and the other one has another size.

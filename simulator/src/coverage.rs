@@ -109,7 +109,7 @@ pub const RARE_NAMES: &[&str] = &[
     "member without writes saw a source of another history",
     "no timeline was the newest", "twin of a segment had no marks",
     "segment led around the newest base", "path with a position joined a better one",
-    "first base of a timeline came after it was covered",
+    "first base of a timeline came after it was covered", "later timeline had the same end",
     "two bases had one index and time", "base from a wrong clock had no position",
     "twin of a replayed segment was damaged", "base without a position lay beside a longer history",
     "timeline was covered beyond its newest base's segments", "time before a jump on another path was refused",

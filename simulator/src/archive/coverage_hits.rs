@@ -45,6 +45,13 @@ impl Run {
             self.coverage
                 .hit("first base of a timeline came after it was covered");
         }
+        let is_twin = |other: &TimelineCatalog| {
+            let end = |t: &TimelineCatalog| t.histories.last().map(|h| h.end().position);
+            other.timeline.id > id && end(other) == end(own)
+        };
+        if timelines.iter().any(is_twin) {
+            self.coverage.hit("later timeline had the same end");
+        }
         let lineage = Lineage::of(&timelines);
         let is_newest = |t: &TimelineCatalog| lineage.standing(t.timeline.id) == Standing::Newest;
         if !timelines.iter().any(is_newest) {

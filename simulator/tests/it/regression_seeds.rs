@@ -101,6 +101,12 @@ fn timeline_that_grows_after_it_was_settled_is_covered_again() {
     );
 }
 
+/// The only base of the later timeline is cut short, and was never read back.
+#[test]
+fn restore_takes_the_twin_with_a_verified_base() {
+    assert_reaches(2_000_000_913_892, "later timeline had the same end");
+}
+
 /// Only one of the two was read back, and the other one has another size.
 #[test]
 fn note_of_one_base_does_not_condemn_its_twin() {

@@ -92,7 +92,7 @@ impl Catalog {
         let (history, mark) = match (&chosen[..], target) {
             ([], _) => return Err(Error::NotCovered),
             ([history], Target::Latest) => {
-                let history = usable_twin(archive, history, &all).unwrap_or(history);
+                let history = better_twin(self, archive, history, &all).unwrap_or(history);
                 (history, Some(mark_of(history.end())))
             }
             ([history], Target::Revision(revision)) => {
@@ -337,23 +337,23 @@ fn check_not_outlived(
     Err(Error::Ambiguous(selectors(&candidates)))
 }
 
-/// Returns another history with the same end if only that one has a last base that the reader can use.
-fn usable_twin<'a>(
+/// Returns a history of another timeline with the same end, if its newest base is better: usable, or also read back by its writer.
+fn better_twin<'a>(
+    catalog: &Catalog,
     archive: &Archive,
     history: &History,
     others: &[&'a History],
 ) -> Option<&'a History> {
-    let is_usable = |history: &History| {
-        let base = history
-            .bases
-            .last()
-            .filter(|base| !history.suspects.contains(base));
-        base.is_some_and(|base| archive.metadata(history.timeline, *base).is_ok())
+    let rank = |history: &History| {
+        let base = history.bases.last().copied();
+        let base = base.filter(|base| !history.suspects.contains(base));
+        let usable = base.filter(|base| archive.metadata(history.timeline, *base).is_ok());
+        usable.map(|base| catalog.of(history).is_verified(base))
     };
     let mut twins = others.iter().copied().filter(|other| {
         other.timeline != history.timeline && other.end().position == history.end().position
     });
-    twins.find(|twin| !is_usable(history) && is_usable(twin))
+    twins.find(|twin| rank(twin) > rank(history))
 }
 
 /// Returns the entry for a time, from `histories` of one cluster that all have that time. No other one continues the `longest`.

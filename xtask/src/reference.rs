@@ -12,8 +12,8 @@ const SERVERS: [(&str, &str); 4] = [
     ("3.5/etcd", "QUORATE_REFERENCE_ETCD_3_5"),
 ];
 
-/// Other programs in the folder. The tests look for them next to etcd 3.7.
-const TOOLS: [&str; 2] = ["etcdctl", "etcdutl"];
+/// Other programs in the folder. The tests look for them next to their server.
+const TOOLS: [&str; 4] = ["etcdctl", "etcdutl", "3.6/etcdutl", "3.5/etcdutl"];
 
 /// A folder that has all programs of etcd that the tests need.
 #[derive(Clone, Debug)]
@@ -47,7 +47,8 @@ mod tests {
     #[test]
     fn folder_without_all_programs_is_refused_with_their_names() {
         let error = Reference::in_dir(&crate::workspace::root()).unwrap_err();
-        let missing = "lacks etcd, 3.8/etcd, 3.6/etcd, 3.5/etcd, etcdctl, etcdutl";
+        let missing =
+            "lacks etcd, 3.8/etcd, 3.6/etcd, 3.5/etcd, etcdctl, etcdutl, 3.6/etcdutl, 3.5/etcdutl";
         assert!(error.to_string().ends_with(missing), "{error}");
     }
 }

@@ -18,6 +18,8 @@ use crate::failure::{Failure, Outcome};
 
 /// Maximum number of concurrent calls of a client.
 const CONCURRENT_CALLS_MAX: u32 = 4_000;
+/// Time to live of the lease that an application holds.
+pub(super) const LEASE_TTL: Duration = Duration::from_secs(6);
 
 /// Clients of a probe.
 #[derive(Debug, Clone)]

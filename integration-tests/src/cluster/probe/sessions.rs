@@ -5,12 +5,11 @@ use std::time::{Duration, Instant};
 use quorate_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use tokio::time::{sleep, timeout};
 
-use super::Recorder;
 use super::routes::KEY;
+use super::{LEASE_TTL, Recorder};
 use crate::client::Client;
 use crate::failure::Failure;
 
-const LEASE_TTL_S: i64 = 6;
 /// Interval of the renewals, and time limit of a renewal or an event.
 const INTERVAL: Duration = Duration::from_millis(500);
 
@@ -42,7 +41,7 @@ pub(super) async fn hold_watch(number: usize, client: Client, recorder: Recorder
 /// Renews a lease through all members in rotation, and records its loss.
 pub(super) async fn hold_lease(clients: Vec<Client>, recorder: Recorder) {
     let request = pb::LeaseGrantRequest {
-        ttl: LEASE_TTL_S,
+        ttl: LEASE_TTL.as_secs().cast_signed(),
         id: 0,
     };
     let begun = Instant::now();

@@ -63,7 +63,7 @@ pub(super) fn run(player: &Player<'_>, seed: u64) -> Outcome<CallResults> {
                     .await
                     .map_err(|_| Failure::new(format!("no response to {name}")))?,
             };
-            results.push((name, result));
+            results.push((name, result.map(|()| String::new())));
         }
         Ok(results)
     })

@@ -151,7 +151,8 @@ pub(super) fn exceed_quota(player: &mut Player<'_>) -> Outcome<CallResults> {
     let (mut calls, mut revision) = (Vec::new(), 0);
     for number in 0..QUOTA_BYTES / LARGE_VALUE_BYTES {
         let put = player.put("large", vec![1; LARGE_VALUE_BYTES]);
-        calls.push((format!("put {number}"), put.map(|last| revision = last)));
+        revision = *put.as_ref().unwrap_or(&revision);
+        calls.push((format!("put {number}"), put.map(|_| String::new())));
         player.sleep(COMMIT_TIME)?;
     }
     compact(player, revision)?;

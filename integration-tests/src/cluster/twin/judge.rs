@@ -10,7 +10,7 @@ use super::play::{CallResults, Play};
 use super::runbooks::Runbook;
 use super::scenario::{Scenario, Step};
 use crate::Failure;
-use crate::cluster::probe::Observed;
+use crate::cluster::probe::{LEASE_TTL, Observed, Sample};
 use crate::cluster::turns::{TURN_CPU_MAX_S, busiest_turn};
 
 /// Interval between two calls of a client.
@@ -199,23 +199,9 @@ impl Phase {
                     noise,
                 )
             });
-            let served = samples.iter().filter(|sample| sample.result.is_ok());
-            let times = Vec::from_iter(
-                samples
-                    .first()
-                    .into_iter()
-                    .chain(served)
-                    .chain(samples.last())
-                    .map(|sample| sample.ended),
-            );
-            let pause = times
-                .windows(2)
-                .map(|pair| pair[1] - pair[0])
-                .max()
-                .unwrap_or_default();
             self.figures.push(Figure::new(
                 &format!("longest pause of {client} in s"),
-                pause.as_secs_f64(),
+                longest_pause(&samples).as_secs_f64(),
                 self.slack_s,
             ));
         }
@@ -224,8 +210,11 @@ impl Phase {
             observed.ended_watches.into(),
             0.0,
         ));
-        self.figures
-            .push(Figure::new("lost leases", observed.lost_leases.into(), 0.0));
+        // Any server may let the lease expire if nobody could renew it. The pause is a figure of its own.
+        if longest_pause(&Vec::from_iter(&observed.samples)) < LEASE_TTL {
+            self.figures
+                .push(Figure::new("lost leases", observed.lost_leases.into(), 0.0));
+        }
     }
 
     /// Returns the reason why the cluster is not correct after this phase, if there is one.
@@ -257,6 +246,20 @@ impl Phase {
             return vec![Finding {
                 is_certain: true,
                 ..finding("wrong data", detail)
+            }];
+        }
+        // After the first difference, the two plays no longer make the same calls.
+        let mut pairs = self.calls.iter().zip(&etcd.calls);
+        let difference = pairs.find_map(|pair| match pair {
+            ((name, Ok(own)), (_, Ok(other))) if own != other => {
+                Some(format!("{name}: {own}, and {other} with etcd"))
+            }
+            _ => None,
+        });
+        if let Some(detail) = difference {
+            return vec![Finding {
+                is_certain: true,
+                ..finding("different contents", detail)
             }];
         }
         let calls = self
@@ -358,6 +361,17 @@ pub(super) fn without_intended(scenario: &Scenario) -> (Scenario, Vec<String>) {
     (rest, notes)
 }
 
+/// Returns the longest time without a success between the ends of the first and the last call.
+fn longest_pause(samples: &[&Sample]) -> Duration {
+    let served = samples.iter().filter(|sample| sample.result.is_ok());
+    let bounded = (samples.first().into_iter())
+        .chain(served)
+        .chain(samples.last());
+    let times = Vec::from_iter(bounded.map(|sample| sample.ended));
+    let pauses = times.windows(2).map(|pair| pair[1] - pair[0]);
+    pauses.max().unwrap_or_default()
+}
+
 fn first_line(failure: &Failure) -> String {
     failure.to_string().lines().take(1).collect()
 }
@@ -439,6 +453,41 @@ mod tests {
         assert!(phase(5, vec![2, 2]).findings(0, &etcd).is_empty());
         assert!(phase(0, vec![2, 2]).findings(0, &etcd)[0].is_certain);
         assert!(phase(5, vec![2, 3]).findings(0, &etcd)[0].is_certain);
+    }
+
+    #[test]
+    fn first_call_with_other_contents_is_a_certain_finding() {
+        let phase = |contents: [&str; 3]| Phase {
+            calls: Vec::from(contents.map(|content| ("get".to_owned(), Ok(content.to_owned())))),
+            ..Phase::default()
+        };
+        let etcd = phase(["a", "b", "c"]);
+        assert!(phase(["a", "b", "c"]).findings(0, &etcd).is_empty());
+        let findings = phase(["a", "x", "y"]).findings(0, &etcd);
+        assert!(findings.len() == 1 && findings[0].is_certain);
+        assert_eq!(findings[0].detail, "get: x, and b with etcd");
+    }
+
+    #[test]
+    fn lost_lease_counts_unless_nobody_was_served_for_its_ttl() {
+        let begun = std::time::Instant::now();
+        let phase = |pause_s, lost_leases| {
+            let sample = |second| Sample {
+                client: "Lease".to_owned(),
+                begun,
+                ended: begun + Duration::from_secs(second),
+                result: Ok(()),
+            };
+            let mut phase = Phase::default();
+            phase.add_clients(&Observed {
+                samples: vec![sample(0), sample(pause_s)],
+                lost_leases,
+                ..Observed::default()
+            });
+            phase
+        };
+        assert_eq!(phase(3, 1).findings(0, &phase(3, 0)).len(), 1);
+        assert!(phase(12, 1).findings(0, &phase(12, 0)).is_empty());
     }
 
     #[test]

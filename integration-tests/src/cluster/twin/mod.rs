@@ -1,9 +1,10 @@
 //! Twin runs: one drawn scenario is played on etcd and on Quorate, and the experiences of the clients are compared.
 //!
-//! `scenario` draws the steps. `play` runs them on one cluster, with `faults`, `runbooks` and `calls`. `judge` compares two plays.
-//! [`Twin::examine`] confirms a finding, and shrinks its scenario.
+//! `scenario` draws the steps. `play` runs them on one cluster, with `faults`, `runbooks`, `calls` and `contents`. `judge`
+//! compares two plays. [`Twin::examine`] confirms a finding, and shrinks its scenario.
 
 mod calls;
+mod contents;
 mod faults;
 mod judge;
 mod meter;

@@ -13,7 +13,7 @@ use quorate_proto::etcdserverpb as pb;
 use super::judge::{CALL_INTERVAL, Phase};
 use super::meter::Meter;
 use super::scenario::{Scenario, Step};
-use super::{Twin, calls, faults};
+use super::{Twin, calls, contents, faults};
 use crate::cluster::endpoint::ClientSetup;
 use crate::cluster::operations::{enable_auth, take_leadership};
 use crate::cluster::probe::{ProbeOptions, Route};
@@ -42,8 +42,9 @@ pub(super) struct Play {
     pub(super) log: String,
 }
 
-/// Name and result of each call that a step makes in the same order on both clusters.
-pub(super) type CallResults = Vec<(String, Outcome)>;
+/// Name and result of each call that a step makes in the same order on both clusters. The text of a success must be the same on
+/// both, and is empty if the contents may differ.
+pub(super) type CallResults = Vec<(String, Outcome<String>)>;
 
 /// State of a play.
 pub(super) struct Player<'a> {
@@ -218,7 +219,10 @@ impl Player<'_> {
 
     fn measure(&mut self, step: &Step) -> Outcome<Phase> {
         // Other clients would change the results of a step's own calls.
-        let has_clients = !matches!(step, Step::Fill | Step::Calls(_) | Step::ExceedQuota);
+        let has_clients = !matches!(
+            step,
+            Step::Fill | Step::Calls(_) | Step::Contents { .. } | Step::ExceedQuota
+        );
         let probe = has_clients.then(|| self.start_clients()).transpose()?;
         let logged = Vec::from_iter(self.logs().map(|log| log.len()));
         self.meter = Meter::start(&self.cluster);
@@ -279,6 +283,7 @@ impl Player<'_> {
                 drop(calls::run(self, *seed)?)
             }
             Step::Calls(seed) => return calls::run(self, *seed),
+            Step::Contents { seed, actions } => return contents::run(self, *seed, *actions),
             Step::Faults(faults, seconds) => faults::run(self, faults, *seconds)?,
             Step::ExceedQuota => return faults::exceed_quota(self),
             Step::Runbook(runbook) => runbook.run(self)?,

@@ -3,10 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use super::contents::TXN_OPS_MAX;
 use super::faults::{Fault, QUOTA_BYTES};
 use super::runbooks::Runbook;
 use crate::cluster::{DiskKind, Place};
 use crate::{Outcome, Random};
+
+/// Number of actions in a step that compares contents, at scale 1.
+const CONTENTS_ACTIONS: f64 = 400.0;
 
 /// A cluster, and the steps that are played on it.
 #[derive(Debug, Clone)]
@@ -55,6 +59,11 @@ pub(super) enum Step {
     Workload(&'static str),
     /// Calls of all methods, drawn from this seed.
     Calls(u64),
+    /// A number of actions, drawn from a seed, whose results must equal those of etcd.
+    Contents {
+        seed: u64,
+        actions: u64,
+    },
     /// Faults at the same time, for a number of seconds.
     Faults(Vec<(Fault, Place)>, u64),
     /// Writes until the quota is exceeded, and then follows etcd's runbook.
@@ -66,6 +75,7 @@ pub(super) enum Step {
 
 impl Scenario {
     /// Draws a scenario. One in three has much data and some of the `workloads`, in their order. `scale` multiplies that data.
+    /// One in four of the others compares contents, and the rest have incidents.
     #[must_use]
     pub fn draw(seed: u64, workloads: &[&'static str], scale: f64) -> Scenario {
         let random = &mut Random::new(seed);
@@ -112,6 +122,8 @@ impl Scenario {
             if let Some(Step::Runbook(restart)) = steps.get_mut(1).filter(|_| random.one_in(2)) {
                 (*restart, scenario.disk) = (Runbook::RollingReboot, DiskKind::Limited);
             }
+        } else if random.one_in(4) {
+            steps.push(scenario.draw_contents(random, scale));
         } else {
             steps.extend(scenario.draw_incidents(random));
         }
@@ -138,10 +150,11 @@ impl Scenario {
         self.disk.missing_requirement()
     }
 
+    /// Returns true if it has steps that keep the processors busy.
     pub(super) fn has_workloads(&self) -> bool {
         self.steps
             .values()
-            .any(|step| matches!(step, Step::Workload(_)))
+            .any(|step| matches!(step, Step::Workload(_) | Step::Contents { .. }))
     }
 
     /// Drops the steps without which step `last` still shows its finding.
@@ -167,6 +180,21 @@ impl Scenario {
             }
         }
         Ok(self)
+    }
+
+    fn draw_contents(&mut self, random: &mut Random, scale: f64) -> Step {
+        self.members = self.members.min(3);
+        self.args.push(format!("--max-txn-ops={TXN_OPS_MAX}"));
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "it saturates"
+        )]
+        let actions = (CONTENTS_ACTIONS * scale) as u64;
+        Step::Contents {
+            seed: random.number(),
+            actions,
+        }
     }
 
     fn draw_incidents(&mut self, random: &mut Random) -> Vec<Step> {
@@ -265,7 +293,7 @@ mod tests {
     fn seeds_draw_each_fault_and_each_runbook() {
         let drawn =
             String::from_iter((0..300).map(|seed| Scenario::draw(seed, &[], 1.0).to_string()));
-        assert!(drawn.contains("Limited disks"));
+        assert!(drawn.contains("Limited disks") && drawn.contains("Contents"));
         let faults = [DiskKind::Small, DiskKind::Slow]
             .map(|disk| Fault::all(3, disk))
             .concat();

@@ -110,6 +110,7 @@ pub const RARE_NAMES: &[&str] = &[
     "no timeline was the newest", "twin of a segment had no marks",
     "segment led around the newest base", "path with a position joined a better one",
     "first base of a timeline came after it was covered", "later timeline had the same end",
+    "base gave way to an earlier twin",
     "two bases had one index and time", "base from a wrong clock had no position",
     "twin of a replayed segment was damaged", "base without a position lay beside a longer history",
     "timeline was covered beyond its newest base's segments", "time before a jump on another path was refused",

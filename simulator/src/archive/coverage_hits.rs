@@ -68,6 +68,18 @@ impl Run {
         }
     }
 
+    /// Counts the layout from which the clusters were restored after the faults.
+    pub(super) fn count_caught_up(&mut self) {
+        let has_given_way = |t: &TimelineCatalog| {
+            let is_taken = |base: &BaseName| t.histories.iter().any(|h| h.bases.contains(base));
+            let is_twin = |pair: &&[BaseName]| pair[0].end.position == pair[1].end.position;
+            (t.bases.windows(2).filter(is_twin)).any(|pair| is_taken(&pair[0]))
+        };
+        if self.timelines().iter().any(has_given_way) {
+            self.coverage.hit("base gave way to an earlier twin");
+        }
+    }
+
     /// Counts the layout in which the restore of a time was refused.
     pub(super) fn count_refused_time(&mut self, time_ms: u64, selector: Option<Selector>) {
         let future_ms = self.now_ms + JUMP_MS_MIN;

@@ -196,6 +196,7 @@ impl Run {
             }
         }
         self.check_caught_up()?;
+        self.count_caught_up();
         self.check_window()?;
         self.check_damage()?;
         self.store.faults().deletes_one_in = 3;

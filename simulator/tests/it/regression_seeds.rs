@@ -107,6 +107,12 @@ fn restore_takes_the_twin_with_a_verified_base() {
     assert_reaches(2_000_000_913_892, "later timeline had the same end");
 }
 
+/// Three writers store a base at one position. The last one is cut short, and was never read back.
+#[test]
+fn restore_takes_a_verified_base_among_twins() {
+    assert_reaches(2_000_000_919_474, "base gave way to an earlier twin");
+}
+
 /// Only one of the two was read back, and the other one has another size.
 #[test]
 fn note_of_one_base_does_not_condemn_its_twin() {

@@ -118,7 +118,10 @@ impl TimelineCatalog {
         (catalog.bases).sort_by_key(|base| (base.end.position.index, base.end.time_ms));
         (catalog.segments).sort_by_key(|(name, _)| (name.from, name.end.position));
         catalog.notes.sort_unstable();
-        let mut histories = History::find(timeline, &catalog.bases, &catalog.segments);
+        // Of several bases at one position, the last one counts. That shall be one that was read back.
+        let mut ranked = catalog.bases.clone();
+        ranked.sort_by_key(|base| catalog.is_verified(*base) && !catalog.is_suspect(base));
+        let mut histories = History::find(timeline, &ranked, &catalog.segments);
         for history in &mut histories {
             let bases = history.bases.iter().copied();
             history.suspects = bases.filter(|base| catalog.is_suspect(base)).collect();

@@ -20,7 +20,7 @@ pub struct History {
 
 impl History {
     /// Returns all paths that cannot be extended, ordered by their ends. Two writers of one history leave two paths, and so does
-    /// a fork. Both arguments are sorted by their first index.
+    /// a fork. The segments are sorted by their first index. Of several bases at one position, the last one is taken.
     pub(crate) fn find(
         timeline: Timeline,
         bases: &[BaseName],

@@ -5,6 +5,7 @@ mod load;
 pub mod machine;
 mod report;
 pub mod requests;
+mod results;
 mod server;
 mod transport;
 mod usage;
@@ -12,6 +13,8 @@ mod usage;
 use std::collections::BTreeMap;
 use std::env;
 use std::error::Error;
+use std::fs::File;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -21,6 +24,7 @@ pub use command::{Figures, measure};
 pub use connection::call_once;
 pub use load::{Load, Pace, RunningLoad};
 pub use report::{Report, median};
+pub use results::{GENERATOR_CPU, RATE, Results, Series};
 pub use server::{Server, ServerOptions};
 pub use transport::{Connector, Transport, runtime};
 pub use usage::Usage;
@@ -28,8 +32,8 @@ pub use usage::Usage;
 /// Result of a step of a comparison.
 pub type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// Arguments of a comparison: `--quorate PATH --etcd PATH [--tool PATH] [--rounds 3] [--only NAME] [--scale 1.0]`, and
-/// flags that only this comparison has.
+/// Arguments of a comparison: `--quorate PATH --etcd PATH [--tool PATH] [--rounds 3] [--only NAME] [--scale 1.0]
+/// [--record FILE]`, and flags that only this comparison has.
 #[derive(Debug)]
 pub struct Settings {
     /// The servers, by name: Quorate and etcd, or the one that `--server` names.
@@ -42,6 +46,8 @@ pub struct Settings {
     only: Option<String>,
     /// Factor for the numbers of operations.
     pub scale: f64,
+    /// File to which the figures of each round are appended.
+    record: Option<PathBuf>,
     /// Values of the comparison's own flags.
     own: BTreeMap<&'static str, String>,
 }
@@ -80,6 +86,7 @@ impl Settings {
             rounds: given.remove("--rounds").map_or(Ok(3), |v| v.parse())?,
             only: given.remove("--only"),
             scale: given.remove("--scale").map_or(Ok(1.0), |v| v.parse())?,
+            record: given.remove("--record").map(PathBuf::from),
             own,
         };
         if !(settings.scale.is_finite() && settings.scale > 0.0) {
@@ -138,6 +145,47 @@ impl Settings {
     pub fn wants(&self, name: &str) -> bool {
         let only = self.only.as_ref();
         only.is_none_or(|only| name.contains(only.as_str()))
+    }
+
+    /// Measures a case in each round on each server in turn, unless `--only` selects neither the case nor its table.
+    ///
+    /// # Errors
+    /// Returns the first error of `measure`.
+    pub fn measure_rounds(
+        &self,
+        results: &mut Results,
+        table: &str,
+        case: &str,
+        measure: impl Fn(&Binary) -> Outcome<Vec<(&'static str, f64)>>,
+    ) -> Outcome<()> {
+        for round in (0..self.rounds).filter(|_| self.wants(case) || self.wants(table)) {
+            for (server, binary) in &self.servers {
+                let figures =
+                    measure(binary).map_err(|error| format!("{case}, {server}: {error}"))?;
+                writeln!(
+                    io::stderr(),
+                    "{case}, round {round}, {server}: {figures:.2?}"
+                )?;
+                results.add(table, case, server, &figures);
+            }
+        }
+        Ok(())
+    }
+
+    /// Prints the tables, and appends the figures to the file of `--record`.
+    ///
+    /// # Errors
+    /// Returns an error if nothing was measured, or if the file cannot be written.
+    pub fn publish(&self, results: &Results) -> Outcome<()> {
+        if results.series.is_empty() {
+            return Err("no case was measured".into());
+        }
+        writeln!(io::stdout(), "{results}")?;
+        if let Some(path) = &self.record {
+            let mut file = File::options().create(true).append(true).open(path)?;
+            file.write_all(results.lines().as_bytes())?;
+        }
+        Ok(())
     }
 
     /// Returns true if `--only` was not given.

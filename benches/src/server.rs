@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use quorate_integration_tests::cluster::Volume;
+use quorate_integration_tests::cluster::Cgroup;
 use quorate_integration_tests::{Launch, TlsFiles, free_port};
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -37,8 +37,8 @@ pub struct ServerOptions {
     pub processor: Option<usize>,
     /// The server is killed if the machine has less than this left.
     pub reserve: Reserve,
-    /// The volume that is mounted on `parent`, if the server is to obey its limits.
-    pub volume: Option<Arc<Volume>>,
+    /// The control group whose limits the server obeys, if there is one.
+    pub cgroup: Option<Arc<Cgroup>>,
 }
 
 impl ServerOptions {
@@ -54,7 +54,7 @@ impl ServerOptions {
             quota_bytes: 32 << 30,
             processor: None,
             reserve: Reserve::usual(parent)?,
-            volume: None,
+            cgroup: None,
         })
     }
 }
@@ -65,6 +65,8 @@ pub struct Server {
     options: ServerOptions,
     client_port: u16,
     peer_port: u16,
+    /// Port for HTTP clients, if it is a member of a cluster with TLS.
+    http_port: u16,
     /// Port of a listener without TLS that answers health checks.
     health_port: u16,
     /// Peer ports of all members, if there are several. They use the certificates of the clients.
@@ -115,14 +117,15 @@ impl Server {
             options,
             client_port: free_port(),
             peer_port: free_port(),
+            http_port: free_port(),
             health_port: free_port(),
             cluster_ports: Vec::new(),
             process: Arc::default(),
         };
         let process = Arc::downgrade(&server.process);
-        // The thread may outlive the server, and must not keep its volume.
+        // The thread may outlive the server, and must not keep its control group.
         let options = ServerOptions {
-            volume: None,
+            cgroup: None,
             ..server.options.clone()
         };
         thread::spawn(move || {
@@ -330,8 +333,15 @@ impl Server {
             peer_url: &peer_url,
             initial_cluster: &Vec::from_iter(members).join(","),
         };
-        let command = match &self.options.volume {
-            Some(volume) => volume.command(&self.options.binary),
+        // Without a port for HTTP, etcd serves gRPC over TLS through Go's HTTP server, which is much slower.
+        let http_flag = peer_tls.map(|_| {
+            format!(
+                "--listen-client-http-urls=https://127.0.0.1:{}",
+                self.http_port
+            )
+        });
+        let command = match &self.options.cgroup {
+            Some(cgroup) => cgroup.command(&self.options.binary),
             None => Command::new(&self.options.binary),
         };
         Ok(launch.spawn(command, |command| {
@@ -346,6 +356,7 @@ impl Server {
                     "--quota-backend-bytes={}",
                     self.options.quota_bytes
                 ))
+                .args(http_flag)
                 .arg("--log-level=error");
         })?)
     }

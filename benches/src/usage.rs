@@ -1,16 +1,18 @@
 //! The resources that a process has used, from `/proc`.
+use std::collections::BTreeMap;
 use std::fs;
+use std::path::PathBuf;
 
-use crate::Outcome;
 use crate::machine::{cpu_times_us, proc_bytes};
+use crate::{Outcome, Server};
 
 /// Counters and sizes of a process.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Usage {
     /// User and system time in microseconds.
     pub cpu_us: f64,
-    /// Time that its thread `engine` has run, in microseconds.
-    pub engine_us: f64,
+    /// Time that each of its present threads has run, in microseconds, by the thread's directory in `/proc`.
+    threads_us: BTreeMap<PathBuf, f64>,
     /// Number of times that its present threads have gone to sleep.
     pub wake_ups: f64,
     /// Bytes that it has sent to a disk, or has left for the system to send.
@@ -43,23 +45,47 @@ impl Usage {
             // The thread may have ended.
             let read = |name| fs::read_to_string(dir.join(name)).unwrap_or_default();
             usage.wake_ups += number_after(&read("status"), "voluntary_ctxt_switches:");
-            if read("comm").trim() == "engine" {
-                usage.engine_us += number_after(&read("schedstat"), "") / 1e3;
-            }
+            let run_us = number_after(&read("schedstat"), "") / 1e3;
+            usage.threads_us.insert(dir, run_us);
         }
         Ok(usage)
     }
 
     /// Returns the growth of the counters since `before`, and the present sizes.
     #[must_use]
-    pub fn since(self, before: Self) -> Self {
+    pub fn since(mut self, before: &Self) -> Self {
+        for (thread, run_us) in &mut self.threads_us {
+            *run_us -= before.threads_us.get(thread).unwrap_or(&0.0);
+        }
         Self {
             cpu_us: self.cpu_us - before.cpu_us,
-            engine_us: self.engine_us - before.engine_us,
             wake_ups: self.wake_ups - before.wake_ups,
             written_bytes: self.written_bytes - before.written_bytes,
             ..self
         }
+    }
+
+    /// Reads the figures of each server.
+    ///
+    /// # Errors
+    /// Returns an error if one has ended.
+    pub fn of_all(servers: &[Server]) -> Outcome<Vec<Self>> {
+        servers.iter().map(Server::usage).collect()
+    }
+
+    /// Does the same, and subtracts the counters of an earlier call.
+    ///
+    /// # Errors
+    /// Returns an error if one has ended.
+    pub fn of_all_since(servers: &[Server], before: &[Self]) -> Outcome<Vec<Self>> {
+        let pairs = Self::of_all(servers)?.into_iter().zip(before);
+        Ok(pairs.map(|(now, before)| now.since(before)).collect())
+    }
+
+    /// Returns the CPU time of the busiest thread, in microseconds. It says nothing about etcd, whose work moves between threads.
+    #[must_use]
+    pub fn busiest_thread_us(&self) -> f64 {
+        self.threads_us.values().copied().fold(0.0, f64::max)
     }
 }
 

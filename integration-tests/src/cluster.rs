@@ -5,6 +5,7 @@
 //! [`crate::checker`] checks the recording. [`run`] combines all this for a [`Scenario`], which is a list of steps.
 //! [`run_drawn`] does it with settings, faults and procedures that are drawn from a seed.
 
+mod cgroup;
 mod chaos;
 mod connection_owners;
 mod diagnosis;
@@ -26,6 +27,7 @@ pub mod twin;
 mod volume;
 mod watchers;
 
+pub use cgroup::Cgroup;
 pub use chaos::{ChaosOptions, FailedRun, RecordedRun, Report, chaos, record, run};
 pub use disk::{SmallDisk, Stall};
 pub use drawn::{

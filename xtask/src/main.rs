@@ -117,7 +117,7 @@ const COMMANDS: &[Command] = &[
     Command {
         name: "twin",
         usage: "twin --etcd PATH [--quorate PATH] [--seed N] [--minutes M] [--steps N,N] [--only TEXT] [--scale X] [--logs DIR]   drawn scenarios on etcd and on Quorate, which must not be worse",
-        run: |args| compare("release", "twin", args),
+        run: |args| bench("twin", args),
     },
     Command {
         name: "suites",
@@ -138,6 +138,14 @@ const COMMANDS: &[Command] = &[
         name: "sim",
         usage: "sim [--seeds N] [--first S] [--jobs J] [--covered] | --minutes M | --seed N | shrink --seed N | canary | mutants [--name X]   whole clusters, simulated",
         run: sim::run,
+    },
+    Command {
+        name: "compare",
+        usage: "compare NAME --etcd PATH [FLAGS]   any benchmark of benches/README.md; `report` measures and writes that page",
+        run: |args| match args {
+            [name, flags @ ..] => bench(name, flags),
+            [] => Err("usage: cargo xtask compare NAME --etcd PATH [FLAGS]".into()),
+        },
     },
     Command {
         name: "bench",
@@ -161,7 +169,7 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "bench-kubernetes",
-        usage: "bench-kubernetes --etcd PATH [--only idle|small|large|beyond] [--seconds N] [--scale X] [--data DIR] [--picture FILE]   the load of a control plane, the same",
+        usage: "bench-kubernetes --etcd PATH [--only idle|small|large|beyond] [--seconds N] [--scale X] [--rounds N] [--data DIR]   the load of a control plane, the same",
         run: |args| bench("kubernetes", args),
     },
     Command {
@@ -191,16 +199,13 @@ fn run_release_program(package: &str, program: &str, args: &[String]) -> Outcome
 }
 
 fn build_server(profile: &str) -> Outcome {
-    let selection = match profile {
-        // The packages have none of the features that `workspace-hack` adds for tests.
-        "lto" => ["--package=quorate-server", "--package=quorate-ctl"],
-        _ => ["--bin=quorate", "--bin=quoratectl"],
-    };
-    run_command(
-        cargo()
-            .args(["build", "--profile", profile])
-            .args(selection),
-    )
+    run_command(cargo().args([
+        "build",
+        "--profile",
+        profile,
+        "--bin=quorate",
+        "--bin=quoratectl",
+    ]))
 }
 
 fn run_program(profile: &str, package: &str, program: &str, args: &[String]) -> Outcome {
@@ -216,13 +221,9 @@ fn run_program(profile: &str, package: &str, program: &str, args: &[String]) -> 
     run_command(cargo().args(run).arg("--").args(args))
 }
 
-/// Runs a benchmark with the server built as for the packages.
+/// Compares a real etcd with the server as the README builds it. `--quorate PATH` names another build.
 fn bench(name: &str, args: &[String]) -> Outcome {
-    compare("lto", name, args)
-}
-
-/// Compares the server with a real etcd. `--quorate PATH` names another build.
-fn compare(profile: &str, name: &str, args: &[String]) -> Outcome {
+    let profile = "release";
     let mut args = args.to_vec();
     if !args.iter().any(|arg| arg == "--quorate") {
         build_server(profile)?;

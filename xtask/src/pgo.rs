@@ -12,10 +12,10 @@ use crate::workspace::{cargo, run_command, target_dir};
 const NO_VALUES: &str = "-Cllvm-args=-disable-vp";
 /// Benchmarks that need no etcd, with arguments that keep them short.
 const TRAINING: [(&str, &str); 3] = [
-    ("kubernetes", "--only small --seconds 30"),
+    ("kubernetes", "--only small --seconds 30 --rounds 1"),
     (
         "kubernetes",
-        "--only large --seconds 20 --scale 0.01 --rate 4",
+        "--only large --seconds 20 --scale 0.01 --rate 4 --rounds 1",
     ),
     ("scale", "--scale 0.01"),
 ];

@@ -203,12 +203,15 @@ fn table_has_the_figures_of_one_server_and_the_failure_of_the_other() -> Outcome
 fn control_plane_gets_its_events_and_no_call_fails() -> Outcome<()> {
     let output = Command::new(env!("CARGO_BIN_EXE_compare"))
         .arg("kubernetes")
-        .args("--server quorate --only small --scale 0.1 --seconds 2 --quorate".split(' '))
+        .args(
+            "--server quorate --only small --scale 0.1 --seconds 2 --rounds 1 --quorate".split(' '),
+        )
         .arg(Binary::quorate()?.path())
         .output()?;
     let table = String::from_utf8(output.stdout)?;
-    assert!(table.contains("| p99 of events, ms |"), "{table}");
-    assert!(table.contains("| failed calls, count | 0.00 |"), "{table}");
+    assert!(table.contains("| p99 of events ms |"), "{table}");
+    assert!(table.contains("| p99 of gets ms |"), "{table}");
+    assert!(table.contains("| Failed calls | 0 |"), "{table}");
     Ok(())
 }
 
@@ -221,7 +224,7 @@ fn all_workloads_on_aged_data_complete() -> Outcome<()> {
     assert!(output.status.success(), "{output:?}");
     let table = String::from_utf8(output.stdout)?;
     assert!(
-        table.contains("| defragment |") && table.contains("While they resume"),
+        table.contains("| defragment |") && table.contains("| p99 meanwhile ms |"),
         "{table}"
     );
     Ok(())
@@ -242,15 +245,15 @@ fn churn_keeps_the_file_level_and_a_reboot_reads_it_in_order() -> Outcome<()> {
         let row = table.lines().find(|line| line.contains(name))?;
         row.split(' ').flat_map(str::parse).next_back()
     };
-    let (file, reported) = last("database file")
-        .zip(last("reported size"))
+    let (file, reported) = last("File at the end")
+        .zip(last("Reported size"))
         .ok_or("no sizes")?;
     assert!(file < 1.5 * reported, "{table}");
     match Volume::missing_requirement() {
         Some(reason) => skip(&format!("the reboot: {reason}"))?,
         // The file has 64 chunks in each MiB.
         None => assert!(
-            last("device reads").is_some_and(|reads| reads < 24.0 * file),
+            last("Device reads").is_some_and(|reads| reads < 24.0 * file),
             "{table}"
         ),
     }

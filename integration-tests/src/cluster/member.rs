@@ -177,7 +177,7 @@ impl Member {
     fn launch(&self) -> Outcome<Server> {
         let command = match (&self.slow, &self.volume) {
             (Some(slow), _) => slow.command(self.binary.path())?,
-            (_, Some(volume)) => volume.command(self.binary.path()),
+            (_, Some(volume)) => volume.cgroup().command(self.binary.path()),
             (None, None) => Command::new(self.binary.path()),
         };
         let launch = Launch {

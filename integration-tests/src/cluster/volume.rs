@@ -6,8 +6,9 @@ use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
+use super::cgroup::Cgroup;
 use super::disk::run;
 use crate::{Failure, Outcome};
 
@@ -19,7 +20,7 @@ pub struct Volume {
     dir: PathBuf,
     /// `MAJOR:MINOR`.
     device: String,
-    group: PathBuf,
+    cgroup: Arc<Cgroup>,
 }
 
 /// The work of a device so far.
@@ -52,9 +53,7 @@ impl Volume {
     /// # Errors
     /// A [requirement](Self::missing_requirement) is missing.
     pub fn mount(dir: &Path, bytes: u64) -> Outcome<Volume> {
-        let groups = fs::read_to_string("/proc/self/cgroup")?;
-        let own = groups.lines().find_map(|line| line.split_once(":blkio:"));
-        let (_, own) = own.ok_or_else(|| Failure::new("there is no blkio cgroup"))?;
+        let cgroup = Arc::new(Cgroup::create("blkio")?);
         let image = tempfile::NamedTempFile::new_in(dir.parent().unwrap_or(dir))?;
         File::set_len(image.as_file(), bytes)?;
         let options = [
@@ -70,26 +69,17 @@ impl Volume {
             .arg(dir))?;
         let device = fs::metadata(dir)?.dev();
         let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-        let volume = Volume {
+        Ok(Volume {
             dir: dir.to_owned(),
             device: format!("{major}:{minor}"),
-            group: format!(
-                "/sys/fs/cgroup/blkio{own}/quorate-{}-{minor}",
-                std::process::id()
-            )
-            .into(),
-        };
-        fs::create_dir(&volume.group)?;
-        Ok(volume)
+            cgroup,
+        })
     }
 
-    /// Returns the command that runs a program within the limits.
+    /// Returns the control group whose processes obey the limits.
     #[must_use]
-    pub fn command(&self, program: &Path) -> Command {
-        let mut command = Command::new("sh");
-        command.args(["-ec", r#"echo $$ >"$0/cgroup.procs"; exec "$@""#]);
-        command.arg(&self.group).arg(program);
-        command
+    pub fn cgroup(&self) -> &Arc<Cgroup> {
+        &self.cgroup
     }
 
     /// Sets the requests and the megabytes per second; 0 is no limit.
@@ -99,10 +89,9 @@ impl Volume {
     pub fn limit(&self, iops: u64, mb_per_s: u64) -> Outcome {
         for way in ["read", "write"] {
             for (unit, limit) in [("iops", iops), ("bps", mb_per_s * 1_000_000)] {
-                let setting = self
-                    .group
-                    .join(format!("blkio.throttle.{way}_{unit}_device"));
-                fs::write(setting, format!("{} {limit}", self.device))?;
+                let setting = format!("blkio.throttle.{way}_{unit}_device");
+                self.cgroup
+                    .set(&setting, &format!("{} {limit}", self.device))?;
             }
         }
         Ok(())
@@ -126,7 +115,6 @@ impl Volume {
 
 impl Drop for Volume {
     fn drop(&mut self) {
-        let _ = fs::remove_dir(&self.group);
         // The loop device ends with its mount.
         let _ = run(Command::new("umount").arg("-l").arg(&self.dir));
     }

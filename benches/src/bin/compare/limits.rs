@@ -84,7 +84,7 @@ fn cpu_us(settings: &Settings, flag: &str) -> Outcome<f64> {
     if report.failed() > 0 {
         return Err("puts have failed".into());
     }
-    Ok(Usage::of(server.pid())?.since(before).cpu_us / f64::from(u32::try_from(count)?))
+    Ok(Usage::of(server.pid())?.since(&before).cpu_us / f64::from(u32::try_from(count)?))
 }
 
 fn p99_ms(settings: &Settings, flag: &str, has_runaway: bool) -> Outcome<f64> {

@@ -9,15 +9,18 @@ mod archive;
 mod backups;
 mod chart;
 mod cluster;
+mod container;
 mod endurance;
 mod healing;
 mod insight;
 mod kubernetes;
 mod limits;
 mod member;
+mod report;
 mod resets;
 mod scale;
 mod shadow;
+mod tool;
 mod twin;
 mod v2;
 
@@ -25,17 +28,19 @@ use quorate_benches::Outcome;
 
 type Benchmark = fn() -> Outcome<()>;
 
-const BENCHMARKS: [(&str, Benchmark); 15] = [
+const BENCHMARKS: [(&str, Benchmark); 17] = [
     ("aged", aged::main),
     ("archive", archive::main),
     ("backups", backups::main),
     ("cluster", cluster::main),
+    ("container", container::main),
     ("endurance", endurance::main),
     ("healing", healing::main),
     ("insight", insight::main),
     ("kubernetes", kubernetes::main),
     ("limits", limits::main),
     ("member", member::main),
+    ("report", report::main),
     ("resets", resets::main),
     ("scale", scale::main),
     ("shadow", shadow::main),

@@ -15,54 +15,63 @@ pub(crate) mod workloads;
 use std::num::NonZeroU64;
 use std::time::Instant;
 
-use quorate_benches::{Outcome, Server, ServerOptions, Settings, machine, runtime};
+use quorate_benches::{Outcome, Results, Server, ServerOptions, Settings, machine, runtime};
 use quorate_integration_tests::Client;
 use quorate_integration_tests::cluster::twin::Dataset;
 
 use self::store::Store;
+
+pub(crate) const TABLE: &str = "Aged data";
+pub(crate) const TIME: &str = "Time s";
+pub(crate) const BUSIEST_THREAD: &str = "Busiest thread s";
 
 /// Duration of some work and the server's CPU time for it, in seconds.
 #[derive(Clone, Copy)]
 struct Cost {
     seconds: f64,
     cpu_s: f64,
+    busiest_thread_s: f64,
+}
+
+impl Cost {
+    fn add_to(self, results: &mut Results, case: &str, server: &str) {
+        let mut figures = vec![(TIME, self.seconds), ("CPU s", self.cpu_s)];
+        figures.extend((server == "quorate").then_some((BUSIEST_THREAD, self.busiest_thread_s)));
+        eprintln!("{case}, {server}: {figures:.2?}");
+        results.add(TABLE, case, server, &figures);
+    }
 }
 
 pub(crate) fn main() -> Outcome<()> {
     let settings = Settings::parse(&["--server", "--data", "--puts-per-txn", "--apiserver"])?;
     machine::raise_open_file_limit()?;
     machine::catch_interrupts()?;
-    println!("| case | time s | server CPU s | CPU ratio |\n|---|---|---|---|");
+    let mut results = Results::default();
+    let names = || settings.servers.iter().map(|(name, _)| *name);
     runtime()?.block_on(async {
-        run_workloads(&settings).await?;
+        run_workloads(&settings, &mut results).await?;
         if let Some(program) = settings
             .given("--apiserver")
             .filter(|_| settings.wants(apiserver::NAME))
         {
-            let mut costs = Vec::new();
-            for store in start_stores(&settings).await? {
-                costs.push(apiserver::run(&settings, &store, program).await?);
+            for (store, name) in start_stores(&settings).await?.into_iter().zip(names()) {
+                let cost = apiserver::run(&settings, &store, program).await?;
+                cost.add_to(&mut results, apiserver::NAME, name);
             }
-            print_row(apiserver::NAME, &costs);
         }
         if settings.wants(resume::NAME) {
-            let (mut costs, mut latencies) = (Vec::new(), Vec::new());
-            for store in start_stores(&settings).await? {
+            for (store, name) in start_stores(&settings).await?.into_iter().zip(names()) {
                 let (cost, [before, during]) = resume::run(&settings, &store).await?;
-                costs.push(cost);
-                latencies.push(format!("from {before:.1} to {during:.1} ms"));
+                cost.add_to(&mut results, resume::NAME, name);
+                let figures = [("p99 before ms", before), ("p99 meanwhile ms", during)];
+                results.add("Other puts", resume::NAME, name, &figures);
             }
-            print_row(resume::NAME, &costs);
-            println!(
-                "\nWhile they resume, the p99 of other puts goes {}.",
-                latencies.join(" / ")
-            );
         }
-        Ok(())
+        settings.publish(&results)
     })
 }
 
-async fn run_workloads(settings: &Settings) -> Outcome<()> {
+async fn run_workloads(settings: &Settings, results: &mut Results) -> Outcome<()> {
     let is_wanted = |(name, _): &&(&str, _)| settings.wants(name);
     if !workloads::FILLS
         .iter()
@@ -72,25 +81,22 @@ async fn run_workloads(settings: &Settings) -> Outcome<()> {
         return Ok(());
     }
     let stores = start_stores(settings).await?;
-    for (name, workload) in workloads::FILLS
+    let named = || stores.iter().zip(&settings.servers);
+    for (case, workload) in workloads::FILLS
         .iter()
         .chain(workloads::ON_DATA.iter().filter(is_wanted))
     {
-        let mut costs = Vec::new();
-        for (server, store) in &stores {
-            costs.push(
-                measure(settings, server, workload(store))
-                    .await
-                    .map_err(|error| format!("{name}: {error}"))?,
-            );
+        for ((server, store), (name, _)) in named() {
+            let cost = measure(settings, server, workload(store)).await;
+            (cost.map_err(|error| format!("{case}: {error}"))?).add_to(results, case, name);
         }
-        print_row(name, &costs);
     }
-    for ((server, _), (name, _)) in stores.iter().zip(&settings.servers) {
-        eprintln!(
-            "peak resident memory of {name}: {} MiB",
-            server.peak_resident_bytes()? >> 20
+    for ((server, _), (name, _)) in named() {
+        let peak = (
+            "Peak resident memory MB",
+            server.peak_resident_bytes()? as f64 / 1e6,
         );
+        results.add("Memory", "all workloads on aged data", name, &[peak]);
     }
     Ok(())
 }
@@ -123,27 +129,14 @@ async fn measure(
     server: &Server,
     work: impl Future<Output = Outcome<()>>,
 ) -> Outcome<Cost> {
-    let (begun, cpu_us) = (Instant::now(), server.cpu_us()?);
+    let (before, begun) = (server.usage()?, Instant::now());
     tokio::time::timeout(store::TIMEOUT, work).await??;
     let seconds = begun.elapsed().as_secs_f64();
     tokio::time::sleep(settings.period(0.3)).await;
+    let usage = server.usage()?.since(&before);
     Ok(Cost {
         seconds,
-        cpu_s: (server.cpu_us()? - cpu_us) / 1e6,
+        cpu_s: usage.cpu_us / 1e6,
+        busiest_thread_s: usage.busiest_thread_us() / 1e6,
     })
-}
-
-fn print_row(name: &str, costs: &[Cost]) {
-    let cell = |figure: fn(&Cost) -> f64| {
-        Vec::from_iter(costs.iter().map(|cost| format!("{:.2}", figure(cost)))).join(" / ")
-    };
-    let ratio = match costs {
-        [quorate, etcd] => format!("{:.2}", quorate.cpu_s / etcd.cpu_s),
-        _ => String::new(),
-    };
-    println!(
-        "| {name} | {} | {} | {ratio} |",
-        cell(|cost| cost.seconds),
-        cell(|cost| cost.cpu_s)
-    );
 }

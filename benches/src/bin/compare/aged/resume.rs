@@ -1,4 +1,6 @@
 //! Many watchers resume at once, as after the restart of a member, while another client writes.
+//!
+//! They have 1,000 connections, and begin 100,000 revisions back.
 use futures_util::future::try_join_all;
 use quorate_benches::requests::{Requests, value};
 use quorate_benches::{Load, Outcome, Pace, Server, Settings};
@@ -8,7 +10,7 @@ use super::store::{Store, each, get, put, watch, watcher};
 use super::workloads::WRITE_STRIDE;
 use super::{Cost, measure};
 
-pub(super) const NAME: &str = "10,000 watchers on 1,000 connections resume 100,000 revisions back";
+pub(super) const NAME: &str = "10,000 watchers resume";
 
 const CONNECTIONS: u64 = 1_000;
 const WATCHERS_PER_CONNECTION: u64 = 10;

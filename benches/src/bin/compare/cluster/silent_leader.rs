@@ -5,33 +5,30 @@ use std::time::Duration;
 use quorate_benches::requests::Requests;
 use quorate_benches::{Load, Pace};
 use quorate_integration_tests::Binary;
-use quorate_integration_tests::cluster::{
-    Cluster, ClusterSetup, DiskKind, LinkMode, LinkRules, Place,
-};
+use quorate_integration_tests::cluster::{Cluster, ClusterSetup, LinkMode, LinkRules, Place};
 
-use super::{OBSERVED_AFTER_FAULT, Outcome, QUIET_BEFORE_FAULT, Settings, Table, measure_rounds};
+use super::{
+    FAULT_TABLE, GAP, OBSERVED_AFTER_FAULT, Outcome, QUIET_BEFORE_FAULT, Results, Settings,
+};
 
 type Fault = fn(&mut Cluster, Place) -> Outcome<()>;
 
 const FAULTS: [(&str, Fault); 2] = [
-    ("silent leader: SIGSTOP", pause),
-    ("silent leader: its links are cut", cut_off),
+    ("SIGSTOP of the leader, one client", pause),
+    ("the leader's links are cut, one client", cut_off),
 ];
 /// Time for which a client waits. The servers give up sooner.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Returns the longest time for which one client had no success, in milliseconds, and the number of its failed writes.
-pub(super) fn measure(settings: &Settings) -> Outcome<Table<2>> {
-    let mut table = Table::new();
-    for (case, fault) in FAULTS {
-        measure_rounds(settings, &mut table, (case, DiskKind::Plain), |binary| {
+pub(super) fn measure(settings: &Settings, results: &mut Results) -> Outcome<()> {
+    FAULTS.into_iter().try_for_each(|(case, fault)| {
+        settings.measure_rounds(results, FAULT_TABLE, case, |binary| {
             measure_once(binary, fault)
-        })?;
-    }
-    Ok(table)
+        })
+    })
 }
 
-fn measure_once(binary: &Binary, fault: Fault) -> Outcome<[f64; 2]> {
+fn measure_once(binary: &Binary, fault: Fault) -> Outcome<Vec<(&'static str, f64)>> {
     let mut cluster = Cluster::start(&ClusterSetup::three_members(vec![binary.clone()], &[]))?;
     let leader = cluster.wait_leader()?;
     let load = Load {
@@ -45,9 +42,9 @@ fn measure_once(binary: &Binary, fault: Fault) -> Outcome<[f64; 2]> {
     let load = load.start(&cluster.member((leader + 1) % 3).endpoint());
     sleep(OBSERVED_AFTER_FAULT);
     let report = load.take_report();
-    Ok([
-        report.longest_gap.as_secs_f64() * 1e3,
-        report.failed() as f64,
+    Ok(vec![
+        (GAP, report.longest_gap.as_secs_f64() * 1e3),
+        ("Failed writes", report.failed() as f64),
     ])
 }
 

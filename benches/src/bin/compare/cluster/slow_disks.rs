@@ -8,9 +8,10 @@ use quorate_integration_tests::Binary;
 use quorate_integration_tests::cluster::{DiskKind, Stall};
 use quorate_proto::etcdserverpb::RangeRequest;
 
-use super::{Outcome, Settings, Table, measure_rounds, start};
+use super::{Outcome, Results, Settings, has_disk, start};
 
-const CASE: &str = "slow disks: each sync takes 10 ms longer";
+const TABLE: &str = "Slow disks";
+const CASE: &str = "each sync takes 10 ms longer";
 const SYNC_DELAY_MS: u32 = 10;
 /// Puts per second on each member, and as many reads.
 const RATE: u64 = 200;
@@ -19,16 +20,17 @@ const VALUE_BYTES: usize = 2 << 10;
 const WARM_UP: Duration = Duration::from_secs(2);
 const PERIOD_S: f64 = 20.0;
 
-/// Returns p50 and p99 of the puts and of the reads in milliseconds, each of the member where it is highest.
-pub(super) fn measure(settings: &Settings) -> Outcome<Table<4>> {
-    let mut table = Table::new();
-    measure_rounds(settings, &mut table, (CASE, DiskKind::Slow), |binary| {
-        measure_once(settings, binary)
-    })?;
-    Ok(table)
+pub(super) fn measure(settings: &Settings, results: &mut Results) -> Outcome<()> {
+    if has_disk(CASE, DiskKind::Slow) {
+        settings.measure_rounds(results, TABLE, CASE, |binary| {
+            measure_once(settings, binary)
+        })?;
+    }
+    Ok(())
 }
 
-fn measure_once(settings: &Settings, binary: &Binary) -> Outcome<[f64; 4]> {
+/// Returns p50 and p99 of the puts and of the reads, each of the member where it is highest.
+fn measure_once(settings: &Settings, binary: &Binary) -> Outcome<Vec<(&'static str, f64)>> {
     let cluster = start(binary, DiskKind::Slow)?;
     cluster.wait_leader()?;
     let (mut puts, mut reads) = (Vec::new(), Vec::new());
@@ -52,7 +54,12 @@ fn measure_once(settings: &Settings, binary: &Binary) -> Outcome<[f64; 4]> {
     }
     sleep(settings.period(PERIOD_S));
     let ([put_p50, put_p99], [read_p50, read_p99]) = (latencies(&puts)?, latencies(&reads)?);
-    Ok([put_p50, put_p99, read_p50, read_p99])
+    Ok(vec![
+        ("p50 of puts ms", put_p50),
+        ("p99 of puts ms", put_p99),
+        ("p50 of reads ms", read_p50),
+        ("p99 of reads ms", read_p99),
+    ])
 }
 
 /// Returns the highest p50 and p99 of these loads. Fails if a call has failed, because it would not count.

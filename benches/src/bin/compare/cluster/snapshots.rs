@@ -10,58 +10,33 @@ use quorate_integration_tests::cluster::{Cluster, DiskKind, Place};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use tempfile::TempDir;
 
-use super::{
-    Outcome, Settings, Table, endpoints, finish_tool, number_after, run_tool, start, start_tool,
-};
+use super::{Outcome, Results, Settings, start};
+use crate::tool::{self, Tool};
 
 /// Arguments of the puts that the follower misses.
 const MISSED_PUTS: &str = "--clients 500 --conns 100 put --key-size 32 --val-size 256 --key-space-size 1000000 --sequential-keys --total {n}";
 const MISSED_KEYS: u64 = 1_000_000;
 /// Keys that the follower misses the second time: more entries than the servers keep in their logs for a follower.
 const MISSED_AGAIN: u64 = 100_000;
-const CATCH_UP: &str = "a follower catches up by snapshot";
+const TABLE: &str = "Snapshots";
 /// Flag for a directory on another disk. With it the follower has its data there, and a processor of its own.
 pub(super) const FOLLOWER_DISK_FLAG: &str = "--apart";
-/// Longest time for catching up.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
+/// Time after which a follower has failed to catch up.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 const PUTS: &str = "--clients 10 --conns 10 put --rate 1000 --key-size 32 --val-size 256 --key-space-size 100000 --total {n}";
-/// Number of puts in one measurement, which last 20 seconds.
+/// Number of puts in one measurement, which last 20 seconds at scale 1.
 const PUTS_COUNT: u64 = 20_000;
 
-/// Measures the seconds that a follower needs to catch up, and p50 and p99 of puts at a steady rate. The puts run
-/// alone, while clients take one snapshot after the other, and while a follower catches up.
-pub(super) fn measure(settings: &Settings) -> Outcome<(Table<1>, Table<2>)> {
-    let (mut times, mut latencies) = (Table::new(), Table::new());
-    if !settings.wants(CATCH_UP) {
-        return Ok((times, latencies));
-    }
-    for round in 0..settings.rounds {
-        for (name, binary) in &settings.servers {
-            let ([seconds, during_puts], puts) = measure_one(settings, binary)?;
-            eprintln!(
-                "{CATCH_UP}, round {round}, {name}: {seconds:.2} s, {during_puts:.2} s beside puts, puts {puts:?}"
-            );
-            let keys = settings.scaled(MISSED_KEYS);
-            for (what, seconds) in [
-                (format!("{CATCH_UP}, {keys} keys behind"), seconds),
-                (format!("{CATCH_UP}, beside 1,000 puts/s"), during_puts),
-            ] {
-                times.entry((what, *name)).or_default().push([seconds]);
-            }
-            for (what, figures) in puts {
-                let row = (what.to_owned(), *name);
-                latencies.entry(row).or_default().push(figures);
-            }
-        }
-    }
-    Ok((times, latencies))
+pub(super) fn measure(settings: &Settings, results: &mut Results) -> Outcome<()> {
+    let case = format!("{} keys", settings.scaled(MISSED_KEYS));
+    settings.measure_rounds(results, TABLE, &case, |binary| {
+        measure_one(settings, binary)
+    })
 }
 
-/// p50 and p99 of puts in milliseconds, each with the work that ran at the same time.
-type Puts = [(&'static str, [f64; 2]); 3];
-
-/// Returns the seconds of catching up, alone and during puts, and the latencies of puts.
-fn measure_one(settings: &Settings, binary: &Binary) -> Outcome<([f64; 2], Puts)> {
+/// Measures the time that a follower needs to catch up, and the p99 of puts at a steady rate. The puts run alone, while clients
+/// take one snapshot after the other, and while a follower catches up.
+fn measure_one(settings: &Settings, binary: &Binary) -> Outcome<Vec<(&'static str, f64)>> {
     let disk = settings
         .given(FOLLOWER_DISK_FLAG)
         .map(TempDir::new_in)
@@ -82,7 +57,10 @@ fn measure_one(settings: &Settings, binary: &Binary) -> Outcome<([f64; 2], Puts)
     let goal = write_without_follower(settings, &mut cluster, follower, MISSED_KEYS)?;
     let begun = Instant::now();
     processors.start_follower(&mut cluster, follower)?;
-    let seconds = wait_for_revision(&cluster, follower, goal, begun)?;
+    let seconds = wait_for_revision(&cluster, follower, goal, begun);
+    if seconds.is_infinite() {
+        return Ok(vec![("Catch-up s", seconds)]);
+    }
 
     run_puts(settings, &cluster, |_| Ok(()))?;
     let alone = run_puts(settings, &cluster, |_| Ok(()))?;
@@ -103,18 +81,15 @@ fn measure_one(settings: &Settings, binary: &Binary) -> Outcome<([f64; 2], Puts)
         }
         Ok(())
     })?;
-    let during_puts = match caught_up {
-        Some(seconds) => seconds,
-        None => wait_for_revision(&cluster, follower, goal, begun)?,
-    };
-    Ok((
-        [seconds, during_puts],
-        [
-            ("alone", alone),
-            ("while clients take snapshots", during_backups),
-            ("while a follower catches up by snapshot", catching_up),
-        ],
-    ))
+    let during_puts =
+        caught_up.unwrap_or_else(|| wait_for_revision(&cluster, follower, goal, begun));
+    Ok(vec![
+        ("Catch-up s", seconds),
+        ("Catch-up during puts s", during_puts),
+        ("p99 of puts ms", alone),
+        ("p99 during client snapshots ms", during_backups),
+        ("p99 during a catch-up ms", catching_up),
+    ])
 }
 
 /// Processors for the follower, and processors for all other processes.
@@ -185,7 +160,7 @@ fn write_without_follower(
     }
     cluster.kill(follower)?;
     let others = endpoints(cluster, &cluster.running());
-    run_tool(settings, &others, MISSED_PUTS, settings.scaled(keys))?;
+    tool_for(settings, &others).run(MISSED_PUTS, settings.scaled(keys))?;
     let status = cluster.status(cluster.wait_leader()?)?;
     Ok(status.header.unwrap_or_default().revision)
 }
@@ -196,38 +171,41 @@ fn has_revision(cluster: &Cluster, place: Place, revision: i64) -> bool {
     status.is_ok_and(|s| s.header.is_some_and(|h| h.revision >= revision))
 }
 
-/// Waits until a member has reached a revision. Returns the seconds since `begun`.
-fn wait_for_revision(
-    cluster: &Cluster,
-    place: Place,
-    revision: i64,
-    begun: Instant,
-) -> Outcome<f64> {
+/// Waits until a member has reached a revision. Returns the seconds since `begun`, or infinity if it fails.
+fn wait_for_revision(cluster: &Cluster, place: Place, revision: i64, begun: Instant) -> f64 {
     while !has_revision(cluster, place, revision) {
         if begun.elapsed() > CATCH_UP_TIMEOUT {
-            return Err("the follower does not catch up".into());
+            return f64::INFINITY;
         }
         sleep(Duration::from_millis(5));
     }
-    Ok(begun.elapsed().as_secs_f64())
+    begun.elapsed().as_secs_f64()
 }
 
-/// Puts at a steady rate, and calls `meanwhile` repeatedly until the puts are done. Returns p50 and p99 in
-/// milliseconds.
+/// Puts at a steady rate, and calls `meanwhile` repeatedly until the puts are done. Returns the p99 in milliseconds.
 fn run_puts(
     settings: &Settings,
     cluster: &Cluster,
     mut meanwhile: impl FnMut(&Cluster) -> Outcome<()>,
-) -> Outcome<[f64; 2]> {
+) -> Outcome<f64> {
     let leader = endpoints(cluster, &[cluster.wait_leader()?]);
-    let mut tool = start_tool(settings, &leader, PUTS, PUTS_COUNT)?;
+    let mut tool = tool_for(settings, &leader).start(PUTS, settings.scaled(PUTS_COUNT))?;
     while tool.try_wait()?.is_none() {
         meanwhile(cluster)?;
         sleep(Duration::from_millis(5));
     }
-    let output = finish_tool(tool)?;
-    Ok([
-        number_after(&output, "50% in") * 1e3,
-        number_after(&output, "99% in") * 1e3,
-    ])
+    Ok(tool::finish(tool)?.p99_ms)
+}
+
+fn tool_for<'a>(settings: &'a Settings, endpoints: &'a str) -> Tool<'a> {
+    Tool {
+        settings,
+        endpoints,
+        tls: None,
+    }
+}
+
+fn endpoints(cluster: &Cluster, places: &[Place]) -> String {
+    let of = |place: &Place| cluster.member(*place).endpoint();
+    places.iter().map(of).collect::<Vec<_>>().join(",")
 }

@@ -1,43 +1,50 @@
-//! The data sets, and their updates.
+//! The data sets, their updates, and reads of them.
 use std::ops::Range;
 
 use quorate_benches::requests::{self, Requests};
-use quorate_benches::scaled;
+use quorate_benches::{Outcome, Server, scaled};
 use quorate_integration_tests::Random;
 use quorate_proto::etcdserverpb::request_op::Request;
-use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
+use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest};
 
+use crate::scale::client::{Client, complete};
+
+/// Prefix of the keys that another client writes.
+pub(super) const OTHER_PREFIX: &str = "other/";
+const PAGE_KEYS: i64 = 10_000;
 /// A prime above the number of keys. Its multiples visit them in a scattered order.
 const STRIDE: u64 = 2_654_435_761;
 
 /// Keys of one kind: prefix, number, sizes of the values, and percentage of the updates.
 type Kind = (&'static str, u64, Range<u64>, u64);
 
-pub(super) struct Case {
+pub(crate) struct Case {
     pub(super) name: &'static str,
     kinds: &'static [Kind],
     /// Updates between two compactions.
     updates: u64,
     puts_per_txn: u64,
-    pub(super) clients: u64,
+    clients: u64,
 }
 
-pub(super) static CASES: [Case; 3] = [
-    Case {
-        name: "kubernetes",
-        kinds: &[
-            ("pods/", 30_000, 3_000..7_000, 20),
-            ("events/", 60_000, 400..900, 20),
-            ("leases/", 600, 450..500, 50),
-            ("nodes/", 600, 8_000..12_000, 10),
-            ("secrets/", 4_800, 5_000..15_000, 0),
-            ("replicasets/", 18_000, 1_000..4_000, 0),
-        ],
-        updates: 10_000,
-        puts_per_txn: 2,
-        clients: 64,
-    },
-    Case {
+pub(crate) static KUBERNETES: Case = Case {
+    name: "kubernetes",
+    kinds: &[
+        ("pods/", 30_000, 3_000..7_000, 20),
+        ("events/", 60_000, 400..900, 20),
+        ("leases/", 600, 450..500, 50),
+        ("nodes/", 600, 8_000..12_000, 10),
+        ("secrets/", 4_800, 5_000..15_000, 0),
+        ("replicasets/", 18_000, 1_000..4_000, 0),
+    ],
+    updates: 10_000,
+    puts_per_txn: 2,
+    clients: 64,
+};
+
+pub(super) static CASES: [&Case; 3] = [
+    &KUBERNETES,
+    &Case {
         name: "single-writer",
         kinds: &[
             ("objects/", 2_000, 2_000..13_000, 35),
@@ -48,7 +55,7 @@ pub(super) static CASES: [Case; 3] = [
         puts_per_txn: 1,
         clients: 1,
     },
-    Case {
+    &Case {
         name: "small-values",
         kinds: &[("items/", 200_000, 100..400, 100)],
         updates: 10_000,
@@ -58,21 +65,83 @@ pub(super) static CASES: [Case; 3] = [
 ];
 
 impl Case {
-    pub(super) fn keys(&self, scale: f64) -> u64 {
+    fn keys(&self, scale: f64) -> u64 {
         self.kinds.iter().map(|kind| scaled(kind.1, scale)).sum()
     }
 
-    /// Returns the transactions that write each key, and their number.
-    pub(super) fn fill(&'static self, scale: f64) -> (Requests, u64) {
-        let keys = self.keys(scale);
-        self.transactions(keys, move |number| {
-            let (kind, key) = self.kind_at(number * STRIDE % keys, |kind| scaled(kind.1, scale));
-            put(kind, key, &mut Random::new(number))
+    /// Returns the kind and the number of a key. Consecutive numbers give keys that lie far apart.
+    fn scattered(&self, number: u64, scale: f64) -> (&Kind, u64) {
+        self.kind_at(number * STRIDE % self.keys(scale), |kind| {
+            scaled(kind.1, scale)
         })
     }
 
+    /// Writes each key.
+    pub(crate) fn fill(&'static self, server: &Server, scale: f64) -> Outcome<()> {
+        let (requests, count) = self.transactions(self.keys(scale), move |number| {
+            let (kind, key) = self.scattered(number, scale);
+            put(kind, key, &mut Random::new(number))
+        });
+        complete(server, requests, count, 64).map(drop)
+    }
+
+    /// Makes the updates of some rounds. Like Kubernetes, it compacts after each, and keeps the history of one round.
+    pub(crate) fn age(
+        &'static self,
+        server: &Server,
+        rounds: Range<u64>,
+        scale: f64,
+    ) -> Outcome<()> {
+        let client = Client::connect(server)?;
+        for round in rounds {
+            let revision = client.status()?.header.unwrap_or_default().revision;
+            let (requests, count) = self.round(round, scale);
+            complete(server, requests, count, self.clients)?;
+            client.compact(revision)?;
+        }
+        Ok(())
+    }
+
+    /// Returns reads of random keys.
+    pub(crate) fn gets(&'static self, scale: f64) -> Requests {
+        Requests::new("KV/Range", move |number| {
+            let any = Random::new(number).below(self.keys(scale));
+            let ((prefix, ..), key) = self.scattered(any, scale);
+            RangeRequest {
+                key: requests::key(prefix, key).into(),
+                ..RangeRequest::default()
+            }
+        })
+    }
+
+    /// Reads all keys in pages, and fails if some are missing.
+    pub(crate) fn list(&self, server: &Server, scale: f64) -> Outcome<()> {
+        let (client, mut from, mut keys) = (Client::connect(server)?, Some(vec![0]), 0);
+        while let Some(key) = from.take() {
+            let request = RangeRequest {
+                key: key.into(),
+                range_end: "\0".into(),
+                limit: PAGE_KEYS,
+                ..RangeRequest::default()
+            };
+            client.call("KV/Range", request, |page: RangeResponse| {
+                let own = page
+                    .kvs
+                    .iter()
+                    .filter(|kv| !kv.key.starts_with(OTHER_PREFIX.as_bytes()));
+                keys += own.count() as u64;
+                let last = page.kvs.last().filter(|_| page.more);
+                from = last.map(|last| [&last.key[..], &[0]].concat());
+            })?;
+        }
+        match self.keys(scale) {
+            expected if expected == keys => Ok(()),
+            expected => Err(format!("the list has {keys} of {expected} keys").into()),
+        }
+    }
+
     /// Returns the transactions of one round, and their number.
-    pub(super) fn round(&'static self, round: u64, scale: f64) -> (Requests, u64) {
+    fn round(&'static self, round: u64, scale: f64) -> (Requests, u64) {
         self.transactions(scaled(self.updates, scale), move |number| {
             let random = &mut Random::new(round << 32 | number);
             let (kind, _) = self.kind_at(random.below(100), |kind| kind.3);

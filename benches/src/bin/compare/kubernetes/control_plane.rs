@@ -1,4 +1,4 @@
-//! Five API servers, with the calls and watches that they have in Kubernetes.
+//! Five API servers, with the calls and watches that they have in Kubernetes 1.38.
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -12,12 +12,13 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::response_op::Response;
-use quorate_proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::prost::Message;
 use tokio::task::{JoinSet, spawn_local};
 
 use super::Size;
-use super::objects::{Objects, RESOURCES, key, object_key, range_of, sent_us};
+use super::objects::{Objects, RESOURCES, key, object_key, range_of, resource_of, sent_us};
+use super::watch_cache::WatchCache;
 
 const API_SERVERS: usize = 5;
 const LEASE_BYTES: usize = 500;
@@ -36,6 +37,7 @@ pub(crate) const COMPACTION_S: u64 = 300;
 #[derive(Default)]
 pub(crate) struct Samples {
     pub(crate) writes_ms: Vec<f64>,
+    pub(crate) gets_ms: Vec<f64>,
     pub(crate) events_ms: Vec<f64>,
     pub(crate) failed: u64,
 }
@@ -54,6 +56,8 @@ pub(crate) struct ControlPlane {
     size: Size,
     objects: Objects,
     clients: Vec<Client>,
+    /// For each API server, one for each of the [`RESOURCES`].
+    caches: Vec<[WatchCache; RESOURCES.len()]>,
     begun: Instant,
     /// Revisions of the keys, as the API servers know them.
     revisions: RefCell<BTreeMap<Vec<u8>, i64>>,
@@ -93,6 +97,7 @@ impl ControlPlane {
         Ok(Rc::new(Self {
             size,
             objects: Objects::new(size.are_mostly_small),
+            caches: clients.iter().map(|_| Default::default()).collect(),
             clients,
             begun: Instant::now(),
             revisions: RefCell::default(),
@@ -182,7 +187,11 @@ impl ControlPlane {
         let watches = self
             .clients
             .iter()
-            .flat_map(|client| RESOURCES.map(|resource| self.watch(client, resource)));
+            .zip(&self.caches)
+            .flat_map(|(client, caches)| {
+                let each = RESOURCES.into_iter().zip(caches);
+                each.map(|(resource, cache)| cache.run(client, resource, |kv| self.note_event(kv)))
+            });
         try_join(try_join_all(watches), self.grant_leases())
             .await
             .map(drop)
@@ -230,12 +239,7 @@ impl ControlPlane {
                 )
                 .await
             }
-            Kind::Get => {
-                let request = get(&object_key(object * 31 % self.size.objects));
-                self.call(number, "KV/Range", request)
-                    .await
-                    .map(drop::<pb::RangeResponse>)
-            }
+            Kind::Get => self.read_from_cache(number, object).await,
             Kind::Page => self.list_page(number).await,
         }
     }
@@ -277,6 +281,20 @@ impl ControlPlane {
         Ok(())
     }
 
+    /// Reads the current revision, and waits until the cache that has an object has reached it.
+    async fn read_from_cache(&self, number: u64, object: u64) -> Outcome<()> {
+        let (resource, sent_us) = (resource_of(object), self.now_us());
+        let (prefix, _) = range_of(RESOURCES[resource]);
+        let current: pb::RangeResponse = self.call(number, "KV/Range", get(&prefix)).await?;
+        let cache = &self.caches[usize::try_from(number)? % API_SERVERS][resource];
+        cache
+            .reach(current.header.unwrap_or_default().revision)
+            .await?;
+        let ms = (self.now_us() - sent_us) as f64 / 1e3;
+        self.samples.borrow_mut().gets_ms.push(ms);
+        Ok(())
+    }
+
     /// Reads the next page of the pods. After the last one the list begins again.
     async fn list_page(&self, number: u64) -> Outcome<()> {
         let (first, end) = range_of("pods");
@@ -305,33 +323,10 @@ impl ControlPlane {
         }
     }
 
-    async fn watch(&self, client: &Client, resource: &str) -> Outcome<()> {
-        let (key, end) = range_of(resource);
-        let create = pb::WatchCreateRequest {
-            key: key.into(),
-            range_end: end.into(),
-            prev_kv: true,
-            progress_notify: true,
-            ..Default::default()
-        };
-        let request = pb::WatchRequest {
-            request_union: Some(RequestUnion::CreateRequest(create)),
-        };
-        let opened = client
-            .stream::<_, pb::WatchResponse>("Watch/Watch", request)
-            .await;
-        let (_requests, mut responses) = opened.map_err(Failure::from)?;
-        while let Some(response) = responses.message().await.map_err(Failure::from)? {
-            let times = response
-                .events
-                .iter()
-                .filter_map(|event| sent_us(&event.kv.as_ref()?.value));
-            let latencies = times
-                .filter(|us| *us > 0)
-                .map(|us| self.now_us().saturating_sub(us) as f64 / 1e3);
-            self.samples.borrow_mut().events_ms.extend(latencies);
-        }
-        Err("a watch has ended".into())
+    fn note_event(&self, kv: &KeyValue) {
+        let sent_us = sent_us(&kv.value).filter(|us| *us > 0);
+        let ms = sent_us.map(|us| self.now_us().saturating_sub(us) as f64 / 1e3);
+        self.samples.borrow_mut().events_ms.extend(ms);
     }
 
     pub(crate) async fn compact(&self, revision: i64) {

@@ -2,17 +2,17 @@
 //!
 //! ```text
 //! compare kubernetes --quorate PATH --etcd PATH [--server quorate|etcd] [--only idle|small|large|beyond] [--seconds 300]
-//!                    [--scale 1.0] [--rate 1.0] [--data DIR] [--picture FILE]
+//!                    [--scale 1.0] [--rate 1.0] [--data DIR] [--rounds 3]
 //! ```
 //!
 //! `--scale` multiplies the number of objects, and `--rate` that of the calls. The period of `--seconds` has one compaction.
 mod control_plane;
 mod objects;
-mod picture;
+mod watch_cache;
 
 use std::time::Duration;
 
-use quorate_benches::{Outcome, Server, ServerOptions, Settings, Usage, machine, runtime};
+use quorate_benches::{Outcome, Results, Server, ServerOptions, Settings, Usage, machine, runtime};
 use quorate_integration_tests::Authority;
 use tokio::task::LocalSet;
 use tokio::time::sleep;
@@ -81,24 +81,11 @@ const CASES: [(&str, Option<Size>); 4] = [
     ("beyond", Some(BEYOND)),
 ];
 
-/// Names of the figures, with their units.
-const FIGURES: [(&str, &str); 9] = [
-    ("CPU", "ms/s"),
-    ("wake-ups", "/s"),
-    ("resident memory", "MB"),
-    ("anonymous memory", "MB"),
-    ("written to disk", "GB/day"),
-    ("p99 of writes", "ms"),
-    ("p99 of events", "ms"),
-    ("restart", "s"),
-    ("failed calls", "count"),
-];
-type Figures = [f64; FIGURES.len()];
-
+pub(crate) const TABLE: &str = "Kubernetes";
 const DAY_S: f64 = 86_400.0;
 
 pub(crate) fn main() -> Outcome<()> {
-    let settings = Settings::parse(&["--server", "--data", "--seconds", "--rate", "--picture"])?;
+    let settings = Settings::parse(&["--server", "--data", "--seconds", "--rate"])?;
     let period = Duration::from_secs(
         settings
             .text("--seconds")
@@ -108,42 +95,36 @@ pub(crate) fn main() -> Outcome<()> {
     let dir = tempfile::tempdir()?;
     let tls = Authority::create(dir.path())?.issue_with("member", "member", |_| {})?;
     machine::catch_interrupts()?;
+    let mut results = Results::default();
     for (case, size) in CASES.into_iter().filter(|(case, _)| settings.wants(case)) {
         let size = size.map(|size| Size {
             objects: settings.scaled(size.objects),
             ..size.at_rate(rate)
         });
-        let mut columns = Vec::new();
-        for (name, binary) in &settings.servers {
-            if case != "beyond" || *name == "quorate" {
-                let options = ServerOptions {
-                    tls: Some(tls.clone()),
-                    quota_bytes: 64 << 30,
-                    ..ServerOptions::new(binary.path(), &settings.data_parent())?
-                };
-                let members = Server::start_cluster(&options, 3)?;
-                columns.push(measure(&members, size, period)?);
+        settings.measure_rounds(&mut results, TABLE, case, |binary| {
+            if case == "beyond"
+                && (settings.servers.iter())
+                    .any(|(name, etcd)| *name == "etcd" && etcd.path() == binary.path())
+            {
+                return Ok(Vec::new());
             }
-        }
-        print_table(case, &columns);
-        if let (Some(path), "small", [ours, theirs]) =
-            (settings.given("--picture"), case, &columns[..])
-        {
-            let rows = [0, 2, 3, 4, 5, 6].map(|at| (FIGURES[at].0, ours[at] / theirs[at]));
-            std::fs::write(
-                path,
-                picture::svg(
-                    "A member under a small Kubernetes: Quorate (blue) as a share of etcd (orange)",
-                    &rows,
-                ),
-            )?;
-        }
+            let options = ServerOptions {
+                tls: Some(tls.clone()),
+                quota_bytes: 64 << 30,
+                ..ServerOptions::new(binary.path(), &settings.data_parent())?
+            };
+            measure(&Server::start_cluster(&options, 3)?, size, period)
+        })?;
     }
-    Ok(())
+    settings.publish(&results)
 }
 
 /// Returns the mean figures of a member in a period, and the time of a restart after it.
-fn measure(members: &[Server], size: Option<Size>, period: Duration) -> Outcome<Figures> {
+fn measure(
+    members: &[Server],
+    size: Option<Size>,
+    period: Duration,
+) -> Outcome<Vec<(&'static str, f64)>> {
     let run = async {
         match size {
             Some(size) => under_load(members, size, period).await,
@@ -159,16 +140,29 @@ fn measure(members: &[Server], size: Option<Size>, period: Duration) -> Outcome<
         |figure: fn(&Usage) -> f64| usages.iter().map(figure).sum::<f64>() / usages.len() as f64;
     let seconds = period.as_secs_f64();
     members[0].terminate()?;
-    Ok([
-        mean(|usage| usage.cpu_us) / 1e3 / seconds,
-        mean(|usage| usage.wake_ups) / seconds,
-        mean(|usage| usage.resident_bytes) / 1e6,
-        mean(|usage| usage.anonymous_bytes) / 1e6,
-        mean(|usage| usage.written_bytes) / 1e9 / seconds * DAY_S,
-        p99(&mut samples.writes_ms),
-        p99(&mut samples.events_ms),
-        members[0].start_again()?.as_secs_f64(),
-        samples.failed as f64,
+    Ok(vec![
+        ("CPU ms/s", mean(|usage| usage.cpu_us) / 1e3 / seconds),
+        ("Wake-ups /s", mean(|usage| usage.wake_ups) / seconds),
+        (
+            "Resident memory MB",
+            mean(|usage| usage.resident_bytes) / 1e6,
+        ),
+        (
+            "Anonymous memory MB",
+            mean(|usage| usage.anonymous_bytes) / 1e6,
+        ),
+        (
+            "Written GB/day",
+            mean(|usage| usage.written_bytes) / 1e9 / seconds * DAY_S,
+        ),
+        ("Restart s", members[0].start_again()?.as_secs_f64()),
+        ("p99 of writes ms", p99(&mut samples.writes_ms)),
+        ("p99 of gets ms", p99(&mut samples.gets_ms)),
+        ("p99 of events ms", p99(&mut samples.events_ms)),
+        (
+            "Failed calls",
+            size.map_or(f64::NAN, |_| samples.failed as f64),
+        ),
     ])
 }
 
@@ -196,20 +190,10 @@ async fn usages_during(
     period: Duration,
     work: impl Future<Output = ()>,
 ) -> Outcome<Vec<Usage>> {
-    let usages = || {
-        members
-            .iter()
-            .map(Server::usage)
-            .collect::<Outcome<Vec<_>>>()
-    };
     sleep((period / 4).min(Duration::from_secs(15))).await;
-    let before = usages()?;
+    let before = Usage::of_all(members)?;
     tokio::join!(work, sleep(period));
-    Ok(usages()?
-        .into_iter()
-        .zip(before)
-        .map(|(after, before)| after.since(before))
-        .collect())
+    Usage::of_all_since(members, &before)
 }
 
 fn p99(values: &mut [f64]) -> f64 {
@@ -218,19 +202,4 @@ fn p99(values: &mut [f64]) -> f64 {
         .get(values.len() * 99 / 100)
         .copied()
         .unwrap_or(f64::NAN)
-}
-
-fn print_table(case: &str, columns: &[Figures]) {
-    println!("| {case} | a member | ratio |\n|---|---|---|");
-    for (at, (name, unit)) in FIGURES.iter().enumerate() {
-        let values = Vec::from_iter(columns.iter().map(|figures| figures[at]));
-        let cells = Vec::from_iter(values.iter().map(|value| format!("{value:.2}")));
-        let ratio = match values[..] {
-            [ours, theirs] if theirs > 0.0 => format!("{:.2}x", ours / theirs),
-            _ => String::new(),
-        };
-        if values.iter().all(|value| value.is_finite()) {
-            println!("| {name}, {unit} | {} | {ratio} |", cells.join(" / "));
-        }
-    }
 }

@@ -86,8 +86,13 @@ pub(crate) fn key(resource: &str, number: u64) -> Vec<u8> {
     .into_bytes()
 }
 
+/// Returns the position of an object's resource in [`RESOURCES`].
+pub(crate) fn resource_of(number: u64) -> usize {
+    2 + (number % 6) as usize
+}
+
 pub(crate) fn object_key(number: u64) -> Vec<u8> {
-    key(RESOURCES[2 + (number % 6) as usize], number)
+    key(RESOURCES[resource_of(number)], number)
 }
 
 /// Returns the first key of a resource, and the first one after it.

@@ -1,6 +1,7 @@
 //! Cases of the comparison, as arguments of the load generator.
 
 use super::own_loads::{self, OwnLoad};
+use crate::tool::ONE_KEY;
 
 /// Generator of a load.
 pub(crate) enum Load {
@@ -19,8 +20,6 @@ pub(crate) struct Case {
     /// Arguments of a load that runs first and is not measured; may be empty.
     pub(crate) before: &'static str,
     pub(crate) operations: u64,
-    /// True if the last summary in the tool's output counts, and not the first.
-    pub(crate) last_summary: bool,
     /// Number of operations that each operation of the load counts as in the CPU time per operation.
     pub(crate) per: u64,
 }
@@ -34,17 +33,15 @@ pub(crate) const CASES: &[Case] = &[
         ),
         before: "",
         operations: 4_000,
-        last_summary: false,
         per: 1,
     },
     Case {
-        name: "put, 1000 clients on 100 connections, 256 B",
+        name: "put, 1,000 clients, 256 B",
         load: Load::Tool(
             "--clients 1000 --conns 100 put --key-size 32 --val-size 256 --key-space-size 100000 --total {n}",
         ),
         before: "",
         operations: 100_000,
-        last_summary: false,
         per: 1,
     },
     Case {
@@ -54,7 +51,6 @@ pub(crate) const CASES: &[Case] = &[
         ),
         before: "",
         operations: 40_000,
-        last_summary: false,
         per: 1,
     },
     Case {
@@ -64,7 +60,6 @@ pub(crate) const CASES: &[Case] = &[
         ),
         before: "",
         operations: 15_000,
-        last_summary: false,
         per: 1,
     },
     Case {
@@ -74,7 +69,6 @@ pub(crate) const CASES: &[Case] = &[
         ),
         before: "",
         operations: 2_000,
-        last_summary: false,
         per: 1,
     },
     Case {
@@ -84,31 +78,27 @@ pub(crate) const CASES: &[Case] = &[
         ),
         before: "",
         operations: 10_000,
-        last_summary: false,
         per: 1,
     },
     Case {
-        name: "range one key, serializable, 1000/100",
+        name: "serializable reads, 1,000 clients",
         load: Load::Tool("--clients 1000 --conns 100 range {key} --consistency s --total {n}"),
-        before: "--clients 1 --conns 1 put --key-size 1 --key-space-size 2 --sequential-keys --val-size 256 --total 2",
+        before: ONE_KEY,
         operations: 150_000,
-        last_summary: false,
         per: 1,
     },
     Case {
-        name: "range one key, linearizable, 1000/100",
+        name: "linearizable reads, 1,000 clients",
         load: Load::Tool("--clients 1000 --conns 100 range {key} --consistency l --total {n}"),
-        before: "--clients 1 --conns 1 put --key-size 1 --key-space-size 2 --sequential-keys --val-size 256 --total 2",
+        before: ONE_KEY,
         operations: 150_000,
-        last_summary: false,
         per: 1,
     },
     Case {
-        name: "range one key, linearizable, 1 client",
+        name: "linearizable reads, 1 client",
         load: Load::Tool("--clients 1 --conns 1 range {key} --consistency l --total {n}"),
-        before: "--clients 1 --conns 1 put --key-size 1 --key-space-size 2 --sequential-keys --val-size 256 --total 2",
+        before: ONE_KEY,
         operations: 10_000,
-        last_summary: false,
         per: 1,
     },
     Case {
@@ -116,7 +106,6 @@ pub(crate) const CASES: &[Case] = &[
         load: Load::Own(own_loads::new_connections),
         before: "",
         operations: 6_000,
-        last_summary: false,
         per: 1,
     },
     Case {
@@ -124,15 +113,13 @@ pub(crate) const CASES: &[Case] = &[
         load: Load::Own(own_loads::gateway_puts),
         before: "",
         operations: 40_000,
-        last_summary: false,
         per: 1,
     },
     Case {
-        name: "put, 1,000/s, 10,000 stalled connections",
+        name: "put, 1,000/s",
         load: Load::WithAndWithoutStalled(own_loads::paced_puts),
         before: "",
         operations: 1_500,
-        last_summary: false,
         per: 1,
     },
     Case {
@@ -142,17 +129,15 @@ pub(crate) const CASES: &[Case] = &[
         ),
         before: "--clients 64 --conns 16 put --key-size 32 --val-size 1024 --key-space-size 10500 --total 32000",
         operations: 60,
-        last_summary: false,
         per: 1,
     },
     Case {
-        name: "watch, 1000 watchers of one key, events",
+        name: "1,000 watchers of one key",
         load: Load::Tool(
             "--clients 16 --conns 16 watch --streams 10 --watch-per-stream 100 --watched-key-total 1 --put-total {n}",
         ),
         before: "",
         operations: 3_000,
-        last_summary: true,
         per: 1_000,
     },
     Case {
@@ -160,15 +145,13 @@ pub(crate) const CASES: &[Case] = &[
         load: Load::Tool("--clients 1 --conns 1 watch-latency --put-rate 500 --put-total {n}"),
         before: "",
         operations: 3_000,
-        last_summary: true,
         per: 1,
     },
     Case {
-        name: "lease keep-alive, 1000/100",
+        name: "lease renewals, 1,000 clients",
         load: Load::Tool("--clients 1000 --conns 100 lease-keepalive --total {n}"),
         before: "",
         operations: 100_000,
-        last_summary: false,
         per: 1,
     },
     Case {
@@ -178,17 +161,15 @@ pub(crate) const CASES: &[Case] = &[
         ),
         before: "--clients 100 --conns 20 put --key-size 32 --val-size 256 --key-space-size 20000 --total 300000",
         operations: 16_000,
-        last_summary: false,
         per: 1,
     },
     Case {
-        name: "1,000,000 puts, 500 clients, 256 B",
+        name: "put, many keys, 500 clients, 256 B",
         load: Load::Tool(
             "--clients 500 --conns 100 put --key-size 32 --val-size 256 --key-space-size 1000000 --sequential-keys --total {n}",
         ),
         before: "",
         operations: 1_000_000,
-        last_summary: false,
         per: 1,
     },
 ];

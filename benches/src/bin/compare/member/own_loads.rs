@@ -8,15 +8,15 @@ use quorate_integration_tests::Client;
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
-use super::Figures;
+use crate::tool::Speed;
 
 /// Runs this many operations, and returns their rate and latency.
-pub(crate) type OwnLoad = fn(&Server, u64) -> Outcome<Figures>;
+pub(crate) type OwnLoad = fn(&Server, u64) -> Outcome<Speed>;
 
 type HttpStream = BufReader<Box<dyn Transport>>;
 
 /// Opens a connection with a full handshake for each request of `/version`.
-pub(crate) fn new_connections(server: &Server, count: u64) -> Outcome<Figures> {
+pub(crate) fn new_connections(server: &Server, count: u64) -> Outcome<Speed> {
     let connector = http_connector(server)?;
     run(measure(vec![(); 32], count, None, async |(), _| {
         ask_version(&connector).await
@@ -37,7 +37,7 @@ async fn connect(connector: &Connector) -> Outcome<HttpStream> {
 }
 
 /// Puts values of 256 bytes as JSON over HTTP/1.1.
-pub(crate) fn gateway_puts(server: &Server, count: u64) -> Outcome<Figures> {
+pub(crate) fn gateway_puts(server: &Server, count: u64) -> Outcome<Speed> {
     let (connector, value) = (http_connector(server)?, "dmFs".repeat(85) + "dg==");
     run(async {
         let streams = try_join_all((0..64).map(|_| connect(&connector))).await?;
@@ -50,11 +50,11 @@ pub(crate) fn gateway_puts(server: &Server, count: u64) -> Outcome<Figures> {
 }
 
 /// Puts 1,000 values of 256 bytes per second over gRPC.
-pub(crate) fn paced_puts(server: &Server, count: u64) -> Outcome<Figures> {
+pub(crate) fn paced_puts(server: &Server, count: u64) -> Outcome<Speed> {
     run(put_at_pace(server, count))
 }
 
-async fn put_at_pace(server: &Server, count: u64) -> Outcome<Figures> {
+async fn put_at_pace(server: &Server, count: u64) -> Outcome<Speed> {
     let client = match server.tls() {
         Some(files) => Client::connect_tls(&server.endpoint(), files).await?,
         None => Client::connect(&server.endpoint()).await?,
@@ -71,7 +71,7 @@ async fn put_at_pace(server: &Server, count: u64) -> Outcome<Figures> {
     measure(vec![(); 64], count, Some(Duration::from_millis(1)), put).await
 }
 
-fn run(load: impl Future<Output = Outcome<Figures>>) -> Outcome<Figures> {
+fn run(load: impl Future<Output = Outcome<Speed>>) -> Outcome<Speed> {
     runtime()?.block_on(load)
 }
 
@@ -81,7 +81,7 @@ async fn measure<C>(
     count: u64,
     interval: Option<Duration>,
     operation: impl AsyncFn(&mut C, u64) -> Outcome<()>,
-) -> Outcome<Figures> {
+) -> Outcome<Speed> {
     let (next, times_ms, begun) = (Cell::new(0_u32), RefCell::new(Vec::new()), Instant::now());
     let work = async |mut client: C| -> Outcome<()> {
         while u64::from(next.get()) < count {
@@ -101,11 +101,10 @@ async fn measure<C>(
     let mut times_ms = times_ms.take();
     times_ms.sort_by(f64::total_cmp);
     let percentile = |percent: usize| times_ms.get(times_ms.len() * percent / 100).copied();
-    Ok(Figures {
+    Ok(Speed {
         rate: f64::from(next.get()) / begun.elapsed().as_secs_f64(),
         p50_ms: percentile(50).unwrap_or(f64::NAN),
         p99_ms: percentile(99).unwrap_or(f64::NAN),
-        ..Figures::default()
     })
 }
 

@@ -40,9 +40,9 @@ pub(crate) fn alternate(
     measure()?;
     let mut periods = Vec::new();
     for _ in 0..PERIODS {
-        periods.push((": without them", measure()?));
+        periods.push(("", measure()?));
         let _stalled = open(server, settings.scaled(CONNECTIONS))?;
-        periods.push((": with them", measure()?));
+        periods.push((", stalled connections", measure()?));
     }
     Ok(periods)
 }

@@ -7,7 +7,7 @@ use quorate_integration_tests::{self as tests, Failure};
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse,
-    DeleteRangeRequest, DeleteRangeResponse, WatchCreateRequest, WatchRequest,
+    DeleteRangeRequest, DeleteRangeResponse, StatusResponse, WatchCreateRequest, WatchRequest,
 };
 use quorate_proto::prost::Message;
 use tokio::runtime::Runtime;
@@ -100,6 +100,12 @@ impl<'a> Client<'a> {
             )?;
         }
         Ok(revision)
+    }
+
+    pub(crate) fn status(&self) -> Outcome<StatusResponse> {
+        let mut status = StatusResponse::default();
+        self.call("Maintenance/Status", (), |response| status = response)?;
+        Ok(status)
     }
 
     /// Compacts, and waits until the history is removed.

@@ -1,0 +1,147 @@
+//! Runs the benchmarks of `benches/README.md`, and writes their tables and pictures into that page and the README.
+//!
+//! ```text
+//! compare report --quorate PATH --etcd PATH --tool PATH [--only PART]
+//! ```
+//!
+//! The figures of each round go into `benches/results`, from which the pages are written. With `--only`, the other parts keep
+//! their figures. `quoratectl` must lie beside Quorate, and `etcdctl` and `etcdutl` beside the tool.
+mod blocks;
+mod picture;
+mod setup;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Instant;
+
+use quorate_benches::{Outcome, Results, Settings};
+
+/// Runs whose figures share a file.
+struct Part {
+    name: &'static str,
+    /// The name of a benchmark and its flags.
+    runs: &'static [&'static str],
+}
+
+const PARTS: [Part; 8] = [
+    Part {
+        name: "cluster",
+        runs: &["cluster --only Load --scale 0.3"],
+    },
+    Part {
+        name: "kubernetes",
+        runs: &[
+            "kubernetes --only idle --seconds 15 --rounds 1",
+            "kubernetes --only small --seconds 30",
+            "kubernetes --only large --seconds 30 --scale 0.025 --rate 0.25 --rounds 1",
+        ],
+    },
+    Part {
+        name: "faults",
+        runs: &[
+            "cluster --only Fault --rounds 1",
+            "cluster --only Snapshots --scale 0.15 --rounds 1",
+        ],
+    },
+    Part {
+        name: "limits",
+        runs: &["cluster --only Slow --rounds 1", "container"],
+    },
+    Part {
+        name: "endurance",
+        runs: &["endurance --scale 0.15 --pictures benches/pictures"],
+    },
+    Part {
+        name: "member",
+        runs: &["member --scale 0.2 --rounds 1"],
+    },
+    Part {
+        name: "aged",
+        runs: &["aged --scale 0.5"],
+    },
+    Part {
+        name: "backups",
+        runs: &["backups --scale 0.1"],
+    },
+];
+
+const PAGES: [&str; 2] = ["README.md", "benches/README.md"];
+const SETUP: &str = "benches/results/setup.txt";
+const PICTURE: &str = "benches/pictures/workloads.svg";
+
+pub(crate) fn main() -> Outcome<()> {
+    let (settings, begun) = (Settings::parse(&[])?, Instant::now());
+    let tool = std::path::absolute(settings.tool()?)?;
+    if settings.wants_all() {
+        fs::create_dir_all(root().join("benches/results"))?;
+        fs::write(root().join(SETUP), setup::describe(&settings)?)?;
+    }
+    for part in PARTS.iter().filter(|part| settings.wants(part.name)) {
+        let record = tempfile::NamedTempFile::new()?;
+        for run in part.runs {
+            eprintln!("after {:.0?}: {run}", begun.elapsed());
+            let mut command = Command::new(std::env::current_exe()?);
+            command.current_dir(root()).args(run.split(' '));
+            for (name, binary) in &settings.servers {
+                command.arg(format!("--{name}")).arg(binary.path());
+            }
+            let status = (command
+                .arg("--tool")
+                .arg(&tool)
+                .arg("--record")
+                .arg(record.path()))
+            .status()?;
+            if !status.success() {
+                return Err(format!("`{run}` ended with {status}").into());
+            }
+        }
+        fs::write(part.path(), fs::read(record.path())?)?;
+    }
+    for (path, text) in render()? {
+        fs::write(path, text)?;
+    }
+    eprintln!("done after {:.0?}", begun.elapsed());
+    Ok(())
+}
+
+impl Part {
+    fn path(&self) -> PathBuf {
+        root().join(format!("benches/results/{}.tsv", self.name))
+    }
+}
+
+fn root() -> &'static Path {
+    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
+}
+
+fn read(path: &Path) -> Outcome<String> {
+    Ok(fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?)
+}
+
+/// Returns the pages and the picture as the recorded figures make them.
+fn render() -> Outcome<Vec<(PathBuf, String)>> {
+    let mut results = Results::default();
+    for part in &PARTS {
+        results.read(&read(&part.path())?)?;
+    }
+    let setup = read(&root().join(SETUP))?;
+    let mut files = vec![(root().join(PICTURE), picture::svg(&results))];
+    for path in PAGES.map(|page| root().join(page)) {
+        let page = blocks::fill(&read(&path)?, &setup, &results)?;
+        files.push((path, page));
+    }
+    Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_show_the_recorded_figures() {
+        for (path, text) in render().unwrap() {
+            assert!(read(&path).unwrap() == text, "{} differs", path.display());
+        }
+    }
+}

@@ -156,10 +156,9 @@ impl Check<'_> {
         self.session.latest_base_ms = times.max().unwrap_or(0);
         self.mark_suspects(&mut catalog, source, looks_around)?;
         self.update_notes(&catalog)?;
-        let checks = &mut self.session.checks;
-        checks.compare_notes(&catalog.notes);
-        if looks_around || !checks.are_settled {
-            checks.are_settled = note_others(self.archive, source, &catalog, &mut checks.settled)?;
+        self.session.checks.compare_notes(&catalog.notes);
+        if looks_around || !self.session.checks.are_settled {
+            self.settle_others(&catalog, source)?;
         }
         self.await_put(&catalog, source, looks_around)?;
         if !catalog.bases.contains(&base) {
@@ -172,19 +171,40 @@ impl Check<'_> {
             other => other,
         };
         if looks_around || self.session.checks.needs_name {
-            self.session.checks.needs_name = self.needs_name()?;
-        }
-        if looks_around && self.session.checks.needs_name {
-            // A late object of a former writer may have extended a timeline that was settled.
-            let checks = &mut self.session.checks;
-            checks.unsettle();
-            checks.are_settled = note_others(self.archive, source, &catalog, &mut checks.settled)?;
-            self.session.checks.needs_name = self.needs_name()?;
+            self.update_needs_name(&catalog, source, looks_around)?;
         }
         match found {
             Err(error) if error.is_of_object() => Ok(Some(Finding::Unusable(error.to_string()))),
             found => found,
         }
+    }
+
+    /// Notes the other timelines that are not settled.
+    fn settle_others(
+        &mut self,
+        catalog: &TimelineCatalog,
+        source: &mut dyn Source,
+    ) -> Result<(), Error> {
+        let checks = &mut self.session.checks;
+        checks.are_settled = note_others(self.archive, source, catalog, &mut checks.settled)?;
+        Ok(())
+    }
+
+    /// Finds out whether a restore needs a name. If so, a check that `looks_around` notes all other timelines again, because a late
+    /// object of a former writer may have extended one that was settled.
+    fn update_needs_name(
+        &mut self,
+        catalog: &TimelineCatalog,
+        source: &mut dyn Source,
+        looks_around: bool,
+    ) -> Result<(), Error> {
+        self.session.checks.needs_name = self.needs_name()?;
+        if looks_around && self.session.checks.needs_name {
+            self.session.checks.unsettle();
+            self.settle_others(catalog, source)?;
+            self.session.checks.needs_name = self.needs_name()?;
+        }
+        Ok(())
     }
 
     /// Returns true if a restore of the newest moment chooses another history, or none, because of other timelines.

@@ -9,9 +9,11 @@ const LEFT: f64 = 46.0;
 const RIGHT: f64 = 272.0;
 const TOP: f64 = 62.0;
 const BOTTOM: f64 = 246.0;
-const TEXT_COLOUR: &str = "#768390";
+pub(crate) const TEXT_COLOUR: &str = "#768390";
+pub(crate) const QUORATE_COLOUR: &str = "#2f81f7";
+pub(crate) const ETCD_COLOUR: &str = "#d9730d";
 /// Colour and dashes of each line. The dashes tell them apart without colour.
-const STYLES: [(&str, &str); 2] = [("#2f81f7", "none"), ("#d9730d", "5 3")];
+const STYLES: [(&str, &str); 2] = [(QUORATE_COLOUR, "none"), (ETCD_COLOUR, "5 3")];
 
 /// Scale of an axis.
 #[derive(Clone, Copy, PartialEq)]

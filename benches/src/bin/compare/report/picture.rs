@@ -3,6 +3,7 @@
 //! It has no background. Its colours can be read on white and on black.
 use quorate_benches::{RATE, Results, Series};
 
+use crate::chart::{ETCD_COLOUR, QUORATE_COLOUR, TEXT_COLOUR};
 use crate::{aged, backups, cluster, container, kubernetes, member};
 
 /// Tables with workloads, and their short names.
@@ -22,7 +23,6 @@ const NAME_WIDTH: f64 = 285.0;
 const FULL_WIDTH: f64 = 130.0;
 /// Largest ratio that is drawn to scale.
 const RATIO_MAX: f64 = 1.1;
-const TEXT_COLOUR: &str = "#768390";
 
 struct Row {
     name: String,
@@ -92,8 +92,8 @@ fn draw(Row { name, cpu, time }: &Row, x: f64, y: f64) -> String {
     };
     let mut elements = vec![
         text(x - 6.0, "end", name),
-        bar(1.0, r##"fill="#d9730d" opacity=".3""##),
-        bar(*cpu, r##"fill="#2f81f7""##),
+        bar(1.0, &format!(r#"fill="{ETCD_COLOUR}" opacity=".3""#)),
+        bar(*cpu, &format!(r#"fill="{QUORATE_COLOUR}""#)),
         text(x + FULL_WIDTH + 19.0, "start", &format!("{cpu:.2}x")),
     ];
     if time.is_finite() {

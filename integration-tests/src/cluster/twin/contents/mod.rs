@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
 pub(super) use self::requests::TXN_OPS_MAX;
-use self::requests::{AREAS, Area, LEASES, Requests};
+use self::requests::{AREAS, Area, LAST_WATCHED_KEY, LEASES, Requests};
 use self::watchers::Stream;
 use super::play::{CallResults, Player};
 use crate::{Client, Failure, Outcome};
@@ -224,8 +224,11 @@ impl Session<'_, '_> {
     }
 
     fn catch_up(&mut self) -> Outcome {
-        // etcd reports no progress before the first revision of each watcher.
-        self.put(AREAS[4])?;
+        let put = pb::PutRequest {
+            key: LAST_WATCHED_KEY.into(),
+            ..Default::default()
+        };
+        self.call::<_, pb::PutResponse>("KV/Put", put)?;
         for stream in &mut self.streams {
             (self.player.cluster).block_on(stream.catch_up(self.requests.revision))?;
         }

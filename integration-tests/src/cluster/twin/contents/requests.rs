@@ -12,6 +12,10 @@ pub(in crate::cluster::twin) const TXN_OPS_MAX: u64 = 4_096;
 /// Most bytes of the values in one request.
 const REQUEST_BYTES_MAX: u64 = 1_400_000;
 pub(super) const LEASES: [i64; 4] = [1, 2, -3, 1 << 62];
+/// Key of the last watcher of each stream. It lies in no area.
+pub(super) const LAST_WATCHED_KEY: &str = "contents/last";
+/// Watchers with a higher id than this never get an event.
+const ACTIVE_WATCHERS_MAX: i64 = 1_100;
 /// Numbers of keys in a range.
 const SPANS: [u64; 19] = [
     1, 2, 10, 63, 64, 65, 200, 511, 512, 513, 999, 1_000, 1_001, 1_025, 2_000, 4_097, 16_383,
@@ -238,10 +242,11 @@ impl Requests {
         }
     }
 
-    /// Returns the watchers of one stream, whose ids count from 1. Only the first few have wide ranges.
+    /// Returns the watchers of one stream, whose ids count from 1. Only the first few have wide ranges. The last one watches
+    /// [`LAST_WATCHED_KEY`].
     pub(super) fn watchers(&mut self) -> Vec<pb::WatchCreateRequest> {
         let (count, shared) = (
-            self.random.pick(&[1, 1, 3, 6, 40, 300, 1_100]),
+            self.random.pick(&[1, 1, 3, 6, 40, 300, 1_100, 5_000]),
             self.kept_revision(),
         );
         let watcher = |watch_id| {
@@ -249,9 +254,12 @@ impl Requests {
                 .random
                 .pick(&AREAS[..if watch_id <= 6 { 5 } else { 2 }]);
             let first = self.random.below(area.keys);
-            let (key, range_end) = match watch_id <= 6 {
-                true => self.span(area),
-                false => (area.key(first), area.key(first + self.random.pick(&[1, 5]))),
+            let (key, range_end) = match watch_id {
+                ..=6 => self.span(area),
+                7..=ACTIVE_WATCHERS_MAX => {
+                    (area.key(first), area.key(first + self.random.pick(&[1, 5])))
+                }
+                _ => (format!("contents/quiet/{watch_id}").into(), Bytes::new()),
             };
             let (own, filter) = (self.kept_revision(), self.random.pick(&[0, 1]));
             pb::WatchCreateRequest {
@@ -266,7 +274,13 @@ impl Requests {
                 progress_notify: false,
             }
         };
-        (1..=count).map(watcher).collect()
+        let last = pb::WatchCreateRequest {
+            key: LAST_WATCHED_KEY.into(),
+            watch_id: count + 1,
+            start_revision: shared,
+            ..Default::default()
+        };
+        (1..=count).map(watcher).chain([last]).collect()
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use prost::Message as _;
 use quorate_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::Streaming;
 
 use crate::client::Sender;
@@ -13,6 +13,10 @@ use crate::{Client, Failure, Outcome};
 
 /// Silence after which the progress is requested again. etcd drops the request while a watcher is behind.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
+/// Time for which a new stream stays unread, so that it fills up while its watchers catch up.
+const UNREAD_PER_WATCHER: Duration = Duration::from_micros(300);
+/// Silence after which the last watcher has stalled.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Time limit of creating the watchers, and of catching up.
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Watch id of a response to a progress request.
@@ -31,6 +35,10 @@ pub(super) struct Stream {
 struct Watcher {
     request: pb::WatchCreateRequest,
     events: u64,
+    /// Revision of its latest event.
+    revision: i64,
+    /// True if it has needed a progress request to get an event.
+    has_stalled: bool,
     hasher: DefaultHasher,
 }
 
@@ -44,12 +52,16 @@ impl Stream {
             request(RequestUnion::CreateRequest(watcher.clone()))
         };
         let (requests, responses) = client.stream("Watch/Watch", create(&watchers[0])).await?;
-        for watcher in &watchers[1..] {
-            requests.send(create(watcher)).await.map_err(|_| ended())?;
-        }
+        let (sender, others) = (
+            requests.clone(),
+            Vec::from_iter(watchers[1..].iter().map(create)),
+        );
+        let unread = UNREAD_PER_WATCHER.mul_f64(watchers.len() as f64);
         let unused = |request| Watcher {
             request,
             events: 0,
+            revision: 0,
+            has_stalled: false,
             hasher: DefaultHasher::new(),
         };
         let mut stream = Stream {
@@ -59,19 +71,35 @@ impl Stream {
             created: 0,
             progress: 0,
         };
-        within_limit(async {
+        // A server may stop reading requests while its responses are unread.
+        let send = async {
+            for create in others {
+                sender.send(create).await.map_err(|_| ended())?;
+            }
+            Ok(())
+        };
+        let receive = async {
+            sleep(unread).await;
             while stream.created < stream.watchers.len() {
                 stream.receive().await?;
             }
             Ok(())
-        })
-        .await?;
+        };
+        within_limit(async { tokio::try_join!(send, receive).map(drop) }).await?;
         Ok(stream)
     }
 
-    /// Reads until the server reports that it has sent all events up to a revision.
+    /// Reads until the server reports that it has sent all events up to a revision, which must have one for the last watcher.
     pub(super) async fn catch_up(&mut self, revision: i64) -> Outcome {
         within_limit(async {
+            // That event must come by itself, because any request may wake up a stream that has stalled.
+            let last = self.watchers.len() - 1;
+            while self.watchers[last].revision < revision && !self.watchers[last].has_stalled {
+                match timeout(SILENCE_MAX, self.receive()).await {
+                    Ok(received) => received?,
+                    Err(_) => self.watchers[last].has_stalled = true,
+                }
+            }
             while self.progress < revision {
                 let Ok(received) = timeout(PROGRESS_INTERVAL, self.receive()).await else {
                     let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
@@ -89,7 +117,12 @@ impl Stream {
     pub(super) fn summaries(&self) -> impl Iterator<Item = (String, String)> {
         self.watchers.iter().map(|watcher| {
             let (events, hash) = (watcher.events, watcher.hasher.finish());
-            let summary = format!("{events} events with the hash {hash:x}");
+            let stall = if watcher.has_stalled {
+                " after a stall"
+            } else {
+                ""
+            };
+            let summary = format!("{events} events with the hash {hash:x}{stall}");
             (format!("{:?}", watcher.request), summary)
         })
     }
@@ -109,6 +142,7 @@ impl Stream {
         let watcher = watcher.ok_or_else(|| Failure::new("a response has an unknown watch id"))?;
         for event in &response.events {
             watcher.events += 1;
+            watcher.revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
             watcher.hasher.write(&event.encode_to_vec());
         }
         Ok(())

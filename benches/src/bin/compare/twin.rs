@@ -96,8 +96,9 @@ fn summarize(twin: &Twin, verdicts: &[Verdict], time: Duration) -> Outcome<()> {
         verdicts.len(),
         time
     );
-    match (compared, worse) {
-        (0, 0) => Err("no step was compared".into()),
+    let is_complete = |verdict: &Verdict| verdict.compared >= verdict.shrunk.step_numbers().len();
+    match (verdicts.iter().any(is_complete), worse) {
+        (false, 0) => Err("no scenario was compared to its end".into()),
         (_, 0) => Ok(()),
         _ => Err(format!(
             "Quorate is worse than etcd; the logs are in {}",

@@ -99,13 +99,14 @@ impl Probe {
         })
     }
 
-    /// Returns the longest time that a call has taken so far, whatever its result.
+    /// Returns the longest time of a call that has ended since a moment, whatever its result.
     #[must_use]
-    pub fn slowest_call(&self) -> Duration {
+    pub fn slowest_call(&self, since: Instant) -> Duration {
         let observed = self.recorder.lock();
         let times = observed
             .samples
             .iter()
+            .filter(|sample| sample.ended >= since)
             .map(|sample| sample.ended - sample.begun);
         times.max().unwrap_or_default()
     }

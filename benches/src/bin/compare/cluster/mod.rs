@@ -62,6 +62,8 @@ pub(crate) fn main() -> Outcome<()> {
     if settings.tool.is_some() {
         loads::measure(&settings, &mut results)?;
         snapshots::measure(&settings, &mut results)?;
+    } else {
+        eprintln!("loads and snapshots are left out: they need --tool PATH");
     }
     settings.publish(&results)
 }
@@ -122,7 +124,7 @@ fn measure_gap(cluster: &mut Cluster, fault: Fault) -> Outcome<[f64; 2]> {
         Fault::StallFollower => stall(cluster, follower)?,
     }
     sleep(OBSERVED_AFTER_FAULT);
-    let slowest = probe.slowest_call();
+    let slowest = probe.slowest_call(begun);
     let times = probe.finish()?;
     let end = begun + OBSERVED_AFTER_FAULT;
     // The first gap begins at the last write before the fault.

@@ -30,7 +30,8 @@ impl Tool<'_> {
     }
 
     pub(crate) fn start(&self, args: &str, operations: u64) -> Outcome<Child> {
-        let mut command = Command::new(self.settings.tool()?);
+        let tool = self.settings.tool()?;
+        let mut command = Command::new(tool);
         if let Some(certificates) = self.tls {
             command.arg("--cacert").arg(&certificates.authority);
             command.arg("--cert").arg(&certificates.own.cert);
@@ -45,7 +46,7 @@ impl Tool<'_> {
             other => other.to_owned(),
         }));
         command.stdout(Stdio::piped()).stderr(Stdio::null());
-        Ok(command.spawn()?)
+        Ok((command.spawn()).map_err(|error| format!("{}: {error}", tool.display()))?)
     }
 }
 

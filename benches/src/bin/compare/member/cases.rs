@@ -1,5 +1,7 @@
 //! Cases of the comparison, as arguments of the load generator.
 
+use quorate_benches::RATE;
+
 use super::own_loads::{self, OwnLoad};
 use crate::tool::ONE_KEY;
 
@@ -22,6 +24,21 @@ pub(crate) struct Case {
     pub(crate) operations: u64,
     /// Number of operations that each operation of the load counts as in the CPU time per operation.
     pub(crate) per: u64,
+}
+
+impl Case {
+    /// Returns true if a figure of its load describes the server.
+    pub(crate) fn shows(&self, figure: &str) -> bool {
+        match figure {
+            // A fixed rate is in the name.
+            RATE => !self.name.contains("/s"),
+            // The tool's `watch` starts its clock after it has received a response.
+            "p50 ms" | "p99 ms" => {
+                !matches!(self.load, Load::Tool(args) if args.contains(" watch "))
+            }
+            _ => true,
+        }
+    }
 }
 
 /// All cases, in the order of the tables.

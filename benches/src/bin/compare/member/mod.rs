@@ -68,6 +68,7 @@ pub(crate) fn main() -> Outcome<()> {
             for (server, options) in &servers {
                 for (ending, mut figures) in measure(&settings, case, options.clone())? {
                     let name = format!("{}{ending}", case.name);
+                    figures.retain(|(figure, _)| case.shows(figure));
                     figures.retain(|(figure, _)| *figure != BUSIEST_THREAD || *server == "quorate");
                     eprintln!("{name}, round {round}, {server}: {figures:.2?}");
                     results.add(TABLE, &name, server, &figures);

@@ -23,6 +23,8 @@ const NAME_WIDTH: f64 = 285.0;
 const FULL_WIDTH: f64 = 130.0;
 /// Largest ratio that is drawn to scale.
 const RATIO_MAX: f64 = 1.1;
+/// Smallest ratio that is written as it is. The CPU time of a process is counted in ticks of 10 ms.
+const RATIO_MIN: f64 = 0.01;
 
 struct Row {
     name: String,
@@ -59,7 +61,7 @@ pub(super) fn svg(results: &Results) -> String {
     lines.join("\n") + "\n</svg>\n"
 }
 
-/// Returns the row of a case, if the figure is its CPU time.
+/// Returns the row of a case, if the figure is its CPU time and both servers have completed it.
 fn row(results: &Results, cpu: &Series) -> Option<Row> {
     let (_, kind) = TABLES.iter().find(|(table, _)| *table == cpu.table)?;
     let mut of_case =
@@ -69,7 +71,8 @@ fn row(results: &Results, cpu: &Series) -> Option<Row> {
         aged::TIME => Some(series.ratio()),
         _ => None,
     });
-    (cpu.figure.starts_with("CPU") && cpu.ratio().is_finite()).then(|| Row {
+    let has_failed = cpu.medians().contains(&f64::INFINITY);
+    (cpu.figure.starts_with("CPU") && cpu.ratio().is_finite() && !has_failed).then(|| Row {
         name: format!("{kind}: {}", cpu.case.replace('`', "")),
         cpu: cpu.ratio(),
         time: time.unwrap_or(f64::NAN),
@@ -90,11 +93,15 @@ fn draw(Row { name, cpu, time }: &Row, x: f64, y: f64) -> String {
             y + 9.5
         )
     };
+    let label = match *cpu < RATIO_MIN {
+        true => format!("&lt;{RATIO_MIN}x"),
+        false => format!("{cpu:.2}x"),
+    };
     let mut elements = vec![
         text(x - 6.0, "end", name),
         bar(1.0, &format!(r#"fill="{ETCD_COLOUR}" opacity=".3""#)),
         bar(*cpu, &format!(r#"fill="{QUORATE_COLOUR}""#)),
-        text(x + FULL_WIDTH + 19.0, "start", &format!("{cpu:.2}x")),
+        text(x + FULL_WIDTH + 19.0, "start", &label),
     ];
     if time.is_finite() {
         let (x, y) = (x + scaled(*time), y + 5.5);
@@ -103,4 +110,21 @@ fn draw(Row { name, cpu, time }: &Row, x: f64, y: f64) -> String {
         ));
     }
     elements.concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neither_a_failure_nor_a_time_below_a_tick_is_shown_as_zero() {
+        let mut results = Results::default();
+        for (case, ours, theirs) in [("killed", 18.0, f64::INFINITY), ("brief", 0.0, 1.5)] {
+            results.add(aged::TABLE, case, "quorate", &[("CPU s", ours)]);
+            results.add(aged::TABLE, case, "etcd", &[("CPU s", theirs)]);
+        }
+        let svg = svg(&results);
+        assert!(!svg.contains("killed") && !svg.contains("0.00x"), "{svg}");
+        assert!(svg.contains("brief") && svg.contains("&lt;0.01x"), "{svg}");
+    }
 }

@@ -1,11 +1,12 @@
 //! Runs the benchmarks of `benches/README.md`, and writes their tables and pictures into that page and the README.
 //!
 //! ```text
-//! compare report --quorate PATH --etcd PATH --tool PATH [--only PART]
+//! compare report --quorate PATH --etcd PATH --tool PATH [--only PART|pages]
 //! ```
 //!
 //! The figures of each round go into `benches/results`, from which the pages are written. With `--only`, the other parts keep
-//! their figures. `quoratectl` must lie beside Quorate, and `etcdctl` and `etcdutl` beside the tool.
+//! their figures, and `--only pages` measures nothing. `quoratectl` must lie beside Quorate, and
+//! `etcdctl` and `etcdutl` beside the tool.
 mod blocks;
 mod picture;
 mod setup;
@@ -16,6 +17,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use quorate_benches::{Outcome, Results, Settings};
+use quorate_integration_tests::cluster::{Cgroup, DiskKind};
 
 /// Runs whose figures share a file.
 struct Part {
@@ -32,8 +34,8 @@ const PARTS: [Part; 8] = [
     Part {
         name: "kubernetes",
         runs: &[
-            "kubernetes --only idle --seconds 15 --rounds 1",
-            "kubernetes --only small --seconds 30",
+            "kubernetes --only idle --seconds 60 --rounds 1",
+            "kubernetes --only small --seconds 60",
             "kubernetes --only large --seconds 30 --scale 0.025 --rate 0.25 --rounds 1",
         ],
     },
@@ -41,7 +43,7 @@ const PARTS: [Part; 8] = [
         name: "faults",
         runs: &[
             "cluster --only Fault --rounds 1",
-            "cluster --only Snapshots --scale 0.15 --rounds 1",
+            "cluster --only Snapshots --scale 0.5 --rounds 1",
         ],
     },
     Part {
@@ -66,17 +68,19 @@ const PARTS: [Part; 8] = [
     },
 ];
 
+/// Parts that limit a volume or memory.
+const LIMITED_PARTS: [&str; 2] = ["limits", "endurance"];
+/// Flags of all benchmarks that the parts set themselves.
+const FIXED_FLAGS: [&str; 3] = ["--scale", "--rounds", "--record"];
 const PAGES: [&str; 2] = ["README.md", "benches/README.md"];
 const SETUP: &str = "benches/results/setup.txt";
 const PICTURE: &str = "benches/pictures/workloads.svg";
 
 pub(crate) fn main() -> Outcome<()> {
-    let (settings, begun) = (Settings::parse(&[])?, Instant::now());
+    let (settings, begun) = (Settings::parse(&FIXED_FLAGS)?, Instant::now());
+    check(&settings)?;
     let tool = std::path::absolute(settings.tool()?)?;
-    if settings.wants_all() {
-        fs::create_dir_all(root().join("benches/results"))?;
-        fs::write(root().join(SETUP), setup::describe(&settings)?)?;
-    }
+    let setup = setup::describe(&settings)?;
     for part in PARTS.iter().filter(|part| settings.wants(part.name)) {
         let record = tempfile::NamedTempFile::new()?;
         for run in part.runs {
@@ -98,10 +102,32 @@ pub(crate) fn main() -> Outcome<()> {
         }
         fs::write(part.path(), fs::read(record.path())?)?;
     }
+    if settings.wants_all() {
+        fs::write(root().join(SETUP), setup)?;
+    }
     for (path, text) in render()? {
         fs::write(path, text)?;
     }
     eprintln!("done after {:.0?}", begun.elapsed());
+    Ok(())
+}
+
+/// Finds what would stop a run, before that has replaced any figure.
+fn check(settings: &Settings) -> Outcome<()> {
+    if let Some(flag) = (FIXED_FLAGS.iter()).find(|flag| settings.text(flag).is_some()) {
+        return Err(format!("a report has no {flag}; give it to a single benchmark").into());
+    }
+    let names = PARTS.map(|part| part.name);
+    if !(names.iter().chain(&["pages"])).any(|name| settings.wants(name)) {
+        return Err(format!("--only needs pages, or one of {}", names.join(", ")).into());
+    }
+    if let Some(part) = LIMITED_PARTS.iter().find(|part| settings.wants(part)) {
+        let no_memory_limit = (Cgroup::create("memory").is_err())
+            .then_some("it needs root and the memory controller of cgroup v1");
+        if let Some(missing) = DiskKind::Limited.missing_requirement().or(no_memory_limit) {
+            return Err(format!("cannot measure the part {part}: {missing}").into());
+        }
+    }
     Ok(())
 }
 

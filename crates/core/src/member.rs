@@ -206,10 +206,6 @@ impl Member {
 
     /// Does the same with optional features. The driver must then call [`Self::take_output`] after each input.
     #[doc(hidden)]
-    #[expect(
-        clippy::too_many_lines,
-        reason = "it names each field once, and does little else"
-    )]
     pub fn with_options(
         config: Config,
         options: MemberOptions,

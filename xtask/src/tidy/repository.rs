@@ -47,7 +47,7 @@ const OWN_CLIPPY: &[&str] = &[
 
 /// Rules that the `clippy.toml` of a crate must repeat. Other packages must repeat only the first one.
 const KEPT_RULES: &[&str] = &[
-    "too-many-lines-threshold = 70",
+    "too-many-lines-threshold = 100",
     "std::collections::HashMap",
     "std::collections::HashSet",
 ];

@@ -3,23 +3,9 @@
 use super::tree::Tree;
 
 /// Longest source file in lines, without its tests.
-const SOURCE_LINES_MAX: usize = 500;
+const SOURCE_LINES_MAX: usize = 800;
 /// Longest file with only tests, in lines.
 const TEST_LINES_MAX: usize = 1500;
-
-/// Files that may be longer, with their limit and the reason.
-#[rustfmt::skip]
-const LONG_FILES: &[(&str, usize, &str)] = &[
-    ("crates/backend/src/paged_file.rs", 720, "one page format: its encoder, decoder and checks belong together"),
-    ("crates/ctl/src/cli/commands.rs", 700, "a table of commands and their flags"),
-    ("crates/frontend/src/status.rs", 600, "a table of errors with their codes and texts"),
-    ("crates/lease/src/lessor.rs", 600, "one type whose operations share every field"),
-    ("crates/mvcc/src/index/tree.rs", 600, "one tree: insertion, deletion and counting keep one set of invariants"),
-    ("crates/mvcc/src/watch/hub.rs", 600, "one type whose operations share every field"),
-    ("crates/mvcc/src/store.rs", 620, "one type whose operations share every field"),
-    ("crates/wal/src/recovery.rs", 650, "the decision table of opening, read from top to bottom"),
-    ("crates/wal/src/wal.rs", 600, "one type whose operations share every field"),
-];
 
 /// Names that say nothing about the contents of a file or a type.
 const EMPTY_NAMES: &[&str] = &[
@@ -62,23 +48,17 @@ pub(super) fn check_file_lengths(tree: &Tree) -> Vec<String> {
             .iter()
             .any(|folder| path.starts_with(folder));
         let holds_tests = of_tools || path.ends_with("/tests.rs") || path.contains("/tests/");
-        let (lines, usual) = if holds_tests {
+        let (lines, limit) = if holds_tests {
             (text.lines().count(), TEST_LINES_MAX)
         } else {
             (lines_before_tests(text), SOURCE_LINES_MAX)
         };
-        let exception = LONG_FILES.iter().find(|(long, _, _)| *long == path);
-        let limit = exception.map_or(usual, |(_, limit, _)| *limit);
         if lines > limit {
             breaches.push(format!(
                 "{path}: has {lines} lines, at most {limit} are wanted"
             ));
         }
     }
-    let gone = LONG_FILES
-        .iter()
-        .filter(|(path, _, _)| tree.files().count() > 100 && tree.text(path).is_none());
-    breaches.extend(gone.map(|(path, _, _)| format!("{path}: has an exception and is not there")));
     breaches
 }
 

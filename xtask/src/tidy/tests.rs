@@ -56,7 +56,7 @@ fn ci_must_run_command_of_readme() {
 #[test]
 fn clippy_files_may_relax_only_allowed_rules() {
     let rules =
-        "too-many-lines-threshold = 70\nstd::collections::HashMap std::collections::HashSet\n";
+        "too-many-lines-threshold = 100\nstd::collections::HashMap std::collections::HashSet\n";
     check(
         repository::check_clippy_files,
         "crates/server/clippy.toml",
@@ -72,7 +72,7 @@ fn clippy_files_may_relax_only_allowed_rules() {
     check(
         repository::check_clippy_files,
         "crates/rpc/clippy.toml",
-        "too-many-lines-threshold = 70\nstd::collections::HashMap\n",
+        "too-many-lines-threshold = 100\nstd::collections::HashMap\n",
         &["crates/rpc/clippy.toml: lacks the root's rule on std::collections::HashSet"],
     );
 }
@@ -255,16 +255,16 @@ fn whitespace_errors_are_found() {
 
 #[test]
 fn long_files_are_found() {
-    check(sources::check_file_lengths, "src/a.rs", &lines(500), &[]);
+    check(sources::check_file_lengths, "src/a.rs", &lines(800), &[]);
     check(
         sources::check_file_lengths,
         "src/a.rs",
-        &lines(501),
-        &["src/a.rs: has 501 lines, at most 500 are wanted"],
+        &lines(801),
+        &["src/a.rs: has 801 lines, at most 800 are wanted"],
     );
     let tested = format!(
         "{}#[cfg(test)]\nmod tests {{\n{}}}\n",
-        lines(500),
+        lines(800),
         lines(300)
     );
     check(sources::check_file_lengths, "src/a.rs", &tested, &[]);

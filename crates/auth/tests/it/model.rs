@@ -319,7 +319,6 @@ impl Model {
         Ok(())
     }
 
-    #[expect(clippy::too_many_lines, reason = "one arm for each kind of change")]
     fn change(&mut self, step: &Step) -> Verdict {
         let name = |list: [&str; 3], n: usize| list[n].to_owned();
         match step {
@@ -468,7 +467,6 @@ fn needs_of_txn(txn: &pb::TxnRequest, needs: &mut Vec<Requirement>) {
 }
 
 /// Returns the stage at which the request is checked, its operation, and its requirements there.
-#[expect(clippy::too_many_lines, reason = "one arm for each kind of request")]
 fn requirements_of<'a>(
     model: &Model,
     who: &Identity,

@@ -221,7 +221,6 @@ fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
 }
 
 /// Runs a command that connects to a cluster or an archive. Does nothing for other commands.
-#[expect(clippy::too_many_lines, reason = "one line for each command")]
 async fn run(action: Action, invocation: Invocation) -> Outcome {
     let s = invocation;
     match action {

@@ -256,7 +256,6 @@ fn rejections_have_status_and_text_of_etcd() {
 }
 
 #[test]
-#[expect(clippy::too_many_lines, reason = "every question once")]
 fn peer_client_decodes_all_responses_and_rejections_of_server() {
     let runtime = runtime();
     let member = TestMember::start(&runtime, config(1));

@@ -1,4 +1,4 @@
-//! Creation of durable directories.
+//! Creation and removal of directories.
 
 use crate::Disk;
 use std::ffi::OsStr;
@@ -32,6 +32,21 @@ pub fn create_dir_durable(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(!is_new),
         Err(error) => Err(error),
     }
+}
+
+/// Removes a file, or a directory with all its contents. Follows no link.
+///
+/// # Errors
+/// `NotFound`, or any other I/O error.
+pub fn remove_tree(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    match disk.remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::IsADirectory => {}
+        removed => return removed,
+    }
+    for name in disk.read_dir(path)? {
+        remove_tree(disk, &path.join(name))?;
+    }
+    disk.remove_dir(path)
 }
 
 /// Names that file systems and storage servers create at the root of a volume: ext's directory for recovered files, and

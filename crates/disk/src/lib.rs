@@ -67,6 +67,8 @@ mod traits;
 
 pub use atomic::replace_atomic;
 pub use copy_on_write::CopyOnWriteDisk;
+#[doc(hidden)]
+pub use directory::remove_tree;
 pub use directory::{create_dir_durable, is_volume_metadata};
 pub use error_hints::explain;
 pub use mapped::Mapped;

@@ -3,6 +3,7 @@ pub mod bootstrap;
 mod copy;
 pub(crate) mod force_new_cluster;
 pub(crate) mod in_use;
+pub(crate) mod moves;
 pub(crate) mod notes;
 pub(crate) mod options;
 pub mod recovery;

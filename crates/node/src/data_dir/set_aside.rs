@@ -11,11 +11,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_core::{History, Relation, backend_path, unmark_new_history};
-use quorate_disk::{Disk, OpenMode, create_dir_durable, read_exact_at};
+use quorate_disk::{Disk, OpenMode, create_dir_durable};
 use quorate_proto::{ClusterId, MemberId};
 use quorate_wal::Wal;
 use serde::{Deserialize, Serialize};
 
+use super::moves::copy_file;
 use super::{DataDir, Facts, notes};
 use crate::data_dir::bootstrap::{Error, disk_error};
 
@@ -27,8 +28,6 @@ const PREVIOUS_COPY_FILE: &str = "quorate.db.previous";
 const REPLACED_DIR: &str = "replaced";
 /// Extension of the mark, which lies beside the file or directory.
 const MARK: &str = "history";
-/// Size of the pieces in which a log is copied, in bytes.
-const COPY_BYTES: u64 = 1 << 20;
 
 /// Policy for the files that a member replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -323,21 +322,7 @@ fn copy_log(disk: &dyn Disk, wal_dir: &Path) -> io::Result<()> {
     let replaced = wal_dir.join(REPLACED_DIR);
     create_dir_durable(disk, &replaced)?;
     for name in files_of_kind(disk, wal_dir, "wal")? {
-        let from = disk.open(&wal_dir.join(&name), OpenMode::Read)?;
-        let (to, len) = (
-            disk.open(&replaced.join(&name), OpenMode::Create)?,
-            from.len()?,
-        );
-        to.set_len(len)?;
-        for offset in (0..len.div_ceil(COPY_BYTES)).map(|piece| piece * COPY_BYTES) {
-            let mut piece = vec![0; usize::try_from(COPY_BYTES.min(len - offset)).unwrap_or(0)];
-            read_exact_at(&*from, &mut piece, offset)?;
-            // The unused end of a segment takes no room.
-            if piece.iter().any(|byte| *byte != 0) {
-                to.write_all_at(&piece, offset)?;
-            }
-        }
-        to.sync_all()?;
+        copy_file(disk, &wal_dir.join(&name), &replaced.join(&name))?;
     }
     disk.sync_dir(&replaced)
 }

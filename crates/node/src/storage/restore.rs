@@ -3,10 +3,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_core::{InitialMember, RestoreConfig, restore_backup};
-use quorate_disk::{Disk, create_dir_durable};
+use quorate_core::{
+    BACKEND_FILE, InitialMember, RestoreConfig, backend_path, mark_new_history, restore_backup,
+};
+use quorate_disk::{Disk, create_dir_durable, remove_tree};
 
 use crate::config::{InitialClusterConfig, url_texts};
+use crate::data_dir::moves::move_file;
 use crate::data_dir::{DataDir, RESTORING_DIR};
 use crate::error::StartError;
 
@@ -78,7 +81,7 @@ impl Restore {
             let restored = restore_backup(&self.disk, &member);
             restored.map_err(|error| self.failure(&error))
         });
-        let restored = restored.inspect_err(|_| drop(self.remove_tree(&self.temp)))?;
+        let restored = restored.inspect_err(|_| drop(remove_tree(&*self.disk, &self.temp)))?;
         tracing::info!(revision = restored.revision, "restored the backup");
         self.finish()
     }
@@ -90,7 +93,7 @@ impl Restore {
 
     /// Removes the temporary files of a restore that a crash has ended.
     fn remove_leftovers(&self) {
-        let _ = self.remove_tree(&self.temp);
+        let _ = remove_tree(&*self.disk, &self.temp);
         let Some(wal_dir) = &self.member.wal_dir else {
             return;
         };
@@ -102,33 +105,31 @@ impl Restore {
         }
     }
 
+    /// Moves the files, and the database last. Until then, a start finds the restore unfinished. The directories stay, because they
+    /// may be mount points.
     fn move_into_place(&self) -> io::Result<()> {
-        let member = self.data_dir.join("member");
-        // A start that has failed may have left these, without any data.
-        let _ = self.disk.remove_file(&member.join("lock"));
-        let link = quorate_core::backend_path(&self.data_dir);
-        if !self.disk.exists(&link)? {
-            // It may be a link without a target.
-            let _ = self.disk.remove_file(&link);
+        let restored = self.temp.join("data");
+        for dir in ["member/snap", "member/wal"] {
+            if self.disk.exists(&restored.join(dir))? {
+                self.move_files(&restored.join(dir), &self.data_dir.join(dir))?;
+            }
         }
-        for dir in ["snap", "wal"] {
-            let _ = self.disk.remove_dir(&member.join(dir));
-        }
-        self.disk.rename(&self.temp.join("data/member"), &member)?;
-        self.disk.sync_dir(&self.data_dir)?;
-        self.remove_tree(&self.temp)
+        mark_new_history(&*self.disk, &self.data_dir)?;
+        let database = self.disk.resolve(&backend_path(&self.data_dir))?;
+        move_file(&*self.disk, &backend_path(&restored), &database)?;
+        remove_tree(&*self.disk, &self.temp)?;
+        self.disk.sync_dir(&self.data_dir)
     }
 
-    /// Removes a file, or a directory with all its contents. Follows no link.
-    fn remove_tree(&self, path: &Path) -> io::Result<()> {
-        match self.disk.remove_file(path) {
-            Err(error) if error.kind() == io::ErrorKind::IsADirectory => {}
-            removed => return removed,
+    /// Moves all files of a directory, except for the database.
+    fn move_files(&self, from: &Path, to: &Path) -> io::Result<()> {
+        create_dir_durable(&*self.disk, to)?;
+        for name in self.disk.read_dir(from)? {
+            if name != BACKEND_FILE {
+                move_file(&*self.disk, &from.join(&name), &to.join(&name))?;
+            }
         }
-        for name in self.disk.read_dir(path)? {
-            self.remove_tree(&path.join(name))?;
-        }
-        self.disk.remove_dir(path)
+        Ok(())
     }
 
     fn failure(&self, error: &dyn std::error::Error) -> StartError {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ffi::OsString;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Size of the pieces in which changed content is kept, in bytes.
@@ -64,6 +64,10 @@ impl Disk for CopyOnWriteDisk {
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
         self.0.exists(path)
+    }
+
+    fn read_link(&self, path: &Path) -> io::Result<Option<PathBuf>> {
+        self.0.read_link(path)
     }
 
     fn rename(&self, _from: &Path, _to: &Path) -> io::Result<()> {

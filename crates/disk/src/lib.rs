@@ -53,8 +53,10 @@ mod copy_on_write;
 mod direct;
 mod directory;
 mod error_hints;
+mod location;
 mod mapped;
 mod no_sync;
+mod pinned;
 mod read_ahead;
 mod real;
 #[doc(hidden)]
@@ -74,6 +76,8 @@ pub use error_hints::explain;
 pub use mapped::Mapped;
 #[doc(hidden)]
 pub use no_sync::NoSyncDisk;
+#[doc(hidden)]
+pub use pinned::PinnedDisk;
 #[doc(hidden)]
 pub use read_ahead::ReadAhead;
 pub use real::RealDisk;

@@ -2,45 +2,46 @@
 use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use crate::{Disk, File, FreeSpace, Mapped, OpenMode, RealDisk};
+use crate::{Disk, File, FreeSpace, Mapped, OpenMode};
 
-/// Real files without durability: a crash of the machine may lose anything.
-pub struct NoSyncDisk;
+/// Another disk without its durability: a crash of the machine may lose anything.
+pub struct NoSyncDisk(pub Arc<dyn Disk>);
 
 struct NoSyncFile(Box<dyn File>);
 
 impl Disk for NoSyncDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(NoSyncFile(RealDisk.open(path, mode)?)))
+        Ok(Box::new(NoSyncFile(self.0.open(path, mode)?)))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        RealDisk.create_dir_all(path)
+        self.0.create_dir_all(path)
     }
 
     fn read_dir(&self, path: &Path) -> io::Result<Vec<OsString>> {
-        RealDisk.read_dir(path)
+        self.0.read_dir(path)
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
-        RealDisk.exists(path)
+        self.0.exists(path)
     }
 
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
-        RealDisk.resolve(path)
+        self.0.resolve(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        RealDisk.rename(from, to)
+        self.0.rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        RealDisk.remove_file(path)
+        self.0.remove_file(path)
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        RealDisk.remove_dir(path)
+        self.0.remove_dir(path)
     }
 
     fn sync_dir(&self, _path: &Path) -> io::Result<()> {
@@ -48,7 +49,23 @@ impl Disk for NoSyncDisk {
     }
 
     fn free_space(&self, path: &Path) -> io::Result<Option<FreeSpace>> {
-        RealDisk.free_space(path)
+        self.0.free_space(path)
+    }
+
+    fn has_record_lock(&self, path: &Path) -> io::Result<bool> {
+        self.0.has_record_lock(path)
+    }
+
+    fn read_link(&self, path: &Path) -> io::Result<Option<PathBuf>> {
+        self.0.read_link(path)
+    }
+
+    fn create_link(&self, target: &Path, path: &Path) -> io::Result<()> {
+        self.0.create_link(target, path)
+    }
+
+    fn pin_dir(&self, path: &Path) -> io::Result<()> {
+        self.0.pin_dir(path)
     }
 }
 

@@ -4,7 +4,6 @@ use crate::system;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::Path;
 
 /// Bytes of one step. Other requests to the disk wait for at most as many.
 const STEP_BYTES: u64 = 1 << 20;
@@ -19,12 +18,11 @@ pub struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// Opens a file, and also returns the bytes that it takes on the disk.
+    /// Begins a pass, and also returns the bytes that the file takes on the disk.
     ///
     /// # Errors
     /// Any I/O error.
-    pub fn open(path: &Path) -> io::Result<(ReadAhead, u64)> {
-        let file = File::open(path)?;
+    pub fn new(file: File) -> io::Result<(ReadAhead, u64)> {
         let bytes = file.metadata()?.blocks().saturating_mul(512);
         Ok((ReadAhead { file, position: 0 }, bytes))
     }
@@ -57,7 +55,7 @@ mod tests {
         for at in [0, 50 * STEP_BYTES] {
             file.as_file().write_all_at(b"data", at).unwrap();
         }
-        let (mut pass, _) = ReadAhead::open(file.path()).unwrap();
+        let (mut pass, _) = ReadAhead::new(file.reopen().unwrap()).unwrap();
         assert_eq!(std::iter::from_fn(|| pass.step()).count(), 2);
     }
 }

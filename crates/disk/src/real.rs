@@ -1,21 +1,17 @@
 //! The disk of the operating system.
 
-use crate::direct::DirectFile;
 use crate::error_hints::{explain, explain_lock, explain_write};
+use crate::location::{Location, with_direct_io};
 use crate::{Disk, File, FreeSpace, Mapped, OpenMode, system};
-use rustix::fs::{Access, AtFlags, CWD, accessat, statvfs};
+use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
-use rustix::process::{Flock, FlockType, fcntl_getlk};
 use std::ffi::OsString;
-use std::fs::{DirBuilder, OpenOptions, TryLockError};
+use std::fs::TryLockError;
 use std::io::{self, IoSlice};
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-/// Mode of new files.
-const FILE_MODE: u32 = 0o600;
-/// Mode of new directories.
-const DIRECTORY_MODE: u32 = 0o700;
 /// Largest number of buffers in one vectored write. Source: Linux, `IOV_MAX`.
 const GATHER_BUFFERS_MAX: usize = 1024;
 
@@ -23,18 +19,9 @@ const GATHER_BUFFERS_MAX: usize = 1024;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealDisk;
 
-impl RealDisk {
-    /// Returns the size of the file system that has a path, in bytes, if it is known.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn size_bytes(self, path: &Path) -> Option<u64> {
-        let found = statvfs(path).ok().filter(|found| found.f_blocks > 0)?;
-        Some(found.f_blocks.saturating_mul(found.f_frsize))
-    }
-}
-
+/// An open file. A [`PinnedDisk`](crate::PinnedDisk) has a weak reference to it.
 #[derive(Debug)]
-pub(crate) struct RealFile(pub(crate) std::fs::File);
+pub(crate) struct RealFile(pub(crate) Arc<std::fs::File>);
 
 impl Drop for RealFile {
     /// Releases the lock, if there is one. Closing is not enough while another thread starts a program: until that runs, the new
@@ -45,23 +32,8 @@ impl Drop for RealFile {
 }
 
 impl RealFile {
-    fn open(path: &Path, mode: OpenMode) -> io::Result<RealFile> {
-        let mut options = OpenOptions::new();
-        options.read(true).mode(FILE_MODE);
-        match mode {
-            OpenMode::Read => {}
-            OpenMode::ReadWrite => {
-                options.write(true);
-            }
-            OpenMode::Create => {
-                options.write(true).create_new(true);
-            }
-            OpenMode::CreateOrOpen => {
-                options.write(true).create(true).truncate(false);
-            }
-        }
-        let file = options.open(path).map_err(|error| explain(path, error))?;
-        Ok(RealFile(file))
+    pub(crate) fn new(file: std::fs::File) -> RealFile {
+        RealFile(Arc::new(file))
     }
 
     /// Handles the `result` of `fallocate`. A lack of space or an I/O error is returned; after any other failure the
@@ -86,14 +58,7 @@ impl RealDisk {
     /// # Errors
     /// Any I/O error. Do not retry.
     pub fn sync_dir_if_supported(&self, path: &Path) -> io::Result<bool> {
-        let dir = std::fs::File::open(path).map_err(|error| explain(path, error))?;
-        let Err(error) = dir.sync_all() else {
-            return Ok(true);
-        };
-        match Errno::from_io_error(&error) {
-            Some(Errno::INVAL | Errno::BADF | Errno::NOSYS | Errno::OPNOTSUPP) => Ok(false),
-            _ => Err(error),
-        }
+        Location::of(path).sync_dir()
     }
 
     /// Checks that this process may create files in a directory, so that a missing permission is found at the start, not hours
@@ -110,103 +75,57 @@ impl RealDisk {
     }
 }
 
-/// Returns the directory that holds a name.
-fn parent_of(path: &Path) -> &Path {
-    path.parent().unwrap_or(path)
-}
-
 impl Disk for RealDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(RealFile::open(path, mode)?))
+        Ok(Box::new(Location::of(path).open(mode)?))
     }
 
     fn open_direct(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
-        let file = RealFile::open(path, mode)?;
-        // The flag is not passed to `open`: if the file system rejects it there, `open` may still have created the file.
-        match system::set_direct_io(&file.0, true) {
-            Ok(_) => Ok(Box::new(DirectFile::new(file))),
-            Err(_) => Ok(Box::new(file)),
-        }
+        Location::of(path).open(mode).map(with_direct_io)
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        DirBuilder::new()
-            .recursive(true)
-            .mode(DIRECTORY_MODE)
-            .create(path)
-            .map_err(|error| explain(path, error))
+        Location::of(path).create_dir_all(&|_| Ok(()))
     }
 
     fn read_dir(&self, path: &Path) -> io::Result<Vec<OsString>> {
-        let mut names = std::fs::read_dir(path)
-            .map_err(|error| explain(path, error))?
-            .map(|entry| entry.map(|entry| entry.file_name()))
-            .collect::<io::Result<Vec<_>>>()?;
-        names.sort();
-        Ok(names)
+        Location::of(path).read_dir()
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
-        path.try_exists().map_err(|error| explain(path, error))
-    }
-
-    fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
-        match path.read_link() {
-            Ok(name) if name.parent() == Some(Path::new("")) => Ok(path.with_file_name(name)),
-            Err(error)
-                if !matches!(
-                    error.kind(),
-                    io::ErrorKind::NotFound | io::ErrorKind::InvalidInput
-                ) =>
-            {
-                Err(explain(path, error))
-            }
-            _ => Ok(path.to_owned()),
-        }
+        Ok(Location::of(path).stat()?.is_some())
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        std::fs::rename(from, to).map_err(|error| explain(parent_of(to), error))
+        Location::of(from).rename(Location::of(to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        std::fs::remove_file(path).map_err(|error| explain(parent_of(path), error))
+        Location::of(path).remove_file()
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.sync_dir_if_supported(path)?;
-        Ok(())
+        self.sync_dir_if_supported(path).map(drop)
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        std::fs::remove_dir(path).map_err(|error| explain(parent_of(path), error))
+        Location::of(path).remove_dir()
     }
 
     fn free_space(&self, path: &Path) -> io::Result<Option<FreeSpace>> {
-        let device = std::fs::metadata(path)?.dev();
-        // Some file systems in user space do not support the call, or report no blocks at all.
-        let known = statvfs(path).ok().filter(|found| found.f_blocks > 0);
-        // Root may also write to the blocks that a file system reserves.
-        let is_root = rustix::process::geteuid().is_root();
-        Ok(known.map(|found| FreeSpace {
-            bytes: if is_root {
-                found.f_bfree
-            } else {
-                found.f_bavail
-            }
-            .saturating_mul(found.f_frsize),
-            device,
-        }))
+        Location::of(path).free_space()
     }
 
     fn has_record_lock(&self, path: &Path) -> io::Result<bool> {
-        let file = RealFile::open(path, OpenMode::Read)?;
-        match fcntl_getlk(&file.0, &Flock::from(FlockType::WriteLock)) {
-            Ok(conflict) => Ok(conflict.is_some()),
-            // Nobody holds a lock on a file system that has none.
-            Err(Errno::INVAL | Errno::NOLCK | Errno::NOSYS | Errno::OPNOTSUPP) => Ok(false),
-            Err(error) => Err(error.into()),
-        }
+        Location::of(path).has_record_lock()
+    }
+
+    fn read_link(&self, path: &Path) -> io::Result<Option<PathBuf>> {
+        Location::of(path).read_link()
+    }
+
+    fn create_link(&self, target: &Path, path: &Path) -> io::Result<()> {
+        Location::of(path).create_link(target)
     }
 }
 
@@ -313,7 +232,7 @@ mod tests {
 
     #[test]
     fn file_is_extended_if_space_cannot_be_reserved() {
-        let file = RealFile(tempfile::tempfile().unwrap());
+        let file = RealFile::new(tempfile::tempfile().unwrap());
         file.write_all_at(b"kept", 0).unwrap();
         for error in [Errno::OPNOTSUPP, Errno::NOSYS, Errno::INTR, Errno::PERM] {
             let len = file.len().unwrap() + 100;
@@ -331,7 +250,7 @@ mod tests {
     #[test]
     fn lock_ends_with_its_file_although_a_new_process_shares_that() {
         let path = tempfile::NamedTempFile::new().unwrap();
-        let open = || RealFile::open(path.path(), OpenMode::ReadWrite).unwrap();
+        let open = || Location::of(path.path()).open(OpenMode::ReadWrite).unwrap();
         let first = open();
         assert!(first.try_lock().unwrap());
         drop(open());

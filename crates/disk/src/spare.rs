@@ -2,6 +2,8 @@
 use std::io;
 use std::path::Path;
 
+use crate::location::Location;
+
 /// Limits of the spare space, in bytes. The lower one has room for a few of etcd's WAL files.
 const SPARE_BYTES_MIN: u64 = 256 << 20;
 const SPARE_BYTES_MAX: u64 = 2 << 30;
@@ -13,10 +15,11 @@ const MB: u64 = 1_000_000;
 /// `StorageFull`, with the figures.
 #[doc(hidden)]
 pub fn check_spare_space(dir: &Path, needed_bytes: u64) -> io::Result<()> {
-    let Some(found) = rustix::fs::statvfs(dir)
-        .ok()
-        .filter(|found| found.f_blocks > 0)
-    else {
+    check(Location::of(dir), needed_bytes)
+}
+
+pub(crate) fn check(dir: Location<'_>, needed_bytes: u64) -> io::Result<()> {
+    let Some(found) = dir.file_system() else {
         return Ok(());
     };
     // The other program may not be able to use the blocks that are reserved for root.

@@ -17,6 +17,9 @@ mod linux {
         seek,
     };
 
+    /// Flag of a handle that only stands for a name, and needs no permission to read.
+    pub(crate) const HANDLE_ONLY: OFlags = OFlags::PATH;
+
     /// Source: Linux `include/uapi/asm-generic/fcntl.h`.
     const F_SETSIG: libc::c_int = 10;
 
@@ -78,6 +81,8 @@ mod fallback {
     use std::fs::File;
     use std::io;
     use std::ops::Range;
+
+    pub(crate) const HANDLE_ONLY: rustix::fs::OFlags = rustix::fs::OFlags::RDONLY;
 
     pub(crate) fn is_only_handle(_: &File) -> io::Result<bool> {
         Err(io::ErrorKind::Unsupported.into())

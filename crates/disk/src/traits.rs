@@ -63,7 +63,8 @@ pub trait Disk: Send + Sync {
     /// Renames a file or directory. An existing file with the new name is replaced atomically.
     ///
     /// # Errors
-    /// Any I/O error. Both names are then unchanged.
+    /// `CrossesDevices` if the names are on different mounts, or any other I/O error. Both names are then unchanged, except on
+    /// NFS, where a repeated request may report an error after the first one has succeeded.
     ///
     /// # Durability
     /// The new name is durable only after [`Disk::sync_dir`]. A crash before that leaves the old names or the new ones, never
@@ -107,15 +108,51 @@ pub trait Disk: Send + Sync {
         Ok(false)
     }
 
+    /// Returns the target of a symbolic link; `None` if the path is missing or is no link.
+    ///
+    /// # Errors
+    /// Any I/O error.
+    #[doc(hidden)]
+    fn read_link(&self, _path: &Path) -> io::Result<Option<PathBuf>> {
+        Ok(None)
+    }
+
+    /// Creates a symbolic link to `target` at `path`.
+    ///
+    /// # Errors
+    /// `Unsupported`, or any other I/O error.
+    #[doc(hidden)]
+    fn create_link(&self, _target: &Path, _path: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Returns the target of `path` if it is a symbolic link to a name in the same directory, and otherwise `path`. Rename or remove
     /// that to keep the link.
     ///
     /// # Errors
-    /// The errors of the system.
+    /// Any I/O error.
     #[doc(hidden)]
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
-        Ok(path.to_owned())
+        Ok(match self.read_link(path)? {
+            Some(target) if is_bare_name(&target) => path.with_file_name(target),
+            _ => path.to_owned(),
+        })
     }
+
+    /// Makes all later paths in this directory refer to the directory that `path` leads to now, if the implementation can. A
+    /// directory is pinned only once, and must not be renamed or removed through this disk afterwards.
+    ///
+    /// # Errors
+    /// `NotFound`, or any other I/O error.
+    #[doc(hidden)]
+    fn pin_dir(&self, _path: &Path) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Returns true if a path has no directory part.
+pub(crate) fn is_bare_name(path: &Path) -> bool {
+    path.parent() == Some(Path::new(""))
 }
 
 /// Free space of a file system.

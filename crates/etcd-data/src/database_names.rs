@@ -14,7 +14,7 @@
 //! Commands that only read use the file that a start would use, and change no name.
 use std::path::{Path, PathBuf};
 
-use quorate_disk::{Disk, OpenMode, RealDisk, read_exact_at};
+use quorate_disk::{Disk, OpenMode, read_exact_at};
 
 use crate::directories::{
     Directories, ETCD_DATABASE_FILE, Format, exists, remove_if_exists, sync_dir,
@@ -49,32 +49,35 @@ enum Content {
 ///
 /// # Durability
 /// Both names are durable when this returns. After a crash the database has at least one of them.
-pub fn link_database(dirs: &Directories) -> Result<(), Error> {
+pub fn link_database(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
     let (link, file) = (dirs.database(Format::Quorate), dirs.database(Format::Etcd));
-    if !exists(&RealDisk, &link)? || exists(&RealDisk, &file)? {
+    if !exists(disk, &link)? || exists(disk, &file)? {
         return Ok(());
     }
     let new_link = dirs.snap.join(NEW_LINK);
     // A crash may have left it.
-    let _ = RealDisk.remove_file(&new_link);
-    if std::os::unix::fs::symlink(ETCD_DATABASE_FILE, &new_link).is_err() {
+    let _ = disk.remove_file(&new_link);
+    if disk
+        .create_link(ETCD_DATABASE_FILE.as_ref(), &new_link)
+        .is_err()
+    {
         return Ok(());
     }
-    dirs.rename(&RealDisk, &link, &file)?;
-    dirs.rename(&RealDisk, &new_link, &link)
+    dirs.rename(disk, &link, &file)?;
+    dirs.rename(disk, &new_link, &link)
 }
 
 /// Gives `db` its link again if a copy of the directory has lost or followed it. Returns the new path of a second copy.
 ///
 /// # Errors
 /// [`Error::TwoDatabases`], [`Error::InUse`], [`Error::Io`].
-pub fn restore_link(dirs: &Directories) -> Result<Option<PathBuf>, Error> {
-    if !dirs.lacks_link(&RealDisk)? {
+pub fn restore_link(disk: &dyn Disk, dirs: &Directories) -> Result<Option<PathBuf>, Error> {
+    if !dirs.lacks_link(disk)? {
         return Ok(None);
     }
-    let _locks = dirs.lock_existing(&RealDisk, OpenMode::ReadWrite)?;
-    let moved = dirs.unlink_database(&RealDisk)?;
-    link_database(dirs)?;
+    let _locks = dirs.lock_existing(disk, OpenMode::ReadWrite)?;
+    let moved = dirs.unlink_database(disk)?;
+    link_database(disk, dirs)?;
     Ok(moved)
 }
 
@@ -86,20 +89,20 @@ pub fn restore_link(dirs: &Directories) -> Result<Option<PathBuf>, Error> {
 ///
 /// # Durability
 /// The name is durable when this returns.
-pub fn remove_link(dirs: &Directories) -> Result<Option<PathBuf>, Error> {
-    if exists(&RealDisk, &Journal::path(dirs))? {
+pub fn remove_link(disk: &dyn Disk, dirs: &Directories) -> Result<Option<PathBuf>, Error> {
+    if exists(disk, &Journal::path(dirs))? {
         return Err(Error::Converting(dirs.data.clone()));
     }
-    if find_format(&RealDisk, dirs)? != Some(Format::Quorate) {
+    if find_format(disk, dirs)? != Some(Format::Quorate) {
         return Err(Error::NoMember {
             dir: dirs.data.clone(),
             format: Format::Quorate,
         });
     }
     // With the link, one rename is all, and a running member finds the file under the same path as before.
-    let lock = || dirs.lock_existing(&RealDisk, OpenMode::ReadWrite);
-    let _locks = dirs.lacks_link(&RealDisk)?.then(lock).transpose()?;
-    dirs.unlink_database(&RealDisk)
+    let lock = || dirs.lock_existing(disk, OpenMode::ReadWrite);
+    let _locks = dirs.lacks_link(disk)?.then(lock).transpose()?;
+    dirs.unlink_database(disk)
 }
 
 impl Directories {

@@ -10,6 +10,14 @@
     not(feature = "backup"),
     expect(dead_code, reason = "some parts serve only the backup")
 )]
+#![cfg_attr(
+    test,
+    allow(
+        clippy::disallowed_methods,
+        clippy::disallowed_types,
+        reason = "tests prepare their files directly"
+    )
+)]
 
 pub mod data_dir;
 mod error;

@@ -53,7 +53,9 @@ fn check(mut config: Config, logger: &Logger) -> Result<Check, StartError> {
     listen::check_urls(&config).map_err(StartError::Setup)?;
     let acceptors = Acceptors::start(&config, logger, 1).map_err(StartError::Setup)?;
     let credentials = Credentials::open(&config, &acceptors).map_err(StartError::Setup)?;
-    if config.discovery.is_some() && !quorate_node::has_database(&config.data_dir) {
+    if config.discovery.is_some()
+        && !quorate_node::has_database(&quorate_disk::RealDisk, &config.data_dir)
+    {
         return Ok(Check {
             unchecked: vec!["cluster discovery and the startup plan"],
             ..Check::default()

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use quorate_background::{SAMPLE_INTERVAL, Scheduling};
 use quorate_credentials::{CredentialThread, Credentials};
-use quorate_disk::RealDisk;
 use quorate_node::data_dir::Note;
 use quorate_node::start::{OpenedDir, Starter, Stop};
 use quorate_node::{AuditWriter, ExitReason, Node, NodeEvent, RootUser};
@@ -224,7 +223,7 @@ impl RunningMember {
         let tracer = self.exporter.as_ref().map(Exporter::tracer);
         let listeners = ports.take_clients()?;
         let server = BoundServer::new(&self.config, listeners, &self.parts, tracer, self.host);
-        Note::remove(&RealDisk, &self.config.data_dir);
+        Note::remove(&**self.node.disk(), &self.config.data_dir);
         let server = start_connection_threads(&self.config, server, &self.parts);
         self.server = Some(server.map_err(StartError::Thread)?);
         self.has_served = true;

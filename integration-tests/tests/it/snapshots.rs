@@ -155,11 +155,12 @@ fn failed_snapshot_is_retried_as_rows() {
     let _machine_share = share_machine();
     let (cluster, leader, behind) = cluster_with_isolated_follower();
     let snap_dir = cluster.member(behind).data_dir().join("member/snap");
-    let moved = snap_dir.with_extension("moved");
-    fs::rename(&snap_dir, &moved).unwrap();
+    // Directories take the names of the temporary files of the next transfers.
+    let obstacles = Vec::from_iter((0..500).map(|n| snap_dir.join(format!("{n}.state.db.tmp"))));
+    obstacles.iter().try_for_each(fs::create_dir).unwrap();
     cluster.network().heal();
     wait_for_line(&cluster, leader, &["failed to send database snapshot"]);
-    fs::rename(&moved, &snap_dir).unwrap();
+    obstacles.iter().try_for_each(fs::remove_dir).unwrap();
     wait_for_received_line(&cluster, behind, "rows");
     assert_equal_databases(&cluster);
 }

@@ -44,7 +44,7 @@ pub(super) fn salvage(invocation: &Invocation) -> Outcome {
         return Ok(());
     }
     check_owner(&data_dir.join("member"))?;
-    report_second_copy(quorate_etcd_data::restore_link(&dirs).map_err(failure)?);
+    report_second_copy(quorate_etcd_data::restore_link(&RealDisk, &dirs).map_err(failure)?);
     let salvaged = quorate_etcd_data::salvage(&disk(), &dirs, invocation.flags.bool("force"));
     let text = match salvaged.map_err(failure)? {
         None => "The database is not damaged; nothing was changed\n".to_owned(),
@@ -153,7 +153,7 @@ pub(super) fn to_etcd(invocation: &Invocation) -> Outcome {
 /// Runs `data downgrade`: gives the database the name that releases before 0.1.3 expect.
 pub(super) fn downgrade(invocation: &Invocation) -> Outcome {
     let (data_dir, dirs) = directories(invocation)?;
-    report_second_copy(quorate_etcd_data::remove_link(&dirs).map_err(failure)?);
+    report_second_copy(quorate_etcd_data::remove_link(&RealDisk, &dirs).map_err(failure)?);
     let text = format!(
         "Prepared {} for release 0.1.2 or earlier; the next start of a later release undoes this\n",
         data_dir.display()

@@ -278,9 +278,10 @@ fn open_data_dir(flags: &Flags) -> AnyResult<Backend> {
         let dir = dir.display();
         return Err(format!("{dir} is still in etcd's format; use etcd's etcdutl").into());
     }
-    report_second_copy(quorate_etcd_data::restore_link(&Directories::new(
-        &dir, None,
-    ))?);
+    report_second_copy(quorate_etcd_data::restore_link(
+        &RealDisk,
+        &Directories::new(&dir, None),
+    )?);
     let path = backend_path(&dir);
     check_exists(&path)?;
     open(&(Arc::new(RealDisk) as Arc<dyn Disk>), &path, flags).map_err(explain)

@@ -4,6 +4,8 @@
 mod contract;
 mod directory;
 #[cfg(test)]
+mod pinned;
+#[cfg(test)]
 mod renamed;
 #[cfg(test)]
 mod simulated;

@@ -57,6 +57,13 @@ impl Options {
         let usual = || self.data_dir.join("member/wal");
         self.wal_dir.clone().unwrap_or_else(usual)
     }
+
+    /// Returns the member's directories, each after those that contain it.
+    pub(crate) fn dirs(&self) -> [PathBuf; 4] {
+        let member_dir = self.data_dir.join("member");
+        let snap_dir = member_dir.join("snap");
+        [self.data_dir.clone(), member_dir, snap_dir, self.wal_dir()]
+    }
 }
 
 /// An opened data directory.
@@ -111,18 +118,18 @@ pub(crate) fn open_with_lock(
     lock: Option<Box<dyn File>>,
     may_shrink: bool,
 ) -> Result<Opened, Error> {
-    let member_dir = options.data_dir.join("member");
-    let snap_dir = member_dir.join("snap");
+    let snap_dir = options.data_dir.join("member/snap");
     let wal_dir = options.wal_dir();
     if etcd_files::needs_conversion(disk, options)? {
         return Err(Error::Etcd(options.data_dir.clone()));
     }
     // The start that created the log also made the names of these directories durable.
     let is_founded = Wal::exists(disk.as_ref(), &wal_dir).map_err(Error::Wal)?;
-    for dir in [&options.data_dir, &member_dir, &snap_dir, &wal_dir] {
+    for dir in &options.dirs() {
         if !is_founded || !exists(disk, dir)? {
             make_directory(disk, dir)?;
         }
+        disk.pin_dir(dir).map_err(disk_error("open", dir))?;
     }
     let lock = lock.map_or_else(|| lock_directory(disk, &options.data_dir), Ok)?;
     // Files that a killed start left behind may not be a log yet.

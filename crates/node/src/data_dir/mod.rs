@@ -115,11 +115,12 @@ impl DataDir {
         }
     }
 
-    /// Takes the lock if a member has ever run here. Creates nothing.
+    /// Pins the directories that exist, and takes the lock if a member has ever run here. Creates nothing.
     ///
     /// # Errors
     /// [`Error::InUse`], or an error of the disk.
     pub fn lock(&mut self) -> Result<(), Error> {
+        self.pin_dirs()?;
         if self.lock.is_none() && exists(&self.disk, &self.member_dir().join(LOCK_FILE))? {
             self.lock = Some(lock_directory(&self.disk, self.path())?);
         }
@@ -131,7 +132,17 @@ impl DataDir {
         if self.lock.is_none() {
             let dir = self.member_dir();
             create_dir_durable(&*self.disk, &dir).map_err(disk_error("create", &dir))?;
+            self.pin_dirs()?;
             self.lock = Some(lock_directory(&self.disk, self.path())?);
+        }
+        Ok(())
+    }
+
+    fn pin_dirs(&self) -> Result<(), Error> {
+        for dir in self.options.dirs() {
+            if exists(&self.disk, &dir)? {
+                self.disk.pin_dir(&dir).map_err(disk_error("open", &dir))?;
+            }
         }
         Ok(())
     }

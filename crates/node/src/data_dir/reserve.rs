@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_disk::{Disk, File, FreeSpace, Mapped, NoSyncDisk, OpenMode, RealDisk};
+use quorate_disk::{Disk, File, FreeSpace, Mapped, NoSyncDisk, OpenMode, PinnedDisk};
 
 use crate::config::Config;
 
@@ -141,6 +141,9 @@ impl Disk for ReserveDisk {
         create_dir_all(path: &Path) -> io::Result<()>;
         read_dir(path: &Path) -> io::Result<Vec<OsString>>;
         exists(path: &Path) -> io::Result<bool>;
+        read_link(path: &Path) -> io::Result<Option<PathBuf>>;
+        create_link(target: &Path, path: &Path) -> io::Result<()>;
+        pin_dir(path: &Path) -> io::Result<()>;
         resolve(path: &Path) -> io::Result<PathBuf>;
         remove_file(path: &Path) -> io::Result<()>;
         sync_dir(path: &Path) -> io::Result<()>;
@@ -186,12 +189,12 @@ impl File for ReserveFile {
     }
 }
 
-/// Returns the real disk with the member's reserves, without syncs if `--unsafe-no-fsync` is set.
-pub(crate) fn plain_disk(config: &Config) -> Arc<ReserveDisk> {
+/// Returns the disk with the member's reserves, without syncs if `--unsafe-no-fsync` is set.
+pub(crate) fn plain_disk(config: &Config, disk: &Arc<PinnedDisk>) -> Arc<ReserveDisk> {
     Arc::new(ReserveDisk {
         disk: match config.unsafe_no_fsync {
-            true => Arc::new(NoSyncDisk),
-            false => Arc::new(RealDisk),
+            true => Arc::new(NoSyncDisk(disk.clone())),
+            false => disk.clone(),
         },
         member_dir: config.data_dir.join("member"),
         wal_dir: config.wal_dir(),

@@ -61,6 +61,7 @@ pub(crate) fn check_file(config: &Config) -> Result<Vec<String>, String> {
     checked.map_err(|why| format!("cannot use --limits-file {}: {why}", path.display()))
 }
 
+#[expect(clippy::disallowed_methods, reason = "a flag names this file")]
 fn read(path: &Path) -> Contents {
     let mut bytes = Vec::new();
     let read = std::fs::File::open(path)

@@ -44,6 +44,7 @@ pub(crate) fn has_data(_: &Config) -> Result<bool, StartError> {
 
 pub(crate) fn restore(
     _: &Config,
+    _: &std::sync::Arc<quorate_disk::PinnedDisk>,
     _: &Restore,
     _: &dyn Fn(u64, Vec<Vec<String>>) -> bool,
 ) -> Result<bool, StartError> {

@@ -3,6 +3,7 @@ use std::path::Path;
 
 use quorate_auth::{Identity, password};
 use quorate_core::{Handles, Proposal, Request, Submission};
+use quorate_disk::PinnedDisk;
 use quorate_proto::etcdserverpb as pb;
 
 use crate::config::{Config, Password};
@@ -26,7 +27,10 @@ impl RootUser {
     pub fn of(config: &Config) -> Result<Option<Self>, String> {
         match Self::read(config) {
             // etcd starts with such a variable.
-            Err(error) if has_database(&config.data_dir) && !config.platform().requires_auth => {
+            Err(error)
+                if has_database(&PinnedDisk::default(), &config.data_dir)
+                    && !config.platform().requires_auth =>
+            {
                 tracing::error!(error, "ignoring the root password");
                 Ok(None)
             }
@@ -114,6 +118,7 @@ impl RootUser {
 }
 
 /// Returns the text of a file, without a byte order mark and the line ends after it.
+#[expect(clippy::disallowed_methods, reason = "a flag names this file")]
 pub(crate) fn read_password(flag: &str, path: &Path) -> Result<String, String> {
     let text = std::fs::read_to_string(path)
         .map_err(|error| format!("{flag} {}: {error}", path.display()))?;

@@ -8,14 +8,13 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use quorate_backend::Finding;
 use quorate_background::{Throttle, lower_thread_priority};
 use quorate_core::{MemberStatus, backend_path};
-use quorate_disk::RealDisk;
+use quorate_disk::{Disk as _, OpenMode};
 use quorate_metrics::TextEncoder;
 use quorate_net::{ms, unix_time_ms};
 use quorate_wal::LogReader;
@@ -57,7 +56,7 @@ pub(crate) fn start(
     workers: &Workers,
 ) -> io::Result<SyncSender<()>> {
     let (guard, stop) = sync_channel(0);
-    cluster.view.scrub().ended_ms = notes::read(&RealDisk, &config.data_dir, notes::SCRUBBED);
+    cluster.view.scrub().ended_ms = notes::read(&*cluster.disk, &config.data_dir, notes::SCRUBBED);
     let mut scrubber = Scrubber {
         cluster: cluster.clone(),
         interval: config.healing().scrub_interval,
@@ -93,7 +92,12 @@ impl Scrubber {
             let findings = self.round()?;
             let ended_ms = unix_time_ms();
             // Without the note, the next start only scrubs earlier.
-            let _ = notes::write(&RealDisk, &self.data_dir, notes::SCRUBBED, &ended_ms);
+            let _ = notes::write(
+                &*self.cluster.disk,
+                &self.data_dir,
+                notes::SCRUBBED,
+                &ended_ms,
+            );
             if self.cluster.leads() {
                 view.request_comparison();
             }
@@ -109,16 +113,7 @@ impl Scrubber {
 
     /// Reads all files, reacts to damage, and returns its descriptions.
     fn round(&mut self) -> Result<Vec<String>, Stopped> {
-        let files = std::fs::read_dir(&self.wal_dir)
-            .into_iter()
-            .flatten()
-            .flatten();
-        let paths = files
-            .map(|file| file.path())
-            .chain([backend_path(&self.data_dir)]);
-        let total_bytes = paths
-            .filter_map(|path| Some(path.metadata().ok()?.len()))
-            .sum();
+        let total_bytes = self.total_bytes();
         let mut status = self.cluster.view.scrub();
         (status.read_bytes, status.total_bytes) = (0, total_bytes);
         drop(status);
@@ -134,8 +129,19 @@ impl Scrubber {
         Ok(findings)
     }
 
+    /// Returns the size of the database and of the files in the WAL's directory.
+    fn total_bytes(&self) -> u64 {
+        let disk = &self.cluster.disk;
+        let names = disk.read_dir(&self.wal_dir).unwrap_or_default();
+        let paths = names.iter().map(|name| self.wal_dir.join(name));
+        let paths = paths.chain([backend_path(&self.data_dir)]);
+        let len = |path: PathBuf| disk.open(&path, OpenMode::Read).ok()?.len().ok();
+        paths.filter_map(len).sum()
+    }
+
     fn scrub_log(&mut self) -> Vec<String> {
-        let (reader, mut step_bytes) = (LogReader::new(Arc::new(RealDisk), &self.wal_dir), 0);
+        let reader = LogReader::new(self.cluster.disk.clone(), &self.wal_dir);
+        let mut step_bytes = 0;
         let synced = self.cluster.view.applied();
         let damage = reader.scrub(synced, &mut |bytes| {
             step_bytes += bytes;
@@ -151,7 +157,12 @@ impl Scrubber {
     fn scrub_database(&mut self) -> Result<Option<String>, Stopped> {
         let (mut position, mut first, mut count) = (Some(0), None, 0);
         while let Some(from) = position {
-            let step = match self.cluster.live.backend().scrub_step(&RealDisk, from) {
+            let step = match self
+                .cluster
+                .live
+                .backend()
+                .scrub_step(&*self.cluster.disk, from)
+            {
                 Ok(step) => step,
                 Err(error) => return Ok(Some(error.to_string())),
             };
@@ -164,7 +175,7 @@ impl Scrubber {
             return Ok(None);
         };
         let backend = self.cluster.live.backend();
-        let effect = match backend.find_damage(&RealDisk) {
+        let effect = match backend.find_damage(&*self.cluster.disk) {
             Ok(Some(findings)) => describe_effect(&findings),
             Ok(None) => "their use could not be checked; scrub this member again".to_owned(),
             Err(error) => error.to_string(),

@@ -2,7 +2,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_core::{History, MemberOptions, Thresholds, has_new_history};
-use quorate_disk::RealDisk;
+use quorate_disk::Disk;
 use quorate_net::ms;
 use quorate_proto::etcdserverpb as pb;
 
@@ -90,6 +90,7 @@ pub(crate) fn member_config(
 
 /// Builds the member's options from the flags and the results of the startup.
 pub(crate) fn member_options(
+    disk: &dyn Disk,
     config: &Config,
     history: History,
     remotes: &[pb::Member],
@@ -98,7 +99,7 @@ pub(crate) fn member_options(
     Ok(MemberOptions {
         history: Some(history),
         remotes: remotes.to_vec(),
-        is_new_history: has_new_history(&RealDisk, &config.data_dir)
+        is_new_history: has_new_history(disk, &config.data_dir)
             .map_err(StartError::FindHistoryMark)?,
         expects_member_lists: true,
         leader_within_ms,

@@ -1,6 +1,8 @@
 //! The list of the sources of a node's metrics.
+use std::sync::Arc;
+
 use quorate_core::CurrentStores;
-use quorate_disk::{Disk as _, RealDisk};
+use quorate_disk::{Disk as _, PinnedDisk};
 use quorate_insight::Insight;
 use quorate_metrics::TextEncoder;
 
@@ -20,10 +22,10 @@ pub(super) fn sources(node: &Node, config: &Config) -> Vec<MetricsSource> {
     let (view, live) = (node.handles.view.clone(), node.handles.live.clone());
     let mut sources: Vec<MetricsSource> = vec![
         Box::new(peers::metrics_source(transport.clone(), view.member_id())),
-        Box::new(repair::metrics(config, node.transfers.clone())),
+        Box::new(repair::metrics(&*node.disk, config, node.transfers.clone())),
         Box::new(shared_settings(config)),
         feature_gates(config),
-        disk_space(config, live.clone()),
+        disk_space(config, node.disk.clone(), live.clone()),
         Box::new(move |text| {
             disk.render(text);
             peers::render_foreign_peers(&view, &transport, text);
@@ -47,18 +49,18 @@ fn feature_gates(config: &Config) -> MetricsSource {
     })
 }
 
-fn disk_space(config: &Config, stores: CurrentStores) -> MetricsSource {
+fn disk_space(config: &Config, disk: Arc<PinnedDisk>, stores: CurrentStores) -> MetricsSource {
     let dirs = [("data", config.data_dir.clone()), ("wal", config.wal_dir())];
     Box::new(move |text| {
         text.own_metric("quorate_disk_free_bytes");
         for (name, dir) in &dirs {
-            if let Ok(Some(free)) = RealDisk.free_space(dir) {
+            if let Ok(Some(free)) = disk.free_space(dir) {
                 text.labelled_sample(&[name], free.bytes);
             }
         }
         text.own_metric("quorate_disk_size_bytes");
         for (name, dir) in &dirs {
-            if let Some(bytes) = RealDisk.size_bytes(dir) {
+            if let Some(bytes) = disk.size_bytes(dir) {
                 text.labelled_sample(&[name], bytes);
             }
         }

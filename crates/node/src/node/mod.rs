@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 use quorate_core::{Handles, ReplySink};
-use quorate_disk::File;
+use quorate_disk::{File, PinnedDisk};
 use quorate_insight::Insight;
 use quorate_net::{Clock, Listener, RuntimeThread};
 use quorate_proto::MemberId;
@@ -94,6 +94,7 @@ pub struct Node {
     peers_runtime: Option<RuntimeThread>,
     /// Threads that exist only while they are needed.
     workers: Workers,
+    disk: Arc<PinnedDisk>,
     /// Lock of the data directory. It is the last field, so that all files are closed before it is released.
     _lock: Box<dyn File>,
 }
@@ -129,6 +130,12 @@ impl Node {
     #[must_use]
     pub fn handles(&self) -> &Handles {
         &self.handles
+    }
+
+    /// Returns the only way to the member's files.
+    #[must_use]
+    pub fn disk(&self) -> &Arc<PinnedDisk> {
+        &self.disk
     }
 
     /// Returns the connections to other members.

@@ -3,6 +3,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quorate_core::Handles;
+use quorate_disk::PinnedDisk;
 use quorate_net::{Clock, Dialer, Listener, ms};
 use quorate_proto::{MemberId, etcdserverpb as pb};
 use quorate_tls::ClientTls;
@@ -37,6 +38,7 @@ use crate::tasks::{self, Workers};
 /// Parts of the node that the peer connections need.
 pub(super) struct StartArgs<'a> {
     pub(super) config: &'a Config,
+    pub(super) disk: &'a Arc<PinnedDisk>,
     pub(super) budgets: quorate_config::MemoryBudgets,
     pub(super) handles: &'a Handles,
     pub(super) local_client: &'a LocalClient,
@@ -78,7 +80,7 @@ pub(super) fn start(args: StartArgs<'_>) -> Result<Peers, StartError> {
             snapshot_encoder: SnapshotEncoder::new(
                 cluster.view.clone(),
                 args.queue.clone(),
-                WarmUp::new(config, args.budgets),
+                WarmUp::new(args.disk.clone(), config, args.budgets),
             ),
             handshakes: Handshakes::new(config, cluster.clone(), args.history.clone()),
             capabilities: PeerCapabilities::default(),
@@ -145,7 +147,7 @@ fn start_tasks(config: &Config, peers: &Peers, topics: &Topics, checker: HashChe
     }
     cluster.start(
         tasks::REPAIR_SOURCES,
-        store_source_urls(view(), config.data_dir.clone()),
+        store_source_urls(view(), cluster.disk.clone(), config.data_dir.clone()),
     );
     cluster.start(tasks::DAMAGE, DamageWatch::new(config, client()).run());
     if extras.compares_members {
@@ -233,6 +235,7 @@ fn start_transport(
         auth: args.handles.auth.clone(),
         local_client: args.local_client.clone(),
         queue: args.queue.clone(),
+        disk: args.disk.clone(),
         timeout,
     })
 }

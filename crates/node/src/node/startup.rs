@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use quorate_core::{Handles, Member, MemberOptions, RecoveredLog, ReplySink, Stores, backend_path};
-use quorate_insight::Insight;
 use quorate_net::{Clock, RuntimeThread};
 use quorate_proto::TXN_STACK_BYTES;
 use quorate_shadow::Record;
@@ -40,7 +39,13 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
     let operator_log = startup_log::operator_log(config, logger, &opened);
     let (is_shadow, clock) = (dir.shadow.is_some(), Clock::start());
     let member_config = member_config(config, &options.budgets, &opened, is_shadow);
-    let features = member_options(config, dir.history, &dir.remotes, dir.leader_within_ms)?;
+    let features = member_options(
+        &*dir.disk,
+        config,
+        dir.history,
+        &dir.remotes,
+        dir.leader_within_ms,
+    )?;
     let (log, stores) = (opened.log, opened.stores);
     let member = start_member(&options, member_config, features, log, stores, clock)?;
     let queue = Queue::with_message_bytes_max(options.budgets.uncommitted);
@@ -51,9 +56,10 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
         SnapshotReceiver::new(place, recovery, restore, events, threads, metrics.clone());
     let peers_runtime =
         RuntimeThread::start(tasks::PEERS.name().to_owned()).map_err(StartError::Thread)?;
-    let (insight, activity_calls) = SharedInsight::new(config, dir.is_forced);
+    let (insight, activity_calls) = SharedInsight::new(config, &dir.disk, dir.is_forced);
     let peers = peer_startup::start(peer_startup::StartArgs {
         config,
+        disk: &dir.disk,
         budgets: options.budgets,
         history: member.history_summary().history,
         handles: &handles,
@@ -70,7 +76,7 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
         is_new: opened.is_new,
         insight: &insight,
     })?;
-    let (feeds, feed_channels) = Feeds::new(queue.clone(), config.wal_dir());
+    let (feeds, feed_channels) = Feeds::new(queue.clone(), dir.disk.clone(), config.wal_dir());
     let mut node = Node {
         handles,
         transport: peers.connections.cluster.transport.clone(),
@@ -90,6 +96,7 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
         engine: None,
         peers_runtime: Some(peers_runtime),
         workers,
+        disk: dir.disk,
         _lock: opened.lock,
     };
 
@@ -161,7 +168,7 @@ fn start_raft_loop<R: ReplySink + Send + 'static>(
 ) -> Result<JoinHandle<ExitReason>, StartError> {
     node.transport
         .limit_queued_bytes(options.budgets.peer_messages);
-    let disk_options = disk_thread_options(options.config, options.budgets, &node.insight);
+    let disk_options = disk_thread_options(options.config, options.budgets, node);
     let disk_threads = DiskThreads::start(
         parts.wal,
         parts.snapshotter,
@@ -228,11 +235,12 @@ fn handles_of(member: &Member, queue: &Queue) -> Handles {
 fn disk_thread_options(
     config: &Config,
     budgets: quorate_config::MemoryBudgets,
-    insight: &Arc<Insight>,
+    node: &Node,
 ) -> DiskThreadOptions {
     DiskThreadOptions {
         budgets,
-        insight: insight.clone(),
+        disk: node.disk.clone(),
+        insight: node.insight.clone(),
         compares_hashes: config.feature_gates.is_enabled(Gate::CompactHashCheck),
         // With the default, a compaction pauses only while it makes writes slower.
         compaction_pause: Some(config.compaction_sleep_interval)

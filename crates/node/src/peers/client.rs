@@ -7,6 +7,7 @@ use quorate_auth::{AuthReader, Identity};
 use quorate_core::{
     CurrentStores, MemberChange, MemberStatus, Proposal, Request, Submission, SubmitResult,
 };
+use quorate_disk::PinnedDisk;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
 use quorate_transport::{RejectReason, Transport};
@@ -26,6 +27,8 @@ pub(crate) struct ClusterClient {
     pub(crate) auth: AuthReader,
     pub(crate) local_client: LocalClient,
     pub(crate) queue: Queue,
+    /// The only way to the member's files.
+    pub(crate) disk: Arc<PinnedDisk>,
     /// Longest time for a request.
     pub(crate) timeout: Duration,
 }

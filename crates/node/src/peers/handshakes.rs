@@ -51,8 +51,8 @@ pub(crate) fn decode_summary(body: &[u8]) -> Option<HistorySummary> {
 impl Handshakes {
     pub(crate) fn new(config: &Config, cluster: ClusterClient, history: History) -> Self {
         Self {
+            disk: plain_disk(config, &cluster.disk),
             cluster,
-            disk: plain_disk(config),
             data_dir: config.data_dir.clone(),
             token: token_checksum(&config.initial_cluster_token),
             permits: Arc::new(Semaphore::new(REQUESTS_MAX)),

@@ -3,7 +3,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use quorate_core::{backend_path, humanized};
-use quorate_disk::{CopyOnWriteDisk, Disk, OpenMode, RealDisk};
+use quorate_disk::{CopyOnWriteDisk, Disk, OpenMode, PinnedDisk};
 use quorate_net::unix_time_ms;
 use quorate_proto::{ClusterId, MemberId};
 
@@ -47,11 +47,12 @@ impl Check {
         let config = ctx.config;
         OpenArchive::open(config)?;
         let options = bootstrap_options(config, ctx.budgets, Start::Restart);
-        let is_in_use = quorate_etcd_data::is_in_use(&RealDisk, &etcd_files::directories(&options));
-        let mut dir = DataDir::new(Arc::new(RealDisk), options);
+        let disk = Arc::new(PinnedDisk::default());
+        let is_in_use = quorate_etcd_data::is_in_use(&*disk, &etcd_files::directories(&options));
+        let mut dir = DataDir::new(disk.clone(), options);
         checks::check_writable([&config.wal_dir(), &dir.snap_dir()])?;
         let is_of_etcd =
-            quorate_etcd_data::needs_take_over(&RealDisk, &etcd_files::directories(dir.options()));
+            quorate_etcd_data::needs_take_over(&*disk, &etcd_files::directories(dir.options()));
         if is_in_use && !is_of_etcd {
             self.lines.push(
                 "A member is running on this data directory. Startup would wait for it to exit."
@@ -77,7 +78,10 @@ impl Check {
         // The revision in the report includes the writes in the WAL, so that is never skipped.
         let mut facts = dir.read(false).map_err(StartError::Open)?;
         dir.complete_revision(&mut facts);
-        let flags = Flags::of(config, lookup_time(config, &facts).min(ANSWER_TIMEOUT));
+        let flags = Flags::of(
+            config,
+            lookup_time(&**dir.disk(), config, &facts).min(ANSWER_TIMEOUT),
+        );
         let asker = Asker::new(config, ctx.peer_tls).map_err(StartError::Runtime)?;
         let (mut machine, mut cause) = (StartMachine::default(), None);
         // The clock advances only while the others are asked, by the time for which a real start listens.
@@ -110,7 +114,7 @@ impl Check {
                     return cause.map_or(Ok(()), Err);
                 }
                 Step::Refuse(error) => return Err(error),
-                Step::Convert => return self.take_over(ctx, decision.start, is_in_use),
+                Step::Convert => return self.take_over(ctx, dir, decision.start, is_in_use),
                 Step::Open(_) if facts.content != Content::Empty => {
                     self.open(dir, ctx, &decision, &facts).err()
                 }
@@ -173,7 +177,7 @@ impl Check {
                 applied: copy.summary.history.index,
             }));
         }
-        let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(Arc::new(RealDisk)));
+        let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(dir.disk().clone()));
         let options = bootstrap::Options {
             start: decision.start.clone(),
             alone: false,
@@ -186,7 +190,7 @@ impl Check {
         ];
         let lock = files
             .iter()
-            .find_map(|path| RealDisk.open(path, OpenMode::Read).ok());
+            .find_map(|path| dir.disk().open(path, OpenMode::Read).ok());
         let summary = facts.copy.as_ref().map(|copy| &copy.summary);
         let (revision, later) = match summary {
             Some(summary) if summary.later_writes > 0 => (summary.revision, " or a later one"),
@@ -218,11 +222,12 @@ impl Check {
     fn take_over(
         &mut self,
         ctx: StartContext<'_>,
+        dir: &DataDir,
         start: Start,
         is_in_use: bool,
     ) -> Result<(), StartError> {
         let options = bootstrap_options(ctx.config, ctx.budgets, start);
-        let check = || etcd_files::check(&options, ctx.config);
+        let check = || etcd_files::check(&**dir.disk(), &options, ctx.config);
         let reads = if is_in_use { LIVE_READS } else { 1 };
         let checked = (1..reads).fold(check(), |checked, _| checked.or_else(|_| check()));
         if is_in_use {

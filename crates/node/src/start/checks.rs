@@ -2,12 +2,17 @@
 //!
 //! Source: etcd v3.7.1 server/etcdmain/etcd.go `identifyDataDirOrDie`, client/pkg/fileutil/fileutil.go
 //! `CheckDirPermission`.
+#![expect(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "these checks change nothing, and come before the directories are opened"
+)]
 use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use quorate_disk::{Disk as _, RealDisk, is_volume_metadata};
+use quorate_disk::{Disk as _, PinnedDisk, RealDisk, is_volume_metadata};
 
 use crate::error::StartError;
 use crate::log::{Level, Logger, Record};
@@ -97,9 +102,9 @@ pub(crate) fn check_writable(dirs: [&Path; 2]) -> Result<(), StartError> {
 }
 
 /// Logs a warning for each directory whose file system cannot sync directories.
-pub(crate) fn warn_if_dirs_cannot_sync(dirs: [&Path; 2]) {
+pub(crate) fn warn_if_dirs_cannot_sync(disk: &PinnedDisk, dirs: [&Path; 2]) {
     for dir in dirs {
-        if let Ok(false) = RealDisk.sync_dir_if_supported(dir) {
+        if let Ok(false) = disk.sync_dir_if_supported(dir) {
             tracing::warn!(
                 path = %dir.display(),
                 "the file system cannot sync directories, so a machine crash may lose this member's data; use another file system"

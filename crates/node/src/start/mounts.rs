@@ -1,4 +1,8 @@
 //! Finds a volume that should be mounted and is not. Its mount point looks like a disk that has lost its data.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "it reads only files of the system"
+)]
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,8 @@
 //! Checks before the first start on a data directory, for places where the platform expects something else.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "this check changes nothing, and comes before the directories are opened"
+)]
 use std::io::ErrorKind;
 use std::path::Path;
 
@@ -46,7 +50,11 @@ fn check_no_other_data(dir: &Path, etcd_work_dir: &Path) -> Result<(), String> {
         Ok(_) => true,
         Err(error) => error.kind() == ErrorKind::PermissionDenied,
     };
-    if dir.is_absolute() || dir.join("member/wal").exists() || has_database(dir) || !may_have_data {
+    if dir.is_absolute()
+        || dir.join("member/wal").exists()
+        || has_database(&quorate_disk::RealDisk, dir)
+        || !may_have_data
+    {
         return Ok(());
     }
     Err(format!(

@@ -2,10 +2,11 @@
 mod steps;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_core::{Handles, History};
-use quorate_disk::RealDisk;
+use quorate_disk::{Disk, PinnedDisk};
 use quorate_net::{Listener, ms, unix_time_ms};
 use quorate_proto::etcdserverpb as pb;
 use quorate_shadow::Record;
@@ -60,6 +61,8 @@ pub struct StartContext<'a> {
 
 /// A data directory that is ready for [`Node::start`](crate::Node::start).
 pub struct OpenedDir {
+    /// The only way to the member's files.
+    pub(crate) disk: Arc<PinnedDisk>,
     pub(crate) opened: Opened,
     pub(crate) history: History,
     pub(crate) recovery: recovery::Options,
@@ -99,6 +102,8 @@ struct Round<'a> {
     host: &'a mut dyn Host,
     ctx: StartContext<'a>,
     asker: Asker<'a>,
+    /// The disk below that of `dir`.
+    disk: Arc<PinnedDisk>,
     dir: DataDir,
 }
 
@@ -127,13 +132,15 @@ impl Starter {
         let asker =
             Asker::new(config, ctx.peer_tls).map_err(|e| Stop::Start(StartError::Runtime(e)))?;
         let options = bootstrap_options(config, ctx.budgets, Start::Restart);
-        let mut dir = DataDir::new(plain_disk(config), options);
+        let disk = Arc::new(PinnedDisk::default());
+        let mut dir = DataDir::new(plain_disk(config, &disk), options);
         dir.may_shrink = config.extras().defragments;
         let round = Round {
             starter: self,
             host,
             ctx,
             asker,
+            disk,
             dir,
         };
         round.run()
@@ -211,7 +218,7 @@ impl Round<'_> {
                 unix_ms: unix_time_ms(),
             };
             let polled = self.starter.machine.poll(now, |may_skip_wal| {
-                read(self.ctx, &mut self.dir, may_skip_wal)
+                read(self.ctx, &self.disk, &mut self.dir, may_skip_wal)
             });
             let (decision, step) = polled
                 .inspect_err(|error| tracing::error!(%error, "bootstrap failed"))
@@ -270,8 +277,8 @@ impl Round<'_> {
 }
 
 /// Returns the time for which the names of the initial cluster are looked up. A member with a log ignores them, as in etcd.
-pub(super) fn lookup_time(config: &Config, facts: &Facts) -> Duration {
-    let has_log = || quorate_wal::Wal::exists(&RealDisk, &config.wal_dir()).unwrap_or(true);
+pub(super) fn lookup_time(disk: &dyn Disk, config: &Config, facts: &Facts) -> Duration {
+    let has_log = || quorate_wal::Wal::exists(disk, &config.wal_dir()).unwrap_or(true);
     match facts.content {
         Content::Empty if facts.note.is_none() => LOOKUP_TIMEOUT,
         Content::Etcd if !has_log() => LOOKUP_TIMEOUT,
@@ -281,14 +288,23 @@ pub(super) fn lookup_time(config: &Config, facts: &Facts) -> Duration {
 
 fn read(
     ctx: StartContext<'_>,
+    disk: &PinnedDisk,
     dir: &mut DataDir,
     may_skip_wal: bool,
 ) -> Result<(Flags, Facts), StartError> {
     checks::check_writable([&ctx.config.wal_dir(), &dir.snap_dir()])?;
-    let read = |dir: &mut DataDir| dir.lock().and_then(|()| dir.read(may_skip_wal));
+    let read = |dir: &mut DataDir| {
+        // While the start has waited, a volume may have arrived, or an operator may have put another directory here.
+        if disk.has_lost_dir() {
+            dir.unlock();
+            disk.unpin_all();
+        }
+        dir.lock()?;
+        dir.read(may_skip_wal)
+    };
     let facts = when_unused(dir, ctx.waits_for_data_dir, read).map_err(StartError::Open)?;
     Ok((
-        Flags::of(ctx.config, lookup_time(ctx.config, &facts)),
+        Flags::of(ctx.config, lookup_time(disk, ctx.config, &facts)),
         facts,
     ))
 }

@@ -8,7 +8,7 @@ use cache_trimmer::EVENT_BYTES_MIN;
 use quorate_backend::FlushJob;
 use quorate_background::Throttle;
 use quorate_core::{Handles, LongWriteJob, SnapshotToSave};
-use quorate_disk::RealDisk;
+use quorate_disk::PinnedDisk;
 use quorate_mvcc::{CompactionJob, CompactionProgress};
 use quorate_snap::{Snapshot, SnapshotId, Snapshotter};
 use quorate_wal::{PrepareJob, PrepareStep, Wal};
@@ -67,6 +67,7 @@ pub(crate) struct DiskThreads {
 /// Settings of the threads.
 #[derive(Clone, Debug)]
 pub(crate) struct DiskThreadOptions {
+    pub(crate) disk: std::sync::Arc<PinnedDisk>,
     pub(crate) insight: std::sync::Arc<quorate_insight::Insight>,
     /// Fixed pause between two steps of a compaction, if the operator has set one.
     pub(crate) compaction_pause: Option<Duration>,
@@ -99,7 +100,7 @@ impl DiskThreads {
         let (free_space_guard, stop) = sync_channel(0);
         let member_dir = options.database.ancestors().nth(2).unwrap_or(wal.dir());
         let disk = ReserveDisk {
-            disk: std::sync::Arc::new(RealDisk),
+            disk: options.disk.clone(),
             member_dir: member_dir.to_owned(),
             wal_dir: wal.dir().to_owned(),
         };
@@ -132,8 +133,9 @@ impl DiskThreads {
         })?;
         let (path, member) = (options.database.clone(), handles.clone());
         if options.extras.defragments {
+            let disk = options.disk.clone();
             threads.spawn(tasks::DEFRAGMENT, move || {
-                run_defragment_thread(path, &member, &compactions);
+                run_defragment_thread(disk, path, &member, &compactions);
             })?;
         }
         let (events, wal_sender, keep) = (

@@ -7,7 +7,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::time::Duration;
 
 use quorate_core::{CommittedEntry, FeedError, FeedId, FeedReply, Member};
-use quorate_disk::RealDisk;
+use quorate_disk::Disk;
 use quorate_wal::LogReader;
 
 use crate::queue::{Event, Queue};
@@ -20,6 +20,7 @@ pub struct Feeds {
     /// Has few commands for each feed. It closes when the raft loop ends, so that no reader waits forever.
     commands: Sender<Command>,
     queue: Queue,
+    disk: Arc<dyn Disk>,
     wal_dir: PathBuf,
 }
 
@@ -54,7 +55,7 @@ enum Command {
 
 impl Feeds {
     /// Creates both ends, for the raft loop with this queue and the log in `wal_dir`.
-    pub(crate) fn new(queue: Queue, wal_dir: PathBuf) -> (Self, FeedChannels) {
+    pub(crate) fn new(queue: Queue, disk: Arc<dyn Disk>, wal_dir: PathBuf) -> (Self, FeedChannels) {
         let (commands, receiver) = mpsc::channel();
         let channels = FeedChannels {
             commands: receiver,
@@ -64,6 +65,7 @@ impl Feeds {
             Self {
                 commands,
                 queue,
+                disk,
                 wal_dir,
             },
             channels,
@@ -88,7 +90,7 @@ impl Feeds {
             next: first,
             is_requested: false,
             replies,
-            log: LogReader::new(Arc::new(RealDisk), &self.wal_dir),
+            log: LogReader::new(self.disk.clone(), &self.wal_dir),
         })
     }
 

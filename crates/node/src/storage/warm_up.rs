@@ -10,7 +10,7 @@ use quorate_backend::Backend;
 use quorate_background::Throttle;
 use quorate_config::MemoryBudgets;
 use quorate_core::backend_path;
-use quorate_disk::{CopyOnWriteDisk, ReadAhead, RealDisk};
+use quorate_disk::{CopyOnWriteDisk, OpenMode, PinnedDisk, ReadAhead};
 
 use crate::config::Config;
 use crate::tasks;
@@ -22,6 +22,7 @@ const DENSE_ROW_BYTES: u64 = 8 << 10;
 /// Starts passes over the database file.
 #[derive(Clone)]
 pub(crate) struct WarmUp {
+    disk: Arc<PinnedDisk>,
     path: PathBuf,
     budgets: MemoryBudgets,
 }
@@ -32,8 +33,9 @@ pub(crate) struct WarmUpGuard {
 }
 
 impl WarmUp {
-    pub(crate) fn new(config: &Config, budgets: MemoryBudgets) -> Self {
+    pub(crate) fn new(disk: Arc<PinnedDisk>, config: &Config, budgets: MemoryBudgets) -> Self {
         Self {
+            disk,
             path: backend_path(&config.data_dir),
             budgets,
         }
@@ -42,14 +44,15 @@ impl WarmUp {
     /// Returns a pass and the size of the file, if that leaves a third of the free memory to the member. A pass over a larger file
     /// would evict its own beginning, and the pages that are in use.
     fn open(&self) -> Option<(ReadAhead, u64)> {
-        let opened = ReadAhead::open(&self.path).ok();
+        let file = self.disk.open_std(&self.path, OpenMode::Read).ok()?;
+        let opened = ReadAhead::new(file).ok();
         opened.filter(|(_, file_bytes)| *file_bytes <= self.budgets.free_bytes() / 3 * 2)
     }
 
     /// Runs the pass of a start. It comes first if the key index alone would need more of the disk than the whole file does.
     pub(crate) fn before_start(&self) -> Option<WarmUpGuard> {
         let (mut pass, file_bytes) = self.open()?;
-        let view = Arc::new(CopyOnWriteDisk::new(Arc::new(RealDisk)));
+        let view = Arc::new(CopyOnWriteDisk::new(self.disk.clone()));
         let rows = Backend::open(view, &self.path, Default::default())
             .ok()?
             .stored_revisions()

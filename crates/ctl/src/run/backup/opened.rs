@@ -10,7 +10,7 @@ use quorate_archive::{
 };
 use quorate_bucket::Settings;
 use quorate_core::{ApplyError, humanized};
-use quorate_disk::{Disk, NoSyncDisk};
+use quorate_disk::{Disk, NoSyncDisk, RealDisk};
 use quorate_proto::TXN_STACK_BYTES;
 use tempfile::TempDir;
 
@@ -108,7 +108,7 @@ impl Location {
             catalog,
             selector: self.selector,
             checks_digests: self.checks_digests,
-            disk: Arc::new(NoSyncDisk),
+            disk: Arc::new(NoSyncDisk(Arc::new(RealDisk))),
         })
     }
 }

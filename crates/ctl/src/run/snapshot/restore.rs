@@ -57,7 +57,7 @@ pub(in crate::run) fn restore(invocation: &Invocation) -> Outcome {
     log_info("restoring snapshot", &restore);
     let restored = run(&restore)?;
     let dirs = Directories::new(&restore.data_dir, restore.wal_dir.as_deref());
-    link_database(&dirs).map_err(|error| Failure::error(error.to_string()))?;
+    link_database(&RealDisk, &dirs).map_err(|error| Failure::error(error.to_string()))?;
     if flags.bool("for-etcd") {
         convert_for_etcd(&dirs).map_err(|error| Failure::error(error.to_string()))?;
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_core::{ClusterMember, humanized};
-use quorate_disk::{Disk, RealDisk};
+use quorate_disk::Disk;
 use quorate_etcd_data::{
     Directories, Format, MemberState, NewCluster, Progress, TakeOver, check_take_over,
     drop_etcd_files, kept_files, take_over_if,
@@ -37,17 +37,21 @@ fn conversion_options(options: &Options, config: &Config) -> quorate_etcd_data::
 
 /// Makes the checks of [`take_over`] that need no lock. Returns the member and the room that it needs, if there is one.
 pub(crate) fn check(
+    disk: &dyn Disk,
     options: &Options,
     config: &Config,
 ) -> Result<Option<(MemberState, u64)>, Error> {
     let check = |own_id, members: &[ClusterMember]| peer_check::check(config, own_id, members);
     let (dirs, conversion) = (directories(options), conversion_options(options, config));
-    check_take_over(&RealDisk, &dirs, &conversion, &check).map_err(Error::TakeOver)
+    check_take_over(disk, &dirs, &conversion, &check).map_err(Error::TakeOver)
 }
 
-/// Converts the data directory if it is one of etcd, unless the member could not use TLS with the others. Syncs the
-/// new files even with `--unsafe-no-fsync`.
-pub(crate) fn take_over(options: &Options, config: &Config) -> Result<(), Error> {
+/// Converts the data directory if it is one of etcd, unless the member could not use TLS with the others.
+pub(crate) fn take_over(
+    disk: &Arc<dyn Disk>,
+    options: &Options,
+    config: &Config,
+) -> Result<(), Error> {
     let conversion = conversion_options(options, config);
     let data_dir = options.data_dir.display();
     let started = Instant::now();
@@ -72,10 +76,9 @@ pub(crate) fn take_over(options: &Options, config: &Config) -> Result<(), Error>
         }
         _ => {}
     };
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let dirs = directories(options);
     let check = |own_id, members: &[ClusterMember]| peer_check::check(config, own_id, members);
-    let result = take_over_if(&disk, &dirs, &conversion, &mut log_progress, &check);
+    let result = take_over_if(disk, &dirs, &conversion, &mut log_progress, &check);
     if let Some(taken) = result.map_err(Error::TakeOver)? {
         log_warnings(&taken);
         tracing::info!(
@@ -153,21 +156,25 @@ fn log_warnings(taken: &TakeOver) {
 
 /// Logs the files that conversions have kept, after removing those of etcd if `drops` is true. A failure does not stop
 /// the member, which needs none of them.
-pub(crate) fn handle_kept_files(options: &Options, drops: bool) {
-    if let Err(error) = drop_and_log(&directories(options), drops) {
+pub(crate) fn handle_kept_files(disk: &dyn Disk, options: &Options, drops: bool) {
+    if let Err(error) = drop_and_log(disk, &directories(options), drops) {
         tracing::warn!(error = %error, "failed to handle the files left over from a conversion");
     }
 }
 
 /// Removes the kept files of etcd if `drops` is true, and logs the files that are still kept from conversions.
-fn drop_and_log(dirs: &Directories, drops: bool) -> Result<(), quorate_etcd_data::Error> {
+fn drop_and_log(
+    disk: &dyn Disk,
+    dirs: &Directories,
+    drops: bool,
+) -> Result<(), quorate_etcd_data::Error> {
     if drops {
-        for files in drop_etcd_files(&RealDisk, dirs)? {
+        for files in drop_etcd_files(disk, dirs)? {
             let (path, size) = (files.path.display(), humanized(files.bytes));
             tracing::info!(%path, size, "removed the old etcd files");
         }
     }
-    for files in kept_files(&RealDisk, dirs)? {
+    for files in kept_files(disk, dirs)? {
         let message = match files.format {
             Format::Etcd => {
                 "keeping the old etcd files; remove them with `quoratectl data drop-etcd` when you no longer need them"
@@ -189,11 +196,11 @@ pub(super) fn needs_conversion(disk: &Arc<dyn Disk>, options: &Options) -> Resul
 }
 
 /// Gives the database the name that etcd's has.
-pub(crate) fn link_database(options: &Options) -> Result<(), Error> {
+pub(crate) fn link_database(disk: &dyn Disk, options: &Options) -> Result<(), Error> {
     let dirs = directories(options);
-    quorate_etcd_data::link_database(&dirs).map_err(Error::TakeOver)?;
+    quorate_etcd_data::link_database(disk, &dirs).map_err(Error::TakeOver)?;
     let path = dirs.database(Format::Etcd);
-    if dirs.database(Format::Quorate).exists() && !path.exists() {
+    if has_file(disk, &dirs.database(Format::Quorate)) && !has_file(disk, &path) {
         tracing::warn!(path = %path.display(), "cannot create a symbolic link; scripts will not find the database under etcd's name");
     }
     Ok(())
@@ -201,10 +208,11 @@ pub(crate) fn link_database(options: &Options) -> Result<(), Error> {
 
 /// Returns true if the data directory has a database of Quorate or of etcd.
 #[must_use]
-pub fn has_database(dir: &Path) -> bool {
-    has_database_of(dir, Format::Quorate) || has_database_of(dir, Format::Etcd)
+pub fn has_database(disk: &dyn Disk, dir: &Path) -> bool {
+    let dirs = Directories::new(dir, None);
+    has_file(disk, &dirs.database(Format::Quorate)) || has_file(disk, &dirs.database(Format::Etcd))
 }
 
-fn has_database_of(dir: &Path, format: Format) -> bool {
-    Directories::new(dir, None).database(format).exists()
+fn has_file(disk: &dyn Disk, path: &Path) -> bool {
+    disk.exists(path).unwrap_or(false)
 }

@@ -1,5 +1,4 @@
 //! The archive at the first start of a cluster: `--backup-restore` and `--backup-guard`.
-use std::fs::File;
 use std::io::{BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,7 +7,7 @@ use quorate_archive::{
     Catalog, Error, Lineage, Plan, Replay, ReplayOptions, Scope, Standing, Target,
 };
 use quorate_core::{cluster_id, member_id};
-use quorate_disk::{Disk, NoSyncDisk};
+use quorate_disk::{Disk, NoSyncDisk, OpenMode, PinnedDisk};
 
 use super::OpenArchive;
 use crate::config::Config;
@@ -16,6 +15,10 @@ use crate::error::StartError;
 use crate::storage::restore::{REVISION_BUMP, Restore};
 
 /// Returns true if the archive has a timeline.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the archive is no part of the data directory"
+)]
 pub(crate) fn has_data(config: &Config) -> Result<bool, StartError> {
     let Some(opened) = OpenArchive::open(config)? else {
         return Ok(false);
@@ -35,6 +38,7 @@ pub(crate) fn has_data(config: &Config) -> Result<bool, StartError> {
 /// some peer URLs.
 pub(crate) fn restore(
     config: &Config,
+    disk: &Arc<PinnedDisk>,
     restore: &Restore,
     is_running: &dyn Fn(u64, Vec<Vec<String>>) -> bool,
 ) -> Result<bool, StartError> {
@@ -48,7 +52,9 @@ pub(crate) fn restore(
         is_running,
         has_listened: config.healing().rejoins,
     };
-    match restore.run(None, || write_snapshot(&opened.patient()?, restore, &peers)) {
+    match restore.run(None, || {
+        write_snapshot(disk, &opened.patient()?, restore, &peers)
+    }) {
         Err(StartError::Restore(Error::Empty)) if !opened.options.names_a_moment() => {
             tracing::warn!("the archive is empty; starting without data");
             Ok(false)
@@ -59,6 +65,10 @@ pub(crate) fn restore(
 
 impl OpenArchive {
     /// Returns the directory of the archive if it is missing. A volume that is not mounted must not count as an empty archive.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the archive is no part of the data directory"
+    )]
     fn missing_directory(&self) -> Option<PathBuf> {
         quorate_bucket::directory_of(&self.options.url).filter(|dir| !dir.exists())
     }
@@ -101,6 +111,7 @@ fn plan<'a>(opened: &OpenArchive, catalog: &'a Catalog) -> Result<Plan<'a>, Star
 
 /// Writes the moment that the flags name to a temporary snapshot file, and returns its path.
 fn write_snapshot(
+    disk: &Arc<PinnedDisk>,
     opened: &OpenArchive,
     restore: &Restore,
     peers: &Peers<'_>,
@@ -111,7 +122,7 @@ fn write_snapshot(
     let catalog = Catalog::load(archive)?;
     let plan = plan(opened, &catalog)?;
     let options = ReplayOptions {
-        disk: &(Arc::new(NoSyncDisk) as Arc<dyn Disk>),
+        disk: &(Arc::new(NoSyncDisk(disk.clone())) as Arc<dyn Disk>),
         dir: temp,
         checks_digests: true,
         on_progress: &|_| {},
@@ -135,7 +146,8 @@ fn write_snapshot(
         }
     }
     let path = temp.join("snapshot.db");
-    let mut file = BufWriter::new(File::create(&path).map_err(Error::Local)?);
+    let file = disk.open_std(&path, OpenMode::Create);
+    let mut file = BufWriter::new(file.map_err(Error::Local)?);
     let bump = Some((catalog.highest_revision(), REVISION_BUMP));
     replay.write_snapshot(bump, &mut file, &|_| {})?;
     file.flush().map_err(Error::Local)?;

@@ -201,7 +201,7 @@ impl OpenArchive {
             rehearsals::spawn(args, Arc::clone(&shared), reader.archive)
                 .map_err(StartError::Thread)?;
         }
-        let diverged = crate::healing::repair::diverged_index(config);
+        let diverged = crate::healing::repair::diverged_index(&*args.cluster.disk, config);
         let source = MemberSource::new(args, kept_bytes);
         let writer = Writer::new(self.archive, writer_options);
         writer_thread::spawn(&args.workers, Arc::clone(&shared), writer, source)

@@ -3,7 +3,7 @@ use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use std::{fs, io, thread};
+use std::{io, thread};
 
 use quorate_archive::{
     Archive, Archived, Error, Rehearsal, Rehearsed, ReplayOptions, Timeline, last_rehearsal,
@@ -11,7 +11,7 @@ use quorate_archive::{
 };
 use quorate_background::{Throttle, lower_thread_priority};
 use quorate_core::{CurrentStores, humanized};
-use quorate_disk::{Disk, NoSyncDisk, RealDisk, create_dir_durable};
+use quorate_disk::{Disk, NoSyncDisk, PinnedDisk, remove_tree};
 use quorate_net::ms;
 
 use super::{Phase, Shared, StartArgs};
@@ -33,6 +33,7 @@ struct Rehearser {
     shared: Arc<Shared>,
     archive: Archive,
     live: CurrentStores,
+    disk: Arc<PinnedDisk>,
     /// The scratch space, which is this member's alone.
     dir: PathBuf,
     memory_bytes: u64,
@@ -53,6 +54,7 @@ pub(super) fn spawn(args: &StartArgs<'_>, shared: Arc<Shared>, archive: Archive)
         dir: parent.join(format!("rehearsal-{}", shared.view.member_id())),
         shared,
         archive,
+        disk: args.cluster.disk.clone(),
         live: args.handles.live.clone(),
         memory_bytes: Resources::detect(args.config).memory_bytes,
     };
@@ -63,7 +65,7 @@ pub(super) fn spawn(args: &StartArgs<'_>, shared: Arc<Shared>, archive: Archive)
 impl Rehearser {
     fn run(&self) {
         lower_thread_priority();
-        let _ = fs::remove_dir_all(&self.dir);
+        let _ = remove_tree(&*self.disk, &self.dir);
         let interval = self.shared.options.rehearsal_interval.unwrap_or(RETRY);
         let (mut since, mut pause) = (Instant::now(), Duration::ZERO);
         while self.sleep() {
@@ -75,7 +77,7 @@ impl Rehearser {
                 self.shared.state.lock().rehearsals.warning = None;
             } else if let Some(archived) = archived.filter(|_| since.elapsed() >= pause) {
                 let result = self.rehearse_if_due(archived, interval);
-                let _ = fs::remove_dir_all(&self.dir);
+                let _ = remove_tree(&*self.disk, &self.dir);
                 (since, pause) = (Instant::now(), self.conclude(result).min(interval));
             }
         }
@@ -177,7 +179,7 @@ impl Rehearser {
             has_room.is_ok() && self.shared.state().phase == Phase::Running
         };
         let options = ReplayOptions {
-            disk: &(Arc::new(NoSyncDisk) as Arc<dyn Disk>),
+            disk: &(Arc::new(NoSyncDisk(self.disk.clone())) as Arc<dyn Disk>),
             dir: &self.dir,
             checks_digests: true,
             on_progress: &|_| {},
@@ -209,11 +211,8 @@ impl Rehearser {
     fn check_room(&self, copies: u64) -> Result<(), Failure> {
         let needed = (copies + 1) * self.live.backend().sizes().in_use_bytes + SPARE_BYTES;
         let dir = self.dir.display();
-        let created = match self.dir.is_dir() {
-            true => Ok(()),
-            false => create_dir_durable(&RealDisk, &self.dir).map(drop),
-        };
-        match created.and_then(|()| RealDisk.free_space(&self.dir)) {
+        let created = self.disk.create_dir_all(&self.dir);
+        match created.and_then(|()| self.disk.free_space(&self.dir)) {
             Err(error) => Err(Failure::NoRoom(format!("cannot use {dir}: {error}"))),
             Ok(Some(free)) if free.bytes < needed => {
                 let (free, needed) = (humanized(free.bytes), humanized(needed));

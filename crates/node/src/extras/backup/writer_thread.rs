@@ -140,6 +140,7 @@ impl WriterThread {
     }
 
     /// Returns true if the key file has been changed, and no longer has the key in use.
+    #[expect(clippy::disallowed_methods, reason = "a flag names this file")]
     fn has_lost_key(&mut self) -> bool {
         self.keys_read = Instant::now();
         let Some(used) = self.shared.key_ids.first() else {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_backend::crc32c_append;
 use quorate_core::{LogEvent, MemberChangeKind, MemberStatus};
-use quorate_disk::Disk;
+use quorate_disk::{Disk, PinnedDisk};
 use quorate_insight::Insight;
 use quorate_insight::events::{EventLog, Kind};
 use quorate_insight::operator::Event;
@@ -31,9 +31,14 @@ pub(crate) struct Recorder {
 
 impl Recorder {
     /// Reads the stored events, and adds the repairs since then and this start.
-    pub(super) fn open(config: &Config, insight: Arc<Insight>, is_forced: bool) -> Self {
+    pub(super) fn open(
+        config: &Config,
+        disk: &Arc<PinnedDisk>,
+        insight: Arc<Insight>,
+        is_forced: bool,
+    ) -> Self {
         let (disk, dir, now_ms) = (
-            plain_disk(config),
+            plain_disk(config, disk),
             &config.data_dir,
             (insight.unix_time_ms)(),
         );

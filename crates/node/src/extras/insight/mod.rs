@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::{LogEvent, Member};
+use quorate_disk::PinnedDisk;
 use quorate_insight::Insight;
 use quorate_insight::audit::{AuditLog, Level, Line};
 use quorate_net::unix_time_ms;
@@ -34,7 +35,11 @@ pub(crate) struct SharedInsight {
 }
 
 impl SharedInsight {
-    pub(crate) fn new(config: &Config, is_forced: bool) -> (Self, mpsc::Receiver<ActivityCall>) {
+    pub(crate) fn new(
+        config: &Config,
+        disk: &Arc<PinnedDisk>,
+        is_forced: bool,
+    ) -> (Self, mpsc::Receiver<ActivityCall>) {
         let level = config
             .insight()
             .audit
@@ -46,7 +51,7 @@ impl SharedInsight {
             });
         let statistics = Arc::new(Insight::new(unix_time_ms, level.map(AuditLog::new)));
         let (calls, receiver) = mpsc::channel(REQUESTS_MAX);
-        let recorder = Arc::new(Recorder::open(config, statistics.clone(), is_forced));
+        let recorder = Arc::new(Recorder::open(config, disk, statistics.clone(), is_forced));
         (
             Self {
                 statistics,

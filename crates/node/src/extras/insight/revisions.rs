@@ -102,6 +102,10 @@ fn write_line(log: &AuditLog, unix_ms: u64, own: &OwnRevision) {
 }
 
 /// Returns the last revision in an audit log, unless that is a pipe or a device.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the audit log is no file of the data directory"
+)]
 fn last_in(path: &Path) -> Option<i64> {
     let len = path.metadata().ok().filter(|found| found.is_file())?.len();
     let file = File::open(path).ok()?;

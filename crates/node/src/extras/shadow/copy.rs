@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate_core::{ApplyResult, Handles, Proposal, Request, Submission, SubmitResult, Token};
-use quorate_disk::check_spare_space;
+use quorate_disk::PinnedDisk;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::{LeaseId, etcdserverpb as pb};
 use quorate_shadow::{Accounts, stored_leases};
@@ -18,6 +18,7 @@ const SUBMITTED_MAX: usize = 4_096;
 pub(super) struct OwnMember {
     pub(super) handles: Handles,
     pub(super) client: LocalClient,
+    pub(super) disk: Arc<PinnedDisk>,
     /// The data directory, and that of the WAL if it is apart.
     pub(super) dirs: Arc<[PathBuf]>,
 }
@@ -29,7 +30,7 @@ impl OwnMember {
         if let Err(error) = self
             .dirs
             .iter()
-            .try_for_each(|dir| check_spare_space(dir, 0))
+            .try_for_each(|dir| self.disk.check_spare_space(dir, 0))
         {
             return vec![Err(error.to_string())];
         }

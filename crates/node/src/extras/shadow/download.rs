@@ -1,12 +1,11 @@
 //! Snapshots of the source. They are read as fast as they come, because etcd cannot reuse pages of its database meanwhile.
-use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_client::{CallError, with_deadline};
-use quorate_disk::{RealDisk, check_spare_space};
+use quorate_disk::{Disk as _, OpenMode, PinnedDisk};
 use quorate_net::unix_time_ms;
 use quorate_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use quorate_shadow::{Origin, Record};
@@ -16,7 +15,6 @@ use super::files;
 use super::snapshot_guard::SnapshotGuard;
 use super::source::{Source, describe};
 use crate::config::ShadowOptions;
-use crate::data_dir::DataDir;
 
 /// Longest time for the next bytes of a snapshot.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -31,6 +29,7 @@ const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A snapshot in a temporary file, which is removed when this is dropped.
 pub(super) struct Download {
+    disk: Arc<PinnedDisk>,
     pub(super) path: PathBuf,
     /// Time at which its first bytes arrived.
     begun: Option<Instant>,
@@ -45,8 +44,9 @@ pub(crate) struct FirstCopy {
 }
 
 impl Download {
-    pub(super) fn new(data_dir: &Path) -> Self {
+    pub(super) fn new(disk: Arc<PinnedDisk>, data_dir: &Path) -> Self {
         Self {
+            disk,
             path: files::temporary_snapshot(data_dir),
             begun: None,
         }
@@ -65,10 +65,11 @@ impl Download {
         let cluster_id = source.own_header().await?.cluster_id;
         // On the connection of the snapshot, its calls would wait behind the data.
         let guard = SnapshotGuard::new(source.to_same_member().await?).await?;
+        let disk = self.disk.clone();
         let path = self.path.clone();
         tokio::select! {
             written = self.write(&source, copies) => written.map(|()| cluster_id),
-            Err(reason) = guard.run(|| check_room(&path, 0)) => Err(format!("the snapshot download was aborted: {reason}")),
+            Err(reason) = guard.run(|| check_room(&disk, &path, 0)) => Err(format!("the snapshot download was aborted: {reason}")),
         }
     }
 
@@ -85,13 +86,10 @@ impl Download {
         let mut parts = opened
             .unwrap_or(Err(CallError::DeadlineExceeded))
             .map_err(failed)?;
-        let file = File::options()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&self.path);
-        let mut file = BufWriter::new(file.map_err(unwritable)?);
+        let file = self.disk.open_std(&self.path, OpenMode::CreateOrOpen);
+        let file = file.map_err(unwritable)?;
+        file.set_len(0).map_err(unwritable)?;
+        let mut file = BufWriter::new(file);
         while let Some(SnapshotResponse {
             blob,
             remaining_bytes,
@@ -101,7 +99,11 @@ impl Download {
             .map_err(failed)?
         {
             if self.begun.is_none() {
-                check_room(&self.path, remaining_bytes.saturating_mul(copies))?;
+                check_room(
+                    &self.disk,
+                    &self.path,
+                    remaining_bytes.saturating_mul(copies),
+                )?;
                 self.begun = Some(Instant::now());
             }
             file.write_all(&blob).map_err(unwritable)?;
@@ -112,7 +114,7 @@ impl Download {
     /// Opens the snapshot, and checks its hash. It blocks.
     pub(super) fn open(&self) -> Result<ImageReader, String> {
         let failed = |error| format!("cannot use the source's snapshot: {error}");
-        let image = ImageReader::open(&RealDisk, &self.path).map_err(failed)?;
+        let image = ImageReader::open(&*self.disk, &self.path).map_err(failed)?;
         match image.check_hash().map_err(failed)? {
             HashStatus::Whole => Ok(image),
             HashStatus::Broken | HashStatus::Absent => {
@@ -125,12 +127,12 @@ impl Download {
 impl Drop for Download {
     fn drop(&mut self) {
         // It may have been renamed, or never created.
-        let _ = fs::remove_file(&self.path);
+        let _ = self.disk.remove_file(&self.path);
     }
 }
 
-fn check_room(path: &Path, bytes: u64) -> Result<(), String> {
-    check_spare_space(&path.with_file_name(""), bytes)
+fn check_room(disk: &PinnedDisk, path: &Path, bytes: u64) -> Result<(), String> {
+    disk.check_spare_space(&path.with_file_name(""), bytes)
         .map_err(|error| format!("cannot store the source's snapshot: {error}"))
 }
 
@@ -142,14 +144,15 @@ impl FirstCopy {
     pub(crate) fn fetch<T>(
         &mut self,
         options: &ShadowOptions,
-        dir: &DataDir,
+        disk: &Arc<PinnedDisk>,
+        data_dir: &Path,
         goes_on: &mut dyn FnMut() -> bool,
         accept: impl FnOnce(Record) -> Result<T, String>,
     ) -> Result<T, String> {
         if let Some((_, failure)) = self.retry.as_ref().filter(|(due, _)| Instant::now() < *due) {
             return Err(failure.clone());
         }
-        let mut download = Download::new(dir.path());
+        let mut download = Download::new(disk.clone(), data_dir);
         self.attempt(options, &mut download, goes_on)
             .and_then(accept)
             .inspect_err(|failure| {

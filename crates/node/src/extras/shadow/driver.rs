@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorate_core::{Quota, humanized};
-use quorate_disk::{Disk, RealDisk};
+use quorate_disk::Disk;
 use quorate_insight::events::Kind;
 use quorate_insight::operator::ShadowPromoteResponse;
 use quorate_insight::text::escape;
@@ -109,7 +109,10 @@ impl Running {
             compare_interval: options.compare_interval,
             copied_unix_ms: record.copied_unix_ms,
         });
-        let place: (Arc<dyn Disk>, _) = (plain_disk(args.config), args.config.data_dir.clone());
+        let place: (Arc<dyn Disk>, _) = (
+            plain_disk(args.config, &args.cluster.disk),
+            args.config.data_dir.clone(),
+        );
         let parts = Parts {
             shared: shared.clone(),
             follower,
@@ -118,6 +121,7 @@ impl Running {
             copy: OwnMember {
                 handles: args.handles.clone(),
                 client: args.cluster.local_client.clone(),
+                disk: args.cluster.disk.clone(),
                 dirs: args
                     .config
                     .wal_dir
@@ -135,7 +139,7 @@ impl Running {
         };
         parts.publish_status();
         // A crash may have left it.
-        let _ = RealDisk.remove_file(&files::temporary_snapshot(&place.1));
+        let _ = place.0.remove_file(&files::temporary_snapshot(&place.1));
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
@@ -329,11 +333,12 @@ impl Driver {
                 cluster_id, origin, ..
             },
         ) = (parts.place.1.clone(), parts.follower.record().clone());
+        let disk = parts.copy.disk.clone();
         let fetch = async move {
             let mut slot = slot.lock_owned().await;
             // An abandoned download may have left its file, which has the same path.
             *slot = None;
-            let mut file = download::Download::new(&dir);
+            let mut file = download::Download::new(disk, &dir);
             let copies = if purpose == Purpose::Data { 2 } else { 1 };
             file.receive(&options, turn, Some(cluster_id), copies)
                 .await?;
@@ -380,7 +385,9 @@ impl Driver {
         self.parts.publish_status();
         let text = match end {
             End::Replace => {
-                if let Err(error) = files::accept_snapshot(&RealDisk, &self.parts.place.1) {
+                if let Err(error) =
+                    files::accept_snapshot(&*self.parts.copy.disk, &self.parts.place.1)
+                {
                     tracing::error!(%error, "cannot save the source's snapshot");
                 }
                 format!(

@@ -45,12 +45,13 @@ pub(crate) struct RejoinService {
 
 impl RejoinService {
     pub(crate) fn new(config: &Config, cluster: ClusterClient) -> Self {
+        let rejoined_ms = crate::healing::repair::last_rejoin_ms(&*cluster.disk, config);
         Self {
             cluster,
             max_learners: config.max_learners,
             allows_rejoins: config.healing().rejoins || authenticates_peers(config),
             turn: tokio::sync::Mutex::default(),
-            rejoined_ms: crate::healing::repair::last_rejoin_ms(config),
+            rejoined_ms,
             rejoin_interval: config.healing().rejoin_interval,
         }
     }

@@ -11,7 +11,7 @@ mod rules;
 pub(crate) mod source;
 pub(crate) mod watch;
 
-use quorate_disk::RealDisk;
+use quorate_disk::Disk;
 use quorate_metrics::TextEncoder;
 use quorate_net::unix_time_ms;
 
@@ -21,22 +21,23 @@ use crate::data_dir::{Fault, Repairs, notes};
 pub use self::rules::{can_be_spared, may_be_source};
 
 /// Returns the time of the member's last rejoin, in milliseconds since 1970.
-pub(crate) fn last_rejoin_ms(config: &Config) -> Option<u64> {
-    let repairs: Repairs = notes::read(&RealDisk, &config.data_dir, notes::REPAIRS);
+pub(crate) fn last_rejoin_ms(disk: &dyn Disk, config: &Config) -> Option<u64> {
+    let repairs: Repairs = notes::read(disk, &config.data_dir, notes::REPAIRS);
     repairs.last_ms(Fault::Loss, unix_time_ms())
 }
 
 /// Returns the last entry that the member may have applied before it was last repaired for a state that differed.
-pub(crate) fn diverged_index(config: &Config) -> Option<u64> {
-    notes::read::<Repairs>(&RealDisk, &config.data_dir, notes::REPAIRS).diverged_index()
+pub(crate) fn diverged_index(disk: &dyn Disk, config: &Config) -> Option<u64> {
+    notes::read::<Repairs>(disk, &config.data_dir, notes::REPAIRS).diverged_index()
 }
 
 /// Returns the source of the metrics of repairs. It leaves out those that a wrong clock has put into the future.
 pub(crate) fn metrics(
+    disk: &dyn Disk,
     config: &Config,
     transfers: source::Transfers,
 ) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
-    let repairs: Repairs = notes::read(&RealDisk, &config.data_dir, notes::REPAIRS);
+    let repairs: Repairs = notes::read(disk, &config.data_dir, notes::REPAIRS);
     move |text| {
         text.own_metric("quorate_repair_sending")
             .sample(&[], transfers.is_sending().into());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{Condition, MemberStatus};
-use quorate_disk::{Disk as _, RealDisk};
+use quorate_disk::{Disk as _, PinnedDisk};
 use quorate_net::unix_time_ms;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
@@ -48,10 +48,11 @@ impl DamageWatch {
 
     /// Returns true if nothing on this member speaks against a repair: its setting, its earlier repairs, and its disk.
     fn may_be_repaired(&self) -> bool {
+        let disk = &*self.cluster.disk;
         let data_dir = &self.data_dir;
-        let repairs: Repairs = notes::read(&RealDisk, data_dir, notes::REPAIRS);
-        let failed_ms: u64 = notes::read(&RealDisk, data_dir, notes::REPAIR_FAILED);
-        let free = RealDisk.free_space(data_dir).ok().flatten();
+        let repairs: Repairs = notes::read(disk, data_dir, notes::REPAIRS);
+        let failed_ms: u64 = notes::read(disk, data_dir, notes::REPAIR_FAILED);
+        let free = disk.free_space(data_dir).ok().flatten();
         let needed_bytes = self.cluster.live.backend().sizes().in_use_bytes;
         self.repairs
             && repairs.allows(Fault::Damage, unix_time_ms())
@@ -169,15 +170,21 @@ fn sources(members: &[Member], own: MemberId) -> Vec<&Member> {
 }
 
 /// Keeps the addresses of the sources outside the database, which may be unreadable when they are needed.
-pub(crate) async fn store_source_urls(view: Arc<MemberStatus>, data_dir: PathBuf) {
-    let mut noted: Vec<Vec<String>> = notes::read(&RealDisk, &data_dir, notes::PEERS);
+pub(crate) async fn store_source_urls(
+    view: Arc<MemberStatus>,
+    disk: Arc<PinnedDisk>,
+    data_dir: PathBuf,
+) {
+    let mut noted: Vec<Vec<String>> = notes::read(&*disk, &data_dir, notes::PEERS);
     loop {
         let members = view.members();
         let voters = sources(&members, view.member_id());
         let urls = Vec::from_iter(voters.iter().map(|voter| voter.peer_ur_ls.clone()));
         if urls != noted {
-            let (dir, list) = (data_dir.clone(), urls.clone());
-            let written = spawn_blocking(move || store_sources(&RealDisk, &dir, &list));
+            let disk = disk.clone();
+            let dir = data_dir.clone();
+            let list = urls.clone();
+            let written = spawn_blocking(move || store_sources(&*disk, &dir, &list));
             if let Ok(Ok(())) = written.await {
                 noted = urls;
             }

@@ -83,6 +83,7 @@ fn is_database(path: &Path) -> bool {
     })
 }
 
+#[warn(clippy::missing_trait_methods)]
 impl Disk for MeteredDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
         Ok(self.metered(path, self.disk.open(path, mode)?))
@@ -128,6 +129,26 @@ impl Disk for MeteredDisk {
 
     fn free_space(&self, path: &Path) -> io::Result<Option<FreeSpace>> {
         self.disk.free_space(path)
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.disk.remove_dir(path)
+    }
+
+    fn has_record_lock(&self, path: &Path) -> io::Result<bool> {
+        self.disk.has_record_lock(path)
+    }
+
+    fn read_link(&self, path: &Path) -> io::Result<Option<PathBuf>> {
+        self.disk.read_link(path)
+    }
+
+    fn create_link(&self, target: &Path, path: &Path) -> io::Result<()> {
+        self.disk.create_link(target, path)
+    }
+
+    fn pin_dir(&self, path: &Path) -> io::Result<()> {
+        self.disk.pin_dir(path)
     }
 }
 

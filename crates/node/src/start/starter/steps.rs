@@ -56,7 +56,7 @@ impl Round<'_> {
                     enrol(&self.asker, &decision.voters)?,
                 )?,
                 Step::CheckFreeSpace => machine.handle_free_space(
-                    has_room_to_start(&plain_disk(config))
+                    has_room_to_start(&plain_disk(config, &self.disk))
                         && self.starter.opened_at.elapsed() >= FULL_DISK_PAUSE,
                 ),
                 Step::ReadArchive => match backup::has_data(config) {
@@ -102,11 +102,15 @@ impl Round<'_> {
     fn take_over(&mut self, start: Start) -> Result<Step, StartError> {
         let (config, waits) = (self.ctx.config, self.ctx.waits_for_data_dir);
         let options = bootstrap_options(config, self.ctx.budgets, start);
+        // The new files are synced even with `--unsafe-no-fsync`.
+        let disk: Arc<dyn Disk> = self.disk.clone();
         let step = self.starter.machine.convert(&mut self.dir, |dir| {
-            when_unused(dir, waits, |_| etcd_files::take_over(&options, config))
+            when_unused(dir, waits, |_| {
+                etcd_files::take_over(&disk, &options, config)
+            })
         })?;
         when_unused(&mut self.dir, waits, DataDir::lock)
-            .and_then(|()| etcd_files::link_database(&options))
+            .and_then(|()| etcd_files::link_database(&*disk, &options))
             .map_err(StartError::Open)?;
         Ok(step)
     }
@@ -121,7 +125,7 @@ impl Round<'_> {
                 index,
                 source = decision.source.join(","),
                 took = ?begun.elapsed(),
-                "old-database" = old.exists().then(|| old.display().to_string()),
+                "old-database" = self.disk.exists(&old).unwrap_or(false).then(|| old.display().to_string()),
                 "repaired this member; check its disk and memory"
             );
         }
@@ -134,10 +138,10 @@ impl Round<'_> {
         self.dir.lock_for_change().map_err(StartError::Open)?;
         let goes_on = &mut || self.host.announce(Plan::CopySource, "");
         let accept = |record| self.starter.machine.handle_source(&self.dir, &record);
-        let fetched = self
-            .starter
-            .first_copy
-            .fetch(options, &self.dir, goes_on, accept);
+        let fetched =
+            self.starter
+                .first_copy
+                .fetch(options, &self.disk, self.dir.path(), goes_on, accept);
         Ok(fetched.unwrap_or_else(Step::Wait))
     }
 
@@ -195,7 +199,7 @@ impl Round<'_> {
         self.starter.machine.restore(&mut self.dir, |restore| {
             match &config.healing().initial_snapshot {
                 Some(file) => restore.of_file(file).map(|()| true),
-                None => backup::restore(config, restore, &is_running),
+                None => backup::restore(config, &self.disk, restore, &is_running),
             }
         })
     }
@@ -208,10 +212,10 @@ impl Round<'_> {
         let machine = &mut self.starter.machine;
         self.asker.stop_listening();
         self.starter.opened_at = Instant::now();
-        let warm_up = WarmUp::new(config, *self.ctx.budgets).before_start();
+        let warm_up = WarmUp::new(self.disk.clone(), config, *self.ctx.budgets).before_start();
         let metrics = Metrics::new();
         let disk: Arc<dyn Disk> = Arc::new(MeteredDisk::new(
-            plain_disk(config),
+            plain_disk(config, &self.disk),
             metrics.clone(),
             config.wal_dir(),
         ));
@@ -219,7 +223,7 @@ impl Round<'_> {
             |dir: &mut DataDir| machine.open(dir, &disk, (start.clone(), decision.plan), restore);
         let (opened, history) = when_unused(&mut self.dir, self.ctx.waits_for_data_dir, open)
             .map_err(StartError::Open)?;
-        etcd_files::link_database(self.dir.options()).map_err(StartError::Open)?;
+        etcd_files::link_database(&*self.disk, self.dir.options()).map_err(StartError::Open)?;
 
         let has_begun_empty = match decision.plan {
             Plan::Restart => history.origin.is_some_and(|origin| origin.is_empty()),
@@ -237,9 +241,13 @@ impl Round<'_> {
         );
         tracing::info!(path = %path.display(), took = %GoDuration::from(took), "opened backend db");
 
-        etcd_files::handle_kept_files(self.dir.options(), config.migration.drops_etcd_files);
+        etcd_files::handle_kept_files(
+            &*self.disk,
+            self.dir.options(),
+            config.migration.drops_etcd_files,
+        );
         if !config.unsafe_no_fsync {
-            checks::warn_if_dirs_cannot_sync([&opened.wal_dir, &opened.place.snap_dir]);
+            checks::warn_if_dirs_cannot_sync(&self.disk, [&opened.wal_dir, &opened.place.snap_dir]);
         }
         if config.bootstrap_defragment_bytes > 0 {
             defragment::defragment_at_start(config, &opened.stores.backend)
@@ -250,6 +258,7 @@ impl Round<'_> {
         self.starter.cause = None;
         self.starter.logged.clear();
         Ok(OpenedDir {
+            disk: self.disk.clone(),
             opened,
             history,
             recovery: self.dir.options().recovery.clone(),

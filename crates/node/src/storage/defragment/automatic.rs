@@ -11,7 +11,7 @@ use quorate_backend::{
 };
 use quorate_background::{Throttle, lower_thread_priority};
 use quorate_core::{Handles, StoreHandles};
-use quorate_disk::{Disk, RealDisk};
+use quorate_disk::Disk;
 
 use super::demand::Demand;
 use super::{log_finished, log_started};
@@ -26,9 +26,14 @@ const RETRY_MAX: Duration = Duration::from_secs(3_600);
 
 /// Defragments the database whenever that is due. Checks every period, and after each compaction, which `compacted` reports with the
 /// size in use before it. Returns when the sender of `compacted` is dropped.
-pub(crate) fn run_defragment_thread(path: PathBuf, handles: &Handles, compacted: &Receiver<u64>) {
+pub(crate) fn run_defragment_thread(
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    handles: &Handles,
+    compacted: &Receiver<u64>,
+) {
     lower_thread_priority();
-    let mut defragmenter = Defragmenter::new(Arc::new(RealDisk), path);
+    let mut defragmenter = Defragmenter::new(disk, path);
     let (mut retry, mut not_before, started) = (RETRY_MIN, Instant::now(), Instant::now());
     let in_use_bytes = || handles.live.backend().sizes().in_use_bytes;
     let (mut demand, mut failed_bytes) = (Demand::new(in_use_bytes()), 0);

@@ -72,6 +72,8 @@ pub enum FailureKind {
     NoLeader,
     /// The database cannot be read any more.
     Unreadable,
+    /// A path no longer leads to the member's files, and the cluster works without it.
+    LostFiles,
     /// A committed entry cannot be applied.
     Apply,
     /// An installed snapshot has another state than its message said.

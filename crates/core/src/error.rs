@@ -102,6 +102,10 @@ pub enum Error {
     /// The member is stopping.
     #[error("server stopped")]
     Stopped,
+    /// A path no longer leads to the member's files.
+    #[doc(hidden)]
+    #[error("this member's files were deleted, moved or hidden by a mount")]
+    Suspended,
 }
 
 impl Error {

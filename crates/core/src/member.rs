@@ -95,6 +95,7 @@ mod received_snapshot;
 mod removal;
 mod replication;
 mod stalled_writes;
+mod suspension;
 mod timeouts;
 mod waiting_revocations;
 
@@ -140,6 +141,7 @@ pub struct Member {
     last_acknowledgement: outgoing_messages::LastAcknowledgement,
     resent_probes: probes::ResentProbes,
     data_loss: DataLossDetector,
+    suspension: Option<suspension::Suspension>,
     /// `None` if the driver exchanges no history summaries.
     introductions: Option<Introductions>,
     /// Time at which the member stops unless it has had a leader.
@@ -303,6 +305,7 @@ impl Member {
             log_snapshots: LogSnapshots::new(base.index, log_bytes),
             actions: Actions::default(),
             request_timer: metrics::RequestTimer::default(),
+            suspension: None,
             failure: None,
         };
         member.start_with(options);
@@ -396,6 +399,9 @@ impl Member {
     /// version and quota checks, flushes and snapshots.
     pub fn handle_tick(&mut self, now_ms: u64) {
         self.handle_time(now_ms);
+        if self.is_suspended() {
+            return self.expire_callers();
+        }
         self.fail_if_database_unreadable();
         self.judge_ignored_members();
         self.run_scheduled_failure();
@@ -464,7 +470,7 @@ impl Member {
         let log = &raft.raft_log;
         self.shared_status.set_raft(
             raft.term,
-            MemberId(raft.leader_id),
+            self.reported_leader(),
             log.last_index(),
             log.committed,
         );

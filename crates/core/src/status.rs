@@ -77,6 +77,7 @@ struct StatusDetails {
     absent: Vec<u64>,
     unreached: Vec<MemberId>,
     ignored_peers: Vec<crate::IgnoredPeer>,
+    suspension: Option<String>,
     cluster_version: Arc<str>,
     storage_version: Arc<str>,
     downgrade: Option<Arc<str>>,

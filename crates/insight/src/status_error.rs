@@ -7,6 +7,9 @@ pub const NEARLY_FULL_WARNING: &str = "warning: the database uses 90% of its quo
 pub const DISK_WARNING: &str = "warning: the disk is nearly full";
 /// Entry of a member that lags, and the reason of its failed health checks.
 pub const BEHIND: &str = "the member does not keep up with its leader";
+/// Beginning of the entry of a member whose paths no longer lead to its files. One of these paths follows.
+pub const LOST_FILES: &str =
+    "the member accepts no writes, because its files were deleted, moved or hidden by a mount";
 
 /// Kind of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +26,8 @@ pub enum StatusError {
     Disk,
     /// The member lags.
     Behind,
+    /// A path no longer leads to the member's files.
+    LostFiles,
     /// Any other entry.
     Other,
 }
@@ -32,6 +37,8 @@ impl StatusError {
     #[must_use]
     pub fn of(text: &str) -> Self {
         let kinds = [
+            // The path in this entry may contain any of the other words.
+            (LOST_FILES, Self::LostFiles),
             ("no leader", Self::NoLeader),
             ("NOSPACE", Self::NoSpace),
             ("CORRUPT", Self::Corrupt),

@@ -56,8 +56,8 @@ impl Member {
     pub fn handle_peer_gone(&mut self, id: MemberId) {
         let raft = &self.node.raft;
         // Without pre-votes, one wrong report would unseat the leader.
-        if self.has_failed() || !self.config.pre_vote || self.is_leader() || raft.leader_id != id.0
-        {
+        let is_active = !self.has_failed() && !self.is_suspended();
+        if !is_active || !self.config.pre_vote || self.is_leader() || raft.leader_id != id.0 {
             return;
         }
         self.actions.notices.push(LogEvent::LeaderGone { id: id.0 });

@@ -54,6 +54,9 @@ impl Member {
         let mut entries = Vec::new();
         let mut entry_bytes = 0;
         for submission in without_cancelled_proposals(submissions) {
+            if self.refuse_if_suspended(&submission) {
+                continue;
+            }
             if entry_bytes > self.config.bounds.proposed_bytes {
                 self.propose(std::mem::take(&mut entries));
                 self.process_ready();

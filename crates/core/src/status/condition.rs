@@ -58,6 +58,11 @@ impl MemberStatus {
         self.reached.load(Relaxed)
     }
 
+    /// Returns the cause while the member is [suspended](crate::Member::suspend).
+    pub fn suspension(&self) -> Option<String> {
+        self.details.read().suspension.clone()
+    }
+
     /// Returns the peers that hold another history.
     pub fn ignored_peers(&self) -> Vec<IgnoredPeer> {
         self.details.read().ignored_peers.clone()
@@ -99,6 +104,10 @@ impl MemberStatus {
         if self.details.read().ignored_peers != peers {
             self.details.write().ignored_peers = peers;
         }
+    }
+
+    pub(crate) fn set_suspension(&self, cause: Option<String>) {
+        self.details.write().suspension = cause;
     }
 
     pub(crate) fn set_damaged(&self, is_damaged: bool) {

@@ -37,6 +37,10 @@ impl From<quorate_core::Error> for Status {
             Error::ProposalDropped => Self::PROPOSAL_DROPPED,
             Error::NotPrimaryLessor => Self::NOT_PRIMARY_LESSOR,
             Error::Stopped => Self::STOPPED,
+            Error::Suspended => Self::new(
+                Code::Unavailable,
+                format!("etcdserver: {}", Error::Suspended),
+            ),
             // Errors without an entry in the table are sent with their own text, as in etcd.
             other => Self::new(Code::Unknown, other.to_string()),
         }

@@ -26,6 +26,12 @@ impl Report {
                     let remedy = "find the prefixes that use the most space";
                     self.add("status", None, problem, remedy).run("du");
                 }
+            } else if kind == StatusError::LostFiles {
+                let remedy = "put the files back; otherwise do not stop the member before you have saved its data";
+                let command = format!("--endpoints={} snapshot save rescue.db", examined.endpoint);
+                self.add("status", who, problem, remedy)
+                    .critical()
+                    .run(&command);
             } else if kind == StatusError::Disk {
                 self.add(
                     "status",
@@ -45,7 +51,8 @@ impl Report {
                 .run("top");
         }
         let is_behind = StatusError::Behind.is_in(status);
-        status.leader != 0 && lag <= LAG_ENTRIES_MAX && !is_behind
+        let has_files = !StatusError::LostFiles.is_in(status);
+        status.leader != 0 && lag <= LAG_ENTRIES_MAX && !is_behind && has_files
     }
 
     /// Returns true if a member that has told nothing is connected to a cluster that works.

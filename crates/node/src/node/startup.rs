@@ -24,6 +24,7 @@ use crate::report::operator_log::OperatorLog;
 use crate::report::raft_logger::RaftLogger;
 use crate::report::startup_log;
 use crate::start::OpenedDir;
+use crate::storage::disk_threads::lost_files::PathCheck;
 use crate::storage::disk_threads::{DiskThreadOptions, DiskThreads};
 use crate::storage::feed::{FeedChannels, Feeds};
 use crate::storage::snapshot::SnapshotReceiver;
@@ -185,6 +186,8 @@ fn start_raft_loop<R: ReplySink + Send + 'static>(
         member: parts.member,
         queue: node.queue.clone(),
         disk_threads,
+        path_check: disk_options.path_check,
+        postponed_failure: None,
         reply_sink: ReplyRouter {
             api_sink: options.replies,
             local_client: node.local_client.clone(),
@@ -240,6 +243,7 @@ fn disk_thread_options(
     DiskThreadOptions {
         budgets,
         disk: node.disk.clone(),
+        path_check: PathCheck::new(config, node.disk.clone()),
         insight: node.insight.clone(),
         compares_hashes: config.feature_gates.is_enabled(Gate::CompactHashCheck),
         // With the default, a compaction pauses only while it makes writes slower.

@@ -71,6 +71,10 @@ pub(crate) enum Event {
     LogDamaged,
     /// The reader of a feed has sent a command.
     FeedCommand,
+    /// A path no longer leads to the open WAL or database, as the text says.
+    FilesLost(String),
+    /// The paths lead to these files.
+    FilesFound,
     /// A thread has failed for good, so the member must stop.
     Fatal(Failure),
     /// An operator requested a stop, and the clients need time to finish. Another member should become leader.

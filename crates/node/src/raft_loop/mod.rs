@@ -22,10 +22,12 @@ use crate::queue::{Event, InboxBatch, InlineRunner, Queue};
 use crate::report::operator_log::OperatorLog;
 use crate::report::turns::{Stages, TurnLog};
 use crate::storage::disk_threads::DiskThreads;
+use crate::storage::disk_threads::lost_files::PathCheck;
 use crate::storage::feed::FeedChannels;
 use crate::storage::snapshot::SnapshotReceiver;
 use crate::storage::wal_thread::WalCommand;
 
+mod lost_files;
 mod output;
 mod shutdown;
 mod stopping;
@@ -56,6 +58,9 @@ pub(crate) struct RaftLoop<O> {
     pub(crate) member: Member,
     pub(crate) queue: Queue,
     pub(crate) disk_threads: DiskThreads,
+    pub(crate) path_check: PathCheck,
+    /// Failure of a disk thread that ends the member once its files are back.
+    pub(crate) postponed_failure: Option<Failure>,
     pub(crate) reply_sink: O,
     pub(crate) tick: Duration,
     pub(crate) clock: Clock,
@@ -335,7 +340,10 @@ impl<O: ReplySink> RaftLoop<O> {
                 self.member.force_snapshot();
             }
             Event::FeedCommand => self.feeds.handle_commands(&mut self.member),
-            Event::Fatal(why) => return Some(ExitReason::Fatal(why)),
+            Event::FilesLost(cause) => self.handle_files_lost(cause),
+            Event::FilesFound => return self.handle_files_found(),
+            Event::Fatal(Failure::Panic) => return Some(ExitReason::Fatal(Failure::Panic)),
+            Event::Fatal(failure) => return self.handle_failure(failure),
             Event::ReadInterval(interval_ms) => {
                 self.read_interval = (interval_ms > 0).then(|| Duration::from_millis(interval_ms));
                 self.member.set_read_interval(interval_ms);

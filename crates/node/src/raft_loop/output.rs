@@ -61,7 +61,7 @@ impl<O: ReplySink> RaftLoop<O> {
                 return Some(ExitReason::Fatal(Failure::Member(kind, why)));
             }
             match self.perform_and_append(actions, is_own_thread) {
-                Err(why) => return Some(ExitReason::Fatal(why)),
+                Err(failure) => return self.handle_failure(failure),
                 Ok(Some(synced)) => self.member.handle_synced(&synced),
                 Ok(None) => {
                     // Until it is ready, the member applies entries from before its start.
@@ -85,6 +85,9 @@ impl<O: ReplySink> RaftLoop<O> {
         mut actions: Actions,
         is_own_thread: bool,
     ) -> Result<Option<Synced>, Failure> {
+        if self.has_failed_append() {
+            actions.persist.clear();
+        }
         if !is_own_thread
             || actions.persist.is_empty()
             || !self.member.status().reads_are_linearizable()

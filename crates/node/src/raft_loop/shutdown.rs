@@ -67,7 +67,10 @@ fn with_damage(failure: Failure, backend: &Backend) -> Failure {
             failure,
             Failure::AwaitsRepair(_)
                 | Failure::Member(
-                    FailureKind::DataLost | FailureKind::Contradicted | FailureKind::OtherHistory,
+                    FailureKind::DataLost
+                        | FailureKind::Contradicted
+                        | FailureKind::OtherHistory
+                        | FailureKind::LostFiles,
                     _
                 )
         ) =>

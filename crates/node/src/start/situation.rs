@@ -263,7 +263,8 @@ impl LastFailure {
             Failure::Member(FailureKind::NoLeader, _) => Self::NoLeader,
             Failure::Diverged(_) => Self::Divergence,
             Failure::AwaitsRepair(_) if has_room => Self::BearableDamage,
-            Failure::Panic | Failure::Member(FailureKind::Contradicted, _) => Self::Fatal,
+            Failure::Panic
+            | Failure::Member(FailureKind::Contradicted | FailureKind::LostFiles, _) => Self::Fatal,
             _ if is_damaged && has_room => Self::Damage,
             _ => Self::Fatal,
         }

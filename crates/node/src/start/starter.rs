@@ -94,6 +94,8 @@ pub struct Starter {
     opened_at: Instant,
     logged: BTreeSet<String>,
     first_copy: FirstCopy,
+    /// The directories of the last run.
+    last_disk: Option<Arc<PinnedDisk>>,
 }
 
 /// One call of [`Starter::open`].
@@ -116,6 +118,7 @@ impl Default for Starter {
             opened_at: Instant::now(),
             logged: BTreeSet::new(),
             first_copy: FirstCopy::default(),
+            last_disk: None,
         }
     }
 }
@@ -128,6 +131,17 @@ impl Starter {
     /// The reason why the member ends.
     pub fn open(&mut self, ctx: StartContext<'_>, host: &mut dyn Host) -> Result<OpenedDir, Stop> {
         let config = ctx.config;
+        // Only a supervisor or an operator starts the member on whatever is at that path now.
+        if self
+            .last_disk
+            .take()
+            .is_some_and(|disk| disk.has_lost_dir())
+        {
+            return Err(Stop::Start(StartError::Refused(format!(
+                "{} no longer leads to the directories that this member had open",
+                config.data_dir.display()
+            ))));
+        }
         OpenArchive::open(config).map_err(Stop::Start)?;
         let asker =
             Asker::new(config, ctx.peer_tls).map_err(|e| Stop::Start(StartError::Runtime(e)))?;

@@ -1,13 +1,15 @@
 //! Threads that access the disk: one for the log, one for the backend, one for long writes, one for slow background jobs, one for
-//! automatic defragmentations, and one that watches the free space.
+//! automatic defragmentations, and one that watches the paths and the free space.
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use cache_trimmer::EVENT_BYTES_MIN;
+use free_space::SpaceWatch;
+use lost_files::PathCheck;
 use quorate_backend::FlushJob;
 use quorate_background::Throttle;
-use quorate_core::{Handles, LongWriteJob, SnapshotToSave};
+use quorate_core::{Handles, LongWriteJob, MemberStatus, SnapshotToSave};
 use quorate_disk::PinnedDisk;
 use quorate_mvcc::{CompactionJob, CompactionProgress};
 use quorate_snap::{Snapshot, SnapshotId, Snapshotter};
@@ -25,6 +27,7 @@ mod cache_trimmer;
 
 pub use cache_trimmer::CacheTrimmer;
 pub(crate) mod free_space;
+pub(crate) mod lost_files;
 pub(crate) mod removed_segments;
 
 /// Largest number of jobs that wait for the backend thread or for the background thread. The raft loop has at most one
@@ -59,8 +62,8 @@ pub(crate) struct DiskThreads {
     pub(crate) backend: SyncSender<BackendCommand>,
     pub(crate) background_jobs: SyncSender<BackgroundJob>,
     pub(crate) long_writes: SyncSender<LongWriteJob>,
-    /// Dropping it stops the thread that watches the free space.
-    free_space_guard: SyncSender<()>,
+    /// Dropping it stops the thread that watches the disks.
+    disk_watch_guard: SyncSender<()>,
     threads: Workers,
 }
 
@@ -68,6 +71,7 @@ pub(crate) struct DiskThreads {
 #[derive(Clone, Debug)]
 pub(crate) struct DiskThreadOptions {
     pub(crate) disk: std::sync::Arc<PinnedDisk>,
+    pub(crate) path_check: PathCheck,
     pub(crate) insight: std::sync::Arc<quorate_insight::Insight>,
     /// Fixed pause between two steps of a compaction, if the operator has set one.
     pub(crate) compaction_pause: Option<Duration>,
@@ -97,21 +101,24 @@ impl DiskThreads {
         let (backend, backend_commands) = sync_channel(MAX_JOBS);
         let (background_jobs, jobs) = sync_channel(MAX_JOBS);
         let threads = Workers::new(queue);
-        let (free_space_guard, stop) = sync_channel(0);
+        let (disk_watch_guard, stop) = sync_channel(0);
         let member_dir = options.database.ancestors().nth(2).unwrap_or(wal.dir());
         let disk = ReserveDisk {
             disk: options.disk.clone(),
             member_dir: member_dir.to_owned(),
             wal_dir: wal.dir().to_owned(),
         };
-        if options.extras.guards_disk {
-            let member = handles.clone();
-            threads.spawn(tasks::FREE_SPACE, move || {
-                free_space::watch(&disk, &member, &stop)
-            })?;
-        } else {
+        if !options.extras.guards_disk {
             disk.release();
         }
+        let space = SpaceWatch::new(disk, handles.clone());
+        let space = options.extras.guards_disk.then_some(space);
+        let paths = options.path_check.clone();
+        let events = queue.clone();
+        let status = handles.view.clone();
+        threads.spawn(tasks::DISK_WATCH, move || {
+            watch_disks(&paths, space, &events, &status, &stop)
+        })?;
         let writer = WalWriter::new(wal, background_jobs.clone(), options.insight.clone());
         let (wal_handle, wal_commands, writer) = WalHandle::new(writer);
         let events = queue.clone();
@@ -151,7 +158,7 @@ impl DiskThreads {
             wal: wal_handle,
             backend,
             background_jobs,
-            free_space_guard,
+            disk_watch_guard,
             threads,
         })
     }
@@ -163,8 +170,31 @@ impl DiskThreads {
         let _ = self.background_jobs.send(BackgroundJob::Stop);
         let _ = self.backend.send(BackendCommand::Stop);
         self.wal.send(WalCommand::Stop);
-        drop((self.free_space_guard, self.long_writes));
+        drop((self.disk_watch_guard, self.long_writes));
         self.threads.join();
+    }
+}
+
+/// Checks the paths, and the free space if that is wanted, until the sender of `stop` is dropped.
+fn watch_disks(
+    paths: &PathCheck,
+    mut space: Option<SpaceWatch>,
+    queue: &Queue,
+    status: &MemberStatus,
+    stop: &Receiver<()>,
+) {
+    loop {
+        match (paths.find_loss(), status.suspension()) {
+            (Some(cause), None) => queue.push(Event::FilesLost(cause)),
+            (None, Some(_)) => queue.push(Event::FilesFound),
+            (Some(_), Some(_)) | (None, None) => {}
+        }
+        if let Some(space) = &mut space {
+            space.check();
+        }
+        if stop.recv_timeout(tasks::DISK_WATCH.period) != Err(RecvTimeoutError::Timeout) {
+            return;
+        }
     }
 }
 

@@ -165,7 +165,11 @@ async fn check_read(context: &Context, is_serializable: bool) -> Result<(), Stri
         ..pb::RangeRequest::default()
     };
     let outcome = async {
+        // A liveness probe must pass, because a restart would close the last copy of the files.
         if !is_serializable {
+            if let Some(cause) = context.handles.view.suspension() {
+                return Err(Status::new(Code::Unavailable, cause));
+            }
             if context.handles.view.is_behind() {
                 return Err(Status::new(Code::Unavailable, BEHIND));
             }

@@ -8,7 +8,7 @@ use quorate_core::{
     ApplyResult, DEFAULT_QUOTA_BYTES, DowngradeAction, Request, Submission, SubmitResult,
 };
 use quorate_frontend::{Call, Code, Message, Status, UnaryResponse};
-use quorate_insight::status_error::{BEHIND, DISK_WARNING, NEARLY_FULL_WARNING};
+use quorate_insight::status_error::{BEHIND, DISK_WARNING, LOST_FILES, NEARLY_FULL_WARNING};
 use quorate_proto::scrub::{ScrubRequest, ScrubResponse};
 use quorate_proto::warnings::{WarnedStatus, WarningsRequest};
 use quorate_proto::{MemberId, etcdserverpb as pb};
@@ -92,6 +92,10 @@ pub(super) fn warned_status_of(context: &Context) -> WarnedStatus {
         warnings: found
             .chain(view.backup_warning())
             .map(str::to_owned)
+            .chain(
+                view.suspension()
+                    .map(|cause| format!("{LOST_FILES}: {cause}")),
+            )
             .collect(),
     }
 }

@@ -255,6 +255,7 @@ impl Round<'_> {
         }
         let shadow = machine.facts().shadow.record.clone();
         machine.handle_run();
+        self.starter.last_disk = Some(self.disk.clone());
         self.starter.cause = None;
         self.starter.logged.clear();
         Ok(OpenedDir {

@@ -1,13 +1,11 @@
 //! Watches the free space of the disks, and refills the reserves. No request is refused for lack of space: if a write fails, the
 //! member stops as in a crash, and starts again when there is free space.
 use std::path::Path;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
 
 use quorate_core::{DEFAULT_QUOTA_BYTES, Handles, humanized};
 use quorate_disk::Disk as _;
 
 use crate::data_dir::reserve::ReserveDisk;
-use crate::tasks;
 
 /// Free space below which a disk counts as full, in bytes.
 const FULL_BYTES: u64 = 4 << 20;
@@ -23,10 +21,28 @@ enum Fullness {
     Full,
 }
 
-/// Publishes and logs the free space until the sender of `stop` is dropped.
-pub(super) fn watch(disk: &ReserveDisk, handles: &Handles, stop: &Receiver<()>) {
-    let mut logged = Fullness::Roomy;
-    loop {
+/// Publishes and logs the free space.
+pub(super) struct SpaceWatch {
+    disk: ReserveDisk,
+    handles: Handles,
+    logged: Fullness,
+}
+
+impl SpaceWatch {
+    pub(super) fn new(disk: ReserveDisk, handles: Handles) -> Self {
+        Self {
+            disk,
+            handles,
+            logged: Fullness::Roomy,
+        }
+    }
+
+    pub(super) fn check(&mut self) {
+        let Self {
+            disk,
+            handles,
+            logged,
+        } = self;
         disk.refill();
         let (free_bytes, dir) = fullest(disk);
         handles
@@ -41,16 +57,13 @@ pub(super) fn watch(disk: &ReserveDisk, handles: &Handles, stop: &Receiver<()>) 
         let fullness = match free_bytes {
             ..FULL_BYTES => Fullness::Full,
             // A state is left only with a margin, so that the log has no line for each check.
-            FULL_BYTES..WARN_BYTES_MIN => logged.max(Fullness::Low),
+            FULL_BYTES..WARN_BYTES_MIN => (*logged).max(Fullness::Low),
             _ if free_bytes < warn_bytes => Fullness::Low,
-            _ if free_bytes < warn_bytes + warn_bytes / 2 => logged.min(Fullness::Low),
+            _ if free_bytes < warn_bytes + warn_bytes / 2 => (*logged).min(Fullness::Low),
             _ => Fullness::Roomy,
         };
-        if std::mem::replace(&mut logged, fullness) != fullness {
+        if std::mem::replace(logged, fullness) != fullness {
             log(fullness, dir, free_bytes);
-        }
-        if stop.recv_timeout(tasks::FREE_SPACE.period) != Err(RecvTimeoutError::Timeout) {
-            return;
         }
     }
 }

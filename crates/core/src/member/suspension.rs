@@ -1,0 +1,117 @@
+//! A member that a restart would not find again, because a path no longer leads to its files.
+//!
+//! It must not promise anything that it stores from now on, but its open files may be the last copy of the data. So it keeps them:
+//!
+//! | input | while the member is suspended |
+//! |---|---|
+//! | a write | is refused |
+//! | a linearizable read, a lease renewal or a login | is served if the member is the only voter, and otherwise refused |
+//! | a Raft message | is dropped, so the member neither votes nor acknowledges |
+//! | a tick | only ends the requests that wait too long |
+//! | a message of a leader, after [`Member::leader_proof_ms`] | ends the member, because a quorum has the data without it |
+use quorate_proto::MemberId;
+use quorate_proto::raftpb::{Message, MessageType};
+
+use super::Member;
+use crate::actions::FailureKind;
+use crate::{Error, Request, Submission, SubmitResult};
+
+/// Longest time by which members that lose their files together find that out, in milliseconds.
+const DETECTION_MS_MAX: u64 = 2_000;
+
+/// The state of a suspended member.
+pub(super) struct Suspension {
+    since_ms: u64,
+    cause: String,
+}
+
+#[doc(hidden)]
+impl Member {
+    /// Suspends the member, unless it is suspended already. `cause` names the lost file.
+    pub fn suspend(&mut self, cause: String) {
+        if self.suspension.is_some() {
+            return;
+        }
+        // The others then need not wait for an election timeout.
+        self.transfer_leadership_for_stop();
+        self.shared_status.set_suspension(Some(cause.clone()));
+        self.suspension = Some(Suspension {
+            since_ms: self.now_ms,
+            cause,
+        });
+        self.update_raft_status();
+    }
+
+    /// Ends a suspension. To Raft, it was like a pause of the process.
+    pub fn resume(&mut self) {
+        self.suspension = None;
+        self.shared_status.set_suspension(None);
+        self.update_raft_status();
+    }
+}
+
+impl Member {
+    pub(super) fn is_suspended(&self) -> bool {
+        self.suspension.is_some()
+    }
+
+    /// Returns the leader that this member reports. A suspended one follows none, so that clients turn to other members.
+    pub(super) fn reported_leader(&self) -> MemberId {
+        match self.is_suspended() && !self.is_sole_voter() {
+            true => MemberId(0),
+            false => MemberId(self.node.raft.leader_id),
+        }
+    }
+
+    /// Refuses a submission that a suspended member cannot serve. Returns true if it has.
+    pub(super) fn refuse_if_suspended(&mut self, submission: &Submission) -> bool {
+        if !self.is_suspended() {
+            return false;
+        }
+        let (token, changes_state) = match submission {
+            // A snapshot may need a login, whose token ends with the process anyway.
+            Submission::Propose(proposal) => {
+                let is_login = matches!(proposal.request, Request::Authenticate { .. });
+                (proposal.token, !is_login)
+            }
+            Submission::ChangeMembers { token, .. }
+            | Submission::Downgrade { token, .. }
+            | Submission::MoveLeader { token, .. } => (*token, true),
+            Submission::ReadIndex { token }
+            | Submission::LeaseRenew { token, .. }
+            | Submission::LeaseTimeToLive { token, .. }
+            | Submission::LeaseLeases { token }
+            | Submission::LeaseKeys { token, .. } => (*token, false),
+            Submission::Digest { .. } | Submission::Cancel { .. } => return false,
+        };
+        let is_refused = changes_state || !self.is_sole_voter();
+        if is_refused {
+            self.reply(token, SubmitResult::Failed(Error::Suspended));
+        }
+        is_refused
+    }
+
+    /// Returns true if a message must be dropped, because this member is suspended. Ends the member if the message shows that the
+    /// cluster works without it.
+    pub(super) fn drop_if_suspended(&mut self, message: &Message) -> bool {
+        let Some(suspension) = &self.suspension else {
+            return false;
+        };
+        let is_of_leader =
+            message.r#type() == MessageType::MsgHeartbeat && message.term() >= self.node.raft.term;
+        if is_of_leader && self.now_ms >= suspension.since_ms + self.leader_proof_ms() {
+            let why = format!(
+                "{}; the other members continue without this one",
+                suspension.cause
+            );
+            self.fail_member(FailureKind::LostFiles, why);
+        }
+        true
+    }
+
+    /// Returns the time after which a leader has proven a quorum without this member, and without others that lost their files at
+    /// the same moment. A leader without a quorum steps down within two election timeouts.
+    fn leader_proof_ms(&self) -> u64 {
+        DETECTION_MS_MAX + 2 * self.config.election_timeout_ms()
+    }
+}

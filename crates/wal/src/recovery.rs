@@ -125,6 +125,9 @@ pub(crate) fn open(
     let ends: Vec<_> = ends
         .map(|((sequence, path), walked)| (*sequence, path.clone(), walked.max_index))
         .collect();
+    for (_, path) in listing.segments.iter().rev().skip(1) {
+        sync_closed_segment(disk, path)?;
+    }
     let (Some(active), Some(end)) = (segments.into_iter().next_back(), scans.last()) else {
         return Err(Error::NotFound {
             dir: dir.to_owned(),
@@ -551,6 +554,13 @@ impl<'a> SegmentScanner<'a> {
             max_index: self.max_index,
         };
     }
+}
+
+/// Syncs a segment that was durable when it was closed. The file may be a copy that is not.
+fn sync_closed_segment(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
+    let file = disk.open(path, OpenMode::Read);
+    let file = file.map_err(io_context("open", path))?;
+    file.sync_data().map_err(io_context("sync", path))
 }
 
 /// Overwrites the bytes after the last complete batch with zeros and makes everything before them durable. Returns the

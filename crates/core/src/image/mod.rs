@@ -18,7 +18,9 @@ pub use check::{SnapshotInfo, check_image};
 pub use error::ImageError;
 pub use export::{BboltEncoder, BboltSizer};
 pub use import::{BatchPipeline, Import, Sequential, import_image, import_image_through};
-pub use new_history_marker::{has_new_history, mark_new_history, unmark_new_history};
+pub use new_history_marker::{
+    has_new_history, mark_new_history, new_history_path, unmark_new_history,
+};
 pub use received::{
     BulkLoad, IncomingImage, ROWS_SUFFIX, image_file, install_image, install_image_with,
     install_rows, is_received_file, rename_received, rename_received_for_removal, rows_file,

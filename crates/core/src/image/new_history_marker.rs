@@ -9,7 +9,10 @@ const TEXT: &[u8] =
     b"This member began its history anew, from a backup or as the only one left of its cluster.\n\
     Members that still hold the one before are no sign that this one has lost data.\n";
 
-fn path(data_dir: &Path) -> PathBuf {
+/// Returns the path of the marker.
+#[doc(hidden)]
+#[must_use]
+pub fn new_history_path(data_dir: &Path) -> PathBuf {
     data_dir.join("member").join(FILE)
 }
 
@@ -23,7 +26,7 @@ fn path(data_dir: &Path) -> PathBuf {
 /// # Durability
 /// The marker is on stable storage when this function returns.
 pub fn mark_new_history(disk: &dyn Disk, data_dir: &Path) -> io::Result<()> {
-    let path = path(data_dir);
+    let path = new_history_path(data_dir);
     let file = disk.open(&path, OpenMode::CreateOrOpen)?;
     file.write_all_at(TEXT, 0)?;
     file.sync_all()?;
@@ -37,7 +40,7 @@ pub fn mark_new_history(disk: &dyn Disk, data_dir: &Path) -> io::Result<()> {
 #[doc(hidden)]
 pub fn unmark_new_history(disk: &dyn Disk, data_dir: &Path) -> io::Result<()> {
     if has_new_history(disk, data_dir)? {
-        disk.remove_file(&path(data_dir))?;
+        disk.remove_file(&new_history_path(data_dir))?;
     }
     disk.sync_dir(&data_dir.join("member"))
 }
@@ -47,5 +50,5 @@ pub fn unmark_new_history(disk: &dyn Disk, data_dir: &Path) -> io::Result<()> {
 /// # Errors
 /// Returns the error of the disk.
 pub fn has_new_history(disk: &dyn Disk, data_dir: &Path) -> io::Result<bool> {
-    disk.exists(&path(data_dir))
+    disk.exists(&new_history_path(data_dir))
 }

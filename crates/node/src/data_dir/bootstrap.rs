@@ -20,6 +20,7 @@ use crate::data_dir::recovery::{self, Restore};
 use crate::data_dir::unused_space::shrink_if_disk_is_full;
 use crate::data_dir::{force_new_cluster, is_one_history, notes};
 
+mod durability;
 mod error;
 pub(crate) mod etcd_files;
 mod identity;
@@ -104,7 +105,7 @@ pub(crate) const CONF_CHANGE: u8 = 1;
 /// See [`Error`]. A directory stays unchanged if it belongs to another program, has a newer format or is in use.
 ///
 /// # Durability
-/// The log's header and the entries of the initial members are on stable storage when it returns.
+/// All that the next start needs is on stable storage when it returns, even if the directory has just been copied.
 pub fn open(disk: &Arc<dyn Disk>, options: &Options, restore: Restore) -> Result<Opened, Error> {
     open_with_lock(disk, options, restore, None, false)
 }
@@ -123,15 +124,14 @@ pub(crate) fn open_with_lock(
     if etcd_files::needs_conversion(disk, options)? {
         return Err(Error::Etcd(options.data_dir.clone()));
     }
-    // The start that created the log also made the names of these directories durable.
-    let is_founded = Wal::exists(disk.as_ref(), &wal_dir).map_err(Error::Wal)?;
     for dir in &options.dirs() {
-        if !is_founded || !exists(disk, dir)? {
+        if !exists(disk, dir)? {
             make_directory(disk, dir)?;
         }
         disk.pin_dir(dir).map_err(disk_error("open", dir))?;
     }
     let lock = lock.map_or_else(|| lock_directory(disk, &options.data_dir), Ok)?;
+    durability::sync_names_and_notes(&**disk, options)?;
     // Files that a killed start left behind may not be a log yet.
     let has_log = Wal::exists(disk.as_ref(), &wal_dir).map_err(Error::Wal)?;
     let backend_path = snap_dir.join(BACKEND_FILE);

@@ -32,6 +32,8 @@ pub(crate) const SCRUBBED: &str = "scrubbed.json";
 /// The record of a shadow, and the snapshot that it has fetched.
 pub(crate) const SHADOW: &str = "shadow.json";
 pub(crate) const SHADOW_SNAPSHOT: &str = "shadow.snapshot";
+/// The notes whose loss would change the course of a start.
+pub(crate) const DECISIVE: [&str; 7] = [FORCED, HISTORY, LOST, PEERS, REJOIN, REPAIRS, SHADOW];
 /// Largest note that is read, in bytes.
 const BYTES_MAX: u64 = 2 << 20;
 

@@ -3,15 +3,9 @@
     clippy::disallowed_methods,
     reason = "this check changes nothing, and comes before the directories are opened"
 )]
-use std::io::ErrorKind;
 use std::path::Path;
 
 use crate::config::Config;
-use crate::data_dir::bootstrap::etcd_files::has_database;
-
-/// Working directories of the image `quorate`, and of etcd's.
-const OUR_WORK_DIR: &str = "/var/lib/quorate";
-const ETCD_WORK_DIR: &str = "/var/lib/etcd";
 
 /// Checks that the member may start here.
 ///
@@ -29,39 +23,13 @@ pub fn check(config: &Config) -> Result<(), String> {
             dir.display()
         ));
     }
-    match std::env::current_dir() {
-        Ok(current) if current == Path::new(OUR_WORK_DIR) => {
-            check_no_other_data(dir, ETCD_WORK_DIR.as_ref())
-        }
-        _ => Ok(()),
-    }
+    Ok(())
 }
 
 /// They keep the name of the member in a file, wherever their own directory is.
 fn is_of_rke2(dir: &Path) -> bool {
     dir.ends_with("rke2/server/db/etcd")
         || dir.ends_with("server/db/etcd") && dir.join("name").is_file()
-}
-
-/// Fails if the relative `dir` has no data, while it has some below `etcd_work_dir`, or may have.
-fn check_no_other_data(dir: &Path, etcd_work_dir: &Path) -> Result<(), String> {
-    let other = etcd_work_dir.join(dir);
-    let may_have_data = match other.join("member").metadata() {
-        Ok(_) => true,
-        Err(error) => error.kind() == ErrorKind::PermissionDenied,
-    };
-    if dir.is_absolute()
-        || dir.join("member/wal").exists()
-        || has_database(&quorate_disk::RealDisk, dir)
-        || !may_have_data
-    {
-        return Ok(());
-    }
-    Err(format!(
-        "{} is empty, but etcd's image keeps its data in {other}; set --data-dir={other} and run as that directory's owner",
-        dir.display(),
-        other = other.display()
-    ))
 }
 
 #[cfg(test)]
@@ -78,19 +46,5 @@ mod tests {
         quorate_disk::replace_atomic(&quorate_disk::RealDisk, &dir.join("name"), b"node-1")
             .unwrap();
         assert!(is_of_rke2(&dir));
-    }
-
-    #[test]
-    fn only_a_relative_directory_with_data_in_the_place_of_etcd_is_refused() {
-        let etcd = tempfile::tempdir().unwrap();
-        std::fs::create_dir_all(etcd.path().join("m1.etcd/member")).unwrap();
-        let check = |dir: &Path| check_no_other_data(dir, etcd.path());
-        assert!(
-            check("m1.etcd".as_ref())
-                .unwrap_err()
-                .contains("--data-dir=")
-        );
-        assert_eq!(check("m2.etcd".as_ref()), Ok(()));
-        assert_eq!(check(&etcd.path().join("m1.etcd")), Ok(()));
     }
 }

@@ -37,6 +37,15 @@ pub use self::set_aside::{Note, OldFiles, REPLACED_FILE};
 /// Directory of the temporary files of a restore, in the data directory.
 pub(crate) const RESTORING_DIR: &str = "restoring";
 
+/// Names that only an interrupted restore, salvage or rejoin leaves in an otherwise empty data directory.
+const UNFINISHED: [&str; 5] = [
+    RESTORING_DIR,
+    "member/snap/quorate.db.restore",
+    "member/snap/quorate.db.restore.new",
+    "member/snap/quorate.db.salvage",
+    "member/rejoin.json",
+];
+
 /// A data directory, with its lock once that is taken.
 pub struct DataDir {
     disk: Arc<dyn Disk>,
@@ -74,6 +83,8 @@ pub struct Facts {
     pub content: Content,
     /// Their history. It is missing if there are none, and for a member without peers whose WAL was skipped.
     pub copy: Option<DataCopy>,
+    /// A file of work that was interrupted before it had given the member its data.
+    pub unfinished: Option<PathBuf>,
     /// Evidence that the member has lost data under its current id.
     pub loss: Option<String>,
     /// The rejoin that is under way.
@@ -169,6 +180,7 @@ impl DataDir {
                 record: notes::read(disk, path, notes::SHADOW),
                 has_snapshot: exists(&self.disk, &self.member_dir().join(notes::SHADOW_SNAPSHOT))?,
             },
+            unfinished: self.find_unfinished()?,
             has_room: true,
             ..Facts::default()
         };
@@ -194,6 +206,15 @@ impl DataDir {
             Content::Empty
         };
         Ok(facts)
+    }
+
+    fn find_unfinished(&self) -> Result<Option<PathBuf>, Error> {
+        for path in UNFINISHED.map(|name| self.path().join(name)) {
+            if exists(&self.disk, &path)? {
+                return Ok(Some(path));
+            }
+        }
+        Ok(None)
     }
 
     /// Opens the directory on `disk` for a member, and hands the lock on to it. `alone` forces a new cluster. Returns the member's

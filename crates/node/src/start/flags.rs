@@ -114,7 +114,8 @@ impl Flags {
                 .follow_limit
                 .is_none_or(|limit| (earlier.count() as u64) < limit)
         };
-        let dirs = [config.data_dir.clone(), config.wal_dir()];
+        let snap_dir = config.data_dir.join("member/snap");
+        let dirs = [config.data_dir.clone(), snap_dir, config.wal_dir()];
         Self {
             advertised_urls: url_texts(&config.initial_advertise_peer_urls),
             name: config.name.clone(),
@@ -138,8 +139,7 @@ impl Flags {
             repairs: healing.repairs,
             first_state: FirstState::of(config, initial.is_some_and(|i| i.members.len() == 1)),
             is_first: initial.and_then(|i| i.members.keys().next()) == Some(&config.name),
-            missing_volume: (dirs.iter().filter(|_| healing.rejoins))
-                .find_map(|dir| mounts::missing_volume(dir)),
+            missing_volume: dirs.iter().find_map(|dir| mounts::missing_volume(dir)),
             election_ms: ms(config.election_timeout()),
             repair_patience_ms: ms(REPAIR_PATIENCE),
             initial_cluster: Some(parsed),

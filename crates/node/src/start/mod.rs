@@ -45,7 +45,8 @@ pub use planner::{Decision, Now, VoterReply};
 pub use rejoin::Admission;
 pub use repair::RepairError;
 pub use situation::{
-    Force, HistoryMatch, Initial, LastFailure, Others, Place, Rejoin, Repair, Shadowing, Situation,
+    Absence, Force, HistoryMatch, Initial, LastFailure, Others, Place, Rejoin, Repair, Shadowing,
+    Situation,
 };
 pub use starter::{Host, OpenedDir, StartContext, Starter, Stop};
 pub use step::{Inquiry, Step};

@@ -7,8 +7,8 @@ use quorate_proto::{ClusterId, MemberId};
 use super::applicant::Applicant;
 use super::survey::Survey;
 use super::{
-    Answer, Flags, Force, Initial, LastFailure, Others, Place, Plan, Rejoin, Repair, Shadowing,
-    Situation, decide, founding, refusal,
+    Absence, Answer, Flags, Force, Initial, LastFailure, Others, Place, Plan, Rejoin, Repair,
+    Shadowing, Situation, decide, founding, refusal,
 };
 use crate::data_dir::bootstrap::Start;
 use crate::data_dir::{Content, Facts, Fault, Forced, Note};
@@ -296,6 +296,7 @@ impl Planner {
         let situation = Situation {
             last: self.last,
             content: facts.content,
+            absence: Absence::of(flags, facts),
             is_lost: facts.loss.is_some(),
             has_room: facts.has_room,
             initial: flags.initial,

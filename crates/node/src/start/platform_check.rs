@@ -1,8 +1,5 @@
 //! Checks before the first start on a data directory, for places where the platform expects something else.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "this check changes nothing, and comes before the directories are opened"
-)]
+#![expect(clippy::disallowed_methods, reason = "it only looks")]
 use std::path::Path;
 
 use crate::config::Config;

@@ -28,6 +28,15 @@ pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> 
             facts.loss.as_deref().unwrap_or_default(),
             notes::LOST
         ),
+        Refusal::Unmounted => format!(
+            "the data directory is empty, and {} is in /etc/fstab but is not mounted; mount it",
+            flags.missing_volume.clone().unwrap_or_default().display()
+        ),
+        Refusal::Unfinished => format!(
+            "refusing to bootstrap an empty cluster: {} shows that a restore, a salvage or a rejoin is unfinished; repeat it (for \
+             `snapshot restore`, first remove the data directory)",
+            facts.unfinished.clone().unwrap_or_default().display()
+        ),
         Refusal::Barred => match &flags.missing_volume {
             Some(volume) => format!(
                 "this member cannot rejoin: {} is in /etc/fstab but is not mounted; mount it",

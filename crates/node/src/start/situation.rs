@@ -12,6 +12,8 @@ pub struct Situation {
     pub last: LastFailure,
     /// The files.
     pub content: Content,
+    /// The reason why they may be missing.
+    pub absence: Absence,
     /// True if they have the note that the member has lost data.
     pub is_lost: bool,
     /// True if the disk has room for a second database.
@@ -64,6 +66,17 @@ pub enum LastFailure {
     Dismissed,
     /// It is named by `--survivor`, and the majority that it has found has elected nobody.
     NoLeader,
+}
+
+/// Sign that a member without files is not a new one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Absence {
+    /// There is none.
+    Unexplained,
+    /// A volume of its directories is in `/etc/fstab`, and is not mounted.
+    Unmounted,
+    /// A restore, a salvage or a rejoin was interrupted.
+    Unfinished,
 }
 
 /// Cluster that the flags name.
@@ -187,6 +200,18 @@ pub enum Shadowing {
     Arrived,
     /// It was promoted by force, and still has the source's revision.
     Forced,
+}
+
+impl Absence {
+    pub(super) fn of(flags: &Flags, facts: &Facts) -> Self {
+        if flags.missing_volume.is_some() {
+            Self::Unmounted
+        } else if facts.unfinished.is_some() {
+            Self::Unfinished
+        } else {
+            Self::Unexplained
+        }
+    }
 }
 
 impl Rejoin {

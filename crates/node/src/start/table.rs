@@ -1,6 +1,7 @@
 //! The decision of a start. The first row that applies has the plan.
 use super::{
-    Force, HistoryMatch, Initial, LastFailure, Others, Place, Rejoin, Repair, Shadowing, Situation,
+    Absence, Force, HistoryMatch, Initial, LastFailure, Others, Place, Rejoin, Repair, Shadowing,
+    Situation,
 };
 use crate::data_dir::{Content, OldFiles};
 
@@ -71,6 +72,10 @@ pub enum Refusal {
     NoRoom,
     /// The member has the note of a loss, and gets no new id.
     Lost,
+    /// See [`Absence::Unmounted`].
+    Unmounted,
+    /// See [`Absence::Unfinished`].
+    Unfinished,
     /// See [`Rejoin::Barred`].
     Barred,
     /// See [`Place::NotListed`].
@@ -131,6 +136,8 @@ static LOCAL: &[Row] = &[
         "the last failure cannot be fixed automatically"),
     row(|s| s.last == LastFailure::FullDisk, Plan::WaitForRoom,
         "a write has failed on a full disk"),
+    row(|s| s.is_empty() && s.absence == Absence::Unmounted, Plan::Refuse(Refusal::Unmounted),
+        "the member is empty, and its volume is in /etc/fstab but is not mounted"),
     row(|s| s.shadow == Shadowing::Misplaced, Plan::Refuse(Refusal::NoShadow),
         "--shadow-of is set, and the member has data or peers of its own"),
     row(|s| s.shadow == Shadowing::Unwanted, Plan::Refuse(Refusal::Shadow),
@@ -245,6 +252,8 @@ static OPEN: &[Row] = &[
         "the member is empty, and must not bootstrap a cluster while --survivor is set"),
     row(|s| s.restores, Plan::Restore,
         "the member is empty, it is the first initial member, and --backup-restore or --initial-snapshot is set"),
+    row(|s| s.absence == Absence::Unfinished, Plan::Refuse(Refusal::Unfinished),
+        "the member is empty because a restore, a salvage or a rejoin was interrupted"),
     row(|s| s.place == Place::NearArchive, Plan::ReadArchive,
         "the member is empty, and must not bootstrap a cluster if its archive has data"),
 ];

@@ -24,10 +24,11 @@ fn for_all(mut visit: impl FnMut(&Situation)) {
         *number /= values.len();
         value
     }
+    let absences = [Absence::Unexplained, Absence::Unmounted, Absence::Unfinished];
     for mut number in test_size::sample(101, 0..) {
         let (n, flag) = (&mut number, [false, true]);
         let situation = Situation {
-            last: take(n, &lasts), content: take(n, &contents), is_lost: take(n, &flag), has_room: take(n, &flag),
+            last: take(n, &lasts), content: take(n, &contents), absence: take(n, &absences), is_lost: take(n, &flag), has_room: take(n, &flag),
             initial: take(n, &initials), restores: take(n, &flag), force: take(n, &forces), repair: take(n, &repairs),
             rejoin: take(n, &rejoins), others: take(n, &others), history_match: take(n, &standings), place: take(n, &places),
             shadow: Shadowing::Settled,
@@ -55,6 +56,7 @@ fn check_safety(s: &Situation, plan: Plan) {
         Plan::Restart => !s.is_lost && !s.is_empty(),
         Plan::Bootstrap => {
             s.is_empty()
+                && s.absence == Absence::Unexplained
                 && !s.needs_id()
                 && s.others != Others::Restored
                 && !s.restores
@@ -90,6 +92,7 @@ fn check_safety(s: &Situation, plan: Plan) {
 /// Returns the outcome of commit 01413906, which knew no histories, if the situation existed there.
 fn released_outcome(s: &Situation) -> Option<Plan> {
     let is_new = s.is_lost
+        || s.is_empty() && s.absence != Absence::Unexplained
         || matches!(
             s.last,
             LastFailure::OtherHistory | LastFailure::Dismissed | LastFailure::NoLeader

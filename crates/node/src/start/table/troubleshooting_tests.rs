@@ -58,7 +58,7 @@ fn quoted(text: &str, quote: char) -> Vec<&str> {
 
 /// Returns the string literals of a source file, except those that merely wrap another error, such as `"cannot {0}: {1}"`.
 fn messages_in(source: &str) -> Vec<String> {
-    let is_code = |line: &&str| !line.starts_with("//") && !line.starts_with("#[expect");
+    let is_code = |line: &&str| !line.starts_with("//") && !line.contains("[expect(");
     let lines = source.lines().take_while(|line| *line != "#[cfg(test)]");
     let code: String = lines.map(str::trim).filter(is_code).collect();
     let is_word = |word: &&str| word.starts_with(char::is_alphabetic);

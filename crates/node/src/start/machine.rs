@@ -150,14 +150,23 @@ impl StartMachine {
         cause: String,
         peers: impl IntoIterator<Item = Vec<String>>,
     ) {
-        self.planner.fail(kind, peers);
+        match kind {
+            LastFailure::Unopenable => self.planner.fail_to_open(kind),
+            _ => self.planner.fail(kind, peers),
+        }
         (self.cause, self.is_current) = (cause, false);
     }
 
     /// Takes the error of a step.
     pub fn handle_error(&mut self, error: &StartError) {
         let kind = LastFailure::of_start(error, &self.facts.repairs, self.planner.has_run());
-        self.handle_failure(kind, error.to_string(), []);
+        match error {
+            // A WAL that does not open may also be readable later, unlike one that the peers have proven incomplete.
+            StartError::Open(_) => self.planner.fail_to_open(kind),
+            _ => self.planner.fail(kind, []),
+        }
+        self.cause = error.to_string();
+        self.is_current = false;
     }
 
     /// Returns true if the refusal of a `plan` prints the revision, and the next decision has a more exact one.
@@ -168,6 +177,9 @@ impl StartMachine {
     /// Completes a [`Step::Wait`] after the pause.
     pub fn handle_pause(&mut self) -> Step {
         self.planner.ask_again();
+        if self.planner.reopen_if_due() {
+            return self.read_again();
+        }
         // Nothing locks an empty directory, and a volume may be mounted there.
         self.is_current &= self.facts.content != Content::Empty;
         Step::Poll
@@ -422,5 +434,72 @@ impl StartMachine {
     fn read_again(&mut self) -> Step {
         self.is_current = false;
         Step::Poll
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use super::*;
+    use crate::start::{Initial, Reply};
+
+    const PAUSE_MS: usize = 500;
+
+    /// Returns the times at which a member of two tries to open its files, which always fails, while the other one is silent.
+    /// Also returns the time at which it gives up a repair, if it does.
+    fn attempts(repairs: bool) -> (Vec<u64>, Option<u64>) {
+        let peer = vec!["http://b:2380".to_owned()];
+        let flags = Flags {
+            initial: Initial::Existing,
+            named: [peer.clone()].into(),
+            rejoins: true,
+            repairs,
+            election_ms: 1_000,
+            repair_patience_ms: 14_000,
+            ..Flags::default()
+        };
+        let facts = Facts {
+            content: Content::Data,
+            sources: vec![peer.clone()],
+            ..Facts::default()
+        };
+        let silent = Answer {
+            urls: peer,
+            is_caller: false,
+            reply: Reply::Silent,
+            summary: None,
+        };
+        let mut machine = StartMachine::default();
+        let mut opened_ms = Vec::new();
+        for ms in (0..20_000).step_by(PAUSE_MS) {
+            loop {
+                let now = || Now { ms, unix_ms: ms };
+                let read = |_| Ok::<_, Infallible>((flags.clone(), facts.clone()));
+                let Ok((decision, _)) = machine.poll(now, read);
+                match decision.plan {
+                    Plan::Ask => _ = machine.handle_answers(vec![silent.clone()]),
+                    Plan::Restart => {
+                        opened_ms.push(ms);
+                        machine.handle_failure(LastFailure::Unopenable, String::new(), []);
+                    }
+                    Plan::Wait => break,
+                    Plan::GiveUpRepair => return (opened_ms, Some(ms)),
+                    plan => panic!("{plan:?} at {ms} ms"),
+                }
+            }
+            let _poll = machine.handle_pause();
+        }
+        (opened_ms, None)
+    }
+
+    #[test]
+    fn member_that_waits_for_a_new_id_keeps_trying_its_own_files() {
+        assert_eq!(attempts(false), (vec![0, 5_500, 11_000, 16_500], None));
+    }
+
+    #[test]
+    fn failed_attempts_do_not_prolong_the_search_for_a_repair() {
+        assert_eq!(attempts(true), (vec![0, 5_500, 11_000], Some(14_000)));
     }
 }

@@ -23,6 +23,9 @@ const WITHOUT_MAJORITY: &str = "the other members have no quorum without this on
 /// Number of election timeouts in which a majority with the member of `--survivor` must elect a leader.
 const SURVIVOR_ELECTIONS: u64 = 20;
 
+/// Number of election timeouts after which a member that waits tries again to open its own files.
+const REOPEN_ELECTIONS: u64 = 5;
+
 const USED_SURVIVOR: &str = "ignoring --survivor because an earlier startup already used this value; remove the flag (to use it \
     again, add a new tag, as in NAME:TAG)";
 
@@ -101,6 +104,23 @@ struct Attempt {
     repairs: usize,
     /// Sources that will never send a state.
     useless_sources: BTreeSet<Vec<String>>,
+    reopening: Reopening,
+}
+
+/// State of the attempts to open files that have failed to open. The cause may pass, such as an I/O error or a missing volume.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Reopening {
+    /// The failure was of another kind.
+    #[default]
+    Never,
+    /// An attempt has just failed.
+    Failed,
+    /// The next attempt is at this time, in milliseconds.
+    At(u64),
+    /// The time of the next attempt has come.
+    Due,
+    /// The member starts as if it had not failed in this way.
+    Running(LastFailure),
 }
 
 impl Planner {
@@ -124,6 +144,28 @@ impl Planner {
         };
         self.peers.extend(peers);
         self.attempt = Attempt::default();
+    }
+
+    /// Takes in that the files have not opened. If that repeats the last failure, the search for help continues where it was.
+    pub(super) fn fail_to_open(&mut self, last: LastFailure) {
+        let before = std::mem::take(&mut self.attempt);
+        self.fail(last, []);
+        if before.reopening == Reopening::Running(self.last) {
+            self.attempt = before;
+            self.ask_again();
+        }
+        if self.last.needs_id() {
+            self.attempt.reopening = Reopening::Failed;
+        }
+    }
+
+    /// Makes the next decisions those of an ordinary start, if another attempt to open the files is due. Returns true if it is.
+    pub(super) fn reopen_if_due(&mut self) -> bool {
+        let is_due = self.attempt.reopening == Reopening::Due;
+        if is_due {
+            self.attempt.reopening = Reopening::Running(std::mem::take(&mut self.last));
+        }
+        is_due
     }
 
     /// Takes in that the last failure is mended, or that the files have changed in another way.
@@ -280,6 +322,11 @@ impl Planner {
             || Self::has_new_survivor(flags, facts)
             || flags.survivor.is_some() && facts.copy.is_none();
         let waited_ms = now.ms - *self.attempt.since_ms.get_or_insert(now.ms);
+        self.attempt.reopening = match self.attempt.reopening {
+            Reopening::Failed => Reopening::At(now.ms + REOPEN_ELECTIONS * flags.election_ms),
+            Reopening::At(due_ms) if now.ms >= due_ms => Reopening::Due,
+            unchanged => unchanged,
+        };
         let answers = self.attempt.answers.as_deref();
         let survey = Survey {
             flags,

@@ -220,7 +220,7 @@ impl DataDir {
         let bytes = in_use_bytes
             .or(file.and_then(|file| file.len()).ok())
             .unwrap_or(0);
-        let free = self.disk.free_space(&self.member_dir()).ok().flatten();
+        let free = self.disk.free_space(&self.snap_dir()).ok().flatten();
         free.is_none_or(|free| free.bytes >= bytes + bytes / 4)
     }
 

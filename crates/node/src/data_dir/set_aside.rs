@@ -1,7 +1,7 @@
 //! Moves the files of a copy that a member gives up. This is the only place where a start removes a database or a log.
 //!
 //! The database becomes `member/quorate.db.replaced`, and the segments go to `replaced` in the log's directory, which may be a mount
-//! point. Before that, the files that are there make way:
+//! point. If `member/snap` is one, the database gets that name there. Before that, the files that are there make way:
 //!
 //! | they | what happens to them |
 //! |---|---|
@@ -198,22 +198,39 @@ impl DataDir {
     pub(crate) fn keep_previous_copy(&self) -> io::Result<()> {
         let old = self.disk.resolve(&backend_path(self.path()))?;
         if self.disk.exists(&old)? {
-            self.disk
-                .rename(&old, &self.member_dir().join(PREVIOUS_COPY_FILE))?;
+            self.rename_database(&old, PREVIOUS_COPY_FILE)?;
         }
-        self.disk.sync_dir(&self.member_dir())?;
         self.disk.sync_dir(&self.snap_dir())
+    }
+
+    /// Gives the database a name in `member`, or in its own directory if that is on another file system. Returns the new path.
+    fn rename_database(&self, old: &Path, name: &str) -> io::Result<PathBuf> {
+        let mut new = self.member_dir().join(name);
+        match self.disk.rename(old, &new) {
+            Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+                new = self.snap_dir().join(name);
+                self.disk.rename(old, &new)?;
+            }
+            renamed => renamed?,
+        }
+        self.disk.sync_dir(&new.with_file_name(""))?;
+        Ok(new)
     }
 
     /// Returns the path of the last replaced database.
     pub(crate) fn replaced_database(&self) -> PathBuf {
-        self.member_dir().join(REPLACED_FILE)
+        let on_own_volume = self.snap_dir().join(REPLACED_FILE);
+        match self.disk.exists(&on_own_volume) {
+            Ok(true) => on_own_volume,
+            _ => self.member_dir().join(REPLACED_FILE),
+        }
     }
 
     fn make_way(&self, proof: Option<&History>) -> Result<(), Error> {
         let places = [
             self.options.wal_dir().join(REPLACED_DIR),
-            self.replaced_database(),
+            self.member_dir().join(REPLACED_FILE),
+            self.snap_dir().join(REPLACED_FILE),
         ];
         make_way(&*self.disk, &places, proof)
             .map_err(disk_error("keep the replaced files in", self.path()))
@@ -233,9 +250,8 @@ impl DataDir {
             if old_files == OldFiles::Evidence && !has_room {
                 disk.remove_file(&old)?;
             } else {
-                disk.rename(&old, &self.replaced_database())?;
-                disk.sync_dir(&self.member_dir())?;
-                mark(disk, &self.replaced_database(), proof(facts, old_files))?;
+                let new = self.rename_database(&old, REPLACED_FILE)?;
+                mark(disk, &new, proof(facts, old_files))?;
             }
             disk.sync_dir(&self.snap_dir())
         };
@@ -254,7 +270,7 @@ fn mark(disk: &dyn Disk, place: &Path, proof: Option<&History>) -> io::Result<()
 }
 
 /// Frees the places of the log and of the database. Files that were replaced together get the same number.
-fn make_way(disk: &dyn Disk, places: &[PathBuf; 2], proof: Option<&History>) -> io::Result<()> {
+fn make_way(disk: &dyn Disk, places: &[PathBuf], proof: Option<&History>) -> io::Result<()> {
     let mut kept = Vec::new();
     for place in places {
         let (mark, parent) = (place.with_added_extension(MARK), place.with_file_name(""));
@@ -276,10 +292,16 @@ fn make_way(disk: &dyn Disk, places: &[PathBuf; 2], proof: Option<&History>) -> 
         }
     }
     let numbered = |place: &Path, number: u64| place.with_added_extension(number.to_string());
+    let is_taken = |number| -> io::Result<bool> {
+        for place in places {
+            if disk.exists(&numbered(place, number))? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    };
     let mut number = 1;
-    while disk.exists(&numbered(&places[0], number))?
-        || disk.exists(&numbered(&places[1], number))?
-    {
+    while is_taken(number)? {
         number += 1;
     }
     for (place, parent) in kept {

@@ -52,7 +52,10 @@ impl DamageWatch {
         let data_dir = &self.data_dir;
         let repairs: Repairs = notes::read(disk, data_dir, notes::REPAIRS);
         let failed_ms: u64 = notes::read(disk, data_dir, notes::REPAIR_FAILED);
-        let free = disk.free_space(data_dir).ok().flatten();
+        let free = disk
+            .free_space(&data_dir.join("member/snap"))
+            .ok()
+            .flatten();
         let needed_bytes = self.cluster.live.backend().sizes().in_use_bytes;
         self.repairs
             && repairs.allows(Fault::Damage, unix_time_ms())

@@ -1,6 +1,6 @@
 //! Watches the free space of the disks, and refills the reserves. No request is refused for lack of space: if a write fails, the
 //! member stops as in a crash, and starts again when there is free space.
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quorate_core::{DEFAULT_QUOTA_BYTES, Handles, humanized};
 use quorate_disk::Disk as _;
@@ -63,7 +63,7 @@ impl SpaceWatch {
             _ => Fullness::Roomy,
         };
         if std::mem::replace(logged, fullness) != fullness {
-            log(fullness, dir, free_bytes);
+            log(fullness, &dir, free_bytes);
         }
     }
 }
@@ -75,12 +75,15 @@ pub(crate) fn has_room_to_start(disk: &ReserveDisk) -> bool {
 }
 
 /// Returns the least free space in bytes, with its directory. Unknown space counts as unlimited.
-fn fullest(disk: &ReserveDisk) -> (u64, &Path) {
-    let [data, wal] = [&*disk.member_dir, &*disk.wal_dir].map(|dir| {
-        let free = disk.free_space(dir).ok().flatten();
+fn fullest(disk: &ReserveDisk) -> (u64, PathBuf) {
+    let measure = |dir: PathBuf| {
+        let free = disk.free_space(&dir).ok().flatten();
         (free.map_or(u64::MAX, |free| free.bytes), dir)
-    });
-    data.min(wal)
+    };
+    let member = measure(disk.member_dir.clone());
+    let snap = measure(disk.member_dir.join("snap"));
+    let wal = measure(disk.wal_dir.clone());
+    member.min(snap).min(wal)
 }
 
 fn log(fullness: Fullness, dir: &Path, free_bytes: u64) {

@@ -9,6 +9,7 @@
 //! | file | another state of that database | the same, while the member was running | uses [one](two_copies), and renames the other to `quorate.db.copy.N` |
 //! | file without a database | Quorate's | a copy that has stored the link as text | renames it likewise, and adds the link |
 //! | file | another database of Quorate | one name was replaced | fails, and keeps both |
+//! | link to any other path | file | a copy that has made the link absolute | replaces the link, and never follows it |
 //! | link | etcd's | a snapshot was copied over it | converts it, unless Quorate's WAL is there |
 //!
 //! Commands that only read use the file that a start would use, and change no name.
@@ -126,7 +127,11 @@ impl Directories {
 
     /// Returns true if `db` is a database of Quorate to which `quorate.db` is no link.
     pub(crate) fn lacks_link(&self, disk: &dyn Disk) -> Result<bool, Error> {
-        Ok(self.contents(disk)?.1 == Content::Known(Format::Quorate) && !self.has_link(disk)?)
+        Ok(match self.contents(disk)?.1 {
+            Content::Known(Format::Quorate) => !self.has_link(disk)?,
+            Content::Unknown => self.has_stray_link(disk)?,
+            Content::Known(Format::Etcd) | Content::Missing => false,
+        })
     }
 
     /// Returns the path at which Quorate's database can be read, whatever a copy has done to the link. Changes nothing.
@@ -152,6 +157,7 @@ impl Directories {
     fn has_two_copies(&self, disk: &dyn Disk) -> Result<bool, Error> {
         let (link, file) = (self.database(Format::Quorate), self.database(Format::Etcd));
         Ok(self.lacks_link(disk)?
+            && !self.has_stray_link(disk)?
             && exists(disk, &link)?
             && *map(disk, &link)? != *map(disk, &file)?)
     }
@@ -168,7 +174,7 @@ impl Directories {
             self.rename(disk, &file, &link)?;
             // The rename does nothing if both are hard links to one file.
             remove_if_exists(disk, &file)?;
-        } else if self.has_link(disk)? {
+        } else if self.has_any_link(disk)? {
             match self.has_database(disk, Format::Quorate)? {
                 true => self.rename(disk, &file, &link)?,
                 false => disk.remove_file(&link).map_err(io_error("remove", &link))?,
@@ -187,7 +193,7 @@ impl Directories {
         Ok(aside(number))
     }
 
-    pub(crate) fn has_link(&self, disk: &dyn Disk) -> Result<bool, Error> {
+    fn has_link(&self, disk: &dyn Disk) -> Result<bool, Error> {
         let link = self.database(Format::Quorate);
         Ok(
             disk.resolve(&link).map_err(io_error("look for", &link))?
@@ -195,11 +201,33 @@ impl Directories {
         )
     }
 
+    /// Returns true if `quorate.db` is a link to `db`, or stands for one.
+    pub(crate) fn has_any_link(&self, disk: &dyn Disk) -> Result<bool, Error> {
+        Ok(self.has_link(disk)? || self.has_stray_link(disk)?)
+    }
+
+    /// Returns true if `quorate.db` is a link to another path, although `db` is a regular file. Its target may be the database of the
+    /// directory that this one was copied from.
+    fn has_stray_link(&self, disk: &dyn Disk) -> Result<bool, Error> {
+        let is_link = |path: &Path| {
+            let target = disk.read_link(path).map_err(io_error("look for", path))?;
+            Ok::<_, Error>(target.is_some())
+        };
+        let file = self.database(Format::Etcd);
+        Ok(is_link(&self.database(Format::Quorate))?
+            && !self.has_link(disk)?
+            && exists(disk, &file)?
+            && !is_link(&file)?)
+    }
+
     /// Returns the contents of `quorate.db` and of `db`.
     fn contents(&self, disk: &dyn Disk) -> Result<(Content, Content), Error> {
-        let [link, file] =
-            [Format::Quorate, Format::Etcd].map(|format| content(disk, &self.database(format)));
-        Ok((link?, file?))
+        let file = content(disk, &self.database(Format::Etcd))?;
+        let link = match self.has_stray_link(disk)? {
+            true => file,
+            false => content(disk, &self.database(Format::Quorate))?,
+        };
+        Ok((link, file))
     }
 
     fn rename(&self, disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), Error> {

@@ -262,7 +262,7 @@ pub(crate) fn find_format(disk: &dyn Disk, dirs: &Directories) -> Result<Option<
         // A conversion was interrupted while it moved the files, and its journal is in another `--wal-dir` than this one.
         None if exists(disk, &dirs.join(STAGING_DIR).snap)? => Err(dirs.log_missing()),
         Some(Format::Etcd)
-            if dirs.has_link(disk)? && dirs.log_format(disk)? == Some(Format::Quorate) =>
+            if dirs.has_any_link(disk)? && dirs.log_format(disk)? == Some(Format::Quorate) =>
         {
             match has_etcd_data()? {
                 true => Err(Error::Overwritten(dirs.database(Format::Etcd))),

@@ -201,3 +201,27 @@ fn etcd_changes_nothing_and_starts_on_a_converted_copy() {
     );
     assert_eq!(session(&source, &["get k"]), "k\nv\n");
 }
+
+#[test]
+fn member_on_a_copy_with_an_absolute_link_leaves_the_original_alone() {
+    let original = new_setup();
+    session(&original, &["put k old"]);
+    let copies = [new_setup(), new_setup()];
+    for copy in &copies {
+        let script = format!(
+            "cp -a ../.. '{0}'; ln -sf \"$PWD/db\" '{0}/member/snap/quorate.db'",
+            copy.data_dir().display()
+        );
+        sh(&original, &script);
+    }
+    session(&original, &["put k new"]);
+    let before = read_files(&original.data_dir());
+    let salvage = format!("data salvage {}", copies[1].data_dir().display());
+    ok(&copies[1], &salvage);
+    for copy in &copies {
+        assert_eq!(session(copy, &["get k"]), "k\nold\n");
+        session(copy, &["del k"]);
+        sh(copy, HAS_BOTH_NAMES);
+    }
+    assert!(read_files(&original.data_dir()) == before);
+}

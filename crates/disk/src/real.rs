@@ -196,7 +196,16 @@ impl File for RealFile {
     }
 
     fn try_lock(&self) -> io::Result<bool> {
-        match self.0.try_lock() {
+        let locked = match self.0.try_lock() {
+            // NFS grants an exclusive lock only to a handle that can write. A shared one still excludes all writers.
+            Err(TryLockError::Error(error))
+                if Errno::from_io_error(&error) == Some(Errno::BADF) =>
+            {
+                self.0.try_lock_shared()
+            }
+            locked => locked,
+        };
+        match locked {
             Ok(()) => Ok(true),
             Err(TryLockError::WouldBlock) => Ok(false),
             Err(TryLockError::Error(error)) => Err(explain_lock(error)),

@@ -276,6 +276,8 @@ pub trait File: Send + Sync {
 
     /// Acquires the exclusive lock of the file if it is free. The lock is released when the handle is dropped.
     ///
+    /// On NFS, handles of [`OpenMode::Read`] share the lock with each other, and exclude only those that can write.
+    ///
     /// # Errors
     /// Any I/O error. If another handle holds the lock, the result is `Ok(false)`.
     fn try_lock(&self) -> io::Result<bool>;

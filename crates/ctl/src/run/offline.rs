@@ -182,7 +182,10 @@ pub(super) fn load_image(image: &ImageReader, path: &Path) -> AnyResult<Backend>
         Options::default(),
     )?;
     // The open file stays usable. Without a name, no copy of the data remains if the program is killed.
-    dir.close()?;
+    let file = dir.path().join(BACKEND_FILE);
+    std::fs::remove_file(file)?;
+    // NFS keeps an open file under a hidden name, so the empty directory may remain there.
+    drop(dir);
     import_image(image, &backend, Import::default())?;
     Ok(backend)
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_core::{ClusterMember, humanized};
-use quorate_disk::{Disk, RealDisk};
+use quorate_disk::{Disk, PinnedDisk, RealDisk};
 use quorate_etcd_data::{
     Directories, Error, Format, Inspection, KeptFiles, MemberState, Salvaged, StartAction,
 };
@@ -199,7 +199,7 @@ pub(super) fn drop_etcd(invocation: &Invocation) -> Outcome {
     Ok(())
 }
 
-fn disk() -> Arc<dyn Disk> {
+pub(super) fn disk() -> Arc<dyn Disk> {
     Arc::new(RealDisk)
 }
 
@@ -241,8 +241,19 @@ pub(super) fn check_is_not_inside(dir: &Path) -> Result<(), String> {
     }
 }
 
+/// Returns a disk whose new files belong to the owner of `path`, if that is another user and this process may give files away.
+pub(super) fn disk_for_owner_of(path: &Path) -> Option<Arc<dyn Disk>> {
+    let found = std::fs::metadata(path).ok()?;
+    if found.uid() == rustix::process::geteuid().as_raw() {
+        return None;
+    }
+    // This changes nothing, but needs the same right.
+    std::os::unix::fs::chown(path, Some(found.uid()), None).ok()?;
+    Some(Arc::new(PinnedDisk::with_owner(found.uid(), found.gid())))
+}
+
 /// Rejects a directory of another user, who could not open the new files.
-fn check_owner(dir: &Path) -> Outcome {
+pub(super) fn check_owner(dir: &Path) -> Outcome {
     match std::fs::metadata(dir).map(|found| found.uid()) {
         Ok(owner) if owner != rustix::process::geteuid().as_raw() => Err(Failure::error(format!(
             "{} is owned by user ID {owner}; run this command as that user so that the server can open the new files",

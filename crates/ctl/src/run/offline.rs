@@ -17,7 +17,7 @@ use quorate_etcd_data::{Directories, Format, defragment_etcd};
 use quorate_snap::ImageReader;
 
 use super::Invocation;
-use super::data::{check_is_not_inside, report_second_copy};
+use super::data::{self, check_is_not_inside, check_owner, disk_for_owner_of, report_second_copy};
 use super::invocation::file_flag;
 use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
@@ -83,11 +83,16 @@ pub(super) fn migrate(flags: &Flags) -> Outcome {
 /// Defragments the database in `--data-dir`. Returns the directory and the time taken, as texts.
 fn defragment(flags: &Flags) -> Outcome<(String, String)> {
     let (dir, begun) = (flags.string("data-dir"), Instant::now());
+    let database = database_of(flags);
+    let disk = match disk_for_owner_of(&database) {
+        Some(disk) => disk,
+        None => check_owner(&database).map(|()| data::disk())?,
+    };
     let run = || -> AnyResult<()> {
         if let Some(dirs) = etcd_directories(flags) {
-            return Ok(defragment_etcd(&RealDisk, &dirs)?);
+            return Ok(defragment_etcd(&*disk, &dirs)?);
         }
-        let backend = open_data_dir(flags)?;
+        let backend = open_data_dir(&disk, flags)?;
         match backend.defragment(DefragmentOptions::default())?.run() {
             Err(quorate_backend::Error::Io { source, .. })
                 if matches!(
@@ -153,6 +158,16 @@ fn database_path(path: &Path) -> AnyResult<PathBuf> {
     })
 }
 
+/// Returns the path of the database in `--data-dir`, in either format.
+fn database_of(flags: &Flags) -> PathBuf {
+    let dirs = Directories::new(&file_flag(flags, "data-dir").unwrap_or_default(), None);
+    let file = dirs.database(Format::Etcd);
+    match file.exists() {
+        true => file,
+        false => dirs.database(Format::Quorate),
+    }
+}
+
 /// Returns the directories of `--data-dir` if its database is still etcd's.
 fn etcd_directories(flags: &Flags) -> Option<Directories> {
     let dirs = Directories::new(&file_flag(flags, "data-dir")?, None);
@@ -213,7 +228,7 @@ fn target_version(text: &str) -> Result<Version, String> {
 /// Writes `target` as the storage version of the database in `--data-dir`, and logs the result. Refuses an unsupported
 /// change unless `--force` is set.
 fn set_storage_version(flags: &Flags, target: Version) -> AnyResult<()> {
-    let backend = open_data_dir(flags)?;
+    let backend = open_data_dir(&data::disk(), flags)?;
     let current = match backend.read()?.get(Table::Meta, STORAGE_VERSION_KEY)? {
         Some(stored) => target_version(
             String::from_utf8_lossy(&stored)
@@ -274,20 +289,18 @@ fn migration_error(current: Version, target: Version) -> Option<String> {
         .then(|| format!("version \"{major}.{minor}.0\" is not supported"))
 }
 
-fn open_data_dir(flags: &Flags) -> AnyResult<Backend> {
+fn open_data_dir(disk: &Arc<dyn Disk>, flags: &Flags) -> AnyResult<Backend> {
     let dir = file_flag(flags, "data-dir").unwrap_or_default();
     check_is_not_inside(&dir)?;
     if etcd_directories(flags).is_some() {
         let dir = dir.display();
         return Err(format!("{dir} is still in etcd's format; use etcd's etcdutl").into());
     }
-    report_second_copy(quorate_etcd_data::restore_link(
-        &RealDisk,
-        &Directories::new(&dir, None),
-    )?);
+    let dirs = Directories::new(&dir, None);
+    report_second_copy(quorate_etcd_data::restore_link(&**disk, &dirs)?);
     let path = backend_path(&dir);
     check_exists(&path)?;
-    open(&(Arc::new(RealDisk) as Arc<dyn Disk>), &path, flags).map_err(explain)
+    open(disk, &path, flags).map_err(explain)
 }
 
 /// Returns the error of an opening for the user. This program has no database open yet, so only another process can hold the lock.

@@ -17,6 +17,7 @@ use super::{check_is_plain, initial_cluster};
 use crate::failure::{Failure, Outcome};
 use crate::log;
 use crate::run::Invocation;
+use crate::run::data;
 
 pub(in crate::run) fn restore(invocation: &Invocation) -> Outcome {
     let [backup] = invocation.args.as_slice() else {
@@ -55,11 +56,13 @@ pub(in crate::run) fn restore(invocation: &Invocation) -> Outcome {
     };
     check_is_plain(&restore.backup)?;
     log_info("restoring snapshot", &restore);
-    let restored = run(&restore)?;
+    // An existing directory was prepared for the member's user.
+    let disk = data::disk_for_owner_of(&restore.data_dir).unwrap_or_else(data::disk);
+    let restored = run(&disk, &restore)?;
     let dirs = Directories::new(&restore.data_dir, restore.wal_dir.as_deref());
-    link_database(&RealDisk, &dirs).map_err(|error| Failure::error(error.to_string()))?;
+    link_database(&*disk, &dirs).map_err(|error| Failure::error(error.to_string()))?;
     if flags.bool("for-etcd") {
-        convert_for_etcd(&dirs).map_err(|error| Failure::error(error.to_string()))?;
+        convert_for_etcd(&disk, &dirs).map_err(|error| Failure::error(error.to_string()))?;
     }
     log_members(&restore, restored.cluster_id);
     log_info("restored snapshot", &restore);
@@ -68,8 +71,11 @@ pub(in crate::run) fn restore(invocation: &Invocation) -> Outcome {
 
 /// Converts a directory that was just restored, and removes the files in Quorate's format. A restore accepts only empty
 /// directories, so all kept files are its own.
-fn convert_for_etcd(dirs: &Directories) -> Result<(), Box<dyn std::error::Error>> {
-    to_etcd(&(Arc::new(RealDisk) as Arc<dyn Disk>), dirs)?;
+fn convert_for_etcd(
+    disk: &Arc<dyn Disk>,
+    dirs: &Directories,
+) -> Result<(), Box<dyn std::error::Error>> {
+    to_etcd(disk, dirs)?;
     for files in kept_files(&RealDisk, dirs)? {
         fs::remove_dir_all(files.path)?;
     }
@@ -77,11 +83,10 @@ fn convert_for_etcd(dirs: &Directories) -> Result<(), Box<dyn std::error::Error>
 }
 
 /// Restores the backup. If that fails, removes everything that it has created.
-fn run(restore: &RestoreConfig) -> Result<Restored, Failure> {
+fn run(disk: &Arc<dyn Disk>, restore: &RestoreConfig) -> Result<Restored, Failure> {
     let dirs = [Some(&restore.data_dir), restore.wal_dir.as_ref()];
     let before: Vec<DirContents<'_>> = dirs.into_iter().flatten().map(DirContents::read).collect();
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    restore_backup(&disk, restore).map_err(|error| {
+    restore_backup(disk, restore).map_err(|error| {
         // These errors mean that the directory may be in use, and that nothing was created there.
         if !matches!(error, ImageError::NotEmpty(_) | ImageError::WalDirExists(_)) {
             before.iter().for_each(DirContents::remove_new_entries);

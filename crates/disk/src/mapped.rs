@@ -1,8 +1,12 @@
 //! Content of a memory-mapped file.
 
+use crate::system;
 use std::io;
 use std::ops::Deref;
 use std::os::unix::fs::FileExt;
+
+/// Size of the reads that look for an unreadable block, in bytes.
+const CHECK_BYTES: usize = 64 << 10;
 
 /// Content of a whole file: a memory map, or a copy if the disk is simulated.
 #[derive(Debug)]
@@ -16,13 +20,21 @@ enum Source {
 
 impl Mapped {
     /// Maps a real file, or copies it if its file system does not support maps. An empty file gives no bytes.
+    ///
+    /// All of the file is read first, because an access to an unreadable page of a map ends the process with `SIGBUS`.
     pub(crate) fn map(file: &std::fs::File) -> io::Result<Mapped> {
         let len = file.metadata()?.len();
         if len == 0 {
             return Ok(Mapped::from_bytes(Vec::new()));
         }
         match map_file(file) {
-            Ok(map) => Ok(Mapped(Source::Map(map))),
+            Ok(map) => {
+                // That fails for an unreadable block, and always before Linux 5.14.
+                if system::populate(&map).is_err() {
+                    check_readable(file, len)?;
+                }
+                Ok(Mapped(Source::Map(map)))
+            }
             Err(error) if error.kind() == io::ErrorKind::OutOfMemory => Err(error),
             Err(_) => Self::read(file, len),
         }
@@ -53,6 +65,24 @@ impl Deref for Mapped {
     }
 }
 
+/// Reads the first `len` bytes of a file into the page cache. An error names the position of the first unreadable byte.
+fn check_readable(file: &std::fs::File, len: u64) -> io::Result<()> {
+    let mut piece = vec![0; CHECK_BYTES];
+    let mut offset = 0;
+    while offset < len {
+        match file.read_at(&mut piece, offset) {
+            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Ok(count) => offset += count as u64,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => {
+                let text = format!("at byte {offset}: {error}");
+                return Err(io::Error::new(error.kind(), text));
+            }
+        }
+    }
+    Ok(())
+}
+
 #[expect(unsafe_code, reason = "mapping a file has no safe form")]
 fn map_file(file: &std::fs::File) -> io::Result<memmap2::Mmap> {
     // SAFETY: the map is read-only. Only files of Quorate's own data directory are mapped, which one process at a time holds
@@ -64,6 +94,18 @@ fn map_file(file: &std::fs::File) -> io::Result<memmap2::Mmap> {
 mod tests {
     use super::*;
     use std::io::Write;
+
+    /// The pages after the new end cannot be read, like those of a bad sector.
+    #[test]
+    fn page_that_would_cause_a_bus_error_is_found() {
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(1 << 20).unwrap();
+        let map = map_file(&file).unwrap();
+        check_readable(&file, 1 << 20).unwrap();
+        file.set_len(1).unwrap();
+        assert!(system::populate(&map).is_err());
+        assert!(check_readable(&file, 1 << 20).is_err());
+    }
 
     #[test]
     fn mapped_and_read_files_have_same_content() {

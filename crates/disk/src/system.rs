@@ -65,6 +65,11 @@ mod linux {
         Ok(fadvise(file, bytes.start, len, Advice::WillNeed)?)
     }
 
+    /// Reads all pages of a map. Fails where an access would cause `SIGBUS`.
+    pub(crate) fn populate(map: &memmap2::Mmap) -> io::Result<()> {
+        map.advise(memmap2::Advice::PopulateRead)
+    }
+
     pub(crate) fn punch_hole(file: &File, offset: u64, len: u64) -> io::Result<()> {
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         Ok(fallocate(file, flags, offset, len)?)
@@ -97,6 +102,10 @@ mod fallback {
     }
 
     pub(crate) fn will_need(_: &File, _: Range<u64>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn populate(_: &memmap2::Mmap) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 

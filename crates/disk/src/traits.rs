@@ -267,11 +267,11 @@ pub trait File: Send + Sync {
 
     /// Maps the whole file for reading: a memory map for real files, a copy for simulated ones.
     ///
-    /// The file must not be truncated while the map lives. If a real disk cannot read a mapped page, the process dies with a bus
-    /// error. So only files that are read once, when the server starts, are read this way.
+    /// The file must not be truncated while the map lives. All of it is read first. If the system later evicts a page and cannot read
+    /// it again, the process dies with a bus error, so drop the map soon.
     ///
     /// # Errors
-    /// Any I/O error.
+    /// Any I/O error, also for a single unreadable block.
     fn map(&self) -> io::Result<Mapped>;
 
     /// Acquires the exclusive lock of the file if it is free. The lock is released when the handle is dropped.

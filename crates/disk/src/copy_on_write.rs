@@ -41,17 +41,11 @@ impl CopyOnWriteDisk {
 
 impl Disk for CopyOnWriteDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
-        if mode == OpenMode::Create {
-            return Err(io::ErrorKind::ReadOnlyFilesystem.into());
-        }
-        let file = self.0.open(path, OpenMode::Read)?;
-        let len = file.len()?;
-        let changes = Mutex::new(Changes {
-            len,
-            real_len: len,
-            pages: BTreeMap::new(),
-        });
-        Ok(Box::new(CopyOnWriteFile { file, changes }))
+        CopyOnWriteFile::open(mode, || self.0.open(path, OpenMode::Read))
+    }
+
+    fn open_direct(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
+        CopyOnWriteFile::open(mode, || self.0.open_direct(path, OpenMode::Read))
     }
 
     fn create_dir_all(&self, _path: &Path) -> io::Result<()> {
@@ -84,6 +78,23 @@ impl Disk for CopyOnWriteDisk {
 }
 
 impl CopyOnWriteFile {
+    fn open(
+        mode: OpenMode,
+        open_real: impl FnOnce() -> io::Result<Box<dyn File>>,
+    ) -> io::Result<Box<dyn File>> {
+        if mode == OpenMode::Create {
+            return Err(io::ErrorKind::ReadOnlyFilesystem.into());
+        }
+        let file = open_real()?;
+        let len = file.len()?;
+        let changes = Mutex::new(Changes {
+            len,
+            real_len: len,
+            pages: BTreeMap::new(),
+        });
+        Ok(Box::new(CopyOnWriteFile { file, changes }))
+    }
+
     /// Fills a buffer from the real file, and with zeros from `real_len` on.
     fn read_real(&self, real_len: u64, buf: &mut [u8], offset: u64) -> io::Result<()> {
         let count = in_memory(real_len.saturating_sub(offset)).min(buf.len());

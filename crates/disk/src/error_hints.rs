@@ -1,6 +1,7 @@
 //! Hints for operators in I/O errors: owner and mode of the file, user of this process, free space.
 
 use rustix::fs::StatVfs;
+use rustix::io::Errno;
 use std::fmt::Write as _;
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind};
@@ -34,6 +35,15 @@ pub fn explain(path: &Path, error: io::Error) -> io::Error {
         }
         _ => error,
     }
+}
+
+/// Returns true if the device cannot deliver the bytes of a read. Source: Linux `block/blk-core.c`, `blk_errors`.
+#[must_use]
+pub fn is_unreadable(error: &io::Error) -> bool {
+    matches!(
+        Errno::from_io_error(error),
+        Some(Errno::IO | Errno::NODATA | Errno::ILSEQ | Errno::BADMSG)
+    )
 }
 
 /// Adds the free space to the error of a write if the disk is full. Returns other errors unchanged.

@@ -73,6 +73,8 @@ pub use copy_on_write::CopyOnWriteDisk;
 pub use directory::remove_tree;
 pub use directory::{create_dir_durable, is_volume_metadata};
 pub use error_hints::explain;
+#[doc(hidden)]
+pub use error_hints::is_unreadable;
 pub use mapped::Mapped;
 #[doc(hidden)]
 pub use no_sync::NoSyncDisk;

@@ -49,7 +49,9 @@ impl Mapped {
     }
 
     /// Wraps bytes that were copied.
-    pub(crate) fn from_bytes(bytes: Vec<u8>) -> Mapped {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn from_bytes(bytes: Vec<u8>) -> Mapped {
         Mapped(Source::Copy(bytes))
     }
 }

@@ -122,7 +122,7 @@ pub struct Corruption {
     pub what: &'static str,
     /// Expected value, such as a checksum or an offset.
     pub expected: u64,
-    /// Value that was found.
+    /// Value that was found. It equals `expected` if the damage has no such values.
     pub found: u64,
 }
 
@@ -130,13 +130,19 @@ impl fmt::Display for Corruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} is corrupt at byte {}, index {}: {}: expected {:#x}, found {:#x}",
+            "{} is corrupt at byte {}, index {}: {}",
             self.path.display(),
             self.offset,
             self.index,
-            self.what,
-            self.expected,
-            self.found
+            self.what
+        )?;
+        if self.expected == self.found {
+            return Ok(());
+        }
+        write!(
+            f,
+            ": expected {:#x}, found {:#x}",
+            self.expected, self.found
         )
     }
 }

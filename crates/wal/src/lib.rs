@@ -87,6 +87,8 @@
 //! | … then any of these three, and a later valid record that proves durable bytes from here on | damage: a lost or zeroed sector | [`Error::Corrupt`], nothing is changed |
 //! | … then a record header or payload with all its sectors, but with a wrong checksum | damage: flipped bits, a misdirected write | [`Error::Corrupt`], nothing is changed |
 //! | … then an intact record that continues another record than the previous one | damage: stale bytes, a lost write | [`Error::Corrupt`], nothing is changed |
+//! | an unreadable block after readable zeros in place of a record header, or after the recorded end of a closed segment | a bad sector without records | opened; the next segment begins before the log reaches it |
+//! | any other unreadable block | damage: it may hide records | [`Error::Corrupt`], nothing is changed |
 //! | bytes after the end that are not zero | torn write | overwritten with zeros and synced, so that they never reappear |
 //! | `.tmp` files | crash while a segment was prepared, or after one was released | removed |
 //!
@@ -103,6 +105,7 @@
 //! retry the append.
 #![cfg_attr(not(test), deny(clippy::indexing_slicing))]
 
+mod blocks;
 mod encoder;
 mod error;
 mod fields;

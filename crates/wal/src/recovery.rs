@@ -1,16 +1,17 @@
 //! Opens a log: reads all segments, checks them and repairs the end.
 
+use crate::blocks::Blocks;
 use crate::fields::{Fields, all_zero, file_len, memory_len, used_len};
 use crate::io_context::io_context;
 use crate::log_extent::{LogExtent, Truncation};
-use crate::record::{self, Damage, ParsedRecord, Record, RecordType};
+use crate::record::{self, Damage, HEADER_BYTES, ParsedRecord, Record, RecordType};
 use crate::segment::{is_temporary, parse_segment_name};
 use crate::segment_header::{
     FORMAT_VERSION, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentHeaderError,
 };
 use crate::{Corruption, Entry, Error, HardState, Identity, Recovered, SnapshotMark, TornTail};
 use bytes::Bytes;
-use quorate_disk::{Disk, File, Mapped, OpenMode, read_exact_at};
+use quorate_disk::{Disk, File, Mapped, OpenMode, is_unreadable, read_exact_at};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -58,7 +59,19 @@ struct Segment {
     path: PathBuf,
     header: SegmentHeader,
     header_crc: u32,
+    /// The content, with zeros for the unreadable blocks. Checksums show whether a record has lost anything by that.
     bytes: Mapped,
+    /// Positions of the unreadable blocks, in order.
+    unreadable: Vec<Range<usize>>,
+}
+
+impl Segment {
+    /// Returns the position of the first unreadable block that ends after `offset`.
+    fn next_unreadable(&self, offset: u64) -> Option<u64> {
+        let mut blocks = self.unreadable.iter();
+        let block = blocks.find(|block| file_len(block.end) > offset)?;
+        Some(file_len(block.start))
+    }
 }
 
 /// Location of an entry that is part of the log read so far.
@@ -133,7 +146,10 @@ pub(crate) fn open(
             dir: dir.to_owned(),
         });
     };
-    let (seed, capacity) = (active.header.seed(), file_len(active.bytes.len()));
+    let seed = active.header.seed();
+    // The log continues in a new segment before it reaches an unreadable block.
+    let capacity = active.next_unreadable(end.end);
+    let capacity = capacity.map_or(file_len(active.bytes.len()), |at| at.max(end.end));
     recovered.torn_tail = repair(disk, dir, &*file, active, *end)?;
     listing.remove_temporary(disk)?;
     Ok(Opened {
@@ -196,7 +212,16 @@ fn read_segment_header(disk: &dyn Disk, path: &Path) -> Result<(SegmentHeader, u
     let file = disk
         .open(path, OpenMode::Read)
         .map_err(io_context("open", path))?;
-    read_header_of(&*file, path)
+    match read_header_of(&*file, path) {
+        Err(Error::Io { source, .. }) if is_unreadable(&source) => {}
+        read => return read,
+    }
+    // The failure may have passed, or be that of a neighbour in the page cache.
+    let file = disk.open_direct(path, OpenMode::Read);
+    match read_header_of(&*file.map_err(io_context("open", path))?, path) {
+        Err(Error::Io { source, .. }) if is_unreadable(&source) => Err(unreadable(path, 0, 0)),
+        read => read,
+    }
 }
 
 /// Does the same as [`read_segment_header`], for a file that is open.
@@ -232,12 +257,24 @@ fn map_segments(
     for (path, header, header_crc) in headers {
         let opened = disk.open(&path, OpenMode::Read);
         let file = opened.map_err(io_context("open", &path))?;
-        let bytes = file.map().map_err(io_context("map", &path))?;
+        let mut unreadable = Vec::new();
+        let bytes = match file.map() {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {
+                return Err(io_context("map", &path)(error));
+            }
+            Err(_) => {
+                let blocks = Blocks::read(disk, &path)?;
+                unreadable = blocks.unreadable;
+                Mapped::from_bytes(blocks.bytes)
+            }
+        };
         segments.push(Segment {
             path,
             header,
             header_crc,
             bytes,
+            unreadable,
         });
     }
     Ok(segments)
@@ -301,7 +338,7 @@ impl<'a> Reader<'a> {
     ) -> Result<ScanResult, Error> {
         let mut scanner = SegmentScanner::new(segment);
         while scanner.position < next_header.previous_end {
-            match scanner.peek() {
+            match self.peek(&scanner)? {
                 ParsedRecord::Record(record) => {
                     self.add_record(number, segment, &mut scanner, record)?
                 }
@@ -333,7 +370,7 @@ impl<'a> Reader<'a> {
     fn read_active(&mut self, number: usize, segment: &Segment) -> Result<ScanResult, Error> {
         let mut scanner = SegmentScanner::new(segment);
         loop {
-            match scanner.peek() {
+            match self.peek(&scanner)? {
                 ParsedRecord::Record(record) => {
                     self.add_record(number, segment, &mut scanner, record)?
                 }
@@ -353,6 +390,20 @@ impl<'a> Reader<'a> {
             return Err(self.corrupt(&scanner, what, proof.synced_to, end.end));
         }
         Ok(end)
+    }
+
+    /// Parses the next record. Fails if an unreadable block may hide it, or a part of it. Only an intact record, or readable zeros in
+    /// place of a header, prove that none does.
+    fn peek(&self, scanner: &SegmentScanner<'_>) -> Result<ParsedRecord, Error> {
+        let parsed = scanner.peek();
+        let Some(at) = scanner.segment.next_unreadable(scanner.position) else {
+            return Ok(parsed);
+        };
+        match parsed {
+            ParsedRecord::Record(_) => Ok(parsed),
+            ParsedRecord::Empty if scanner.position + HEADER_BYTES <= at => Ok(parsed),
+            _ => Err(unreadable(&scanner.segment.path, at, self.extent.next())),
+        }
     }
 
     /// Adds a record of segment `number` to the scanner's open batch, and applies the batch if this is its last record.
@@ -599,6 +650,12 @@ fn repair(
         offset: end.end,
         bytes: file_len(torn_len),
     }))
+}
+
+/// Returns the error for a block that the disk cannot read.
+fn unreadable(path: &Path, offset: u64, index: u64) -> Error {
+    let what = "the disk cannot read this block (input/output error)";
+    corrupt(path, offset, index, what, 0, 0)
 }
 
 pub(crate) fn corrupt(

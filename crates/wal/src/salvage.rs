@@ -6,23 +6,23 @@
 //! | another damaged payload | only that record is missing |
 //! | another damaged header, a missing or foreign segment | a hole, which ends at the next intact header |
 //! | a record that continues another one than the previous | a hole to the end of the segment, whose bytes may be stale |
+//! | an unreadable block after the readable end of the log | none |
 //! | a torn write at the end | a hole, because zeros in an acknowledged record look the same |
 
-use crate::fields::{Fields, all_zero, file_len, memory_len, used_len};
-use crate::io_context::io_context;
+use crate::blocks::Blocks;
+use crate::fields::{Fields, all_zero, memory_len, used_len};
 use crate::record::{self, HEADER_BYTES, ParsedRecord, RecordHeader, RecordType};
 use crate::recovery::Listing;
 use crate::segment_header::{self, SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::{Entry, Error, HardState, Identity, SnapshotMark};
 use bytes::Bytes;
-use quorate_disk::{Disk, OpenMode, read_exact_at};
+use quorate_disk::Disk;
+use std::ops::Range;
 use std::path::Path;
 
 /// Longest payload in which CRC-32 tells one flipped bit from two. Source: Koopman, "32-Bit Cyclic Redundancy Codes for Internet
 /// Applications", 2002: the Hamming distance is 4 up to 91,607 bits.
 const CORRECTABLE_BYTES_MAX: usize = 11_450;
-/// Unit in which a segment is read after an error, in bytes.
-const BLOCK_BYTES: usize = 4096;
 
 /// Content of a log that may be damaged.
 #[doc(hidden)]
@@ -58,7 +58,10 @@ impl SalvagedLog {
         let (segments, mut end) = (Listing::read(disk, dir)?.segments, None);
         for (number, (sequence, path)) in segments.iter().enumerate() {
             let is_last = number + 1 == segments.len();
-            end = log.read_segment(&mut read_file(disk, path)?, *sequence, end, is_last);
+            let mut file = Blocks::read(disk, path)?;
+            // Zeros would look like the end of the log.
+            fill(&mut file.bytes, file.unreadable.iter(), u8::MAX);
+            end = log.read_segment(&mut file, *sequence, end, is_last);
         }
         log.last_index = log.last_index.max(log.hard_state.commit);
         Ok(log)
@@ -82,12 +85,12 @@ impl SalvagedLog {
     /// Reads a segment that should follow one with the end `previous`. Returns its own end, if that is known.
     fn read_segment(
         &mut self,
-        bytes: &mut [u8],
+        file: &mut Blocks,
         sequence: u64,
         previous: Option<End>,
         is_last: bool,
     ) -> Option<End> {
-        let head = bytes.get_mut(..memory_len(SEGMENT_HEADER_BYTES));
+        let head = file.bytes.get_mut(..memory_len(SEGMENT_HEADER_BYTES));
         let head = head.unwrap_or_default();
         correct(head, |head| SegmentHeader::decode(head).is_ok());
         let decoded = SegmentHeader::decode(head).ok().filter(|(header, _)| {
@@ -105,17 +108,18 @@ impl SalvagedLog {
             self.hard_state = header.hard_state;
         }
         let seed = segment_header::seed(self.identity?, sequence);
-        self.read_records(bytes, seed, decoded.map(|(_, crc)| crc), is_last)
+        self.read_records(file, seed, decoded.map(|(_, crc)| crc), is_last)
     }
 
     /// Reads the records of a segment. `chain` is the checksum that the next record must refer to, if that is known.
     fn read_records(
         &mut self,
-        bytes: &mut [u8],
+        file: &mut Blocks,
         seed: u32,
         mut chain: Option<u32>,
         is_last: bool,
     ) -> Option<End> {
+        let Blocks { bytes, unreadable } = file;
         let mut end = SEGMENT_HEADER_BYTES;
         loop {
             let at = record::next_header_offset(end);
@@ -126,6 +130,11 @@ impl SalvagedLog {
                 return None;
             }
             let parsed = record::read(bytes, at, seed, previous);
+            let may_end = matches!(parsed, ParsedRecord::Empty) && !unreadable.is_empty();
+            if may_end && record::find_header(bytes, at, seed).is_none() {
+                let later = unreadable.iter().filter(|b| b.start > memory_len(at));
+                fill(bytes, later, 0);
+            }
             let used = || bytes.get(..used_len(bytes)).unwrap_or_default();
             // A closed segment was durable as a whole, so any later record is a proof.
             let durable = if is_last { end } else { 0 };
@@ -250,17 +259,9 @@ fn correct(bytes: &mut [u8], is_valid: impl Fn(&[u8]) -> bool) -> Option<&[u8]> 
     is_whole.then_some(bytes)
 }
 
-/// Reads a whole file. Unreadable blocks become ones, since zeros would look like the end of the log.
-fn read_file(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>, Error> {
-    let file = disk.open(path, OpenMode::Read);
-    let file = file.map_err(io_context("open", path))?;
-    let mut bytes = vec![0; memory_len(file.len().map_err(io_context("read", path))?)];
-    if read_exact_at(&*file, &mut bytes, 0).is_err() {
-        for (number, block) in bytes.chunks_mut(BLOCK_BYTES).enumerate() {
-            if read_exact_at(&*file, block, file_len(number * BLOCK_BYTES)).is_err() {
-                block.fill(u8::MAX);
-            }
-        }
+/// Sets all bytes of some blocks.
+fn fill<'a>(bytes: &mut [u8], blocks: impl Iterator<Item = &'a Range<usize>>, value: u8) {
+    for block in blocks {
+        bytes.get_mut(block.clone()).unwrap_or_default().fill(value);
     }
-    Ok(bytes)
 }

@@ -17,4 +17,6 @@ mod renamed;
 #[cfg(test)]
 mod salvage;
 #[cfg(test)]
+mod unreadable_blocks;
+#[cfg(test)]
 mod writer;

@@ -379,9 +379,12 @@ fn released_segment_is_extended_and_reused_without_freeing_blocks() {
 #[test]
 fn io_errors_are_returned_with_their_source() {
     let (disk, options) = log(2);
+    // A segment that cannot be mapped is read instead.
     disk.inject_next(OperationKind::Map, Fault::Fail);
+    assert_eq!(open(&disk, &options).unwrap().1.entries.len(), 2);
+    disk.inject_next(OperationKind::Sync, Fault::Fail);
     let error = open(&disk, &options).unwrap_err();
-    assert!(error.to_string().starts_with("cannot map /wal/0000"));
+    assert!(error.to_string().starts_with("cannot sync /wal/0000"));
     assert!(std::error::Error::source(&error).is_some());
     let file = disk.open(&segments(&disk)[0], OpenMode::Read).unwrap();
     assert!(file.try_lock().unwrap());

@@ -29,6 +29,7 @@ const MESSAGE_FILES: &[&str] = &[
 const EXEMPT: &[&str] = &[
     // Parts of other messages.
     "at byte {offset}",
+    ": expected {:#x}",
     // A defragmentation fails, and the member keeps running.
     "defragmentation is already",
     "faster than it can be defragmented",

@@ -1,4 +1,6 @@
 //! Damage that reads of the file have found.
+//!
+//! A wrong checksum is remembered for the life of the file. An I/O error may pass, so it counts only until its pages can be read.
 
 use crate::error::Error;
 use crate::revision::Revision;
@@ -13,6 +15,8 @@ use std::{fmt, io};
 const VALUES_MAX: usize = 256;
 /// Most revisions that are remembered as unreadable. Further ones are found again by each read.
 const ROWS_MAX: usize = 4_096;
+/// Most failed reads that are remembered. Further ones are found again by each read.
+const UNREADABLE_MAX: usize = 256;
 /// Most bytes of a key that a message shows.
 const SHOWN_KEY_BYTES_MAX: usize = 256;
 
@@ -42,6 +46,13 @@ pub(crate) enum DamageKind {
     Unreadable,
 }
 
+/// The pages of one read, in redb's positions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Extent {
+    pub(crate) offset: u64,
+    pub(crate) len: usize,
+}
+
 /// A large value that cannot be read. All other rows stay usable.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,8 +67,12 @@ pub struct DamagedValue {
 /// All that is known about the damage of one file.
 #[derive(Default)]
 pub(crate) struct Damage {
-    /// True once a read has failed. From then on the chunks are not written: redb would have to read the damaged page to delete
-    /// it, and also to change its neighbours. Only a copy of the file gets rid of that page.
+    /// True once any read has failed. Transactions from before that get only errors.
+    has_failed_read: AtomicBool,
+    /// True while [`Findings::unreadable`] has an entry.
+    has_unreadable: AtomicBool,
+    /// True once a checksum was wrong, or a write has repeatedly failed to read. From then on the chunks are not written: redb would
+    /// have to read the damaged page to delete it, and also to change its neighbours. Only a copy of the file gets rid of that page.
     is_found: AtomicBool,
     /// True if the file does not record all damage yet.
     is_unsaved: AtomicBool,
@@ -74,6 +89,10 @@ struct Findings {
     /// Revisions whose rows could not be read, each with the position of its page and the cause. Each further attempt would make
     /// the backend open the file again.
     rows: BTreeMap<Revision, (Option<u64>, String)>,
+    /// Reads that have ended with an I/O error, each with its text.
+    unreadable: BTreeMap<Extent, String>,
+    /// Revisions that these reads were for.
+    unreadable_rows: BTreeMap<Revision, Extent>,
     /// Texts for the operator that nobody has taken yet, at most [`VALUES_MAX`].
     reports: Vec<String>,
     /// Text of the error that set `is_fatal`.
@@ -87,6 +106,57 @@ impl Damage {
 
     pub(crate) fn set_found(&self) {
         self.is_found.store(true, Ordering::Release);
+    }
+
+    /// Returns true if the file is damaged, or has pages that cannot be read at present.
+    pub(crate) fn is_present(&self) -> bool {
+        self.is_found() || self.has_unreadable.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn has_failed_read(&self) -> bool {
+        self.has_failed_read.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_failed_read(&self) {
+        self.has_failed_read.store(true, Ordering::Release);
+    }
+
+    /// Records and reports the I/O error of a reader. `wanted` is the revision that it has looked for.
+    pub(crate) fn add_unreadable(&self, extent: Extent, error: &Error, wanted: Option<Revision>) {
+        let mut findings = self.findings.lock();
+        if findings.unreadable.is_empty() {
+            findings.report(error);
+        }
+        if findings.unreadable.len() < UNREADABLE_MAX {
+            findings.unreadable.insert(extent, error.to_string());
+            self.has_unreadable.store(true, Ordering::Release);
+        }
+        let has_room = findings.unreadable_rows.len() < ROWS_MAX;
+        if let Some(revision) = wanted.filter(|_| has_room) {
+            findings.unreadable_rows.insert(revision, extent);
+        }
+    }
+
+    /// Returns the reads that have ended with an I/O error.
+    pub(crate) fn unreadable(&self) -> Vec<Extent> {
+        self.findings.lock().unreadable.keys().copied().collect()
+    }
+
+    /// Returns the read that has ended with an I/O error when the row of a revision was wanted.
+    pub(crate) fn unreadable_row(&self, revision: Revision) -> Option<Extent> {
+        if !self.is_present() {
+            return None;
+        }
+        self.findings.lock().unreadable_rows.get(&revision).copied()
+    }
+
+    /// Forgets an I/O error that has passed.
+    pub(crate) fn remove_unreadable(&self, extent: Extent) {
+        let mut findings = self.findings.lock();
+        findings.unreadable.remove(&extent);
+        findings.unreadable_rows.retain(|_, of| *of != extent);
+        let is_left = !findings.unreadable.is_empty();
+        self.has_unreadable.store(is_left, Ordering::Release);
     }
 
     pub(crate) fn is_fatal(&self) -> bool {
@@ -131,7 +201,9 @@ impl Damage {
     }
 
     pub(crate) fn page(&self) -> Option<String> {
-        self.findings.lock().page.clone()
+        let findings = self.findings.lock();
+        let unreadable = findings.unreadable.values().next();
+        findings.page.as_ref().or(unreadable).cloned()
     }
 
     /// Fails if the row of a revision could not be read from the file at `path` before.
@@ -181,7 +253,9 @@ impl Damage {
         if findings.values.is_empty() {
             findings.report(error);
         }
-        self.is_unsaved.store(true, Ordering::Release);
+        if self.is_found() {
+            self.is_unsaved.store(true, Ordering::Release);
+        }
     }
 
     pub(crate) fn take_reports(&self) -> Vec<String> {

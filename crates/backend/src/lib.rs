@@ -70,7 +70,8 @@
 //! to the last commit, which a slow copy of a file in use does not guarantee. Damage is an [`Error::Corrupt`] with its
 //! position, never a wrong value. It is found when the page is read, not when the file is opened. A damaged large value
 //! fails only its own reads, and the read transactions that were open when it was found. Its row can be deleted, and a
-//! defragmentation then removes the damaged page. After any other failed read the file is [unreadable](Backend::is_unreadable).
+//! defragmentation then removes the damaged page. An I/O error fails only the reads that get it, and the open read transactions. If the
+//! file cannot be opened again after a failed read, it is [unreadable](Backend::is_unreadable).
 //!
 //! After a failed write or sync the backend is poisoned: it writes nothing more, so that the file keeps its last complete state.
 //! Open the file again to recover.

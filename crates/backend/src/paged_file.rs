@@ -25,7 +25,7 @@
 //! | a shorter length | the superblock that allows it is synced before |
 
 use crate::checksum::crc32c_append;
-use crate::damage::{Damage, DamageKind, PageDamage, REMEDY};
+use crate::damage::{Damage, DamageKind, Extent, PageDamage, REMEDY};
 use crate::error::Error;
 use crate::superblock::{Decoded, FORMAT_VERSION, SUPERBLOCK_BYTES, Superblock, is_bbolt};
 use crate::thresholds::Thresholds;
@@ -309,6 +309,20 @@ impl PagedFile {
         verified.map_err(|damage| io::Error::new(io::ErrorKind::InvalidData, damage))
     }
 
+    /// Repeats a read that has ended with an I/O error, and forgets that error unless it comes again. This does not involve redb,
+    /// which would have to be opened again after a failure. Whoever needs the pages next verifies them.
+    pub(crate) fn read_again(&self, extent: Extent) -> io::Result<()> {
+        // The file may have become shorter.
+        if self.check_range(extent.offset, extent.len).is_ok() {
+            let mut bytes = vec![0; extent.len];
+            for (first, span) in split_by_group(extent.offset, extent.len)? {
+                self.read_unverified(first, &mut bytes[span])?;
+            }
+        }
+        self.damage.remove_unreadable(extent);
+        Ok(())
+    }
+
     /// Reads redb's header from its copy in the superblock. Bytes after its end are zero.
     fn read_header(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let superblock = self.superblock.lock();
@@ -382,14 +396,19 @@ impl PagedFile {
         page_checksum(self.identity, page, content)
     }
 
-    /// Reads pages of one group and verifies each of them.
-    fn read_pages(&self, first: u64, out: &mut [u8]) -> io::Result<()> {
+    /// Reads pages of one group, and loads their checksums.
+    fn read_unverified(&self, first: u64, out: &mut [u8]) -> io::Result<()> {
         self.load_group(first / GROUP_PAGES)?;
         let read = read_exact_at(&*self.file, out, page_offset(first));
         read.map_err(|error| {
             let text = format!("cannot read at byte {}: {error}", page_offset(first));
             io::Error::new(error.kind(), format!("{text}; if this persists, {REMEDY}"))
-        })?;
+        })
+    }
+
+    /// Reads pages of one group and verifies each of them.
+    fn read_pages(&self, first: u64, out: &mut [u8]) -> io::Result<()> {
+        self.read_unverified(first, out)?;
         let groups = self.groups.read();
         let slot = to_usize(first / GROUP_PAGES)?;
         let Some(Some(group)) = groups.get(slot) else {

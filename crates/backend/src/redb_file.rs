@@ -37,7 +37,7 @@ pub(crate) const STATE_TABLE: &str = "quorate";
 pub(crate) const STATE_KEY: &[u8] = b"state";
 /// Key of the row of the digest, in the same table.
 pub(crate) const DIGEST_KEY: &[u8] = b"digest";
-/// Key in the same table that exists once a read has failed. **Shape**: the table keys of the damaged values, 17 bytes each.
+/// Key in the same table that exists once damage was found. **Shape**: the table keys of the damaged values, 17 bytes each.
 const DAMAGE_KEY: &[u8] = b"damage";
 /// Suffix of the file name while the file is being created.
 const TEMPORARY_SUFFIX: &str = ".new";

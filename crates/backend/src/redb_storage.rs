@@ -3,7 +3,7 @@
 //! redb returns only errors after a failed read. To go on, another database is opened on the same file, as after a crash of the
 //! process. The failed one must then neither write nor return a page, which its successor may have overwritten.
 
-use crate::damage::{DamagedValue, PageDamage, cause};
+use crate::damage::{DamagedValue, Extent, PageDamage, cause};
 use crate::error::Error;
 use crate::paged_file::{PagedFile, corrupt, io_error};
 use crate::revision::Revision;
@@ -15,8 +15,16 @@ use std::{fmt, io};
 #[derive(Debug, Clone)]
 pub(crate) struct RedbStorage {
     pub(crate) pages: Arc<PagedFile>,
-    /// Set by the first failed read, with the page if its checksum was wrong.
-    failure: Arc<OnceLock<Option<PageDamage>>>,
+    /// Set by the first failed read.
+    failure: Arc<OnceLock<ReadFailure>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum ReadFailure {
+    /// A checksum is wrong.
+    Damaged(PageDamage),
+    /// The system has returned an error.
+    Unreadable(Extent),
 }
 
 /// Cause of an operation that fails only because an earlier read has failed.
@@ -42,7 +50,10 @@ impl RedbStorage {
         if let Some(value) = cause::<DamagedValue>(&error) {
             return value.to_error(path);
         }
-        let earlier = self.failure.get().and_then(Option::as_ref);
+        let earlier = match self.failure.get() {
+            Some(ReadFailure::Damaged(page)) => Some(page),
+            _ => None,
+        };
         if let Some(page) = cause::<PageDamage>(&error).or(earlier) {
             return corrupt(path, Some(page.offset), page.to_string());
         }
@@ -69,8 +80,13 @@ impl RedbStorage {
             && cause::<DamagedValue>(&error).is_none()
             && cause::<EarlierFailure>(&error).is_none();
         let error = self.convert_error(error);
-        if is_of_page {
-            self.pages.damage().add_page(&error, wanted);
+        let damage = self.pages.damage();
+        match (self.failure.get(), &error) {
+            _ if !is_of_page => {}
+            (Some(ReadFailure::Unreadable(extent)), Error::Io { .. }) => {
+                damage.add_unreadable(*extent, &error, wanted);
+            }
+            _ => damage.add_page(&error, wanted),
         }
         error
     }
@@ -93,9 +109,19 @@ impl StorageBackend for RedbStorage {
         // This comes after the read, because the successor may have begun during it.
         self.check_not_failed()?;
         read.inspect_err(|error| {
-            let page = error.get_ref().and_then(|cause| cause.downcast_ref());
-            self.pages.damage().set_found();
-            self.failure.get_or_init(|| page.copied());
+            let damage = self.pages.damage();
+            damage.set_failed_read();
+            let failure = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+                Some(page) => {
+                    damage.set_found();
+                    ReadFailure::Damaged(*page)
+                }
+                None => {
+                    let len = out.len();
+                    ReadFailure::Unreadable(Extent { offset, len })
+                }
+            };
+            self.failure.get_or_init(|| failure);
         })
     }
 

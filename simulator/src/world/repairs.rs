@@ -22,6 +22,7 @@ impl World {
         let Some(member) = member.filter(|_| self.plan.has_repairs) else {
             return;
         };
+        member.stores().backend.retry_unreadable_pages();
         let Some(damage) = member.stores().backend.known_damage() else {
             return;
         };

@@ -5,6 +5,7 @@
 //! | a large value, by its checksum | the reader gets an error with the key; the file is opened again, and lists the revision |
 //! | a write transaction | the file is opened again, and the transaction is repeated without changing a chunk |
 //! | any other page of a reader | the reader gets an error with the position; the file is opened again |
+//! | any page of a reader, with an I/O error | the same, but the page counts as damaged only until it can be read |
 //! | opening the file again | the file is unreadable |
 //!
 //! A [`ReadTxn`](crate::ReadTxn) from before the failure gets only errors after it.
@@ -52,13 +53,27 @@ impl Backend {
             error,
             Error::Corrupt { .. } | Error::Io { .. } | Error::Poisoned
         );
-        is_of_read && self.has_damage() && !self.is_unreadable() && !self.is_poisoned()
+        let snapshot = self.snapshot();
+        let damage = snapshot.file().pages().damage();
+        let has_cause = damage.is_found() || damage.has_failed_read();
+        is_of_read && has_cause && !self.is_unreadable() && !self.is_poisoned()
     }
 
-    /// Returns true if the file may have a damaged page, even an unused one. Only a defragmentation removes it.
+    /// Returns true if the file may have a damaged page, even an unused one, which only a defragmentation removes. Also
+    /// returns true while a page cannot be read.
     #[must_use]
     pub fn has_damage(&self) -> bool {
-        self.snapshot().file().pages().damage().is_found()
+        self.snapshot().file().pages().damage().is_present()
+    }
+
+    /// Repeats the reads that have ended with an I/O error. Those that succeed no longer count as damage.
+    pub fn retry_unreadable_pages(&self) {
+        let snapshot = self.snapshot();
+        let pages = snapshot.file().pages();
+        for extent in pages.damage().unreadable() {
+            // The first error is still recorded.
+            let _ = pages.read_again(extent);
+        }
     }
 
     /// Compares some pages of the file with their checksums, past all caches. The first step has the position 0. A step in a
@@ -175,8 +190,9 @@ impl Shared {
         }
         let damage = old.file().pages().damage();
         let revisions = damage.take_unsaved();
-        let written = self.write_file(file, |engine, state| {
-            engine.write_damaged_revisions(&revisions).map(|()| state)
+        let written = self.write_file(file, |engine, state| match damage.is_found() {
+            true => engine.write_damaged_revisions(&revisions).map(|()| state),
+            false => Ok(state),
         });
         match written {
             Ok((guard, snapshot)) => {
@@ -201,5 +217,5 @@ pub(super) fn forget_deleted_values(snapshot: &Snapshot) {
 /// Returns true if [`Shared::recover`] has something to do.
 pub(super) fn needs_recovery(snapshot: &Snapshot) -> bool {
     let (file, damage) = (snapshot.file(), snapshot.file().pages().damage());
-    damage.is_found() && !damage.is_fatal() && (file.has_failed() || damage.is_unsaved())
+    !damage.is_fatal() && (file.has_failed() || damage.is_unsaved())
 }

@@ -203,7 +203,12 @@ impl Shared {
                     if !is_repeatable || attempts == WRITE_ATTEMPTS_MAX {
                         return Err(error);
                     }
-                    file.file.pages().damage().report_page(&error);
+                    let damage = file.file.pages().damage();
+                    // The I/O error does not pass, so the write must leave the chunks alone to succeed.
+                    if attempts > 1 {
+                        damage.set_found();
+                    }
+                    damage.report_page(&error);
                 }
             }
             attempts += 1;

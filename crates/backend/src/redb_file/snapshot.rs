@@ -52,7 +52,7 @@ impl BlockReader<'_> {
         around: ReadAround,
     ) -> Result<Option<Block>, Error> {
         let snapshot = self.snapshot;
-        if snapshot.file.pages().damage().is_found() {
+        if snapshot.file.pages().damage().is_present() {
             return Ok(snapshot
                 .revision(rev)?
                 .map(|record| Block::new(vec![(rev, record.len())], record)));
@@ -198,9 +198,13 @@ impl Snapshot {
         read().map_err(|error| self.file.storage.convert_row_error(error, Some(rev)))
     }
 
-    /// Fails, without a read, if the row of a revision is known to be unreadable.
+    /// Fails, without involving redb, if the row of a revision is known to be damaged, or still cannot be read.
     fn check_row(&self, rev: Revision) -> Result<(), Error> {
         let pages = self.file.pages();
+        if let Some(extent) = pages.damage().unreadable_row(rev) {
+            let read = pages.read_again(extent);
+            read.map_err(|source| crate::paged_file::io_error(pages.path(), source))?;
+        }
         pages.damage().check_row(pages.path(), rev)
     }
 

@@ -3,7 +3,7 @@
 use crate::support::{Model, PATH, disk, flush, key_value, open, read_all};
 use bytes::Bytes;
 use quorate_backend::{Backend, DefragmentOptions, Error, Revision, RevisionRow, Table, fuzz};
-use quorate_disk::{CrashPolicy, Disk, SimDisk};
+use quorate_disk::{CrashPolicy, Disk, OpenMode, SimDisk};
 use std::path::Path;
 
 pub(crate) fn filled(seed: u64) -> (SimDisk, Model) {
@@ -307,4 +307,41 @@ fn damaged_page_of_rows_fails_only_the_reads_that_need_it() {
         }
     }
     assert!(damaged_pages >= 10, "{damaged_pages}");
+}
+
+#[test]
+fn read_error_counts_as_damage_only_until_it_has_passed() {
+    let (good, model) = filled(1);
+    let rows = model.revisions();
+    let path = Path::new(PATH);
+    let bytes = good.peek(path).unwrap();
+    let mut failed_pages = 0;
+    for page in 3..bytes.len() / 4096 {
+        let disk = good.crash(&CrashPolicy::KeepAll);
+        let backend = open(&disk).unwrap();
+        disk.make_sector_unreadable(path, page * 8).unwrap();
+        let errors = || Vec::from_iter(rows.iter().filter_map(|row| backend.value(row.rev).err()));
+        if errors().is_empty() || backend.is_unreadable() {
+            continue;
+        }
+        failed_pages += 1;
+        backend.retry_unreadable_pages();
+        assert!(backend.known_damage().is_some(), "page {page}");
+        for error in errors() {
+            assert!(matches!(error, Error::Io { .. }), "{error}");
+            assert!(backend.gets_around(&error));
+        }
+
+        // A write makes the sector readable again.
+        let file = disk.open(path, OpenMode::ReadWrite).unwrap();
+        let offset = page * 4096;
+        file.write_all_at(&bytes[offset..offset + 4096], offset as u64)
+            .unwrap();
+        assert!(errors().is_empty(), "page {page}");
+        backend.retry_unreadable_pages();
+        assert!(!backend.has_damage() && backend.known_damage().is_none());
+        drop(backend);
+        assert!(!open(&disk).unwrap().has_damage());
+    }
+    assert!(failed_pages > 3, "{failed_pages}");
 }

@@ -118,8 +118,13 @@ impl DamageWatch {
         loop {
             sleep(tasks::DAMAGE.period).await;
             let backend = self.cluster.live.backend();
-            let damage = match backend.has_damage() {
-                true => spawn_blocking(move || backend.known_damage()).await.ok(),
+            let has_damage = backend.has_damage();
+            let describe = move || {
+                backend.retry_unreadable_pages();
+                backend.known_damage()
+            };
+            let damage = match has_damage {
+                true => spawn_blocking(describe).await.ok(),
                 false => None,
             };
             let damage = damage.flatten();

@@ -39,6 +39,9 @@ impl World {
         }
         if has_suspects {
             self.hit("scrub found suspect pages");
+        }
+        let are_unused = || matches!(backend.find_damage(&disk), Ok(Some(f)) if f.is_empty());
+        if has_suspects && !are_unused() {
             backend.suspect_damage();
             self.defragment(number, COPY_STEP_BYTES);
         }

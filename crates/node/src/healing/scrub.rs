@@ -3,7 +3,7 @@
 //! | finding | reaction |
 //! |---|---|
 //! | a damaged segment | a snapshot, after which the segment is released |
-//! | a page that differs from its checksum | a search for the affected keys, and a defragmentation. That leaves an unused page behind, and finds a used one unless memory has a copy |
+//! | a page that differs from its checksum | none if it is unused, as after a power loss. Otherwise a search for the affected keys, and a defragmentation, which finds the page unless memory has a copy |
 //! | none | a leader compares the states of all members |
 use std::collections::BTreeSet;
 use std::io;
@@ -175,12 +175,20 @@ impl Scrubber {
             return Ok(None);
         };
         let backend = self.cluster.live.backend();
-        let effect = match backend.find_damage(&*self.cluster.disk) {
-            Ok(Some(findings)) => describe_effect(&findings),
-            Ok(None) => "their use could not be checked; scrub this member again".to_owned(),
-            Err(error) => error.to_string(),
+        let find_damage = || backend.find_damage(&*self.cluster.disk).transpose();
+        // The first search has no result if the file is replaced meanwhile.
+        let effect = match find_damage().or_else(find_damage) {
+            Some(Ok(findings)) if findings.is_empty() => return Ok(None),
+            Some(Ok(findings)) => {
+                backend.suspect_damage();
+                describe_effect(&findings)
+            }
+            Some(Err(error)) => {
+                backend.suspect_damage();
+                error.to_string()
+            }
+            None => "their use could not be checked; scrub this member again".to_owned(),
         };
-        backend.suspect_damage();
         Ok(Some(format!(
             "{} has pages with checksum mismatches ({count}, the first at byte {first}); {effect}",
             backend_path(&self.data_dir).display()
@@ -207,9 +215,6 @@ impl Scrubber {
 
 /// Says which keys the damage of a database affects, and what to do.
 fn describe_effect(findings: &[Finding]) -> String {
-    if findings.is_empty() {
-        return "they hold no data; defragment this member to remove them".to_owned();
-    }
     let keys = BTreeSet::from_iter(findings.iter().flat_map(|finding| &finding.keys));
     let names = Vec::from_iter(keys.iter().take(NAMED_KEYS_MAX).map(|key| {
         let shown = key.get(..NAMED_KEY_BYTES_MAX).unwrap_or(key);

@@ -91,7 +91,7 @@ pub use inspect::{Inspection, StartAction, inspect};
 pub use kept_files::{KeptFiles, drop_etcd_files, kept_files};
 pub use log_reader::TornWrite;
 #[doc(hidden)]
-pub use salvage::{Salvaged, check_wal, salvage, salvage_mark, salvage_to_snapshot};
+pub use salvage::{Salvaged, check_wal, lacks_wal, salvage, salvage_mark, salvage_to_snapshot};
 pub use state::MemberState;
 pub use to_etcd::to_etcd;
 pub use v2_store::{StoredV2Store, read_v2_store};

@@ -152,16 +152,42 @@ pub fn salvage(
     Ok(Some(salvaged))
 }
 
-/// Fails if the WAL exists and is too damaged for a start. Changes nothing.
+/// Returns true if the WAL may lack entries that follow the intact database, as [`Salvaged::lacks_wal`] does. Changes nothing.
 ///
 /// # Errors
-/// [`Error::Wal`].
+/// The database does not open, or [`Error::Wal`].
+pub fn lacks_wal(disk: &dyn Disk, dirs: &Directories) -> Result<bool, Error> {
+    let path = dirs.find_database(disk)?;
+    let scanner = Scanner::open(disk, &path).map_err(database_error(&path))?;
+    let log = read_log(disk, dirs, Some(&scanner))?;
+    Ok(!rebuild::completes(&log, scanner.applied()))
+}
+
+/// Fails if the WAL is missing, or is too damaged for a start. Changes nothing.
+///
+/// # Errors
+/// [`Error::LogMissing`], [`Error::Wal`].
 pub fn check_wal(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<(), Error> {
     let view = Arc::new(CopyOnWriteDisk::new(Arc::clone(disk)));
     match Wal::open(view, &dirs.wal, quorate_wal::Options::default()) {
-        Ok(_) | Err(quorate_wal::Error::NotFound { .. }) => Ok(()),
+        Ok(_) => Ok(()),
+        Err(quorate_wal::Error::NotFound { .. }) => Err(dirs.log_missing()),
         Err(error) => Err(Error::Wal(error)),
     }
+}
+
+/// Reads what is left of the WAL of a database's owner.
+fn read_log(
+    disk: &dyn Disk,
+    dirs: &Directories,
+    database: Option<&Scanner>,
+) -> Result<SalvagedLog, Error> {
+    let owner = database.and_then(Scanner::identity);
+    let owner = owner.map(|owner| quorate_wal::Identity {
+        cluster_id: owner.cluster_id,
+        member_id: owner.member_id,
+    });
+    SalvagedLog::read(disk, &dirs.wal, owner).map_err(Error::Wal)
 }
 
 /// Writes the best copy of the database at `path` to `new`, and applies the log to it up to the index that `last` returns.
@@ -179,12 +205,7 @@ fn recover(
         opened @ (Ok(_) | Err(Corrupt { .. } | ForeignFile { .. })) => opened,
         Err(error) => return Err(unreadable(error)),
     };
-    let owner = scanner.as_ref().ok().and_then(Scanner::identity);
-    let owner = owner.map(|owner| quorate_wal::Identity {
-        cluster_id: owner.cluster_id,
-        member_id: owner.member_id,
-    });
-    let log = SalvagedLog::read(&**disk, &dirs.wal, owner).map_err(Error::Wal)?;
+    let log = read_log(&**disk, dirs, scanner.as_ref().ok())?;
     let failed = |error| io_error("apply the WAL to", new)(io::Error::other(error));
     let position = scanner.as_ref().ok().map(Scanner::applied);
     let ends_early = position.is_some_and(|position| position.index > log.last_index);

@@ -18,6 +18,10 @@ use crate::go::json::{Json, Object};
 use crate::run::Invocation;
 use crate::terminal::{escape_line, print};
 
+const INTACT: &str = "The database is not damaged; nothing was changed";
+const LACKS_WAL: &str = "The WAL is missing or incomplete: if the member crashed, the last few seconds of writes may be lost";
+const REUSES_REVISIONS: &str = "Revisions may be reused: before clients reconnect, restore a snapshot of this data with --bump-revision and --mark-compacted";
+
 /// Runs `data inspect`: prints a description of a data directory. Fails afterwards if it is damaged, or if a server could
 /// not start on it, unless it is only in use.
 pub(super) fn inspect(invocation: &Invocation) -> Outcome {
@@ -47,7 +51,10 @@ pub(super) fn salvage(invocation: &Invocation) -> Outcome {
     report_second_copy(quorate_etcd_data::restore_link(&RealDisk, &dirs).map_err(failure)?);
     let salvaged = quorate_etcd_data::salvage(&disk(), &dirs, invocation.flags.bool("force"));
     let text = match salvaged.map_err(failure)? {
-        None => "The database is not damaged; nothing was changed\n".to_owned(),
+        None if quorate_etcd_data::lacks_wal(&RealDisk, &dirs).map_err(failure)? => {
+            format!("{LACKS_WAL}\n{INTACT}\n{REUSES_REVISIONS}\n")
+        }
+        None => format!("{INTACT}\n"),
         Some(salvaged) => format!(
             "{}Kept {}; remove it once the member is running\n",
             describe_salvage(&salvaged),
@@ -72,7 +79,7 @@ fn describe_salvage(salvaged: &Salvaged) -> String {
         );
     }
     if salvaged.lacks_wal {
-        text += "The WAL is missing or incomplete: if the member crashed, the last few seconds of writes may be lost\n";
+        let _ = writeln!(text, "{LACKS_WAL}");
     }
     let (keys, revision) = (salvaged.keys, salvaged.revision);
     text += &match (salvaged.is_rebuilt, salvaged.has_history) {
@@ -84,7 +91,7 @@ fn describe_salvage(salvaged: &Salvaged) -> String {
         text += "; nothing is lost";
     }
     if salvaged.may_reuse_revisions {
-        text += "\nRevisions may be reused: before clients reconnect, restore a snapshot of this data with --bump-revision and --mark-compacted";
+        let _ = write!(text, "\n{REUSES_REVISIONS}");
     }
     text + "\n"
 }

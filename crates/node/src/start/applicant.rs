@@ -153,7 +153,7 @@ impl Applicant {
         } else {
             Step::Wait(
                 "with --rejoin, a cluster is bootstrapped only when all initial members respond and are empty; start the other \
-                 initial members",
+                 initial members, and check their logs and their peer URLs in --initial-cluster",
             )
         }
     }

@@ -35,6 +35,8 @@ pub(super) struct Host {
     pub(super) refusal: Option<Decision>,
     /// Id under which it has found out, on this volume, that it has lost data.
     pub(super) lost_id: Option<MemberId>,
+    /// True if it has exited with the advice to replace it, since the operator has last looked.
+    pub(super) asks_for_replacement: bool,
     /// Times at which it has last asked other members for their lists.
     pub(super) lists_asked_ms: BTreeMap<u64, u64>,
     /// The sources of a repair that it has stored.
@@ -85,6 +87,7 @@ impl Host {
             room_percent: None,
             refusal: None,
             lost_id: None,
+            asks_for_replacement: false,
             lists_asked_ms: BTreeMap::new(),
             sources: Vec::new(),
             has_refused_state: false,

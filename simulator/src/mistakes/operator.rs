@@ -385,6 +385,15 @@ impl Run {
         };
         let cluster_id = self.hosts[&leader].machine.cluster_id.0;
         for number in self.numbers() {
+            // It follows the leader after each start, until it meets the entry that contradicts its own.
+            let keeps_exiting = std::mem::take(&mut self.host(number).asks_for_replacement);
+            if keeps_exiting && replaces && number != leader {
+                self.coverage.hit("member was replaced on its own advice");
+                self.note(&format!("the operator empties m{number}"));
+                self.stop(number, None);
+                self.swap_volume(number, SimDisk::new(self.now_ms));
+                continue;
+            }
             let host = &self.hosts[&number];
             let stopped = host.shown.as_ref().and_then(|shown| shown.summary.clone());
             let is_apart = |summary: HistorySummary| match self.leader_of(number) {

@@ -324,6 +324,7 @@ impl Run {
     fn handle_failure(&mut self, number: u64, why: String) -> CheckResult {
         let host = self.host(number);
         let kind = host.member().and_then(Member::failure_kind);
+        host.asks_for_replacement |= kind == Some(FailureKind::Contradicted);
         if kind == Some(FailureKind::DataLost) {
             let _ = store_loss(
                 &host.machine.disk,

@@ -129,7 +129,11 @@ impl World {
     /// Goes on after a pause.
     pub(super) fn continue_start(&mut self, mut starting: Box<Starting>) {
         if self.goes_on(&starting) {
+            let has_failed = starting.state.last_failure() != LastFailure::Nothing;
             let _poll = starting.state.handle_pause();
+            if has_failed && starting.state.last_failure() == LastFailure::Nothing {
+                self.hit("own files were tried again");
+            }
             self.decide(starting);
         }
     }

@@ -136,3 +136,19 @@ fn history_before_a_gap_is_never_the_newest() {
 fn time_is_dated_by_the_writer_that_has_marked_the_entries() {
     assert_reaches(2_000_000_916_869, "twin of a segment had no marks");
 }
+
+/// One member exits after each start, because its history cannot be compared. An empty one waits for the quorum that needs it.
+#[test]
+fn advice_of_a_member_that_keeps_exiting_is_a_way_out() {
+    assert_reaches(4_000_842_600_251, "member was replaced on its own advice");
+}
+
+/// In each seed, a database does not open during a start, and no other member helps in time.
+#[test]
+fn member_that_waits_for_help_tries_its_own_files_again() {
+    for seed in [3_000_731_000_381, 3_000_842_603_363] {
+        let report = run_seed(seed, &ShrinkOptions::default(), Trace::Off);
+        assert_eq!(report.ended, RunResult::Clean, "seed {seed}");
+        assert!(report.coverage.count("own files were tried again") > 0);
+    }
+}

@@ -12,6 +12,9 @@ use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeRe
 
 pub(crate) mod damage;
 mod database_names;
+mod layouts;
+mod lost_paths;
+mod mounts;
 
 fn new_setup() -> ServerSetup {
     ServerSetup::new(&Binary::quorate().unwrap()).unwrap()

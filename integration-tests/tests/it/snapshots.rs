@@ -173,6 +173,16 @@ fn cluster_after_snapshot() -> (Cluster, Place) {
     (cluster, behind)
 }
 
+/// The member compares its open database with the path every second.
+#[test]
+fn received_snapshot_is_not_taken_for_a_lost_database() {
+    let _machine_share = share_machine();
+    let (cluster, behind) = cluster_after_snapshot();
+    std::thread::sleep(std::time::Duration::from_millis(1_500));
+    let log = fs::read_to_string(cluster.member(behind).log_path()).unwrap();
+    assert!(!log.contains("no longer leads to"), "{log}");
+}
+
 /// 2.19: a watcher that starts now gets no events from before a snapshot.
 #[test]
 fn first_watcher_after_snapshot_starts_at_its_revision() {

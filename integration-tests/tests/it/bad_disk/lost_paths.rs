@@ -1,0 +1,289 @@
+//! Tests of a running member whose files are deleted, moved or hidden by a mount.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use quorate_integration_tests::polling::{wait_for, wait_until};
+use quorate_integration_tests::{Client, Server, ServerSetup};
+
+use super::damage::{fails, ok, readiness};
+use super::mounts::Mount;
+use super::{new_setup, put, read_files};
+use crate::healing::site::{ALL, Site};
+use crate::healing::{assert_has, ctl};
+
+const LOST: &str = "no longer leads to";
+const REFUSED: &str = "files were deleted, moved or hidden by a mount";
+
+/// Returns a member whose WAL segments have 2 MiB.
+fn with_small_segments() -> ServerSetup {
+    new_setup().with_args(&["--quota-backend-bytes=16000000"])
+}
+
+/// Writes more than two such segments, without filling the quota. Ends at the first failure, and returns true if there was none.
+fn fill_segments(setup: &ServerSetup) -> bool {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    runtime.unwrap().block_on(async {
+        let client = Client::connect(&setup.endpoint()).await.unwrap();
+        for n in 0..10 {
+            if put(&client, n, 500_000).await.is_err() {
+                return false;
+            }
+        }
+        true
+    })
+}
+
+/// Waits until a member has noticed a loss, and checks that it refuses writes and says why.
+fn expect_suspended(setup: &ServerSetup, server: &Server) {
+    wait_for(LOST, || server.log_since_start());
+    wait_for(LOST, || readiness(&setup.endpoint()));
+    fails(setup, "put late 1", &[REFUSED]);
+}
+
+/// Saves a snapshot of a member, and returns the value of `k` in it.
+fn rescue(setup: &ServerSetup, flags: &str) -> String {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("rescue.db");
+    ok(setup, &format!("{flags}snapshot save {}", file.display()));
+    let target = new_setup();
+    restore(&file, &target);
+    let _server = target.start().unwrap();
+    ok(&target, &format!("{flags}get k --print-value-only"))
+}
+
+fn restore(file: &Path, target: &ServerSetup) {
+    let peer = format!("http://{}", target.peer_endpoint());
+    let line = format!(
+        "snapshot restore {} --data-dir {} --initial-cluster default={peer} --initial-advertise-peer-urls {peer}",
+        file.display(),
+        target.data_dir().display()
+    );
+    ok(target, &line);
+}
+
+#[test]
+fn single_member_with_deleted_files_refuses_writes_and_keeps_the_only_copy() {
+    for deleted in ["member", "member/wal", "member/snap/db"] {
+        let setup = new_setup();
+        let mut server = setup.start().unwrap();
+        ok(&setup, "put k v");
+        let path = setup.data_dir().join(deleted);
+        wait_until("the deletion", || {
+            fs::remove_dir_all(&path).is_ok() || fs::remove_file(&path).is_ok()
+        });
+        expect_suspended(&setup, &server);
+        assert_eq!(ok(&setup, "get k"), "k\nv\n");
+        let report = ctl(&setup.endpoint(), "doctor");
+        assert_has(&report, &[REFUSED, "snapshot save rescue.db"]);
+        assert_eq!(rescue(&setup, ""), "v\n");
+        assert!(server.poll().unwrap().is_none());
+    }
+}
+
+#[test]
+fn rescue_works_with_a_login() {
+    let setup = new_setup().with_args(&["--bcrypt-cost=4"]);
+    let server = setup.start().unwrap();
+    for line in ["put k v", "user add root:secret", "auth enable"] {
+        ok(&setup, line);
+    }
+    wait_until("the deletion", || {
+        fs::remove_dir_all(setup.data_dir()).is_ok()
+    });
+    wait_for(LOST, || server.log_since_start());
+    fails(&setup, "--user=root:secret put late 1", &[REFUSED]);
+    assert_eq!(rescue(&setup, "--user=root:secret "), "v\n");
+}
+
+/// The next segment is due before the periodic check, and cannot be created.
+#[test]
+fn failed_write_into_a_deleted_directory_does_not_end_the_only_copy() {
+    let setup = with_small_segments();
+    let server = setup.start().unwrap();
+    ok(&setup, "put k v");
+    wait_until("the deletion", || {
+        fs::remove_dir_all(setup.data_dir()).is_ok()
+    });
+    assert!(!fill_segments(&setup));
+    expect_suspended(&setup, &server);
+    assert_eq!(ok(&setup, "get k"), "k\nv\n");
+    assert_eq!(rescue(&setup, ""), "v\n");
+    assert!(!setup.data_dir().exists());
+}
+
+#[test]
+fn directory_that_is_restored_at_the_old_path_is_not_touched() {
+    let setup = with_small_segments();
+    let mut server = setup.start().unwrap();
+    ok(&setup, "put k v");
+    let file = setup.data_dir().with_file_name("backup.db");
+    ok(&setup, &format!("snapshot save {}", file.display()));
+    let replacement = new_setup();
+    restore(&file, &replacement);
+    let before = read_files(&replacement.data_dir());
+    fs::rename(setup.data_dir(), setup.data_dir().with_file_name("old")).unwrap();
+    std::os::unix::fs::symlink(replacement.data_dir(), setup.data_dir()).unwrap();
+    fill_segments(&setup);
+    expect_suspended(&setup, &server);
+    server.terminate().unwrap();
+    assert!(read_files(&replacement.data_dir()) == before);
+}
+
+#[test]
+fn volume_that_is_mounted_late_is_not_touched() {
+    let good = new_setup();
+    let mut server = good.start().unwrap();
+    ok(&good, "put k v");
+    server.terminate().unwrap();
+    let before = read_files(&good.data_dir());
+    let setup = with_small_segments();
+    let mut server = setup.start().unwrap();
+    let Some(_volume) = Mount::bind(&good.data_dir(), &setup.data_dir()) else {
+        return;
+    };
+    fill_segments(&setup);
+    expect_suspended(&setup, &server);
+    server.terminate().unwrap();
+    assert!(read_files(&good.data_dir()) == before);
+    let _server = setup.start().unwrap();
+    assert_eq!(ok(&setup, "get k"), "k\nv\n");
+}
+
+#[test]
+fn member_resumes_when_its_directory_is_back() {
+    let setup = new_setup();
+    let mut server = setup.start().unwrap();
+    let aside = setup.data_dir().with_file_name("aside");
+    fs::rename(setup.data_dir(), &aside).unwrap();
+    expect_suspended(&setup, &server);
+    fs::rename(&aside, setup.data_dir()).unwrap();
+    wait_for("200 OK", || readiness(&setup.endpoint()));
+    ok(&setup, "put k v");
+    server.kill().unwrap();
+    let _server = setup.start().unwrap();
+    assert_eq!(ok(&setup, "get k --prefix"), "k\nv\n");
+}
+
+#[test]
+fn member_of_a_cluster_exits_only_while_the_others_have_a_quorum() {
+    let mut site = Site::with_data(&[]);
+    site.take_volumes(&[0], "moved");
+    let (code, log) = site.wait_exit(0);
+    assert_eq!(code, Some(1), "{log}");
+    assert_has(&log, &[LOST, "the other members continue"]);
+    assert!(!site.data_dir(0).exists());
+    site.put(1, "without");
+
+    // Its acknowledgement would complete the quorum.
+    site.take_volumes(&[1], "moved");
+    site.wait_logged(1, LOST);
+    let refused = site.ctl(2, "--command-timeout=4s put unsafe 1");
+    assert!(!refused.contains("exit 0"), "{refused}");
+    let read = site.ctl(1, "get without --consistency=s");
+    assert_has(&read, &["value-of-without"]);
+    assert!(site.server(1).poll().unwrap().is_none());
+
+    for n in [0, 1] {
+        fs::rename(site.shelf(&format!("moved{n}")), site.data_dir(n)).unwrap();
+    }
+    site.wait_logged(1, "files are back");
+    site.serve(&[0], &[]);
+    site.put(1, "after");
+    site.expect_key(&ALL, "without");
+}
+
+#[test]
+fn deleted_link_does_not_leave_an_old_database_behind() {
+    let setup = new_setup();
+    let mut server = setup.start().unwrap();
+    ok(&setup, "put k old");
+    let link = setup.data_dir().join("member/snap/quorate.db");
+    assert!(fill_segments(&setup));
+    ok(&setup, "del k0 --prefix");
+    ok(&setup, "compaction 13 --physical");
+    fs::remove_file(&link).unwrap();
+    ok(&setup, "defrag");
+    ok(&setup, "put k new");
+    server.terminate().unwrap();
+    assert_eq!(fs::read_link(&link).unwrap(), Path::new("db"));
+    assert!(!server.log_since_start().contains(LOST));
+}
+
+/// Lets a member replace its segments and its database for several checks, and asserts that it has noticed no loss.
+fn assert_stays_healthy(setup: &ServerSetup, meanwhile: impl FnOnce()) {
+    // The second run finds the files of the first.
+    setup.start().unwrap().terminate().unwrap();
+    let server = setup.start().unwrap();
+    meanwhile();
+    assert!(fill_segments(setup));
+    ok(setup, "del k0 --prefix");
+    ok(setup, "compaction 12 --physical");
+    ok(setup, "defrag");
+    std::thread::sleep(Duration::from_millis(2_500));
+    ok(setup, "put k v");
+    let log = server.log_since_start();
+    assert!(!log.contains(LOST), "{log}");
+}
+
+#[test]
+fn linked_directories_and_a_downgrade_are_no_loss() {
+    let setup = with_small_segments();
+    let elsewhere = tempfile::tempdir().unwrap();
+    for name in ["data/member", "snap", "wal"] {
+        fs::create_dir_all(elsewhere.path().join(name)).unwrap();
+    }
+    let link = |target: &str, path: &Path| {
+        std::os::unix::fs::symlink(elsewhere.path().join(target), path).unwrap();
+    };
+    link("data", &setup.data_dir());
+    link("snap", &setup.data_dir().join("member/snap"));
+    link("wal", &setup.data_dir().join("member/wal"));
+    assert_stays_healthy(&setup, || {
+        let dir = setup.data_dir();
+        ok(&setup, &format!("data downgrade {}", dir.display()));
+    });
+}
+
+#[test]
+fn bind_mount_of_the_same_directory_is_no_loss() {
+    let setup = with_small_segments();
+    let dir = setup.data_dir();
+    let Some(_before) = Mount::bind(&dir, &dir) else {
+        return;
+    };
+    let mut _later = None;
+    assert_stays_healthy(&setup, || _later = Mount::bind(&dir, &dir));
+}
+
+#[test]
+fn copy_up_of_an_overlay_is_no_loss() {
+    let lower = with_small_segments();
+    lower.start().unwrap().terminate().unwrap();
+    let top = tempfile::tempdir().unwrap();
+    let Some(_upper) = Mount::tmpfs(top.path()) else {
+        return;
+    };
+    let [upper, work] = ["upper", "work"].map(|name| top.path().join(name));
+    fs::create_dir(&upper).unwrap();
+    fs::create_dir(&work).unwrap();
+    let options = format!(
+        "lowerdir={},upperdir={},workdir={}",
+        lower.data_dir().display(),
+        upper.display(),
+        work.display()
+    );
+    let setup = with_small_segments();
+    let args = ["-t", "overlay", "-o", &options, "quorate-it"];
+    let Some(_overlay) = Mount::new(&args, &setup.data_dir()) else {
+        return;
+    };
+    let server = setup.start().unwrap();
+    std::thread::sleep(Duration::from_millis(1_500));
+    assert!(!server.log_since_start().contains(LOST));
+    drop(server);
+    assert_stays_healthy(&setup, || {});
+}

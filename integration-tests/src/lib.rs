@@ -28,6 +28,7 @@ mod server;
 mod skip;
 pub mod v2;
 mod verified_writes;
+mod workload;
 
 pub use binary::Binary;
 pub use certificates::{Authority, CertificateFiles, TlsFiles};

@@ -3,16 +3,14 @@
 use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quorate_integration_tests::checker::Corruption;
 use quorate_integration_tests::cluster::{
     ChaosOptions, DrawnOptions, Programs, SCENARIOS, Scenario, chaos, overload, run_drawn,
 };
-use quorate_integration_tests::{Binary, Failure, Outcome};
-use tokio::signal::unix::{SignalKind, signal};
+use quorate_integration_tests::{Binary, Failure, Outcome, catch_interrupt};
 
 const USAGE: &str = "usage: chaos [--minutes N] [--seed S]
        chaos [--minutes N] [--seed S] --scenario NAME|all [--members N] [--binaries PATH,PATH,..] [--seconds N] [--lie NAME]
@@ -139,28 +137,6 @@ fn run_drawn_clusters(first_seed: u64, total: Duration) -> Outcome {
         "clean: {runs} clusters, {writes} acknowledged writes, all found"
     ));
     Ok(())
-}
-
-/// Returns a flag that SIGINT and SIGTERM set from now on. A run then stops its processes and unmounts its disks.
-fn catch_interrupt() -> Outcome<Arc<AtomicBool>> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let kinds = [SignalKind::interrupt(), SignalKind::terminate()];
-    let [interrupt, terminate] = runtime.block_on(async { kinds.map(signal) });
-    let (mut interrupt, mut terminate) = (interrupt?, terminate?);
-    let flag = Arc::<AtomicBool>::default();
-    let own = Arc::clone(&flag);
-    std::thread::spawn(move || {
-        runtime.block_on(async {
-            tokio::select! {
-                _ = interrupt.recv() => {}
-                _ = terminate.recv() => {}
-            }
-        });
-        own.store(true, Ordering::Relaxed);
-    });
-    Ok(flag)
 }
 
 /// Overloads one new cluster after the other, until the time is over.

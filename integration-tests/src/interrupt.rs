@@ -1,0 +1,33 @@
+//! Ctrl-C in the programs of this package.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::failure::Outcome;
+
+/// Returns a flag that SIGINT and SIGTERM set from now on. A run then stops its processes and unmounts its disks.
+///
+/// # Errors
+/// The signal handlers cannot be installed.
+pub fn catch_interrupt() -> Outcome<Arc<AtomicBool>> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let kinds = [SignalKind::interrupt(), SignalKind::terminate()];
+    let [interrupt, terminate] = runtime.block_on(async { kinds.map(signal) });
+    let (mut interrupt, mut terminate) = (interrupt?, terminate?);
+    let flag = Arc::<AtomicBool>::default();
+    let own = Arc::clone(&flag);
+    std::thread::spawn(move || {
+        runtime.block_on(async {
+            tokio::select! {
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
+            }
+        });
+        own.store(true, Ordering::Relaxed);
+    });
+    Ok(flag)
+}

@@ -3,7 +3,7 @@
 //! [`Cluster`] starts members with one or several programs. It can kill, pause, remove and add members, fill or slow down their
 //! disks, and cut or delay their links. [`Load`] runs concurrent clients that use the whole API and record their results.
 //! [`crate::checker`] checks the recording. [`run`] combines all this for a [`Scenario`], which is a list of steps.
-//! [`run_drawn`] does it with settings, faults and procedures that are drawn from a seed.
+//! [`run_drawn`] does it with settings, faults and procedures that are drawn from a seed. [`cut_power`] cuts the power of their disks.
 
 mod cgroup;
 mod chaos;
@@ -18,6 +18,7 @@ mod load;
 mod member;
 mod operations;
 mod overload;
+mod power;
 mod probe;
 mod proxy;
 mod scenario;
@@ -38,6 +39,7 @@ pub use harness::{Cluster, ClusterSetup, RecoveryTime};
 pub use load::{Load, LoadOptions};
 pub use member::{DiskKind, Member};
 pub use overload::{OverloadReport, overload};
+pub use power::{FileSystem, PowerOptions, PowerReport, cut_power};
 pub use probe::Probe;
 pub use proxy::{LinkMode, LinkRules, Network, Place};
 pub use scenario::{LinkSelector, MemberSelector, Program, SCENARIOS, Scenario, Step};

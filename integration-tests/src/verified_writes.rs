@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use crate::failure::{Failure, Outcome};
 use crate::history::{Changes, RevisionLog, State, apply, describe};
 
+/// Words in the failure for an acknowledged write that is missing.
+pub(crate) const LOST: &str = "but lost";
+
 /// State of the server at the last check, and the number of checked writes.
 #[derive(Debug)]
 pub(crate) struct VerifiedWrites {
@@ -75,7 +78,7 @@ impl VerifiedWrites {
         if let Some((at, changes)) = results.acknowledged.first_key_value() {
             let text = describe(changes);
             return Err(Failure::new(format!(
-                "acknowledged at {at} but lost, the revision is {revision}: {text}"
+                "acknowledged at {at} {LOST}, the revision is {revision}: {text}"
             )));
         }
         self.unanswered_kept += count(kept.len());

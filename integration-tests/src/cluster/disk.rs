@@ -183,7 +183,12 @@ fn helper() -> Outcome<PathBuf> {
 
 /// Runs a program, and fails with its error output.
 pub(super) fn run(command: &mut Command) -> Outcome {
-    let output = command.stdin(Stdio::null()).output()?;
+    run_with_input(command, Stdio::null())
+}
+
+/// Does the same as [`run`] with a standard input.
+pub(super) fn run_with_input(command: &mut Command, input: Stdio) -> Outcome {
+    let output = command.stdin(input).output()?;
     if output.status.success() {
         return Ok(());
     }

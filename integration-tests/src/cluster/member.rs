@@ -66,6 +66,8 @@ pub struct Member {
     /// Additional arguments. Those of the form `NAME=value` become variables: etcd ignores a variable that it does not know,
     /// but no flag.
     pub(super) args: Vec<String>,
+    /// Program and arguments that execute its program, if there are any.
+    pub(super) wrapper: Vec<String>,
     /// Files with which it demands TLS of its clients.
     pub(super) client_tls: Option<TlsFiles>,
     /// Members of the cluster when it joined.
@@ -106,6 +108,7 @@ impl Member {
             peer_port,
             proxy_port,
             args: Vec::new(),
+            wrapper: Vec::new(),
             client_tls: None,
             initial_cluster: String::new(),
             is_joining: false,
@@ -153,7 +156,12 @@ impl Member {
     #[must_use]
     pub fn data_dir(&self) -> PathBuf {
         // The mount point itself cannot be removed, so the data is in a subdirectory.
-        self.dir.join("data").join("member-data")
+        self.mount_point().join("member-data")
+    }
+
+    /// Returns the directory on which its disk is mounted, if it has its own.
+    pub(super) fn mount_point(&self) -> PathBuf {
+        self.dir.join("data")
     }
 
     /// Returns true if it was started and has not ended, as far as known.
@@ -178,7 +186,7 @@ impl Member {
         let command = match (&self.slow, &self.volume) {
             (Some(slow), _) => slow.command(self.binary.path())?,
             (_, Some(volume)) => volume.cgroup().command(self.binary.path()),
-            (None, None) => Command::new(self.binary.path()),
+            (None, None) => self.wrapped_command(),
         };
         let launch = Launch {
             dir: &self.dir,
@@ -190,6 +198,15 @@ impl Member {
             initial_cluster: &self.initial_cluster,
         };
         launch.spawn(command, |command| self.add_settings(command))
+    }
+
+    fn wrapped_command(&self) -> Command {
+        let Some((program, args)) = self.wrapper.split_first() else {
+            return Command::new(self.binary.path());
+        };
+        let mut command = Command::new(program);
+        command.args(args).arg(self.binary.path());
+        command
     }
 
     fn add_settings(&self, command: &mut Command) {

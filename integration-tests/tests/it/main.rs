@@ -34,6 +34,7 @@ mod pauses;
 mod peer_metrics;
 mod permissions;
 mod platforms;
+mod power_cuts;
 mod process;
 mod profiles;
 mod proxy;

@@ -529,7 +529,7 @@ impl Writer {
         let len = usize::try_from(self.random.below(max)).expect("sizes are small");
         let mut value = format!("{:02}-{:016x}-", self.number, self.random.number()).into_bytes();
         let fill = self.random.number().to_le_bytes()[0];
-        value.resize(value.len() + len, fill);
+        value.extend_from_slice(&vec![fill; len]);
         Bytes::from(value)
     }
 

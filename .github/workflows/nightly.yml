@@ -24,6 +24,8 @@ jobs:
           - sim mutants --jobs 4
           - fuzz bytes
           - chaos --minutes 60
+          - power-cuts --cuts 2000
+          - power-cuts --control
           - twin --etcd target/etcd/etcd --minutes 60
           - suites target/etcd
     steps:
@@ -44,6 +46,11 @@ jobs:
         run: |
           mkdir -p target/etcd
           curl -fsSL "${ETCD_SUITES_URL:?see integration-tests/README.md}" | tar -xz -C target/etcd
+      - name: Install mkfs.xfs
+        if: startsWith(matrix.command, 'power-cuts')
+        run: |
+          apt-get update -qq
+          apt-get install -qq --no-install-recommends xfsprogs
       - run: cargo xtask ${{ matrix.command }}
       # The log has the seed of any other failure.
       - if: failure()
@@ -54,6 +61,7 @@ jobs:
             target/libfuzzer/*/crash-*
             target/libfuzzer/*/oom-*
             target/libfuzzer/*/timeout-*
+            target/power-cuts
             target/twin
             target/suites/*/*.log
           if-no-files-found: ignore

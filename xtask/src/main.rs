@@ -110,6 +110,11 @@ const COMMANDS: &[Command] = &[
         run: |args| run_release_program("quorate-integration-tests", "crash", args),
     },
     Command {
+        name: "power-cuts",
+        usage: "power-cuts [--cuts N] [--seed S] [--jobs J] [--quorate PATH] [--logs DIR] [--control]   power cuts under ext4 and XFS, as root; the control must lose writes",
+        run: power_cuts,
+    },
+    Command {
         name: "chaos",
         usage: "chaos [--minutes N] [--seed S] [--scenario NAME|all] [--members N] [--binaries PATH,..]   clusters under load, with drawn or scripted faults",
         run: |args| run_release_program("quorate-integration-tests", "chaos", args),
@@ -190,6 +195,17 @@ fn dist(args: &[String]) -> Outcome {
     command.current_dir(std::env::current_dir()?);
     command.args(["run", "--quiet", "--package=xtask", "--bin=dist"]);
     run_command(command.args(["--features=dist", "--"]).args(args))
+}
+
+/// Cuts the power of the release build, or of the server that `--quorate PATH` names.
+fn power_cuts(args: &[String]) -> Outcome {
+    if !args.iter().any(|arg| arg == "--quorate") {
+        build_server("release")?;
+    }
+    let logs = target_dir()?.join("power-cuts");
+    let mut all = vec!["--logs".to_owned(), logs.display().to_string()];
+    all.extend_from_slice(args);
+    run_program("release", "quorate-integration-tests", "power-cuts", &all)
 }
 
 /// Builds the server and runs a program of another package, both as release builds.

@@ -15,6 +15,7 @@ mod endpoint;
 mod harness;
 mod lease_clients;
 mod load;
+mod lost_directory;
 mod member;
 mod operations;
 mod overload;
@@ -37,6 +38,7 @@ pub use drawn::{
 pub use endpoint::MemberEndpoint;
 pub use harness::{Cluster, ClusterSetup, RecoveryTime};
 pub use load::{Load, LoadOptions};
+pub use lost_directory::DirectoryLoss;
 pub use member::{DiskKind, Member};
 pub use overload::{OverloadReport, overload};
 pub use power::{FileSystem, PowerOptions, PowerReport, cut_power};

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quorate_integration_tests::checker::Corruption;
 use quorate_integration_tests::cluster::{
-    ChaosOptions, DrawnOptions, Programs, SCENARIOS, Scenario, chaos, overload, run_drawn,
+    ChaosOptions, DirectoryLoss, DrawnOptions, Programs, SCENARIOS, Scenario, chaos, overload,
+    run_drawn,
 };
 use quorate_integration_tests::{Binary, Failure, Outcome, catch_interrupt};
 
@@ -97,6 +98,9 @@ fn run_drawn_clusters(first_seed: u64, total: Duration) -> Outcome {
     let (begun, programs) = (Instant::now(), Programs::of_environment()?);
     for missing in programs.missing() {
         print_line(&format!("left out: the settings that need {missing}"));
+    }
+    if let Some(reason) = DirectoryLoss::Overmounted.missing_requirement() {
+        print_line(&format!("left out: overmounted directories: {reason}"));
     }
     let interrupt = catch_interrupt()?;
     let (mut runs, mut writes, mut failed) = (0, 0, Vec::new());

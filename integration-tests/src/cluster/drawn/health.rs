@@ -1,7 +1,5 @@
 //! Questions about the health of the members, and the checks of their answers.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
@@ -11,24 +9,19 @@ use super::shadow::Shadow;
 use super::site::{STEP_TIMEOUT, Site, VOTERS};
 use crate::checker::{Kv, UNRECORDED_PREFIX};
 use crate::cluster::diagnosis::{CLEAR_TIMEOUT, DOCTOR, NAMED_TIMEOUT, check_clear};
+use crate::cluster::operations::http_get;
 use crate::cluster::translate::kvs;
 use crate::cluster::turns::{TURN_CPU_MAX_S, busiest_turn};
 use crate::cluster::{DiskKind, Place};
 use crate::failure::{Failure, Outcome};
 use crate::panics::find_panic;
 
-const HTTP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for which a member must refuse writes. It is longer than an election, and than a member needs to notice that it is behind.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the response to a request at the metrics port, if its status is 200.
 fn fetch(site: &Site, place: Place, path: &str) -> Option<String> {
-    let mut socket = TcpStream::connect(("127.0.0.1", site.metrics_ports[place])).ok()?;
-    socket.set_read_timeout(Some(HTTP_TIMEOUT)).ok()?;
-    write!(socket, "GET {path} HTTP/1.0\r\n\r\n").ok()?;
-    let mut response = String::new();
-    socket.read_to_string(&mut response).ok()?;
-    (response.split(' ').nth(1) == Some("200")).then_some(response)
+    http_get(site.metrics_ports[place], path)
 }
 
 pub(super) fn is_ready(site: &Site, place: Place) -> bool {

@@ -12,6 +12,7 @@
 //! | `loss` | a cluster that is whole again, and lacks acknowledged writes |
 //! | `memory` | a member above its memory limit |
 //! | `doctor` | a member that takes no write while `doctor` is content; a planted fault that it does not name, or one that is over |
+//! | `directory` | a member that stays ready or silent without its data directory, or writes into the one that is now at its path |
 //! | `burst` | concurrent large calls that get no response from a sound member, or all fail |
 //! | `undo` | a rollback that succeeds with other keys |
 //! | `limits` | a member that takes more keys than its limit allows, or whose counts differ from `du` |
@@ -23,6 +24,7 @@
 mod archive;
 mod bursts;
 mod ctl;
+mod directories;
 mod faults;
 mod health;
 mod limits;

@@ -12,10 +12,10 @@ use super::mistakes::{self, Mistake};
 use super::restores::SEVERAL;
 use super::settings::Settings;
 use super::site::{STEP_TIMEOUT, Site, VOTERS};
-use super::{archive, bursts, limits, membership};
+use super::{archive, bursts, directories, limits, membership};
 use crate::checker::{KeyRange, UNRECORDED_PREFIX};
 use crate::cluster::translate::kvs;
-use crate::cluster::{DiskKind, Place};
+use crate::cluster::{DirectoryLoss, DiskKind, Place};
 use crate::failure::{Failure, Outcome};
 use crate::random::Random;
 
@@ -37,6 +37,8 @@ pub enum Procedure {
     Replace,
     /// Empties the directory of a member that has `--rejoin`.
     LoseDisk,
+    /// Takes the directory from a running member.
+    LoseDirectory(DirectoryLoss),
     /// Flips bits in the databases of members, and scrubs them.
     Damage,
     /// Deletes keys, and undoes that.
@@ -62,11 +64,17 @@ pub enum Procedure {
 impl Procedure {
     /// Draws the procedures of a run from those that apply to its settings.
     pub(super) fn draw_list(settings: &Settings, random: &mut Random) -> Vec<Procedure> {
+        use DirectoryLoss::{Deleted, Moved, Overmounted};
         use Procedure::*;
         use mistakes::Mistake::{Force, MissingVolume, OldCopy, Restore};
         let groups = [
             (true, &[Doctor, RollingRestart, Replace, Damage, Undo][..]),
             (settings.rejoins, &[LoseDisk]),
+            (true, &[Deleted, Moved].map(LoseDirectory)),
+            (
+                Overmounted.missing_requirement().is_none(),
+                &[LoseDirectory(Overmounted)],
+            ),
             (settings.has_limits, &[RunAway]),
             (settings.disk != DiskKind::Small, &[Burst]),
             // Members of etcd and of the last release tell no history, so two histories mix among them.
@@ -96,6 +104,10 @@ impl Procedure {
             Procedure::Replace if site.random.one_in(2) => membership::enrol(site, voter),
             Procedure::Replace => membership::replace(site, voter),
             Procedure::LoseDisk => lose_disk(site),
+            Procedure::LoseDirectory(loss) => {
+                let place = tested_voters(site)[0];
+                directories::lose(site, place, loss)
+            }
             Procedure::Damage => damage(site),
             Procedure::Undo => undo(site),
             Procedure::Burst => bursts::run(site),

@@ -37,7 +37,7 @@ struct Intended {
     entry: &'static str,
 }
 
-const INTENDED: [Intended; 3] = [
+const INTENDED: [Intended; 4] = [
     Intended {
         applies: |scenario, step| {
             // A member of etcd is no source for a repair.
@@ -63,6 +63,12 @@ const INTENDED: [Intended; 3] = [
         pause_s: Some(10.0),
         reason: "in etcd the member that is not restored yet can become the leader, and serve the discarded data",
         entry: "In etcd such members panic, or serve different data",
+    },
+    Intended {
+        applies: |_, step| matches!(step, Step::Runbook(Runbook::LoseDirectory(_))),
+        pause_s: Some(10.0),
+        reason: "etcd goes on acknowledging writes to files that its next start would not find",
+        entry: "no longer leads to",
     },
 ];
 
@@ -91,6 +97,8 @@ pub(super) struct Phase {
     figures: Vec<Figure>,
     /// Seconds by which a pause may be longer, besides the ratio.
     slack_s: f64,
+    /// Number of watches that may end although they go on with etcd.
+    slack_watches: u32,
 }
 
 /// A measurement in which less is better.
@@ -155,9 +163,12 @@ impl Phase {
                 DIRECTORY_NOISE_MIB,
             ),
         ];
+        // A member without its directory exits, which ends its watch.
+        let slack_watches = matches!(step, Step::Runbook(Runbook::LoseDirectory(_))).into();
         Phase {
             figures,
             slack_s,
+            slack_watches,
             ..Phase::default()
         }
     }
@@ -208,7 +219,7 @@ impl Phase {
         self.figures.push(Figure::new(
             "ended watches",
             observed.ended_watches.into(),
-            0.0,
+            self.slack_watches.into(),
         ));
         // Any server may let the lease expire if nobody could renew it. The pause is a figure of its own.
         if longest_pause(&Vec::from_iter(&observed.samples)) < LEASE_TTL {

@@ -7,12 +7,16 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, SnapshotResponse};
+use quorate_proto::etcdserverpb::{
+    PutRequest, PutResponse, RangeRequest, RangeResponse, SnapshotResponse,
+};
 use tonic_prost::ProstCodec;
 
 use super::play::Player;
 use crate::cluster::Place;
 use crate::cluster::disk::run;
+use crate::cluster::lost_directory::{DirectoryLoss, LostDirectory, NOTICE_TIMEOUT};
+use crate::cluster::operations::http_get;
 use crate::inspect::evict_from_page_cache;
 use crate::{Binary, Failure, Outcome};
 
@@ -50,6 +54,8 @@ pub(super) enum Runbook {
     RollbackBesideLearner,
     /// Bootstraps the cluster again without its data, while a voter that was added later runs on.
     RebuildBesideVoter,
+    /// Takes the directory from the running leader. Gives it back later, or replaces the member after a deletion.
+    LoseDirectory(DirectoryLoss),
 }
 
 impl Runbook {
@@ -62,6 +68,8 @@ impl Runbook {
             ForceNewCluster,
             Rollback,
             RollbackBesideLearner,
+            LoseDirectory(DirectoryLoss::Moved),
+            LoseDirectory(DirectoryLoss::Overmounted),
         ];
         if members > 1 {
             all.extend([
@@ -69,6 +77,8 @@ impl Runbook {
                 ReplaceAfterWipe,
                 ForceBesideOldMember,
                 RebuildBesideVoter,
+                // A single member would lose all data, with either server.
+                LoseDirectory(DirectoryLoss::Deleted),
             ]);
         }
         // Each version needs its own `etcdutl`.
@@ -79,7 +89,7 @@ impl Runbook {
         all
     }
 
-    /// Returns true if a member may have to exit, because it is removed or left behind.
+    /// Returns true if a member may have to exit, because it is removed, is left behind or has lost its directory.
     pub(super) fn ends_a_member(self) -> bool {
         use Runbook::*;
         !matches!(self, RollingRestart | RollingReboot | Restore | Rollback)
@@ -140,15 +150,56 @@ impl Runbook {
                 player.sleep(MISTAKE_TIME)?;
                 serve_with_forgotten_member(player)
             }
+            Runbook::LoseDirectory(loss) => lose_directory(player, loss),
         }
     }
 }
 
 /// Returns the program next to a server that restores its snapshots.
 pub(super) fn restore_tool(server: &Binary) -> Outcome<Binary> {
-    match server.path().ends_with("etcd") {
+    match is_etcd(server) {
         true => Binary::at(&server.path().with_file_name("etcdutl")),
         false => server.quoratectl(),
+    }
+}
+
+fn is_etcd(server: &Binary) -> bool {
+    server.path().ends_with("etcd")
+}
+
+fn lose_directory(player: &mut Player<'_>, loss: DirectoryLoss) -> Outcome {
+    let lost = LostDirectory::take(player.cluster.member(0), loss)?;
+    player.sleep(NOTICE_TIMEOUT)?;
+    // etcd does not notice it, and a step in which etcd fails is not compared.
+    if !is_etcd(&player.binary) {
+        let member = player.cluster.member(0);
+        let is_ready = match member.client_tls {
+            Some(_) => player
+                .cluster
+                .call::<_, PutResponse>(0, "KV/Put", probe_put())
+                .is_ok(),
+            None => http_get(member.client_port, "/readyz").is_some(),
+        };
+        lost.check_noticed(member, is_ready)?;
+        lost.check_untouched()?;
+    }
+    if loss == DirectoryLoss::Deleted {
+        player.kill([0])?;
+        lost.give_back()?;
+        return replace(player, 0);
+    }
+    lost.give_back()?;
+    // It may still serve reads, and then exit.
+    player.retry(|player| {
+        player.serve(player.places())?;
+        player.call::<_, ()>(0, "KV/Put", probe_put())
+    })
+}
+
+fn probe_put() -> PutRequest {
+    PutRequest {
+        key: "probe".into(),
+        ..PutRequest::default()
     }
 }
 

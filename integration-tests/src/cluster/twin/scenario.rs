@@ -147,7 +147,11 @@ impl Scenario {
     /// Returns the reason why this machine cannot play it, if there is one.
     #[must_use]
     pub fn missing_requirement(&self) -> Option<&'static str> {
-        self.disk.missing_requirement()
+        let of_steps = self.steps.values().find_map(|step| match step {
+            Step::Runbook(Runbook::LoseDirectory(loss)) => loss.missing_requirement(),
+            _ => None,
+        });
+        self.disk.missing_requirement().or(of_steps)
     }
 
     /// Returns true if it has steps that keep the processors busy.

@@ -189,8 +189,12 @@ impl<'a> Series<'a> {
                 self.restart_on_copy(&cut.victims)?;
             }
             let load = self.cut_under_load(&cut)?;
+            let installed_before = self.installed_snapshots(one);
             self.recover(&cut.victims)?;
             self.check(one, load)?;
+            if self.installed_snapshots(one) > installed_before {
+                self.count("recovery: by a Raft snapshot");
+            }
         }
         Ok(())
     }
@@ -302,7 +306,7 @@ impl<'a> Series<'a> {
         kinds.extend(is_triggered.then_some("moment: in a flush"));
         kinds.extend((lost_bytes > 0).then_some("cache: has lost writes"));
         for kind in kinds {
-            *self.report.kinds.entry(kind).or_default() += 1;
+            self.count(kind);
         }
         self.report.cuts += 1;
         Ok(())
@@ -381,6 +385,15 @@ impl<'a> Series<'a> {
             true => Err(Failure::new("the series is interrupted")),
             false => Ok(()),
         }
+    }
+
+    fn installed_snapshots(&self, place: Place) -> usize {
+        let log = self.cluster.member(place).log();
+        log.matches(r#""msg":"applied snapshot""#).count()
+    }
+
+    fn count(&mut self, kind: &'static str) {
+        *self.report.kinds.entry(kind).or_default() += 1;
     }
 
     fn machine(&self, place: Place) -> &Machine {

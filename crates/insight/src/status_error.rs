@@ -7,7 +7,7 @@ pub const NEARLY_FULL_WARNING: &str = "warning: the database uses 90% of its quo
 pub const DISK_WARNING: &str = "warning: the disk is nearly full";
 /// Entry of a member that lags, and the reason of its failed health checks.
 pub const BEHIND: &str = "the member does not keep up with its leader";
-/// Beginning of the entry of a member whose paths no longer lead to its files. One of these paths follows.
+/// Beginning of the entry of a member whose paths no longer lead to its files. One of these paths may follow.
 pub const LOST_FILES: &str =
     "the member accepts no writes, because its files were deleted, moved or hidden by a mount";
 

@@ -223,6 +223,7 @@ pub(crate) const FAMILIES: &[Family] = &[
     own("quorate_repair_sending", Gauge, &[], "Whether this member is sending its state to repair another member. 1 if so, 0 otherwise."),
     own("quorate_scrub_findings", Gauge, &[], "Number of damaged files found by the last scrub since startup."),
     own("quorate_scrub_last_time_seconds", Gauge, &[], "Unix time at which the last full scrub finished; 0 if there was none."),
+    own("quorate_server_files_lost", Gauge, &[], "Whether a path no longer leads to this member's open WAL or database. 1 if so, 0 otherwise."),
     own("quorate_server_lagging", Gauge, &[], "Whether this member does not keep up with its leader. 1 if so, 0 otherwise."),
     own("quorate_server_quota_nearly_full", Gauge, &[], "Whether the database uses 90% of its quota or more. 1 if it does, 0 otherwise."),
     own("quorate_setting_info", Gauge, &["name", "value"], "Settings that should be the same on all members. Always 1."),

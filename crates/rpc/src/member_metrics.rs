@@ -71,6 +71,8 @@ fn write_raft(handles: &Handles, text: &mut TextEncoder) {
     ] {
         text.etcd_metric(name).sample(&[], value);
     }
+    text.own_metric("quorate_server_files_lost")
+        .sample(&[], view.suspension().is_some().into());
     text.own_metric("quorate_server_lagging")
         .sample(&[], view.is_behind().into());
     text.etcd_metric("etcd_server_learner_promote_failures");

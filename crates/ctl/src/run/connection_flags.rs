@@ -9,11 +9,24 @@ use crate::shell_words::quote_word;
 /// Returns the given flags, each with a space before it, quoted for a shell and without a password.
 pub(super) fn connection_flags(flags: &Flags, settings: &Settings) -> String {
     let mut words = String::new();
-    let user = flags.string("user");
     let values = [
         ("endpoints", settings.endpoints.join(",")),
         ("discovery-srv", flags.string("discovery-srv")),
         ("discovery-srv-name", flags.string("discovery-srv-name")),
+    ];
+    for (name, value) in values {
+        if flags.is_given(name) {
+            words += &format!(" --{name} {}", quote_word(&value));
+        }
+    }
+    words + &flags_for_any_endpoint(flags)
+}
+
+/// Does the same without the flags that choose the endpoints.
+pub(super) fn flags_for_any_endpoint(flags: &Flags) -> String {
+    let mut words = String::new();
+    let user = flags.string("user");
+    let values = [
         ("cacert", flags.string("cacert")),
         ("cert", flags.string("cert")),
         ("key", flags.string("key")),

@@ -17,7 +17,7 @@ impl Report {
         for error in &status.errors {
             let kind = StatusError::of(error);
             // The verdict reports these for all members at once.
-            if kind.is_alarm() || kind == StatusError::NoLeader {
+            if kind.is_alarm() || matches!(kind, StatusError::NoLeader | StatusError::LostFiles) {
                 continue;
             }
             let problem = error.trim_start_matches("warning: ").trim_end().to_owned();
@@ -26,12 +26,6 @@ impl Report {
                     let remedy = "find the prefixes that use the most space";
                     self.add("status", None, problem, remedy).run("du");
                 }
-            } else if kind == StatusError::LostFiles {
-                let remedy = "put the files back; otherwise do not stop the member before you have saved its data";
-                let command = format!("--endpoints={} snapshot save rescue.db", examined.endpoint);
-                self.add("status", who, problem, remedy)
-                    .critical()
-                    .run(&command);
             } else if kind == StatusError::Disk {
                 self.add(
                     "status",

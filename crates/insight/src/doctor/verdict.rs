@@ -61,8 +61,27 @@ impl Report {
         }
     }
 
+    /// Adds a finding for each member whose open files have lost their paths. It comes first, because a restart would lose them.
+    fn check_files(&mut self, members: &[Examined]) {
+        for examined in members {
+            let mut errors = examined.status.iter().flat_map(|status| &status.errors);
+            let Some(error) = errors.find(|text| StatusError::of(text) == StatusError::LostFiles)
+            else {
+                continue;
+            };
+            // The verdict shows a problem without its member.
+            let problem = format!("{}: {error}", examined.label());
+            let remedy = "put the files back; otherwise do not stop the member before you have saved its data (see \"The files of a \
+                running member are gone\" in the manual)";
+            let command = format!("snapshot save rescue.db --endpoints {}", examined.endpoint);
+            let finding = self.add("files", Some(examined), problem, remedy);
+            finding.critical().run(&command);
+        }
+    }
+
     /// Finds out whether the cluster has a quorum, and adds the critical findings, the gravest first.
     pub(super) fn check_service(&mut self, members: &[Examined], now_s: f64) {
+        self.check_files(members);
         let leaderless = Vec::from_iter(members.iter().filter(|m| m.has_leader() == Some(false)));
         let voters = || members.iter().filter(|m| !m.member.is_learner);
         let may_have_leader = voters()

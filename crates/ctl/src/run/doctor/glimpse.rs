@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_client::{Settings, http_get_response};
 use quorate_insight::Metrics;
 use quorate_insight::doctor::Examined;
+use quorate_insight::status_error::LOST_FILES;
 use quorate_proto::etcdserverpb as pb;
 
 use super::responses::NoResponse;
@@ -48,6 +49,9 @@ pub(super) async fn glimpse(
         reason = "indexes are far below 2^53"
     )]
     let number = |name| metrics.value(name).unwrap_or(0.0) as i64;
+    let alarms = ["NOSPACE", "CORRUPT"].into_iter();
+    let alarms = alarms.filter(|alarm| health.contains(alarm));
+    let loss = is_set("quorate_server_files_lost").then_some(LOST_FILES);
     let status = pb::StatusResponse {
         header: Some(pb::ResponseHeader {
             member_id: id,
@@ -64,12 +68,7 @@ pub(super) async fn glimpse(
         },
         raft_index: number("etcd_server_proposals_committed_total").unsigned_abs(),
         raft_applied_index: number("etcd_server_proposals_applied_total").unsigned_abs(),
-        errors: Vec::from_iter(
-            ["NOSPACE", "CORRUPT"]
-                .into_iter()
-                .filter(|alarm| health.contains(alarm))
-                .map(str::to_owned),
-        ),
+        errors: alarms.chain(loss).map(str::to_owned).collect(),
         ..Default::default()
     };
     let member = pb::Member {

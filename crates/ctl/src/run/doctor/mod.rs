@@ -12,7 +12,7 @@ use super::Invocation;
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::metrics::local_url;
 use crate::print::Format;
-use crate::run::connection_flags::connection_flags;
+use crate::run::connection_flags::{connection_flags, flags_for_any_endpoint};
 use crate::terminal::{escape_line, print};
 
 pub(super) use self::survey::Survey;
@@ -28,7 +28,12 @@ pub(super) async fn doctor(mut invocation: Invocation) -> Outcome {
         finding.remedy = finding
             .remedy
             .replace("quoratectl ", &format!("quoratectl{words} "));
-        finding.command = finding.command.take().map(|command| command + &words);
+        if let Some(command) = &mut finding.command {
+            *command += &match command.contains(" --endpoints ") {
+                true => flags_for_any_endpoint(flags),
+                false => words.clone(),
+            };
+        }
     }
     let text = match printer.format {
         Format::Json => format!("{}\n", report.to_json()),

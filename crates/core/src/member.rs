@@ -400,7 +400,8 @@ impl Member {
     pub fn handle_tick(&mut self, now_ms: u64) {
         self.handle_time(now_ms);
         if self.is_suspended() {
-            return self.expire_callers();
+            self.expire_callers();
+            return self.flush_when_due();
         }
         self.fail_if_database_unreadable();
         self.judge_ignored_members();

@@ -7,7 +7,7 @@
 //! | a write | is refused |
 //! | a linearizable read, a lease renewal or a login | is served if the member is the only voter, and otherwise refused |
 //! | a Raft message | is dropped, so the member neither votes nor acknowledges |
-//! | a tick | only ends the requests that wait too long |
+//! | a tick | ends the requests that wait too long, and flushes, so that a copy of the open database is complete |
 //! | a message of a leader, after [`Member::leader_proof_ms`] | ends the member, because a quorum has the data without it |
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::{Message, MessageType};

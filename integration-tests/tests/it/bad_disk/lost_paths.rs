@@ -287,3 +287,23 @@ fn copy_up_of_an_overlay_is_no_loss() {
     drop(server);
     assert_stays_healthy(&setup, || {});
 }
+
+#[test]
+fn doctor_reports_lost_files_although_nobody_can_log_in() {
+    let mut site = Site::with_data(&["--bcrypt-cost=4"]);
+    for line in ["user add root:secret", "auth enable"] {
+        assert_has(&site.ctl(0, line), &["exit 0"]);
+    }
+    for n in ALL {
+        wait_until("the deletion", || {
+            fs::remove_dir_all(site.data_dir(n)).is_ok()
+        });
+    }
+    for n in ALL {
+        site.wait_logged(n, LOST);
+    }
+    assert_has(&site.ctl(0, "doctor"), &[REFUSED, "do not stop the member"]);
+    for n in ALL {
+        assert!(site.server(n).poll().unwrap().is_none());
+    }
+}

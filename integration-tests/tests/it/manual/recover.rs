@@ -47,6 +47,26 @@ fn member_that_lost_its_data_is_replaced() {
 }
 
 #[test]
+fn open_database_is_copied_after_all_directories_were_deleted() {
+    let _turn = share_machine();
+    let [copy] = section("The files of a running member are gone");
+    let mut site = Site::start(3);
+    let server = site.serve(1, &"quorate $FLAGS".into());
+    server.wait_ready().unwrap();
+    let pid = server.pid().to_string();
+    site.set("PID", &pid);
+    site.wait_for("OK", &"quoratectl put $KEY unflushed".into());
+    site.expect_value("unflushed");
+    site.wait_for("", &"rm -rf m1 m2 m3".into());
+    let restore =
+        "grep -q unflushed rescue.db && quoratectl snapshot restore rescue.db --skip-hash-check";
+    wait_until("a copy with the last write", || {
+        site.run(&copy);
+        site.try_run(&restore.into()).is_ok()
+    });
+}
+
+#[test]
 fn survivor_rebuilds_a_lost_quorum() {
     let _turn = share_machine();
     let [start, verify] = section("Quorum is lost");

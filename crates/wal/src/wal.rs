@@ -345,6 +345,12 @@ impl Wal {
         &self.dir
     }
 
+    /// Returns the paths of the segments before the open one.
+    #[doc(hidden)]
+    pub fn closed_segments(&self) -> impl Iterator<Item = &Path> {
+        self.closed.iter().map(|segment| segment.path.as_path())
+    }
+
     /// Returns the number of segments.
     #[must_use]
     pub fn segment_count(&self) -> usize {

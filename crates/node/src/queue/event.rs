@@ -67,7 +67,7 @@ pub(crate) enum Event {
     SnapshotInstalled(Box<Stores>),
     /// Batches of linearizable reads must start at least this many milliseconds apart.
     ReadInterval(u64),
-    /// A segment of the log is damaged.
+    /// A segment of the log is damaged or missing.
     LogDamaged,
     /// The reader of a feed has sent a command.
     FeedCommand,

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use cache_trimmer::EVENT_BYTES_MIN;
 use free_space::SpaceWatch;
-use lost_files::PathCheck;
+use lost_files::{FileWatch, PathCheck};
 use quorate_backend::FlushJob;
 use quorate_background::Throttle;
-use quorate_core::{Handles, LongWriteJob, MemberStatus, SnapshotToSave};
+use quorate_core::{Handles, LongWriteJob, SnapshotToSave};
 use quorate_disk::PinnedDisk;
 use quorate_mvcc::{CompactionJob, CompactionProgress};
 use quorate_snap::{Snapshot, SnapshotId, Snapshotter};
@@ -113,14 +113,16 @@ impl DiskThreads {
         }
         let space = SpaceWatch::new(disk, handles.clone());
         let space = options.extras.guards_disk.then_some(space);
-        let paths = options.path_check.clone();
-        let events = queue.clone();
-        let status = handles.view.clone();
-        threads.spawn(tasks::DISK_WATCH, move || {
-            watch_disks(&paths, space, &events, &status, &stop)
-        })?;
         let writer = WalWriter::new(wal, background_jobs.clone(), options.insight.clone());
         let (wal_handle, wal_commands, writer) = WalHandle::new(writer);
+        let files = FileWatch {
+            paths: options.path_check.clone(),
+            wal: writer.clone(),
+            status: handles.view.clone(),
+            queue: queue.clone(),
+            reported: None,
+        };
+        threads.spawn(tasks::DISK_WATCH, move || watch_disks(files, space, &stop))?;
         let events = queue.clone();
         threads.spawn(tasks::WAL, move || {
             run_wal_thread(&writer, &wal_commands, &events)
@@ -176,19 +178,9 @@ impl DiskThreads {
 }
 
 /// Checks the paths, and the free space if that is wanted, until the sender of `stop` is dropped.
-fn watch_disks(
-    paths: &PathCheck,
-    mut space: Option<SpaceWatch>,
-    queue: &Queue,
-    status: &MemberStatus,
-    stop: &Receiver<()>,
-) {
+fn watch_disks(mut files: FileWatch, mut space: Option<SpaceWatch>, stop: &Receiver<()>) {
     loop {
-        match (paths.find_loss(), status.suspension()) {
-            (Some(cause), None) => queue.push(Event::FilesLost(cause)),
-            (None, Some(_)) => queue.push(Event::FilesFound),
-            (Some(_), Some(_)) | (None, None) => {}
-        }
+        files.check();
         if let Some(space) = &mut space {
             space.check();
         }

@@ -2,6 +2,7 @@
 //!
 //! `Wal::append` writes the batches of `Actions::persist` and syncs them. Its `Synced` goes back to the raft loop, and
 //! `Member::handle_synced` tells raft that these entries are durable. Raft commits an entry once a majority has it.
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
@@ -65,6 +66,11 @@ impl WalWriter {
             prepared_at: Instant::now(),
             appended_bytes: 0,
         }
+    }
+
+    /// Returns the paths of the segments before the open one.
+    pub(crate) fn closed_segments(&self) -> Vec<PathBuf> {
+        self.wal.closed_segments().map(Path::to_owned).collect()
     }
 
     /// Writes and syncs the batches, and records how long that took.

@@ -307,3 +307,29 @@ fn doctor_reports_lost_files_although_nobody_can_log_in() {
         assert!(site.server(n).poll().unwrap().is_none());
     }
 }
+
+#[test]
+fn deleted_older_segment_does_not_prevent_a_restart() {
+    let setup = new_setup();
+    let mut server = setup.start().unwrap();
+    let wal_dir = setup.data_dir().join("member/wal");
+    let segments = || {
+        let paths = fs::read_dir(&wal_dir).unwrap();
+        let paths = paths.map(|entry| entry.unwrap().path());
+        Vec::from_iter(paths.filter(|path| path.extension().is_some_and(|kind| kind == "wal")))
+    };
+    while segments().len() < 2 {
+        assert!(fill_segments(&setup));
+    }
+    let before = segments();
+    fs::remove_file(before.iter().min().unwrap()).unwrap();
+    wait_for("a WAL segment was deleted", || server.log_since_start());
+    let newest = before.iter().max().unwrap();
+    wait_until("the snapshot", || {
+        segments().iter().any(|path| path > newest)
+    });
+    ok(&setup, "put k v");
+    server.kill().unwrap();
+    let _server = setup.start().unwrap();
+    assert_eq!(ok(&setup, "get k"), "k\nv\n");
+}

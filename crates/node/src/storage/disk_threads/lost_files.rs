@@ -1,12 +1,19 @@
-//! Finds out whether a restart would still find the open WAL and database.
+//! Finds out whether a restart would still find the WAL and the database.
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use quorate_core::backend_path;
+use parking_lot::Mutex;
+use quorate_core::{MemberStatus, backend_path};
 use quorate_disk::{Disk as _, PinnedDisk};
 use quorate_etcd_data::{Directories, Format};
 
 use crate::config::Config;
+use crate::queue::{Event, Queue};
+use crate::storage::wal_thread::WalWriter;
+
+/// Longest wait for the writer of the WAL. The other checks must go on while its disk hangs.
+const WRITER_WAIT: Duration = Duration::from_millis(100);
 
 /// Compares the open files of a member with their paths.
 #[derive(Clone, Debug)]
@@ -51,5 +58,50 @@ impl PathCheck {
         } else {
             Vec::new()
         }
+    }
+}
+
+/// Tells the raft loop when files are lost, and when they are back.
+pub(super) struct FileWatch {
+    pub(super) paths: PathCheck,
+    pub(super) wal: Arc<Mutex<WalWriter>>,
+    pub(super) status: Arc<MemberStatus>,
+    pub(super) queue: Queue,
+    /// The missing segment that was reported last.
+    pub(super) reported: Option<PathBuf>,
+}
+
+impl FileWatch {
+    pub(super) fn check(&mut self) {
+        match (self.paths.find_loss(), self.status.suspension()) {
+            (Some(cause), None) => self.queue.push(Event::FilesLost(cause)),
+            (Some(_), Some(_)) => {}
+            (None, Some(_)) => self.queue.push(Event::FilesFound),
+            (None, None) => self.check_closed_segments(),
+        }
+    }
+
+    /// Reacts to a deleted segment as to a damaged one: after a snapshot, no start needs it.
+    fn check_closed_segments(&mut self) {
+        let Some(missing) = self.find_missing_segment() else {
+            return;
+        };
+        if self.reported.as_ref() != Some(&missing) {
+            tracing::error!(
+                path = %missing.display(),
+                "a WAL segment was deleted; saving a Raft snapshot, so that a restart does not need it"
+            );
+            self.queue.push(Event::LogDamaged);
+            self.reported = Some(missing);
+        }
+    }
+
+    /// Returns the newest closed segment that is missing.
+    fn find_missing_segment(&self) -> Option<PathBuf> {
+        let closed = || Some(self.wal.try_lock_for(WRITER_WAIT)?.closed_segments());
+        let is_missing = |path: &PathBuf| matches!(self.paths.disk.exists(path), Ok(false));
+        let missing = closed()?.into_iter().rfind(is_missing)?;
+        // The WAL may have released it meanwhile.
+        closed()?.contains(&missing).then_some(missing)
     }
 }

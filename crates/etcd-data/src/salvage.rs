@@ -199,11 +199,15 @@ fn recover(
     is_forced: bool,
     last: impl FnOnce(&SalvagedLog) -> u64,
 ) -> Result<(Backend, Salvaged), Error> {
-    use quorate_backend::Error::{Corrupt, ForeignFile};
+    use quorate_backend::Error::{Corrupt, ForeignFile, Io};
     let unreadable = |source| Error::NotSalvageable(Box::new(source));
+    let is_damage = |error: &quorate_backend::Error| match error {
+        Io { source, .. } => quorate_disk::is_unreadable(source),
+        _ => matches!(error, Corrupt { .. } | ForeignFile { .. }),
+    };
     let mut scanner = match Scanner::open(&**disk, path) {
-        opened @ (Ok(_) | Err(Corrupt { .. } | ForeignFile { .. })) => opened,
-        Err(error) => return Err(unreadable(error)),
+        Err(error) if !is_damage(&error) => return Err(unreadable(error)),
+        opened => opened,
     };
     let log = read_log(&**disk, dirs, scanner.as_ref().ok())?;
     let failed = |error| io_error("apply the WAL to", new)(io::Error::other(error));

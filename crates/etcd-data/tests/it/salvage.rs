@@ -377,3 +377,15 @@ fn wal_that_ends_before_the_database_restores_the_keys_that_it_has() {
     }
     assert!(repaired >= 10, "{repaired}");
 }
+
+#[test]
+fn unreadable_header_costs_nothing_while_the_first_segment_exists() {
+    let member = Member::crashed(true);
+    for salvage in [to_snapshot, in_place] {
+        let disk = member.damaged((&database(), 0), Damage::FlippedBit);
+        disk.make_sector_unreadable(&database(), 0).unwrap();
+        let (salvaged, found) = salvage(&disk).unwrap();
+        assert!(salvaged.is_rebuilt);
+        assert_eq!(found, (member.keys(), member.revision()));
+    }
+}

@@ -237,11 +237,11 @@ pub use history::{Branch, History, HistorySummary, Moment, Origin, Relation};
 pub use ids::{cluster_id, member_id};
 pub use image::{
     BACKEND_FILE, BatchPipeline, BboltEncoder, BboltSizer, BulkLoad, ImageError, Import,
-    IncomingImage, InitialMember, ROWS_SUFFIX, RestoreConfig, Restored, RowDecoder, RowEncoder,
-    RowSnapshotInfo, Sequential, SnapshotInfo, backend_path, check_image, has_new_history,
-    image_file, import_image, import_image_through, install_image, install_image_with,
-    install_rows, is_received_file, mark_new_history, new_history_path, rename_received,
-    rename_received_for_removal, restore_backup, rows_file, unmark_new_history,
+    IncomingImage, InitialMember, RESTORING, ROWS_SUFFIX, RestoreConfig, Restored, RowDecoder,
+    RowEncoder, RowSnapshotInfo, Sequential, SnapshotInfo, backend_path, check_image,
+    has_new_history, image_file, import_image, import_image_through, install_image,
+    install_image_with, install_rows, is_received_file, mark_new_history, new_history_path,
+    rename_received, rename_received_for_removal, restore_backup, rows_file, unmark_new_history,
 };
 #[doc(hidden)]
 pub use image::{bump_revision, import_copy};

@@ -26,8 +26,8 @@ pub use received::{
     install_rows, is_received_file, rename_received, rename_received_for_removal, rows_file,
 };
 pub use restore::{
-    BACKEND_FILE, InitialMember, RestoreConfig, Restored, backend_path, bump_revision, import_copy,
-    restore_backup,
+    BACKEND_FILE, InitialMember, RESTORING, RestoreConfig, Restored, backend_path, bump_revision,
+    import_copy, restore_backup,
 };
 pub use row_format::{RowDecoder, RowEncoder, RowSnapshotInfo};
 

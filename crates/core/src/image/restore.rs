@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_backend::{Applied, Backend, Revision, Table};
-use quorate_disk::{CopyOnWriteDisk, Disk, create_dir_durable, is_volume_metadata};
+use quorate_disk::{CopyOnWriteDisk, Disk, OpenMode, create_dir_durable, is_volume_metadata};
 use quorate_proto::{ClusterId, MemberId, Version, leasepb, raftpb};
 use quorate_snap::{HashStatus, ImageReader, Snapshot, SnapshotId, Snapshotter};
 use quorate_wal::{Batch, HardState, SnapshotMark, Wal};
@@ -24,6 +24,9 @@ use crate::{CONF_STATE_KEY, COPY_VERSION_MAX, ClusterMember, cluster_id, member_
 
 /// Name by which the database in `member/snap` is opened. The server makes it a symbolic link to `db`.
 pub const BACKEND_FILE: &str = "quorate.db";
+/// Name in the data directory that exists while a restore is under way.
+#[doc(hidden)]
+pub const RESTORING: &str = "restoring";
 /// File name of the database while it is written.
 const UNFINISHED_FILE: &str = "quorate.db.restore";
 /// Term of the entries that create a cluster. Source: etcd v3.7.1 etcdutl/snapshot/v3_snapshot.go `saveWALAndSnap`.
@@ -84,8 +87,8 @@ pub struct Restored {
 ///
 /// # Errors
 /// See [`ImageError`]. [`ImageError::Io`], [`ImageError::Backend`] and [`ImageError::Wal`] may leave an unfinished
-/// directory. No member starts on it: the database gets its final name only when it is complete, and the log is created
-/// last.
+/// directory. No member starts on it: a file marks the restore from its first step, the database gets its final name only
+/// when it is complete, and the log is created last.
 ///
 /// # Durability
 /// The whole directory is durable when this function returns, if the parents of `data_dir` and `wal_dir` are.
@@ -100,9 +103,17 @@ pub fn restore_backup(
         None => None,
         Some(bump) => Some(raise_revision(info.revision, bump)?),
     };
+    let marker = restore.data_dir.join(RESTORING);
+    make_directory(&**disk, &restore.data_dir)?;
+    // The creation of `member` makes this name durable.
+    let created = disk.open(&marker, OpenMode::Create);
+    created.map_err(io_error_at(&marker))?;
     write_backend(disk, restore, &*backup, &initial_cluster, newest)?;
     mark_new_history(&**disk, &restore.data_dir).map_err(io_error_at(&restore.data_dir))?;
     write_snapshot_and_wal(disk, restore, &initial_cluster)?;
+    disk.remove_file(&marker).map_err(io_error_at(&marker))?;
+    let synced = disk.sync_dir(&restore.data_dir);
+    synced.map_err(io_error_at(&restore.data_dir))?;
     Ok(Restored {
         member_id: initial_cluster.member_id,
         cluster_id: initial_cluster.cluster_id,

@@ -34,8 +34,8 @@ pub use self::notes::{Forced, store_history, store_loss, store_sources};
 pub use self::repairs::{Fault, Repairs};
 pub use self::set_aside::{Note, OldFiles, REPLACED_FILE};
 
-/// Directory of the temporary files of a restore, in the data directory.
-pub(crate) const RESTORING_DIR: &str = "restoring";
+/// Directory of the temporary files of a restore, in the data directory. `snapshot restore` marks its work with a file of this name.
+pub(crate) const RESTORING_DIR: &str = quorate_core::RESTORING;
 
 /// Names that only an interrupted restore, salvage or rejoin leaves in an otherwise empty data directory.
 const UNFINISHED: [&str; 5] = [
@@ -192,7 +192,7 @@ impl DataDir {
         } else if quorate_etcd_data::needs_take_over(disk, &etcd_files::directories(&self.options))
         {
             Content::Etcd
-        } else if has_log && !has_database && exists(&self.disk, &restored)? {
+        } else if has_log && !has_database && self.disk.exists(&restored).unwrap_or(false) {
             Content::Restoring
         } else if has_log || has_database {
             let has_lost = exists(&self.disk, &self.member_dir().join(notes::LOST))?;

@@ -182,6 +182,8 @@ impl StartMachine {
         }
         // Nothing locks an empty directory, and a volume may be mounted there.
         self.is_current &= self.facts.content != Content::Empty;
+        // Space may be freed meanwhile.
+        self.is_current &= self.facts.has_room;
         Step::Poll
     }
 

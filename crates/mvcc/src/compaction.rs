@@ -63,7 +63,8 @@ pub enum CompactionProgress {
     More,
     /// The job must wait for the flush of the batch that requested it, or for a reader. Try again later.
     Blocked,
-    /// The job has finished, and that is durable. In a file with a damaged page of rows, it has left rows for a later job.
+    /// The job has finished, and that is durable. In a file with a damaged page of rows, it has left rows for a later job. So has
+    /// a job that had to wait after its store was dropped.
     Done(CompactionSummary),
 }
 
@@ -146,16 +147,15 @@ impl CompactionJob {
     pub fn step(&mut self) -> Result<CompactionProgress, Error> {
         match &mut self.state {
             State::Waiting { request } if request.is_dropped() => return Err(Error::Poisoned),
-            State::Waiting { .. } => return Ok(self.wait()),
+            State::Waiting { .. } => match self.wait() {
+                // Without its writer, such as after a snapshot has replaced it, nobody publishes or flushes the store.
+                CompactionProgress::Blocked if self.shared.is_closed.load(Ordering::Relaxed) => {
+                    self.give_up();
+                }
+                progress => return Ok(progress),
+            },
             State::Index { .. } => self.compact_index(),
-            // The stored marks still ask for this compaction, and the next one deletes its rows too.
-            State::Rows { .. } if self.shared.backend.damaged_page().is_some() => {
-                self.state = State::Ended(CompactionSummary {
-                    revision: self.revision,
-                    deleted_rows: self.deleted_rows,
-                    hash: None,
-                });
-            }
+            State::Rows { .. } if self.shared.backend.damaged_page().is_some() => self.give_up(),
             State::Rows { .. } => self.compact_rows()?,
             State::Relocating { hash, job } => {
                 let hash = *hash;
@@ -206,6 +206,15 @@ impl CompactionJob {
             kept: Vec::new(),
         };
         CompactionProgress::More
+    }
+
+    /// Ends the job early. The stored marks still ask for this compaction, and the next one deletes its rows too.
+    fn give_up(&mut self) {
+        self.state = State::Ended(CompactionSummary {
+            revision: self.revision,
+            deleted_rows: self.deleted_rows,
+            hash: None,
+        });
     }
 
     /// Compacts the next part of the key index. After the last part, moves on to the rows of the backend.

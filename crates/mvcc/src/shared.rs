@@ -237,6 +237,18 @@ mod tests {
     }
 
     #[test]
+    fn compaction_of_a_dropped_store_does_not_wait_for_a_flush() {
+        let mut busy = BusyStore::new();
+        let mut job = busy.apply(|store, txn| store.compact(txn, 5)).unwrap();
+        assert_eq!(job.run().unwrap(), CompactionProgress::Blocked);
+        drop(busy);
+        let CompactionProgress::Done(summary) = job.run().unwrap() else {
+            panic!("the job still waits");
+        };
+        assert_eq!((summary.deleted_rows, summary.hash), (0, None));
+    }
+
+    #[test]
     fn pinned_read_blocks_compaction_and_finds_all_revisions() {
         let busy = RefCell::new(BusyStore::new());
         let shared = busy.borrow().store.reader().shared;

@@ -160,3 +160,11 @@ fn repair_is_not_refused_for_space_that_was_freed_meanwhile() {
     assert_eq!(report.ended, RunResult::Clean);
     assert!(report.coverage.count("member was repaired") > 0);
 }
+
+/// A snapshot replaces the stores while a resumed compaction waits for their first flush.
+#[test]
+fn compaction_of_replaced_stores_ends() {
+    let report = run_seed(3_000_914_003_542, &ShrinkOptions::default(), Trace::Off);
+    assert_eq!(report.ended, RunResult::Clean);
+    assert!(report.coverage.count("compaction ended") > 0);
+}

@@ -148,7 +148,7 @@ impl Step<'_> {
         (change.id() == 0).then(|| change.r#type())
     }
 
-    /// Returns true if the entry has nothing that a client would miss.
+    /// Returns true if the entry has nothing that a client would miss. A compaction adds no data, and members propose it on their own.
     pub(crate) fn is_blank(&self) -> bool {
         let is_internal = |content| match content {
             Content::Request(request) => matches!(
@@ -157,6 +157,7 @@ impl Step<'_> {
                     | Request::ClusterVersionSet(_)
                     | Request::Alarm(_)
                     | Request::AuthStatus(_)
+                    | Request::Compaction(_)
             ),
             Content::NoOp => true,
             Content::Unknown => false,

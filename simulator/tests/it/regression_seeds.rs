@@ -168,3 +168,11 @@ fn compaction_of_replaced_stores_ends() {
     assert_eq!(report.ended, RunResult::Clean);
     assert!(report.coverage.count("compaction ended") > 0);
 }
+
+/// The first member of a grown cluster loses its disk, bootstraps alone, and compacts before it meets the others.
+#[test]
+fn automatic_compaction_does_not_keep_a_second_cluster_alive() {
+    let report = run_seed(3_000_915_000_128, &ShrinkOptions::default(), Trace::Off);
+    assert_eq!(report.ended, RunResult::Clean);
+    assert!(report.coverage.count("second cluster was created") > 0);
+}

@@ -42,15 +42,17 @@ pub(super) fn sync_names_and_notes(disk: &dyn Disk, options: &Options) -> Result
     Ok(())
 }
 
-/// Syncs a file, unless it cannot be opened. A start then does not read it either.
+/// Syncs a file, unless it is missing or belongs to another user. A start then has not read it either.
 fn sync_file(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
     match disk.open(path, OpenMode::Read) {
         Ok(file) => file.sync_all().map_err(disk_error("sync", path)),
-        Err(_) => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) if is_out_of_reach(&error) => Ok(()),
+        Err(error) => Err(disk_error("open", path)(error)),
     }
 }
 
-/// Returns true if a directory is not one that this process can have changed.
+/// Returns true if a file or directory is not one that this process can have changed.
 fn is_out_of_reach(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -60,7 +62,7 @@ fn is_out_of_reach(error: &io::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use quorate_disk::{CrashPolicy, SimDisk};
+    use quorate_disk::{CrashPolicy, Fault, OperationKind, SimDisk};
 
     use super::*;
     use crate::config::{Loaded, MemoryBudgets, load};
@@ -85,6 +87,8 @@ mod tests {
             let file = disk.open(path, OpenMode::Create).unwrap();
             file.write_all_at(b"text", 0).unwrap();
         }
+        disk.inject_next(OperationKind::Open, Fault::Fail);
+        sync_names_and_notes(&disk, &options).unwrap_err();
         sync_names_and_notes(&disk, &options).unwrap();
         let after = disk.crash(&CrashPolicy::KeepNone);
         assert!(after.exists(&options.wal_dir()).unwrap());

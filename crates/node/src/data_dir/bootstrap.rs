@@ -59,11 +59,18 @@ impl Options {
         self.wal_dir.clone().unwrap_or_else(usual)
     }
 
+    pub(crate) fn snap_dir(&self) -> PathBuf {
+        self.data_dir.join("member/snap")
+    }
+
     /// Returns the member's directories, each after those that contain it.
     pub(crate) fn dirs(&self) -> [PathBuf; 4] {
-        let member_dir = self.data_dir.join("member");
-        let snap_dir = member_dir.join("snap");
-        [self.data_dir.clone(), member_dir, snap_dir, self.wal_dir()]
+        [
+            self.data_dir.clone(),
+            self.data_dir.join("member"),
+            self.snap_dir(),
+            self.wal_dir(),
+        ]
     }
 }
 
@@ -119,7 +126,7 @@ pub(crate) fn open_with_lock(
     lock: Option<Box<dyn File>>,
     may_shrink: bool,
 ) -> Result<Opened, Error> {
-    let snap_dir = options.data_dir.join("member/snap");
+    let snap_dir = options.snap_dir();
     let wal_dir = options.wal_dir();
     if etcd_files::needs_conversion(disk, options)? {
         return Err(Error::Etcd(options.data_dir.clone()));

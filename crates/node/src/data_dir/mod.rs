@@ -283,6 +283,6 @@ impl DataDir {
     }
 
     pub(crate) fn snap_dir(&self) -> PathBuf {
-        self.member_dir().join("snap")
+        self.options.snap_dir()
     }
 }

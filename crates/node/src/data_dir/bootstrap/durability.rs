@@ -17,7 +17,7 @@ pub(super) fn sync_names_and_notes(disk: &dyn Disk, options: &Options) -> Result
     for path in notes.iter().chain([&new_history_path(&options.data_dir)]) {
         sync_file(disk, path)?;
     }
-    let snap_dir = options.data_dir.join("member/snap");
+    let snap_dir = options.snap_dir();
     let names = disk.read_dir(&snap_dir);
     for name in names.map_err(disk_error("list", &snap_dir))? {
         let path = snap_dir.join(name);

@@ -56,6 +56,7 @@ mod error_hints;
 mod location;
 mod mapped;
 mod no_sync;
+mod open_misses;
 mod pinned;
 mod read_ahead;
 mod real;

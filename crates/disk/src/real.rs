@@ -2,6 +2,7 @@
 
 use crate::error_hints::{explain, explain_lock, explain_write};
 use crate::location::{Location, with_direct_io};
+use crate::open_misses::OpenMisses;
 use crate::{Disk, File, FreeSpace, Mapped, OpenMode, system};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
@@ -21,7 +22,7 @@ pub struct RealDisk;
 
 /// An open file. A [`PinnedDisk`](crate::PinnedDisk) has a weak reference to it.
 #[derive(Debug)]
-pub(crate) struct RealFile(pub(crate) Arc<std::fs::File>);
+pub(crate) struct RealFile(pub(crate) Arc<std::fs::File>, OpenMisses);
 
 impl Drop for RealFile {
     /// Releases the lock, if there is one. Closing is not enough while another thread starts a program: until that runs, the new
@@ -33,7 +34,7 @@ impl Drop for RealFile {
 
 impl RealFile {
     pub(crate) fn new(file: std::fs::File) -> RealFile {
-        RealFile(Arc::new(file))
+        RealFile(Arc::new(file), OpenMisses::default())
     }
 
     /// Handles the `result` of `fallocate`. A lack of space or an I/O error is returned; after any other failure the
@@ -153,7 +154,25 @@ impl File for RealFile {
     }
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.0.read_at(buf, offset)
+        let result = self.0.read_at(buf, offset);
+        self.1.count_ordinary_read();
+        result
+    }
+
+    fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        // If the cause is not the cache, the caller's ordinary read reports it.
+        let is_read = || system::read_without_wait(&self.0, buf, offset).ok() == Some(buf.len());
+        match self.1.try_read(is_read) {
+            true => Ok(()),
+            false => Err(io::ErrorKind::WouldBlock.into()),
+        }
+    }
+
+    fn will_need(&self, offset: u64, len: u64) {
+        // A length of 0 would mean the rest of the file.
+        if len > 0 {
+            let _ = system::will_need(&self.0, offset..offset.saturating_add(len));
+        }
     }
 
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
@@ -254,6 +273,19 @@ mod tests {
         assert_eq!(&start, b"kept\0");
         let full = file.extend_if_not_reserved(9000, Err(Errno::NOSPC));
         assert_eq!(full.unwrap_err().kind(), io::ErrorKind::StorageFull);
+    }
+
+    #[test]
+    fn cached_read_fills_the_whole_buffer_or_would_block() {
+        let file = RealFile::new(tempfile::tempfile().unwrap());
+        file.write_all_at(b"cached", 0).unwrap();
+        let mut bytes = [0; 4];
+        // Not all file systems have such reads.
+        let is_supported = system::read_without_wait(&file.0, &mut bytes, 0).is_ok();
+        assert_eq!(file.read_cached_at(&mut bytes, 2).is_ok(), is_supported);
+        assert_eq!(&bytes == b"ched", is_supported);
+        let past_the_end = file.read_cached_at(&mut bytes, 3).unwrap_err();
+        assert_eq!(past_the_end.kind(), io::ErrorKind::WouldBlock);
     }
 
     #[test]

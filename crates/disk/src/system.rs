@@ -16,6 +16,7 @@ mod linux {
         Advice, FallocateFlags, OFlags, SeekFrom, fadvise, fallocate, fcntl_getfl, fcntl_setfl,
         seek,
     };
+    use rustix::io::{ReadWriteFlags, preadv2};
 
     /// Flag of a handle that only stands for a name, and needs no permission to read.
     pub(crate) const HANDLE_ONLY: OFlags = OFlags::PATH;
@@ -65,6 +66,16 @@ mod linux {
         Ok(fadvise(file, bytes.start, len, Advice::WillNeed)?)
     }
 
+    /// Reads as many bytes as the page cache has from `offset` on. Fails if it has none, and on some file systems, such as overlayfs.
+    pub(crate) fn read_without_wait(file: &File, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        // To the system, this offset means the handle's own position.
+        if offset == u64::MAX {
+            return Ok(0);
+        }
+        let bufs = &mut [io::IoSliceMut::new(buf)];
+        Ok(preadv2(file, bufs, offset, ReadWriteFlags::NOWAIT)?)
+    }
+
     /// Reads all pages of a map. Fails where an access would cause `SIGBUS`.
     pub(crate) fn populate(map: &memmap2::Mmap) -> io::Result<()> {
         map.advise(memmap2::Advice::PopulateRead)
@@ -102,6 +113,10 @@ mod fallback {
     }
 
     pub(crate) fn will_need(_: &File, _: Range<u64>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn read_without_wait(_: &File, _: &mut [u8], _: u64) -> io::Result<usize> {
         Err(io::ErrorKind::Unsupported.into())
     }
 

@@ -217,6 +217,19 @@ pub trait File: Send + Sync {
     /// Any I/O error.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
 
+    /// Fills the buffer from an offset on, if the page cache has all of these bytes. Never waits for the disk.
+    ///
+    /// # Errors
+    /// `WouldBlock` if the bytes are not cached, or the file system cannot tell. The default always returns that.
+    #[doc(hidden)]
+    fn read_cached_at(&self, _buf: &mut [u8], _offset: u64) -> io::Result<()> {
+        Err(io::ErrorKind::WouldBlock.into())
+    }
+
+    /// Begins to read `len` bytes at an offset into the page cache, and returns without waiting for them. It is only a hint.
+    #[doc(hidden)]
+    fn will_need(&self, _offset: u64, _len: u64) {}
+
     /// Writes all bytes at an offset.
     ///
     /// # Errors

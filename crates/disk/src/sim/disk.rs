@@ -37,6 +37,12 @@ impl SimDisk {
         }
     }
 
+    /// Empties the page cache, so that [`File::read_cached_at`] fails until the bytes are read again.
+    #[doc(hidden)]
+    pub fn drop_page_cache(&self) {
+        self.state.lock().tree.drop_page_cache();
+    }
+
     /// Blocks every operation until the result is dropped.
     #[doc(hidden)]
     #[must_use]
@@ -336,10 +342,10 @@ impl File for SimFile {
         let state = &mut *guard;
         let fault = state.begin(OperationKind::Read, &self.path)?;
         let content = &state.tree.file(self.id)?.content;
-        let offset = usize::try_from(offset).unwrap_or(usize::MAX);
-        let from = content.bytes().get(offset..).unwrap_or_default();
+        let start = usize::try_from(offset).unwrap_or(usize::MAX);
+        let from = content.bytes().get(start..).unwrap_or_default();
         let mut count = from.len().min(buf.len());
-        if content.is_unreadable(offset, offset.saturating_add(count)) {
+        if content.is_unreadable(start, start.saturating_add(count)) {
             state.record_fault_event(FaultEvent::Unreadable);
             return Err(io_error());
         }
@@ -350,7 +356,23 @@ impl File for SimFile {
         if fault == Some(Fault::FlipBit) {
             flip_bit(&mut buf[..count], &mut state.random);
         }
+        let content = &mut state.tree.file_mut(self.id)?.content;
+        content.cache(start, start.saturating_add(count));
         Ok(count)
+    }
+
+    fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        let start = memory_position(offset)?;
+        let end = start.saturating_add(buf.len());
+        // It does not wait for a disk that hangs.
+        let is_cached = self.state.try_lock().is_some_and(|state| {
+            let file = state.tree.file(self.id);
+            file.is_ok_and(|file| file.content.is_cached(start, end))
+        });
+        if is_cached && self.read_at(buf, offset).ok() == Some(buf.len()) {
+            return Ok(());
+        }
+        Err(io::ErrorKind::WouldBlock.into())
     }
 
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {

@@ -54,6 +54,8 @@ pub(super) struct Content {
     reserved: Vec<bool>,
     /// Sectors that cannot be read until they are written again.
     unreadable: BTreeSet<usize>,
+    /// True for each sector that was read since it was last written. Only these count as cached, so that tests meet both cases.
+    cached: Vec<bool>,
 }
 
 impl Content {
@@ -82,6 +84,25 @@ impl Content {
     pub(super) fn with_unreadable_sectors_of(mut self, before: &Content) -> Content {
         self.unreadable.clone_from(&before.unreadable);
         self
+    }
+
+    /// Notes that a range of bytes was read.
+    pub(super) fn cache(&mut self, from: usize, to: usize) {
+        let sectors = sectors_of(from, to.min(self.len()));
+        if !sectors.is_empty() {
+            self.cached
+                .resize(self.cached.len().max(sectors.end), false);
+            self.cached[sectors].fill(true);
+        }
+    }
+
+    pub(super) fn is_cached(&self, from: usize, to: usize) -> bool {
+        let sectors = self.cached.get(sectors_of(from, to));
+        sectors.is_some_and(|sectors| !sectors.contains(&false))
+    }
+
+    pub(super) fn drop_page_cache(&mut self) {
+        self.cached.clear();
     }
 
     pub(super) fn bytes(&self) -> &[u8] {
@@ -120,6 +141,9 @@ impl Content {
         for sector in sectors_of(offset, end) {
             self.save_version(sector);
             self.unreadable.remove(&sector);
+            if let Some(is_cached) = self.cached.get_mut(sector) {
+                *is_cached = false;
+            }
         }
         self.mark_reserved(offset, end);
         if end > self.current.len() {

@@ -240,6 +240,14 @@ impl Tree {
         })
     }
 
+    pub(super) fn drop_page_cache(&mut self) {
+        for node in self.nodes.values_mut() {
+            if let Node::File(file) = node {
+                file.content.drop_page_cache();
+            }
+        }
+    }
+
     /// Returns the tree after all file handles were closed. Names, content and their durability stay the same.
     pub(super) fn with_closed_files(&self) -> Tree {
         let mut tree = self.clone();

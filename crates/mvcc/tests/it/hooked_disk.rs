@@ -61,6 +61,12 @@ impl File for HookedFile {
         self.0.read_at(buf, offset)
     }
 
+    fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> Result<()> {
+        self.0.read_cached_at(buf, offset)?;
+        self.2.fetch_add(buf.len(), Relaxed);
+        Ok(())
+    }
+
     fn len(&self) -> Result<u64> {
         self.0.len()
     }

@@ -180,6 +180,8 @@ impl File for ReserveFile {
         is_removed() -> io::Result<bool>;
         has_other_handles() -> io::Result<bool>;
         read_at(buf: &mut [u8], offset: u64) -> io::Result<usize>;
+        read_cached_at(buf: &mut [u8], offset: u64) -> io::Result<()>;
+        will_need(offset: u64, len: u64) -> ();
         block_bytes() -> u64;
         sync_data() -> io::Result<()>;
         sync_all() -> io::Result<()>;

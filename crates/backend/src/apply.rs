@@ -135,7 +135,7 @@ impl ApplyTxn {
         }
     }
 
-    /// Returns the record of a revision if this transaction, a memtable or the cache has it. Never reads the file.
+    /// Returns the record of a revision if this transaction, a memtable or the caches have it. Never waits for the disk.
     #[doc(hidden)]
     #[must_use]
     pub fn value_in_memory(&self, rev: Revision) -> Option<Bytes> {

@@ -12,7 +12,6 @@ use crate::redb_file::{Opened, RedbFile, Snapshot};
 use crate::revision::{Revision, RevisionRow};
 use crate::state::{Applied, StateRow};
 use crate::table::Table;
-use crate::value_cache::ValueCache;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use quorate_disk::Disk;
@@ -60,7 +59,6 @@ pub(crate) struct Shared {
     writer: Mutex<FileWriter>,
     /// True while the file's path belongs to this backend. Held only while a copy replaces the file.
     owns_path: Mutex<bool>,
-    cache: ValueCache,
     /// Lower bound of `main` of all revisions that are not flushed yet.
     pending_main_min: AtomicI64,
     apply_open: AtomicBool,
@@ -126,7 +124,6 @@ impl Backend {
                     changed_rows: None,
                 }),
                 owns_path: Mutex::new(true),
-                cache: ValueCache::new(options.value_cache_bytes),
                 pending_main_min: AtomicI64::new(NOTHING_PENDING),
                 apply_open: AtomicBool::new(false),
                 flush_open: AtomicBool::new(false),

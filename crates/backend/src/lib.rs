@@ -83,6 +83,9 @@
 //! records, except from [`ReadTxn::visit_heads`], which reads no chunk. A chunk is deleted together with its last value, in the
 //! same transaction. A compaction of `quorate_mvcc` also moves the surviving values out of sparse chunks.
 //!
+//! [`Backend::value`] reads only the pages that hold a large value, and leaves it to the system to cache them. The backend itself
+//! caches the way to a value, small rows, and the large values that are read repeatedly.
+//!
 //! Files of format version 1 have no chunks. They are read and written in that format until a defragmentation copies them.
 //!
 //! # Bulk load of a new file
@@ -144,12 +147,11 @@ mod last_change;
 mod maintenance;
 mod read;
 
-mod block;
 mod checksum;
 mod memtable;
+mod node_cache;
 mod size_accounting;
 mod state;
-mod value_cache;
 
 mod chunk_usage;
 mod damage;

@@ -26,6 +26,17 @@ pub(crate) struct MaintenanceWork {
 }
 
 impl MaintenanceWork {
+    /// Returns the revisions whose rows it deletes or writes.
+    pub(crate) fn changed_revisions(&self) -> impl Iterator<Item = Revision> {
+        let written = self.writes_of(Table::Key);
+        let written = written.filter_map(|(key, _)| Revision::from_table_key(key));
+        self.deleted
+            .iter()
+            .copied()
+            .chain(written)
+            .map(|(revision, _)| revision)
+    }
+
     /// Returns the writes to one table in key order; a value of `None` is a deletion.
     pub(crate) fn writes_of(&self, table: Table) -> impl Iterator<Item = (&Bytes, Option<&Bytes>)> {
         self.writes

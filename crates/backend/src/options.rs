@@ -31,7 +31,8 @@ pub struct Options {
     pub identity: Option<Identity>,
     /// Memory for pages of the file, in bytes. Up to half of it holds pages that a flush is about to write.
     pub page_cache_bytes: usize,
-    /// Memory for values that were read from the file, in bytes. 0 disables this cache.
+    /// Memory for values that were read from the file, and for the way to them, in bytes. 0 disables this cache. It takes a large
+    /// value only at its second read.
     pub value_cache_bytes: u64,
 }
 

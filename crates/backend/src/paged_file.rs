@@ -25,10 +25,11 @@
 //! | a shorter length | the superblock that allows it is synced before |
 
 use crate::checksum::crc32c_append;
-use crate::damage::{Damage, DamageKind, Extent, PageDamage, REMEDY};
+use crate::damage::{Damage, REMEDY};
 use crate::error::Error;
 use crate::superblock::{Decoded, FORMAT_VERSION, SUPERBLOCK_BYTES, Superblock, is_bbolt};
 use crate::thresholds::Thresholds;
+use crate::tree::Commit;
 use crate::{Identity, Options};
 use parking_lot::{Mutex, RwLock};
 use quorate_disk::{Disk, File, OpenMode, read_exact_at};
@@ -41,10 +42,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 mod discard;
 mod raw;
+mod read;
 mod scrub;
 mod unverified;
 
 pub(crate) use raw::{Condition, RawFile, RawNode};
+pub(crate) use read::ReadMode;
 pub use scrub::ScrubStep;
 use unverified::UnverifiedNodes;
 pub(crate) use unverified::stale_node;
@@ -280,7 +283,7 @@ impl PagedFile {
                 return self.write_header(offset, data);
             }
             self.unverified.overwrite(offset, data.len());
-            for (first, span) in split_by_group(offset, data.len())? {
+            for (first, span) in split_by_group(offset, data.len()) {
                 self.write_pages(first, &data[span])?;
             }
             Ok(())
@@ -296,42 +299,9 @@ impl PagedFile {
         write().inspect_err(|error| self.fail(error))
     }
 
-    /// Reads whole pages or a part of redb's header. A wrong checksum is an error that carries a [`PageDamage`].
-    pub(crate) fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.check_range(offset, out.len())?;
-        if is_header(offset, out.len()) {
-            return self.read_header(offset, out);
-        }
-        for (first, span) in split_by_group(offset, out.len())? {
-            self.read_pages(first, &mut out[span])?;
-        }
-        let verified = self.unverified.verify(offset, out);
-        verified.map_err(|damage| io::Error::new(io::ErrorKind::InvalidData, damage))
-    }
-
-    /// Repeats a read that has ended with an I/O error, and forgets that error unless it comes again. This does not involve redb,
-    /// which would have to be opened again after a failure. Whoever needs the pages next verifies them.
-    pub(crate) fn read_again(&self, extent: Extent) -> io::Result<()> {
-        // The file may have become shorter.
-        if self.check_range(extent.offset, extent.len).is_ok() {
-            let mut bytes = vec![0; extent.len];
-            for (first, span) in split_by_group(extent.offset, extent.len)? {
-                self.read_unverified(first, &mut bytes[span])?;
-            }
-        }
-        self.damage.remove_unreadable(extent);
-        Ok(())
-    }
-
-    /// Reads redb's header from its copy in the superblock. Bytes after its end are zero.
-    fn read_header(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let superblock = self.superblock.lock();
-        let header = &superblock.block.redb_header;
-        let start = to_usize(offset)?;
-        for (at, byte) in out.iter_mut().enumerate() {
-            *byte = header.get(start + at).copied().unwrap_or(0);
-        }
-        Ok(())
+    /// Returns the last commit. No write may be in progress.
+    pub(crate) fn commit(&self) -> Commit {
+        Commit::decode(&self.superblock.lock().block.redb_header).unwrap_or_default()
     }
 
     fn write_header(&self, offset: u64, data: &[u8]) -> io::Result<()> {
@@ -368,76 +338,13 @@ impl PagedFile {
         Ok(())
     }
 
-    /// Loads the checksums of a group if they are not in memory.
-    fn load_group(&self, group: u64) -> io::Result<()> {
-        let slot = to_usize(group)?;
-        match self.groups.read().get(slot) {
-            None => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Some(Some(_)) => return Ok(()),
-            Some(None) => {}
-        }
-        let mut bytes = [0; PAGE_LEN];
-        read_exact_at(&*self.file, &mut bytes, checksums_offset(group))?;
-        let mut sums = Box::new([UNWRITTEN; GROUP_LEN]);
-        for (sum, bytes) in sums.iter_mut().zip(bytes.as_chunks::<4>().0) {
-            *sum = u32::from_le_bytes(*bytes);
-        }
-        // Another thread may have loaded the group meanwhile. Its copy is kept, since it may have newer checksums.
-        if let Some(entry @ None) = self.groups.write().get_mut(slot) {
-            *entry = Some(Group {
-                checksums: sums,
-                dirty: false,
-            });
-        }
-        Ok(())
-    }
-
     fn checksum(&self, page: u64, content: &[u8]) -> u32 {
         page_checksum(self.identity, page, content)
     }
 
-    /// Reads pages of one group, and loads their checksums.
-    fn read_unverified(&self, first: u64, out: &mut [u8]) -> io::Result<()> {
-        self.load_group(first / GROUP_PAGES)?;
-        let read = read_exact_at(&*self.file, out, page_offset(first));
-        read.map_err(|error| {
-            let text = format!("cannot read at byte {}: {error}", page_offset(first));
-            io::Error::new(error.kind(), format!("{text}; if this persists, {REMEDY}"))
-        })
-    }
-
-    /// Reads pages of one group and verifies each of them.
-    fn read_pages(&self, first: u64, out: &mut [u8]) -> io::Result<()> {
-        self.read_unverified(first, out)?;
-        let groups = self.groups.read();
-        let slot = to_usize(first / GROUP_PAGES)?;
-        let Some(Some(group)) = groups.get(slot) else {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        };
-        for (page, content) in (first..).zip(out.chunks(PAGE_LEN)) {
-            let expected = group.checksums[to_usize(page % GROUP_PAGES)?];
-            let found = self.checksum(page, content);
-            let intact = if expected == UNWRITTEN {
-                content.iter().all(|byte| *byte == 0)
-            } else {
-                expected == found
-            };
-            if !intact {
-                let damage = PageDamage {
-                    offset: page_offset(page),
-                    expected,
-                    found,
-                    kind: DamageKind::Checksum,
-                };
-                return Err(io::Error::new(io::ErrorKind::InvalidData, damage));
-            }
-        }
-        Ok(())
-    }
-
     /// Writes pages of one group, and records their checksums.
     fn write_pages(&self, first: u64, data: &[u8]) -> io::Result<()> {
-        self.load_group(first / GROUP_PAGES)?;
+        self.load_group(first / GROUP_PAGES, ReadMode::Wait)?;
         let mut is_reused = false;
         {
             let mut groups = self.groups.write();
@@ -528,7 +435,7 @@ impl PagedFile {
         if kept == 0 {
             return Ok(());
         }
-        self.load_group(pages / GROUP_PAGES)?;
+        self.load_group(pages / GROUP_PAGES, ReadMode::Wait)?;
         let slot = to_usize(pages / GROUP_PAGES)?;
         if let Some(Some(group)) = self.groups.write().get_mut(slot) {
             group.checksums[to_usize(kept)?..].fill(UNWRITTEN);
@@ -553,18 +460,17 @@ fn is_header(offset: u64, len: usize) -> bool {
 }
 
 /// Splits a range of whole pages at the ends of groups. Returns the first page and the byte range of each part.
-fn split_by_group(offset: u64, len: usize) -> io::Result<Vec<(u64, Range<usize>)>> {
-    let mut out = Vec::with_capacity(1);
+fn split_by_group(offset: u64, len: usize) -> impl Iterator<Item = (u64, Range<usize>)> {
     let mut page = offset / PAGE_BYTES;
     let mut start = 0;
-    while start < len {
-        let rest = to_usize(GROUP_PAGES - page % GROUP_PAGES)? * PAGE_LEN;
-        let end = len.min(start + rest);
-        out.push((page, start..end));
-        page += GROUP_PAGES - page % GROUP_PAGES;
+    std::iter::from_fn(move || {
+        let pages_left = GROUP_PAGES - page % GROUP_PAGES;
+        let end = len.min(start + usize::try_from(pages_left).ok()? * PAGE_LEN);
+        let part = (start < len).then_some((page, start..end));
+        page += pages_left;
         start = end;
-    }
-    Ok(out)
+        part
+    })
 }
 
 /// Returns the checksum of a page's number, the file's identity and the page's content. It is never `UNWRITTEN`.

@@ -3,6 +3,7 @@
 use crate::error::Error;
 use crate::maintenance::MaintenanceWork;
 use crate::memtable::{Memtable, MemtableData};
+use crate::node_cache::NodeCache;
 use crate::options::Options;
 use crate::paged_file::{PagedFile, corrupt, io_error};
 use crate::redb_storage::RedbStorage;
@@ -23,6 +24,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 mod chunks;
 mod copy;
+mod records;
 mod relocate;
 mod shrink;
 mod snapshot;
@@ -48,6 +50,8 @@ const FALLBACK_PROGRESS: Range<f64> = 0.1..0.5;
 pub(crate) struct RedbFile {
     database: Database,
     storage: RedbStorage,
+    /// It is handed on to the database that follows this one.
+    pub(crate) nodes: Arc<NodeCache>,
     /// True if the opening had to rebuild redb's map of free pages.
     pub(crate) was_rebuilt: bool,
 }
@@ -137,6 +141,7 @@ impl RedbFile {
         Ok(RedbFile {
             database,
             storage,
+            nodes: Arc::new(NodeCache::new(options.value_cache_bytes)),
             was_rebuilt: was_rebuilt.load(Ordering::Relaxed),
         })
     }
@@ -144,7 +149,8 @@ impl RedbFile {
     /// Opens the same file again, at its last commit. Reads of this one must have failed, and no write may be in progress.
     pub(crate) fn reopen(&self, options: &Options) -> Result<Arc<RedbFile>, Error> {
         assert!(self.has_failed(), "two databases use one file");
-        let file = RedbFile::with_pages(Arc::clone(&self.storage.pages), options)?;
+        let mut file = RedbFile::with_pages(Arc::clone(&self.storage.pages), options)?;
+        file.nodes = Arc::clone(&self.nodes);
         Ok(Arc::new(file))
     }
 

@@ -5,6 +5,9 @@ use std::ops::Range;
 /// Bytes of values in a full chunk. With redb's 16 bytes for a leaf of one row, it fills four pages exactly.
 pub(crate) const CHUNK_BYTES: usize = (16 << 10) - 16;
 
+/// Most bytes that are reserved for a record before its chunks are found.
+pub(crate) const RESERVED_BYTES_MAX: usize = 16 << 20;
+
 /// First byte of a head. No Protobuf message begins with it, since no field has the number 0.
 const MARK: u8 = 0;
 /// Tag of the value in a `KeyValue`: field 5, with a length. Source: etcd 3.7.1 `api/mvccpb/kv.proto`.
@@ -117,6 +120,11 @@ impl<'a> Head<'a> {
             (len > 0).then_some((number, start..start + len))
         })
     }
+}
+
+/// Returns the number in a key of the table of chunks.
+pub(crate) fn chunk_number(key: &[u8]) -> u64 {
+    key.try_into().map_or(u64::MAX, u64::from_le_bytes)
 }
 
 /// Returns the key of an encoded `KeyValue`, which is its first field; empty if there is none.

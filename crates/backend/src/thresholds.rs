@@ -9,20 +9,6 @@ pub struct Thresholds {
     pub large_value_bytes: usize,
     /// Rows per chunk of a memtable, which thus grows without moving its rows.
     pub memtable_chunk_rows: usize,
-    /// Size up to which consecutive wanted rows share a block of the value cache.
-    pub block_run_bytes: usize,
-    /// Most bytes that a miss of the value cache reads on each side of the wanted row.
-    pub around_bytes_max: u64,
-    /// Divisor of the value cache's free space. The quotient also limits these bytes.
-    pub around_divisor: u64,
-    /// Most bytes of such rows that are read without hits among them.
-    pub around_credit_bytes: u64,
-    /// Number of trims after which an unused block is dropped.
-    pub unused_trims_max: u32,
-    /// Number of trims between two searches for unused blocks.
-    pub trims_per_search: u32,
-    /// Most blocks that such a search examines while it holds the lock.
-    pub search_step_blocks: usize,
     /// Most rows that a scan reads from the file, and from each memtable, before it merges them.
     pub scan_step_rows: usize,
     /// Unused bytes in chunks that never cause a relocation.
@@ -42,13 +28,6 @@ impl Default for Thresholds {
         Self {
             large_value_bytes: 512,
             memtable_chunk_rows: 1024,
-            block_run_bytes: 8 << 10,
-            around_bytes_max: 4096,
-            around_divisor: 1024,
-            around_credit_bytes: 16 << 20,
-            unused_trims_max: 120,
-            trims_per_search: 12,
-            search_step_blocks: 256,
             scan_step_rows: 1024,
             unused_bytes_min: 1 << 20,
             relocation_step_bytes: 4 << 20,
@@ -66,13 +45,6 @@ impl Thresholds {
         Self {
             large_value_bytes: [1, 16, usual.large_value_bytes][below(3)],
             memtable_chunk_rows: [1, 3, usual.memtable_chunk_rows][below(3)],
-            block_run_bytes: [1, 300, usual.block_run_bytes][below(3)],
-            around_bytes_max: [100, 500, usual.around_bytes_max][below(3)],
-            around_divisor: [1, 16, usual.around_divisor][below(3)],
-            around_credit_bytes: [1, 2_000, usual.around_credit_bytes][below(3)],
-            unused_trims_max: [1, 3, usual.unused_trims_max][below(3)],
-            trims_per_search: [1, 2, usual.trims_per_search][below(3)],
-            search_step_blocks: [1, 3, usual.search_step_blocks][below(3)],
             scan_step_rows: [2, 7, usual.scan_step_rows][below(3)],
             unused_bytes_min: [1, 40 << 10, usual.unused_bytes_min][below(3)],
             relocation_step_bytes: [2 << 10, 20 << 10, usual.relocation_step_bytes][below(3)],

@@ -15,6 +15,7 @@
 //!
 //! Source: redb 4.4.0 `src/tree_store/btree_base.rs`, `table_tree_base.rs`, `page_store/header.rs`, `page_store/base.rs`.
 
+use std::ops::Range;
 use twox_hash::XxHash3_128;
 
 const LEAF: u8 = 1;
@@ -23,14 +24,16 @@ const BRANCH: u8 = 2;
 const NORMAL_TABLE: u8 = 3;
 /// Largest order of a node.
 const ORDER_MAX: u8 = 20;
+/// Most levels of a tree. Source: redb 4.4.0 `src/tree_store/btree_base.rs` `MAX_BTREE_DEPTH`.
+pub(crate) const DEPTH_MAX: usize = 128;
 
 /// Reference to a node, with all that is needed to verify it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Link {
     /// Number of the node's first page.
     pub(crate) page: u32,
-    /// Lowest 32 bits of the node's checksum.
-    pub(crate) checksum: u32,
+    /// Lowest 64 bits of the node's checksum.
+    pub(crate) checksum: u64,
     /// Binary logarithm of the number of pages. **Invariant:** at most [`ORDER_MAX`].
     order: u8,
     shape: Shape,
@@ -80,6 +83,21 @@ impl Link {
     /// Returns true if the bytes are the node that it was written for.
     pub(crate) fn matches(self, bytes: &[u8]) -> bool {
         self.node(bytes).checksum() == Some(self.checksum)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn for_test(page: u32, checksum: u64) -> Link {
+        let shape = Shape {
+            key_bytes: None,
+            value_bytes: None,
+            is_directory: false,
+        };
+        Link {
+            page,
+            checksum,
+            order: 0,
+            shape,
+        }
     }
 }
 
@@ -146,7 +164,7 @@ impl Commit {
     }
 
     /// Decodes a page number: 20 bits for the index in a region, 20 for the region, and the highest 5 for the order.
-    fn link(&self, number: [u8; 8], checksum: [u8; 4], shape: Shape) -> Option<Link> {
+    fn link(&self, number: [u8; 8], checksum: [u8; 8], shape: Shape) -> Option<Link> {
         let (number, order) = (u64::from_le_bytes(number), number[7] >> 3);
         let (index, region) = (number & (0xf_ffff >> order), (number >> 20) & 0xf_ffff);
         let header_pages = u64::from(self.region_header_pages);
@@ -154,7 +172,7 @@ impl Commit {
         let page = 1 + region * region_pages + header_pages + (index << order);
         (order <= ORDER_MAX).then_some(Link {
             page: u32::try_from(page).ok()?,
-            checksum: u32::from_le_bytes(checksum),
+            checksum: u64::from_le_bytes(checksum),
             order,
             shape,
         })
@@ -171,15 +189,24 @@ impl<'a> Node<'a> {
         field(self.bytes, 2).map_or(0, |len| u16::from_le_bytes(len).into())
     }
 
-    /// Returns the lowest 32 bits of the checksum.
-    pub(crate) fn checksum(self) -> Option<u32> {
-        let end = match *self.bytes.first()? {
-            LEAF => self.value_start(self.len())?,
-            BRANCH => self.key_start(self.len())?,
-            _ => return None,
-        };
-        let checksum = XxHash3_128::oneshot(self.bytes.get(..end)?);
-        field(&checksum.to_le_bytes(), 0).map(u32::from_le_bytes)
+    /// Returns the lowest 64 bits of the checksum.
+    pub(crate) fn checksum(self) -> Option<u64> {
+        let checksum = XxHash3_128::oneshot(self.used_bytes()?);
+        field(&checksum.to_le_bytes(), 0).map(u64::from_le_bytes)
+    }
+
+    /// Returns the node up to its last key or value.
+    pub(crate) fn used_bytes(self) -> Option<&'a [u8]> {
+        match *self.bytes.first()? {
+            LEAF => self.bytes.get(..self.value_start(self.len())?),
+            BRANCH => self.without_values(),
+            _ => None,
+        }
+    }
+
+    /// Returns the node up to its last key. That suffices to find a row, and the position of its value.
+    pub(crate) fn without_values(self) -> Option<&'a [u8]> {
+        self.bytes.get(..self.key_start(self.len())?)
     }
 
     /// Returns key `n`, or `None` after the last one.
@@ -190,9 +217,12 @@ impl<'a> Node<'a> {
 
     /// Returns row `n` of a leaf, or `None` after the last one.
     pub(crate) fn row(self, n: usize) -> Option<(&'a [u8], &'a [u8])> {
-        let key = self.key(n)?;
-        let value = self.value_start(n)?..self.value_start(n + 1)?;
-        Some((key, self.bytes.get(value)?))
+        Some((self.key(n)?, self.bytes.get(self.value_range(n)?)?))
+    }
+
+    /// Returns the position of value `n` in a leaf.
+    pub(crate) fn value_range(self, n: usize) -> Option<Range<usize>> {
+        Some(self.value_start(n)?..self.value_start(n + 1)?)
     }
 
     /// Returns the rows of a leaf in order.

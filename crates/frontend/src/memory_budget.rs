@@ -101,6 +101,11 @@ impl MemoryBudget {
         self.free.available_permits()
     }
 
+    /// Returns the free memory for whole responses, in bytes.
+    pub fn spare_bytes(&self) -> usize {
+        self.spare.available_permits() * 1024
+    }
+
     /// Returns true if less than a quarter of the budget is free.
     pub(crate) fn is_low(&self) -> bool {
         self.free_kib() < self.kib as usize / 4

@@ -93,7 +93,6 @@ mod inspect;
 mod interval_set;
 mod lineage;
 mod pinned_read;
-mod prefetch;
 mod put_guard;
 mod queue_range;
 mod range;

@@ -35,14 +35,6 @@ impl Options {
         (self.scan_batch_bytes / 16).max(1)
     }
 
-    /// Returns the most keys of one prefetch, and the most bytes.
-    pub(crate) fn prefetch_max(&self) -> (usize, u64) {
-        (
-            self.scan_batch_rows.saturating_mul(8),
-            self.scan_batch_bytes.saturating_mul(16) as u64,
-        )
-    }
-
     /// Returns the most rows that a restore sorts before it inserts them into the index, and the most bytes of their keys.
     pub(crate) fn restore_batch_max(&self) -> (usize, usize) {
         (

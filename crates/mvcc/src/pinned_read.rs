@@ -126,10 +126,6 @@ impl PinnedRead {
         self.0.shared.is_closed.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn shared(&self) -> &Shared {
-        &self.0.shared
-    }
-
     pub(crate) fn range(&self, index: usize) -> &PinnedRange {
         &self.0.ranges[index]
     }

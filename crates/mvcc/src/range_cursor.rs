@@ -9,8 +9,9 @@ use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
 use crate::index::KeyParts;
 use crate::pinned_read::{PinnedRange, PinnedRead};
-use crate::prefetch::prefetch;
-use crate::range::{fetch_limit, limit, order, passes_filters, target, to_i64, without_value};
+use crate::range::{
+    fetch_limit, has_revision_filters, limit, order, passes_filters, target, to_i64, without_value,
+};
 use crate::record::{KeyVersion, Record, encode_without_value};
 use crate::value_order::sort_by_value;
 use crate::view::{ReadError, View};
@@ -30,10 +31,6 @@ pub struct RangeCursor {
     position: Position,
     /// Number of keys that the limit still allows.
     left: usize,
-    /// Mean size of the last records in bytes; `None` before the first.
-    mean_bytes: Option<usize>,
-    /// Number of the next keys whose values are prefetched.
-    prefetched: usize,
 }
 
 /// A key of the result.
@@ -43,6 +40,15 @@ enum Entry {
     Stored(Revision, u32),
     /// Its encoded key-value without a value, which the index provides.
     Encoded(Box<[u8]>),
+}
+
+impl Entry {
+    fn len(&self) -> usize {
+        match self {
+            Entry::Stored(_, bytes) => *bytes as usize,
+            Entry::Encoded(kv) => kv.len(),
+        }
+    }
 }
 
 /// Place after which the next batch begins.
@@ -82,8 +88,6 @@ const CHUNKS_PER_SORTED_BATCH_MIN: usize = 128;
 const SORTED_BATCHES_MAX: usize = 16;
 /// Approximate memory for each key of a sorted batch without the key itself, in bytes.
 const SORTED_KEY_BYTES: usize = 96;
-/// Number of records in the first read, when their size is not known.
-const FIRST_RECORDS: usize = 8;
 
 impl RangeCursor {
     /// Creates a cursor at the start of the range with number `index` in the read.
@@ -97,8 +101,6 @@ impl RangeCursor {
                 Position::Start
             },
             left: limit(&range.request),
-            mean_bytes: None,
-            prefetched: 0,
             read,
             index,
         }
@@ -119,28 +121,46 @@ impl RangeCursor {
         })
     }
 
+    /// Returns true if the key index shows that the records of the whole range have more than `bytes_max` bytes. Examines only
+    /// ranges with values, in key order and without filters.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] if that exceeds the limit of the read.
+    #[doc(hidden)]
+    pub fn is_larger_than(&self, bytes_max: usize) -> Result<bool, Error> {
+        let range = self.read.range(self.index);
+        let request = &range.request;
+        let has_values = !(request.keys_only || request.count_only);
+        if !has_values || has_revision_filters(request) || sort_target(range).is_some() {
+            return Ok(false);
+        }
+        let mut keys_left = limit(request);
+        let mut bytes = 0;
+        let visitor = |_: KeyParts<'_>, version: KeyVersion| {
+            bytes += version.record_bytes as usize;
+            keys_left -= 1;
+            match keys_left == 0 || bytes > bytes_max {
+                true => ControlFlow::Break(()),
+                false => ControlFlow::Continue(()),
+            }
+        };
+        let between = || Ok(ControlFlow::Continue(()));
+        self.read
+            .step(|view| view.walk(&range.keys, range.at, visitor, between))?;
+        Ok(bytes > bytes_max)
+    }
+
     /// Returns the next encoded `mvccpb.KeyValue` messages. They exceed `bytes_max` by at most one message. The result may be
     /// empty before the end, if the filters reject many keys.
     ///
     /// # Errors
     /// [`Error::TooLarge`] if a sort exceeds the limit of the read, or the backend fails.
     pub fn next_kvs(&mut self, bytes_max: usize) -> Result<Vec<Bytes>, Error> {
-        let wanted = self
-            .mean_bytes
-            .map_or(FIRST_RECORDS, |mean| (bytes_max / mean).max(1));
         let read = self.read.clone();
-        let range = read.range(self.index);
-        if self.prefetched == 0 && self.batch.is_empty() && sort_target(range).is_none() {
-            let keys = self.position.rest_of(range);
-            self.prefetched = prefetch(read.shared(), &range.request, &keys, range.at, self.left);
-        }
         let kvs = read.step(|view| {
-            let count = self.fill(view)?.min(wanted);
-            self.load(view, count, bytes_max)
+            let count = self.fill(view)?;
+            self.load(view, self.count_within(count, bytes_max))
         })?;
-        let bytes: usize = kvs.iter().map(Bytes::len).sum();
-        self.mean_bytes =
-            (bytes.checked_div(kvs.len()).map(|mean| mean.max(1))).or(self.mean_bytes);
         self.advance(kvs.len());
         Ok(kvs)
     }
@@ -158,11 +178,7 @@ impl RangeCursor {
         }
         let lens = read.step(|view| {
             let count = self.fill(view)?;
-            let len = |entry: &Entry| match entry {
-                Entry::Stored(_, bytes) => *bytes as usize,
-                Entry::Encoded(kv) => kv.len(),
-            };
-            Ok(self.batch.iter().take(count).map(len).collect())
+            Ok(self.batch.iter().take(count).map(Entry::len).collect())
         });
         lens.inspect(|lens: &Vec<usize>| self.advance(lens.len()))
     }
@@ -171,7 +187,16 @@ impl RangeCursor {
     fn advance(&mut self, count: usize) {
         self.batch.drain(..count);
         self.left -= count;
-        self.prefetched = self.prefetched.saturating_sub(count);
+    }
+
+    /// Returns the number of the next `count` entries with which they reach `bytes_max`, or else `count`.
+    fn count_within(&self, count: usize, bytes_max: usize) -> usize {
+        let mut bytes = 0;
+        let last = self.batch.iter().take(count).position(|entry| {
+            bytes += entry.len();
+            bytes >= bytes_max
+        });
+        last.map_or(count, |last| last + 1)
     }
 
     /// Returns the revisions among the next `count` entries.
@@ -183,18 +208,11 @@ impl RangeCursor {
         self.batch.iter().take(count).filter_map(revision).collect()
     }
 
-    /// Returns the key-values of the next `count` entries, or fewer if they reach `bytes_max`.
-    fn load(
-        &self,
-        view: &View<'_>,
-        count: usize,
-        bytes_max: usize,
-    ) -> Result<Vec<Bytes>, ReadError> {
+    /// Returns the key-values of the next `count` entries.
+    fn load(&self, view: &View<'_>, count: usize) -> Result<Vec<Bytes>, ReadError> {
         let drops_values = drops_values(self.read.range(self.index));
-        let mut records = view
-            .read_ahead(&self.revisions(count), bytes_max)?
-            .into_iter();
-        let (mut kvs, mut bytes) = (Vec::with_capacity(count), 0);
+        let mut records = view.read_ahead(&self.revisions(count))?.into_iter();
+        let mut kvs = Vec::with_capacity(count);
         for entry in self.batch.iter().take(count) {
             let kv = match entry {
                 Entry::Encoded(kv) => Bytes::copy_from_slice(kv),
@@ -208,11 +226,7 @@ impl RangeCursor {
                     }
                 }
             };
-            bytes += kv.len();
             kvs.push(kv);
-            if bytes >= bytes_max {
-                break;
-            }
         }
         Ok(kvs)
     }

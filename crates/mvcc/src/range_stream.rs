@@ -3,11 +3,10 @@
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::RangeRequest;
 
-use crate::prefetch::prefetch;
 use crate::range::{CountMode, RangeResult};
 use crate::record::{Record, varint_len};
 use crate::view::ReadLimit;
-use crate::{Error, KeyRange, Reader, Revision};
+use crate::{Error, Reader, Revision};
 
 /// Options of a streamed range.
 #[derive(Clone, Copy, Debug)]
@@ -37,8 +36,6 @@ pub struct RangeStream {
     count: i64,
     /// Revision of the store at the first chunk; 0 before it.
     revision: i64,
-    /// Number of the next keys whose values are prefetched.
-    prefetched: usize,
     ended: bool,
 }
 
@@ -100,7 +97,6 @@ impl RangeStream {
             total_max,
             count: 0,
             revision: 0,
-            prefetched: 0,
             ended: false,
         })
     }
@@ -126,9 +122,7 @@ impl RangeStream {
         if self.ended {
             return Ok(None);
         }
-        self.prefetch();
         let mut result = self.read()?;
-        self.prefetched = self.prefetched.saturating_sub(result.kvs.len());
         if result.more && self.request.sort_target != 0 && self.request.limit < self.total_max {
             self.request.sort_target = 0;
             if self.request.revision <= 0 {
@@ -186,24 +180,6 @@ impl RangeStream {
             kvs: result.kvs,
             end,
         }))
-    }
-
-    /// Prefetches further values when they are due. The first chunk, which fixes the revision, does not wait for that.
-    fn prefetch(&mut self) {
-        if self.revision > 0 && self.prefetched == 0 {
-            let (request, wanted) = (
-                &self.request,
-                usize::try_from(self.total_max - self.count).unwrap_or(usize::MAX),
-            );
-            let keys = KeyRange::from_wire(&request.key, &request.range_end);
-            self.prefetched = prefetch(
-                self.reader.shared(),
-                request,
-                &keys,
-                request.revision,
-                wanted,
-            );
-        }
     }
 
     /// Reads the next chunk. If it would be far larger than the target size, it reads again with half the number of keys. A first

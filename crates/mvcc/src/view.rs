@@ -162,14 +162,13 @@ impl View<'_> {
         Ok(record)
     }
 
-    /// Reads the records of many revisions, up to about `bytes_max` bytes, without counting them against the budget.
-    /// Each `None` must be read with [`load`](View::load).
+    /// Reads the records of many revisions, as far as they fit into one read of the backend, without counting them against the
+    /// budget. Each `None` must be read with [`load`](View::load).
     pub(crate) fn read_ahead(
         &self,
         revisions: &[Revision],
-        bytes_max: usize,
     ) -> Result<Vec<Option<Bytes>>, ReadError> {
-        let bytes_max = bytes_max.min(self.options.scan_batch_bytes);
+        let bytes_max = self.options.scan_batch_bytes;
         Ok(self.record_source.records(revisions, bytes_max)?)
     }
 

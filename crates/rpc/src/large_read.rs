@@ -96,11 +96,21 @@ impl LargeRead {
         pin: Arc<impl Fn(ReadLimit) -> Result<PinnedRead, Error> + Send + Sync + 'static>,
         permit: MemoryPermit,
     ) -> Result<Self, Status> {
-        let read = pool.step(move || pin(LARGE_READ)).await?;
+        let kept_bytes_max = RESERVED_BYTES + pool.usage.budget().spare_bytes();
+        let pin_and_check = move || {
+            let read = pin(LARGE_READ)?;
+            // Values that cannot be kept would be read twice.
+            let is_too_large = match &read.cursors()[..] {
+                [only] => only.is_larger_than(kept_bytes_max)?,
+                _ => false,
+            };
+            Ok((read, is_too_large))
+        };
+        let (read, is_too_large) = pool.step(pin_and_check).await?;
         let cursors = read.cursors();
         Ok(Self {
             ranges: vec![MeasuredRange::default(); cursors.len()],
-            kept: Some(vec![Vec::new(); cursors.len()]),
+            kept: (!is_too_large).then(|| vec![Vec::new(); cursors.len()]),
             kept_bytes: 0,
             kv_count: 0,
             cursors: cursors.into(),

@@ -14,7 +14,7 @@ impl World {
         running.next_trim_ms = own_ms + machine.limits.trim_ms;
         let stores = &running.current_stores;
         let oldest = stores.reader().event_log().first_revision();
-        running.cache_trimmer.trim(stores, u64::MAX);
+        running.cache_trimmer.trim(stores);
         if stores.reader().event_log().first_revision() > oldest {
             self.hit("events were trimmed");
         }

@@ -144,7 +144,7 @@ impl Shared {
         Ok(applied)
     }
 
-    /// Commits a maintenance transaction to the file, and updates the memtables and the value cache to match it.
+    /// Commits a maintenance transaction to the file, and updates the memtables and the cache to match it.
     pub(crate) fn maintain(&self, work: &MaintenanceWork) -> Result<(), Error> {
         let mut file = self.writer.lock();
         let revisions = work.last_revision();
@@ -174,8 +174,8 @@ impl Shared {
             view.last_revision = view.last_revision.max(revisions);
             view.flushed_revision = view.flushed_revision.max(revisions);
         }
-        for (rev, _) in &work.deleted {
-            self.cache.remove(*rev);
+        for revision in work.changed_revisions() {
+            file.file.nodes.forget(revision);
         }
         guard.disarm();
         drop(old);

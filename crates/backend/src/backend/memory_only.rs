@@ -1,6 +1,6 @@
 //! Handles for threads that must not wait for the disk.
 //!
-//! Such a handle reads only the memtables and the value cache. It cannot try the kernel's page cache, because redb fails every
+//! Such a handle reads only the memtables, the backend's cache and the system's page cache. It never uses redb, which fails every
 //! operation after one failed read.
 
 use super::Backend;
@@ -9,7 +9,7 @@ use crate::redb_file::Snapshot;
 use std::cell::Cell;
 use std::sync::Arc;
 
-/// Permission of a handle to read the file.
+/// Permission of a handle to wait for the disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FileAccess {
     Allowed,
@@ -26,7 +26,7 @@ impl FileAccess {
 }
 
 impl Backend {
-    /// Returns a handle whose reads fail with [`Error::WouldBlock`] if they need the file. It cannot begin a read transaction.
+    /// Returns a handle whose reads fail with [`Error::WouldBlock`] if they need the disk. It cannot begin a read transaction.
     #[doc(hidden)]
     #[must_use]
     pub fn memory_only(&self) -> Backend {
@@ -50,7 +50,7 @@ thread_local! {
     static MAY_BLOCK: Cell<bool> = const { Cell::new(true) };
 }
 
-/// Makes each later read of a database file on this thread fail a debug assertion.
+/// Makes each later read of a database file that may wait on this thread fail a debug assertion.
 #[doc(hidden)]
 pub fn forbid_file_reads() {
     MAY_BLOCK.set(false);

@@ -205,8 +205,8 @@ impl RelocationJob {
 }
 
 impl Shared {
-    /// Writes the values of rows into new chunks. Their records stay the same, so neither the cache nor a running
-    /// defragmentation needs to know.
+    /// Writes the values of rows into new chunks. Their records stay the same, so a running defragmentation
+    /// does not need to know.
     fn rewrite(&self, keys: &[RevisionKey]) -> Result<(), Error> {
         // The rows are read under the lock, or a deleted one could come back.
         let mut file = self.writer.lock();

@@ -16,6 +16,5 @@ impl Backend {
     pub fn set_thresholds(&self, thresholds: Thresholds) {
         let writer = self.shared.writer.lock();
         writer.file.pages().set_thresholds(thresholds);
-        self.shared.cache.set_thresholds(thresholds);
     }
 }

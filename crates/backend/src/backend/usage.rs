@@ -1,48 +1,35 @@
 //! The memory and the disk space that a backend takes.
 
 use super::Backend;
-use crate::block::ReadAround;
+use crate::Sizes;
 use crate::error::Error;
+use crate::node_cache::NodeCache;
 use crate::paged_file::io_error;
 use crate::size_accounting::database_bytes;
-use crate::{Revision, Sizes};
 use std::sync::Arc;
 
 impl Backend {
-    /// Drops the cached values that have not been used for many calls, and those for which memory is short. Until the next call,
-    /// the cache may take half of the sum of its present size and `free_bytes`.
-    #[doc(hidden)]
-    pub fn trim_cache(&self, free_bytes: u64) {
-        let (cache, bytes_max) = (&self.shared.cache, self.shared.options.value_cache_bytes);
-        cache.trim(cache.bytes().midpoint(free_bytes).min(bytes_max));
-    }
-
-    /// Returns the bytes that the cache of values can take without evicting any.
+    /// Returns the memory of the cache of values and tree nodes.
     #[doc(hidden)]
     #[must_use]
-    pub fn cache_free_bytes(&self) -> u64 {
-        self.shared.cache.free_bytes()
+    pub fn cache_bytes(&self) -> u64 {
+        self.node_cache().bytes()
     }
 
-    /// Reads records into the cache, in the order of the file. It stops at an error, which their own reads then return.
+    /// Replaces [`Options::value_cache_bytes`](crate::Options::value_cache_bytes), and shrinks that cache if it is larger.
     #[doc(hidden)]
-    pub fn prefetch(&self, mut revisions: Vec<Revision>) {
-        let shared = &self.shared;
-        revisions.sort_unstable();
-        let snapshot = shared.snapshot();
-        let mut blocks = snapshot.blocks();
-        for (at, &rev) in revisions.iter().enumerate() {
-            if shared.value_in_memory(rev).is_none() {
-                let around = ReadAround {
-                    bytes: 0,
-                    ..shared.cache.around(rev)
-                };
-                match blocks.read(rev, &revisions[at + 1..], around) {
-                    Ok(Some(block)) => shared.cache.insert(block, usize::MAX),
-                    Ok(None) | Err(_) => return,
-                }
-            }
-        }
+    pub fn set_cache_capacity(&self, bytes: u64) {
+        self.node_cache().set_capacity(bytes);
+    }
+
+    /// Drops the part of that cache that was not used since the last call.
+    #[doc(hidden)]
+    pub fn trim_cache(&self) {
+        self.node_cache().drop_unused();
+    }
+
+    fn node_cache(&self) -> Arc<NodeCache> {
+        Arc::clone(&self.shared.view.read().snapshot.file().nodes)
     }
 
     /// Returns the number of revision rows in the file.

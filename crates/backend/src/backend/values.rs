@@ -1,10 +1,48 @@
-//! Reads the records of revisions from the memtables, the cache and the file.
+//! Reads the records of revisions from the memtables and the file.
 
 use super::{Backend, FileAccess, Shared};
 use crate::error::Error;
+use crate::paged_file::ReadMode;
+use crate::redb_file::Snapshot;
 use crate::revision::Revision;
 use bytes::Bytes;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
+
+/// A pass over the records that are still missing: the modes for their rows, and for their large values.
+struct Pass {
+    rows: ReadMode,
+    values: ReadMode,
+}
+
+/// The passes of a reader that may wait. Each waits for the hints of the one before, so that the disk gets many reads at once.
+const WAITING_PASSES: [Pass; 3] = [
+    Pass {
+        rows: ReadMode::Hint,
+        values: ReadMode::Hint,
+    },
+    Pass {
+        rows: ReadMode::Wait,
+        values: ReadMode::Hint,
+    },
+    Pass {
+        rows: ReadMode::Wait,
+        values: ReadMode::Wait,
+    },
+];
+
+const CACHED_PASS: Pass = Pass {
+    rows: ReadMode::CachedOnly,
+    values: ReadMode::CachedOnly,
+};
+
+/// The records of many revisions, while they are read.
+struct Batch {
+    records: Vec<Option<Bytes>>,
+    /// Revisions to read from the file, ascending, each with its position in `records`.
+    missing: Vec<(Revision, usize)>,
+    bytes_left: usize,
+}
 
 impl Backend {
     /// Returns the record of a revision, from a memtable, the cache or the file. Tombstones have a record, too.
@@ -12,20 +50,20 @@ impl Backend {
     /// # Errors
     /// [`Error::Corrupt`] or [`Error::Io`] if the file cannot be read.
     pub fn value(&self, rev: Revision) -> Result<Option<Bytes>, Error> {
-        match self.shared.value_in_memory(rev) {
-            Some(value) => Ok(Some(value)),
-            None => self
-                .access
-                .check()
-                .and_then(|()| self.shared.value_in_file(rev)),
+        match self.access {
+            FileAccess::Allowed => self.shared.value(rev),
+            FileAccess::Denied => {
+                let record = self.shared.value_in_memory(rev);
+                record.map(Some).ok_or(Error::WouldBlock)
+            }
         }
     }
 
-    /// Returns the records of many revisions, in the given order, like [`value`](Backend::value). Reads neighbouring revisions
-    /// from the file in one scan.
+    /// Returns the records of many revisions, in the given order, like [`value`](Backend::value). Reads them in the order of the
+    /// file, and lets the disk fetch many at once.
     ///
-    /// Stops reading the file before the records exceed `bytes_max` bytes, and fills in a repeated revision from the file only
-    /// once. So `None` does not mean that a revision has no record: read those revisions again with [`value`](Backend::value).
+    /// Stops reading the file before the records exceed `bytes_max` bytes. So `None` does not mean that a revision has no record:
+    /// read those revisions again with [`value`](Backend::value).
     ///
     /// # Errors
     /// Same as [`value`](Backend::value).
@@ -34,7 +72,29 @@ impl Backend {
         revisions: &[Revision],
         bytes_max: usize,
     ) -> Result<Vec<Option<Bytes>>, Error> {
-        self.shared.values(self.access, revisions, bytes_max)
+        let mut batch = Batch::begin(&self.shared, revisions, bytes_max);
+        if batch.missing.is_empty() {
+            return Ok(batch.records);
+        }
+        let snapshot = self.snapshot();
+        if self.access == FileAccess::Denied {
+            batch.read(&snapshot, &CACHED_PASS);
+        } else if !has_damage(&snapshot) {
+            for pass in &WAITING_PASSES {
+                batch.read(&snapshot, pass);
+            }
+        }
+        for (rev, at) in batch.missing {
+            self.access.check()?;
+            let record = self.shared.read_file(|snapshot| snapshot.revision(rev))?;
+            let len = record.as_ref().map_or(0, Bytes::len);
+            let Some(bytes_left) = batch.bytes_left.checked_sub(len) else {
+                break;
+            };
+            batch.bytes_left = bytes_left;
+            batch.records[at] = record;
+        }
+        Ok(batch.records)
     }
 
     /// Returns the lengths of the records of many revisions in bytes, in the given order; `None` if a revision has no record. Reads
@@ -43,7 +103,7 @@ impl Backend {
     /// # Errors
     /// Same as [`value`](Backend::value).
     pub fn value_lens(&self, revisions: &[Revision]) -> Result<Vec<Option<usize>>, Error> {
-        let len = |rev: &Revision| match self.shared.value_in_memory(*rev) {
+        let len = |rev: &Revision| match self.shared.unflushed_value(*rev) {
             Some(value) => Ok(Some(value.len())),
             None => {
                 self.access.check()?;
@@ -56,85 +116,86 @@ impl Backend {
 
 impl Shared {
     pub(crate) fn value(&self, rev: Revision) -> Result<Option<Bytes>, Error> {
-        match self.value_in_memory(rev) {
-            Some(value) => Ok(Some(value)),
-            None => self.value_in_file(rev),
+        if let Some(record) = self.unflushed_value(rev) {
+            return Ok(Some(record));
         }
-    }
-
-    /// Reads and caches a record that was not found in memory.
-    fn value_in_file(&self, rev: Revision) -> Result<Option<Bytes>, Error> {
-        // The snapshot is taken after the search in the memtables, so it has all rows that were flushed since.
-        let block =
-            self.read_file(|snapshot| snapshot.blocks().read(rev, &[], self.cache.around(rev)))?;
-        Ok(block.and_then(|block| {
-            let value = block.record(rev);
-            self.cache
-                .insert(block, value.as_ref().map_or(0, Bytes::len));
-            value
-        }))
-    }
-
-    /// Returns the record of a revision if a memtable or the cache has it.
-    pub(crate) fn value_in_memory(&self, rev: Revision) -> Option<Bytes> {
-        if rev.main >= self.pending_main_min.load(Ordering::Acquire) {
-            let view = self.view.read();
-            for memtable in view.memtables() {
-                if let Some(row) = memtable.read().find(rev, usize::MAX) {
-                    return Some(row.record.clone());
-                }
-            }
-        }
-        self.cache.get(rev)
-    }
-
-    fn values(
-        &self,
-        access: FileAccess,
-        revisions: &[Revision],
-        bytes_max: usize,
-    ) -> Result<Vec<Option<Bytes>>, Error> {
-        let mut values: Vec<Option<Bytes>> = revisions
-            .iter()
-            .map(|rev| self.value_in_memory(*rev))
-            .collect();
-        let mut missing: Vec<(Revision, usize)> = revisions
-            .iter()
-            .enumerate()
-            .filter(|(at, _)| values[*at].is_none())
-            .map(|(at, rev)| (*rev, at))
-            .collect();
-        if missing.is_empty() {
-            return Ok(values);
-        }
-        access.check()?;
-        missing.sort_unstable();
-        missing.dedup_by_key(|(rev, _)| *rev);
-        let wanted: Vec<Revision> = missing.iter().map(|(rev, _)| *rev).collect();
-        let cached_bytes: usize = values.iter().flatten().map(Bytes::len).sum();
-        let (mut bytes, mut next) = (cached_bytes, 0);
         self.read_file(|snapshot| {
-            let mut blocks = snapshot.blocks();
-            while next < wanted.len() && bytes <= bytes_max {
-                let around = self.cache.around(wanted[next]);
-                let Some(block) = blocks.read(wanted[next], &wanted[next + 1..], around)? else {
-                    next += 1;
-                    continue;
-                };
-                let bytes_before = bytes;
-                for &(rev, at) in missing[next..]
-                    .iter()
-                    .take_while(|(rev, _)| *rev <= block.last())
-                {
-                    let value = block.record(rev);
-                    bytes += value.as_ref().map_or(0, Bytes::len);
-                    values[at] = value.filter(|_| bytes <= bytes_max);
-                    next += 1;
-                }
-                self.cache.insert(block, bytes - bytes_before);
+            let mode = match has_damage(snapshot) {
+                true => ReadMode::CachedOnly,
+                false => ReadMode::Wait,
+            };
+            match snapshot.records().record(rev, mode) {
+                Some(record) => Ok(Some(record)),
+                None => snapshot.revision(rev),
             }
-            Ok(())
-        })?;
-        Ok(values)
+        })
     }
+
+    /// Returns the record of a revision if that needs no wait for the disk.
+    pub(crate) fn value_in_memory(&self, rev: Revision) -> Option<Bytes> {
+        self.unflushed_value(rev).or_else(|| {
+            let snapshot = Arc::clone(&self.view.read().snapshot);
+            snapshot.records().record(rev, ReadMode::CachedOnly)
+        })
+    }
+
+    /// Returns the record of a revision if a memtable has it. A snapshot that is taken afterwards has all other rows.
+    fn unflushed_value(&self, rev: Revision) -> Option<Bytes> {
+        if rev.main < self.pending_main_min.load(Ordering::Acquire) {
+            return None;
+        }
+        let view = self.view.read();
+        view.memtables().find_map(|memtable| {
+            let data = memtable.read();
+            Some(data.find(rev, usize::MAX)?.record.clone())
+        })
+    }
+}
+
+impl Batch {
+    /// Takes the records that are not flushed yet.
+    fn begin(shared: &Shared, revisions: &[Revision], bytes_max: usize) -> Batch {
+        let mut batch = Batch {
+            records: Vec::with_capacity(revisions.len()),
+            missing: Vec::new(),
+            bytes_left: bytes_max,
+        };
+        for (at, rev) in revisions.iter().enumerate() {
+            let record = shared.unflushed_value(*rev);
+            match &record {
+                Some(record) => batch.bytes_left = batch.bytes_left.saturating_sub(record.len()),
+                None => batch.missing.push((*rev, at)),
+            }
+            batch.records.push(record);
+        }
+        batch.missing.sort_unstable();
+        batch
+    }
+
+    /// Reads the missing records that the pass can get. Gives up those beyond the limit.
+    fn read(&mut self, snapshot: &Snapshot, pass: &Pass) {
+        let mut reader = snapshot.records();
+        let mut missing = Vec::new();
+        // The values that have only got their hints count, too.
+        let mut bytes_left = self.bytes_left;
+        for &(rev, at) in &self.missing {
+            let row = reader.row(rev, pass.rows);
+            let len = row.as_ref().and_then(|row| row.record_len()).unwrap_or(0);
+            if len > bytes_left {
+                break;
+            }
+            bytes_left -= len;
+            self.records[at] = row.and_then(|row| reader.assemble(row, pass.values));
+            match self.records[at] {
+                Some(_) => self.bytes_left -= len,
+                None => missing.push((rev, at)),
+            }
+        }
+        self.missing = missing;
+    }
+}
+
+/// Returns true if only redb may wait for the disk. It knows the damage, and does not try a bad block again and again.
+fn has_damage(snapshot: &Snapshot) -> bool {
+    snapshot.file().pages().damage().is_present()
 }

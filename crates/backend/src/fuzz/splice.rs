@@ -3,7 +3,7 @@
 use super::{Contents, PAGE, PATH, Random, contents, open, read};
 use crate::{Backend, Error, Revision, Scanned, Scanner, Table};
 use bytes::Bytes;
-use quorate_disk::SimDisk;
+use quorate_disk::{CrashPolicy, SimDisk};
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
@@ -40,12 +40,31 @@ pub fn spliced_file(seed: u64) {
             };
             assert!(is_of_one_age, "seed {seed}: a scan has wrong rows");
         }
+        check_records(&disk, pair, seed);
         if let Ok(found) = read(&disk) {
             let is_of_one_age = pair.iter().any(|age| age.contents == found);
             assert!(is_of_one_age, "seed {seed}: a read has wrong rows");
         }
         // This may fail, but must end without a panic.
         let _ = open(&disk).and_then(|backend| add_rows(&backend, &mut random));
+    }
+}
+
+/// Reads each record of both ages from a copy of the disk, in two orders. The record of a revision is the same at any age.
+fn check_records(disk: &SimDisk, ages: [&Age; 2], seed: u64) {
+    let Ok(backend) = open(&disk.crash(&CrashPolicy::KeepAll)) else {
+        return;
+    };
+    backend.set_cache_capacity(1 << 20);
+    let rows = ages[0].contents.iter().rev().chain(&ages[1].contents);
+    for (_, key, record) in rows.filter(|(table, ..)| *table == Table::Key) {
+        let (revision, _) = Revision::from_table_key(key).expect("it was written as a revision");
+        if let Ok(Some(found)) = backend.value(revision) {
+            assert!(
+                found == record,
+                "seed {seed}: {revision:?} has a wrong record"
+            );
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Returns the space of unused pages to the file system.
 
-use super::{GROUP_LEN, GROUP_PAGES, PAGE_BYTES, PagedFile, UNWRITTEN, page_offset};
+use super::{GROUP_LEN, GROUP_PAGES, PAGE_BYTES, PagedFile, ReadMode, UNWRITTEN, page_offset};
 use std::io;
 
 impl PagedFile {
@@ -8,7 +8,7 @@ impl PagedFile {
     pub(crate) fn discard(&self, is_used: &[bool]) -> io::Result<()> {
         // The checksums go first, so that no scrub takes a hole for damage after a crash.
         for (slot, is_used) in is_used.chunks(GROUP_LEN).enumerate() {
-            self.load_group(slot as u64)?;
+            self.load_group(slot as u64, ReadMode::Wait)?;
             if let Some(Some(group)) = self.groups.write().get_mut(slot) {
                 for (sum, _) in group
                     .checksums

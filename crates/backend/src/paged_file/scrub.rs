@@ -3,8 +3,8 @@
 //! It does not know which pages redb uses. After a power loss, an unused one may differ from its checksum too.
 
 use super::{
-    GROUP_PAGES, PAGE_BYTES, PAGE_LEN, PagedFile, SUPERBLOCK_AT, UNWRITTEN, checksums_offset,
-    page_offset, to_usize,
+    GROUP_PAGES, PAGE_BYTES, PAGE_LEN, PagedFile, ReadMode, SUPERBLOCK_AT, UNWRITTEN,
+    checksums_offset, page_offset, to_usize,
 };
 use crate::superblock::{Decoded, SUPERBLOCK_BYTES, Superblock};
 use quorate_disk::{File, read_exact_at};
@@ -63,7 +63,7 @@ impl PagedFile {
         if page >= self.len() / PAGE_BYTES {
             return Ok(true);
         }
-        self.load_group(page / GROUP_PAGES)?;
+        self.load_group(page / GROUP_PAGES, ReadMode::Wait)?;
         let groups = self.groups.read();
         let Some(Some(group)) = groups.get(to_usize(page / GROUP_PAGES)?) else {
             return Ok(true);

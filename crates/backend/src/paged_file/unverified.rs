@@ -54,11 +54,12 @@ impl UnverifiedNodes {
 }
 
 /// Describes intact pages that do not match their link.
+#[expect(clippy::cast_possible_truncation, reason = "no message shows these")]
 pub(crate) fn stale_node(link: Link, bytes: &[u8]) -> PageDamage {
     PageDamage {
         offset: page_offset(link.page.into()),
-        expected: link.checksum,
-        found: link.node(bytes).checksum().unwrap_or(0),
+        expected: link.checksum as u32,
+        found: link.node(bytes).checksum().unwrap_or(0) as u32,
         kind: DamageKind::Stale,
     }
 }

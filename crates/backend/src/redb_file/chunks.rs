@@ -5,11 +5,10 @@
 //!
 //! In a damaged file no chunk is added or deleted: new values stay in their rows, and unused chunks stay until the file is copied.
 
-use crate::block::Block;
 use crate::damage::{DamagedValue, PageDamage, cause};
 use crate::paged_file::PagedFile;
 use crate::revision::Revision;
-use crate::row_head::{CHUNK_BYTES, Head, is_head, key_of, part_to_move};
+use crate::row_head::{CHUNK_BYTES, Head, RESERVED_BYTES_MAX, is_head, key_of, part_to_move};
 use bytes::Bytes;
 use redb::{AccessGuard, ReadOnlyTable, ReadableTable, TableDefinition, WriteTransaction};
 use std::collections::BTreeMap;
@@ -25,9 +24,6 @@ pub(crate) const LIVE_BYTES_TABLE: &str = "quorate_chunk_live_bytes";
 pub(super) const CHUNKS: TableDefinition<u64, &[u8]> = TableDefinition::new(CHUNKS_TABLE);
 /// Number of a chunk to the number of its bytes that heads refer to. **Invariant:** it has the same keys as [`CHUNKS`].
 pub(super) const LIVE_BYTES: TableDefinition<u64, u64> = TableDefinition::new(LIVE_BYTES_TABLE);
-
-/// Most bytes that are reserved for a record before its chunks are found.
-const RESERVED_BYTES_MAX: usize = 16 << 20;
 
 /// The table of the chunks.
 pub(super) type Chunks = ReadOnlyTable<u64, &'static [u8]>;
@@ -52,30 +48,13 @@ struct ChunkTables<'txn> {
     live_bytes: redb::Table<'txn, u64, u64>,
 }
 
-/// A row of table `key` as it is stored.
-pub(super) struct StoredRow<'a> {
-    pub(super) revision: Revision,
-    pub(super) stored: AccessGuard<'a, &'static [u8]>,
-    /// Length of its whole record in bytes.
-    pub(super) record_len: usize,
-    /// Numbers of the chunks that have its value.
-    pub(super) chunks: Range<u64>,
-}
-
-impl StoredRow<'_> {
-    /// Returns true if its record needs no other chunks than these.
-    pub(super) fn lies_in(&self, chunks: &Range<u64>) -> bool {
-        self.chunks.clone().all(|number| chunks.contains(&number))
-    }
-}
-
 /// Reader of whole records. It keeps the last chunk, which often has the next value too.
 pub(super) struct ChunkReader<'a> {
     /// `None` if the rows have no heads.
     chunks: Option<&'a Chunks>,
     pages: &'a PagedFile,
     last: Option<(u64, AccessGuard<'static, &'static [u8]>)>,
-    /// Buffer for the newest record, or for those of a block.
+    /// Buffer for the newest record.
     record: Vec<u8>,
 }
 
@@ -222,38 +201,6 @@ impl<'a> ChunkReader<'a> {
     pub(super) fn extent(&self, row: &[u8]) -> Result<(usize, Range<u64>), redb::Error> {
         let head = self.chunks.map_or(Ok(None), |_| decode(row))?;
         Ok(head.map_or((row.len(), 0..0), |head| (head.record_len(), head.chunks())))
-    }
-
-    pub(super) fn stored_row<'r>(
-        &self,
-        revision: Revision,
-        stored: AccessGuard<'r, &'static [u8]>,
-    ) -> Result<StoredRow<'r>, redb::Error> {
-        let (record_len, chunks) = self.extent(stored.value())?;
-        Ok(StoredRow {
-            revision,
-            stored,
-            record_len,
-            chunks,
-        })
-    }
-
-    /// Returns the whole records of consecutive rows as a block.
-    pub(super) fn block(&mut self, rows: &[StoredRow<'_>]) -> Result<Block, redb::Error> {
-        let bytes: usize = rows.iter().map(|row| row.record_len).sum();
-        self.record = Vec::with_capacity(bytes.min(RESERVED_BYTES_MAX));
-        let mut ends = Vec::with_capacity(rows.len());
-        for row in rows {
-            let stored = row.stored.value();
-            if !self.assemble(row.revision.table_key(false).as_bytes(), stored)? {
-                self.record.extend_from_slice(stored);
-            }
-            ends.push((row.revision, self.record.len()));
-        }
-        Ok(Block::new(
-            ends,
-            std::mem::take(&mut self.record).into_boxed_slice().into(),
-        ))
     }
 
     /// Returns a row's record, without the value if that is in the chunks, and the length of the whole record.

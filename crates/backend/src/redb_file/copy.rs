@@ -22,7 +22,9 @@ impl RedbFile {
         options: &Options,
     ) -> Result<(RedbFile, StateRow), Error> {
         let pages = PagedFile::create(disk, path, self.pages().identity())?;
-        let file = RedbFile::with_pages(Arc::new(pages.with_path(self.pages().path())), options)?;
+        let pages = Arc::new(pages.with_path(self.pages().path()));
+        let mut file = RedbFile::with_pages(pages, options)?;
+        file.nodes = Arc::clone(&self.nodes);
         file.pages().set_thresholds(self.pages().thresholds());
         let state = file.make_tables()?;
         Ok((file, state))

@@ -1,9 +1,9 @@
 //! Reads of the file as of one commit.
 
-use super::chunks::{CHUNKS, ChunkReader, Chunks, StoredRow};
+use super::chunks::{CHUNKS, ChunkReader, Chunks};
+use super::records::{RecordReader, Trees};
 use super::{RedbFile, definition};
 use crate::backend::debug_assert_may_block;
-use crate::block::{Block, ROW_OVERHEAD_BYTES, ReadAround};
 use crate::error::Error;
 use crate::paged_file::corrupt;
 use crate::revision::{Revision, RevisionKey, RevisionRow};
@@ -22,6 +22,7 @@ pub(crate) struct Snapshot {
     tables: [Rows; Table::COUNT],
     /// `None` if the format of the file has no chunks.
     chunks: Option<Chunks>,
+    trees: Trees,
     /// Keeps the file open, since redb's reads fail after it is closed.
     file: Arc<RedbFile>,
 }
@@ -34,41 +35,8 @@ pub(crate) struct ValuePlace {
     pub(crate) chunks: Range<u64>,
 }
 
-/// Reader of blocks. It keeps the last chunk, which redb's small cache may drop at once.
-pub(crate) struct BlockReader<'a> {
-    snapshot: &'a Snapshot,
-    chunks: ChunkReader<'a>,
-}
-
-impl BlockReader<'_> {
-    /// Reads the row of `rev`, the rows of `later` that directly follow it, and those that `around` allows. `later` must ascend.
-    /// Returns `None` if `rev` has no row.
-    ///
-    /// In a damaged file it reads only `rev`. So a read that has failed for a neighbour succeeds when it is retried.
-    pub(crate) fn read(
-        &mut self,
-        rev: Revision,
-        later: &[Revision],
-        around: ReadAround,
-    ) -> Result<Option<Block>, Error> {
-        let snapshot = self.snapshot;
-        if snapshot.file.pages().damage().is_present() {
-            return Ok(snapshot
-                .revision(rev)?
-                .map(|record| Block::new(vec![(rev, record.len())], record)));
-        }
-        let mut read = || {
-            let rows = snapshot.block_rows(rev, later, around)?;
-            (!rows.is_empty())
-                .then(|| self.chunks.block(&rows))
-                .transpose()
-        };
-        read().map_err(|error| snapshot.file.storage.convert_read_error(error))
-    }
-}
-
 impl RedbFile {
-    /// Opens a snapshot of the current state.
+    /// Opens a snapshot of the current state. No write may be in progress.
     pub(crate) fn snapshot(self: &Arc<Self>) -> Result<Snapshot, Error> {
         let open = || -> Result<_, redb::Error> {
             let txn = self.database.begin_read()?;
@@ -78,6 +46,7 @@ impl RedbFile {
             Ok(Snapshot {
                 tables: [a?, b?, c?, d?, e?, f?, g?, h?, i?, j?],
                 chunks: chunks.transpose()?,
+                trees: Trees::new(self.pages().commit()),
                 file: Arc::clone(self),
             })
         };
@@ -208,80 +177,8 @@ impl Snapshot {
         pages.damage().check_row(pages.path(), rev)
     }
 
-    pub(crate) fn blocks(&self) -> BlockReader<'_> {
-        BlockReader {
-            snapshot: self,
-            chunks: self.reader(Table::Key),
-        }
-    }
-
-    /// Returns the rows for [`BlockReader::read`], in order. No chunk is read only for a row that is not wanted.
-    fn block_rows(
-        &self,
-        rev: Revision,
-        later: &[Revision],
-        around: ReadAround,
-    ) -> Result<Vec<StoredRow<'_>>, redb::Error> {
-        let cost = |row: &StoredRow<'_>| row.stored.value().len() + ROW_OVERHEAD_BYTES;
-        let key = rev.table_key(false);
-        let mut following =
-            self.stored_rows((Bound::Included(key.as_bytes()), Bound::Unbounded))?;
-        let Some(wanted) = following
-            .next()
-            .transpose()?
-            .filter(|row| row.revision == rev)
-        else {
-            return Ok(Vec::new());
-        };
-        let (mut rows, mut bytes, chunks) = (Vec::new(), 0, wanted.chunks.clone());
-        if around.bytes > cost(&wanted) {
-            for row in self
-                .stored_rows((Bound::Unbounded, Bound::Excluded(key.as_bytes())))?
-                .rev()
-            {
-                let row = row?;
-                bytes += cost(&row);
-                if row.revision <= around.after || bytes > around.bytes || !row.lies_in(&chunks) {
-                    break;
-                }
-                rows.push(row);
-            }
-            rows.reverse();
-        }
-        let (mut bytes, mut run_bytes) = (cost(&wanted), wanted.record_len);
-        let run_bytes_max = self.file.pages().thresholds().block_run_bytes;
-        rows.push(wanted);
-        for row in following {
-            let row = row?;
-            bytes += cost(&row);
-            run_bytes += row.record_len + ROW_OVERHEAD_BYTES;
-            let is_near = bytes <= around.bytes && row.lies_in(&chunks);
-            let is_wanted =
-                || run_bytes <= run_bytes_max && later.binary_search(&row.revision).is_ok();
-            if row.revision >= around.before || !(is_near || is_wanted()) {
-                break;
-            }
-            rows.push(row);
-        }
-        Ok(rows)
-    }
-
-    /// Returns the rows of table `key` within bounds.
-    fn stored_rows(
-        &self,
-        bounds: (Bound<&[u8]>, Bound<&[u8]>),
-    ) -> Result<
-        impl DoubleEndedIterator<Item = Result<StoredRow<'_>, redb::Error>> + use<'_>,
-        redb::Error,
-    > {
-        let reader = self.reader(Table::Key);
-        Ok(self
-            .rows(Table::Key)
-            .range::<&[u8]>(bounds)?
-            .map(move |row| {
-                let (key, stored) = row?;
-                reader.stored_row(parse_revision(key.value())?.0, stored)
-            }))
+    pub(crate) fn records(&self) -> RecordReader<'_> {
+        RecordReader::new(&self.file, &self.trees)
     }
 
     /// Returns the row of a revision as it is stored, whether it is a put or a tombstone.

@@ -2,14 +2,12 @@
 
 use crate::damage::PageDamage;
 use crate::paged_file::{RawFile, RawNode, stale_node};
-use crate::tree::{Commit, Link, Node};
+use crate::tree::{Commit, DEPTH_MAX, Link, Node};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Size at which the cache of nodes is emptied, in bytes.
 const CACHE_BYTES_MAX: usize = 4 << 20;
-/// Most levels of a tree. Source: redb 4.4.0 `src/tree_store/btree_base.rs` `MAX_BTREE_DEPTH`.
-const DEPTH_MAX: usize = 128;
 
 /// Reader of the trees of one commit.
 pub(super) struct TreeReader {

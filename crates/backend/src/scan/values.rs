@@ -3,7 +3,7 @@
 use super::tree_reader::{Leaf, TreeReader, Walk};
 use crate::damage::PageDamage;
 use crate::paged_file::PAGE_LEN;
-use crate::row_head::Head;
+use crate::row_head::{Head, chunk_number};
 use crate::tree::Link;
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
@@ -41,7 +41,7 @@ impl ValueReader {
                 return self.numbers.clear();
             };
             self.numbers
-                .extend(node.rows().map(|(key, _)| number_of(key)));
+                .extend(node.rows().map(|(key, _)| chunk_number(key)));
         }
     }
 
@@ -52,10 +52,10 @@ impl ValueReader {
             let Some(root) = self.chunks else {
                 return false;
             };
-            let leaf = trees.find(root, |key| number_of(key) < number);
+            let leaf = trees.find(root, |key| chunk_number(key) < number);
             damage = damage.or(leaf.path().find_map(|node| node.damage));
             let bytes = match leaf.node() {
-                Ok(node) => (node.rows().find(|(key, _)| number_of(key) == number))
+                Ok(node) => (node.rows().find(|(key, _)| chunk_number(key) == number))
                     .and_then(|(_, chunk)| chunk.get(part)),
                 Err(_) => self.intact_part(&leaf, number, part),
             };
@@ -72,8 +72,8 @@ impl ValueReader {
     /// Returns a part of the only chunk of a lost leaf, if it lies on pages that match their checksums.
     fn intact_part<'a>(&self, leaf: &'a Leaf, number: u64, part: Range<usize>) -> Option<&'a [u8]> {
         let (after, up_to) = leaf.bounds();
-        let after = after.map_or(Bound::Unbounded, |key| Bound::Excluded(number_of(key)));
-        let up_to = up_to.map_or(u64::MAX, number_of);
+        let after = after.map_or(Bound::Unbounded, |key| Bound::Excluded(chunk_number(key)));
+        let up_to = up_to.map_or(u64::MAX, chunk_number);
         let following = self.numbers.range((after, Bound::Unbounded));
         let is_alone = following.take_while(|next| **next <= up_to).eq([&number]);
         let part = ONLY_CHUNK_AT + part.start..ONLY_CHUNK_AT + part.end;
@@ -81,8 +81,4 @@ impl ValueReader {
         let is_intact = !leaf.raw.bad_pages.iter().any(|page| pages.contains(page));
         leaf.raw.bytes.get(part).filter(|_| is_alone && is_intact)
     }
-}
-
-fn number_of(key: &[u8]) -> u64 {
-    key.try_into().map_or(u64::MAX, u64::from_le_bytes)
 }

@@ -1,6 +1,6 @@
 //! Tests of damaged files.
 
-use crate::support::{Model, PATH, disk, flush, key_value, open, read_all};
+use crate::support::{Model, PATH, check_records, disk, flush, key_value, open, read_all};
 use bytes::Bytes;
 use quorate_backend::{Backend, DefragmentOptions, Error, Revision, RevisionRow, Table, fuzz};
 use quorate_disk::{CrashPolicy, Disk, OpenMode, SimDisk};
@@ -28,6 +28,15 @@ pub(crate) fn filled(seed: u64) -> (SimDisk, Model) {
     (disk.crash(&CrashPolicy::KeepNone), model)
 }
 
+/// Checks the reads of single records in a copy of a damaged file, before a scan has met the damage.
+fn check_records_in(file: &[u8], model: &Model) {
+    let disk = disk(1);
+    disk.poke(Path::new(PATH), file.to_vec()).unwrap();
+    if let Ok(backend) = open(&disk) {
+        check_records(&backend, model);
+    }
+}
+
 #[test]
 fn flipped_bit_in_any_page_is_detected_or_harmless() {
     let (disk, model) = filled(1);
@@ -37,6 +46,7 @@ fn flipped_bit_in_any_page_is_detected_or_harmless() {
     for page in 0..good.len() / 4096 {
         let mut bad = good.clone();
         bad[page * 4096 + (page * 37) % 512] ^= 1 << (page % 8);
+        check_records_in(&bad, &model);
         disk.poke(path, bad).unwrap();
         let found = open(&disk).and_then(|backend| read_all(&backend.read()?, 100));
         match found {
@@ -119,6 +129,7 @@ fn page_of_another_file_is_detected_or_harmless() {
         let mut bad = good.clone();
         let span = page * 4096..(page + 1) * 4096;
         bad[span.clone()].copy_from_slice(&older[span]);
+        check_records_in(&bad, &model);
         disk.poke(path, bad).unwrap();
         if let Ok(found) = open(&disk).and_then(|backend| read_all(&backend.read()?, 100)) {
             assert_eq!(found, model, "page {page}");
@@ -139,6 +150,7 @@ fn page_of_another_commit_with_its_checksum_is_detected_or_harmless() {
         for span in [page * 4096..(page + 1) * 4096, checksum..checksum + 4] {
             bad[span.clone()].copy_from_slice(&newer[span]);
         }
+        check_records_in(&bad, &model);
         disk.poke(path, bad).unwrap();
         match open(&disk).and_then(|backend| read_all(&backend.read()?, 100)) {
             Ok(found) => assert_eq!(found, model, "page {page}"),

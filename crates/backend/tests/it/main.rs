@@ -14,6 +14,7 @@ mod large_values;
 mod memory_only;
 mod model;
 mod open_cost;
+mod record_reads;
 mod relocation;
 mod renamed;
 mod scanner;

@@ -114,7 +114,7 @@ impl Run {
             Op::DropJob => self.job = None,
             Op::Maintain { writes, deletes } => self.maintain(&writes, deletes),
             Op::Read => self.read(),
-            Op::Trim => self.backend.trim_cache(1 << 20),
+            Op::Trim => self.backend.trim_cache(),
             Op::Relocate(steps) => {
                 let mut job = self
                     .relocation

@@ -2,7 +2,7 @@
 
 use crate::crash::POLICIES;
 use crate::large_values::{delete, write, written_bytes};
-use crate::support::{Model, PATH, Random, disk, key_value, open, read_all};
+use crate::support::{Model, PATH, Random, check_records, disk, key_value, open, read_all};
 use quorate_backend::{Backend, DefragmentOptions, Error, Revision, Thresholds};
 use quorate_disk::{CrashPolicy, Disk, Fault, OperationKind, SimDisk};
 use std::path::Path;
@@ -25,7 +25,9 @@ fn relocate(backend: &Backend) -> Result<(), Error> {
 }
 
 fn content(backend: &Backend) -> Model {
-    read_all(&backend.read().unwrap(), 1_000).unwrap()
+    let model = read_all(&backend.read().unwrap(), 1_000).unwrap();
+    assert_eq!(check_records(backend, &model), 0);
+    model
 }
 
 /// Values of several kinds, each with its own size and lifetime.

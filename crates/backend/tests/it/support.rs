@@ -157,3 +157,29 @@ pub(crate) fn read_all(txn: &ReadTxn, step: usize) -> Result<Model, Error> {
     }
     Ok(model)
 }
+
+/// Reads each record of `model` alone, in both directions and without waiting, and then all at once. Each read may fail, but must
+/// not return anything else than its record. Returns the number of records that could not be read.
+pub(crate) fn check_records(backend: &Backend, model: &Model) -> usize {
+    backend.set_cache_capacity(1 << 20);
+    let rows = model.revisions();
+    let mut failures = 0;
+    for row in rows.iter().rev() {
+        match backend.value(row.rev) {
+            Ok(found) => assert_eq!(found.as_ref(), Some(&row.record), "{:?}", row.rev),
+            Err(_) => failures += 1,
+        }
+    }
+    let memory_only = backend.memory_only();
+    for row in &rows {
+        if let Ok(found) = memory_only.value(row.rev) {
+            assert_eq!(found.as_ref(), Some(&row.record), "{:?}", row.rev);
+        }
+    }
+    let revisions = Vec::from_iter(rows.iter().map(|row| row.rev));
+    if let Ok(found) = backend.values(&revisions, usize::MAX) {
+        let records = rows.into_iter().map(|row| Some(row.record));
+        assert!(found.into_iter().eq(records));
+    }
+    failures
+}

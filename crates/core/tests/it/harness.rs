@@ -184,7 +184,7 @@ impl Harness {
         )
         .unwrap();
         // Without caches, every read comes from the disk.
-        backend.trim_cache(0);
+        backend.set_cache_capacity(0);
         let stored = backend
             .read()
             .unwrap()

@@ -191,6 +191,7 @@ fn keys_that_a_transaction_names_but_does_not_visit_cost_nothing() {
 #[test]
 fn interrupted_transaction_is_invisible_and_does_not_delay_earlier_entries() {
     let mut harness = member_with(1, 10_000);
+    harness.disk.drop_page_cache();
     let earlier = harness.submit(put("earlier", "", 0));
     let puts = ["new", "k0"].map(|key| Op::RequestPut(put_with_prev(key.into())));
     harness.submit(txn(puts.into(), vec![]));
@@ -201,13 +202,18 @@ fn interrupted_transaction_is_invisible_and_does_not_delay_earlier_entries() {
 }
 
 #[test]
-fn values_in_the_file_are_read_by_one_job_or_without_a_cache_by_one_each() {
-    for (cache_bytes, jobs) in [(64 << 10, 1), (0, 40)] {
+fn values_on_the_disk_are_read_by_one_job() {
+    for cache_bytes in [64 << 10, 0] {
         let mut harness = member_with(400, 100_000);
-        harness.member.stores().backend.trim_cache(cache_bytes);
+        harness
+            .member
+            .stores()
+            .backend
+            .set_cache_capacity(cache_bytes);
+        harness.disk.drop_page_cache();
         let request = |number| Request::Put(put_with_prev(format!("k{}", number * 10)));
         let tokens = Vec::from_iter((0..40).map(|number| harness.submit(request(number))));
-        assert_eq!(run_jobs(&mut harness), jobs);
+        assert_eq!(run_jobs(&mut harness), 1);
         for token in tokens {
             let Some(SubmitResult::Applied(ApplyResult::Put(result))) = harness.reply(token) else {
                 panic!("a put has failed");

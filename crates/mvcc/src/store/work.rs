@@ -7,10 +7,8 @@ use quorate_backend::{ApplyTxn, Revision};
 use crate::view::RecordSource;
 use crate::{Error, EventRecord};
 
-/// Work of finding a value in memory.
+/// Work of finding a value in memory, without its copy.
 const VALUE_WORK: usize = 8;
-/// Number of bytes of such a value that count as one more unit, because it may be compared.
-const VALUE_BYTES_PER_UNIT: usize = 512;
 /// Work of a read of the database file, without the wait for the disk.
 const FILE_READ_WORK: usize = 2_048;
 
@@ -125,7 +123,8 @@ impl RecordSource for MeteredRecords<'_> {
             record = self.txn.value(revision)?;
         }
         let len = record.as_ref().map_or(0, Bytes::len);
-        self.meter.charge(VALUE_WORK + len / VALUE_BYTES_PER_UNIT)?;
+        let copy_work = len / WorkMeter::COPIED_BYTES_PER_UNIT;
+        self.meter.charge(VALUE_WORK + copy_work)?;
         Ok(record)
     }
 

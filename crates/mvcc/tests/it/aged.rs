@@ -20,6 +20,8 @@ const PAGE_BYTES: usize = 4096;
 /// Upper bound for the bytes of a row in the file besides its value.
 const ROW_BYTES: usize = 80;
 const LARGE_CACHE: u64 = 1 << 30;
+/// Cache that holds little more than the branches of a tree.
+const BRANCH_CACHE: u64 = 512 << 10;
 
 fn key(number: usize) -> String {
     format!("k{number:06}")
@@ -53,12 +55,13 @@ fn bytes_read(db: &Db, value_cache_bytes: u64, work: impl FnOnce(&mut Store, &Ba
         ..Default::default()
     };
     let backend = Backend::open(
-        Arc::new(HookedDisk(disk, Arc::default(), read.clone())),
+        Arc::new(HookedDisk(disk.clone(), Arc::default(), read.clone())),
         path,
         options,
     )
     .unwrap();
     let (mut store, _) = Store::restore(&backend, Options::default()).unwrap();
+    disk.drop_page_cache();
     read.store(0, Relaxed);
     work(&mut store, &backend);
     read.load(Relaxed)
@@ -158,7 +161,7 @@ fn reads_cost_a_small_multiple_of_their_result_at_any_size() {
 }
 
 #[test]
-fn long_lists_read_each_chunk_once() {
+fn long_lists_read_each_chunk_once_and_then_only_the_pages_of_a_value() {
     let db = aged(5_000, 1, 3_000);
     for (name, read) in READS
         .into_iter()
@@ -167,7 +170,11 @@ fn long_lists_read_each_chunk_once() {
         let bytes = bytes_read(&db, LARGE_CACHE, |store, backend| {
             assert_eq!(read(store, backend), 5_000)
         });
-        assert!(bytes < 5_000 * 3_600, "{name} reads {bytes} bytes");
+        // A value has 1.7 pages on average, and the first of the 5.4 in a chunk reads all four.
+        assert!(
+            bytes < 5_000 * PAGE_BYTES * 23 / 10,
+            "{name} reads {bytes} bytes"
+        );
     }
 }
 
@@ -281,7 +288,7 @@ fn wide_watchers_that_resume_one_after_another_share_two_scans() {
 #[test]
 fn many_watchers_of_one_slow_stream_read_little_in_vain() {
     for (versions, pages_per_event) in test_size::sample(2, [(2, 2.0), (20, 1.5)]) {
-        let bytes = bytes_read(&aged(10_000, versions, 100), 0, |store, _| {
+        let bytes = bytes_read(&aged(10_000, versions, 100), BRANCH_CACHE, |store, _| {
             let options = WatchOptions {
                 outbox_bytes_max: 256 << 10,
                 stretch_rows: 100,
@@ -391,7 +398,7 @@ fn interrupted_read_does_not_use_up_the_limit_of_the_response() {
 }
 
 #[test]
-fn scattered_reads_cache_the_other_values_of_their_chunks() {
+fn scattered_reads_cost_little_more_than_the_pages_of_their_values() {
     let bytes = bytes_read(&aged(5_000, 1, 2_100), LARGE_CACHE, |store, _| {
         for number in 0..5_000 {
             assert_eq!(

@@ -56,6 +56,7 @@ fn read_beyond_key_or_byte_limit_is_rejected() {
 #[test]
 fn read_that_cannot_fit_is_rejected_without_the_file() {
     let db = filled().reopen(None);
+    db.disk.drop_page_cache();
     let (reader, single) = (db.reader().memory_only(), range("k07", ""));
     let fitting = reader.range_within(&single, bytes(500));
     assert!(fitting.unwrap_err().would_block());

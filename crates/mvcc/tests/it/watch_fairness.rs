@@ -112,6 +112,7 @@ fn file_reads_hold_up_only_the_streams_that_need_them() {
     let mut db = Db::new(Options::default());
     db.put("a", "old");
     let mut db = db.reopen(None);
+    db.disk.drop_page_cache();
     let mut hub = WatchHub::new(db.reader().memory_only(), WatchOptions::default());
     let with_prev = WatchCreate {
         prev_kv: true,

@@ -239,7 +239,10 @@ fn watchers_of_real_store_lose_repeat_or_reorder_no_events() {
                 15 if random.one_in(10) => pair.restore(),
                 16 | 17 => drop(pair.read_file(&mut random)),
                 18 if random.one_in(2) => pair.remove(&mut random),
-                19 => pair.db.backend.trim_cache(*random.pick(&[0, 0, 1 << 20])),
+                19 => pair
+                    .db
+                    .backend
+                    .set_cache_capacity(*random.pick(&[0, 0, 1 << 20])),
                 _ => {}
             }
         }

@@ -224,12 +224,7 @@ fn run_backend(
     let (mut caches, mut peak_bytes) = (CacheTrimmer::new(EVENT_BYTES_MIN), 0);
     loop {
         if Instant::now() >= next_trim {
-            // A small cache stays however short memory is.
-            let free_bytes = options
-                .budgets
-                .free_bytes()
-                .max(options.budgets.cache as u64);
-            caches.trim(&handles.live, free_bytes);
+            caches.trim(&handles.live);
             next_trim = Instant::now() + tasks::BACKEND.period;
         }
         let due = if compaction.is_some() {

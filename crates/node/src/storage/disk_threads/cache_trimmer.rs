@@ -4,12 +4,16 @@ use quorate_core::CurrentStores;
 /// Size of the newest events that a server keeps however old they are, in bytes.
 pub(super) const EVENT_BYTES_MIN: usize = 1 << 20;
 
+/// Number of rounds between two searches for unused values.
+const ROUNDS_PER_SEARCH: u64 = 12;
+
 /// Trimmer of a member's caches, in rounds.
 #[derive(Debug)]
 pub struct CacheTrimmer {
     event_bytes_min: usize,
     /// Newest revision at the last round.
     revision: i64,
+    rounds: u64,
 }
 
 impl CacheTrimmer {
@@ -19,16 +23,19 @@ impl CacheTrimmer {
         Self {
             event_bytes_min,
             revision: 0,
+            rounds: 0,
         }
     }
 
-    /// Frees the events from before the last round, and the cached values that are unused. `free_bytes` is the memory that the
-    /// process may still take.
-    pub fn trim(&mut self, stores: &CurrentStores, free_bytes: u64) {
+    /// Frees the events from before the last round, and the cached values that are unused.
+    pub fn trim(&mut self, stores: &CurrentStores) {
         let reader = stores.reader();
         let events = reader.event_log();
         events.forget_before(self.revision, self.event_bytes_min);
-        stores.backend().trim_cache(free_bytes);
+        self.rounds += 1;
+        if self.rounds.is_multiple_of(ROUNDS_PER_SEARCH) {
+            stores.backend().trim_cache();
+        }
         self.revision = reader.current_revision();
     }
 }

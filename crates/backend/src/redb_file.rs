@@ -24,6 +24,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 mod chunks;
 mod copy;
+mod file_txn;
 mod records;
 mod relocate;
 mod shrink;
@@ -31,6 +32,7 @@ mod snapshot;
 
 use chunks::{CHUNKS, ChunkWriter, LIVE_BYTES};
 pub(crate) use chunks::{CHUNKS_TABLE, LIVE_BYTES_TABLE};
+use file_txn::FileTxn;
 pub(crate) use snapshot::{Snapshot, ValuePlace, owned_row};
 
 /// Name of the table of the state row.
@@ -272,17 +274,19 @@ impl RedbFile {
     /// commit itself fails, either is possible.
     fn write(
         &self,
-        body: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error>,
+        body: impl FnOnce(&mut FileTxn<'_>) -> Result<(), redb::Error>,
     ) -> Result<(), Error> {
         let run = || -> Result<(), redb::Error> {
-            let mut txn = self.database.begin_write()?;
-            // Quick repair implies a two-phase commit: the header never refers to pages that are not synced.
-            txn.set_quick_repair(true);
-            body(&txn)?;
-            txn.commit()?;
-            Ok(())
+            let mut txn = FileTxn::begin(&self.database)?;
+            body(&mut txn)?;
+            txn.commit()
         };
-        run().map_err(|error| self.storage.convert_error(error))
+        let result = run();
+        // Closing the database would commit the finished parts. After a failed read, it cannot write anyway.
+        if result.is_err() && !self.has_failed() {
+            self.pages().block_writes();
+        }
+        result.map_err(|error| self.storage.convert_error(error))
     }
 
     /// Writes frozen memtables, the oldest first, together with the log position after them. Returns the new state row.
@@ -330,7 +334,7 @@ impl RedbFile {
 
     fn write_memtable(
         &self,
-        txn: &WriteTransaction,
+        txn: &mut FileTxn<'_>,
         memtable: &MemtableData,
         state: &mut StateRow,
     ) -> Result<(), redb::Error> {
@@ -345,14 +349,33 @@ impl RedbFile {
         Ok(())
     }
 
-    /// Appends rows to the end of their table, where a cursor fills page after page.
+    /// Appends rows to the end of their table, in parts that fit into redb's write buffer.
     fn append_rows<'a>(
+        &self,
+        txn: &mut FileTxn<'_>,
+        table: Table,
+        rows: impl Iterator<Item = (impl AsRef<[u8]>, &'a Bytes)>,
+        state: &mut StateRow,
+    ) -> Result<(), redb::Error> {
+        let mut rows = rows.peekable();
+        loop {
+            self.append_part(txn, table, &mut rows, state)?;
+            if rows.peek().is_none() {
+                return Ok(());
+            }
+            txn.end_part()?;
+        }
+    }
+
+    /// Appends the next rows to the end of their table, where a cursor fills page after page.
+    fn append_part<'a>(
         &self,
         txn: &WriteTransaction,
         table: Table,
         rows: impl Iterator<Item = (impl AsRef<[u8]>, &'a Bytes)>,
         state: &mut StateRow,
     ) -> Result<(), redb::Error> {
+        let part_end = state.rows_bytes + self.pages().thresholds().append_part_bytes;
         let mut chunks = self.chunk_writer(txn, table)?;
         let mut stored = txn.open_table(definition(table.name()))?;
         let mut end = stored.upper_bound_mut(Bound::<&[u8]>::Unbounded)?;
@@ -367,6 +390,9 @@ impl RedbFile {
                 other => redb::Error::Corrupted(format!("key {key:02x?}: {other}")),
             })?;
             state.rows_bytes += row_cost(key.len(), value.len());
+            if state.rows_bytes >= part_end {
+                break;
+            }
         }
         end.close()?;
         chunks.map_or(Ok(()), ChunkWriter::finish)

@@ -19,6 +19,8 @@ pub struct Thresholds {
     pub relocation_step_chunks: usize,
     /// Number of pages that one step of a scrub reads. A power of two, at most the number in a checksum group.
     pub scrub_step_pages: u64,
+    /// Bytes of appended rows after which redb finishes their pages. Its write buffer should hold several times as much.
+    pub append_part_bytes: u64,
     /// Most rows that may change between two steps of a defragmentation. If more change, it fails, so this is not drawn.
     pub changed_rows_max: usize,
 }
@@ -33,6 +35,7 @@ impl Default for Thresholds {
             relocation_step_bytes: 4 << 20,
             relocation_step_chunks: 512,
             scrub_step_pages: 64,
+            append_part_bytes: 512 << 10,
             changed_rows_max: 1 << 20,
         }
     }
@@ -50,6 +53,7 @@ impl Thresholds {
             relocation_step_bytes: [2 << 10, 20 << 10, usual.relocation_step_bytes][below(3)],
             relocation_step_chunks: [2, 9, usual.relocation_step_chunks][below(3)],
             scrub_step_pages: [1, 4, usual.scrub_step_pages][below(3)],
+            append_part_bytes: [300, 20 << 10, usual.append_part_bytes][below(3)],
             changed_rows_max: usual.changed_rows_max,
         }
     }

@@ -1,6 +1,6 @@
 //! Writes to a new file: the copy of a defragmentation, and a bulk load.
 
-use super::{RedbFile, write_state};
+use super::{FileTxn, RedbFile, write_state};
 use crate::error::Error;
 use crate::options::Options;
 use crate::paged_file::PagedFile;
@@ -8,7 +8,6 @@ use crate::state::{Applied, StateRow};
 use crate::table::{Table, TableRow};
 use bytes::Bytes;
 use quorate_disk::Disk;
-use redb::WriteTransaction;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -71,7 +70,7 @@ impl RedbFile {
 
     fn append_to_tables(
         &self,
-        txn: &WriteTransaction,
+        txn: &mut FileTxn<'_>,
         rows: &[TableRow],
         state: &mut StateRow,
     ) -> Result<(), redb::Error> {

@@ -155,3 +155,13 @@ fn cache_never_answers_for_reused_pages_and_chunk_numbers() {
         assert_eq!(backend.value(revisions[0]).unwrap(), None);
     }
 }
+
+#[test]
+fn large_flush_reads_few_of_its_pages_back() {
+    let disk = disk(1);
+    let backend = open(&disk);
+    let records = vec![key_value(1, 10 << 10); 800];
+    let reads = reads_of(&disk, || drop(write(&backend, &records)));
+    let chunks = 500;
+    assert!(reads < chunks / 8, "{reads} reads for {chunks} chunks");
+}

@@ -1,18 +1,51 @@
-//! Memory limit of the process's control group, in version 1 or 2.
+//! Memory limit and memory pressure of the process's control group, in version 1 or 2.
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Returns the lowest memory limit of the process's control group and of those above it, in bytes. `proc_self` is the folder
-/// `/proc/self`. Returns `None` if none can be read. Without a limit, version 1 has a huge number.
-pub(crate) fn memory_limit(proc_self: &Path) -> Option<u64> {
-    let read =
-        |name| Some(String::from_utf8_lossy(&fs::read(proc_self.join(name)).ok()?).into_owned());
-    let (groups, mounts) = (read("cgroup")?, read("mountinfo")?);
-    let mounts = mounts.lines().filter_map(Mount::parse);
-    mounts.filter_map(|mount| mount.memory_limit(&groups)).min()
+/// The control groups of a process. Each call finds its present group, and reads that again.
+#[derive(Debug)]
+pub(crate) struct ControlGroups {
+    proc_self: PathBuf,
+    mounts: Vec<Mount>,
+}
+
+/// Memory pressure in a group of version 2.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Pressure {
+    /// Total time for which its tasks have waited for memory.
+    pub(crate) stalled_us: u64,
+    /// Its memory, including the page cache.
+    pub(crate) used_bytes: u64,
+}
+
+impl ControlGroups {
+    /// Finds the mounted hierarchies. `proc_self` is the folder `/proc/self`.
+    pub(crate) fn find(proc_self: &Path) -> Self {
+        let mounts = read_text(&proc_self.join("mountinfo"));
+        Self {
+            proc_self: proc_self.to_owned(),
+            mounts: mounts.lines().filter_map(Mount::parse).collect(),
+        }
+    }
+
+    /// Returns the lowest memory limit of the process's group and of those above it, in bytes. Returns `None` if none can be read.
+    /// Without a limit, version 1 has a huge number.
+    pub(crate) fn memory_limit(&self) -> Option<u64> {
+        let groups = read_text(&self.proc_self.join("cgroup"));
+        let limit = |mount: &Mount| mount.memory_limit(&groups);
+        self.mounts.iter().filter_map(limit).min()
+    }
+
+    /// Returns the pressure in the process's group. Returns `None` for version 1, or if the kernel does not track it.
+    pub(crate) fn pressure(&self) -> Option<Pressure> {
+        let groups = read_text(&self.proc_self.join("cgroup"));
+        let mut mounts = self.mounts.iter().filter(|mount| mount.is_v2);
+        mounts.find_map(|mount| mount.pressure(&groups))
+    }
 }
 
 /// Mounted hierarchy of control groups that may limit memory.
+#[derive(Debug)]
 struct Mount {
     /// Group that is mounted. In a container it is often the container's own.
     root: PathBuf,
@@ -33,8 +66,8 @@ impl Mount {
         (is_v2 || kind == "cgroup" && has_memory(options)).then_some(Self { root, point, is_v2 })
     }
 
-    /// Returns the lowest limit from the process's group up to the mounted one. `groups` is the text of `/proc/self/cgroup`.
-    fn memory_limit(&self, groups: &str) -> Option<u64> {
+    /// Returns the path of the process's group below the mounted one. `groups` is the text of `/proc/self/cgroup`.
+    fn own_group<'a>(&self, groups: &'a str) -> Option<&'a Path> {
         let group = groups.lines().find_map(|line| {
             let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
             let is_ours = if self.is_v2 {
@@ -44,18 +77,50 @@ impl Mount {
             };
             is_ours.then_some(Path::new(path))
         })?;
-        let group = group.strip_prefix(&self.root).ok()?;
-        let files: &[&str] = if self.is_v2 {
+        group.strip_prefix(&self.root).ok()
+    }
+
+    /// Returns the lowest limit from the process's group up to the mounted one.
+    fn memory_limit(&self, groups: &str) -> Option<u64> {
+        let group = self.own_group(groups)?;
+        let names: &[&str] = if self.is_v2 {
             &["memory.max", "memory.high"]
         } else {
-            &["memory.limit_in_bytes", "memory.stat"]
+            &["memory.limit_in_bytes"]
         };
-        let folders = group.ancestors().map(|group| self.point.join(group));
-        let paths = folders.flat_map(|folder| files.iter().map(move |file| folder.join(file)));
-        paths
-            .filter_map(|path| parse_limit(&fs::read_to_string(path).ok()?))
-            .min()
+        let mut paths = Vec::new();
+        for folder in group.ancestors().map(|group| self.point.join(group)) {
+            paths.extend(names.iter().map(|name| folder.join(name)));
+        }
+        // Only the machine's root group has a release agent. It has no limit, and its statistics can take long.
+        let own = self.point.join(group);
+        if !self.is_v2 && !own.join("release_agent").exists() {
+            paths.push(own.join("memory.stat"));
+        }
+        let limit = |path: &PathBuf| parse_limit(&read_text(path));
+        paths.iter().filter_map(limit).min()
     }
+
+    /// Source: Linux `Documentation/accounting/psi.rst`.
+    fn pressure(&self, groups: &str) -> Option<Pressure> {
+        let folder = self.point.join(self.own_group(groups)?);
+        let used_bytes = read_text(&folder.join("memory.current"))
+            .trim()
+            .parse()
+            .ok()?;
+        let stalls = read_text(&folder.join("memory.pressure"));
+        let of_some_tasks = stalls.lines().find(|line| line.starts_with("some "))?;
+        let stalled_us = of_some_tasks.split_once("total=")?.1.parse().ok()?;
+        Some(Pressure {
+            stalled_us,
+            used_bytes,
+        })
+    }
+}
+
+/// Returns the content of a file; empty if it cannot be read.
+fn read_text(path: &Path) -> String {
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 
 fn has_memory(list: &str) -> bool {
@@ -91,7 +156,7 @@ mod tests {
             fs::create_dir_all(point.join(path).parent().unwrap()).unwrap();
             fs::write(point.join(path), text).unwrap();
         }
-        memory_limit(dir.path())
+        ControlGroups::find(dir.path()).memory_limit()
     }
 
     #[test]

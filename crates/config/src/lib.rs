@@ -37,6 +37,7 @@ mod load;
 mod log_options;
 mod member_config;
 mod memory_budgets;
+mod memory_gauge;
 mod migration;
 mod moment;
 mod observability;
@@ -79,6 +80,8 @@ pub use load::{Exit, Loaded, load};
 pub use member_config::{COMPACTION_SLEEP_INTERVAL, Config, Keepalive, MetricsLevel};
 #[doc(hidden)]
 pub use memory_budgets::MemoryBudgets;
+#[doc(hidden)]
+pub use memory_gauge::{Memory, MemoryGauge};
 pub use migration::MigrationOptions;
 #[doc(hidden)]
 pub use moment::parse_moment;

@@ -1,6 +1,6 @@
 //! Shares of the memory limit.
 
-use crate::resources::proc_bytes;
+use std::num::NonZeroU64;
 
 const MIB: usize = 1 << 20;
 
@@ -25,8 +25,8 @@ const THREAD_BYTES: usize = 32 * MIB;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct MemoryBudgets {
-    /// Limit of the resident memory, which includes the value cache.
-    limit: usize,
+    /// Limit of the resident memory that the operator has set. The system's limit applies too, and may change.
+    pub(crate) fixed_limit: Option<NonZeroU64>,
     /// Largest number of connection threads.
     pub threads: usize,
     /// Largest number of calls in progress.
@@ -54,7 +54,7 @@ pub struct MemoryBudgets {
     pub unflushed: usize,
     /// The cache of pages, and a segment of the archive.
     pub cache: usize,
-    /// The cache of values. It takes less while memory is short.
+    /// The cache of values. A [`MemoryGauge`](crate::MemoryGauge) adjusts it while the member runs.
     pub value_cache: usize,
     /// Recent events for watchers.
     pub event_log: usize,
@@ -71,7 +71,7 @@ impl MemoryBudgets {
         // These budgets drop what does not fit, so they must hold some requests of the largest size.
         let for_requests = |bytes: usize| bytes.max(request_bytes.saturating_mul(4));
         Self {
-            limit,
+            fixed_limit: NonZeroU64::new(limit_bytes),
             threads: limit / THREAD_BYTES,
             calls: limit / CALL_BYTES,
             windows: share(32, 512),
@@ -91,22 +91,16 @@ impl MemoryBudgets {
     }
 
     /// Derives the value cache from another limit than the other budgets.
-    pub(crate) fn with_resident_limit(self, limit_bytes: u64) -> Self {
-        let Self {
-            limit, value_cache, ..
-        } = Self::new(limit_bytes, 0);
+    pub(crate) fn with_resident_limit(
+        self,
+        limit_bytes: u64,
+        fixed_limit: Option<NonZeroU64>,
+    ) -> Self {
         Self {
-            limit,
-            value_cache,
+            fixed_limit,
+            value_cache: Self::new(limit_bytes, 0).value_cache,
             ..self
         }
-    }
-
-    /// Returns the memory that the process may still take now, within its limit and on this machine, in bytes.
-    pub fn free_bytes(&self) -> u64 {
-        let resident = proc_bytes("/proc/self/status", "VmRSS:").unwrap_or(0);
-        let available = proc_bytes("/proc/meminfo", "MemAvailable:").unwrap_or(u64::MAX);
-        (self.limit as u64).saturating_sub(resident).min(available)
     }
 }
 

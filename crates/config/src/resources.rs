@@ -3,7 +3,7 @@ use std::num::NonZeroUsize;
 use std::path::Path;
 use std::{env, fs, thread};
 
-use crate::cgroup;
+use crate::cgroup::ControlGroups;
 use crate::memory_budgets::{LIMIT_BYTES_MIN, MemoryBudgets};
 use crate::{Config, parse_byte_count};
 
@@ -33,15 +33,16 @@ impl Resources {
         let go_limit = env::var("GOMEMLIMIT")
             .ok()
             .and_then(|text| parse_byte_count(&text));
+        let groups = ControlGroups::find(Path::new("/proc/self"));
         let (memory_bytes, memory_source) =
-            of_flag.unwrap_or_else(|| memory_of_environment(go_limit));
+            of_flag.unwrap_or_else(|| memory_of_environment(&groups, go_limit));
         // The value cache takes the place of etcd's mapped database, which `GOMEMLIMIT` does not limit.
-        let (resident_bytes, _) = of_flag.unwrap_or_else(|| memory_of_environment(None));
+        let (resident_bytes, _) = of_flag.unwrap_or_else(|| memory_of_environment(&groups, None));
         let of_go = || env::var("GOMAXPROCS").ok()?.parse().ok();
         let processors = config.max_procs().or_else(of_go);
         let processors = processors.map_or_else(system_processors, NonZeroUsize::get);
         let budgets = MemoryBudgets::new(memory_bytes, config.max_request_bytes)
-            .with_resident_limit(resident_bytes);
+            .with_resident_limit(resident_bytes, config.memory_limit());
         Self {
             memory_bytes,
             memory_source,
@@ -88,10 +89,10 @@ fn system_processors() -> usize {
 }
 
 /// Returns the lowest limit of memory outside the configuration in bytes, with its source.
-fn memory_of_environment(of_go: Option<u64>) -> (u64, &'static str) {
+fn memory_of_environment(groups: &ControlGroups, of_go: Option<u64>) -> (u64, &'static str) {
     let limits = [
         (proc_bytes("/proc/meminfo", "MemTotal:"), "machine"),
-        (cgroup::memory_limit(Path::new("/proc/self")), "cgroup"),
+        (groups.memory_limit(), "cgroup"),
         (of_go, "GOMEMLIMIT"),
     ];
     let known = limits
@@ -103,7 +104,7 @@ fn memory_of_environment(of_go: Option<u64>) -> (u64, &'static str) {
 }
 
 /// Returns the size that follows `label` in a file of `/proc`, in bytes.
-pub(crate) fn proc_bytes(path: &str, label: &str) -> Option<u64> {
+pub(crate) fn proc_bytes(path: impl AsRef<Path>, label: &str) -> Option<u64> {
     let text = fs::read_to_string(path).ok()?;
     let size = text.lines().find_map(|line| line.strip_prefix(label))?;
     let kib: u64 = size.trim().strip_suffix(" kB")?.parse().ok()?;

@@ -3,9 +3,9 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind};
+use quorate_integration_tests::cluster::{Cgroup, Cluster, ClusterSetup, DiskKind};
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Binary, Client, ServerSetup, skip};
+use quorate_integration_tests::{Binary, Client, Failure, ServerSetup, skip};
 use quorate_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 
@@ -119,5 +119,48 @@ fn single_member_starts_and_takes_writes_on_a_full_disk() {
     cluster.fill_disk(place, false).unwrap();
     eventually("a put", || {
         ctl(&endpoint, None, "put b 2").map_err(|text| cluster.failure(&text))
+    });
+}
+
+#[tokio::test]
+async fn member_serves_lists_after_its_memory_limit_was_lowered() {
+    const LIMIT_BYTES: &str = "67108864";
+    let Ok(cgroup) = Cgroup::create("memory") else {
+        return skip("all: needs the memory controller of cgroup v1").unwrap();
+    };
+    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let setup = setup.with_args(&["--max-procs=2"]);
+    let mut server = setup.start().unwrap();
+    let client = Client::connect(&setup.endpoint()).await.unwrap();
+    for number in 0..1_000 {
+        let request = pb::PutRequest {
+            key: format!("{:03}/{number}", number % 100).into(),
+            value: vec![b'x'; 100_000].into(),
+            ..pb::PutRequest::default()
+        };
+        let _: pb::PutResponse = client.call("KV/Put", request).await.unwrap();
+    }
+    server.terminate().unwrap();
+    let server = setup.start().unwrap();
+    cgroup.set("memory.limit_in_bytes", LIMIT_BYTES).unwrap();
+    cgroup
+        .set("cgroup.procs", &server.pid().to_string())
+        .unwrap();
+
+    let client = Client::connect(&setup.endpoint()).await.unwrap();
+    for prefix in 0..100 {
+        let request = pb::RangeRequest {
+            key: format!("{prefix:03}/").into(),
+            range_end: format!("{prefix:03}0").into(),
+            ..pb::RangeRequest::default()
+        };
+        let response: pb::RangeResponse = client.call("KV/Range", request).await.unwrap();
+        assert_eq!(response.kvs.len(), 10);
+    }
+    assert_eq!(cgroup.oom_kills().unwrap(), 0);
+    eventually("the new limit", || {
+        let log = server.log_since_start();
+        let is_noticed = log.contains(&format!(r#""memory-limit-bytes":{LIMIT_BYTES}"#));
+        is_noticed.then_some(()).ok_or_else(|| Failure::new(log))
     });
 }

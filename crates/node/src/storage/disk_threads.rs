@@ -1,5 +1,5 @@
 //! Threads that access the disk: one for the log, one for the backend, one for long writes, one for slow background jobs, one for
-//! automatic defragmentations, and one that watches the paths and the free space.
+//! automatic defragmentations, and one that watches the paths, the free space and the memory.
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use cache_trimmer::EVENT_BYTES_MIN;
 use free_space::SpaceWatch;
 use lost_files::{FileWatch, PathCheck};
+use memory::MemoryWatch;
 use quorate_backend::FlushJob;
 use quorate_background::Throttle;
 use quorate_core::{Handles, LongWriteJob, SnapshotToSave};
@@ -24,6 +25,7 @@ use crate::storage::wal_thread::{WalCommand, WalHandle, WalWriter, run_wal_threa
 use crate::tasks::{self, Workers};
 
 mod cache_trimmer;
+mod memory;
 
 pub use cache_trimmer::CacheTrimmer;
 pub(crate) mod free_space;
@@ -122,7 +124,10 @@ impl DiskThreads {
             queue: queue.clone(),
             reported: None,
         };
-        threads.spawn(tasks::DISK_WATCH, move || watch_disks(files, space, &stop))?;
+        let memory = MemoryWatch::new(&options.budgets, handles.live.clone());
+        threads.spawn(tasks::DISK_WATCH, move || {
+            watch_host(memory, files, space, &stop);
+        })?;
         let events = queue.clone();
         threads.spawn(tasks::WAL, move || {
             run_wal_thread(&writer, &wal_commands, &events)
@@ -177,9 +182,15 @@ impl DiskThreads {
     }
 }
 
-/// Checks the paths, and the free space if that is wanted, until the sender of `stop` is dropped.
-fn watch_disks(mut files: FileWatch, mut space: Option<SpaceWatch>, stop: &Receiver<()>) {
+/// Checks the memory, the paths, and the free space if that is wanted, until the sender of `stop` is dropped.
+fn watch_host(
+    mut memory: MemoryWatch,
+    mut files: FileWatch,
+    mut space: Option<SpaceWatch>,
+    stop: &Receiver<()>,
+) {
     loop {
+        memory.check();
         files.check();
         if let Some(space) = &mut space {
             space.check();

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use quorate_backend::Backend;
 use quorate_background::Throttle;
-use quorate_config::MemoryBudgets;
+use quorate_config::{MemoryBudgets, MemoryGauge};
 use quorate_core::backend_path;
 use quorate_disk::{CopyOnWriteDisk, OpenMode, PinnedDisk, ReadAhead};
 
@@ -46,7 +46,8 @@ impl WarmUp {
     fn open(&self) -> Option<(ReadAhead, u64)> {
         let file = self.disk.open_std(&self.path, OpenMode::Read).ok()?;
         let opened = ReadAhead::new(file).ok();
-        opened.filter(|(_, file_bytes)| *file_bytes <= self.budgets.free_bytes() / 3 * 2)
+        let free_bytes = MemoryGauge::new(&self.budgets).measure().free_bytes;
+        opened.filter(|(_, file_bytes)| *file_bytes <= free_bytes / 3 * 2)
     }
 
     /// Runs the pass of a start. It comes first if the key index alone would need more of the disk than the whole file does.

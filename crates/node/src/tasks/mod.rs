@@ -44,7 +44,8 @@ pub(crate) const BACKEND: Periodic = every(5_000, "backend");
 pub(crate) const DEFRAGMENT: Periodic = every(10_000, "defragment");
 /// Appends to the WAL, and syncs it.
 pub(crate) const WAL: Task = on_demand("wal");
-/// Checks that the paths lead to the open files, measures the free space of the disks, and refills the reserves.
+/// Checks that the paths lead to the open files, measures the free space of the disks, and refills the reserves. Also fits the
+/// cache to the memory.
 pub(crate) const DISK_WATCH: Periodic = every(1_000, "disk-watch");
 /// Applies requests that read or delete many keys.
 pub(crate) const LONG_WRITE: Task = on_demand("long-write");

@@ -26,14 +26,15 @@ use tokio::sync::watch;
 use self::chunk::ChunkWriter;
 use self::idle::{ObservedIo, Progress, Wait};
 pub(crate) use self::target::escape_target;
-use crate::client_http::ClientHttp;
+use crate::client_http::{ClientHttp, plain_error};
 use crate::close_log::ClientLog;
 use crate::connection_info::ConnectionInfo;
 use crate::gateway::{ClientConnection, HttpBody, RequestBody, SharedIo, WebSocketCall};
 use crate::gzip;
 use crate::http2::ConnectionState;
+use crate::request_budget::TOO_MANY_CALLS;
 use crate::service_api::{HttpRequest, HttpResponse, Service};
-use crate::thread_state::ThreadState;
+use crate::thread_state::{CALL_BYTES, ThreadState};
 
 /// Time that a client has to send a request's header, once it has begun.
 ///
@@ -55,6 +56,14 @@ const LINGER: Duration = Duration::from_millis(500);
 
 /// Path with the only long response, which is compressed for clients that prefer it.
 const COMPRESSED_PATH: &str = "/metrics";
+
+/// Approximate memory of a decoded header field without its name and value, in bytes. A growing list has unused room.
+const FIELD_OVERHEAD_BYTES: usize = 96;
+
+/// Returns the approximate memory of decoded header fields with these lengths.
+pub(crate) fn header_bytes(lengths: impl Iterator<Item = usize>) -> usize {
+    lengths.map(|len| FIELD_OVERHEAD_BYTES + len).sum()
+}
 
 /// Serves an HTTP/1.1 connection of a client, with the JSON gateway and its websockets, until it ends or is closed for
 /// reading too slowly. If `stop` becomes true, it ends after the request in progress.
@@ -80,6 +89,13 @@ pub(crate) async fn serve_client<S, T>(
     thread.register(&state);
     let websocket = Cell::new(None);
     let answer = async |request: hyper::Request<RequestBody>| {
+        let fields = request.headers().iter();
+        let bytes = header_bytes(fields.map(|(name, value)| name.as_str().len() + value.len()));
+        // A usual header counts nothing, so that health checks are never refused.
+        let Some(_header) = thread.begin_stream(bytes / CALL_BYTES, 0) else {
+            let status = client.requests().refuse(TOO_MANY_CALLS);
+            return respond(plain_error(429, status.message()), false);
+        };
         let mut response = http.respond(request, &client).await;
         let call = response.extensions_mut().remove::<WebSocketCall>();
         websocket.set(call.map(Box::new));

@@ -42,25 +42,6 @@ pub(crate) const SLOW_READER_LIMIT_MIN: Duration = Duration::from_secs(2);
 /// bytes.
 pub(crate) const BUDGETED_BYTES_MIN: usize = 1024 * 1024;
 
-/// Queue of reads. Each has its own limit, so that small reads are not rejected because large ones wait for slow clients.
-#[derive(Clone, Copy, Debug)]
-pub enum ReadQueue {
-    /// Small reads that wait for the file.
-    File,
-    /// Large reads that wait for memory, or run.
-    Large,
-}
-
-impl ReadQueue {
-    /// Returns the part of the budget for each read in the queue, in KiB. A waiting read takes about 2 KiB of other memory.
-    const fn kib_per_read(self) -> u32 {
-        match self {
-            Self::File => 4,
-            Self::Large => 16,
-        }
-    }
-}
-
 /// Memory for the large responses of an API server.
 #[derive(Debug)]
 pub struct MemoryBudget {
@@ -69,8 +50,6 @@ pub struct MemoryBudget {
     kib: u32,
     /// One permit for each free KiB of the memory for whole responses.
     spare: Arc<Semaphore>,
-    /// Number of reads in each [`ReadQueue`].
-    queued_reads: [AtomicU32; 2],
     /// Start times of the reservations that wait for memory. **Limit:** one for each call.
     waiting: Mutex<BTreeMap<u64, Instant>>,
     next_wait_id: AtomicU64,
@@ -90,7 +69,6 @@ impl MemoryBudget {
             free: Arc::new(Semaphore::new(kib as usize)),
             kib,
             spare: Arc::new(Semaphore::new(spare_kib as usize)),
-            queued_reads: Default::default(),
             waiting: Mutex::default(),
             next_wait_id: AtomicU64::new(0),
         }
@@ -125,8 +103,6 @@ impl MemoryBudget {
 pub struct ConnectionUsage {
     budget: Arc<MemoryBudget>,
     reserved_kib: AtomicU32,
-    /// Number of its reads in each [`ReadQueue`].
-    queued_reads: [AtomicU32; 2],
     /// Total number of their bytes sent so far; wraps around.
     sent: AtomicU64,
     /// Queue of the reservations that wait for the connection's share.
@@ -138,7 +114,6 @@ impl ConnectionUsage {
         Arc::new(Self {
             budget,
             reserved_kib: AtomicU32::new(0),
-            queued_reads: Default::default(),
             sent: AtomicU64::new(0),
             turn: tokio::sync::Mutex::new(()),
         })
@@ -182,22 +157,6 @@ impl ConnectionUsage {
         Some(MemoryPermit::new(permit.ok()?, self.clone()))
     }
 
-    /// Counts a read in a queue. If that is full, it fails with "too many requests", unless the connection has no read there.
-    pub fn queue_read(self: &Arc<Self>, queue: ReadQueue) -> Result<QueuedRead, Status> {
-        let [of_server, of_connection] =
-            (self.read_counts(queue)).map(|count| count.fetch_add(1, Ordering::Relaxed));
-        let read = QueuedRead(self.clone(), queue);
-        match of_connection == 0 || of_server < self.budget.kib / queue.kib_per_read() {
-            true => Ok(read),
-            false => Err(Status::REQUEST_TOO_MANY_REQUESTS),
-        }
-    }
-
-    /// Returns the number of reads in a queue: of the server, and of this connection.
-    fn read_counts(&self, queue: ReadQueue) -> [&AtomicU32; 2] {
-        [&self.budget.queued_reads, &self.queued_reads].map(|counts| &counts[queue as usize])
-    }
-
     /// Reserves memory for a response. First waits for the client to read other responses of the connection. Then waits for
     /// free memory in the server; slow readers lose their responses meanwhile.
     pub async fn reserve(self: &Arc<Self>, kib: u32) -> Result<MemoryPermit, Status> {
@@ -224,18 +183,6 @@ impl ConnectionUsage {
                 return Ok(MemoryPermit::new(permit, self.clone()));
             }
             tokio::time::sleep(BUDGET_POLL_INTERVAL).await;
-        }
-    }
-}
-
-/// Counts a read in its queue while it exists.
-#[derive(Debug)]
-pub struct QueuedRead(Arc<ConnectionUsage>, ReadQueue);
-
-impl Drop for QueuedRead {
-    fn drop(&mut self) {
-        for count in self.0.read_counts(self.1) {
-            count.fetch_sub(1, Ordering::Relaxed);
         }
     }
 }
@@ -397,22 +344,6 @@ mod tests {
         drop(taken);
         assert!(waiting.await.is_ok(), "a read waits and is not rejected");
         assert!(budget.waiting.lock().is_empty() && !budget.is_low());
-    }
-
-    #[test]
-    fn full_queue_rejects_its_reads_except_the_first_of_a_connection() {
-        use ReadQueue::{File, Large};
-        let budget = Arc::new(MemoryBudget::new(2 * Large.kib_per_read() as usize * 1024));
-        let [own, other] = [(); 2].map(|()| ConnectionUsage::new(budget.clone()));
-        let waiting = [(); 2].map(|()| own.queue_read(Large).unwrap());
-        let rejected = own.queue_read(Large).unwrap_err();
-        assert_eq!(rejected, Status::REQUEST_TOO_MANY_REQUESTS);
-        let _first = other.queue_read(Large).unwrap();
-        assert!(other.queue_read(Large).is_err());
-        let _small = [(); 8].map(|()| other.queue_read(File).unwrap());
-        assert!(other.queue_read(File).is_err());
-        drop(waiting);
-        assert!(other.queue_read(Large).is_ok());
     }
 
     #[tokio::test]

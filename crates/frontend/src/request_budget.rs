@@ -23,6 +23,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep, sleep};
 
+use crate::method::Method;
 use crate::metrics::{RefusedCall, ThreadMetrics};
 use crate::service_api::LocalBoxFuture;
 use crate::status::Status;
@@ -54,6 +55,12 @@ const SILENT_CHECKS_MAX: u32 = 60;
 
 /// Size of the reserve, as a multiple of the budget for large requests.
 const RESERVE_FACTOR: usize = 4;
+
+/// Returns true if a large request keeps its memory until its response. Other calls, such as a campaign, may wait for as long as
+/// their clients like.
+pub(crate) fn keeps_reservation(method: Method) -> bool {
+    matches!(method, Method::KvRange | Method::KvPut | Method::KvTxn)
+}
 
 /// Memory that requests get in the order in which they ask.
 #[derive(Debug)]

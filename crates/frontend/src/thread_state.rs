@@ -40,6 +40,13 @@ const INSPECT_MS: u64 = 500;
 /// Size that a call has in the count of all threads, which learn of changes in steps of bytes.
 const STREAM_BYTES: usize = 1024;
 
+/// Memory of a waiting call, in bytes. A request whose decoded header is larger counts as several calls.
+pub(crate) const CALL_BYTES: usize = 2 << 10;
+
+/// A connection may have this many times as many calls as the server can still take. So the one that fills the server is refused
+/// first.
+const OWN_CALLS_PER_FREE: usize = 4;
+
 /// Shared state of a connection thread.
 #[derive(Debug)]
 pub(crate) struct ThreadState {
@@ -235,14 +242,28 @@ impl ThreadState {
         }
     }
 
-    /// Counts a call until the returned guard is dropped. Returns `None` if there are too many calls.
-    pub(crate) fn begin_stream(self: &Rc<Self>) -> Option<StreamGuard> {
+    /// Counts a request as `weight` calls until the returned guard is dropped. Its connection has `own_calls` others. Returns `None`
+    /// if there are too many calls.
+    pub(crate) fn begin_stream(
+        self: &Rc<Self>,
+        weight: usize,
+        own_calls: usize,
+    ) -> Option<StreamGuard> {
         let streams = self.streams.get();
         let of_others = self.shared_streams.of_others() / STREAM_BYTES;
-        (streams + of_others < self.budgets.streams_max).then(|| {
-            self.set_streams(streams + 1);
-            StreamGuard(self.clone())
+        let free = self.budgets.streams_max.saturating_sub(streams + of_others);
+        let needed = weight * (1 + own_calls / OWN_CALLS_PER_FREE);
+        (needed <= free).then(|| {
+            self.set_streams(streams + weight);
+            let thread = self.clone();
+            StreamGuard { thread, weight }
         })
+    }
+
+    /// Returns the number of calls that one connection can have without a refusal, while the others have few.
+    pub(crate) fn connection_calls_max(&self) -> usize {
+        let calls = self.budgets.streams_max;
+        calls - calls / OWN_CALLS_PER_FREE
     }
 
     fn set_streams(&self, streams: usize) {
@@ -277,19 +298,22 @@ impl ThreadState {
 
 /// Counts one call while it exists, and gives the call access to the thread's state.
 #[derive(Debug)]
-pub(crate) struct StreamGuard(Rc<ThreadState>);
+pub(crate) struct StreamGuard {
+    thread: Rc<ThreadState>,
+    weight: usize,
+}
 
 impl std::ops::Deref for StreamGuard {
     type Target = Rc<ThreadState>;
 
     fn deref(&self) -> &Rc<ThreadState> {
-        &self.0
+        &self.thread
     }
 }
 
 impl Drop for StreamGuard {
     fn drop(&mut self) {
-        self.0.set_streams(self.0.streams.get() - 1);
+        self.set_streams(self.streams.get() - self.weight);
     }
 }
 
@@ -329,10 +353,30 @@ mod tests {
             let (options, budgets) = (options.clone(), budgets.clone());
             ThreadState::with_budgets(options, budgets, Clock::start(), Arc::default())
         });
-        let calls = Vec::from_iter(std::iter::from_fn(|| busy.begin_stream()));
+        let calls = Vec::from_iter(std::iter::from_fn(|| busy.begin_stream(1, 0)));
         assert_eq!(calls.len(), 256);
-        assert!(other.begin_stream().is_none());
+        assert!(other.begin_stream(1, 0).is_none());
         drop(calls);
-        assert!(other.begin_stream().is_some());
+        assert!(other.begin_stream(1, 0).is_some());
+    }
+
+    #[test]
+    fn one_connection_leaves_calls_for_the_others() {
+        let options = Options {
+            threads: 1,
+            thread_streams_max: 1_000,
+            ..Options::default()
+        };
+        let budgets = ServerBudgets::new(&options, 1 << 20);
+        let thread = ThreadState::with_budgets(options, budgets, Clock::start(), Arc::default());
+        for (weight, accepted) in [(1, 800), (100, 8)] {
+            let mut calls = Vec::new();
+            while let Some(call) = thread.begin_stream(weight, calls.len()) {
+                calls.push(call);
+            }
+            assert_eq!(calls.len(), accepted);
+            assert!(thread.begin_stream(1, 0).is_some());
+        }
+        assert_eq!(thread.connection_calls_max(), 750);
     }
 }

@@ -156,7 +156,7 @@ impl<S: Service> Gateway<S> {
             Status::unknown_method(method.service(), method.name())
         })?;
         let guard = thread
-            .begin_stream()
+            .begin_stream(1, 0)
             .ok_or_else(|| client.requests().refuse(TOO_MANY_CALLS))?;
         let responses = PendingResponses::new(method, thread.metrics.clone());
         let record = CallRecord::begin(guard, method);

@@ -7,8 +7,8 @@ use quorate_proto::MessageDescriptor;
 
 use super::call_record::CallRecord;
 use super::{JSON_BYTES_PER_BYTE, ObjectSplitter, RequestBody, read_message};
-use crate::method::{Method, MethodKind};
-use crate::request_budget::{RequestPermit, Reservation};
+use crate::method::MethodKind;
+use crate::request_budget::{RequestPermit, Reservation, keeps_reservation};
 use crate::status::{Code, Status};
 
 /// Reader of a call's request messages.
@@ -53,8 +53,8 @@ impl JsonRequests {
         let is_single = self.record.method().kind() != MethodKind::BidiStream;
         while !self.is_ended {
             if let Some(json) = self.splitter.next_object() {
-                let is_write = matches!(self.record.method(), Method::KvPut | Method::KvTxn);
-                self.reservation = self.permit.finish().filter(|_| is_write);
+                let is_kept = keeps_reservation(self.record.method());
+                self.reservation = self.permit.finish().filter(|_| is_kept);
                 self.is_ended = is_single;
                 return Poll::Ready(self.convert(&json).map(Some));
             }

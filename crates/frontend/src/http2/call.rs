@@ -14,7 +14,7 @@ use crate::message::Message;
 use crate::method::{Method, MethodKind};
 use crate::metrics::CallStart;
 use crate::remainder::Pieces;
-use crate::request_budget::Reservation;
+use crate::request_budget::{Reservation, keeps_reservation};
 use crate::send_buffer::ByteBudget;
 use crate::service_api::{LocalBoxFuture, Service, UnaryResponse};
 use crate::shedder::LoadShedder;
@@ -215,9 +215,8 @@ impl<S: Service> Unary<S> {
             return inbound.permit().poll_refusal(cx).map(Err);
         }
         self.paused = None;
-        // Other calls, such as a campaign, may wait for as long as their clients like.
-        let is_write = matches!(self.method, Method::KvPut | Method::KvTxn);
-        self.reservation = inbound.permit().finish().filter(|_| is_write);
+        let is_kept = keeps_reservation(self.method);
+        self.reservation = inbound.permit().finish().filter(|_| is_kept);
         match self.handle(body) {
             UnaryResponse::Now(result) => Poll::Ready(result),
             UnaryResponse::Later(future) => {

@@ -23,7 +23,7 @@ use crate::message_reader::PREFIX_BYTES;
 use crate::request_budget::TOO_MANY_CALLS;
 use crate::send_buffer::{ByteBudget, SendBuf};
 use crate::service_api::Service;
-use crate::thread_state::ThreadState;
+use crate::thread_state::{CALL_BYTES, StreamGuard, ThreadState};
 
 /// Time that the end of a response waits for the end of its request. Otherwise the stream is reset, and some clients,
 /// such as curl 7.88, then drop the response.
@@ -47,7 +47,14 @@ pub(super) fn is_for_http(client: &ConnectionInfo, head: &RequestHead) -> bool {
         && (client.traffic == Traffic::Http || !head.get("content-type").is_some_and(is_grpc))
 }
 
-/// Answers a request, until the response is complete or the client resets the stream.
+/// Returns the number of calls that a request counts as. Its header is in memory twice: as it was decoded, and in hyper's type.
+pub(super) fn weight(head: &RequestHead) -> usize {
+    let fields = head.fields.iter();
+    let field_bytes = http1::header_bytes(fields.map(|field| field.name.len() + field.value.len()));
+    1 + 2 * (head.path.len() + field_bytes) / CALL_BYTES
+}
+
+/// Answers a request, until the response is complete or the client resets the stream. Without a `guard`, it refuses the request.
 ///
 /// # Cancel safety
 ///
@@ -55,11 +62,11 @@ pub(super) fn is_for_http(client: &ConnectionInfo, head: &RequestHead) -> bool {
 pub(super) async fn serve<S: Service>(
     http: Rc<ClientHttp<S>>,
     thread: Rc<ThreadState>,
+    guard: Option<StreamGuard>,
     client: ClientConnection,
     stream: StreamHandle,
     head: Arc<RequestHead>,
 ) {
-    let guard = thread.begin_stream();
     let answer = async {
         // A request that is still arriving must be read, since other streams may wait behind it.
         if guard.is_some() && !stream.is_receiving() {
@@ -67,23 +74,24 @@ pub(super) async fn serve<S: Service>(
             poll_fn(|cx| client.unsent().poll_calls_resumed(cx, &mut waiter)).await;
         }
         let error = |status, text: &str| http1::respond(plain_error(status, text), false);
-        let response = match to_request(&head, &stream) {
-            None => error(400, "Bad Request"),
-            Some(_) if guard.is_none() => {
-                error(429, client.requests().refuse(TOO_MANY_CALLS).message())
-            }
-            Some(request) => {
-                send_continue_if_expected(&head, &stream);
-                http.respond(request, &client).await
-            }
+        let response = if guard.is_none() {
+            error(429, client.requests().refuse(TOO_MANY_CALLS).message())
+        } else if let Some(request) = to_request(&head, &stream) {
+            send_continue_if_expected(&head, &stream);
+            http.respond(request, &client).await
+        } else {
+            error(400, "Bad Request")
         };
+        // A refused request is not charged, and may wait for its client.
+        let is_head = head.method == "HEAD";
+        drop(head);
         let writer = BodyWriter {
             stream: &stream,
             unsent: ByteBudget::for_stream(client.unsent()),
             max_bytes: thread.options.stream_unsent_max_bytes,
         };
         // An error means that the client is gone.
-        let _ = writer.send(response, head.method == "HEAD").await;
+        let _ = writer.send(response, is_head).await;
     };
     tokio::select! {
         biased;

@@ -68,7 +68,7 @@ fn read_range(
     request: pb::RangeRequest,
 ) -> UnaryResponse {
     let permitted = context.authorize(&identity, &Operation::Range(&request));
-    read_inline_or_on_pool(context, call, begun, (permitted, identity), request)
+    read_inline_or_on_pool(context, call, begun, permitted.map(|()| identity), request)
 }
 
 /// Rejects a request that exceeds the quota. First raises this member's `NOSPACE` alarm, unless it is active already.
@@ -324,7 +324,7 @@ fn read_txn(
     request: pb::TxnRequest,
 ) -> UnaryResponse {
     let permitted = context.authorize(&identity, &Operation::ReadOnlyTxn(&request));
-    read_inline_or_on_pool(context, call, begun, (permitted, identity), request)
+    read_inline_or_on_pool(context, call, begun, permitted.map(|()| identity), request)
 }
 
 /// Handles `Compact`.

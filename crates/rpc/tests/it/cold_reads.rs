@@ -2,9 +2,11 @@
 use futures_util::FutureExt as _;
 use quorate_disk::SimDisk;
 use quorate_proto::etcdserverpb as pb;
-use quorate_rpc::V2Options;
+use quorate_rpc::{Options, V2Options};
+use tokio::task::spawn_local;
 
 use crate::echo_server::run;
+use crate::lock::grant;
 use crate::member::{Client, Setup, Stream, TestMember};
 use crate::v2::{call, response, send};
 use crate::watch::{WATCH, create, delete_range, key, next};
@@ -116,5 +118,45 @@ fn v2_reads_writes_and_watches_need_no_cache() {
             "delete",
         );
         expect(response(removed).await, "delete");
+    });
+}
+
+#[test]
+fn reads_beyond_the_limit_for_calls_wait_while_renewals_and_other_connections_go_on() {
+    let disk = SimDisk::new(1);
+    let member = TestMember::with_setup(&Setup {
+        cold_disk: Some(disk.clone()),
+        response_bytes: Some(1 << 20),
+        options: Options {
+            threads: 1,
+            thread_streams_max: 800,
+            ..Options::default()
+        },
+        ..Setup::default()
+    });
+    run(async {
+        let client = member.client().await;
+        client.put("cold", &"v".repeat(1_200)).await.unwrap();
+        grant(&client, 1, 100).await;
+        let mut renewals = client.open("/etcdserverpb.Lease/LeaseKeepAlive").await;
+        make_cold(&member);
+        let hanging = disk.hang();
+        let get = |_| {
+            let client = client.clone();
+            spawn_local(async move { client.get("cold").await })
+        };
+        let gets = Vec::from_iter((0..2_000).map(get));
+        let other = member.client().await;
+        for _ in 0..20 {
+            renewals.send(&pb::LeaseKeepAliveRequest { id: 1 });
+            let renewed: pb::LeaseKeepAliveResponse = renewals.next().await.unwrap();
+            assert_eq!(renewed.ttl, 100);
+            other.put("warm", "value").await.unwrap();
+        }
+        assert!(gets.iter().all(|get| !get.is_finished()));
+        drop(hanging);
+        for get in gets {
+            assert_eq!(get.await.unwrap().unwrap().kvs[0].value.len(), 1_200);
+        }
     });
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use h2::client::SendRequest;
 use http::Request;
-use quorate_rpc::{HttpOptions, Traffic};
+use quorate_rpc::{HttpOptions, Options, Traffic};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -349,5 +349,41 @@ fn token_or_password_wins_over_common_name_at_the_gateway() {
         assert_eq!(status("POST", "/v3/kv/range", "wrong.1").await, 401);
         assert_eq!(status("POST", "/v3/kv/range", "").await, 400);
         assert_eq!(status("OPTIONS", "/v3/kv/range", "").await, 200);
+    });
+}
+
+#[test]
+fn request_counts_as_many_calls_as_its_header_takes_memory() {
+    let authority = Authority::new();
+    let options = Options {
+        threads: 1,
+        thread_streams_max: 500,
+        ..Options::default()
+    };
+    let member = start(
+        &authority,
+        Setup {
+            options,
+            ..Setup::default()
+        },
+    );
+    run(async {
+        let client = authority.connect(member.addr, "alice").await;
+        let mut unfinished = Vec::new();
+        for _ in 0..10 {
+            let mut request = request("POST", "/v3/kv/range");
+            for _ in 0..1_000 {
+                request.headers_mut().append("accept", "".parse().unwrap());
+            }
+            let mut ready = client.clone().ready().await.unwrap();
+            unfinished.push(ready.send_request(request, false).unwrap());
+        }
+        let (last, _body) = unfinished.pop().unwrap();
+        assert_eq!(last.await.unwrap().status(), 429);
+        let mut ready = client.clone().ready().await.unwrap();
+        let (usual, _) = ready
+            .send_request(request("GET", "/version"), true)
+            .unwrap();
+        assert_eq!(usual.await.unwrap().status(), 200);
     });
 }

@@ -31,7 +31,8 @@ impl<S: Service, T> Connection<S, T> {
         }
         let (http, thread) = (self.http.clone(), self.thread.clone());
         let client = ClientConnection::for_stream(self.client.clone(), self.requests.clone());
-        let request = http_request::serve(http, thread, client, stream, head);
+        let guard = thread.begin_stream(http_request::weight(&head), self.calls.len());
+        let request = http_request::serve(http, thread, guard, client, stream, head);
         self.calls.push(RunningCall::Http(Box::pin(request)));
     }
 
@@ -55,7 +56,7 @@ impl<S: Service, T> Connection<S, T> {
         thread.metrics.started(method);
         let kind = accepted.content_type;
         let mut response = ResponseWriter::new(stream.clone(), kind, method, thread.clone());
-        let Some(guard) = thread.begin_stream() else {
+        let Some(guard) = thread.begin_stream(1, self.calls.len()) else {
             return response.finish(Err(self.requests.refuse(TOO_MANY_CALLS)));
         };
         // A drain stops all bidirectional streams, so no new ones are started.

@@ -3,10 +3,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures_util::future::OptionFuture;
 use quorate_auth::Identity;
 use quorate_core::{MemberStatus, OpCounts};
-use quorate_frontend::memory_budget::{QueuedRead, ReadQueue};
 use quorate_frontend::send_buffer::{Room, TINY_RESPONSE_BYTES};
 use quorate_frontend::{Call, Message, Status, UnaryResponse};
 use quorate_mvcc::{Error, PinnedRead, ReadLimit, Reader, TxnResult};
@@ -158,58 +156,78 @@ fn txn_summary(request: &pb::TxnRequest, result: &TxnResult) -> ((OpCounts, usiz
     )
 }
 
-/// Runs a small read from memory on this thread. Runs any other on the blocking pool, so that other callers of the thread do
-/// not wait for it. `permitted` is the result of the permission check; its error is recorded and returned.
-pub(super) fn read_inline_or_on_pool(
+/// Result of the attempt to run a read as a small one.
+enum SmallRead<R: ReadRequest> {
+    /// It has ended, with its response and its summary for the metrics.
+    Done(Result<(Message, R::Summary), Status>),
+    /// It would have to wait for the disk.
+    NeedsFile,
+    /// It has too many keys or bytes.
+    Large,
+}
+
+impl<R: ReadRequest> SmallRead<R> {
+    fn run(request: &R, reader: &Reader, view: &MemberStatus, limit: Option<ReadLimit>) -> Self {
+        match request.read_small(reader, view, limit) {
+            Ok(response) => Self::Done(Ok(response)),
+            Err(Error::TooLarge) => Self::Large,
+            Err(error) if error.would_block() => Self::NeedsFile,
+            Err(error) => Self::Done(Err(error.into())),
+        }
+    }
+}
+
+/// Runs a small read from memory on this thread. Runs any other on another thread, so that other callers of this one do not wait
+/// for it. `permitted` is the result of the permission check; its error is recorded and returned.
+pub(super) fn read_inline_or_on_pool<R: ReadRequest>(
     context: &Rc<Context>,
     call: &Call,
     begun: Instant,
-    (permitted, identity): (Result<(), Status>, Identity),
-    request: impl ReadRequest,
+    permitted: Result<Identity, Status>,
+    request: R,
 ) -> UnaryResponse {
-    let (view, limit) = (
-        &context.handles.view,
-        call.is_memory_short().then_some(TINY_READ),
-    );
-    let read = permitted.map(|()| request.read_small(&context.reader(), view, limit));
-    let result = match read {
-        Ok(Err(error)) if error.would_block() || matches!(error, Error::TooLarge) => {
-            let pool = context.pool(call);
-            let queue = match error.would_block() {
-                true => ReadQueue::File,
-                false => ReadQueue::Large,
-            };
-            let queued = match pool.usage.queue_read(queue) {
-                Ok(queued) => queued,
-                Err(status) => return UnaryResponse::Now(Err(status)),
-            };
-            let (context, request) = (context.clone(), Arc::new(request));
-            let small = error
-                .would_block()
-                .then(|| read_file(&context, call, request.clone()));
-            return UnaryResponse::later(async move {
-                let large = |queued| Box::pin(read_large(&context, &pool, queued, request.clone()));
-                let read = match OptionFuture::from(small).await {
-                    None => large(queued).await,
-                    Some(Ok(Err(Error::TooLarge))) => {
-                        drop(queued);
-                        large(pool.usage.queue_read(ReadQueue::Large)?).await
-                    }
-                    Some(read) => read.and_then(|read| Ok(read?)),
-                };
-                let result = read.and_then(|read| recheck_auth(&context, &identity, read));
-                request.record(&context, begun, result)
-            });
-        }
-        Ok(Err(error)) => Err(error.into()),
-        Ok(Ok(read)) => recheck_auth(context, &identity, read),
-        Err(status) => Err(status),
+    let identity = match permitted {
+        Ok(identity) => identity,
+        Err(status) => return UnaryResponse::Now(request.record(context, begun, Err(status))),
     };
-    UnaryResponse::Now(request.record(context, begun, result))
+    // A read fails if the auth store has changed since its caller was identified.
+    let finish = move |context: &Context, request: &R, result: Result<_, Status>| {
+        let result = result.and_then(|response| {
+            context.auth().recheck(&identity)?;
+            Ok(response)
+        });
+        request.record(context, begun, result)
+    };
+    let limit = call.is_memory_short().then_some(TINY_READ);
+    let inline = SmallRead::run(&request, &context.reader(), &context.handles.view, limit);
+    match inline {
+        SmallRead::Done(result) => UnaryResponse::Now(finish(context, &request, result)),
+        SmallRead::NeedsFile => {
+            let request = Arc::new(request);
+            let on_file_thread = read_file(context, call, request.clone());
+            let pool = context.pool(call);
+            let context = context.clone();
+            UnaryResponse::later(async move {
+                let result = match on_file_thread.await? {
+                    SmallRead::Done(result) => result,
+                    SmallRead::NeedsFile | SmallRead::Large => {
+                        Box::pin(read_large(&context, &pool, request.clone())).await
+                    }
+                };
+                finish(&context, &request, result)
+            })
+        }
+        SmallRead::Large => {
+            let request = Arc::new(request);
+            let pool = context.pool(call);
+            let context = context.clone();
+            UnaryResponse::later(async move {
+                let result = read_large(&context, &pool, request.clone()).await;
+                finish(&context, &request, result)
+            })
+        }
+    }
 }
-
-/// Result of [`ReadRequest::read_small`].
-type SmallRead<R> = Result<(Message, <R as ReadRequest>::Summary), Error>;
 
 /// Begins a small read on a file thread. Without room for its response, it counts as large, and so waits for memory.
 fn read_file<R: ReadRequest>(
@@ -217,11 +235,12 @@ fn read_file<R: ReadRequest>(
     call: &Call,
     request: Arc<R>,
 ) -> impl Future<Output = Result<SmallRead<R>, Status>> + use<R> {
-    let (reader, view) = (context.reader().blocking(), context.handles.view.clone());
+    let reader = context.reader().blocking();
+    let view = context.handles.view.clone();
     let read = move |room| match room {
-        Room::Enough => request.read_small(&reader, &view, None),
-        Room::OneTinyResponse => request.read_small(&reader, &view, Some(TINY_READ)),
-        Room::None => Err(Error::TooLarge),
+        Room::Enough => SmallRead::run(&*request, &reader, &view, None),
+        Room::OneTinyResponse => SmallRead::run(&*request, &reader, &view, Some(TINY_READ)),
+        Room::None => SmallRead::Large,
     };
     context
         .file_reads
@@ -232,7 +251,6 @@ fn read_file<R: ReadRequest>(
 async fn read_large<R: ReadRequest>(
     context: &Context,
     pool: &BlockingPool,
-    _queued: QueuedRead,
     request: Arc<R>,
 ) -> Result<(Message, R::Summary), Status> {
     let permit = LargeRead::reserve(pool).await?;
@@ -246,10 +264,4 @@ async fn read_large<R: ReadRequest>(
             .await
     })
     .await
-}
-
-/// Returns `value`, the result of a read. Fails if the auth store has changed since the caller was identified.
-fn recheck_auth<T>(context: &Context, identity: &Identity, value: T) -> Result<T, Status> {
-    context.auth().recheck(identity)?;
-    Ok(value)
 }

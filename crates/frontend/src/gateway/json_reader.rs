@@ -124,7 +124,7 @@ impl<'de> Visitor<'de> for MessageSeed {
             let field = match name {
                 FieldName::Known(field) => field,
                 FieldName::Misspelled(field) => {
-                    misspelled = Some((field, object.next_value::<serde_json::Value>()?));
+                    misspelled = Some((field, object.next_value_seed(DeferredSeed(field))?));
                     continue;
                 }
                 FieldName::Unknown => {
@@ -154,14 +154,10 @@ impl<'de> Visitor<'de> for MessageSeed {
             }
             fields.push((field.number, encoded));
         }
-        if let Some((field, value)) = misspelled
+        if let Some((field, encoded)) = misspelled
             && !fields.iter().any(|(number, _)| *number == field.number)
         {
-            let mut encoded = Vec::new();
-            let out = &mut encoded;
-            let read = FieldSeed { field, out }.deserialize(value);
-            read.map_err(A::Error::custom)?;
-            fields.push((field.number, encoded));
+            fields.push((field.number, encoded.map_err(A::Error::custom)?));
         }
         // Requests are stored in the log as they are, so they get the form in which etcd encodes them.
         fields.sort_by_key(|(number, _)| *number);
@@ -311,6 +307,54 @@ impl<'de> Visitor<'de> for FieldSeed<'_> {
             Encoded::Bytes(elements).put(Some(field.number), self.out);
         }
         Ok(false)
+    }
+}
+
+/// Reads the value of a scalar field that may turn out not to count. Returns the encoded field, or its error for later.
+struct DeferredSeed(&'static FieldDescriptor);
+
+type Deferred = Result<Vec<u8>, serde_json::Error>;
+
+impl<'de> DeserializeSeed<'de> for DeferredSeed {
+    type Value = Deferred;
+
+    fn deserialize<D: Deserializer<'de>>(self, source: D) -> Result<Deferred, D::Error> {
+        source.deserialize_any(self)
+    }
+}
+
+impl DeferredSeed {
+    fn single<E: Error>(self, value: Value<'_>) -> Result<Deferred, E> {
+        let mut encoded = Vec::new();
+        let seed = FieldSeed {
+            field: self.0,
+            out: &mut encoded,
+        };
+        Ok(seed.single(value).map(|_| encoded))
+    }
+}
+
+impl<'de> Visitor<'de> for DeferredSeed {
+    type Value = Deferred;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("any value")
+    }
+
+    visit_scalars!(Deferred, single);
+
+    fn visit_unit<E: Error>(self) -> Result<Deferred, E> {
+        Ok(Ok(Vec::new()))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, object: A) -> Result<Deferred, A::Error> {
+        IgnoredAny.visit_map(object)?;
+        Ok(Err(unexpected(self.0, "{")))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Deferred, A::Error> {
+        IgnoredAny.visit_seq(list)?;
+        Ok(Err(unexpected(self.0, "[")))
     }
 }
 

@@ -3,9 +3,10 @@
 //! Source: etcd v3.4.16 etcdserver/api/v2auth/auth.go `User`, `Role`. A list that was never given is `null`.
 use std::fmt;
 
-use serde::de::DeserializeOwned;
+use serde::de::MapAccess;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+
+use crate::go_json::{FieldResult, GoStruct, read_struct, read_value, skip_value};
 
 /// Name of the user and of the role that may do everything.
 pub(crate) const ROOT: &str = "root";
@@ -99,32 +100,60 @@ impl Permissions {
     }
 }
 
-/// Decodes the first JSON value as Go does: names of fields in any case, and `null` like a missing field. Returns `None` unless
-/// it is `null` or an object that fits `T`.
-pub(crate) fn from_go_json<T: DeserializeOwned>(json: &[u8]) -> Option<T> {
-    /// Lowercases the field names of nested objects, and drops fields that are `null`.
-    fn normalize(value: Value) -> Value {
-        let Value::Object(fields) = value else {
-            return value;
-        };
-        let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
-        fields
-            .map(|(name, value)| (name.to_lowercase(), normalize(value)))
-            .collect()
-    }
-    match serde_json::Deserializer::from_slice(json)
-        .into_iter()
-        .next()?
-        .ok()?
-    {
-        Value::Null => serde_json::from_str("{}").ok(),
-        object @ Value::Object(_) => serde_json::from_value(normalize(object)).ok(),
-        _ => None,
+impl GoStruct for User {
+    fn read_field<'de, A: MapAccess<'de>>(
+        &mut self,
+        name: &str,
+        object: &mut A,
+    ) -> FieldResult<'de, A> {
+        match name {
+            "user" => read_value(&mut self.name, object),
+            "password" => read_value(&mut self.password, object),
+            "roles" => read_value(&mut self.roles, object),
+            _ => skip_value(object),
+        }
     }
 }
 
-/// Encodes a value as Go does.
-pub(crate) fn to_go_json(value: &impl Serialize) -> String {
-    let json = serde_json::to_string(value).expect("structs with strings and lists can be encoded");
-    quorate_go_std::json::escape_html(json)
+impl GoStruct for Role {
+    fn read_field<'de, A: MapAccess<'de>>(
+        &mut self,
+        name: &str,
+        object: &mut A,
+    ) -> FieldResult<'de, A> {
+        match name {
+            "role" => read_value(&mut self.name, object),
+            "permissions" => {
+                read_struct(object).map(|read| self.permissions = read.unwrap_or_default())
+            }
+            _ => skip_value(object),
+        }
+    }
+}
+
+impl GoStruct for Permissions {
+    fn read_field<'de, A: MapAccess<'de>>(
+        &mut self,
+        name: &str,
+        object: &mut A,
+    ) -> FieldResult<'de, A> {
+        match name {
+            "kv" => read_struct(object).map(|read| self.kv = read.unwrap_or_default()),
+            _ => skip_value(object),
+        }
+    }
+}
+
+impl GoStruct for Patterns {
+    fn read_field<'de, A: MapAccess<'de>>(
+        &mut self,
+        name: &str,
+        object: &mut A,
+    ) -> FieldResult<'de, A> {
+        match name {
+            "read" => read_value(&mut self.read, object),
+            "write" => read_value(&mut self.write, object),
+            _ => skip_value(object),
+        }
+    }
 }

@@ -7,10 +7,11 @@ use std::fmt;
 use bytes::Bytes;
 use quorate_mvcc::ReadLimit;
 use quorate_proto::etcdserverpb::{RequestOp, TxnRequest};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
-use crate::account::{GUEST, ROOT, from_go_json, to_go_json};
+use crate::account::{GUEST, ROOT};
 use crate::auth_request::{RoleBody, UserBody};
+use crate::go_json::{GoStruct, from_go_json, to_go_json};
 use crate::{
     Action, AuthCall, AuthRequest, AuthTarget, Error, Layout, Permissions, Role, Tree, User, txn,
 };
@@ -240,7 +241,7 @@ impl Tree<'_> {
     }
 
     /// Decodes all JSON records in a key range, and skips invalid ones.
-    fn all<T: for<'de> Deserialize<'de>>(&self, range: (Bytes, Bytes)) -> Result<Vec<T>, Error> {
+    fn all<T: GoStruct>(&self, range: (Bytes, Bytes)) -> Result<Vec<T>, Error> {
         let records = self.records(range, false, &mut { LIST_LIMIT })?;
         Ok(records
             .iter()

@@ -3,9 +3,10 @@
 //! Source: etcd v3.4.16 etcdserver/api/v2http/client_auth.go.
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use serde::de::MapAccess;
 
-use crate::account::from_go_json;
+use crate::go_json::{FieldResult, GoStruct, from_go_json, read_struct, read_value};
 use crate::{Error, Permissions, Role, User};
 
 /// Resource below `/v2/auth`.
@@ -42,17 +43,14 @@ pub struct AuthRequest {
     pub(crate) role: RoleBody,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
+#[derive(Default)]
 pub(crate) struct UserBody {
-    #[serde(flatten)]
     pub(crate) user: User,
     pub(crate) grant: Vec<String>,
     pub(crate) revoke: Vec<String>,
 }
 
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Default, Serialize)]
 pub(crate) struct RoleBody {
     #[serde(flatten)]
     pub(crate) role: Role,
@@ -60,6 +58,34 @@ pub(crate) struct RoleBody {
     pub(crate) grant: Option<Permissions>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) revoke: Option<Permissions>,
+}
+
+impl GoStruct for UserBody {
+    fn read_field<'de, A: MapAccess<'de>>(
+        &mut self,
+        name: &str,
+        object: &mut A,
+    ) -> FieldResult<'de, A> {
+        match name {
+            "grant" => read_value(&mut self.grant, object),
+            "revoke" => read_value(&mut self.revoke, object),
+            _ => self.user.read_field(name, object),
+        }
+    }
+}
+
+impl GoStruct for RoleBody {
+    fn read_field<'de, A: MapAccess<'de>>(
+        &mut self,
+        name: &str,
+        object: &mut A,
+    ) -> FieldResult<'de, A> {
+        match name {
+            "grant" => read_struct(object).map(|read| self.grant = read),
+            "revoke" => read_struct(object).map(|read| self.revoke = read),
+            _ => self.role.read_field(name, object),
+        }
+    }
 }
 
 impl AuthTarget {

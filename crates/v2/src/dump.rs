@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use quorate_proto::mvccpb::KeyValue;
 
-use crate::account::{from_go_json, to_go_json};
+use crate::go_json::{from_go_json, to_go_json};
 use crate::layout::Indexes;
 use crate::tree::assemble;
 use crate::{Error, KeyPath, Layout, MemoryTree, Node, Role, User};

@@ -58,6 +58,7 @@ mod hub;
 mod account;
 mod auth;
 mod auth_request;
+mod go_json;
 
 mod dump;
 mod import;

@@ -1,5 +1,6 @@
 //! Signed tokens (JWT), which every member with the key can check.
 mod accepted_keys;
+mod fields;
 mod key;
 mod verified_tokens;
 
@@ -8,10 +9,11 @@ use std::ops::Range;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, URL_SAFE_NO_PAD};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 pub(crate) use accepted_keys::AcceptedKeys;
 
+use self::fields::{Field, KnownFields};
 use self::key::{Key, is_known_method};
 use crate::{Error, Identity};
 
@@ -134,11 +136,11 @@ impl JwtKeys {
         self.check(&token, unix_ms)
             .map_err(|reason| invalid(PARSE_FAILED, reason))?;
         let claims = &token.claims;
-        let Some(username) = claims.get("username").and_then(Value::as_str) else {
+        let Some(username) = claims.text("username") else {
             let message = "failed to obtain user claims from jwt token";
             return Err(invalid(message, String::new()));
         };
-        let Some(revision) = claims.get("revision").and_then(Value::as_f64) else {
+        let Some(revision) = claims.get("revision").and_then(Field::as_f64) else {
             let message = "failed to obtain revision claims from jwt token";
             return Err(invalid(message, String::new()));
         };
@@ -213,7 +215,7 @@ fn invalid(message: &'static str, reason: String) -> Error {
 /// Returns an error text if the claim `name` is not a number, or `reason` if `is_allowed` rejects its time in seconds.
 /// Returns `None` for a missing claim and for the time 0.
 fn check_time(
-    claims: &Map<String, Value>,
+    claims: &KnownFields,
     name: &str,
     is_allowed: impl Fn(u64) -> bool,
     reason: &str,
@@ -240,7 +242,7 @@ struct Token<'a> {
     /// The part that the signature covers.
     signed: &'a str,
     method: String,
-    claims: Map<String, Value>,
+    claims: KnownFields,
     signature: Vec<u8>,
 }
 
@@ -259,7 +261,7 @@ impl<'a> Token<'a> {
         let signed = &token[..header.len() + 1 + claims.len()];
         let header = decode_object(header, "header")?;
         let claims = decode_object(claims, "claim")?;
-        let method = match header.get("alg").and_then(Value::as_str) {
+        let method = match header.text("alg") {
             None => return Err("token is unverifiable: signing method (alg) is unspecified".into()),
             Some(method) if !is_known_method(method) => {
                 return Err("token is unverifiable: signing method (alg) is unavailable".into());
@@ -283,16 +285,10 @@ fn decode_part(part: &str, name: &str) -> Result<Vec<u8>, String> {
 }
 
 /// Decodes one Base64 part of a token as a JSON object. `name` names the part in the error text.
-fn decode_object(part: &str, name: &str) -> Result<Map<String, Value>, String> {
-    let malformed = |error: &dyn fmt::Display| {
-        format!("token is malformed: could not JSON decode {name}: {error}")
-    };
-    match serde_json::from_slice(&decode_part(part, name)?) {
-        Ok(Value::Object(object)) => Ok(object),
-        Ok(Value::Null) => Ok(Map::new()),
-        Ok(_) => Err(malformed(&"it is not an object")),
-        Err(error) => Err(malformed(&error)),
-    }
+fn decode_object(part: &str, name: &str) -> Result<KnownFields, String> {
+    let object: Result<Option<KnownFields>, _> = serde_json::from_slice(&decode_part(part, name)?);
+    let malformed = |error| format!("token is malformed: could not JSON decode {name}: {error}");
+    Ok(object.map_err(malformed)?.unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -4,7 +4,9 @@ use std::fmt::Write as _;
 use quorate_go_std::json::escape_html;
 use quorate_go_std::time::{format_rfc3339, parse_rfc3339};
 use quorate_proto::etcdserverpb::Member;
-use serde_json::{Map, Value};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::{HashKv, Versions};
 
@@ -51,41 +53,38 @@ pub(crate) fn write_members(mut members: Vec<Member>) -> String {
 
 /// Parses a list of members. Returns `None` if it is invalid.
 pub(crate) fn parse_members(body: &[u8]) -> Option<Vec<Member>> {
-    let Value::Array(all) = serde_json::from_slice(body).ok()? else {
-        return None;
-    };
-    all.into_iter().map(parse_member).collect()
-}
-
-fn parse_member(value: Value) -> Option<Member> {
-    let Value::Object(fields) = value else {
-        return None;
-    };
-    Some(Member {
-        id: fields.get("id")?.as_u64()?,
-        name: match fields.get("name") {
-            None | Some(Value::Null) => String::new(),
-            Some(name) => name.as_str()?.to_owned(),
-        },
-        peer_ur_ls: parse_list(&fields, "peerURLs")?,
-        client_ur_ls: parse_list(&fields, "clientURLs")?,
-        is_learner: match fields.get("isLearner") {
-            None | Some(Value::Null) => false,
-            Some(flag) => flag.as_bool()?,
-        },
-    })
-}
-
-/// Parses the field `name` as a list of strings. A missing or null field is an empty list; any other type gives `None`.
-fn parse_list(fields: &Map<String, Value>, name: &str) -> Option<Vec<String>> {
-    match fields.get(name) {
-        None | Some(Value::Null) => Some(Vec::new()),
-        Some(Value::Array(all)) => all
-            .iter()
-            .map(|text| text.as_str().map(str::to_owned))
-            .collect(),
-        Some(_) => None,
+    #[derive(Deserialize)]
+    struct MemberJson {
+        id: u64,
+        name: Option<String>,
+        #[serde(rename = "peerURLs")]
+        peer_urls: Option<Vec<String>>,
+        #[serde(rename = "clientURLs")]
+        client_urls: Option<Vec<String>>,
+        #[serde(rename = "isLearner")]
+        is_learner: Option<bool>,
     }
+    let members: Vec<MemberJson> = serde_json::from_slice(body).ok()?;
+    let convert = |json: MemberJson| Member {
+        id: json.id,
+        name: json.name.unwrap_or_default(),
+        peer_ur_ls: json.peer_urls.unwrap_or_default(),
+        client_ur_ls: json.client_urls.unwrap_or_default(),
+        is_learner: json.is_learner.unwrap_or_default(),
+    };
+    Some(members.into_iter().map(convert).collect())
+}
+
+/// Parses an object, or `null` for an `Option`. serde would also take a list of the values of its fields.
+fn parse_object<T: DeserializeOwned>(body: &[u8]) -> Option<T> {
+    let is_list = body.trim_ascii_start().starts_with(b"[");
+    serde_json::from_slice(body).ok().filter(|_| !is_list)
+}
+
+/// A request or the header of a response.
+#[derive(Deserialize)]
+struct RevisionJson {
+    revision: Option<i64>,
 }
 
 /// Writes the response of `/version`.
@@ -100,14 +99,19 @@ pub(crate) fn write_versions(versions: &Versions) -> String {
 
 /// Parses the response of `/version`.
 pub(crate) fn parse_versions(body: &[u8]) -> Option<Versions> {
-    let Value::Object(fields) = serde_json::from_slice(body).ok()? else {
-        return None;
-    };
-    let text = |name: &str| fields.get(name).and_then(Value::as_str).map(str::to_owned);
+    #[derive(Deserialize)]
+    struct VersionsJson {
+        etcdserver: String,
+        etcdcluster: Option<String>,
+        storage: Option<String>,
+    }
+    let json: VersionsJson = parse_object(body)?;
     Some(Versions {
-        server: text("etcdserver")?,
-        cluster: text("etcdcluster").filter(|version| version != NOT_DECIDED),
-        storage: text("storage").filter(|version| version != UNKNOWN && !version.is_empty()),
+        server: json.etcdserver,
+        cluster: json.etcdcluster.filter(|version| version != NOT_DECIDED),
+        storage: json
+            .storage
+            .filter(|version| version != UNKNOWN && !version.is_empty()),
     })
 }
 
@@ -133,22 +137,19 @@ pub(crate) fn write_hash(hash: &HashKv) -> String {
 
 /// Parses the response of `/members/hashkv`.
 pub(crate) fn parse_hash(body: &[u8]) -> Option<HashKv> {
-    let Value::Object(fields) = serde_json::from_slice(body).ok()? else {
-        return None;
-    };
-    let number = |fields: &Map<String, Value>, name: &str| match fields.get(name) {
-        None | Some(Value::Null) => Some(0),
-        Some(value) => value.as_i64(),
-    };
-    let revision = match fields.get("header") {
-        Some(Value::Object(header)) => number(header, "revision")?,
-        _ => 0,
-    };
+    #[derive(Deserialize)]
+    struct HashJson {
+        header: Option<RevisionJson>,
+        hash: Option<u32>,
+        compact_revision: Option<i64>,
+        hash_revision: Option<i64>,
+    }
+    let json: HashJson = parse_object(body)?;
     Some(HashKv {
-        revision,
-        hash: u32::try_from(number(&fields, "hash")?).ok()?,
-        compact_revision: number(&fields, "compact_revision")?,
-        hash_revision: number(&fields, "hash_revision")?,
+        revision: json.header.and_then(|header| header.revision).unwrap_or(0),
+        hash: json.hash.unwrap_or(0),
+        compact_revision: json.compact_revision.unwrap_or(0),
+        hash_revision: json.hash_revision.unwrap_or(0),
     })
 }
 
@@ -162,14 +163,8 @@ pub(crate) fn write_hash_request(revision: i64) -> String {
 
 /// Parses the request of `/members/hashkv`. A missing revision is 0.
 pub(crate) fn parse_hash_request(body: &[u8]) -> Option<i64> {
-    match serde_json::from_slice(body).ok()? {
-        Value::Null => Some(0),
-        Value::Object(fields) => match fields.get("revision") {
-            None | Some(Value::Null) => Some(0),
-            Some(value) => value.as_i64(),
-        },
-        _ => None,
-    }
+    let request: Option<RevisionJson> = parse_object(body)?;
+    Some(request.and_then(|request| request.revision).unwrap_or(0))
 }
 
 /// Writes the response to a probe. The time is in nanoseconds since 1970.
@@ -180,9 +175,15 @@ pub(crate) fn write_probe(now_ns: i64) -> String {
 /// Returns the time in the response to a probe, in nanoseconds since 1970. Returns `None` if the response is invalid or the
 /// peer reports a problem.
 pub(crate) fn parse_probe(body: &[u8]) -> Option<i64> {
-    let value: Value = serde_json::from_slice(body).ok()?;
-    let is_ok = value.get("OK")?.as_bool()?;
-    is_ok.then(|| parse_rfc3339(value.get("Now")?.as_str()?))?
+    #[derive(Deserialize)]
+    struct ProbeJson {
+        #[serde(rename = "OK")]
+        is_ok: bool,
+        #[serde(rename = "Now")]
+        now: String,
+    }
+    let json: ProbeJson = parse_object(body)?;
+    json.is_ok.then(|| parse_rfc3339(&json.now))?
 }
 
 /// Writes an error like etcd's handlers.

@@ -114,7 +114,7 @@ impl SnapshotInfo {
                 }
             }
             CONF_STATE_KEY => {
-                let read = serde_json::from_slice::<serde_json::Value>(value);
+                let read = serde_json::from_slice::<serde::de::IgnoredAny>(value);
                 read.map_err(|_| damaged("not a configuration"))?;
             }
             _ => {}

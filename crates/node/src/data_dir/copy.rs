@@ -366,9 +366,13 @@ fn change(members: &mut BTreeMap<u64, Peer>, entry: &Entry, is_committed: bool) 
         return;
     }
     let peer = members.entry(change.node_id()).or_default();
-    let context: serde_json::Value = serde_json::from_slice(change.context()).unwrap_or_default();
-    if let Ok(urls) = serde_json::from_value(context["peerURLs"].clone()) {
-        peer.urls = urls;
+    #[derive(serde::Deserialize)]
+    struct Context {
+        #[serde(rename = "peerURLs")]
+        peer_urls: Vec<String>,
+    }
+    if let Ok(Context { peer_urls }) = serde_json::from_slice(change.context()) {
+        peer.urls = peer_urls;
     }
     if change.r#type() != ConfChangeType::ConfChangeUpdateNode {
         peer.is_learner = change.r#type() == ConfChangeType::ConfChangeAddLearnerNode;

@@ -7,7 +7,8 @@ use std::time::Duration;
 use quorate_frontend::{Call, Metadata, Method, Status};
 use quorate_log::{Level, Logger, Record};
 use quorate_proto::etcdserverpb as pb;
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use super::message::{decode, encode};
@@ -140,9 +141,19 @@ fn encode_registration(name: &str, url: &str) -> String {
 
 /// Converts the value of a proxy's registration key into an entry of the member list; `None` if it is malformed.
 fn decode_registration(value: &[u8]) -> Option<pb::Member> {
-    let update: Value = serde_json::from_slice(value).ok()?;
-    let metadata: Value = serde_json::from_str(update["Metadata"].as_str()?).ok()?;
-    Some(member(metadata["name"].as_str()?, update["Addr"].as_str()?))
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Update {
+        addr: String,
+        metadata: String,
+    }
+    #[derive(Deserialize)]
+    struct Metadata {
+        name: String,
+    }
+    let update: Update = serde_json::from_slice(value).ok()?;
+    let metadata: Metadata = serde_json::from_str(&update.metadata).ok()?;
+    Some(member(&metadata.name, &update.addr))
 }
 
 fn member(name: &str, url: &str) -> pb::Member {

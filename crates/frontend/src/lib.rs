@@ -11,6 +11,7 @@ mod api_server;
 mod close_log;
 mod coarse_clock;
 mod deadline;
+mod decoded_requests;
 mod gzip;
 mod http2;
 mod lent_call;

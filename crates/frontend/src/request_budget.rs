@@ -56,6 +56,9 @@ const SILENT_CHECKS_MAX: u32 = 60;
 /// Size of the reserve, as a multiple of the budget for large requests.
 const RESERVE_FACTOR: usize = 4;
 
+/// Memory for decoded requests, as a multiple of the budget for large requests.
+const DECODED_FACTOR: usize = 8;
+
 /// Returns true if a large request keeps its memory until its response. Other calls, such as a campaign, may wait for as long as
 /// their clients like.
 pub(crate) fn keeps_reservation(method: Method) -> bool {
@@ -112,15 +115,18 @@ pub(crate) struct RequestBudget {
     large: Pool,
     /// For requests that depend on their clients for long.
     reserve: Pool,
+    /// For the lists in decoded requests, until their responses.
+    decoded: Pool,
 }
 
 impl RequestBudget {
-    /// Creates a budget with `bytes` for large requests, half as much for small ones, and the reserve.
+    /// Creates a budget with `bytes` for large requests, half as much for small ones, the reserve, and memory to decode them.
     pub(crate) fn new(bytes: usize) -> Self {
         Self {
             small: Pool::new(bytes / SMALL_DIVISOR),
             large: Pool::new(bytes),
             reserve: Pool::new(bytes.saturating_mul(RESERVE_FACTOR)),
+            decoded: Pool::new(bytes.saturating_mul(DECODED_FACTOR)),
         }
     }
 
@@ -243,6 +249,18 @@ impl RequestQuota {
             process = of_reserve => Some(Memory { share: None, process }),
             () = self.wait_for(WaitPolicy::Refuse) => None,
         }
+    }
+
+    /// Waits for the memory of a decoded request. Fails if it needs more than there is for all of them.
+    pub(crate) async fn take_decoded(
+        &self,
+        bytes: usize,
+    ) -> Result<[OwnedSemaphorePermit; 2], Status> {
+        if bytes / 1024 > self.process.decoded.kib as usize {
+            return Err(Status::REQUEST_TOO_LARGE);
+        }
+        let share = self.own.decoded.take(bytes).await;
+        Ok([share, self.process.decoded.take(bytes).await])
     }
 
     async fn wait_for(&self, policy: WaitPolicy) {
@@ -413,6 +431,10 @@ impl RequestPermit {
             }
         }
         Poll::Pending
+    }
+
+    pub(crate) fn quota(&self) -> &Rc<RequestQuota> {
+        &self.quota
     }
 
     /// Returns true if the request has memory or waits for it.

@@ -181,7 +181,7 @@ fn copy_known_fields(
 
 /// Iterator over the fields of a message: number, wire type and encoded value. The value of a length-delimited field comes
 /// without its length.
-struct Fields(Bytes);
+pub(crate) struct Fields(pub(crate) Bytes);
 
 impl Iterator for Fields {
     type Item = Result<(u32, WireType, Bytes), DecodeError>;

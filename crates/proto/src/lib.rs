@@ -27,6 +27,7 @@
 
 pub mod concurrency;
 mod decode;
+mod decoded_size;
 mod descriptor;
 mod descriptor_set;
 mod id;
@@ -45,6 +46,8 @@ pub use bytes;
 pub use prost;
 
 pub use decode::{Decodable, DecodeError, TXN_STACK_BYTES, decode};
+#[doc(hidden)]
+pub use decoded_size::decoded_txn_bytes;
 pub use descriptor::{
     EnumDescriptor, EnumRef, FieldDescriptor, FieldType, MessageDescriptor, MessageRef,
     MethodDescriptor,

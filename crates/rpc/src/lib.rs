@@ -20,10 +20,11 @@
 //! | resource that clients can use up | limit |
 //! |---|---|
 //! | connections | [`Options::max_connections`]; more wait in the kernel |
-//! | streams of a connection | [`Options::max_concurrent_streams`], [`STREAMS_MAX`] |
+//! | streams of a connection | [`Options::max_concurrent_streams`], [`STREAMS_MAX`], and three quarters of the next limit |
 //! | streams of all threads | [`Options::thread_streams_max`]; more calls are rejected |
 //! | request message | [`Options::max_message_bytes`], also when decompressed; checked by its length prefix |
 //! | incomplete requests, and large writes until their response | [`Options::thread_unfinished_max_bytes`]; more requests are not read |
+//! | decoded transactions | eight times as much; more wait before they are decoded |
 //! | unread request data | 64 KiB per stream; up to 16 MiB on long paths, 512 MiB more in the server |
 //! | unread request data of a connection | 1 MiB, or its grown window; then the streams have windows of 1 KiB |
 //! | unread responses of a stream | [`Options::stream_unsent_max_bytes`]; the sender waits |

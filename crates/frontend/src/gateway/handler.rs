@@ -19,6 +19,7 @@ use super::{
     ClientConnection, HttpBody, JsonRequests, PendingResponses, RequestBody, SharedIo, WebSocket,
     WebSocketCall, routes,
 };
+use crate::decoded_requests;
 use crate::http2::slow_calls;
 use crate::metadata::Metadata;
 use crate::method::{Method, MethodKind};
@@ -188,6 +189,7 @@ impl<S: Service> Gateway<S> {
         }
         let (service, record) = (self.service.clone(), record.clone());
         let info = client.info().clone();
+        let quota = client.requests().clone();
         Box::pin(async move {
             let request = poll_fn(|cx| requests.poll_message(cx))
                 .await?
@@ -198,7 +200,8 @@ impl<S: Service> Gateway<S> {
             } else {
                 Bytes::new()
             };
-            let result = service.unary_call(method, call, request).wait().await;
+            let response = decoded_requests::call(&service, &quota, method, call, request);
+            let result = response.wait().await;
             if let Some(took) = record.end(&result) {
                 let metrics = &record.thread().metrics;
                 slow_calls::report(metrics, took, info.remote, (method, &kept), &result);

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::{MessageStream, ResponseWriter, slow_calls};
 use crate::call::{Call, CallConnection};
 use crate::deadline::Deadline;
+use crate::decoded_requests;
 use crate::message::Message;
 use crate::method::{Method, MethodKind};
 use crate::metrics::CallStart;
@@ -109,7 +110,7 @@ pub(crate) struct Unary<S> {
     started: CallStart,
     /// Request, kept for the report of a slow call.
     request: Bytes,
-    /// Memory of a large write. It is kept until the response, so that further writes wait in their clients.
+    /// Memory of a large request. It is kept until the response, so that further ones wait in their clients.
     reservation: Option<Box<Reservation>>,
 }
 
@@ -217,22 +218,18 @@ impl<S: Service> Unary<S> {
         self.paused = None;
         let is_kept = keeps_reservation(self.method);
         self.reservation = inbound.permit().finish().filter(|_| is_kept);
-        match self.handle(body) {
+        if slow_calls::keeps_request(self.method) {
+            self.request = body.clone();
+        }
+        let call = std::mem::take(&mut self.call);
+        let quota = inbound.permit().quota();
+        match decoded_requests::call(&self.service, quota, self.method, call, body) {
             UnaryResponse::Now(result) => Poll::Ready(result),
             UnaryResponse::Later(future) => {
                 self.step = Step::Handling(future);
                 Poll::Pending
             }
         }
-    }
-
-    /// Passes the request to the service.
-    fn handle(&mut self, body: Bytes) -> UnaryResponse {
-        if slow_calls::keeps_request(self.method) {
-            self.request = body.clone();
-        }
-        let call = std::mem::take(&mut self.call);
-        self.service.unary_call(self.method, call, body)
     }
 
     /// Records the call's duration, reports it if it was slow, and sends its result. Ready unless parts of a large response

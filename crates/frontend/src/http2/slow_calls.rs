@@ -101,9 +101,10 @@ impl CallDetails {
                 details.response_count = count(response, |a: pb::DeleteRangeResponse| a.deleted);
             }
             Method::KvTxn => {
-                let txn = pb::TxnRequest::decode(body).ok()?;
                 details.request_bytes = 0;
+                // A transaction without a response may have been refused for the size of its decoded form.
                 if let Some(answer) = response {
+                    let txn = pb::TxnRequest::decode(body).ok()?;
                     // Only the branch that was executed counts.
                     let succeeded = decode::<pb::TxnResponse>(answer).is_some_and(|a| a.succeeded);
                     let branch = if succeeded {

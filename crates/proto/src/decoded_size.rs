@@ -1,0 +1,93 @@
+//! Memory of a decoded transaction, computed without decoding it.
+use bytes::Bytes;
+use prost::encoding::WireType;
+
+use crate::decode::Fields;
+use crate::etcdserverpb::{Compare, RequestOp};
+
+/// Field number of the nested transaction in a `RequestOp`.
+const NESTED_TXN: u32 = 4;
+
+/// Returns the memory of the lists of comparisons and operations in a `TxnRequest`, at all levels. Keys and values share the memory
+/// of the request. A malformed part counts as far as it can be decoded.
+#[must_use]
+pub fn decoded_txn_bytes(request: &Bytes) -> usize {
+    let mut bytes = 0;
+    // The stack of nested transactions takes less memory than their decoded form.
+    let mut nested = Vec::new();
+    let mut next = Some(request.clone());
+    while let Some(txn) = next {
+        let mut lens = [0; 3];
+        for (number, message) in messages(txn) {
+            if let 1..=3 = number {
+                lens[number as usize - 1] += 1;
+            }
+            if let 2..=3 = number {
+                let txns = messages(message).filter(|(number, _)| *number == NESTED_TXN);
+                nested.extend(txns.map(|(_, txn)| txn).filter(|txn| !txn.is_empty()));
+            }
+        }
+        let [compares, successes, failures] = lens.map(capacity);
+        bytes += compares * size_of::<Compare>() + (successes + failures) * size_of::<RequestOp>();
+        next = nested.pop();
+    }
+    bytes
+}
+
+/// Returns the length-delimited fields of a message with their numbers, up to the first malformed field.
+fn messages(message: Bytes) -> impl Iterator<Item = (u32, Bytes)> {
+    let fields = Fields(message).map_while(Result::ok);
+    let delimited = fields.filter(|(_, wire, _)| *wire == WireType::LengthDelimited);
+    delimited.map(|(number, _, value)| (number, value))
+}
+
+/// Returns the capacity of a `Vec` after `len` pushes.
+fn capacity(len: usize) -> usize {
+    match len {
+        0 => 0,
+        _ => len.next_power_of_two().max(4),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+    use crate::decode;
+    use crate::etcdserverpb::TxnRequest;
+    use crate::etcdserverpb::request_op::Request;
+
+    fn list_bytes(txn: &TxnRequest) -> usize {
+        let own = txn.compare.capacity() * size_of::<Compare>()
+            + (txn.success.capacity() + txn.failure.capacity()) * size_of::<RequestOp>();
+        let of_op = |op: &RequestOp| match &op.request {
+            Some(Request::RequestTxn(txn)) => list_bytes(txn),
+            _ => 0,
+        };
+        own + txn
+            .success
+            .iter()
+            .chain(&txn.failure)
+            .map(of_op)
+            .sum::<usize>()
+    }
+
+    #[test]
+    fn size_equals_that_of_the_decoded_lists() {
+        let mut txn = TxnRequest::default();
+        for width in [1, 5, 0, 33] {
+            let nested = RequestOp {
+                request: Some(Request::RequestTxn(txn)),
+            };
+            txn = TxnRequest {
+                compare: vec![Compare::default(); width],
+                success: vec![RequestOp::default(); 2 * width],
+                failure: vec![nested; 3],
+            };
+            let encoded = Bytes::from(txn.encode_to_vec());
+            let decoded = decode::<TxnRequest>(&encoded).unwrap();
+            assert_eq!(decoded_txn_bytes(&encoded), list_bytes(&decoded));
+        }
+    }
+}

@@ -7,6 +7,11 @@ use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MessageD
 use quorate_frontend::fuzz::parsers::{json_objects, read_json, write_json};
 use quorate_proto::MethodDescriptor;
 
+use crate::target::within;
+
+/// Most memory for each byte of a request. A negative number of three bytes has ten in Protobuf, and is copied into its parent.
+const MEMORY_PER_BYTE: usize = 20;
+
 /// Methods of the API, as this project and the library `prost-reflect` describe them.
 static METHODS: LazyLock<Vec<(MethodDescriptor, prost_reflect::MethodDescriptor)>> =
     LazyLock::new(|| {
@@ -36,7 +41,9 @@ pub(crate) fn check(input: &[u8]) -> Option<()> {
         return compare(text.as_bytes(), &encoded, &theirs.output());
     }
     assert_eq!(json_objects(bytes, 3), json_objects(bytes, usize::MAX));
-    let request = read_json(bytes, ours.input)?;
+    let request = within(MEMORY_PER_BYTE * bytes.len(), || {
+        read_json(bytes, ours.input)
+    })?;
     // The gateway also takes this name in lower case.
     if memchr::memmem::find(bytes, b"ttl").is_none() {
         compare(bytes, &request, &theirs.input());

@@ -58,6 +58,22 @@ impl Target {
     }
 }
 
+/// Runs a parser of requests.
+///
+/// # Panics
+/// It needs more memory than `bytes_max`, and a little for an empty message.
+pub(crate) fn within<T>(bytes_max: usize, parse: impl FnOnce() -> T) -> T {
+    const BASE_BYTES: usize = 16 << 10;
+    let mut result = None;
+    let memory = allocation_counter::measure(|| result = Some(parse()));
+    assert!(
+        memory.bytes_max <= (BASE_BYTES + bytes_max) as u64,
+        "a request takes {} bytes of memory instead of {bytes_max}",
+        memory.bytes_max
+    );
+    result.expect("the parser has run")
+}
+
 #[cfg(test)]
 mod tests {
     use flate2::read::GzDecoder;

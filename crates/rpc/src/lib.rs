@@ -131,6 +131,8 @@ pub use quorate_frontend::{
     Registry, Report, Reporter, RequestStream, ResponseSink, STREAMS_MAX, Service, Status, Stop,
     THREADS_MAX, TextEncoder, ThreadMetrics, TraceHeaders, Traffic, UnaryResponse, V2Api, fuzz,
 };
+#[doc(hidden)]
+pub use quorate_frontend::{InsightMethod, gateway::ROUTES};
 pub use raft_client::Mailboxes;
 pub use renamed::*;
 #[doc(hidden)]

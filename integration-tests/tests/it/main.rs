@@ -43,6 +43,7 @@ mod quota;
 mod raw_requests;
 mod release;
 mod replay;
+mod request_memory;
 mod resources;
 mod rotation;
 mod server_log;

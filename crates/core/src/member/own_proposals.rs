@@ -23,8 +23,8 @@ impl Member {
             }
             self.propose_auto_compaction(&mut entries);
         }
-        self.publish_when_due(&mut entries);
         self.propose(entries);
+        self.publish_when_due();
     }
 
     /// Adds the entry for a request of this member itself to `entries`, and registers its waiter. The request runs as

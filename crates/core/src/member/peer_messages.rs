@@ -42,6 +42,9 @@ impl Member {
                 self.handle_snapshot_rejected(snapshot_index);
             }
         }
+        if !self.has_failed() && !self.is_suspended() {
+            self.publish_when_due();
+        }
         self.process_ready();
     }
 

@@ -1,6 +1,5 @@
 //! Publishing the name and client URLs of this member to the cluster. A member serves clients once the cluster knows them.
 use quorate_proto::membershippb::{Attributes, ClusterMemberAttrSetRequest};
-use raft::eraftpb::Entry;
 
 use super::Member;
 use crate::Request;
@@ -17,15 +16,14 @@ pub(super) enum PublishState {
 }
 
 impl Member {
-    /// Adds the proposal that publishes this member's name and client URLs to `entries`, unless that is done or under
-    /// way, or there is no leader.
+    /// Proposes this member's name and client URLs, unless that is done or under way, or there is no leader.
     ///
     /// After most restarts the store already contains the same name and URLs. A linearizable read is enough then, and no entry is
     /// proposed: other members that have lost their data can still see that they lack what this member has, see
     /// [`data_loss`](super::data_loss).
     ///
     /// Differs from etcd, which proposes an entry at every start.
-    pub(super) fn publish_when_due(&mut self, entries: &mut Vec<Entry>) {
+    pub(super) fn publish_when_due(&mut self) {
         if self.publish_state != PublishState::NotYet || self.node.raft.leader_id == 0 {
             return;
         }
@@ -46,7 +44,9 @@ impl Member {
             member_id: self.config.member_id.0,
             member_attributes: Some(attributes),
         });
-        self.add_own_proposal(&request, Waiter::Publish, entries);
+        let mut entries = Vec::new();
+        self.add_own_proposal(&request, Waiter::Publish, &mut entries);
+        self.propose(entries);
     }
 
     /// Returns whether the store contains the current name and client URLs of this member.
@@ -85,7 +85,7 @@ impl Member {
         }
     }
 
-    /// Publishes this member again at the next tick, unless that is done.
+    /// Publishes this member again at the next tick or message, unless that is done.
     pub(super) fn retry_publishing(&mut self) {
         if self.publish_state != PublishState::Done {
             self.publish_state = PublishState::NotYet;

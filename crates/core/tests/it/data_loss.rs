@@ -128,6 +128,8 @@ fn member_that_has_refused_a_learner_names_the_flag_when_it_stops() {
         member.handle_synced(&wal.append(&persist).unwrap());
         assert_eq!(take_fatal(&mut member), None);
         deliver_member_list(&mut member, &[listed_member(OTHER, true)], true);
+        // A member that has followed a leader stops after half an election timeout.
+        member.handle_tick(config().election_timeout_ms() / 2);
         let why = take_fatal(&mut member).expect("it ends");
         assert!(why.contains(LOST), "{why}");
         assert_eq!(why.contains("--max-learners"), learners == 2, "{why}");

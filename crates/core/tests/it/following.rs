@@ -286,3 +286,11 @@ fn accepted_snapshot_image_is_kept_when_duplicate_is_rejected() {
     member.handle_snapshot_rejected(8);
     assert_eq!(member.take_actions().unused_images, [8]);
 }
+
+#[test]
+fn member_publishes_itself_at_the_first_heartbeat() {
+    let (mut member, _) = follower();
+    member.handle_messages(vec![from_leader(MessageType::MsgHeartbeat)]);
+    let sent = member.take_actions().send;
+    assert!(sent.iter().any(|m| m.r#type() == MessageType::MsgProp));
+}

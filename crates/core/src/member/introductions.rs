@@ -242,6 +242,10 @@ impl Member {
                 is_outvoted,
                 !matches!(before, Acquaintance::Foreign(_)),
             );
+        } else if self.is_leader() {
+            // The peer may have just started. It cannot serve before it knows the leader.
+            self.node.ping();
+            self.process_ready();
         }
     }
 }

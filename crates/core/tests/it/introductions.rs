@@ -10,6 +10,7 @@ use quorate_proto::raftpb::{ConfChange, Entry, EntryType, Message, MessageType};
 
 use crate::following::{LEADER, follower_with_options, from_leader};
 use crate::harness::{Harness, config};
+use crate::leading::{LeaderHarness, OTHER};
 
 /// Returns a history with one branch.
 fn history(branch: u64, is_blank: bool) -> History {
@@ -92,6 +93,28 @@ fn messages_pass_after_a_handshake_that_matches_or_is_unsupported() {
     let mut member = stranger(history(1, false));
     member.handle_introduction(MemberId(LEADER), Introduction::Untold);
     assert!(responds(&mut member));
+}
+
+#[test]
+fn leader_sends_a_heartbeat_to_a_peer_that_introduces_itself() {
+    let options = options_with(history(1, false));
+    let (mut member, wal) = follower_with_options(config(), options, Vec::new());
+    let mut summary = HistorySummary {
+        cluster_id: config().cluster_id.0,
+        member_id: OTHER,
+        history: history(1, false),
+        is_running: true,
+        ..HistorySummary::default()
+    };
+    summary.history.index = 0;
+    member.handle_history_summary(&summary);
+    let mut leader = LeaderHarness::elect((member, wal));
+    leader.take_sent();
+
+    summary.history = leader.member.history_summary().history;
+    leader.member.handle_history_summary(&summary);
+    let is_heartbeat = |m: &Message| m.r#type() == MessageType::MsgHeartbeat && m.to() == OTHER;
+    assert!(leader.take_sent().iter().any(is_heartbeat));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use quorate_integration_tests::cluster::Cgroup;
+use quorate_integration_tests::cluster::{Cgroup, DeviceCounts};
 use quorate_integration_tests::{Launch, TlsFiles, free_port};
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -252,7 +252,11 @@ impl Server {
     pub fn usage(&self) -> Outcome<Usage> {
         self.check()?;
         let pid = lock(&self.process).pid()?;
-        Usage::of(pid)
+        let mut usage = Usage::of(pid)?;
+        if let Ok(counts) = DeviceCounts::of(self.dir.path()) {
+            usage.device_written_bytes = counts.written_bytes as f64;
+        }
+        Ok(usage)
     }
 
     /// Returns the most resident memory so far, with the mapped files.

@@ -15,8 +15,10 @@ pub struct Usage {
     threads_us: BTreeMap<PathBuf, f64>,
     /// Number of times that its present threads have gone to sleep.
     pub wake_ups: f64,
-    /// Bytes that it has sent to a disk, or has left for the system to send.
-    pub written_bytes: f64,
+    /// Bytes that all processes have written to the device of its data. NaN if the device is not known.
+    ///
+    /// The counter of the process, `write_bytes`, would overstate: it charges a whole folio for each changed page.
+    pub device_written_bytes: f64,
     /// Resident memory, with the mapped files.
     pub resident_bytes: f64,
     /// Resident memory without them.
@@ -32,10 +34,7 @@ impl Usage {
         let ([user, system, ..], status) = (cpu_times_us(pid)?, format!("/proc/{pid}/status"));
         let mut usage = Self {
             cpu_us: user + system,
-            written_bytes: number_after(
-                &fs::read_to_string(format!("/proc/{pid}/io"))?,
-                "write_bytes:",
-            ),
+            device_written_bytes: f64::NAN,
             resident_bytes: proc_bytes(&status, "VmRSS")? as f64,
             anonymous_bytes: proc_bytes(&status, "RssAnon")? as f64,
             ..Self::default()
@@ -60,7 +59,7 @@ impl Usage {
         Self {
             cpu_us: self.cpu_us - before.cpu_us,
             wake_ups: self.wake_ups - before.wake_ups,
-            written_bytes: self.written_bytes - before.written_bytes,
+            device_written_bytes: self.device_written_bytes - before.device_written_bytes,
             ..self
         }
     }

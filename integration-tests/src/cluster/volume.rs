@@ -32,6 +32,31 @@ pub struct DeviceCounts {
     pub written_bytes: u64,
 }
 
+impl DeviceCounts {
+    /// Reads the counters of the device that stores a file. Source: Linux `Documentation/block/stat.rst`.
+    ///
+    /// # Errors
+    /// The file system has no block device, as with tmpfs or overlayfs.
+    pub fn of(path: &Path) -> Outcome<DeviceCounts> {
+        let text = fs::read_to_string(format!("/sys/dev/block/{}/stat", device_of(path)?))?;
+        match Vec::from_iter(text.split_whitespace().flat_map(str::parse::<u64>))[..] {
+            [reads, _, _, _, _, _, sectors, ..] => Ok(DeviceCounts {
+                reads,
+                written_bytes: sectors * SECTOR_BYTES,
+            }),
+            _ => Err(Failure::new(format!("unexpected counters {text:?}"))),
+        }
+    }
+}
+
+/// Returns `MAJOR:MINOR` of the device that stores a file.
+fn device_of(path: &Path) -> Outcome<String> {
+    let device = fs::metadata(path)?.dev();
+    let major = rustix::fs::major(device);
+    let minor = rustix::fs::minor(device);
+    Ok(format!("{major}:{minor}"))
+}
+
 impl Volume {
     /// Returns the reason why this process cannot create one, if there is one.
     #[must_use]
@@ -67,11 +92,9 @@ impl Volume {
             .arg("-oloop")
             .arg(image.path())
             .arg(dir))?;
-        let device = fs::metadata(dir)?.dev();
-        let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
         Ok(Volume {
             dir: dir.to_owned(),
-            device: format!("{major}:{minor}"),
+            device: device_of(dir)?,
             cgroup,
         })
     }
@@ -97,19 +120,12 @@ impl Volume {
         Ok(())
     }
 
-    /// Reads the counters of the device. Source: Linux `Documentation/block/stat.rst`.
+    /// Reads the counters of the device.
     ///
     /// # Errors
     /// They cannot be read.
     pub fn counts(&self) -> Outcome<DeviceCounts> {
-        let text = fs::read_to_string(format!("/sys/dev/block/{}/stat", self.device))?;
-        match Vec::from_iter(text.split_whitespace().flat_map(str::parse::<u64>))[..] {
-            [reads, _, _, _, _, _, sectors, ..] => Ok(DeviceCounts {
-                reads,
-                written_bytes: sectors * SECTOR_BYTES,
-            }),
-            _ => Err(Failure::new(format!("unexpected counters {text:?}"))),
-        }
+        DeviceCounts::of(&self.dir)
     }
 }
 

@@ -93,6 +93,8 @@ fn measure_once(
     let used = Usage::of_all_since(members, &before)?;
     let sum = |figure: fn(&Usage) -> f64| used.iter().map(figure).sum::<f64>();
     let (operations, count) = (operations as f64, members.len() as f64);
+    // The members share one device.
+    let written_bytes = used[0].device_written_bytes / count;
     let [rate, _, p99] = speed.figures();
     Ok(vec![
         rate,
@@ -102,10 +104,7 @@ fn measure_once(
             "Anonymous memory MB",
             sum(|usage| usage.anonymous_bytes) / count / 1e6,
         ),
-        (
-            "Written KiB/op",
-            sum(|usage| usage.written_bytes) / count / 1024.0 / operations,
-        ),
+        ("Written KiB/op", written_bytes / 1024.0 / operations),
     ])
 }
 

@@ -15,7 +15,7 @@ use quorate_benches::requests::Requests;
 use quorate_benches::{
     Load, Outcome, Pace, Results, Server, ServerOptions, Settings, machine, scaled,
 };
-use quorate_integration_tests::cluster::{DeviceCounts, Volume};
+use quorate_integration_tests::cluster::Volume;
 use quorate_integration_tests::inspect::{disk_bytes, evict_from_page_cache};
 
 use self::data::{CASES, Case, OTHER_PREFIX};
@@ -26,11 +26,10 @@ const PHASES: u64 = 6;
 const MIB: f64 = 1_048_576.0;
 
 /// The figures of a phase. The picture has the first three.
-const OF_PHASE: [&str; 6] = [
+const OF_PHASE: [&str; 5] = [
     "database file, MiB",
-    "written by the process, MiB",
-    "anonymous memory, MiB",
     "written to the device, MiB",
+    "anonymous memory, MiB",
     "reported size, MiB",
     "another client's longest put, ms",
 ];
@@ -57,7 +56,7 @@ pub(crate) fn main() -> Outcome<()> {
     let ends = Vec::from_iter((1..=PHASES).map(|phase| phase * phase_rounds));
     machine::catch_interrupts()?;
     if let Some(reason) = Volume::missing_requirement() {
-        println!("The device and the reboot are left out: {reason}.");
+        println!("The reboot is left out: {reason}.");
     }
     let names = Vec::from_iter(settings.servers.iter().map(|(name, _)| *name));
     let mut results = Results::default();
@@ -81,7 +80,7 @@ pub(crate) fn main() -> Outcome<()> {
             )?;
         }
         // The formula has three times the reported size, of which a second copy takes one.
-        let is_too_large = |[file, _, _, _, reported, _]: &[f64; 6]| *file > 2.0 * reported + 16.0;
+        let is_too_large = |[file, _, _, reported, _]: &[f64; 5]| *file > 2.0 * reported + 16.0;
         if names[0] == "quorate" && figures[0].phases.iter().any(is_too_large) {
             print!("{results}");
             return Err("the database file is larger than the sizing formula allows".into());
@@ -124,16 +123,15 @@ fn measure(
 impl Run<'_> {
     fn phase(&self, rounds: std::ops::Range<u64>) -> Outcome<[f64; OF_PHASE.len()]> {
         let server = self.server;
-        let (usage, device_bytes) = (server.usage()?, self.count(|counts| counts.written_bytes)?);
+        let usage = server.usage()?;
         let other = Load::new(Requests::puts(OTHER_PREFIX, 1, 8), Pace::Rate(20), 1)
             .start(&server.endpoint());
         self.case.age(server, rounds, self.scale)?;
         let (usage, other) = (server.usage()?.since(&usage), other.take_report());
         Ok([
             disk_bytes(&server.data_dir().join("member/snap/db")) as f64 / MIB,
-            usage.written_bytes / MIB,
+            usage.device_written_bytes / MIB,
             usage.anonymous_bytes / MIB,
-            (self.count(|counts| counts.written_bytes)? - device_bytes) / MIB,
             Client::connect(server)?.status()?.db_size as f64 / MIB,
             if other.failed() == 0 {
                 other.percentile_ms(100)
@@ -150,26 +148,21 @@ impl Run<'_> {
         self.server.terminate()?;
         evict_from_page_cache(&self.server.data_dir())?;
         volume.limit(500, 60)?;
-        let (begun, reads) = (Instant::now(), self.count(|counts| counts.reads)?);
+        let (begun, reads) = (Instant::now(), volume.counts()?.reads);
         let ready = self.server.start_again()?;
         self.case.list(self.server, self.scale)?;
         Ok([
             ready.as_secs_f64(),
             begun.elapsed().as_secs_f64(),
-            self.count(|counts| counts.reads)? - reads,
+            (volume.counts()?.reads - reads) as f64,
         ])
-    }
-
-    fn count(&self, counter: fn(DeviceCounts) -> u64) -> Outcome<f64> {
-        let counts = self.volume.map(Volume::counts).transpose()?;
-        Ok(counts.map_or(f64::NAN, |counts| counter(counts) as f64))
     }
 }
 
 impl Figures {
     fn add_to(&self, results: &mut Results, case: &str, server: &str) {
         let all = |figure: usize| self.phases.iter().map(move |phase| phase[figure]);
-        let [file, _, memory, _, reported, _] = self.phases[self.phases.len() - 1];
+        let [file, _, memory, reported, _] = self.phases[self.phases.len() - 1];
         let figures = [
             (
                 "File after a third of the rounds MiB",
@@ -177,11 +170,11 @@ impl Figures {
             ),
             ("File at the end MiB", file),
             ("Reported size MiB", reported),
-            ("Written to the device MiB", all(3).sum()),
+            ("Written to the device MiB", all(1).sum()),
             ("Anonymous memory MiB", memory),
             (
                 "Another client's longest put ms",
-                all(5).fold(0.0, f64::max),
+                all(4).fold(0.0, f64::max),
             ),
         ];
         results.add("Endurance", case, server, &figures);

@@ -139,6 +139,8 @@ fn measure(
     let mean =
         |figure: fn(&Usage) -> f64| usages.iter().map(figure).sum::<f64>() / usages.len() as f64;
     let seconds = period.as_secs_f64();
+    // The members share one device.
+    let written_bytes = usages[0].device_written_bytes / usages.len() as f64;
     members[0].terminate()?;
     Ok(vec![
         ("CPU ms/s", mean(|usage| usage.cpu_us) / 1e3 / seconds),
@@ -151,10 +153,7 @@ fn measure(
             "Anonymous memory MB",
             mean(|usage| usage.anonymous_bytes) / 1e6,
         ),
-        (
-            "Written GB/day",
-            mean(|usage| usage.written_bytes) / 1e9 / seconds * DAY_S,
-        ),
+        ("Written GB/day", written_bytes / 1e9 / seconds * DAY_S),
         ("Restart s", members[0].start_again()?.as_secs_f64()),
         ("p99 of writes ms", p99(&mut samples.writes_ms)),
         ("p99 of gets ms", p99(&mut samples.gets_ms)),

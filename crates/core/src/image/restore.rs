@@ -79,7 +79,7 @@ pub struct Restored {
 /// Creates a data directory from a backup. It keeps keys, leases, users, roles, alarms and the cluster version, and has
 /// new members.
 ///
-/// The whole backup is checked before anything is written. Run the restore once for each member of the new cluster,
+/// The whole backup is checked before any of it is written. Run the restore once for each member of the new cluster,
 /// with the same backup and the same members.
 ///
 /// Source: etcd v3.7.1 etcdutl/snapshot/v3_snapshot.go `Restore`. Differs from etcd: the backup is checked first,
@@ -98,27 +98,63 @@ pub fn restore_backup(
 ) -> Result<Restored, ImageError> {
     let initial_cluster = InitialCluster::from_config(restore)?;
     check_directories(&**disk, restore)?;
-    let (backup, info) = open_checked(disk, restore)?;
-    let newest = match restore.bump_revision {
-        None => None,
-        Some(bump) => Some(raise_revision(info.revision, bump)?),
-    };
-    let marker = restore.data_dir.join(RESTORING);
-    make_directory(&**disk, &restore.data_dir)?;
-    // The creation of `member` makes this name durable.
-    let created = disk.open(&marker, OpenMode::Create);
-    created.map_err(io_error_at(&marker))?;
+    // The check of the backup takes half of the time.
+    let marker = Marker::create(&**disk, &restore.data_dir)?;
+    let checked = open_checked(disk, restore).and_then(|(backup, info)| {
+        let raise = |bump| raise_revision(info.revision, bump);
+        let newest = restore.bump_revision.map(raise).transpose()?;
+        Ok((backup, info, newest))
+    });
+    let (backup, info, newest) = checked.inspect_err(|_| marker.cancel())?;
     write_backend(disk, restore, &*backup, &initial_cluster, newest)?;
     mark_new_history(&**disk, &restore.data_dir).map_err(io_error_at(&restore.data_dir))?;
     write_snapshot_and_wal(disk, restore, &initial_cluster)?;
-    disk.remove_file(&marker).map_err(io_error_at(&marker))?;
-    let synced = disk.sync_dir(&restore.data_dir);
-    synced.map_err(io_error_at(&restore.data_dir))?;
+    marker.remove()?;
     Ok(Restored {
         member_id: initial_cluster.member_id,
         cluster_id: initial_cluster.cluster_id,
         revision: newest.unwrap_or(info.revision).main,
     })
+}
+
+/// The file that keeps a member from starting on an unfinished restore.
+struct Marker<'a> {
+    disk: &'a dyn Disk,
+    dir: &'a Path,
+    /// Directories that were created for it, the innermost first.
+    new_dirs: Vec<&'a Path>,
+}
+
+impl<'a> Marker<'a> {
+    /// Creates the file and its directory durably.
+    fn create(disk: &'a dyn Disk, dir: &'a Path) -> Result<Self, ImageError> {
+        let is_missing = |dir: &&Path| disk.exists(dir).is_ok_and(|exists| !exists);
+        let new_dirs = dir.ancestors().take_while(is_missing).collect();
+        make_directory(disk, dir)?;
+        let path = dir.join(RESTORING);
+        let created = disk.open(&path, OpenMode::Create);
+        created.map_err(io_error_at(&path))?;
+        disk.sync_dir(dir).map_err(io_error_at(dir))?;
+        Ok(Self {
+            disk,
+            dir,
+            new_dirs,
+        })
+    }
+
+    fn remove(&self) -> Result<(), ImageError> {
+        let path = self.dir.join(RESTORING);
+        self.disk.remove_file(&path).map_err(io_error_at(&path))?;
+        self.disk.sync_dir(self.dir).map_err(io_error_at(self.dir))
+    }
+
+    /// Removes all that was created. Ignores errors, because the caller reports why the backup was rejected.
+    fn cancel(&self) {
+        let _ = self.remove();
+        for dir in &self.new_dirs {
+            let _ = self.disk.remove_dir(dir);
+        }
+    }
 }
 
 /// Opens a backup, or a database file of Quorate without changing it, and checks all of it.

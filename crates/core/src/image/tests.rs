@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_backend::{Applied, Backend, Options, Revision, Table};
-use quorate_disk::{Disk, OpenMode, SimDisk, read_exact_at};
+use quorate_disk::{CrashPolicy, Disk, OpenMode, OperationKind, SimDisk, read_exact_at};
 use quorate_proto::{leasepb::Lease, mvccpb::KeyValue};
 use quorate_snap::{ImageHash, ImageReader, Snapshotter};
 use quorate_wal::Wal;
@@ -305,6 +305,18 @@ fn restore_treats_directory_with_only_lost_found_as_empty() {
         ["lost+found", "member"]
     );
     assert!(Wal::exists(&*disk, Path::new("/log")).unwrap());
+}
+
+#[test]
+fn restore_that_is_interrupted_in_its_check_leaves_a_mark() {
+    let sim = SimDisk::new(3);
+    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
+    store(&*disk, &append_hash(&export(&sample(&new_disk()))));
+    let restore = restore_of_three("a");
+    sim.power_off_before(OperationKind::Read, 0);
+    restore_backup(&disk, &restore).unwrap_err();
+    let after = sim.crash(&CrashPolicy::KeepNone);
+    assert_eq!(after.list(&restore.data_dir).unwrap(), [RESTORING]);
 }
 
 /// Every flipped bit and every truncation of a backup with a hash must be rejected, and nothing written.

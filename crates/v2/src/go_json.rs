@@ -33,14 +33,13 @@ pub(crate) fn to_go_json(value: &impl Serialize) -> String {
     quorate_go_std::json::escape_html(json)
 }
 
-/// Reads the next value into `place`, unless it is `null`.
-pub(crate) fn read_value<'de, T: Deserialize<'de>, A: MapAccess<'de>>(
+/// Reads the next value into `place`. `null` empties it.
+pub(crate) fn read_value<'de, T: Deserialize<'de> + Default, A: MapAccess<'de>>(
     place: &mut T,
     object: &mut A,
 ) -> FieldResult<'de, A> {
-    if let Some(value) = object.next_value()? {
-        *place = value;
-    }
+    let value: Option<T> = object.next_value()?;
+    *place = value.unwrap_or_default();
     Ok(())
 }
 
@@ -79,5 +78,17 @@ impl<'de, T: GoStruct> Visitor<'de> for ObjectVisitor<T> {
             value.read_field(&name.to_lowercase(), &mut object)?;
         }
         Ok(Object(value))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::User;
+
+    #[test]
+    fn later_null_empties_a_list() {
+        let user: User = from_go_json(br#"{"roles":["root"],"Roles":null}"#).unwrap();
+        assert!(user == User::default());
     }
 }

@@ -56,9 +56,10 @@ impl<'de> Visitor<'de> for KnownFields {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut object: A) -> Result<Self, A::Error> {
         while let Some(name) = object.next_key::<String>()? {
-            let value = object.next_value()?;
             if let Some(known) = KNOWN_NAMES.into_iter().find(|known| *known == name) {
-                self.0.insert(known, value);
+                self.0.insert(known, object.next_value()?);
+            } else {
+                object.next_value::<IgnoredAny>()?;
             }
         }
         Ok(self)

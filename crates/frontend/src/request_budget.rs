@@ -252,10 +252,7 @@ impl RequestQuota {
     }
 
     /// Waits for the memory of a decoded request. Fails if it needs more than there is for all of them.
-    pub(crate) async fn take_decoded(
-        &self,
-        bytes: usize,
-    ) -> Result<[OwnedSemaphorePermit; 2], Status> {
+    pub async fn take_decoded(&self, bytes: usize) -> Result<[OwnedSemaphorePermit; 2], Status> {
         if bytes / 1024 > self.process.decoded.kib as usize {
             return Err(Status::REQUEST_TOO_LARGE);
         }

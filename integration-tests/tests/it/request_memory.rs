@@ -191,6 +191,11 @@ fn no_json_body_takes_much_more_memory_than_its_size() {
         }
     }
     assert!(statuses.contains(&400), "{statuses:?}");
+    // The v2 API takes much larger bodies.
+    let strings = r#""","#.repeat(BODY_BYTES);
+    for (route, start, end) in OTHER_ROUTES {
+        member.send(&endpoint, route, &format!(r#"{start}[{strings}""]{end}"#));
+    }
     assert_eq!(member.send(&endpoint, "GET /health", ""), Some(200));
 }
 

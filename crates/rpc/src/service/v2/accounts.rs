@@ -46,7 +46,7 @@ async fn serve(
     target: AuthTarget,
 ) -> Result<Reply, Error> {
     let context = &api.context;
-    let body = exchange.read_body().await;
+    let body = exchange.read_json_body().await;
     let body = body.map_err(|reason| Error::message(400, reason))?;
     let mut request = AuthRequest::parse(call, target, &body)?;
     drop(body);

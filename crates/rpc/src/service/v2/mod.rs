@@ -37,6 +37,7 @@ use quorate_frontend::{Call, HttpRoute, Status};
 use quorate_mvcc::{Reader, TxnResult};
 use quorate_proto::etcdserverpb::{AlarmType, TxnRequest};
 use quorate_v2::{Error, ErrorCode, Plan, Tree, clean_path, unescape_path};
+use tokio::sync::OwnedSemaphorePermit;
 
 use self::access::VerifiedPasswords;
 use self::options::{PeerVersion, Shared};
@@ -91,6 +92,8 @@ struct Exchange<'a> {
     user: &'a RefCell<String>,
     /// Counts the body until the reply, since the request may wait for a password check or for the cluster.
     body_permit: Option<RequestPermit>,
+    /// Counts the lists of a JSON body for as long.
+    lists_permit: Option<[OwnedSemaphorePermit; 2]>,
 }
 
 /// Creates the API of one thread and spawns its tasks. The first thread that starts with these options also runs
@@ -159,6 +162,7 @@ impl Route {
                 call: request.call,
                 user,
                 body_permit: None,
+                lists_permit: None,
             },
         );
         let endpoint = PATHS.iter().find_map(|(prefix, endpoint)| {
@@ -274,6 +278,17 @@ impl Exchange<'_> {
     fn has_media_type(&self, wanted: &str) -> bool {
         let media_type = self.content_type().split(';').next().unwrap_or("");
         media_type.trim().eq_ignore_ascii_case(wanted)
+    }
+
+    /// Reads a whole body of JSON, and waits until there is memory to parse it.
+    async fn read_json_body(&mut self) -> Result<Bytes, &'static str> {
+        // A growing list may have twice the room that it needs.
+        const ITEM_BYTES: usize = 2 * size_of::<String>();
+        let body = self.read_body().await?;
+        let items_max = body.split(|byte| *byte == b',').count();
+        let taken = self.client.requests().take_decoded(items_max * ITEM_BYTES);
+        self.lists_permit = Some(taken.await.map_err(|_| "http: POST too large")?);
+        Ok(body)
     }
 
     /// Reads the whole body, or returns the reason why it cannot.

@@ -15,6 +15,9 @@ const FREE_BYTES: usize = 4 << 10;
 /// Most memory for each byte of a list of strings. An empty one has two bytes, and the list may have twice the room that it needs.
 const STRING_LIST_FACTOR: usize = size_of::<String>();
 
+/// Memory of a request until its response, as a multiple of its decoded form. A put also has its row, its event and its result.
+const WORK_FACTOR: usize = 4;
+
 /// Passes a unary request to the service, as soon as there is memory for its decoded form.
 pub(crate) fn call<S: Service>(
     service: &Rc<S>,
@@ -37,7 +40,7 @@ pub(crate) fn call<S: Service>(
     let service = service.clone();
     let quota = quota.clone();
     UnaryResponse::later(async move {
-        let _memory = quota.take_decoded(bytes).await?;
+        let _memory = quota.take_decoded(bytes * WORK_FACTOR).await?;
         service.unary_call(method, call, request).wait().await
     })
 }

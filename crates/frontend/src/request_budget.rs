@@ -251,9 +251,10 @@ impl RequestQuota {
         }
     }
 
-    /// Waits for the memory of a decoded request. Fails if it needs more than there is for all of them.
+    /// Waits for the memory of a decoded request. One that needs more than there is for all of them runs alone. Fails if it needs
+    /// twice as much, which is half of the memory limit.
     pub async fn take_decoded(&self, bytes: usize) -> Result<[OwnedSemaphorePermit; 2], Status> {
-        if bytes / 1024 > self.process.decoded.kib as usize {
+        if bytes / 1024 > 2 * self.process.decoded.kib as usize {
             return Err(Status::REQUEST_TOO_LARGE);
         }
         let share = self.own.decoded.take(bytes).await;

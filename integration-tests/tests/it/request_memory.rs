@@ -2,11 +2,13 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::ops::RangeFrom;
 use std::time::Duration;
 
 use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use quorate_integration_tests::{Binary, Client, RawCodec, Server, ServerSetup};
+use quorate_proto::etcdserverpb::{self as pb, request_op::Request};
 use quorate_proto::{FieldDescriptor, FieldType, MessageDescriptor, MethodDescriptor};
 use quorate_rpc::{InsightMethod, Method, ROUTES};
 use tonic::metadata::MetadataMap;
@@ -225,4 +227,37 @@ async fn no_grpc_message_takes_much_more_memory_than_its_size() {
         }
     }
     crate::raw_requests::assert_serves(&member.setup.endpoint()).await;
+}
+
+#[tokio::test]
+async fn transaction_is_refused_if_its_puts_would_exhaust_the_memory() {
+    let member = Member::start();
+    let client = Client::connect(&member.setup.endpoint()).await.unwrap();
+    let mut keys = 0_u32..;
+    let mut send = async |width: usize| {
+        let txn = nested_puts(3, width, &mut keys);
+        let response = client.call::<_, pb::TxnResponse>("KV/Txn", txn).await;
+        member.check_peak("KV/Txn", &[]);
+        response
+    };
+    send(20).await.unwrap();
+    let refusal = send(40).await.unwrap_err();
+    assert_eq!(refusal.message(), "etcdserver: request is too large");
+}
+
+/// Returns a transaction that has `width` operations at each level, and puts at the last one.
+fn nested_puts(levels: u32, width: usize, keys: &mut RangeFrom<u32>) -> pb::TxnRequest {
+    let mut txn = pb::TxnRequest::default();
+    for _ in 0..width {
+        let request = match levels {
+            1 => Request::RequestPut(pb::PutRequest {
+                key: keys.next().unwrap().to_string().into(),
+                ..pb::PutRequest::default()
+            }),
+            _ => Request::RequestTxn(nested_puts(levels - 1, width, keys)),
+        };
+        let request = Some(request);
+        txn.success.push(pb::RequestOp { request });
+    }
+    txn
 }

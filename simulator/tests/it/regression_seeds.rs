@@ -153,14 +153,6 @@ fn member_that_waits_for_help_tries_its_own_files_again() {
     }
 }
 
-/// The disk is full when a read fails during a start, and has room again when a repair source responds.
-#[test]
-fn repair_is_not_refused_for_space_that_was_freed_meanwhile() {
-    let report = run_seed(3_000_913_000_178, &ShrinkOptions::default(), Trace::Off);
-    assert_eq!(report.ended, RunResult::Clean);
-    assert!(report.coverage.count("member was repaired") > 0);
-}
-
 /// A snapshot replaces the stores while a resumed compaction waits for their first flush.
 #[test]
 fn compaction_of_replaced_stores_ends() {

@@ -504,4 +504,22 @@ mod tests {
     fn failed_attempts_do_not_prolong_the_search_for_a_repair() {
         assert_eq!(attempts(true), (vec![0, 5_500, 11_000], Some(14_000)));
     }
+
+    /// A repair would otherwise be refused for space that was freed while the member waited for a source.
+    #[test]
+    fn pause_renews_the_facts_of_a_full_disk() {
+        let mut machine = StartMachine::default();
+        for has_room in [false, true] {
+            let facts = Facts {
+                content: Content::Data,
+                has_room,
+                ..Facts::default()
+            };
+            let now = || Now { ms: 0, unix_ms: 0 };
+            let read = |_| Ok::<_, Infallible>((Flags::default(), facts.clone()));
+            let Ok(_) = machine.poll(now, read);
+            assert_eq!(machine.facts().has_room, has_room);
+            assert!(matches!(machine.handle_pause(), Step::Poll));
+        }
+    }
 }

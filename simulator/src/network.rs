@@ -21,6 +21,8 @@ pub(crate) enum DeliveryOutcome {
 #[derive(Debug)]
 pub(crate) struct Network {
     random: Random,
+    /// Maximum delay of a message without faults.
+    usual_ms: u64,
     loss: u64,
     duplication: u64,
     delay_ms: u64,
@@ -35,6 +37,7 @@ impl Network {
     pub(crate) fn new(seed: u64, faults: &Faults) -> Self {
         Self {
             random: Random::for_purpose(seed, "network"),
+            usual_ms: USUAL_MS,
             loss: faults.rate(FaultKind::Loss),
             duplication: faults.rate(FaultKind::Duplication),
             delay_ms: faults.rate(FaultKind::Delay),
@@ -42,6 +45,12 @@ impl Network {
             cuts: BTreeMap::new(),
             last_ms: BTreeMap::new(),
         }
+    }
+
+    /// Makes each message without a fault take one millisecond, so that none overtakes another, as in one connection.
+    #[cfg(test)]
+    pub(crate) fn keep_order(&mut self) {
+        self.usual_ms = 1;
     }
 
     /// Ends all network faults.
@@ -68,7 +77,7 @@ impl Network {
     }
 
     fn draw_delay_ms(&mut self) -> u64 {
-        let usual = 1 + self.random.below(USUAL_MS);
+        let usual = 1 + self.random.below(self.usual_ms);
         if self.delay_ms > 0 && self.random.one_in(3) {
             return usual + self.random.below(self.delay_ms);
         }

@@ -382,6 +382,7 @@ fn downgrade_is_validated_enabled_and_cancelled() {
 fn second_read_waits_until_read_interval_is_over() {
     const INTERVAL_MS: u64 = 40;
     let (mut world, leader) = three_members();
+    world.world.network.keep_order();
     world.call(leader, |m| m.set_read_interval(INTERVAL_MS));
     let first = world.read(leader);
     assert!(matches!(world.wait(first, 20), SubmitResult::ReadReady));

@@ -178,6 +178,23 @@ impl PinnedDisk {
         }
     }
 
+    /// Records that an open file has the name `path`, if another process has given it that name.
+    fn adopt_name(&self, path: &Path) {
+        let (Ok(None), Ok(Some(named))) = (self.read_link(path), self.find(path).location().stat())
+        else {
+            return;
+        };
+        let files = self.names.lock().files.clone();
+        for (former, handle) in files {
+            let open = handle.upgrade().and_then(|file| fstat(&*file).ok());
+            if former != path && open.is_some_and(|open| identity(open) == identity(named)) {
+                let mut names = self.names.lock();
+                let renamed = names.forget(&former);
+                names.remember(path, renamed);
+            }
+        }
+    }
+
     /// Creates a link again that another process has deleted. Otherwise a replacement of its target would take the link's name, and
     /// leave the target behind with old content.
     fn restore_link(&self, path: &Path) -> io::Result<Option<PathBuf>> {
@@ -218,6 +235,7 @@ impl Disk for PinnedDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.adopt_name(to);
         // The files have no path here while theirs changes, so that `find_lost_file` never sees a state in between.
         let moved = self.names.lock().forget(from);
         let replaced = self.names.lock().forget(to);
@@ -326,11 +344,14 @@ impl Found<'_> {
     }
 }
 
+fn identity(stat: Stat) -> impl PartialEq {
+    (stat.st_dev, stat.st_ino)
+}
+
 /// Returns true if a path with its usual meaning leads to an open file or directory; `None` if that cannot be found out.
 ///
 /// Both are examined now, because overlay and FUSE file systems may change the numbers of a file during its life.
 fn leads_to(path: &Path, handle: impl AsFd) -> Option<bool> {
-    let identity = |stat: Stat| (stat.st_dev, stat.st_ino);
     match (rustix::fs::stat(path), fstat(handle)) {
         (Ok(named), Ok(open)) => Some(identity(named) == identity(open)),
         (Err(Errno::NOENT | Errno::NOTDIR), _) => Some(false),

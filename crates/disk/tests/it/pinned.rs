@@ -53,6 +53,19 @@ fn deleted_directory_is_not_created_again() {
     assert!(!dir.exists());
 }
 
+/// A downgrade renames the database of a running member, and a defragmentation then replaces it under that name.
+#[test]
+fn file_that_this_disk_replaces_under_a_new_name_is_not_lost() {
+    let top = tempfile::tempdir().unwrap();
+    let (disk, dir) = pinned_in(top.path());
+    let [former, name, copy] = ["former", "name", "copy"].map(|name| dir.join(name));
+    let _old = disk.open(&former, OpenMode::Create).unwrap();
+    let _new = disk.open(&copy, OpenMode::Create).unwrap();
+    fs::rename(&former, &name).unwrap();
+    disk.rename(&copy, &name).unwrap();
+    assert_eq!(lost(&disk), None);
+}
+
 #[test]
 fn only_changes_by_others_lose_an_open_file() {
     let top = tempfile::tempdir().unwrap();

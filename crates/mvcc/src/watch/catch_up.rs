@@ -1,13 +1,33 @@
 //! Turns of unsynced watchers. A turn finds the next events of one watcher, and sends them to all that need them and have room.
 use std::ops::Range;
+use std::sync::Arc;
 
 use super::catch_up_queue::{Line, Position, Subject};
 use super::file_read::HistoryRead;
 use super::history::{EventRange, History};
 use super::hub::WatchHub;
+use super::indexes::WatcherIndex;
 use super::interval_tree::Ranges as _;
 use crate::Error;
 use crate::event_log::LogRead;
+
+/// Action that a turn takes for a watcher. The first one that is possible is chosen.
+enum Turn {
+    /// The watcher has begun or ceased to need history. It queues again under its new subject.
+    ChangeSubject,
+    /// The key index lists the events in its range.
+    ReadKeyIndex,
+    /// The event log has its next events.
+    SendFromLog(EventRange),
+    /// Its next events are compacted.
+    Cancel,
+    /// An earlier scan has read its next events.
+    SendFromCache(Arc<EventRange>),
+    /// It needs a scan, and moves to the line of those that do.
+    WaitForFile,
+    /// It needs a scan, and its line has the turn.
+    ReadFile,
+}
 
 impl<H: History> WatchHub<H> {
     /// Sends the results of file reads, and gives turns, until the step has done its share of work.
@@ -21,7 +41,7 @@ impl<H: History> WatchHub<H> {
             && let Some((line, position)) = self.queue.next_turn()
         {
             work += 1;
-            let stream = self.watchers[position.2].stream;
+            let stream = self.watchers[position.watcher].stream;
             let turn = match (line, self.streams.room_for_turn(stream)) {
                 (Line::File(subject), _) if self.reads.running.contains(&subject) => continue,
                 (Line::Stream(_), None) => continue,
@@ -32,7 +52,7 @@ impl<H: History> WatchHub<H> {
                 (_, Some(room_bytes)) => self.take_turn(line, position, room_bytes, &mut work),
             };
             self.queue.wake(line);
-            self.change_lists.drop_unused(position.0, &self.queue);
+            self.change_lists.drop_unused(position.subject, &self.queue);
             turn?;
         }
         if !self.queue.has_turns() {
@@ -45,6 +65,7 @@ impl<H: History> WatchHub<H> {
         Ok(())
     }
 
+    /// Serves the watcher at `position`, whose line has the turn.
     fn take_turn(
         &mut self,
         line: Line,
@@ -52,51 +73,94 @@ impl<H: History> WatchHub<H> {
         room_bytes: usize,
         work: &mut usize,
     ) -> Result<(), Error> {
-        let (subject, from, watcher) = position;
-        let revisions = from..self.synced_revision + 1;
-        let range = self.groups.range(self.watchers[watcher].group);
-        if subject != self.subject_of(watcher, from) {
-            self.move_cursor(watcher, from);
-        } else if let (Subject::Range { .. }, Some(reader)) = (subject, self.source.as_reader()) {
-            // Responses are a little larger than their records.
-            let limits = (&self.options, room_bytes / 8 * 7);
-            match (self.change_lists).next_changes(
-                reader,
-                (subject, range),
-                revisions,
-                limits,
-                work,
-            ) {
-                Some(changes) => self.read(position, HistoryRead::Changes(changes), work)?,
-                None => self.fall_back_to_scan(position),
+        match self.choose_turn(line, position) {
+            Turn::ChangeSubject => self.move_cursor(position.watcher, position.next),
+            Turn::ReadKeyIndex => self.read_key_index(position, room_bytes, work)?,
+            Turn::SendFromLog(events) => self.send_event_range(position, &events, work)?,
+            Turn::Cancel => {
+                let compact_revision = self.source.compact_revision();
+                self.cancel_as_compacted(position.watcher, compact_revision);
             }
-        } else if let Some(events) = self.read_log(revisions.clone()) {
-            self.send_event_range(position, &events, work)?;
-        } else if from < self.source.compact_revision() {
-            self.cancel_as_compacted(watcher, self.source.compact_revision());
-        } else if let Some(events) = self.event_ranges.find(from, range) {
-            self.send_event_range(position, &events, work)?;
-        } else if line != Line::File(subject) {
-            self.queue.insert(position, Line::File(subject));
-        } else if let Some((position, search)) = self.reads.search.take() {
-            self.read(position, HistoryRead::Search(search), work)?;
-        } else {
-            // Every second scan is for the watcher that is furthest behind. It thus reaches the others, and shares their scans.
-            self.reads.scans_oldest ^= true;
-            let waiting = self
-                .queue
-                .line(line)
-                .filter(|one| self.accepts_events(one.2));
-            let oldest = self.reads.scans_oldest.then(|| waiting.min()).flatten();
-            let position = oldest.unwrap_or(position);
-            let read = HistoryRead::Scan(position.1..revisions.end, self.response_bytes_max);
-            self.read(position, read, work)?;
+            Turn::SendFromCache(events) => self.send_event_range(position, &events, work)?,
+            Turn::WaitForFile => self.queue.insert(position, Line::File(position.subject)),
+            Turn::ReadFile => self.read_file(position, work)?,
         }
         Ok(())
     }
 
+    /// Chooses the cheapest source that has the next events of the watcher at `position`.
+    fn choose_turn(&mut self, line: Line, position: Position) -> Turn {
+        let Position {
+            subject,
+            next,
+            watcher,
+        } = position;
+        if subject != self.subject_of(watcher, next) {
+            return Turn::ChangeSubject;
+        }
+        if matches!(subject, Subject::Range { .. }) {
+            return Turn::ReadKeyIndex;
+        }
+        if let Some(events) = self.read_log(self.revisions_for(position)) {
+            return Turn::SendFromLog(events);
+        }
+        if next < self.source.compact_revision() {
+            return Turn::Cancel;
+        }
+        let range = self.groups.range(self.watchers[watcher].group);
+        if let Some(events) = self.event_ranges.find(next, range) {
+            return Turn::SendFromCache(events);
+        }
+        if line != Line::File(subject) {
+            return Turn::WaitForFile;
+        }
+        Turn::ReadFile
+    }
+
+    /// Returns the revisions that the watcher at `position` needs in order to become synced.
+    fn revisions_for(&self, position: Position) -> Range<i64> {
+        position.next..self.synced_revision + 1
+    }
+
+    /// Reads the next events that the key index lists for the range of the watcher at `position`.
+    fn read_key_index(
+        &mut self,
+        position: Position,
+        room_bytes: usize,
+        work: &mut usize,
+    ) -> Result<(), Error> {
+        let reader = self.source.as_reader();
+        let reader = reader.expect("only the watchers of a store use its key index");
+        let revisions = self.revisions_for(position);
+        let range = self.groups.range(self.watchers[position.watcher].group);
+        let watched = (position.subject, range);
+        // Responses are a little larger than their records.
+        let limits = (&self.options, room_bytes / 8 * 7);
+        let lists = &mut self.change_lists;
+        match lists.next_changes(reader, watched, revisions, limits, work) {
+            Some(changes) => self.read(position, HistoryRead::Changes(changes), work)?,
+            None => self.fall_back_to_scan(position),
+        }
+        Ok(())
+    }
+
+    /// Continues the search of a large revision, or else scans the backend for a watcher in the line of `position`.
+    fn read_file(&mut self, position: Position, work: &mut usize) -> Result<(), Error> {
+        if let Some((position, search)) = self.reads.search.take() {
+            return self.read(position, HistoryRead::Search(search), work);
+        }
+        // Every second scan is for the watcher that is furthest behind. It thus reaches the others, and shares their scans.
+        self.reads.scans_oldest ^= true;
+        let line = self.queue.line(Line::File(position.subject));
+        let waiting = line.filter(|one| self.accepts_events(one.watcher));
+        let oldest = self.reads.scans_oldest.then(|| waiting.min()).flatten();
+        let position = oldest.unwrap_or(position);
+        let read = HistoryRead::Scan(self.revisions_for(position), self.response_bytes_max);
+        self.read(position, read, work)
+    }
+
     /// Returns the subject of a watcher that needs revision `next`. One that has only fallen behind shares the log with the others.
-    pub(super) fn subject_of(&self, watcher: u32, next: i64) -> Subject {
+    pub(super) fn subject_of(&self, watcher: WatcherIndex, next: i64) -> Subject {
         let watcher = &self.watchers[watcher];
         let is_history = next <= watcher.live_revision || next < self.log_first;
         watcher.subject(is_history && !watcher.needs_scan && self.source.as_reader().is_some())
@@ -104,7 +168,8 @@ impl<H: History> WatchHub<H> {
 
     /// Lets the watchers at a position read all events, because the key index cannot serve them.
     pub(super) fn fall_back_to_scan(&mut self, position: Position) {
-        for (_, next, watcher) in self.sharing(position, position.1..position.1 + 1) {
+        let revision = position.next..position.next + 1;
+        for Position { next, watcher, .. } in self.sharing(position, revision) {
             self.watchers[watcher].needs_scan = true;
             self.move_cursor(watcher, next);
         }
@@ -114,10 +179,12 @@ impl<H: History> WatchHub<H> {
     pub(super) fn sharing(&self, first: Position, revisions: Range<i64>) -> Vec<Position> {
         let watchers = self.queue.sharing(first, revisions);
         let watchers = watchers.take(self.options.watchers_per_step.max(1));
-        watchers.filter(|one| self.accepts_events(one.2)).collect()
+        watchers
+            .filter(|one| self.accepts_events(one.watcher))
+            .collect()
     }
 
-    pub(super) fn accepts_events(&self, watcher: u32) -> bool {
+    pub(super) fn accepts_events(&self, watcher: WatcherIndex) -> bool {
         !self.streams.at(self.watchers[watcher].stream).is_full
     }
 

@@ -6,25 +6,44 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
+use super::indexes::{GroupIndex, StreamIndex, WatcherIndex};
+
 /// Events that are read for a watcher. Watchers with the same subject can share a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
     /// All events, from the log or by a scan of the backend.
     All,
     /// The events that the key index lists for the range of a group.
-    Range { group: u32, no_put: bool },
+    Range { group: GroupIndex, no_put: bool },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Line {
     /// Watchers of a stream.
-    Stream(u32),
+    Stream(StreamIndex),
     /// Watchers that need the file. Each subject has one file read at a time.
     File(Subject),
 }
 
-/// Subject, next revision and number of an unsynced watcher.
-pub(super) type Position = (Subject, i64, u32);
+/// Place of an unsynced watcher. Watchers that can share a read are neighbours in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Position {
+    pub(super) subject: Subject,
+    /// First revision that the watcher lacks.
+    pub(super) next: i64,
+    pub(super) watcher: WatcherIndex,
+}
+
+impl Position {
+    /// Returns the lowest position of the watchers that need a revision of a subject next.
+    pub(super) fn lowest(subject: Subject, next: i64) -> Position {
+        Position {
+            subject,
+            next,
+            watcher: WatcherIndex::MIN,
+        }
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct CatchUpQueue {
@@ -95,8 +114,10 @@ impl CatchUpQueue {
         first: Position,
         revisions: Range<i64>,
     ) -> impl Iterator<Item = Position> {
-        let later = self.places.range(first..(first.0, revisions.end, 0));
-        let earlier = self.places.range((first.0, revisions.start, 0)..first);
+        let start = Position::lowest(first.subject, revisions.start);
+        let end = Position::lowest(first.subject, revisions.end);
+        let later = self.places.range(first..end);
+        let earlier = self.places.range(start..first);
         later.chain(earlier).map(|(&position, _)| position)
     }
 }

@@ -13,6 +13,7 @@ use super::catch_up_queue::Line;
 use super::encode::EventBatch;
 use super::history::History;
 use super::hub::WatchHub;
+use super::indexes::{GroupIndex, StreamIndex, WatcherIndex};
 use super::interval_tree::Ranges as _;
 use super::message::{StreamId, WatchResponse};
 use super::packed_range::PackedRange;
@@ -26,7 +27,7 @@ use crate::{Error, EventRecord, RevisionEvents};
 /// Events of several revisions for the synced watchers of one filter group.
 #[derive(Debug)]
 pub(super) struct WatcherBatch {
-    pub(super) group: u32,
+    pub(super) group: GroupIndex,
     pub(super) filter: WatchFilter,
     pub(super) events: EventBatch,
     /// Main revision of the last event.
@@ -84,7 +85,7 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Continues the work of a stream after responses have left its queue.
-    pub(super) fn resume_stream(&mut self, at: u32) {
+    pub(super) fn resume_stream(&mut self, at: StreamIndex) {
         self.read_previous_values(at);
         if !self.streams.at(at).is_full {
             self.queue.wake(Line::Stream(at));
@@ -180,7 +181,7 @@ impl<H: History> WatchHub<H> {
         let first = self.synced_revision + 1;
         let (mut full, mut response_count) = (Vec::new(), 0);
         for batch in batches {
-            let send = |watchers: &mut Slab<Watcher>, member: &Member| {
+            let send = |watchers: &mut Slab<WatcherIndex, Watcher>, member: &Member| {
                 response_count += 1;
                 if self.streams.send(
                     member.stream,
@@ -196,7 +197,7 @@ impl<H: History> WatchHub<H> {
                 }
             };
             self.groups
-                .for_each_member(&mut self.watchers, (batch.group, batch.filter), send);
+                .for_each_member(&mut self.watchers, batch.group, batch.filter, send);
         }
         for watcher in full {
             self.leave_state(watcher);
@@ -228,7 +229,7 @@ impl<H: History> WatchHub<H> {
             .iter()
             .flat_map(|revision| &revision.events)
             .collect();
-        let mut matches: Vec<(u32, u32)> = Vec::new();
+        let mut matches: Vec<(GroupIndex, u32)> = Vec::new();
         for (at, event) in (0..).zip(&events) {
             if matches.len() > self.options.step_work_max() {
                 return Ok(None);
@@ -289,7 +290,7 @@ impl<'a, H: History> EventEncoder<'a, H> {
     /// main revision of the last one, or `None` if no event passes.
     fn encode_matching(
         &mut self,
-        matched: &[(u32, u32)],
+        matched: &[(GroupIndex, u32)],
         range: &PackedRange,
         filter: WatchFilter,
     ) -> Result<Option<(EventBatch, i64)>, Error> {

@@ -8,6 +8,7 @@ use super::deferred::revision_after;
 use super::encode::IncompleteBatch;
 use super::history::{EventRange, History, into_revisions};
 use super::hub::WatchHub;
+use super::indexes::StreamIndex;
 use super::interval_tree::Ranges as _;
 use super::message::StreamId;
 use super::options::WatchOptions;
@@ -132,7 +133,8 @@ impl<H: History> WatchHub<H> {
         if !outcome.as_ref().is_err_and(Error::would_block) {
             return self.use_outcome(position, read, outcome?, work);
         }
-        let (subject, line) = (position.0, Line::File(position.0));
+        let subject = position.subject;
+        let line = Line::File(subject);
         if let Subject::Range { group, .. } = subject {
             self.queue.insert(position, line);
             let is_next = self.queue.line(line).next() == Some(position);
@@ -143,7 +145,7 @@ impl<H: History> WatchHub<H> {
             self.groups.retain(group);
         }
         let head = self.queue.line(line).next().expect("it has the turn");
-        let stream = self.watchers[head.2].stream;
+        let stream = self.watchers[head.watcher].stream;
         self.reads.running.insert(subject);
         self.streams.reserve(stream, read.bytes());
         self.request_read(stream, Work::History(position, read));
@@ -151,7 +153,7 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Requests the previous key-values for which the next responses of a stream wait, unless they are being read.
-    pub(super) fn read_previous_values(&mut self, stream: u32) {
+    pub(super) fn read_previous_values(&mut self, stream: StreamIndex) {
         let batches = self
             .streams
             .claim_incomplete(stream, self.options.stretch_bytes);
@@ -160,7 +162,7 @@ impl<H: History> WatchHub<H> {
         }
     }
 
-    fn request_read(&mut self, stream: u32, work: Work) {
+    fn request_read(&mut self, stream: StreamIndex, work: Work) {
         let reader = self.source.as_reader().expect("only a reader would block");
         self.reads.due.push(FileRead {
             stream: self.streams.id_of(stream),
@@ -178,7 +180,7 @@ impl<H: History> WatchHub<H> {
             && let Some(finished) = self.reads.finished.pop_front()
         {
             let outcome = finished.outcome?;
-            let Work::History(position @ (subject, ..), read) = finished.work else {
+            let Work::History(position @ Position { subject, .. }, read) = finished.work else {
                 continue;
             };
             self.reads.running.remove(&subject);
@@ -202,7 +204,7 @@ impl<H: History> WatchHub<H> {
         work: &mut usize,
     ) -> Result<(), Error> {
         // Rows may have been removed during the read, but the compact revision moves before that.
-        let from = position.1;
+        let from = position.next;
         let outcome = Some(outcome).filter(|_| from >= self.source.compact_revision());
         match (read, outcome) {
             (HistoryRead::Changes(_), Some(Outcome::Events(events))) => {
@@ -218,13 +220,14 @@ impl<H: History> WatchHub<H> {
             }
             (_, Some(Outcome::Large(main))) => {
                 let watchers = self.queue.sharing(position, from..main + 1);
-                let ranges = watchers.map(|one| self.groups.range(self.watchers[one.2].group));
+                let ranges =
+                    watchers.map(|one| self.groups.range(self.watchers[one.watcher].group));
                 let search = SpanSearch::new(main, ranges, &self.options);
                 self.reads.search = Some((position, Box::new(search)));
             }
             // Their clients read the current state again, as after a compaction.
             (_, Some(Outcome::Damaged)) => {
-                for (_, _, watcher) in self.sharing(position, from..from + 1) {
+                for Position { watcher, .. } in self.sharing(position, from..from + 1) {
                     self.cancel_as_compacted(watcher, self.synced_revision + 1);
                 }
             }

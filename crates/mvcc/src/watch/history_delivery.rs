@@ -16,6 +16,7 @@ use super::history::{EventRange, History};
 use super::history_encoder::{HistoryEncoder, Need};
 use super::hub::WatchHub;
 use super::indexed_events::IndexedEvents;
+use super::indexes::WatcherIndex;
 use super::interval_tree::Ranges as _;
 use super::stream::SendResult;
 use super::watcher::Watcher;
@@ -40,7 +41,7 @@ impl<H: History> WatchHub<H> {
             }
             (None, _) => self.send_revisions(&watchers, events),
             (Some(spans), _) => {
-                for (_, _, watcher) in watchers {
+                for Position { watcher, .. } in watchers {
                     let Need { range, filter, .. } = self.need_of(watcher, events.from);
                     if let Some(span) = spans.span(range, filter) {
                         let batch = span.map(|span| defer(&self.source, range, filter, span));
@@ -65,7 +66,7 @@ impl<H: History> WatchHub<H> {
             (main, IndexedEncoder::new(events, self.response_bytes_max))
         });
         let mut work = 0;
-        for &(_, next, watcher) in watchers {
+        for &Position { next, watcher, .. } in watchers {
             if work < self.options.step_work_max() && self.accepts_events(watcher) {
                 let Need { range, filter, .. } = self.need_of(watcher, next);
                 let encoded = encoder.encode(&self.source, (range, filter), &mut work)?;
@@ -80,7 +81,7 @@ impl<H: History> WatchHub<H> {
     fn send_revisions(&mut self, watchers: &[Position], events: &EventRange) -> Result<(), Error> {
         // Watchers that get the same bytes are served in the same step, at the rank of the first one.
         let (mut watchers, mut ranks) = (watchers.to_vec(), BTreeMap::new());
-        let need = |hub: &Self, &(_, next, watcher): &Position| {
+        let need = |hub: &Self, &Position { next, watcher, .. }: &Position| {
             let Watcher { group, filter, .. } = hub.watchers[watcher];
             (next, group, filter)
         };
@@ -98,7 +99,7 @@ impl<H: History> WatchHub<H> {
             .responses_queued
             .saturating_add(options.step_responses_max() as u64);
         let (mut backlogs, mut last_need, mut own_backlog) = (BTreeMap::new(), None, 0);
-        for position @ (_, next, watcher) in watchers {
+        for position @ Position { next, watcher, .. } in watchers {
             let is_new = last_need != Some(need(self, &position));
             if self.streams.responses_queued >= responses_max
                 || is_new && encoder.work >= options.step_work_max()
@@ -127,7 +128,7 @@ impl<H: History> WatchHub<H> {
         Ok(())
     }
 
-    fn need_of(&self, watcher: u32, next: i64) -> Need<'_> {
+    fn need_of(&self, watcher: WatcherIndex, next: i64) -> Need<'_> {
         let Watcher { group, filter, .. } = self.watchers[watcher];
         Need {
             group,
@@ -141,7 +142,7 @@ impl<H: History> WatchHub<H> {
     /// share a response.
     fn send_history(
         &mut self,
-        watcher: u32,
+        watcher: WatcherIndex,
         next: &mut i64,
         merged_max: i64,
         encoder: &mut HistoryEncoder<'_>,
@@ -158,14 +159,14 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Sends a watcher all its events up to revision `main`, and moves its cursor, unless its stream is full.
-    fn send_up_to(&mut self, watcher: u32, main: i64, events: &EventBatch) {
+    fn send_up_to(&mut self, watcher: WatcherIndex, main: i64, events: &EventBatch) {
         if self.try_send(watcher, main, events) {
             self.move_cursor(watcher, main + 1);
         }
     }
 
     /// Queues events, if there are any. Returns false if the stream is full.
-    fn try_send(&mut self, watcher: u32, revision: i64, events: &EventBatch) -> bool {
+    fn try_send(&mut self, watcher: WatcherIndex, revision: i64, events: &EventBatch) -> bool {
         if events.is_empty() {
             return true;
         }

@@ -7,6 +7,7 @@ use super::deferred::{EncodeBudget, revision_after};
 use super::encode::{BatchBuilder, EventBatch};
 use super::history::{EventRange, History, PrevKvCache};
 use super::indexed_events::IndexedEvents;
+use super::indexes::GroupIndex;
 use super::options::WatchOptions;
 use super::packed_range::PackedRange;
 use super::watcher_group::WatchFilter;
@@ -15,7 +16,7 @@ use crate::{Error, EventRecord};
 /// Events that a watcher needs next.
 #[derive(Clone, Copy)]
 pub(super) struct Need<'a> {
-    pub(super) group: u32,
+    pub(super) group: GroupIndex,
     pub(super) range: &'a PackedRange,
     pub(super) filter: WatchFilter,
     /// First revision that the watcher lacks.
@@ -43,11 +44,11 @@ pub(super) struct HistoryEncoder<'a> {
     /// Number of events that were matched or encoded.
     pub(super) work: usize,
     /// For each group, the positions in `events` of the events it watches, ascending.
-    matches: BTreeMap<u32, Vec<u32>>,
+    matches: BTreeMap<GroupIndex, Vec<u32>>,
     prev_kvs: PrevKvCache,
     budget: EncodeBudget,
     /// Encoded batches by group, filter, the position of their first match, and the end of the matches that may be merged.
-    batches: BTreeMap<(u32, WatchFilter, usize, usize), HistoryBatch>,
+    batches: BTreeMap<(GroupIndex, WatchFilter, usize, usize), HistoryBatch>,
 }
 
 impl<'a> HistoryEncoder<'a> {
@@ -74,7 +75,7 @@ impl<'a> HistoryEncoder<'a> {
     }
 
     /// Adds the positions of the events that a group watches to `matches`, unless it has them.
-    fn match_group(&mut self, group: u32, range: &PackedRange) {
+    fn match_group(&mut self, group: GroupIndex, range: &PackedRange) {
         if self.matches.contains_key(&group) {
             return;
         }
@@ -108,7 +109,7 @@ impl<'a> HistoryEncoder<'a> {
     }
 
     /// Returns the number of a group's matches before a revision.
-    fn matches_before(&self, group: u32, revision: i64) -> usize {
+    fn matches_before(&self, group: GroupIndex, revision: i64) -> usize {
         self.matches[&group]
             .partition_point(|&at| self.events[at as usize].revision.main < revision)
     }

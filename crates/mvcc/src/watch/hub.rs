@@ -10,6 +10,7 @@ use super::batch_encoder::IndexedEncoder;
 use super::catch_up_queue::CatchUpQueue;
 use super::file_read::Reads;
 use super::history::{EventRangeCache, History};
+use super::indexes::{StreamIndex, WatcherIndex};
 use super::large_delivery::LargeDelivery;
 use super::message::{StreamId, WatchCreate, WatchResponse};
 use super::options::WatchOptions;
@@ -77,10 +78,10 @@ pub struct WatchHub<H = Reader> {
     /// Delivery of the revisions after `synced_revision`, while it takes several steps.
     pub(super) large_delivery: Option<Box<LargeDelivery>>,
     pub(super) streams: Streams,
-    pub(super) watchers: Slab<Watcher>,
+    pub(super) watchers: Slab<WatcherIndex, Watcher>,
     pub(super) groups: WatcherGroups,
     /// Watchers that wait for a future revision, ordered by it.
-    pub(super) future_watchers: BTreeSet<(i64, u32)>,
+    pub(super) future_watchers: BTreeSet<(i64, WatcherIndex)>,
     /// The unsynced watchers.
     ///
     /// **Invariant:** the next revision of each is at most `synced_revision`, or the next one during a large delivery.
@@ -97,9 +98,9 @@ pub struct WatchHub<H = Reader> {
     pub(super) large_encoders: VecDeque<(i64, IndexedEncoder)>,
     pub(super) progress_rounds: VecDeque<ProgressRound>,
     /// Time of the next progress notifications of each stream, in milliseconds.
-    progress_deadlines: BTreeSet<(u64, u32)>,
+    progress_deadlines: BTreeSet<(u64, StreamIndex)>,
     /// Closed streams whose watchers are not removed yet.
-    pub(super) closing_streams: VecDeque<u32>,
+    pub(super) closing_streams: VecDeque<StreamIndex>,
     random: SplitMix64,
 }
 
@@ -270,7 +271,7 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Gives a new watcher its first state. `next` is the first revision that it needs.
-    fn begin_delivery(&mut self, watcher: u32, start_revision: i64, next: i64) {
+    fn begin_delivery(&mut self, watcher: WatcherIndex, start_revision: i64, next: i64) {
         self.enter_state(watcher, next);
         let compact_revision = self.source.compact_revision();
         if start_revision > 0 && start_revision < compact_revision {
@@ -386,7 +387,7 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Queues the response that rejects a create request, on the stream in slot `at`.
-    fn push_rejection(&mut self, at: u32, reason: Cow<'static, str>) {
+    fn push_rejection(&mut self, at: StreamIndex, reason: Cow<'static, str>) {
         let response = WatchResponse {
             watch_id: WatchResponse::NO_WATCH_ID,
             revision: self.source.event_log().last_revision(),
@@ -427,7 +428,7 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Removes a watcher, and returns the next revision that it needed.
-    fn remove_watcher(&mut self, watcher: u32) -> i64 {
+    fn remove_watcher(&mut self, watcher: WatcherIndex) -> i64 {
         let next = self.leave_state(watcher);
         let watcher = self.watchers.remove(watcher);
         if self.watchers.len() == 0 {

@@ -8,9 +8,9 @@ use super::packed_range::PackedRange;
 use super::slab::Slab;
 
 /// Ranges by their numbers.
-pub(super) trait Ranges {
+pub(super) trait Ranges<N> {
     /// Returns the range with this number.
-    fn range(&self, number: u32) -> &PackedRange;
+    fn range(&self, number: N) -> &PackedRange;
 }
 
 /// Numbers of half-open intervals of keys. A search finds all intervals that contain a key. The caller keeps the intervals.
@@ -19,29 +19,29 @@ pub(super) trait Ranges {
 /// has the greatest end, so that a search skips subtrees that end before the key. Insertion and removal take O(log n), and a
 /// search takes O(log n) for each interval found.
 #[derive(Debug)]
-pub(super) struct IntervalTree {
-    nodes: Slab<Node>,
+pub(super) struct IntervalTree<N> {
+    nodes: Slab<u32, Node<N>>,
     root: u32,
     /// State of the random generator for priorities.
     random: SplitMix64,
 }
 
 #[derive(Debug)]
-struct Node {
+struct Node<N> {
     /// Number of the interval.
-    number: u32,
+    number: N,
     priority: u32,
     left: u32,
     right: u32,
     /// Number of the interval in this subtree that has the greatest end.
-    furthest: u32,
+    furthest: N,
 }
 
 /// Node number that means "no node".
 const NONE: u32 = u32::MAX;
 
-impl IntervalTree {
-    pub(super) fn new(seed: u64) -> IntervalTree {
+impl<N: Copy> IntervalTree<N> {
+    pub(super) fn new(seed: u64) -> IntervalTree<N> {
         IntervalTree {
             nodes: Slab::new(),
             root: NONE,
@@ -50,7 +50,7 @@ impl IntervalTree {
     }
 
     /// Returns the number of the interval with exactly these bounds.
-    pub(super) fn find(&self, ranges: &impl Ranges, range: &PackedRange) -> Option<u32> {
+    pub(super) fn find(&self, ranges: &impl Ranges<N>, range: &PackedRange) -> Option<N> {
         let mut at = self.root;
         while at != NONE {
             let node = self.node(at);
@@ -64,7 +64,7 @@ impl IntervalTree {
     }
 
     /// Adds an interval, which must not exist yet.
-    pub(super) fn insert(&mut self, ranges: &impl Ranges, number: u32) {
+    pub(super) fn insert(&mut self, ranges: &impl Ranges<N>, number: N) {
         let priority = self.priority();
         let at = self.nodes.insert(Node {
             number,
@@ -77,16 +77,16 @@ impl IntervalTree {
     }
 
     /// Removes an interval, if it exists.
-    pub(super) fn remove(&mut self, ranges: &impl Ranges, number: u32) {
+    pub(super) fn remove(&mut self, ranges: &impl Ranges<N>, number: N) {
         self.root = self.remove_below(ranges, self.root, ranges.range(number));
     }
 
     /// Calls `found` with the number of every interval that contains the key, in order.
     pub(super) fn for_each_containing(
         &self,
-        ranges: &impl Ranges,
+        ranges: &impl Ranges<N>,
         key: &[u8],
-        found: &mut impl FnMut(u32),
+        found: &mut impl FnMut(N),
     ) {
         self.for_each_in_subtree(ranges, self.root, (key, None), found);
     }
@@ -94,19 +94,19 @@ impl IntervalTree {
     /// Calls `found` with the number of every interval that contains the key and starts after `previous`, in order.
     pub(super) fn for_each_starting_after(
         &self,
-        ranges: &impl Ranges,
+        ranges: &impl Ranges<N>,
         (key, previous): (&[u8], &[u8]),
-        found: &mut impl FnMut(u32),
+        found: &mut impl FnMut(N),
     ) {
         self.for_each_in_subtree(ranges, self.root, (key, Some(previous)), found);
     }
 
     fn for_each_in_subtree(
         &self,
-        ranges: &impl Ranges,
+        ranges: &impl Ranges<N>,
         at: u32,
         (key, previous): (&[u8], Option<&[u8]>),
-        found: &mut impl FnMut(u32),
+        found: &mut impl FnMut(N),
     ) {
         if at == NONE {
             return;
@@ -130,7 +130,7 @@ impl IntervalTree {
     }
 
     /// Inserts the node `new` into the subtree with the root `at`. Returns the new root of the subtree.
-    fn insert_below(&mut self, ranges: &impl Ranges, at: u32, new: u32) -> u32 {
+    fn insert_below(&mut self, ranges: &impl Ranges<N>, at: u32, new: u32) -> u32 {
         if at == NONE {
             return new;
         }
@@ -153,7 +153,7 @@ impl IntervalTree {
     }
 
     /// Splits the subtree with the root `at`. Returns the roots of the parts before and after the node `by`.
-    fn split(&mut self, ranges: &impl Ranges, at: u32, by: u32) -> (u32, u32) {
+    fn split(&mut self, ranges: &impl Ranges<N>, at: u32, by: u32) -> (u32, u32) {
         if at == NONE {
             return (NONE, NONE);
         }
@@ -171,7 +171,7 @@ impl IntervalTree {
     }
 
     /// Removes an interval from the subtree with the root `at`. Returns the new root of the subtree.
-    fn remove_below(&mut self, ranges: &impl Ranges, at: u32, range: &PackedRange) -> u32 {
+    fn remove_below(&mut self, ranges: &impl Ranges<N>, at: u32, range: &PackedRange) -> u32 {
         if at == NONE {
             return NONE;
         }
@@ -196,7 +196,7 @@ impl IntervalTree {
     }
 
     /// Merges two subtrees and returns the new root. All nodes of `left` must come before those of `right`.
-    fn merge(&mut self, ranges: &impl Ranges, left: u32, right: u32) -> u32 {
+    fn merge(&mut self, ranges: &impl Ranges<N>, left: u32, right: u32) -> u32 {
         if left == NONE {
             return right;
         }
@@ -217,7 +217,7 @@ impl IntervalTree {
     }
 
     /// Recomputes which interval in the subtree of node `at` has the greatest end.
-    fn update(&mut self, ranges: &impl Ranges, at: u32) {
+    fn update(&mut self, ranges: &impl Ranges<N>, at: u32) {
         let node = self.node(at);
         let end = |number| ranges.range(number).bounds().1;
         let mut furthest = node.number;
@@ -232,16 +232,16 @@ impl IntervalTree {
         self.node_mut(at).furthest = furthest;
     }
 
-    fn is_before(&self, ranges: &impl Ranges, a: u32, b: u32) -> bool {
+    fn is_before(&self, ranges: &impl Ranges<N>, a: u32, b: u32) -> bool {
         let (a, b) = (self.node(a), self.node(b));
         compare(ranges.range(a.number), ranges.range(b.number)).is_lt()
     }
 
-    fn node(&self, at: u32) -> &Node {
+    fn node(&self, at: u32) -> &Node<N> {
         &self.nodes[at]
     }
 
-    fn node_mut(&mut self, at: u32) -> &mut Node {
+    fn node_mut(&mut self, at: u32) -> &mut Node<N> {
         &mut self.nodes[at]
     }
 
@@ -272,7 +272,7 @@ mod tests {
 
     type Bounds = (Vec<u8>, Option<Vec<u8>>);
 
-    fn check(tree: &IntervalTree, ranges: &impl Ranges, model: &BTreeMap<Bounds, u32>) {
+    fn check(tree: &IntervalTree<u32>, ranges: &impl Ranges<u32>, model: &BTreeMap<Bounds, u32>) {
         for key in 0..=40u8 {
             let mut found = Vec::new();
             tree.for_each_containing(ranges, &[key], &mut |value| found.push(value));
@@ -330,7 +330,7 @@ mod tests {
             ranges.push(PackedRange::from_wire(&start, &end));
             tree.insert(&ranges, number);
         }
-        fn depth(tree: &IntervalTree, at: u32) -> usize {
+        fn depth(tree: &IntervalTree<u32>, at: u32) -> usize {
             if at == NONE {
                 0
             } else {

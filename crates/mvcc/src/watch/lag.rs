@@ -1,6 +1,7 @@
 //! Ranges of watchers, and the watchers that are behind.
 use super::history::History;
 use super::hub::WatchHub;
+use super::indexes::GroupIndex;
 use super::interval_tree::Ranges as _;
 use super::message::StreamId;
 use super::watcher::{State, Watcher};
@@ -9,7 +10,7 @@ use super::watcher::{State, Watcher};
 type WatchedRange<'a> = (&'a [u8], &'a [u8]);
 
 impl<H: History> WatchHub<H> {
-    fn watched_range(&self, group: u32) -> WatchedRange<'_> {
+    fn watched_range(&self, group: GroupIndex) -> WatchedRange<'_> {
         let range = self.groups.range(group);
         match (range.as_single(), range.bounds()) {
             (Some(key), _) => (key, &[]),

@@ -13,6 +13,7 @@ use super::delivery::WatcherBatch;
 use super::history::History;
 use super::hub::WatchHub;
 use super::indexed_events::IndexedEvents;
+use super::indexes::{GroupIndex, WatcherIndex};
 use super::interval_tree::Ranges as _;
 use super::message::StreamId;
 use super::watcher::{State, Watcher};
@@ -27,14 +28,14 @@ pub(super) struct LargeDelivery {
     /// Rank of the next event whose groups are searched.
     next_rank: usize,
     /// Groups that were found and not sent their events yet. A number may belong to a newer group, which has no members.
-    groups: BTreeSet<u32>,
+    groups: BTreeSet<GroupIndex>,
     /// Streams that have requested progress during the delivery.
     pub(super) progress_requests: BTreeSet<StreamId>,
 }
 
 impl LargeDelivery {
     /// Returns true if the synced watchers of a group have all their events of the batch.
-    fn has_served(&self, group: u32) -> bool {
+    fn has_served(&self, group: GroupIndex) -> bool {
         self.next_rank == self.encoder.events.len() && !self.groups.contains(&group)
     }
 }
@@ -77,14 +78,14 @@ impl<H: History> WatchHub<H> {
         let Some(delivery) = self.large_delivery.take() else {
             return;
         };
-        let cursor = |(at, watcher): (u32, &Watcher)| match watcher.state {
+        let cursor = |(at, watcher): (WatcherIndex, &Watcher)| match watcher.state {
             State::Synced { .. } if delivery.has_served(watcher.group) => {
                 Some((at, delivery.last + 1))
             }
             State::Unsynced { next, .. } if next > self.synced_revision => Some((at, next)),
             _ => None,
         };
-        let cursors: Vec<(u32, i64)> = self.watchers.iter().filter_map(cursor).collect();
+        let cursors: Vec<(WatcherIndex, i64)> = self.watchers.iter().filter_map(cursor).collect();
         for (watcher, next) in cursors {
             self.move_cursor(watcher, next);
         }
@@ -117,7 +118,7 @@ impl<H: History> WatchHub<H> {
     fn encode_group(
         &self,
         encoder: &mut IndexedEncoder,
-        group: u32,
+        group: GroupIndex,
         work: &mut usize,
     ) -> Result<Vec<WatcherBatch>, Error> {
         let mut batches = Vec::new();

@@ -7,11 +7,12 @@ use quorate_proto::etcdserverpb::WatchCreateRequest;
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;
 
 use super::encode::EventBatch;
+use super::indexes::StreamIndex;
 
 /// Id of a stream of one [`WatchHub`](crate::WatchHub). It is not reused after the stream is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId {
-    pub(super) slot: u32,
+    pub(super) slot: StreamIndex,
     pub(super) generation: u32,
 }
 

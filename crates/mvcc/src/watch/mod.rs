@@ -37,6 +37,7 @@ mod history_delivery;
 mod history_encoder;
 mod hub;
 mod indexed_events;
+mod indexes;
 mod interval_tree;
 mod lag;
 mod large_delivery;

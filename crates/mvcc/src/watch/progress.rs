@@ -4,13 +4,14 @@ use std::ops::Bound;
 
 use super::history::History;
 use super::hub::WatchHub;
+use super::indexes::StreamIndex;
 use super::message::WatchResponse;
 use super::watcher::State;
 
 /// Periodic progress notifications of a stream that are being sent.
 #[derive(Debug)]
 pub(super) struct ProgressRound {
-    pub(super) stream: u32,
+    pub(super) stream: StreamIndex,
     /// Id of the last watcher that was handled.
     pub(super) after: Option<i64>,
 }
@@ -59,7 +60,7 @@ impl<H: History> WatchHub<H> {
     /// all of them are synced and have reached their start revision.
     ///
     /// Source: etcd v3.7.1 `server/storage/mvcc/watchable_store.go` `progressIfSync`.
-    pub(super) fn send_progress_if_synced(&mut self, at: u32) {
+    pub(super) fn send_progress_if_synced(&mut self, at: StreamIndex) {
         let revision = self.synced_revision;
         let stream = self.streams.at_mut(at);
         let all_synced = stream.slow_count == 0

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::catch_up_queue::{CatchUpQueue, Subject};
+use super::catch_up_queue::{CatchUpQueue, Position, Subject};
 use super::history::{EventRange, History, into_revisions};
 use super::options::WatchOptions;
 use super::packed_range::PackedRange;
@@ -72,7 +72,8 @@ impl ChangeLists {
     /// Drops the lists of a subject that no watcher needs next.
     pub(super) fn drop_unused(&mut self, subject: Subject, queue: &CatchUpQueue) {
         let is_unused = |&(_, from): &(Subject, i64), list: &mut RangeChanges| {
-            let mut watchers = queue.sharing((subject, from, 0), list.revisions.clone());
+            let mut watchers =
+                queue.sharing(Position::lowest(subject, from), list.revisions.clone());
             watchers.next().is_none()
         };
         let own = (subject, 0)..(subject, i64::MAX);

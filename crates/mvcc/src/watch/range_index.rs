@@ -14,16 +14,16 @@ const TABLE_COUNT: usize = 256;
 ///
 /// It stores only the numbers of the ranges. The caller keeps the ranges, and passes them to each call.
 #[derive(Debug)]
-pub(super) struct RangeIndex {
+pub(super) struct RangeIndex<N> {
     /// Ranges of a single key, spread over tables by their hash. Never iterated.
-    singles: Vec<HashTable<u32>>,
+    singles: Vec<HashTable<N>>,
     single_count: usize,
     hasher: DefaultHashBuilder,
-    intervals: IntervalTree,
+    intervals: IntervalTree<N>,
 }
 
-impl RangeIndex {
-    pub(super) fn new(seed: u64) -> RangeIndex {
+impl<N: Copy + Eq> RangeIndex<N> {
+    pub(super) fn new(seed: u64) -> RangeIndex<N> {
         RangeIndex {
             singles: (0..TABLE_COUNT).map(|_| HashTable::new()).collect(),
             single_count: 0,
@@ -33,24 +33,24 @@ impl RangeIndex {
     }
 
     /// Returns the number of the range with exactly these bounds.
-    pub(super) fn find(&self, ranges: &impl Ranges, range: &PackedRange) -> Option<u32> {
+    pub(super) fn find(&self, ranges: &impl Ranges<N>, range: &PackedRange) -> Option<N> {
         match range.as_single() {
             Some(key) => self.find_single(ranges, key),
             None => self.intervals.find(ranges, range),
         }
     }
 
-    pub(super) fn insert(&mut self, ranges: &impl Ranges, number: u32) {
+    pub(super) fn insert(&mut self, ranges: &impl Ranges<N>, number: N) {
         let Some(key) = ranges.range(number).as_single() else {
             return self.intervals.insert(ranges, number);
         };
         let hash = self.hasher.hash_one(key);
-        let rehash = |&other: &u32| self.hasher.hash_one(ranges.range(other).bounds().0);
+        let rehash = |&other: &N| self.hasher.hash_one(ranges.range(other).bounds().0);
         self.singles[table_of(hash)].insert_unique(hash, number, rehash);
         self.single_count += 1;
     }
 
-    pub(super) fn remove(&mut self, ranges: &impl Ranges, number: u32) {
+    pub(super) fn remove(&mut self, ranges: &impl Ranges<N>, number: N) {
         let Some(key) = ranges.range(number).as_single() else {
             return self.intervals.remove(ranges, number);
         };
@@ -68,9 +68,9 @@ impl RangeIndex {
     /// Calls `found` with the number of every range that contains the key.
     pub(super) fn for_each_containing(
         &self,
-        ranges: &impl Ranges,
+        ranges: &impl Ranges<N>,
         key: &[u8],
-        mut found: impl FnMut(u32),
+        mut found: impl FnMut(N),
     ) {
         if let Some(number) = self.find_single(ranges, key) {
             found(number);
@@ -82,9 +82,9 @@ impl RangeIndex {
     /// calls for ascending keys find each range once.
     pub(super) fn for_each_newly_containing(
         &self,
-        ranges: &impl Ranges,
+        ranges: &impl Ranges<N>,
         (key, previous): (&[u8], Option<&[u8]>),
-        mut found: impl FnMut(u32),
+        mut found: impl FnMut(N),
     ) {
         let Some(previous) = previous else {
             return self.for_each_containing(ranges, key, found);
@@ -97,12 +97,12 @@ impl RangeIndex {
     }
 
     /// Returns the number of the range that consists of only this key.
-    fn find_single(&self, ranges: &impl Ranges, key: &[u8]) -> Option<u32> {
+    fn find_single(&self, ranges: &impl Ranges<N>, key: &[u8]) -> Option<N> {
         if self.single_count == 0 {
             return None;
         }
         let hash = self.hasher.hash_one(key);
-        let is_key = |&number: &u32| ranges.range(number).as_single() == Some(key);
+        let is_key = |&number: &N| ranges.range(number).as_single() == Some(key);
         self.singles[table_of(hash)].find(hash, is_key).copied()
     }
 }

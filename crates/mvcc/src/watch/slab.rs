@@ -1,7 +1,10 @@
 //! A slab that grows and shrinks in chunks, for the watchers, groups and streams of a hub.
 
 use std::collections::BTreeSet;
+use std::marker::PhantomData;
 use std::ops::{Index, IndexMut};
+
+use super::indexes::SlabIndex;
 
 /// Number of slots in a chunk.
 const CHUNK_SLOTS: u32 = 1024;
@@ -10,12 +13,13 @@ const CHUNK_SLOTS: u32 = 1024;
 ///
 /// It grows and shrinks by chunks, so that no insertion moves many values. Unlike the slab of `quorate-lease`, it can look up
 /// numbers that may be free, such as that of a canceled watcher.
-#[derive(Debug, Default)]
-pub(super) struct Slab<T> {
+#[derive(Debug)]
+pub(super) struct Slab<I, T> {
     chunks: Vec<Chunk<T>>,
     /// Positions of the chunks that are not full. The first one is filled first, so that later ones can become empty.
     with_room: BTreeSet<u32>,
     len: usize,
+    index_type: PhantomData<I>,
 }
 
 #[derive(Debug)]
@@ -25,17 +29,24 @@ struct Chunk<T> {
     free: Vec<u32>,
 }
 
-impl<T> Slab<T> {
-    pub(super) fn new() -> Slab<T> {
+impl<I: SlabIndex, T> Default for Slab<I, T> {
+    fn default() -> Self {
+        Slab::new()
+    }
+}
+
+impl<I: SlabIndex, T> Slab<I, T> {
+    pub(super) fn new() -> Slab<I, T> {
         Slab {
             chunks: Vec::new(),
             with_room: BTreeSet::new(),
             len: 0,
+            index_type: PhantomData,
         }
     }
 
     /// Stores a value and returns its number.
-    pub(super) fn insert(&mut self, value: T) -> u32 {
+    pub(super) fn insert(&mut self, value: T) -> I {
         let position = self.with_room.first().copied().unwrap_or_else(|| {
             let position = to_number(self.chunks.len());
             self.chunks.push(Chunk::new());
@@ -52,15 +63,17 @@ impl<T> Slab<T> {
             self.with_room.remove(&position);
         }
         self.len += 1;
-        to_number(position as usize * CHUNK_SLOTS as usize + slot as usize)
+        let number = position as usize * CHUNK_SLOTS as usize + slot as usize;
+        I::from_number(to_number(number))
     }
 
     /// Removes the value at a number and returns it.
     ///
     /// # Panics
     /// There is no value at this number.
-    pub(super) fn remove(&mut self, at: u32) -> T {
-        let (position, slot) = (at / CHUNK_SLOTS, at % CHUNK_SLOTS);
+    pub(super) fn remove(&mut self, at: I) -> T {
+        let position = at.number() / CHUNK_SLOTS;
+        let slot = at.number() % CHUNK_SLOTS;
         let chunk = &mut self.chunks[position as usize];
         if chunk.is_full() {
             self.with_room.insert(position);
@@ -74,14 +87,20 @@ impl<T> Slab<T> {
         value.expect("the slot is in use")
     }
 
-    pub(super) fn get(&self, at: u32) -> Option<&T> {
-        let chunk = self.chunks.get((at / CHUNK_SLOTS) as usize)?;
-        chunk.slots.get((at % CHUNK_SLOTS) as usize)?.as_ref()
+    pub(super) fn get(&self, at: I) -> Option<&T> {
+        let chunk = self.chunks.get((at.number() / CHUNK_SLOTS) as usize)?;
+        chunk
+            .slots
+            .get((at.number() % CHUNK_SLOTS) as usize)?
+            .as_ref()
     }
 
-    pub(super) fn get_mut(&mut self, at: u32) -> Option<&mut T> {
-        let chunk = self.chunks.get_mut((at / CHUNK_SLOTS) as usize)?;
-        chunk.slots.get_mut((at % CHUNK_SLOTS) as usize)?.as_mut()
+    pub(super) fn get_mut(&mut self, at: I) -> Option<&mut T> {
+        let chunk = self.chunks.get_mut((at.number() / CHUNK_SLOTS) as usize)?;
+        chunk
+            .slots
+            .get_mut((at.number() % CHUNK_SLOTS) as usize)?
+            .as_mut()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -89,11 +108,11 @@ impl<T> Slab<T> {
     }
 
     /// Iterates over the values, ordered by their numbers.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (I, &T)> {
         (0..)
             .zip(&self.chunks)
             .flat_map(|(position, chunk)| (position * CHUNK_SLOTS..).zip(&chunk.slots))
-            .filter_map(|(at, slot)| Some((at, slot.as_ref()?)))
+            .filter_map(|(at, slot)| Some((I::from_number(at), slot.as_ref()?)))
     }
 }
 
@@ -114,16 +133,16 @@ fn to_number(position: usize) -> u32 {
     u32::try_from(position).expect("fewer than 2^32 values fit in memory")
 }
 
-impl<T> Index<u32> for Slab<T> {
+impl<I: SlabIndex, T> Index<I> for Slab<I, T> {
     type Output = T;
 
-    fn index(&self, at: u32) -> &T {
+    fn index(&self, at: I) -> &T {
         self.get(at).expect("the slot is in use")
     }
 }
 
-impl<T> IndexMut<u32> for Slab<T> {
-    fn index_mut(&mut self, at: u32) -> &mut T {
+impl<I: SlabIndex, T> IndexMut<I> for Slab<I, T> {
+    fn index_mut(&mut self, at: I) -> &mut T {
         self.get_mut(at).expect("the slot is in use")
     }
 }
@@ -134,7 +153,7 @@ mod tests {
 
     #[test]
     fn empty_chunks_are_freed_and_low_numbers_are_reused_first() {
-        let mut slab = Slab::new();
+        let mut slab: Slab<u32, u32> = Slab::new();
         for value in 0..3 * CHUNK_SLOTS {
             assert_eq!(slab.insert(value), value);
         }

@@ -23,12 +23,12 @@ pub(super) struct SpanSearch {
     /// Revision at which the search continues.
     next: Revision,
     ranges: Vec<PackedRange>,
-    index: RangeIndex,
+    index: RangeIndex<u32>,
     /// For each range, the spans of its puts and of its deletions so far.
     spans: Vec<[(EventKind, Span); 2]>,
 }
 
-impl Ranges for Vec<PackedRange> {
+impl Ranges<u32> for Vec<PackedRange> {
     fn range(&self, number: u32) -> &PackedRange {
         &self[number as usize]
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::encode::{EventBatch, IncompleteBatch};
+use super::indexes::{StreamIndex, WatcherIndex};
 use super::message::{StreamId, WatchResponse};
 use super::options::WatchOptions;
 use super::slab::Slab;
@@ -11,15 +12,15 @@ use super::slab::Slab;
 /// The streams of a hub and their queued responses.
 #[derive(Debug, Default)]
 pub(super) struct Streams {
-    streams: Slab<Stream>,
+    streams: Slab<StreamIndex, Stream>,
     options: WatchOptions,
     /// Size of all queues up to which each stream may queue `backlog_responses_max` responses, in bytes.
     pub(super) backlog_bytes_max: usize,
     generation: u32,
     /// Streams with new responses since the last [`take_ready`](Streams::take_ready).
-    ready: Vec<u32>,
+    ready: Vec<StreamIndex>,
     /// Streams whose next response waits for previous key-values.
-    incomplete: BTreeSet<u32>,
+    incomplete: BTreeSet<StreamIndex>,
     /// Sum of the bytes that are reserved in all streams.
     reserved_bytes: usize,
     /// True if a stream has become half full since the last [`take_half_full_flag`](Streams::take_half_full_flag).
@@ -54,9 +55,9 @@ pub(super) struct Stream {
     outbox_bytes: usize,
     limit_bytes: usize,
     outbox: VecDeque<WatchResponse>,
-    pub(super) watchers: BTreeMap<i64, u32>,
+    pub(super) watchers: BTreeMap<i64, WatcherIndex>,
     /// Watchers with periodic progress notifications, by watch id.
-    pub(super) notified: BTreeMap<i64, u32>,
+    pub(super) notified: BTreeMap<i64, WatcherIndex>,
     /// Number of watchers by their start revision, for those that had not reached it when they were created.
     future_starts: BTreeMap<i64, usize>,
     next_watch_id: i64,
@@ -105,19 +106,19 @@ impl Streams {
         self.id_of(slot)
     }
 
-    pub(super) fn id_of(&self, slot: u32) -> StreamId {
+    pub(super) fn id_of(&self, slot: StreamIndex) -> StreamId {
         let generation = self.streams[slot].generation;
         StreamId { slot, generation }
     }
 
     /// Returns the slot of a stream if it is still open.
-    pub(super) fn resolve(&self, id: StreamId) -> Option<u32> {
+    pub(super) fn resolve(&self, id: StreamId) -> Option<StreamIndex> {
         let stream = self.streams.get(id.slot)?;
         (stream.open && stream.generation == id.generation).then_some(id.slot)
     }
 
     /// Closes a stream and drops its queue. It accepts no more responses.
-    pub(super) fn close(&mut self, at: u32) {
+    pub(super) fn close(&mut self, at: StreamIndex) {
         let stream = &mut self.streams[at];
         stream.open = false;
         self.incomplete.remove(&at);
@@ -133,29 +134,29 @@ impl Streams {
     }
 
     /// Removes a closed stream that has no watchers left.
-    pub(super) fn remove(&mut self, at: u32) {
+    pub(super) fn remove(&mut self, at: StreamIndex) {
         self.streams.remove(at);
     }
 
     /// Returns the stream in a slot, which must be in use.
-    pub(super) fn at(&self, at: u32) -> &Stream {
+    pub(super) fn at(&self, at: StreamIndex) -> &Stream {
         &self.streams[at]
     }
 
     /// Returns the stream in a slot, which must be in use.
-    pub(super) fn at_mut(&mut self, at: u32) -> &mut Stream {
+    pub(super) fn at_mut(&mut self, at: StreamIndex) -> &mut Stream {
         &mut self.streams[at]
     }
 
     /// Adds a watcher to a stream under its watch id.
-    pub(super) fn add_watcher(&mut self, at: u32, watch_id: i64, watcher: u32) {
+    pub(super) fn add_watcher(&mut self, at: StreamIndex, watch_id: i64, watcher: WatcherIndex) {
         let stream = &mut self.streams[at];
         stream.watchers.insert(watch_id, watcher);
         stream.limit_bytes = limit_bytes(&self.options, stream.watchers.len());
     }
 
     /// Removes a watcher from a stream.
-    pub(super) fn remove_watcher(&mut self, at: u32, watch_id: i64) {
+    pub(super) fn remove_watcher(&mut self, at: StreamIndex, watch_id: i64) {
         let stream = &mut self.streams[at];
         stream.watchers.remove(&watch_id);
         stream.notified.remove(&watch_id);
@@ -163,17 +164,17 @@ impl Streams {
     }
 
     /// Returns true if the queue of a stream has room for another response without events.
-    pub(super) fn has_room(&self, at: u32) -> bool {
+    pub(super) fn has_room(&self, at: StreamIndex) -> bool {
         self.fits(at, size_of::<WatchResponse>())
     }
 
     /// Returns true if the queue of a stream has room for a response of `bytes` bytes.
-    fn fits(&self, at: u32, bytes: usize) -> bool {
+    fn fits(&self, at: StreamIndex, bytes: usize) -> bool {
         self.streams[at].outbox.is_empty() || bytes <= self.room_bytes(at, (0, 0))
     }
 
     /// Returns the free bytes of a stream's queue, if so many are reserved in it and in all queues.
-    fn room_bytes(&self, at: u32, reserved: (usize, usize)) -> usize {
+    fn room_bytes(&self, at: StreamIndex, reserved: (usize, usize)) -> usize {
         let stream = &self.streams[at];
         let own = (stream.limit_bytes).saturating_sub(stream.outbox_bytes + reserved.0);
         let shared = (self.backlog_bytes_max).saturating_sub(self.pending_bytes + reserved.1);
@@ -184,7 +185,7 @@ impl Streams {
     }
 
     /// Returns the bytes to read for an unsynced watcher, or `None` if its stream must first be read, or a reservation released.
-    pub(super) fn room_for_turn(&mut self, at: u32) -> Option<usize> {
+    pub(super) fn room_for_turn(&mut self, at: StreamIndex) -> Option<usize> {
         let room = self.room_bytes(at, (self.streams[at].reserved_bytes, self.reserved_bytes));
         let stream = &mut self.streams[at];
         let is_empty = stream.outbox_bytes + stream.reserved_bytes == 0;
@@ -194,7 +195,7 @@ impl Streams {
         (has_room && stream.open && !stream.is_full).then_some(room)
     }
 
-    pub(super) fn reserve(&mut self, at: u32, bytes: usize) {
+    pub(super) fn reserve(&mut self, at: StreamIndex, bytes: usize) {
         self.reserved_bytes += bytes;
         self.streams[at].reserved_bytes += bytes;
     }
@@ -207,7 +208,7 @@ impl Streams {
     }
 
     /// Queues a response, even if the stream is full. Drops it if the stream is closed.
-    pub(super) fn push(&mut self, at: u32, response: WatchResponse) {
+    pub(super) fn push(&mut self, at: StreamIndex, response: WatchResponse) {
         let stream = &mut self.streams[at];
         if !stream.open {
             return;
@@ -223,7 +224,7 @@ impl Streams {
     }
 
     /// Reports a stream as ready if its next response can be taken, or if nobody has requested its previous key-values yet.
-    fn mark_ready(&mut self, at: u32) {
+    fn mark_ready(&mut self, at: StreamIndex) {
         let stream = &mut self.streams[at];
         if !stream.ready && !stream.outbox.is_empty() && !self.incomplete.contains(&at) {
             stream.ready = true;
@@ -233,14 +234,18 @@ impl Streams {
 
     /// Reports the streams whose next response no longer waits for previous key-values.
     pub(super) fn wake_completed(&mut self) {
-        let is_complete = |&at: &u32| !self.streams[at].awaits_values();
+        let is_complete = |&at: &StreamIndex| !self.streams[at].awaits_values();
         for at in Vec::from_iter(self.incomplete.extract_if(.., is_complete)) {
             self.mark_ready(at);
         }
     }
 
     /// If a stream waits for a batch that nobody has claimed, claims it and the others among the next `bytes_max` bytes.
-    pub(super) fn claim_incomplete(&self, at: u32, bytes_max: usize) -> Vec<Arc<IncompleteBatch>> {
+    pub(super) fn claim_incomplete(
+        &self,
+        at: StreamIndex,
+        bytes_max: usize,
+    ) -> Vec<Arc<IncompleteBatch>> {
         let (stream, mut claimed, mut bytes) = (&self.streams[at], Vec::new(), 0);
         for response in &stream.outbox {
             bytes += response.queued_bytes();
@@ -258,7 +263,7 @@ impl Streams {
     /// they do not fit; they always fit into an empty queue.
     pub(super) fn send(
         &mut self,
-        at: u32,
+        at: StreamIndex,
         watch_id: i64,
         fragment: bool,
         revision: i64,
@@ -288,7 +293,7 @@ impl Streams {
 
     /// Drops the queued responses of a watcher that has missed events, and the stream's progress responses, which would
     /// hide the gap. Returns true if the client's cancellation of the watcher is queued; responses from there on stay.
-    pub(super) fn discard_responses(&mut self, at: u32, watch_id: i64) -> bool {
+    pub(super) fn discard_responses(&mut self, at: StreamIndex, watch_id: i64) -> bool {
         let stream = &mut self.streams[at];
         let (mut is_removed, mut bytes, mut events) = (false, 0, 0);
         stream.outbox.retain(|response| {
@@ -333,7 +338,7 @@ impl Streams {
 
     /// Takes as many responses as fit into `bytes_max` bytes, but at least one if there is one. Stops before an incomplete
     /// response, and after a deferred one.
-    pub(super) fn take(&mut self, at: u32, bytes_max: usize) -> Vec<WatchResponse> {
+    pub(super) fn take(&mut self, at: StreamIndex, bytes_max: usize) -> Vec<WatchResponse> {
         let (stream, mut out, mut bytes) = (&mut self.streams[at], Vec::new(), 0);
         while !stream.awaits_values()
             && let Some(mut response) = (stream.outbox)
@@ -355,7 +360,7 @@ impl Streams {
     }
 
     /// Updates a stream after responses of `bytes` bytes have left its queue.
-    fn finish_removal(&mut self, at: u32, bytes: usize) {
+    fn finish_removal(&mut self, at: StreamIndex, bytes: usize) {
         let stream = &mut self.streams[at];
         self.pending_bytes -= bytes;
         stream.outbox_bytes -= bytes;

@@ -1,15 +1,16 @@
 //! Fields and states of a watcher.
 
 use super::catch_up_queue::Subject;
+use super::indexes::{GroupIndex, StreamIndex};
 use super::watcher_group::WatchFilter;
 
 /// A watcher on a stream.
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub(super) watch_id: i64,
-    pub(super) stream: u32,
+    pub(super) stream: StreamIndex,
     /// Group of the watchers with the same range.
-    pub(super) group: u32,
+    pub(super) group: GroupIndex,
     pub(super) filter: WatchFilter,
     /// The requested start revision, or the store's revision at the creation if that is later; 0 for events from now on. Revisions
     /// up to it may share a response. No progress is reported before it.

@@ -1,5 +1,6 @@
 //! Groups of watchers with the same range and filter, which share their encoded events.
 
+use super::indexes::{GroupIndex, StreamIndex, WatcherIndex};
 use super::interval_tree::Ranges;
 use super::packed_range::PackedRange;
 use super::range_index::RangeIndex;
@@ -12,10 +13,10 @@ use crate::{EventKind, KeyRange};
 /// A group exists as long as a watcher in any state refers to it. Only synced watchers are its members.
 #[derive(Debug)]
 pub(super) struct WatcherGroups {
-    groups: Slab<RangeGroup>,
+    groups: Slab<GroupIndex, RangeGroup>,
     /// Filter groups of the groups that have had several members. A group has at most eight.
-    filter_groups: Slab<Vec<FilterGroup>>,
-    index: RangeIndex,
+    filter_groups: Slab<u32, Vec<FilterGroup>>,
+    index: RangeIndex<GroupIndex>,
 }
 
 #[derive(Debug)]
@@ -30,7 +31,7 @@ struct RangeGroup {
 #[derive(Clone, Copy, Debug)]
 enum Members {
     None,
-    One { watcher: u32 },
+    One { watcher: WatcherIndex },
     Many { filter_groups: u32 },
 }
 
@@ -53,8 +54,8 @@ pub(super) struct WatchFilter {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Member {
     pub(super) watch_id: i64,
-    pub(super) stream: u32,
-    pub(super) watcher: u32,
+    pub(super) stream: StreamIndex,
+    pub(super) watcher: WatcherIndex,
     pub(super) fragment: bool,
     pub(super) notify: bool,
 }
@@ -71,7 +72,7 @@ impl WatchFilter {
 
 impl Member {
     /// Copies the fields that sending needs from the watcher with number `at`.
-    fn of(watchers: &Slab<Watcher>, at: u32) -> Member {
+    fn of(watchers: &Slab<WatcherIndex, Watcher>, at: WatcherIndex) -> Member {
         let watcher = &watchers[at];
         Member {
             watch_id: watcher.watch_id,
@@ -83,14 +84,14 @@ impl Member {
     }
 }
 
-impl Ranges for Slab<RangeGroup> {
-    fn range(&self, number: u32) -> &PackedRange {
+impl Ranges<GroupIndex> for Slab<GroupIndex, RangeGroup> {
+    fn range(&self, number: GroupIndex) -> &PackedRange {
         &self[number].range
     }
 }
 
-impl Ranges for WatcherGroups {
-    fn range(&self, number: u32) -> &PackedRange {
+impl Ranges<GroupIndex> for WatcherGroups {
+    fn range(&self, number: GroupIndex) -> &PackedRange {
         self.groups.range(number)
     }
 }
@@ -106,7 +107,7 @@ impl WatcherGroups {
 
     /// Returns the number of the group for a range, and creates the group if needed. The new watcher refers to it until
     /// [`WatcherGroups::release`] is called.
-    pub(super) fn acquire(&mut self, range: &KeyRange) -> u32 {
+    pub(super) fn acquire(&mut self, range: &KeyRange) -> GroupIndex {
         let range = PackedRange::new(range);
         let group = self.index.find(&self.groups, &range).unwrap_or_else(|| {
             let group = self.groups.insert(RangeGroup {
@@ -122,12 +123,12 @@ impl WatcherGroups {
     }
 
     /// Adds a reference to a group.
-    pub(super) fn retain(&mut self, group: u32) {
+    pub(super) fn retain(&mut self, group: GroupIndex) {
         self.groups[group].watchers += 1;
     }
 
     /// Releases a reference. The group is removed with its last reference.
-    pub(super) fn release(&mut self, group: u32) {
+    pub(super) fn release(&mut self, group: GroupIndex) {
         let found = &mut self.groups[group];
         found.watchers -= 1;
         if found.watchers == 0 {
@@ -139,7 +140,11 @@ impl WatcherGroups {
     }
 
     /// Adds the synced watcher `at` to its group. Returns its position among the group's watchers with the same filter.
-    pub(super) fn add_member(&mut self, watchers: &Slab<Watcher>, at: u32) -> u32 {
+    pub(super) fn add_member(
+        &mut self,
+        watchers: &Slab<WatcherIndex, Watcher>,
+        at: WatcherIndex,
+    ) -> u32 {
         let Watcher { group, filter, .. } = watchers[at];
         let members = &mut self.groups[group].members;
         let filter_groups = match *members {
@@ -167,10 +172,10 @@ impl WatcherGroups {
     /// moved to this position, if there is one.
     pub(super) fn remove_member(
         &mut self,
-        group: u32,
+        group: GroupIndex,
         filter: WatchFilter,
         position: u32,
-    ) -> Option<u32> {
+    ) -> Option<WatcherIndex> {
         let members = &mut self.groups[group].members;
         let Members::Many { filter_groups } = *members else {
             *members = Members::None;
@@ -186,8 +191,8 @@ impl WatcherGroups {
     /// Iterates over the filters that members of a group have.
     pub(super) fn filters(
         &self,
-        watchers: &Slab<Watcher>,
-        group: u32,
+        watchers: &Slab<WatcherIndex, Watcher>,
+        group: GroupIndex,
     ) -> impl Iterator<Item = WatchFilter> {
         let (one, many) = match self.groups[group].members {
             Members::None => (None, &[][..]),
@@ -202,9 +207,10 @@ impl WatcherGroups {
     /// [`WatcherGroups::filters`] returns for the group.
     pub(super) fn for_each_member(
         &self,
-        watchers: &mut Slab<Watcher>,
-        (group, filter): (u32, WatchFilter),
-        mut found: impl FnMut(&mut Slab<Watcher>, &Member),
+        watchers: &mut Slab<WatcherIndex, Watcher>,
+        group: GroupIndex,
+        filter: WatchFilter,
+        mut found: impl FnMut(&mut Slab<WatcherIndex, Watcher>, &Member),
     ) {
         match self.groups[group].members {
             Members::None => {}
@@ -221,7 +227,7 @@ impl WatcherGroups {
     }
 
     /// Calls `found` with every group whose range contains the key.
-    pub(super) fn for_each_containing(&self, key: &[u8], found: impl FnMut(u32)) {
+    pub(super) fn for_each_containing(&self, key: &[u8], found: impl FnMut(GroupIndex)) {
         self.index.for_each_containing(&self.groups, key, found);
     }
 
@@ -229,21 +235,21 @@ impl WatcherGroups {
     pub(super) fn for_each_newly_containing(
         &self,
         keys: (&[u8], Option<&[u8]>),
-        found: impl FnMut(u32),
+        found: impl FnMut(GroupIndex),
     ) {
         self.index
             .for_each_newly_containing(&self.groups, keys, found);
     }
 
     /// Returns true if a group has this number.
-    pub(super) fn contains(&self, group: u32) -> bool {
+    pub(super) fn contains(&self, group: GroupIndex) -> bool {
         self.groups.get(group).is_some()
     }
 }
 
 impl FilterGroup {
     /// Creates the filter group with its first member.
-    fn of(watchers: &Slab<Watcher>, at: u32) -> FilterGroup {
+    fn of(watchers: &Slab<WatcherIndex, Watcher>, at: WatcherIndex) -> FilterGroup {
         // Space for two members: a vector would grow from one to four.
         let mut members = Vec::with_capacity(2);
         members.push(Member::of(watchers, at));
@@ -256,6 +262,7 @@ impl FilterGroup {
 
 #[cfg(test)]
 mod tests {
+    use super::super::indexes::SlabIndex as _;
     use super::*;
 
     #[test]
@@ -270,16 +277,20 @@ mod tests {
         let key = |number: u32| format!("{number:0width$}", width = 5 + number as usize % 30);
         let found = |groups: &WatcherGroups, number| {
             let mut found = Vec::new();
-            groups.for_each_containing(key(number).as_bytes(), |group| found.push(group));
+            groups.for_each_containing(key(number).as_bytes(), |group| found.push(group.number()));
             found
         };
         for number in 0..5000 {
             assert_eq!(
-                groups.acquire(&KeyRange::single(key(number).into())),
+                groups
+                    .acquire(&KeyRange::single(key(number).into()))
+                    .number(),
                 number
             );
         }
-        (0..5000).step_by(2).for_each(|group| groups.release(group));
+        (0..5000)
+            .step_by(2)
+            .for_each(|number| groups.release(GroupIndex::from_number(number)));
         for number in (0..5000).step_by(2) {
             assert_eq!(found(&groups, number), []);
             assert_eq!(found(&groups, number + 1), [number + 1]);

@@ -1,8 +1,9 @@
 //! Transitions between the states of a watcher.
 
-use super::catch_up_queue::{Line, Subject};
+use super::catch_up_queue::{Line, Position, Subject};
 use super::history::History;
 use super::hub::WatchHub;
+use super::indexes::WatcherIndex;
 use super::message::WatchResponse;
 use super::watcher::State;
 
@@ -20,13 +21,13 @@ impl<H: History> WatchHub<H> {
             State::Unsynced { next, .. } => next > revision,
             State::Compacted => false,
         };
-        let moved: Vec<u32> = self
+        let moved: Vec<WatcherIndex> = self
             .watchers
             .iter()
             .filter(|(_, watcher)| is_moved(watcher.state))
             .map(|(at, _)| at)
             .collect();
-        let cursors: Vec<(u32, i64)> = moved
+        let cursors: Vec<(WatcherIndex, i64)> = moved
             .into_iter()
             .map(|watcher| (watcher, self.leave_state(watcher)))
             .collect();
@@ -38,7 +39,7 @@ impl<H: History> WatchHub<H> {
 
     /// Removes a watcher from its current state, and returns the next revision that it needs. The caller must set a new
     /// state at once.
-    pub(super) fn leave_state(&mut self, at: u32) -> i64 {
+    pub(super) fn leave_state(&mut self, at: WatcherIndex) -> i64 {
         let watcher = &mut self.watchers[at];
         let (stream, group, filter) = (watcher.stream, watcher.group, watcher.filter);
         match watcher.state {
@@ -53,7 +54,11 @@ impl<H: History> WatchHub<H> {
                 next
             }
             State::Unsynced { next, uses_index } => {
-                self.queue.remove((watcher.subject(uses_index), next, at));
+                self.queue.remove(Position {
+                    subject: watcher.subject(uses_index),
+                    next,
+                    watcher: at,
+                });
                 self.streams.at_mut(stream).slow_count -= 1;
                 next
             }
@@ -65,7 +70,7 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Makes a watcher synced, unsynced or waiting for the future, depending on `next`, the next revision it needs.
-    pub(super) fn enter_state(&mut self, at: u32, next: i64) {
+    pub(super) fn enter_state(&mut self, at: WatcherIndex, next: i64) {
         self.watchers[at].state = if next > self.synced_revision + 1 {
             self.future_watchers.insert((next, at));
             State::Future { next }
@@ -80,22 +85,28 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Makes a watcher unsynced, at the end of its stream's line.
-    pub(super) fn enter_queue(&mut self, at: u32, next: i64) {
-        let (subject, stream) = (self.subject_of(at, next), self.watchers[at].stream);
-        self.queue.insert((subject, next, at), Line::Stream(stream));
+    pub(super) fn enter_queue(&mut self, at: WatcherIndex, next: i64) {
+        let subject = self.subject_of(at, next);
+        let stream = self.watchers[at].stream;
+        let position = Position {
+            subject,
+            next,
+            watcher: at,
+        };
+        self.queue.insert(position, Line::Stream(stream));
         self.streams.at_mut(stream).slow_count += 1;
         let uses_index = subject != Subject::All;
         self.watchers[at].state = State::Unsynced { next, uses_index };
     }
 
     /// Sets the next revision that a watcher needs.
-    pub(super) fn move_cursor(&mut self, at: u32, next: i64) {
+    pub(super) fn move_cursor(&mut self, at: WatcherIndex, next: i64) {
         self.leave_state(at);
         self.enter_state(at, next);
     }
 
     /// Stops all events and progress notifications of a watcher, because revisions that it needs are compacted.
-    pub(super) fn make_compacted(&mut self, at: u32) {
+    pub(super) fn make_compacted(&mut self, at: WatcherIndex) {
         self.leave_state(at);
         let watcher = &mut self.watchers[at];
         watcher.state = State::Compacted;
@@ -105,7 +116,7 @@ impl<H: History> WatchHub<H> {
     /// Cancels a watcher because revisions that it needs are compacted. It keeps its watch id until the client cancels it.
     ///
     /// Source: etcd v3.7.1 `server/storage/mvcc/watcher_group.go` `chooseAll`.
-    pub(super) fn cancel_as_compacted(&mut self, watcher: u32, compact_revision: i64) {
+    pub(super) fn cancel_as_compacted(&mut self, watcher: WatcherIndex, compact_revision: i64) {
         self.make_compacted(watcher);
         let found = &self.watchers[watcher];
         let response = WatchResponse::compacted(found.watch_id, compact_revision);

@@ -35,6 +35,8 @@ pub struct ServerOptions {
     pub quota_bytes: u64,
     /// The only processor that the server may use, if there is such a limit.
     pub processor: Option<usize>,
+    /// Number of processors that the server is told to use (`GOMAXPROCS`), in place of those of the machine.
+    pub threads: Option<usize>,
     /// The server is killed if the machine has less than this left.
     pub reserve: Reserve,
     /// The control group whose limits the server obeys, if there is one.
@@ -53,6 +55,7 @@ impl ServerOptions {
             tls: None,
             quota_bytes: 32 << 30,
             processor: None,
+            threads: None,
             reserve: Reserve::usual(parent)?,
             cgroup: None,
         })
@@ -349,6 +352,9 @@ impl Server {
             None => Command::new(&self.options.binary),
         };
         Ok(launch.spawn(command, |command| {
+            if let Some(threads) = self.options.threads {
+                command.env("GOMAXPROCS", threads.to_string());
+            }
             command
                 .args(self.tls().iter().flat_map(|files| files.args("")))
                 .args(peer_tls.iter().flat_map(|files| files.args("peer-")))

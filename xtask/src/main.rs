@@ -174,7 +174,7 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "bench-kubernetes",
-        usage: "bench-kubernetes --etcd PATH [--only idle|small|large|beyond] [--seconds N] [--scale X] [--rounds N] [--data DIR]   the load of a control plane, the same",
+        usage: "bench-kubernetes --etcd PATH [--only idle|small|threads|large|beyond] [--seconds N] [--scale X] [--rounds N] [--data DIR]   the load of a control plane, the same",
         run: |args| bench("kubernetes", args),
     },
     Command {

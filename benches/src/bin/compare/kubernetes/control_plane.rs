@@ -17,7 +17,9 @@ use quorate_proto::prost::Message;
 use tokio::task::{JoinSet, spawn_local};
 
 use super::Size;
-use super::objects::{Objects, RESOURCES, key, object_key, range_of, resource_of, sent_us};
+use super::objects::{
+    EVENTS, LEASES, Objects, PODS, RESOURCE_COUNT, key, object_key, range_of, resource_of, sent_us,
+};
 use super::watch_cache::WatchCache;
 
 const API_SERVERS: usize = 5;
@@ -52,12 +54,18 @@ enum Kind {
     Page,
 }
 
+/// The storage of one resource in one API server.
+struct Storage {
+    resource: usize,
+    client: Client,
+    cache: WatchCache,
+}
+
 pub(crate) struct ControlPlane {
     size: Size,
     objects: Objects,
-    clients: Vec<Client>,
-    /// For each API server, one for each of the [`RESOURCES`].
-    caches: Vec<[WatchCache; RESOURCES.len()]>,
+    /// For each API server, that of each resource.
+    storages: Vec<Vec<Storage>>,
     begun: Instant,
     /// Revisions of the keys, as the API servers know them.
     revisions: RefCell<BTreeMap<Vec<u8>, i64>>,
@@ -86,19 +94,36 @@ fn get(key: &[u8]) -> pb::RangeRequest {
     }
 }
 
+impl Storage {
+    async fn call<Q: Message + 'static, A: Message + Default + 'static>(
+        &self,
+        method: &str,
+        request: Q,
+    ) -> Outcome<A> {
+        let response = tokio::time::timeout(CALL_TIMEOUT, self.client.call(method, request));
+        Ok(response.await?.map_err(Failure::from)?)
+    }
+}
+
 impl ControlPlane {
     pub(crate) async fn connect(members: &[Server], size: Size) -> Outcome<Rc<Self>> {
-        let mut clients = Vec::new();
+        let mut storages = Vec::new();
         for member in members.iter().cycle().take(API_SERVERS) {
-            clients.push(
-                Client::connect_tls(&member.endpoint(), member.tls().ok_or("no TLS")?).await?,
-            );
+            let tls = member.tls().ok_or("no TLS")?;
+            let mut own = Vec::new();
+            for resource in 0..RESOURCE_COUNT {
+                own.push(Storage {
+                    resource,
+                    client: Client::connect_tls(&member.endpoint(), tls).await?,
+                    cache: WatchCache::default(),
+                });
+            }
+            storages.push(own);
         }
         Ok(Rc::new(Self {
             size,
             objects: Objects::new(size.are_mostly_small),
-            caches: clients.iter().map(|_| Default::default()).collect(),
-            clients,
+            storages,
             begun: Instant::now(),
             revisions: RefCell::default(),
             event_lease: Cell::new(0),
@@ -107,15 +132,10 @@ impl ControlPlane {
         }))
     }
 
-    async fn call<Q: Message + 'static, A: Message + Default + 'static>(
-        &self,
-        number: u64,
-        method: &str,
-        request: Q,
-    ) -> Outcome<A> {
-        let client = &self.clients[usize::try_from(number)? % API_SERVERS];
-        let response = tokio::time::timeout(CALL_TIMEOUT, client.call(method, request));
-        Ok(response.await?.map_err(Failure::from)?)
+    /// Returns the storage of a resource in the API server that makes the call with this number.
+    fn storage(&self, number: u64, resource: usize) -> &Storage {
+        let server = usize::try_from(number).unwrap_or(0) % API_SERVERS;
+        &self.storages[server][resource]
     }
 
     fn now_us(&self) -> u64 {
@@ -148,9 +168,10 @@ impl ControlPlane {
             success,
             ..Default::default()
         };
+        let storage = self.storage(numbers.start, resource_of(numbers.start));
         let mut result: Outcome<pb::TxnResponse> = Err("not sent".into());
         for _ in 0..20 {
-            result = self.call(numbers.start, "KV/Txn", txn.clone()).await;
+            result = storage.call("KV/Txn", txn.clone()).await;
             if result.is_ok() {
                 break;
             }
@@ -184,14 +205,12 @@ impl ControlPlane {
         ] {
             pacers.spawn_local(self.clone().pace(kind, interval));
         }
-        let watches = self
-            .clients
-            .iter()
-            .zip(&self.caches)
-            .flat_map(|(client, caches)| {
-                let each = RESOURCES.into_iter().zip(caches);
-                each.map(|(resource, cache)| cache.run(client, resource, |kv| self.note_event(kv)))
-            });
+        let watches = self.storages.iter().flatten().map(|storage| {
+            let on_event = |kv: &KeyValue| self.note_event(kv);
+            storage
+                .cache
+                .run(&storage.client, storage.resource, on_event)
+        });
         try_join(try_join_all(watches), self.grant_leases())
             .await
             .map(drop)
@@ -217,35 +236,29 @@ impl ControlPlane {
         let object = number * 7_919 % self.size.objects;
         match kind {
             Kind::Update => {
-                self.update(number, object_key(object), self.objects.size(object), 0)
+                let bytes = self.objects.size(object);
+                self.update(number, resource_of(object), object, bytes)
                     .await
             }
             // Each node renews its lease every ten seconds.
             Kind::Renewal => {
-                self.update(
-                    number,
-                    key("leases", number % (10 * self.size.renewals_per_s)),
-                    LEASE_BYTES,
-                    0,
-                )
-                .await
+                let node = number % (10 * self.size.renewals_per_s);
+                self.update(number, LEASES, node, LEASE_BYTES).await
             }
-            Kind::Event => {
-                self.update(
-                    number,
-                    key("events", number),
-                    EVENT_BYTES,
-                    self.event_lease.get(),
-                )
-                .await
-            }
+            Kind::Event => self.update(number, EVENTS, number, EVENT_BYTES).await,
             Kind::Get => self.read_from_cache(number, object).await,
             Kind::Page => self.list_page(number).await,
         }
     }
 
     /// Puts a value if the key has the known revision, and reads it otherwise.
-    async fn update(&self, number: u64, key: Vec<u8>, bytes: usize, lease: i64) -> Outcome<()> {
+    async fn update(&self, number: u64, resource: usize, object: u64, bytes: usize) -> Outcome<()> {
+        let key = key(resource, object);
+        let lease = if resource == EVENTS {
+            self.event_lease.get()
+        } else {
+            0
+        };
         let (known, sent_us) = (self.revisions.borrow().get(&key).copied(), self.now_us());
         let txn = pb::TxnRequest {
             compare: vec![pb::Compare {
@@ -263,7 +276,8 @@ impl ControlPlane {
                 request: Some(Request::RequestRange(get(&key))),
             }],
         };
-        let response: pb::TxnResponse = self.call(number, "KV/Txn", txn).await?;
+        let storage = self.storage(number, resource);
+        let response: pb::TxnResponse = storage.call("KV/Txn", txn).await?;
         // A write that timed out can have taken effect. Then the next one reads its revision.
         let revision = match response
             .responses
@@ -283,11 +297,12 @@ impl ControlPlane {
 
     /// Reads the current revision, and waits until the cache that has an object has reached it.
     async fn read_from_cache(&self, number: u64, object: u64) -> Outcome<()> {
-        let (resource, sent_us) = (resource_of(object), self.now_us());
-        let (prefix, _) = range_of(RESOURCES[resource]);
-        let current: pb::RangeResponse = self.call(number, "KV/Range", get(&prefix)).await?;
-        let cache = &self.caches[usize::try_from(number)? % API_SERVERS][resource];
-        cache
+        let storage = self.storage(number, resource_of(object));
+        let sent_us = self.now_us();
+        let (prefix, _) = range_of(storage.resource);
+        let current: pb::RangeResponse = storage.call("KV/Range", get(&prefix)).await?;
+        storage
+            .cache
             .reach(current.header.unwrap_or_default().revision)
             .await?;
         let ms = (self.now_us() - sent_us) as f64 / 1e3;
@@ -297,14 +312,14 @@ impl ControlPlane {
 
     /// Reads the next page of the pods. After the last one the list begins again.
     async fn list_page(&self, number: u64) -> Outcome<()> {
-        let (first, end) = range_of("pods");
+        let (first, end) = range_of(PODS);
         let from = self.next_page.take().unwrap_or(first);
         let request = pb::RangeRequest {
             range_end: end.into(),
             limit: PAGE_KEYS,
             ..get(&from)
         };
-        let page: pb::RangeResponse = self.call(number, "KV/Range", request).await?;
+        let page: pb::RangeResponse = self.storage(number, PODS).call("KV/Range", request).await?;
         let last = page.kvs.last().filter(|_| page.more);
         self.next_page
             .replace(last.map(|kv| [&kv.key[..], &[0]].concat()));
@@ -315,7 +330,8 @@ impl ControlPlane {
         let (interval_s, ttl) = EVENT_LEASE_S;
         loop {
             let granted = self
-                .call(0, "Lease/LeaseGrant", pb::LeaseGrantRequest { ttl, id: 0 })
+                .storage(0, EVENTS)
+                .call("Lease/LeaseGrant", pb::LeaseGrantRequest { ttl, id: 0 })
                 .await;
             self.event_lease
                 .set(granted.map_or(0, |lease: pb::LeaseGrantResponse| lease.id));
@@ -334,7 +350,8 @@ impl ControlPlane {
             revision,
             physical: false,
         };
-        let response: Outcome<pb::CompactionResponse> = self.call(0, "KV/Compact", request).await;
+        let response: Outcome<pb::CompactionResponse> =
+            self.storage(0, PODS).call("KV/Compact", request).await;
         self.samples.borrow_mut().failed += u64::from(response.is_err());
     }
 }

@@ -1,7 +1,7 @@
 //! Compares three members with TLS under the load of a Kubernetes control plane.
 //!
 //! ```text
-//! compare kubernetes --quorate PATH --etcd PATH [--server quorate|etcd] [--only idle|small|large|beyond] [--seconds 300]
+//! compare kubernetes --quorate PATH --etcd PATH [--server quorate|etcd] [--only idle|small|threads|large|beyond] [--seconds 300]
 //!                    [--scale 1.0] [--rate 1.0] [--data DIR] [--rounds 3]
 //! ```
 //!
@@ -74,13 +74,17 @@ const BEYOND: Size = Size {
     objects: 2_680_000,
     ..LARGE
 };
-const CASES: [(&str, Option<Size>); 4] = [
-    ("idle", None),
-    ("small", Some(SMALL)),
-    ("large", Some(LARGE)),
-    ("beyond", Some(BEYOND)),
+/// Name, load and number of threads of each case. Without a number, a server has a thread for each processor.
+const CASES: [(&str, Option<Size>, Option<usize>); 5] = [
+    ("idle", None, None),
+    ("small", Some(SMALL), None),
+    (MANY_THREADS, Some(SMALL), Some(64)),
+    ("large", Some(LARGE), None),
+    ("beyond", Some(BEYOND), None),
 ];
 
+/// Case with the small load, on a host with many processors.
+const MANY_THREADS: &str = "64 threads";
 pub(crate) const TABLE: &str = "Kubernetes";
 const DAY_S: f64 = 86_400.0;
 
@@ -96,7 +100,7 @@ pub(crate) fn main() -> Outcome<()> {
     let tls = Authority::create(dir.path())?.issue_with("member", "member", |_| {})?;
     machine::catch_interrupts()?;
     let mut results = Results::default();
-    for (case, size) in CASES.into_iter().filter(|(case, _)| settings.wants(case)) {
+    for (case, size, threads) in CASES.into_iter().filter(|(case, ..)| settings.wants(case)) {
         let size = size.map(|size| Size {
             objects: settings.scaled(size.objects),
             ..size.at_rate(rate)
@@ -111,6 +115,7 @@ pub(crate) fn main() -> Outcome<()> {
             let options = ServerOptions {
                 tls: Some(tls.clone()),
                 quota_bytes: 64 << 30,
+                threads,
                 ..ServerOptions::new(binary.path(), &settings.data_parent())?
             };
             measure(&Server::start_cluster(&options, 3)?, size, period)

@@ -1,8 +1,15 @@
 //! Keys and values that are like those of Kubernetes.
 use quorate_integration_tests::Random;
 
-/// The resources, each of which every API server watches. Objects are spread over those after the first two.
-pub(crate) const RESOURCES: [&str; 8] = [
+/// Number of resources. An API server has a connection and a watch stream for each. Those beyond [`BUSY_RESOURCES`] never change.
+///
+/// Source: the watch streams of kube-apiserver 1.34.3 with its default flags.
+pub(crate) const RESOURCE_COUNT: usize = 56;
+pub(crate) const LEASES: usize = 0;
+pub(crate) const EVENTS: usize = 1;
+pub(crate) const PODS: usize = 2;
+/// Names of the first resources. Objects are spread over those from [`PODS`] on.
+const BUSY_RESOURCES: [&str; 8] = [
     "leases",
     "events",
     "pods",
@@ -78,7 +85,15 @@ pub(crate) fn sent_us(value: &[u8]) -> Option<u64> {
     value.first_chunk().copied().map(u64::from_be_bytes)
 }
 
-pub(crate) fn key(resource: &str, number: u64) -> Vec<u8> {
+fn name_of(resource: usize) -> String {
+    match BUSY_RESOURCES.get(resource) {
+        Some(name) => (*name).to_owned(),
+        None => format!("resource-{resource}"),
+    }
+}
+
+pub(crate) fn key(resource: usize, number: u64) -> Vec<u8> {
+    let resource = name_of(resource);
     format!(
         "/registry/{resource}/namespace-{}/name-{number:08}",
         number % NAMESPACES
@@ -86,17 +101,18 @@ pub(crate) fn key(resource: &str, number: u64) -> Vec<u8> {
     .into_bytes()
 }
 
-/// Returns the position of an object's resource in [`RESOURCES`].
+/// Returns the resource of an object.
 pub(crate) fn resource_of(number: u64) -> usize {
-    2 + (number % 6) as usize
+    PODS + (number % 6) as usize
 }
 
 pub(crate) fn object_key(number: u64) -> Vec<u8> {
-    key(RESOURCES[resource_of(number)], number)
+    key(resource_of(number), number)
 }
 
 /// Returns the first key of a resource, and the first one after it.
-pub(crate) fn range_of(resource: &str) -> (Vec<u8>, Vec<u8>) {
+pub(crate) fn range_of(resource: usize) -> (Vec<u8>, Vec<u8>) {
+    let resource = name_of(resource);
     (
         format!("/registry/{resource}/").into(),
         format!("/registry/{resource}0").into(),

@@ -33,7 +33,7 @@ impl WatchCache {
     pub(super) async fn run(
         &self,
         client: &Client,
-        resource: &str,
+        resource: usize,
         on_event: impl Fn(&KeyValue),
     ) -> Outcome<()> {
         let (key, end) = range_of(resource);

@@ -44,7 +44,7 @@ pub trait ReplySink: Send {
     /// Delivers all results of one iteration of the raft loop, and wakes each caller's thread once. Never blocks.
     fn deliver(&mut self, replies: Vec<(Token, SubmitResult)>);
 
-    /// Notifies all watch streams of new events. Never blocks.
+    /// Notifies the watch streams that new events concern. Never blocks.
     fn published(&mut self);
 }
 
@@ -136,11 +136,11 @@ impl CurrentStores {
         self.shared.current.read().quota.clone()
     }
 
-    /// Replaces the handles of all stores, and increments the generation.
+    /// Replaces the handles of all stores, increments the generation, and signals the watch hubs of the old store.
     pub(crate) fn replace(&self, current: StoreHandles) {
         let old = std::mem::replace(&mut *self.shared.current.write(), current);
         self.shared.generation.fetch_add(1, Ordering::AcqRel);
-        drop(old);
+        old.reader.event_log().signal_subscribers();
     }
 }
 

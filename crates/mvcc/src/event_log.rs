@@ -1,11 +1,12 @@
 //! Bounded buffer of recent events in memory, between the store and the watch hubs.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
+use crate::watch::Subscribers;
 use crate::{EventRecord, RevisionEvents};
 
 /// Log of the newest events. The store appends to it, and every watch hub reads it.
@@ -13,13 +14,15 @@ use crate::{EventRecord, RevisionEvents};
 /// The store's thread appends events when it publishes. Each hub reads from its own cursor on. Old events are removed and must be
 /// read from the backend. So the log limits memory, but not the events that a watcher can get.
 ///
-/// Revisions that a hub has not read yet may exceed the limit for a while. Otherwise a burst and a compaction would cancel even
+/// Revisions that a hub has yet to read may exceed the limit for a while. Otherwise a burst and a compaction would cancel even
 /// the watchers that have no events.
 ///
 /// **Invariant:** the log has no gaps between revisions, and its newest one is [`last_revision`](EventLog::last_revision) unless
 /// it is empty.
 #[derive(Debug)]
 pub struct EventLog {
+    /// The hubs, with their ranges and cursors. It is locked before `inner`.
+    pub(crate) subscribers: Arc<Mutex<Subscribers>>,
     inner: Mutex<Inner>,
     /// Newest appended revision. It is atomic, so that a hub without new events needs no lock.
     last: AtomicI64,
@@ -33,34 +36,15 @@ pub struct EventLog {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct LogHold(Arc<()>);
 
-/// Revision up to which a hub has read the log.
-#[derive(Debug)]
-pub(crate) struct LogCursor(Arc<AtomicI64>);
-
-impl LogCursor {
-    /// Moves the cursor. `None` means that the hub needs no events.
-    pub(crate) fn set(&self, revision: Option<i64>) {
-        self.0
-            .store(revision.unwrap_or(i64::MAX), Ordering::Release);
-    }
-}
-
 #[derive(Debug, Default)]
 struct Inner {
     revisions: VecDeque<Entry>,
     bytes: usize,
     /// Like `bytes`, but no revision counts for more than the limit of the log.
     capped_bytes: usize,
-    cursors: Vec<Weak<AtomicI64>>,
 }
 
 impl Inner {
-    /// Returns the revision up to which all hubs have read the log.
-    fn read_revision(&self) -> i64 {
-        let cursors = self.cursors.iter().filter_map(Weak::upgrade);
-        cursors.fold(i64::MAX, |min, one| min.min(one.load(Ordering::Acquire)))
-    }
-
     fn pop_oldest(&mut self, bytes_max: usize) -> Option<Entry> {
         let oldest = self.revisions.pop_front()?;
         self.bytes -= oldest.bytes;
@@ -108,6 +92,7 @@ impl EventLog {
         revisions_max: usize,
     ) -> EventLog {
         EventLog {
+            subscribers: Arc::new(Mutex::new(Subscribers::new(current_revision))),
             inner: Mutex::default(),
             last: AtomicI64::new(current_revision),
             bytes_max,
@@ -130,6 +115,9 @@ impl EventLog {
         let newest = newest.main;
         let mut forgotten = Vec::new();
         {
+            // The lock is held until the revisions can be read.
+            let mut subscribers = self.subscribers.lock();
+            subscribers.announce(&revisions);
             let mut inner = self.inner.lock();
             for (next, revision) in (self.last_revision() + 1..).zip(revisions) {
                 let main = revision.main;
@@ -140,7 +128,7 @@ impl EventLog {
                 inner.capped_bytes += bytes.min(self.bytes_max);
                 inner.revisions.push_back(Entry { bytes, revision });
             }
-            let read = inner.read_revision();
+            let read = subscribers.read_revision();
             while inner.revisions.len() > 1
                 && (inner.bytes > self.bytes_max || inner.revisions.len() > self.revisions_max)
                 && (inner.revisions[0].revision.main <= read
@@ -159,7 +147,8 @@ impl EventLog {
     #[doc(hidden)]
     pub fn forget_before(&self, revision: i64, bytes_min: usize) {
         let revision = revision.min(self.last_revision());
-        let revision = revision.min(self.inner.lock().read_revision().saturating_add(1));
+        let read = self.subscribers.lock().read_revision();
+        let revision = revision.min(read.saturating_add(1));
         // Each is freed without the lock, for which the store may wait.
         let take_oldest = || {
             let mut inner = self.inner.lock();
@@ -175,12 +164,10 @@ impl EventLog {
         LogHold(Arc::clone(&self.holds))
     }
 
-    /// Registers the cursor of a hub, which needs no events at first.
-    pub(crate) fn cursor(&self) -> LogCursor {
-        let (cursor, mut inner) = (Arc::new(AtomicI64::new(i64::MAX)), self.inner.lock());
-        inner.cursors.retain(|one| one.strong_count() > 0);
-        inner.cursors.push(Arc::downgrade(&cursor));
-        LogCursor(cursor)
+    /// Raises the signals of all subscribers. Call it when another store has replaced that of this log.
+    #[doc(hidden)]
+    pub fn signal_subscribers(&self) {
+        self.subscribers.lock().signal_all();
     }
 
     /// Returns the limit for the memory of the log, in bytes.
@@ -252,7 +239,7 @@ mod tests {
     use quorate_backend::Revision;
 
     use super::*;
-    use crate::EventKind;
+    use crate::{EventKind, EventSignal, RangeSubscription};
 
     fn revision(main: i64, record_len: usize) -> Arc<RevisionEvents> {
         let event = EventRecord {
@@ -295,14 +282,13 @@ mod tests {
     #[test]
     fn unread_revisions_exceed_the_limit_only_up_to_a_bound() {
         let log = EventLog::new(1, 1000);
-        let cursor = log.cursor();
-        cursor.set(Some(1));
+        let subscription = RangeSubscription::new(&log, EventSignal::default(), &[], 1);
         let append = |main| {
             log.append(vec![revision(main, 100_000)]);
             log.first_revision()
         };
         assert_eq!([2, 3, 4, 5, 6].map(append), [2, 2, 2, 3, 4]);
-        cursor.set(Some(6));
+        subscription.mark_read(6);
         assert_eq!(append(7), 7);
     }
 

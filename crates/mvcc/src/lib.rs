@@ -151,10 +151,10 @@ pub use store::Store;
 pub use store::{PartialTxn, WorkMeter};
 pub use txn::{OpResult, TxnResult, is_read_only, is_serializable};
 pub use view::ReadLimit;
-#[doc(hidden)]
-pub use watch::FileRead;
 pub use watch::{
     DeferredResponse, EventBatch, History, ResponsePart, StreamId, WatchCreate, WatchHub,
     WatchOptions, WatchResponse, WatchStats,
 };
+#[doc(hidden)]
+pub use watch::{EventSignal, FileRead, RangeSubscription, Skippable};
 pub use write_results::{DeleteResult, LeaseChanges, PutResult};

@@ -3,7 +3,7 @@
 //! A write takes the next revision, adds it to the key's entry in the index, and puts the record into the batch's transaction.
 //! The member calls [`Store::publish`] after each batch. That shows the writes to readers, and appends their events to the
 //! [`EventLog`](crate::EventLog), a bounded list of the newest revisions. The raft loop then wakes the watch drivers of the
-//! connection threads, which read this log (`rpc/src/service/watch_driver.rs`).
+//! connection threads that watch the changed keys, which read this log (`rpc/src/service/watch_driver.rs`).
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 

@@ -13,7 +13,7 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 
@@ -27,6 +27,7 @@ use quorate_core::{
 use quorate_frontend::connection_info::CallOrigin;
 use quorate_frontend::shared_count::SharedCount;
 use quorate_frontend::{Status, THREADS_MAX, ThreadMetrics};
+use quorate_mvcc::EventSignal;
 
 use self::waiters::{Stage, Waiters, thread_of};
 use crate::shared_resources::ResourceSlot;
@@ -50,10 +51,8 @@ struct Mailbox {
     waiters_peak: AtomicUsize,
     /// Wakes [`RaftClient::run`].
     waker: AtomicWaker,
-    /// True if new state was published since the last [`RaftClient::take_published`].
-    published: AtomicBool,
-    /// True if the thread has watch streams, and must be woken when new state is published.
-    has_watch_streams: AtomicBool,
+    /// Raised by the store if it has published events that the thread watches, or if it was replaced.
+    event_signal: EventSignal,
     /// Wakes the watch driver.
     watch_waker: AtomicWaker,
 }
@@ -134,11 +133,10 @@ impl ReplySink for Mailboxes {
         }
     }
 
-    /// Records in each inbox that new state was published. Wakes only the threads that have watch streams.
+    /// Wakes the threads that the new state concerns.
     fn published(&mut self) {
         for mailbox in &*self.inboxes {
-            let was_published = mailbox.published.swap(true, Ordering::SeqCst);
-            if !was_published && mailbox.has_watch_streams.load(Ordering::SeqCst) {
+            if mailbox.event_signal.is_raised() {
                 mailbox.watch_waker.wake();
             }
         }
@@ -363,17 +361,16 @@ impl RaftClient {
         waiters.complete(token, result);
     }
 
-    /// Returns true if the raft loop has published new state since the last call.
-    ///
-    /// The next publication wakes the calling task only if `is_watching` is true. A thread that starts to watch must
-    /// therefore call this first, and read the state afterwards.
-    pub(crate) fn take_published(&self, cx: &Context<'_>, is_watching: bool) -> bool {
+    /// Returns the signal for the subscriptions of this thread to the event log.
+    pub(crate) fn event_signal(&self) -> &EventSignal {
+        &self.mailboxes.inboxes[self.thread].event_signal
+    }
+
+    /// Lowers the event signal, and returns true if it was raised. The next publication that raises it wakes the calling task.
+    pub(crate) fn take_event_signal(&self, cx: &Context<'_>) -> bool {
         let mailbox = &self.mailboxes.inboxes[self.thread];
-        mailbox
-            .has_watch_streams
-            .store(is_watching, Ordering::SeqCst);
         mailbox.watch_waker.register(cx.waker());
-        mailbox.published.swap(false, Ordering::SeqCst)
+        mailbox.event_signal.take()
     }
 }
 
@@ -493,6 +490,8 @@ pub(crate) fn unexpected_result_status(outcome: SubmitResult) -> Status {
 
 #[cfg(test)]
 mod tests {
+    use quorate_mvcc::{EventLog, RangeSubscription};
+
     use super::waiters::{slot_of, token};
     use super::*;
 
@@ -639,7 +638,7 @@ mod tests {
     }
 
     #[test]
-    fn publications_wake_only_a_watching_thread_and_are_reported_once() {
+    fn publications_wake_only_a_signalled_thread_and_are_reported_once() {
         #[derive(Default)]
         struct Wakes(AtomicUsize);
         impl std::task::Wake for Wakes {
@@ -651,12 +650,18 @@ mod tests {
         let wakes = Arc::new(Wakes::default());
         let waker = Waker::from(wakes.clone());
         let cx = Context::from_waker(&waker);
-        for is_watching in [false, true] {
-            assert!(!raft_client.take_published(&cx, is_watching));
+        let log = EventLog::new(1, 0);
+        let _subscription =
+            RangeSubscription::new(&log, raft_client.event_signal().clone(), &[], 1);
+        for is_signalled in [false, true] {
+            assert!(!raft_client.take_event_signal(&cx));
+            if is_signalled {
+                log.signal_subscribers();
+            }
             mailboxes.published();
             mailboxes.published();
-            assert_eq!(wakes.0.load(Ordering::Relaxed), usize::from(is_watching));
-            assert!(raft_client.take_published(&cx, is_watching));
+            assert_eq!(wakes.0.load(Ordering::Relaxed), usize::from(is_signalled));
+            assert_eq!(raft_client.take_event_signal(&cx), is_signalled);
         }
     }
 }

@@ -146,6 +146,18 @@ impl WatchHub {
         })
     }
 
+    /// Returns the revision up to which the hub has read the store, or `None` if no watcher takes more changes.
+    #[doc(hidden)]
+    pub fn cursor(&self) -> Option<i64> {
+        (!self.by_path.is_empty()).then_some(self.revision)
+    }
+
+    /// Skips the revisions up to `revision`, which must not change a key of the [`Layout`].
+    #[doc(hidden)]
+    pub fn skip_to(&mut self, revision: i64) {
+        self.revision = self.revision.max(revision);
+    }
+
     /// Returns the revisions that the hub needs next.
     #[doc(hidden)]
     pub fn unread_revisions(&self, reader: &Reader) -> Option<Range<i64>> {

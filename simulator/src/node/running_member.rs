@@ -8,7 +8,7 @@ use quorate_core::{
 };
 use quorate_disk::File;
 use quorate_mvcc::{
-    CompactionJob, CompactionProgress, FileRead, KeyIndexBuilder, Reader, WatchHub,
+    CompactionJob, CompactionProgress, EventSignal, FileRead, KeyIndexBuilder, Reader, WatchHub,
 };
 use quorate_node::CacheTrimmer;
 use quorate_proto::MemberId;
@@ -75,6 +75,9 @@ pub(crate) struct RunningMember {
     pub(crate) remotes: Vec<pb::Member>,
     pub(crate) current_stores: CurrentStores,
     pub(crate) hub: WatchHub<Reader>,
+    pub(crate) event_signal: EventSignal,
+    /// True if a client or the hub itself has given the hub work. Otherwise it runs only if it is signalled.
+    pub(crate) is_hub_due: bool,
     /// File reads of the hub that have not run yet.
     pub(crate) hub_reads: Vec<FileRead>,
     pub(crate) hub_generation: u64,
@@ -279,12 +282,17 @@ impl RunningMember {
         }
     }
 
-    /// Advances the watch hub by a limited number of steps. Returns true if more work is pending.
+    /// Advances the watch hub by a limited number of steps, if it was given work. Returns true if more work is pending.
     ///
     /// # Errors
     /// The reason why the member must stop.
     pub(crate) fn advance_watches(&mut self) -> Result<bool, String> {
         self.is_watch_due = false;
+        let is_signalled = self.event_signal.take();
+        let is_due = std::mem::take(&mut self.is_hub_due);
+        if !is_signalled && !is_due && !self.hub.has_work() {
+            return Ok(false);
+        }
         let generation = self.current_stores.generation();
         if std::mem::replace(&mut self.hub_generation, generation) != generation {
             self.hub

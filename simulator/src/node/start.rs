@@ -7,7 +7,7 @@ use quorate_core::{
     has_new_history, rows_file,
 };
 use quorate_disk::{Disk, SimDisk};
-use quorate_mvcc::WatchHub;
+use quorate_mvcc::{EventSignal, WatchHub};
 use quorate_node::CacheTrimmer;
 use quorate_node::data_dir::DataDir;
 use quorate_node::start::{LastFailure, Plan, StartMachine};
@@ -161,6 +161,7 @@ impl Machine {
         let member = self.start_member(options, log, stores, now_ms)?;
         let current_stores = member.current_stores();
         let options = self.limits.watch_options(self.random.number());
+        let event_signal = EventSignal::default();
         self.links.clear();
         self.status = Status::Up;
         self.running = Some(RunningMember {
@@ -169,7 +170,10 @@ impl Machine {
             is_ready: false,
             stop_deadline_ms: None,
             hub_generation: current_stores.generation(),
-            hub: WatchHub::new(current_stores.reader().memory_only(), options),
+            hub: WatchHub::new(current_stores.reader().memory_only(), options)
+                .with_signal(event_signal.clone()),
+            event_signal,
+            is_hub_due: false,
             hub_reads: Vec::new(),
             current_stores,
             compared_index: applied,

@@ -140,7 +140,7 @@ impl World {
             self.deliver_reply(number, token, outcome);
         }
         if actions.published {
-            self.schedule_watches(number);
+            self.schedule_watch_poll(number);
         }
         self.schedule_disk_work(number, &mut actions, long_write);
         self.handle_status_changes(number, actions);

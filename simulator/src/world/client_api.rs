@@ -167,6 +167,14 @@ impl World {
 
     /// Schedules work of a member's watch hub. Must be called after every request to the hub and after taking its output.
     pub fn schedule_watches(&mut self, machine: u64) {
+        if let Some(running) = self.running(machine) {
+            running.is_hub_due = true;
+        }
+        self.schedule_watch_poll(machine);
+    }
+
+    /// Lets a member's watch hub check its timers and its event signal soon.
+    pub(super) fn schedule_watch_poll(&mut self, machine: u64) {
         let Some(machine) = self.machines.get_mut(&machine) else {
             return;
         };

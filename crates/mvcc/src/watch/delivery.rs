@@ -19,6 +19,7 @@ use super::message::{StreamId, WatchResponse};
 use super::packed_range::PackedRange;
 use super::slab::Slab;
 use super::stream::SendResult;
+use super::subscription::Skippable;
 use super::watcher::Watcher;
 use super::watcher_group::{Member, WatchFilter};
 use crate::event_log::{LogRead, approximate_bytes};
@@ -51,11 +52,9 @@ impl<H: History> WatchHub<H> {
             self.step_progress();
         }
         self.step_close();
-        let log = self.source.event_log();
-        self.log_hold = (self.queue.len() > 0).then(|| log.hold());
-        let cursor = (self.watchers.len() > 0).then_some(self.synced_revision);
-        self.log_cursor.set(cursor);
-        Ok(self.synced_revision < log.last_revision() || self.has_work())
+        self.log_hold = (self.queue.len() > 0).then(|| self.source.event_log().hold());
+        let has_unread = self.groups.subscription().mark_read(self.synced_revision);
+        Ok(has_unread || self.has_work())
     }
 
     /// Returns true if [`advance`](WatchHub::advance) has work besides new revisions, or if reads are due.
@@ -100,6 +99,9 @@ impl<H: History> WatchHub<H> {
         if self.large_delivery.is_some() {
             return self.step_large_delivery();
         }
+        if self.skip_unwatched().is_all {
+            return Ok(());
+        }
         let last = self.source.event_log().last_revision();
         if self.synced_revision >= last {
             return Ok(());
@@ -140,6 +142,21 @@ impl<H: History> WatchHub<H> {
             rest = later;
         }
         Ok(())
+    }
+
+    /// Moves the cursor past the next revisions, as far as the log knows that they have no event in any range of this hub.
+    pub(super) fn skip_unwatched(&mut self) -> Skippable {
+        let skippable = self.groups.subscription().skippable();
+        if skippable.revision > self.synced_revision {
+            self.synced_revision = skippable.revision;
+            let first_unread = skippable.revision + 1;
+            while let Some(&(next, watcher)) = self.future_watchers.first()
+                && next <= first_unread
+            {
+                self.move_cursor(watcher, first_unread);
+            }
+        }
+        skippable
     }
 
     /// Returns the number of revisions to merge into one response per watcher: one, unless `live_batch_bytes` allows more.
@@ -235,7 +252,7 @@ impl<H: History> WatchHub<H> {
                 return Ok(None);
             }
             self.groups
-                .for_each_containing(&event.key, |group| matches.push((group, at)));
+                .for_each_containing(&event.key, None, |group| matches.push((group, at)));
         }
         if events.len() > 1 {
             matches.sort_unstable();

@@ -18,9 +18,10 @@ use super::progress::ProgressRound;
 use super::range_changes::ChangeLists;
 use super::slab::Slab;
 use super::stream::Streams;
+use super::subscription::{EventSignal, Subscription};
 use super::watcher::{State, Watcher};
 use super::watcher_group::{WatchFilter, WatcherGroups};
-use crate::event_log::{LogCursor, LogHold};
+use crate::event_log::LogHold;
 use crate::{KeyRange, Reader};
 
 /// Manages the watchers of all streams on one thread. It accepts their requests and returns their responses.
@@ -90,7 +91,6 @@ pub struct WatchHub<H = Reader> {
     pub(super) change_lists: ChangeLists,
     /// Oldest revision of the event log, as of the last step with slow watchers.
     pub(super) log_first: i64,
-    pub(super) log_cursor: LogCursor,
     /// Hold on the event log, while a watcher is unsynced.
     pub(super) log_hold: Option<LogHold>,
     pub(super) event_ranges: EventRangeCache,
@@ -135,19 +135,19 @@ const REQUEST_STEPS_MAX: usize = 16;
 impl<H: History> WatchHub<H> {
     /// Creates a hub without streams.
     pub fn new(source: H, options: WatchOptions) -> WatchHub<H> {
+        let subscription = Subscription::new(source.event_log(), EventSignal::default());
         WatchHub {
             synced_revision: source.event_log().last_revision(),
             response_bytes_max: None,
             large_delivery: None,
             streams: Streams::new(&options),
             watchers: Slab::new(),
-            groups: WatcherGroups::new(options.seed),
+            groups: WatcherGroups::new(options.seed, subscription),
             future_watchers: BTreeSet::new(),
             queue: CatchUpQueue::default(),
             reads: Reads::default(),
             change_lists: ChangeLists::default(),
             log_first: 0,
-            log_cursor: source.event_log().cursor(),
             log_hold: None,
             event_ranges: EventRangeCache::default(),
             large_encoders: VecDeque::new(),
@@ -166,6 +166,16 @@ impl<H: History> WatchHub<H> {
     #[must_use]
     pub fn with_backlog_bytes(mut self, bytes_max: usize) -> WatchHub<H> {
         self.streams.backlog_bytes_max = bytes_max;
+        self
+    }
+
+    /// Makes the store raise `signal` when it publishes events for this hub. After other publications, the owner need not call
+    /// [`advance`](WatchHub::advance). Must be called before the first watcher is created.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_signal(mut self, signal: EventSignal) -> WatchHub<H> {
+        let subscription = Subscription::new(self.source.event_log(), signal);
+        self.groups.replace_subscription(subscription);
         self
     }
 
@@ -224,6 +234,9 @@ impl<H: History> WatchHub<H> {
             no_put: request.no_put,
             no_delete: request.no_delete,
         };
+        // The order matters. Revisions that are skipped after this have been matched with the new range.
+        let group = self.groups.acquire(&range);
+        self.skip_unwatched();
         let current = self.source.event_log().last_revision();
         let next = if start_revision == 0 {
             current + 1
@@ -238,12 +251,11 @@ impl<H: History> WatchHub<H> {
         if self.watchers.len() == 0 {
             // The first watcher does not need the events before it was created.
             self.synced_revision = current;
-            self.log_cursor.set(Some(current));
         }
         let watcher = self.watchers.insert(Watcher {
             watch_id,
             stream: at,
-            group: self.groups.acquire(&range),
+            group,
             filter,
             live_revision,
             fragment: request.fragment,
@@ -366,8 +378,11 @@ impl<H: History> WatchHub<H> {
     /// Replaces the store after a snapshot was installed. Watchers keep their cursors. They get newer events of the new store as
     /// history, and no event is sent again.
     pub fn replace_source(&mut self, source: H) {
+        self.skip_unwatched();
+        let signal = self.groups.subscription().signal.clone();
+        let subscription = Subscription::new(source.event_log(), signal);
+        self.groups.replace_subscription(subscription);
         self.change_lists = ChangeLists::default();
-        self.log_cursor = source.event_log().cursor();
         self.source = source;
         self.event_ranges.clear();
         self.large_encoders.clear();

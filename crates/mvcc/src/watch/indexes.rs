@@ -40,6 +40,16 @@ slab_index! {
     GroupIndex
 }
 
+slab_index! {
+    /// Index of a subscriber of the event log.
+    SubscriberIndex
+}
+
+slab_index! {
+    /// Index of a range that subscribers of the event log watch.
+    RangeSlot
+}
+
 impl WatcherIndex {
     /// The lowest index, for the bounds of searches.
     pub(super) const MIN: WatcherIndex = WatcherIndex(0);

@@ -1,6 +1,7 @@
 //! Interval tree that finds the watched ranges that contain a key.
 
 use std::cmp::Ordering;
+use std::ops::ControlFlow;
 
 use quorate_random::SplitMix64;
 
@@ -81,52 +82,46 @@ impl<N: Copy> IntervalTree<N> {
         self.root = self.remove_below(ranges, self.root, ranges.range(number));
     }
 
-    /// Calls `found` with the number of every interval that contains the key, in order.
-    pub(super) fn for_each_containing(
+    /// Calls `found` with the number of every interval that contains the key, in order, until it breaks. With `previous`, leaves
+    /// out the intervals that do not start after it.
+    pub(super) fn try_for_each_containing(
         &self,
         ranges: &impl Ranges<N>,
         key: &[u8],
-        found: &mut impl FnMut(N),
-    ) {
-        self.for_each_in_subtree(ranges, self.root, (key, None), found);
+        previous: Option<&[u8]>,
+        found: &mut impl FnMut(N) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        self.search_subtree(ranges, self.root, key, previous, found)
     }
 
-    /// Calls `found` with the number of every interval that contains the key and starts after `previous`, in order.
-    pub(super) fn for_each_starting_after(
-        &self,
-        ranges: &impl Ranges<N>,
-        (key, previous): (&[u8], &[u8]),
-        found: &mut impl FnMut(N),
-    ) {
-        self.for_each_in_subtree(ranges, self.root, (key, Some(previous)), found);
-    }
-
-    fn for_each_in_subtree(
+    fn search_subtree(
         &self,
         ranges: &impl Ranges<N>,
         at: u32,
-        (key, previous): (&[u8], Option<&[u8]>),
-        found: &mut impl FnMut(N),
-    ) {
+        key: &[u8],
+        previous: Option<&[u8]>,
+        found: &mut impl FnMut(N) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
         if at == NONE {
-            return;
+            return ControlFlow::Continue(());
         }
         let node = self.node(at);
         let is_before = |end: Option<&[u8]>| end.is_none_or(|end| key < end);
         if !is_before(ranges.range(node.furthest).bounds().1) {
-            return;
+            return ControlFlow::Continue(());
         }
         let (start, end) = ranges.range(node.number).bounds();
         let is_new = previous.is_none_or(|previous| previous < start);
         if is_new {
-            self.for_each_in_subtree(ranges, node.left, (key, previous), found);
+            self.search_subtree(ranges, node.left, key, previous, found)?;
         }
         if start <= key {
             if is_new && is_before(end) {
-                found(node.number);
+                found(node.number)?;
             }
-            self.for_each_in_subtree(ranges, node.right, (key, previous), found);
+            self.search_subtree(ranges, node.right, key, previous, found)?;
         }
+        ControlFlow::Continue(())
     }
 
     /// Inserts the node `new` into the subtree with the root `at`. Returns the new root of the subtree.
@@ -275,7 +270,10 @@ mod tests {
     fn check(tree: &IntervalTree<u32>, ranges: &impl Ranges<u32>, model: &BTreeMap<Bounds, u32>) {
         for key in 0..=40u8 {
             let mut found = Vec::new();
-            tree.for_each_containing(ranges, &[key], &mut |value| found.push(value));
+            let _ = tree.try_for_each_containing(ranges, &[key], None, &mut |value| {
+                found.push(value);
+                ControlFlow::Continue(())
+            });
             found.sort_unstable();
             let holds = |(start, end): &Bounds| {
                 start[0] <= key && end.as_ref().is_none_or(|end| key < end[0])

@@ -96,8 +96,8 @@ impl<H: History> WatchHub<H> {
         let mut work = 0;
         while work < self.options.step_work_max() {
             if delivery.next_rank < delivery.encoder.events.len() {
-                let keys = delivery.encoder.events.key_and_previous(delivery.next_rank);
-                self.groups.for_each_newly_containing(keys, |group| {
+                let (key, previous) = delivery.encoder.events.key_and_previous(delivery.next_rank);
+                self.groups.for_each_containing(key, previous, |group| {
                     delivery.groups.insert(group);
                     work += 1;
                 });

@@ -11,6 +11,9 @@
 //! own cursor. Unsynced watchers take turns in one fair queue until they reach `synced_revision`. A turn reads a limited range of
 //! events from the log or the backend, for all watchers that need it. A watcher of few keys reads only what the key index lists.
 //!
+//! The event log knows the ranges of all hubs. A hub skips the revisions that have no event in its ranges, and its owner is not
+//! signalled for them (`subscription.rs`).
+//!
 //! A hub with a memory-only reader never waits for the disk: its owner runs each `FileRead` on another thread. A response whose
 //! previous key-values are being read is **incomplete**, and holds up only its own stream.
 //!
@@ -50,6 +53,7 @@ mod range_index;
 mod slab;
 mod span_search;
 mod stream;
+mod subscription;
 mod watcher;
 mod watcher_group;
 mod watcher_state;
@@ -61,3 +65,5 @@ pub use history::History;
 pub use hub::{WatchHub, WatchStats};
 pub use message::{StreamId, WatchCreate, WatchResponse};
 pub use options::WatchOptions;
+pub(crate) use subscription::Subscribers;
+pub use subscription::{EventSignal, RangeSubscription, Skippable};

@@ -1,6 +1,7 @@
 //! Compact copy of a watched key range, stored inline if it is short.
 
 use std::ops::Bound;
+use std::sync::Arc;
 
 use crate::KeyRange;
 
@@ -17,9 +18,9 @@ pub(super) enum PackedRange {
         len: u8,
         bytes: [u8; INLINE_BYTES],
     },
-    Boxed {
+    Shared {
         start_len: u32,
-        bytes: Box<[u8]>,
+        bytes: Arc<[u8]>,
     },
 }
 
@@ -47,7 +48,7 @@ impl PackedRange {
                     bytes,
                 }
             }
-            _ => PackedRange::Boxed {
+            _ => PackedRange::Shared {
                 start_len: u32::try_from(start.len()).expect("a request has less than 4 GiB"),
                 bytes: [start, end].concat().into(),
             },
@@ -94,7 +95,7 @@ impl PackedRange {
                 len,
                 bytes,
             } => bytes[..usize::from(*len)].split_at(usize::from(*start_len)),
-            PackedRange::Boxed { start_len, bytes } => bytes.split_at(*start_len as usize),
+            PackedRange::Shared { start_len, bytes } => bytes.split_at(*start_len as usize),
         }
     }
 }

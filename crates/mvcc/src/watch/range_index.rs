@@ -1,6 +1,7 @@
 //! Lookup of watched ranges by key: hash tables for single keys, and an interval tree for the others.
 
 use std::hash::BuildHasher as _;
+use std::ops::ControlFlow;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
@@ -65,35 +66,36 @@ impl<N: Copy + Eq> RangeIndex<N> {
         }
     }
 
-    /// Calls `found` with the number of every range that contains the key.
+    /// Calls `found` with the number of every range that contains the key, until it breaks. With `previous`, which must not be
+    /// greater than the key, leaves out the ranges that contain it. So calls for ascending keys find each range once.
+    pub(super) fn try_for_each_containing(
+        &self,
+        ranges: &impl Ranges<N>,
+        key: &[u8],
+        previous: Option<&[u8]>,
+        mut found: impl FnMut(N) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        if previous != Some(key)
+            && let Some(number) = self.find_single(ranges, key)
+        {
+            found(number)?;
+        }
+        self.intervals
+            .try_for_each_containing(ranges, key, previous, &mut found)
+    }
+
+    /// Does the same as [`RangeIndex::try_for_each_containing`] for all such ranges.
     pub(super) fn for_each_containing(
         &self,
         ranges: &impl Ranges<N>,
         key: &[u8],
+        previous: Option<&[u8]>,
         mut found: impl FnMut(N),
     ) {
-        if let Some(number) = self.find_single(ranges, key) {
+        let _ = self.try_for_each_containing(ranges, key, previous, |number| {
             found(number);
-        }
-        self.intervals.for_each_containing(ranges, key, &mut found);
-    }
-
-    /// Calls `found` with the number of every range that contains the key, but not `previous`, which must not be greater. So
-    /// calls for ascending keys find each range once.
-    pub(super) fn for_each_newly_containing(
-        &self,
-        ranges: &impl Ranges<N>,
-        (key, previous): (&[u8], Option<&[u8]>),
-        mut found: impl FnMut(N),
-    ) {
-        let Some(previous) = previous else {
-            return self.for_each_containing(ranges, key, found);
-        };
-        if let Some(number) = self.find_single(ranges, key).filter(|_| key != previous) {
-            found(number);
-        }
-        self.intervals
-            .for_each_starting_after(ranges, (key, previous), &mut found);
+            ControlFlow::Continue(())
+        });
     }
 
     /// Returns the number of the range that consists of only this key.

@@ -114,6 +114,11 @@ impl<I: SlabIndex, T> Slab<I, T> {
             .flat_map(|(position, chunk)| (position * CHUNK_SLOTS..).zip(&chunk.slots))
             .filter_map(|(at, slot)| Some((I::from_number(at), slot.as_ref()?)))
     }
+
+    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        let slots = self.chunks.iter_mut().flat_map(|chunk| &mut chunk.slots);
+        slots.flatten()
+    }
 }
 
 impl<T> Chunk<T> {

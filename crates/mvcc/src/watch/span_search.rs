@@ -73,9 +73,9 @@ impl SpanSearch {
         let events = IndexedEvents::new(vec![Arc::new(RevisionEvents { main, events })]);
         let mut found = BTreeSet::new();
         for rank in 0..events.len() {
-            let keys = events.key_and_previous(rank);
+            let (key, previous) = events.key_and_previous(rank);
             self.index
-                .for_each_newly_containing(&self.ranges, keys, |number| {
+                .for_each_containing(&self.ranges, key, previous, |number| {
                     found.insert(number);
                 });
         }

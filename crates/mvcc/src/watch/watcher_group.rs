@@ -5,6 +5,7 @@ use super::interval_tree::Ranges;
 use super::packed_range::PackedRange;
 use super::range_index::RangeIndex;
 use super::slab::Slab;
+use super::subscription::Subscription;
 use super::watcher::Watcher;
 use crate::{EventKind, KeyRange};
 
@@ -17,6 +18,8 @@ pub(super) struct WatcherGroups {
     /// Filter groups of the groups that have had several members. A group has at most eight.
     filter_groups: Slab<u32, Vec<FilterGroup>>,
     index: RangeIndex<GroupIndex>,
+    /// **Invariant:** it has exactly the ranges of the groups.
+    subscription: Subscription,
 }
 
 #[derive(Debug)]
@@ -97,12 +100,26 @@ impl Ranges<GroupIndex> for WatcherGroups {
 }
 
 impl WatcherGroups {
-    pub(super) fn new(seed: u64) -> WatcherGroups {
+    pub(super) fn new(seed: u64, subscription: Subscription) -> WatcherGroups {
         WatcherGroups {
             groups: Slab::new(),
             filter_groups: Slab::new(),
             index: RangeIndex::new(seed),
+            subscription,
         }
+    }
+
+    pub(super) fn subscription(&self) -> &Subscription {
+        &self.subscription
+    }
+
+    /// Moves the ranges of all groups to a new subscription.
+    pub(super) fn replace_subscription(&mut self, subscription: Subscription) {
+        for (_, group) in self.groups.iter() {
+            self.subscription.remove_range(&group.range);
+            subscription.add_range(&group.range);
+        }
+        self.subscription = subscription;
     }
 
     /// Returns the number of the group for a range, and creates the group if needed. The new watcher refers to it until
@@ -110,6 +127,7 @@ impl WatcherGroups {
     pub(super) fn acquire(&mut self, range: &KeyRange) -> GroupIndex {
         let range = PackedRange::new(range);
         let group = self.index.find(&self.groups, &range).unwrap_or_else(|| {
+            self.subscription.add_range(&range);
             let group = self.groups.insert(RangeGroup {
                 range,
                 watchers: 0,
@@ -132,6 +150,7 @@ impl WatcherGroups {
         let found = &mut self.groups[group];
         found.watchers -= 1;
         if found.watchers == 0 {
+            self.subscription.remove_range(&found.range);
             self.index.remove(&self.groups, group);
             if let Members::Many { filter_groups } = self.groups.remove(group).members {
                 self.filter_groups.remove(filter_groups);
@@ -226,24 +245,28 @@ impl WatcherGroups {
         }
     }
 
-    /// Calls `found` with every group whose range contains the key.
-    pub(super) fn for_each_containing(&self, key: &[u8], found: impl FnMut(GroupIndex)) {
-        self.index.for_each_containing(&self.groups, key, found);
-    }
-
-    /// Calls `found` with every group whose range contains the first key but not the second, which must not be greater.
-    pub(super) fn for_each_newly_containing(
+    /// Calls `found` with every group whose range contains the key, but not `previous`, which must not be greater.
+    pub(super) fn for_each_containing(
         &self,
-        keys: (&[u8], Option<&[u8]>),
+        key: &[u8],
+        previous: Option<&[u8]>,
         found: impl FnMut(GroupIndex),
     ) {
         self.index
-            .for_each_newly_containing(&self.groups, keys, found);
+            .for_each_containing(&self.groups, key, previous, found);
     }
 
     /// Returns true if a group has this number.
     pub(super) fn contains(&self, group: GroupIndex) -> bool {
         self.groups.get(group).is_some()
+    }
+}
+
+impl Drop for WatcherGroups {
+    fn drop(&mut self) {
+        for (_, group) in self.groups.iter() {
+            self.subscription.remove_range(&group.range);
+        }
     }
 }
 
@@ -264,6 +287,7 @@ impl FilterGroup {
 mod tests {
     use super::super::indexes::SlabIndex as _;
     use super::*;
+    use crate::{EventLog, EventSignal};
 
     #[test]
     fn watcher_of_its_own_key_has_small_records() {
@@ -273,11 +297,14 @@ mod tests {
 
     #[test]
     fn groups_are_found_by_key_while_index_grows_and_shrinks() {
-        let mut groups = WatcherGroups::new(1);
+        let subscription = Subscription::new(&EventLog::new(1, 0), EventSignal::default());
+        let mut groups = WatcherGroups::new(1, subscription);
         let key = |number: u32| format!("{number:0width$}", width = 5 + number as usize % 30);
         let found = |groups: &WatcherGroups, number| {
             let mut found = Vec::new();
-            groups.for_each_containing(key(number).as_bytes(), |group| found.push(group.number()));
+            groups.for_each_containing(key(number).as_bytes(), None, |group| {
+                found.push(group.number())
+            });
             found
         };
         for number in 0..5000 {

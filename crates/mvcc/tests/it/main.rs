@@ -29,4 +29,5 @@ mod watch_growth;
 mod watch_model;
 mod watch_real;
 mod watch_script;
+mod watch_signals;
 mod watch_store;

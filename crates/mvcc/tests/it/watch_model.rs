@@ -2,7 +2,7 @@
 //! must be correct.
 
 use bytes::Bytes;
-use quorate_mvcc::{StreamId, WatchCreate, WatchHub, WatchOptions};
+use quorate_mvcc::{EventSignal, StreamId, WatchCreate, WatchHub, WatchOptions};
 use quorate_random::SplitMix64;
 
 use crate::watch_store::{Client, TestStore, Write};
@@ -14,6 +14,7 @@ struct Run {
     random: SplitMix64,
     store: TestStore,
     hub: WatchHub<TestStore>,
+    signal: EventSignal,
     streams: Vec<(StreamId, Client)>,
     now_ms: u64,
     log_bytes_max: usize,
@@ -46,11 +47,13 @@ impl Run {
         let log_bytes_max = *random.pick(&[0, 600, 3000, 1 << 20]);
         let options = draw_options(&mut random);
         let store = TestStore::new(log_bytes_max);
-        let hub = WatchHub::new(store.clone(), options);
+        let signal = EventSignal::default();
+        let hub = WatchHub::new(store.clone(), options).with_signal(signal.clone());
         Run {
             random,
             store,
             hub,
+            signal,
             streams: Vec::new(),
             now_ms: 0,
             log_bytes_max,
@@ -136,7 +139,10 @@ impl Run {
             }
             17 if self.random.one_in(2) => self.compact(),
             18 => self.open_or_close(stream),
-            19 if self.random.one_in(8) => self.drain_and_check(),
+            19 if self.random.one_in(8) => {
+                self.drain_and_check();
+                self.write_and_check_signal();
+            }
             19 if self.random.one_in(12) => {
                 let further = (0..self.random.index(4)).map(|_| self.writes()).collect();
                 self.store = self.store.snapshot(further, self.log_bytes_max);
@@ -179,6 +185,18 @@ impl Run {
         if let Some((id, client)) = self.streams.get_mut(stream) {
             for response in self.hub.take(*id, self.random.index(1000)) {
                 client.receive(&self.store, &response);
+            }
+        }
+    }
+
+    /// Commits a write while the hub is at rest. If that raises no signal, no watcher may lack an event.
+    fn write_and_check_signal(&mut self) {
+        self.signal.take();
+        let writes = self.writes();
+        self.store.commit(writes);
+        if !self.signal.take() {
+            for (_, client) in &mut self.streams {
+                client.check_complete(&self.store);
             }
         }
     }

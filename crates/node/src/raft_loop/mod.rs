@@ -5,7 +5,7 @@
 //! 2. `perform` in `output.rs` sends these entries to the other members, and to the log's thread. That thread appends and syncs all waiting
 //!    batches at once, and queues an [`Event::Synced`].
 //! 3. With that event and the acknowledgements, the member applies what is committed (`core/src/member/apply.rs`).
-//! 4. `perform` delivers its replies to the connection threads, and wakes those that have watchers.
+//! 4. `perform` delivers its replies to the connection threads, and wakes those that watch a changed key.
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};

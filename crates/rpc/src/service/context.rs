@@ -141,30 +141,33 @@ impl Context {
             seed: options.seed ^ u64::try_from(thread).unwrap_or(0),
             ..WatchOptions::default()
         };
-        // The generation is read first. If the stores change in between, the hub only gets them once more than
-        // necessary.
+        // The generation is read first. If the stores change in between, they are only read once more than necessary.
         let generation = handles.live.generation();
         let current = handles.live.current().memory_only();
-        let store = (generation, current.reader.clone());
-        let (intake, stores) = (handles.intake.clone(), handles.live.clone());
         let resources = mailboxes.resources.share(&registry);
         let new_threads = || FileThreads::new(&registry, current.reader.event_log().bytes_max());
         let file_reads = FileReads::new(resources.file_threads.get_or_init(new_threads).clone());
-        let watch = WatchDriver::new(store, watch_options, intake, stores, file_reads.clone());
         // The registry counts one thread more than there are connection threads, for the metrics listeners.
         let threads = registry.threads().saturating_sub(1);
         let limits = AdmissionLimits::new(threads, request_timeout_ms(options.election_timeout_ms));
-        let (queue, metrics) = (handles.intake.clone(), registry.thread(thread));
+        let queue = handles.intake.clone();
+        let metrics = registry.thread(thread);
+        let raft_client =
+            RaftClient::new(thread, queue.clone(), mailboxes, limits, metrics.clone());
+        let signal = raft_client.event_signal().clone();
+        let stores = handles.live.clone();
+        let watch_driver =
+            WatchDriver::new(signal, watch_options, queue, stores, file_reads.clone());
         Rc::new(Self {
             resources,
             file_reads,
             has_client_cert_auth: Cell::new(false),
-            raft_client: RaftClient::new(thread, queue, mailboxes, limits, metrics.clone()),
+            raft_client,
             metrics,
             handles,
             options,
             registry,
-            watch_driver: watch,
+            watch_driver,
             kept_values: tokio::sync::Semaphore::new(1000),
             observer,
             limiter: extras.limiter.clone(),
@@ -415,7 +418,6 @@ impl Context {
             self.auth().sweep_tokens(now_ms);
             // Otherwise an idle thread would keep the stores that a snapshot has replaced: their memory, and their file.
             drop(self.stores());
-            self.watch_driver.refresh_store();
         }
         self.leader_watchdog
             .tick(now_ms, self.options.election_timeout_ms, self.has_leader());

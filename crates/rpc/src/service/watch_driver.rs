@@ -1,8 +1,8 @@
 //! Driver of a connection thread's watch hub, and the streams that wait for it.
 //!
-//! The member calls `Store::publish` after each batch that it applies, which appends the new revisions to the event log. Then the
-//! raft loop sets a flag for each connection thread, and wakes the task [`WatchDriver::run`] of those that have watch streams
-//! (`Mailboxes::published`). The task takes the flag and advances the hub, which reads the log and queues responses for the
+//! The member calls `Store::publish` after each batch that it applies, which appends the new revisions to the event log. The log
+//! raises the signal of each connection thread that watches a changed key, and the raft loop wakes its task [`WatchDriver::run`]
+//! (`Mailboxes::published`). The task takes the signal and advances the hub, which reads the log and queues responses for the
 //! matching watchers (`mvcc/src/watch/delivery.rs`). Then it wakes their streams, which send the responses (`watch.rs`).
 //!
 //! The hub's reader is memory-only. The driver runs the hub's file reads on the file threads.
@@ -21,8 +21,8 @@ use quorate_core::{CurrentStores, RequestQueue};
 use quorate_frontend::connection_info::CallOrigin;
 use quorate_frontend::{Call, Code, Status};
 use quorate_mvcc::{
-    DeferredResponse, Error, FileRead, Reader, ResponsePart, StreamId, WatchCreate, WatchHub,
-    WatchOptions, WatchResponse,
+    DeferredResponse, Error, EventSignal, FileRead, Reader, ResponsePart, StreamId, WatchCreate,
+    WatchHub, WatchOptions, WatchResponse,
 };
 use tokio::sync::{Mutex, Notify, Semaphore};
 use tokio::time::{Sleep, sleep};
@@ -64,8 +64,7 @@ const BACKLOG_DIVISOR: usize = 4;
 /// The thread's watch hub, and the streams that wait for it.
 pub(crate) struct WatchDriver {
     pub(crate) hub: RefCell<WatchHub<Reader>>,
-    /// True if the v2 API has watchers. It has a hub of its own, whose task waits for `v2_published`.
-    pub(super) has_v2_watchers: Cell<bool>,
+    /// Passes the thread's event signal on to the v2 API, which has a hub of its own.
     pub(super) v2_published: Notify,
     options: WatchOptions,
     /// Client and task of each open stream.
@@ -110,20 +109,23 @@ impl Pause {
 }
 
 impl WatchDriver {
-    /// Creates a hub that reads the store of this generation, and its driver.
+    /// Creates a hub that reads the current store, and its driver.
     pub(super) fn new(
-        (generation, reader): (u64, Reader),
+        signal: EventSignal,
         options: WatchOptions,
         queue: Arc<dyn RequestQueue>,
         current_stores: CurrentStores,
         file_reads: Rc<FileReads>,
     ) -> Self {
+        // The generation is read first. If the stores change in between, the hub only gets them once more than necessary.
+        let generation = current_stores.generation();
+        let reader = current_stores.reader().memory_only();
         let hub = WatchHub::new(reader.clone(), options.clone())
+            .with_signal(signal)
             .with_backlog_bytes(reader.event_log().bytes_max() / BACKLOG_DIVISOR)
             .with_deferred_events(QUEUED_RESPONSE_BYTES_MAX);
         Self {
             hub: RefCell::new(hub),
-            has_v2_watchers: Cell::new(false),
             v2_published: Notify::new(),
             options,
             streams: RefCell::default(),
@@ -141,17 +143,15 @@ impl WatchDriver {
         }
     }
 
-    /// Advances the hub after each publication of the raft loop, and after each [`WatchDriver::schedule`], as long as the
+    /// Advances the hub after each event signal, and after each [`WatchDriver::schedule`], as long as the
     /// thread lives.
     pub(super) async fn run(&self, raft_client: &RaftClient) {
+        self.refresh_store();
         poll_fn(|cx| {
             *self.driver_waker.borrow_mut() = Some(cx.waker().clone());
-            let is_watching = self.has_v2_watchers.get() || self.hub.borrow().stats().streams > 0;
-            if raft_client.take_published(cx, is_watching) {
+            if raft_client.take_event_signal(cx) {
                 self.is_due.set(true);
-                if self.has_v2_watchers.get() {
-                    self.v2_published.notify_one();
-                }
+                self.v2_published.notify_one();
             }
             self.poll_reads(cx);
             if self.is_due.get() && self.pause.poll(cx).is_ready() {
@@ -244,7 +244,7 @@ impl WatchDriver {
 
     /// Creates a watcher on a stream. The caller must have checked the permission to read its keys.
     pub(super) fn create(&self, stream: StreamId, watcher: WatchCreate) {
-        // A thread without watchers is not woken by a snapshot. The watcher must not start at a revision of the old store.
+        // The driver may not have seen a snapshot yet. The watcher must not start at a revision of the old store.
         self.refresh_store();
         self.hub.borrow_mut().create(stream, watcher);
         self.schedule();
@@ -258,9 +258,11 @@ impl WatchDriver {
     }
 
     /// Moves the hub to the store of a snapshot, if one was installed. Watchers continue there at their current revisions.
-    pub(super) fn refresh_store(&self) {
-        let generation = self.current_stores.generation();
-        if self.store.borrow().0 != generation {
+    fn refresh_store(&self) {
+        // A store that is replaced before the hub has subscribed to it gives no signal, so the generation is checked again.
+        while let generation = self.current_stores.generation()
+            && generation != self.store.borrow().0
+        {
             let reader = self.current_stores.reader().memory_only();
             self.hub.borrow_mut().replace_source(reader.clone());
             drop_on_pool(self.store.replace((generation, reader)));

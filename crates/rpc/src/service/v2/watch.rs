@@ -1,5 +1,6 @@
 //! Long polls and streams of `/v2/keys`.
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
@@ -10,6 +11,7 @@ use hyper::body::{Body, Frame};
 use quorate_frontend::connection_info::CallOrigin;
 use quorate_frontend::gateway::{BodyError, ClientConnection, HttpBody};
 use quorate_frontend::send_buffer::BudgetPermit;
+use quorate_mvcc::{KeyRange, RangeSubscription};
 use quorate_v2::{
     Error, SearchState, UnreadEvent, Watch, WatchHub, WatchOutput, WatcherId, read_revisions,
 };
@@ -26,6 +28,35 @@ const WATCHERS_MAX: usize = 100_000;
 pub(super) struct Watchers {
     hub: WatchHub,
     wakers: BTreeMap<WatcherId, Waker>,
+    /// Subscription to the keys of the tree while watchers take changes, with the generation of its store.
+    subscription: Option<(u64, RangeSubscription)>,
+}
+
+impl Watchers {
+    /// Returns the revisions that the hub must read. If there are none, the thread is signalled at the next change of the tree.
+    fn unread_revisions(&mut self, api: &Api) -> Option<Range<i64>> {
+        if let Some((_, subscription)) = &self.subscription {
+            self.hub.skip_to(subscription.skippable().revision);
+        }
+        let Some(cursor) = self.hub.cursor() else {
+            self.subscription = None;
+            return None;
+        };
+        let generation = api.context.handles.live.generation();
+        let reader = api.context.reader();
+        self.subscription.take_if(|(own, _)| *own != generation);
+        let (_, subscription) = self.subscription.get_or_insert_with(|| {
+            let signal = api.context.raft_client.event_signal().clone();
+            let ranges = api.shared.layout.ranges();
+            let ranges = ranges.map(|(start, end)| KeyRange::from_wire(&start, &end));
+            let subscription = RangeSubscription::new(reader.event_log(), signal, &ranges, cursor);
+            (generation, subscription)
+        });
+        if !subscription.mark_read(cursor) {
+            return None;
+        }
+        self.hub.unread_revisions(&reader)
+    }
 }
 
 /// Adds a watcher, and returns the response whose body has its events. Fails if the process has `WATCHERS_MAX` already.
@@ -37,9 +68,9 @@ pub(super) async fn begin(
     let origin = exchange.call.origin();
     let (id, index) = add_watcher(api, origin, watch).await?;
     api.shared.stats.add_watcher();
-    if !api.context.watch_driver.has_v2_watchers.replace(true) {
-        // The raft loop wakes this thread for new revisions only after the driver has told it to.
-        api.context.watch_driver.schedule();
+    if api.watchers.borrow().subscription.is_none() {
+        // `deliver` subscribes.
+        api.context.watch_driver.v2_published.notify_one();
     }
     let body = WatchBody {
         api: api.clone(),
@@ -87,7 +118,7 @@ async fn add_watcher(
     }
 }
 
-/// Advances the thread's v2 watch hub after each new revision, and wakes the watchers that have output. Runs until the
+/// Advances the thread's v2 watch hub after each change of the tree, and wakes the watchers that have output. Runs until the
 /// member stops. Wakes all watchers then, and when the member begins to refuse requests, so that they end.
 pub(super) async fn deliver(api: Rc<Api>) {
     let context = &api.context;
@@ -116,9 +147,9 @@ pub(super) async fn deliver(api: Rc<Api>) {
     wake_all();
 }
 
-/// Passes the next revisions to the hub, and wakes the watchers that have output. Returns true if more revisions remain.
+/// Passes the next revisions to the hub, and wakes the watchers that have output. Returns false if there were none.
 async fn advance(api: &Api) -> bool {
-    let Some(unread) = (api.watchers.borrow().hub).unread_revisions(&api.context.reader()) else {
+    let Some(unread) = api.watchers.borrow_mut().unread_revisions(api) else {
         return false;
     };
     let (from, to) = (unread.start, unread.end);
@@ -126,14 +157,14 @@ async fn advance(api: &Api) -> bool {
         read_revisions(reader, from, to)
     });
     let read = read.await;
-    let Watchers { hub, wakers } = &mut *api.watchers.borrow_mut();
-    let has_more = hub.advance_with(&api.shared.layout, &api.context.reader(), unread, read);
+    let Watchers { hub, wakers, .. } = &mut *api.watchers.borrow_mut();
+    hub.advance_with(&api.shared.layout, &api.context.reader(), unread, read);
     let ready = hub.take_ready();
     ready
         .iter()
         .filter_map(|id| wakers.get(id))
         .for_each(Waker::wake_by_ref);
-    has_more
+    true
 }
 
 /// Reads an event from the file. Returns `None` if its change has no event.
@@ -217,11 +248,6 @@ impl Drop for WatchBody {
         let mut watchers = self.api.watchers.borrow_mut();
         watchers.hub.remove(self.id);
         watchers.wakers.remove(&self.id);
-        self.api
-            .context
-            .watch_driver
-            .has_v2_watchers
-            .set(!watchers.hub.is_empty());
         self.api.shared.stats.remove_watcher();
     }
 }

@@ -13,9 +13,9 @@ mod write_latency;
 // Public signatures use types of this crate.
 pub use quorate_core;
 
-#[doc(hidden)]
-pub use priority::lengthen_time_slice;
 pub use priority::lower_thread_priority;
+#[doc(hidden)]
+pub use priority::{lengthen_time_slice, with_long_time_slice};
 #[doc(hidden)]
 pub use scheduling::thread_cpu_time;
 #[doc(hidden)]

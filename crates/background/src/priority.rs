@@ -33,6 +33,15 @@ pub fn lengthen_time_slice() {
     system::set_thread_priority(getpriority_process(None).unwrap_or(0), TIME_SLICE_NANOS);
 }
 
+/// Runs `work` with the time slice of [`lengthen_time_slice`], and then restores the usual one.
+#[doc(hidden)]
+pub fn with_long_time_slice<T>(work: impl FnOnce() -> T) -> T {
+    lengthen_time_slice();
+    let result = work();
+    system::set_thread_priority(getpriority_process(None).unwrap_or(0), 0);
+    result
+}
+
 /// Returns the nice value for a background thread. A thread with an even lower priority keeps it.
 fn background_nice(of_process: i32, of_thread: i32) -> i32 {
     (of_process + NICE_INCREMENT).clamp(of_thread.min(NICE_MAX), NICE_MAX)

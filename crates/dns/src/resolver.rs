@@ -2,7 +2,7 @@
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use domain::base::iana::Rcode;
@@ -70,7 +70,7 @@ impl Resolver {
     ///
     /// It can be dropped at any time.
     pub async fn lookup_addr(&self, address: IpAddr) -> io::Result<Vec<String>> {
-        let names = hosts::names(&read(self.hosts_file.clone()).await, address);
+        let names = hosts::names(&read(&self.hosts_file), address);
         if !names.is_empty() {
             return Ok(names);
         }
@@ -98,7 +98,7 @@ impl Resolver {
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok(address.to_canonical());
         }
-        let known = hosts::addresses(&read(self.hosts_file.clone()).await, host);
+        let known = hosts::addresses(&read(&self.hosts_file), host);
         if let Some(address) = known.into_iter().min_by_key(IpAddr::is_ipv6) {
             return Ok(address);
         }
@@ -137,7 +137,7 @@ impl Resolver {
     /// Asks for the records of this kind, for the name itself and in each search domain, and returns those of the first name
     /// that has any. Otherwise fails with the last error, or after 30 seconds.
     async fn lookup(&self, name: &str, kind: Rtype) -> io::Result<Vec<Record>> {
-        let mut conf = self.conf().await;
+        let mut conf = self.conf();
         let mut last = (None, no_such_host());
         let search = async {
             let candidates = conf.candidates(name);
@@ -165,13 +165,13 @@ impl Resolver {
     }
 
     /// Returns the settings of `/etc/resolv.conf`, or the defaults with this resolver's own server if it has one.
-    async fn conf(&self) -> ResolvConf {
+    fn conf(&self) -> ResolvConf {
         let Some(server) = self.server else {
             let host = Host {
-                name: read("/proc/sys/kernel/hostname".into()).await,
-                interfaces: read("/proc/net/if_inet6".into()).await,
+                name: read("/proc/sys/kernel/hostname"),
+                interfaces: read("/proc/net/if_inet6"),
             };
-            return ResolvConf::parse(&read("/etc/resolv.conf".into()).await, &host);
+            return ResolvConf::parse(&read("/etc/resolv.conf"), &host);
         };
         let mut conf = ResolvConf::parse("", &Host::default());
         conf.servers = vec![server];
@@ -262,22 +262,14 @@ fn is_host_name(name: &str) -> bool {
     labels.all(|label| !label.is_empty() && label.bytes().all(is_allowed))
 }
 
-/// Returns the text of a file. A file that cannot be read counts as empty, as in Go.
-async fn read(path: PathBuf) -> String {
-    let read = move || {
-        let mut bytes = Vec::new();
-        File::open(path)
-            .ok()?
-            .take(FILE_BYTES_MAX)
-            .read_to_end(&mut bytes)
-            .ok()?;
-        Some(String::from_utf8_lossy(&bytes).into_owned())
-    };
-    tokio::task::spawn_blocking(read)
-        .await
-        .ok()
-        .flatten()
-        .unwrap_or_default()
+/// Returns the text of a small local file. A file that cannot be read counts as empty, as in Go.
+fn read(path: impl AsRef<Path>) -> String {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+    match read {
+        Ok(_) => String::from_utf8_lossy(&bytes).into_owned(),
+        Err(_) => String::new(),
+    }
 }
 
 fn no_such_host() -> io::Error {

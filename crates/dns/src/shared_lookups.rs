@@ -1,10 +1,11 @@
 //! Lookups that outlive their callers, so that a retry profits from the attempt before it.
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::Duration;
-use std::{fmt, io, thread};
+use std::{fmt, io};
 
+use quorate_threads::{PoolOptions, STACK_BYTES, ThreadPool};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -16,6 +17,24 @@ const FRESH_WAIT: Duration = Duration::from_millis(250);
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(300);
 /// Maximum number of remembered names, and so of threads.
 const NAMES_MAX: usize = 1024;
+const THREAD_NAME: &str = "lookup";
+
+/// Threads of all lookups. Like the system's resolver they belong to the process, because a lookup outlives its callers.
+static THREADS: LazyLock<ThreadPool> = LazyLock::new(|| {
+    ThreadPool::new(PoolOptions {
+        name: THREAD_NAME,
+        stack_bytes: STACK_BYTES,
+        threads_max: usize::MAX,
+    })
+});
+
+/// Starts a thread that stays until the process ends, so that lookups go on when the system refuses new threads.
+///
+/// # Errors
+/// The system refuses the thread.
+pub fn keep_lookup_thread() -> io::Result<()> {
+    THREADS.keep_threads(1)
+}
 
 /// Runs at most one lookup per name at a time, and lets it finish even if no caller waits. Clones share their lookups.
 ///
@@ -108,12 +127,9 @@ impl<T: Clone + Send + Sync + 'static> SharedLookups<T> {
         let since = Instant::now();
         state.send_modify(|lookup| lookup.running_since = Some(since));
         let (resolve, name, shared) = (self.resolve.clone(), name.to_owned(), state.clone());
-        // A runtime would wait for its blocking pool at shutdown, and may end before the next caller comes.
-        let spawned = thread::Builder::new()
-            .name("lookup".to_owned())
-            .spawn(move || {
-                shared.send_replace(Lookup::ended(resolve(&name)));
-            });
+        let spawned = THREADS.spawn(THREAD_NAME, move || {
+            shared.send_replace(Lookup::ended(resolve(&name)));
+        });
         if let Err(error) = spawned {
             state.send_replace(Lookup::ended(Err(error)));
         }

@@ -2,11 +2,11 @@
 use std::io;
 use std::thread::{self, JoinHandle};
 
-use quorate_proto::TXN_STACK_BYTES;
+use quorate_threads::STACK_BYTES;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
-/// A tokio runtime on a separate thread. Dropping it cancels the tasks, and waits for the thread and for blocking work.
+/// A tokio runtime on a separate thread. Dropping it cancels the tasks, and waits for the thread.
 #[derive(Debug)]
 pub struct RuntimeThread {
     handle: Handle,
@@ -20,12 +20,21 @@ impl RuntimeThread {
     /// # Errors
     /// Returns an error if the system cannot start it.
     pub fn start(name: String) -> io::Result<Self> {
+        Self::start_with_stack(name, STACK_BYTES)
+    }
+
+    /// Starts the thread, with a stack of this many bytes.
+    ///
+    /// # Errors
+    /// As [`RuntimeThread::start`].
+    #[doc(hidden)]
+    pub fn start_with_stack(name: String, stack_bytes: usize) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         let (stop, stopped) = oneshot::channel();
         let thread = thread::Builder::new()
             .name(name)
-            .stack_size(TXN_STACK_BYTES)
+            .stack_size(stack_bytes)
             .spawn(move || drop(runtime.block_on(stopped)))?;
         let running = Some((stop, thread));
         Ok(Self { handle, running })

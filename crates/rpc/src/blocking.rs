@@ -8,6 +8,8 @@ use quorate_frontend::memory_budget::{
 };
 use quorate_frontend::{Message, Registry, Status};
 use quorate_mvcc::{Error, ReadLimit};
+use quorate_proto::TXN_STACK_BYTES;
+use quorate_threads::{PoolOptions, ThreadPool};
 
 use crate::fair_semaphore::FairSemaphore;
 
@@ -55,10 +57,23 @@ impl WorkPermits {
     }
 }
 
+const THREAD_NAME: &str = "blocking";
+
+/// Creates the threads of a member's blocking pool. The permits limit their number.
+pub(crate) fn new_threads() -> ThreadPool {
+    ThreadPool::new(PoolOptions {
+        name: THREAD_NAME,
+        // Large reads include transactions.
+        stack_bytes: TXN_STACK_BYTES,
+        threads_max: usize::MAX,
+    })
+}
+
 /// The blocking pool as one call uses it: its work takes turns with that of other connections, and its memory counts towards
 /// its own.
 #[derive(Clone, Debug)]
 pub(crate) struct BlockingPool {
+    pub(crate) threads: ThreadPool,
     pub(crate) permits: WorkPermits,
     pub(crate) origin: CallOrigin,
     pub(crate) usage: Arc<ConnectionUsage>,
@@ -66,8 +81,9 @@ pub(crate) struct BlockingPool {
 
 /// Drops a handle of the stores that a snapshot has replaced, on the blocking pool. The last handle frees the whole index and
 /// closes the deleted database file, which takes long.
-pub(crate) fn drop_on_pool(replaced: impl Send + 'static) {
-    tokio::task::spawn_blocking(move || drop(replaced));
+pub(crate) fn drop_on_pool(threads: &ThreadPool, replaced: impl Send + 'static) {
+    // If the pool refuses the job, the handle is dropped here.
+    let _ = threads.spawn(THREAD_NAME, move || drop(replaced));
 }
 
 impl BlockingPool {
@@ -89,7 +105,7 @@ impl BlockingPool {
     }
 
     /// Runs work on the blocking pool when the semaphore has a permit. The permit is held until the work ends, even if the
-    /// caller has gone away. Fails only if the runtime shuts down or the work panics.
+    /// caller has gone away. Fails only if the member stops or the work panics.
     async fn run<T: Send + 'static>(
         &self,
         semaphore: &Arc<FairSemaphore>,
@@ -100,19 +116,20 @@ impl BlockingPool {
         Ok(*result.expect("the work has returned this type"))
     }
 
-    /// Does the work of [`Self::run`] without its types, so that tokio's task is compiled once.
+    /// Does the work of [`Self::run`] without its types, so that the pool's job is compiled once.
     async fn run_boxed(
         &self,
         semaphore: &Arc<FairSemaphore>,
         work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>,
     ) -> Result<Box<dyn Any + Send>, Status> {
         let permit = semaphore.acquire(self.origin).await;
-        tokio::task::spawn_blocking(move || {
-            let _turn = permit;
-            work()
-        })
-        .await
-        .map_err(|_| Status::STOPPED)
+        self.threads
+            .run(move || {
+                let _turn = permit;
+                work()
+            })
+            .await
+            .map_err(|_| Status::STOPPED)
     }
 
     /// Runs a read on the blocking pool, after waiting for one of the read permits that all connections share fairly.
@@ -202,6 +219,7 @@ pub(crate) mod tests {
     /// Returns the pool of a new member with this many processors.
     pub(crate) fn pool(processors: usize) -> BlockingPool {
         BlockingPool {
+            threads: new_threads(),
             permits: WorkPermits::new(&Registry::new(processors + 1)),
             origin: CallOrigin::UNKNOWN,
             usage: ConnectionUsage::new(Arc::default()),

@@ -12,7 +12,7 @@ use quorate_frontend::connection_info::CallOrigin;
 use quorate_frontend::send_buffer::Room;
 use quorate_frontend::{Registry, Status};
 use quorate_proto::TXN_STACK_BYTES;
-use tokio::runtime::{Builder, Runtime};
+use quorate_threads::{PoolOptions, ThreadPool};
 use tokio::sync::oneshot;
 
 use crate::fair_semaphore::FairSemaphore;
@@ -32,11 +32,10 @@ const JOB_TIME: Duration = Duration::from_millis(1);
 /// A read. It gets the result of [`Queue::room`], and returns the function that hands its result over on the connection thread.
 type Read = Box<dyn FnOnce(Room) -> Box<dyn FnOnce() + Send> + Send>;
 
-/// The threads that all connection threads of a member share. They start on demand, and end when they are idle.
+/// The threads that all connection threads of a member share.
 #[derive(Debug)]
 pub(crate) struct FileThreads {
-    /// Only its blocking pool is used. `None` during the drop.
-    runtime: Option<Runtime>,
+    pub(crate) pool: ThreadPool,
     permits: Arc<FairSemaphore>,
     count: usize,
 }
@@ -45,13 +44,12 @@ impl FileThreads {
     /// Allows one thread for each MiB of the event log's budget, which is a share of the memory limit.
     pub(crate) fn new(registry: &Registry, event_log_bytes: usize) -> Arc<Self> {
         let count = (event_log_bytes >> 20).clamp(THREADS.0, THREADS.1);
-        let runtime = Builder::new_current_thread()
-            .max_blocking_threads(count)
-            .thread_name("file-read")
-            .thread_stack_size(TXN_STACK_BYTES)
-            .build();
         Arc::new(Self {
-            runtime: Some(runtime.expect("a runtime without I/O needs nothing from the system")),
+            pool: ThreadPool::new(PoolOptions {
+                name: "file-read",
+                stack_bytes: TXN_STACK_BYTES,
+                threads_max: count,
+            }),
             permits: FairSemaphore::new("file_read", count, registry.unserved_calls("file_read")),
             count,
         })
@@ -59,15 +57,9 @@ impl FileThreads {
 }
 
 impl Drop for FileThreads {
-    /// Waits for the running reads, which keep the database open. Tokio allows that wait only outside a runtime.
+    /// Waits for the running reads, which keep the database open.
     fn drop(&mut self) {
-        let runtime = &mut self.runtime;
-        std::thread::scope(|scope| {
-            drop(std::thread::Builder::new().spawn_scoped(scope, || drop(runtime.take())))
-        });
-        if let Some(runtime) = runtime.take() {
-            runtime.shutdown_background();
-        }
+        self.pool.stop(Duration::MAX);
     }
 }
 
@@ -167,8 +159,7 @@ impl FileReads {
             });
             (VecDeque::from_iter(queue.reads.drain(..count)), room)
         });
-        let runtime = self.threads.runtime.as_ref().expect("it is not dropped");
-        let job = runtime.spawn_blocking(move || {
+        let job = self.threads.pool.run(move || {
             let (begun, mut done) = (Instant::now(), Vec::new());
             while let Some(read) = reads.pop_front() {
                 done.push(read(room));

@@ -141,4 +141,6 @@ pub use service::{
     DefragmentEvent, DefragmentLog, FollowerStats, ServiceOptions, Services, V2Options,
 };
 #[doc(hidden)]
+pub use shared_resources::ServiceThreads;
+#[doc(hidden)]
 pub use slow_call_log::report_record;

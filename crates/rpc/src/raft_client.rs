@@ -21,16 +21,16 @@ use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use quorate_auth::Identity;
 use quorate_core::{
-    Admission, AdmissionLimits, ApplyResult, Author, Error, Proposal, ReplySink, Request,
+    Admission, AdmissionLimits, ApplyResult, Author, Error, Handles, Proposal, ReplySink, Request,
     RequestQueue, Submission, SubmitResult, Token,
 };
 use quorate_frontend::connection_info::CallOrigin;
 use quorate_frontend::shared_count::SharedCount;
-use quorate_frontend::{Status, THREADS_MAX, ThreadMetrics};
+use quorate_frontend::{Registry, Status, THREADS_MAX, ThreadMetrics};
 use quorate_mvcc::EventSignal;
 
 use self::waiters::{Stage, Waiters, thread_of};
-use crate::shared_resources::ResourceSlot;
+use crate::shared_resources::{ResourceSlot, ServiceThreads};
 
 mod admission;
 mod classify;
@@ -105,6 +105,23 @@ impl Mailboxes {
     pub fn with_admission(mut self, has_admission: bool) -> Self {
         self.has_admission = has_admission;
         self
+    }
+
+    /// Starts the threads that the services with these inboxes share. Otherwise they start when a call needs them.
+    ///
+    /// # Errors
+    ///
+    /// If the system refuses a thread.
+    #[doc(hidden)]
+    pub fn start_threads(
+        &self,
+        registry: &Registry,
+        handles: &Handles,
+    ) -> std::io::Result<ServiceThreads> {
+        let event_log_bytes = handles.live.reader().event_log().bytes_max();
+        self.resources
+            .share(registry, event_log_bytes)
+            .start_threads()
     }
 
     /// Returns the highest number of requests that waited for the raft loop since the last call: the sum of the

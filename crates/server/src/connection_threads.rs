@@ -9,7 +9,7 @@ use quorate_net::Listener;
 use quorate_node::TurnLog;
 use quorate_rpc::{
     ApiServer, Clock, Extras, LeaderClient, LeaderLink, Mailboxes, Registry, ServiceOptions,
-    Services, Stop, Traffic, V2Options,
+    ServiceThreads, Services, Stop, Traffic, V2Options,
 };
 
 use crate::api_options::{api_server_options, http_options, service_options};
@@ -35,6 +35,7 @@ pub(crate) struct ServiceParts {
     pub(crate) budgets: MemoryBudgets,
     pub(crate) handles: Handles,
     pub(crate) mailboxes: Mailboxes,
+    pub(crate) _service_threads: ServiceThreads,
     pub(crate) registry: Arc<Registry>,
     pub(crate) clock: Clock,
     pub(crate) leader: Arc<dyn LeaderClient>,

@@ -54,6 +54,8 @@
 //! | `start` | starts and stops the others; in the program it also chooses their scheduling policy |
 //! | `conn-N` | client connections: framing, decoding, reads, watches, encoding |
 //! | `metrics` | the metrics listeners, if there are any; between two runs it responds only to probes |
+//! | `blocking`, `file-read` | pools for large reads, hashes and snapshots of clients, and for small reads of the file |
+//! | `lookup` | pool for the lookups of host names, shared by the process |
 //! | `tls-client-N`, `tls-peer-0`, `tls-metrics-0` | TLS handshakes of accepted connections |
 //! | `credentials` | follows the files of certificates and keys, if there are any |
 //! | `log` | writes log lines |

@@ -118,6 +118,9 @@ impl RunningMember {
             .follow(node.handles().auth.clone(), node.clock())
             .map_err(StartError::Thread)?;
         let audit_writer = audit_file.map(|file| AuditWriter::start(file, node.insight()));
+        let service_threads = mailboxes
+            .start_threads(&registry, node.handles())
+            .map_err(StartError::Thread)?;
         let parts = ServiceParts {
             extras: quorate_rpc::Extras {
                 insight: Some(insight::options(&config, &mut node)),
@@ -128,6 +131,7 @@ impl RunningMember {
             budgets,
             handles: node.handles().clone(),
             mailboxes,
+            _service_threads: service_threads,
             registry: Arc::new(registry),
             clock: node.clock(),
             leader: Arc::new(PeerLeaderClient {

@@ -79,6 +79,7 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
         );
     }
     raise_open_file_limit();
+    quorate_dns::keep_lookup_thread().map_err(StartError::Thread)?;
     #[cfg(feature = "profiler")]
     crate::observability::start_heap_sampling(config);
     let mut start_progress = StartProgress::report();

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use parking_lot::{Mutex, RwLock};
 use quorate_proto::MemberId;
+use quorate_threads::ThreadPool;
 use quorate_tls::ClientTls;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
@@ -37,6 +38,8 @@ pub(crate) struct Shared {
     pub(crate) pool: Arc<Pool>,
     pub(crate) registry: Registry,
     pub(crate) handle: Handle,
+    /// Threads that read and write snapshots.
+    pub(crate) threads: ThreadPool,
     pub(crate) peers: RwLock<BTreeMap<MemberId, Arc<Peer>>>,
     pub(crate) remotes: RwLock<BTreeMap<MemberId, Arc<Remote>>>,
     pub(crate) log_limiter: LogRateLimiter,
@@ -65,6 +68,7 @@ impl Shared {
         handle: Handle,
         tls: Option<ClientTls>,
         dialer: quorate_net::Dialer,
+        threads: ThreadPool,
     ) -> Self {
         Self {
             pool: Arc::new(Pool::new(DialOptions {
@@ -93,6 +97,7 @@ impl Shared {
             images: parts.images,
             store: parts.store,
             handle,
+            threads,
         }
     }
 

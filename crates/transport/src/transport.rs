@@ -10,6 +10,7 @@ use std::time::Instant;
 use quorate_net::Listener;
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::{Message, MessageType};
+use quorate_threads::{PoolOptions, STACK_BYTES, ThreadPool};
 use quorate_tls::ClientTls;
 use tokio::runtime::Handle;
 
@@ -66,10 +67,17 @@ impl Transport {
         handle: Handle,
         tls: Option<ClientTls>,
     ) -> Result<Self, Error> {
-        Self::start_with_dialer(config, parts, handle, tls, quorate_net::Dialer::default())
+        let threads = ThreadPool::new(PoolOptions {
+            name: "snapshots",
+            stack_bytes: 2 * STACK_BYTES,
+            threads_max: usize::MAX,
+        });
+        let dialer = quorate_net::Dialer::default();
+        Self::start_with_dialer(config, parts, handle, tls, dialer, threads)
     }
 
-    /// Creates a transport as [`Transport::start_with_tls`] does, which shares the lookups of `dialer`.
+    /// Creates a transport as [`Transport::start_with_tls`] does, which shares the lookups of `dialer`, and reads and writes
+    /// snapshots on `threads`.
     ///
     /// # Errors
     ///
@@ -81,9 +89,12 @@ impl Transport {
         handle: Handle,
         tls: Option<ClientTls>,
         dialer: quorate_net::Dialer,
+        threads: ThreadPool,
     ) -> Result<Self, Error> {
         let identity = Identity::new(&config)?;
-        let shared = Arc::new(Shared::new(config, identity, parts, handle, tls, dialer));
+        let shared = Arc::new(Shared::new(
+            config, identity, parts, handle, tls, dialer, threads,
+        ));
         Ok(Self { shared })
     }
 

@@ -50,6 +50,7 @@ mod server_log;
 mod shadow;
 mod signals;
 mod snapshots;
+mod threads;
 mod tls;
 mod traces;
 mod transfer;

@@ -62,7 +62,7 @@ fn wait_for_received_line(cluster: &Cluster, behind: Place, form: &str) {
 }
 
 /// Waits until the hashes of all databases are equal. They cover all data, not only keys.
-fn assert_equal_databases(cluster: &Cluster) {
+pub(crate) fn assert_equal_databases(cluster: &Cluster) {
     eventually("equal databases", || {
         cluster.converge()?;
         let mut hashes = Vec::new();
@@ -136,7 +136,7 @@ fn etcd_3_6_member_continues_after_snapshot_and_restart() {
 }
 
 /// Starts a cluster, and isolates a follower until it needs a snapshot. Returns the leader and that follower.
-fn cluster_with_isolated_follower() -> (Cluster, Place, Place) {
+pub(crate) fn cluster_with_isolated_follower() -> (Cluster, Place, Place) {
     let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &SMALL_LOG);
     let cluster = Cluster::start(&setup).unwrap();
     let (leader, behind) = leader_and_follower(&cluster);
@@ -209,6 +209,34 @@ fn first_watcher_after_snapshot_starts_at_its_revision() {
         created.header.unwrap().revision,
         status.header.unwrap().revision
     );
+}
+
+#[test]
+fn watcher_of_a_quiet_thread_gets_the_events_of_a_snapshot_and_later_ones() {
+    let _machine_share = share_machine();
+    let (cluster, leader, behind) = cluster_with_isolated_follower();
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    let create = WatchCreateRequest {
+        key: "key-0".into(),
+        ..WatchCreateRequest::default()
+    };
+    let request = WatchRequest {
+        request_union: Some(RequestUnion::CreateRequest(create)),
+    };
+    let (_sender, mut responses) = runtime.block_on(async {
+        let client = Client::lazy(&cluster.member(behind).endpoint()).unwrap();
+        let stream = client.stream::<_, WatchResponse>("Watch/Watch", request);
+        stream.await.unwrap()
+    });
+    let mut next_response = || {
+        let next = runtime.block_on(async { timeout(TIMEOUT, responses.message()).await });
+        next.unwrap().unwrap().unwrap()
+    };
+    assert!(next_response().created);
+    cluster.network().heal();
+    assert_eq!(next_response().events.len(), 1);
+    fill(&cluster, leader, 1);
+    assert_eq!(next_response().events.len(), 1);
 }
 
 /// A member without clients frees the space and the memory of the database that a snapshot has replaced.

@@ -5,7 +5,6 @@ use bytes::Bytes;
 use quorate_core::{MemberChange, Submission, SubmitResult};
 use quorate_proto::MemberId;
 use quorate_transport::RejectReason;
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use crate::config::Url;
@@ -159,7 +158,9 @@ async fn ask_etcd_for_promotion(
     members.retain(|member| member.id == leader.0);
     if cluster.auth.is_enabled() {
         let api = api.clone();
-        let promoted = spawn_blocking(move || api.promote(cluster_id, &members, own));
+        let promoted = cluster
+            .pool
+            .run(move || api.promote(cluster_id, &members, own));
         return promoted.await.map_err(|error| error.to_string())?;
     }
     let urls = Vec::from_iter(members.into_iter().flat_map(|member| member.peer_ur_ls));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_background::{Throttle, lower_thread_priority};
+use quorate_background::{Throttle, lengthen_time_slice};
 use quorate_core::{StateCapture, StateSummary, SummaryProgress as Progress};
 use quorate_proto::MemberId;
 use tokio::task::JoinSet;
@@ -101,7 +101,7 @@ impl StateSummaries {
             (_, Some(capture)) if capture.index() == index => {
                 let this = self.clone();
                 let summarize = move || this.summarize(capture);
-                let progress = match self.workers.spawn(tasks::SUMMARY, summarize) {
+                let progress = match self.workers.spawn_job(tasks::SUMMARY, summarize) {
                     Ok(()) => Progress::Pending,
                     Err(_) => Progress::Done(None),
                 };
@@ -113,7 +113,7 @@ impl StateSummaries {
 
     /// Reads the keys of a capture as background work, and stores the summary.
     fn summarize(&self, capture: StateCapture) {
-        lower_thread_priority();
+        lengthen_time_slice();
         let mut throttle = Throttle::new(self.cluster.view.clone());
         let mut step_start = Instant::now();
         let summary = capture.summarize(&self.cluster.live.reader(), STEP_BYTES, || {

@@ -92,7 +92,7 @@ pub struct Node {
     /// Thread of the raft loop, until it has been joined.
     engine: Option<JoinHandle<ExitReason>>,
     peers_runtime: Option<RuntimeThread>,
-    /// Threads that exist only while they are needed.
+    /// Threads of the extras and the scrub, and the pool for jobs.
     workers: Workers,
     disk: Arc<PinnedDisk>,
     /// Lock of the data directory. It is the last field, so that all files are closed before it is released.

@@ -8,6 +8,7 @@ use quorate_core::{CurrentStores, Error, MemberChange, MemberStatus, Submission,
 use quorate_net::Clock;
 use quorate_proto::etcdserverpb::Member;
 use quorate_proto::{LeaseId, MemberId};
+use quorate_threads::ThreadPool;
 use quorate_transport::{
     BoxFuture, HashKv, RejectReason, Service, TimeToLive, Transport, Versions,
 };
@@ -28,6 +29,7 @@ const FORWARD_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub(super) struct PeerService {
     pub(super) local_client: LocalClient,
+    pub(super) pool: ThreadPool,
     pub(super) view: Arc<MemberStatus>,
     pub(super) live: CurrentStores,
     pub(super) auth: AuthReader,
@@ -233,8 +235,9 @@ impl Service for PeerService {
 
     fn hash_kv(&self, revision: i64) -> BoxFuture<Result<HashKv, RejectReason>> {
         let reader = self.live.reader();
+        let pool = self.pool.clone();
         Box::pin(async move {
-            let hash = tokio::task::spawn_blocking(move || reader.hash_kv(revision)).await;
+            let hash = pool.run(move || reader.hash_kv(revision)).await;
             match hash {
                 Ok(Ok(hash)) => Ok(HashKv {
                     revision: hash.revision,

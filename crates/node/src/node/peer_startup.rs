@@ -147,7 +147,7 @@ fn start_tasks(config: &Config, peers: &Peers, topics: &Topics, checker: HashChe
     }
     cluster.start(
         tasks::REPAIR_SOURCES,
-        store_source_urls(view(), cluster.disk.clone(), config.data_dir.clone()),
+        store_source_urls(client(), config.data_dir.clone()),
     );
     cluster.start(tasks::DAMAGE, DamageWatch::new(config, client()).run());
     if extras.compares_members {
@@ -167,8 +167,12 @@ fn start_tasks(config: &Config, peers: &Peers, topics: &Topics, checker: HashChe
             checker.check_compactions(config.compact_hash_check_time),
         );
     }
-    cluster.start(tasks::HISTORY_FILE, handshakes.clone().store_histories());
-    cluster.start(tasks::EVENTS_FILE, topics.insight.recorder.clone().keep());
+    cluster.start(
+        tasks::HISTORY_FILE,
+        handshakes.clone().store_histories(cluster.pool.clone()),
+    );
+    let recorder = topics.insight.recorder.clone();
+    cluster.start(tasks::EVENTS_FILE, recorder.keep(cluster.pool.clone()));
 }
 
 fn topics(args: &StartArgs<'_>, peers: &Peers) -> Topics {
@@ -206,7 +210,8 @@ fn start_transport(
     let parts = Parts {
         receiver: Arc::new(message_handler(args, dialer.clone())),
         service: Arc::new(PeerService {
-            local_client: args.local_client.clone(),
+            local_client: args.local_client.running_inline(),
+            pool: args.workers.pool().clone(),
             view: view.clone(),
             live: args.handles.live.clone(),
             auth: args.handles.auth.clone(),
@@ -224,12 +229,14 @@ fn start_transport(
         args.runtime.clone(),
         Some(args.tls.clone()),
         dialer,
+        args.workers.pool().clone(),
     )
     .map_err(StartError::Transport)?;
     transport.set_connections_max(args.connections_max);
     Ok(ClusterClient {
         transport,
         runtime: args.runtime.clone(),
+        pool: args.workers.pool().clone(),
         view,
         live: args.handles.live.clone(),
         auth: args.handles.auth.clone(),

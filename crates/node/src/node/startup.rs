@@ -5,7 +5,6 @@ use std::thread::{self, JoinHandle};
 
 use quorate_core::{Handles, Member, MemberOptions, RecoveredLog, ReplySink, Stores, backend_path};
 use quorate_net::{Clock, RuntimeThread};
-use quorate_proto::TXN_STACK_BYTES;
 use quorate_shadow::Record;
 use quorate_snap::Snapshotter;
 use quorate_wal::Wal;
@@ -51,12 +50,14 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
     let member = start_member(&options, member_config, features, log, stores, clock)?;
     let queue = Queue::with_message_bytes_max(options.budgets.uncommitted);
     let (handles, workers) = (handles_of(&member, &queue), Workers::new(&queue));
+    workers.start_pool().map_err(StartError::Thread)?;
     let (place, recovery, restore) = (opened.place, dir.recovery, options.restore);
     let (events, threads, metrics) = (queue.clone(), workers.clone(), dir.metrics);
     let snapshot_receiver =
         SnapshotReceiver::new(place, recovery, restore, events, threads, metrics.clone());
     let peers_runtime =
-        RuntimeThread::start(tasks::PEERS.name().to_owned()).map_err(StartError::Thread)?;
+        RuntimeThread::start_with_stack(tasks::PEERS.name().to_owned(), tasks::PEERS.stack_bytes())
+            .map_err(StartError::Thread)?;
     let (insight, activity_calls) = SharedInsight::new(config, &dir.disk, dir.is_forced);
     let peers = peer_startup::start(peer_startup::StartArgs {
         config,
@@ -269,7 +270,7 @@ fn spawn_engine<R: ReplySink + Send + 'static>(
     };
     thread::Builder::new()
         .name(tasks::ENGINE.name().to_owned())
-        .stack_size(TXN_STACK_BYTES)
+        .stack_size(tasks::ENGINE.stack_bytes())
         .spawn(run)
         .map_err(StartError::Thread)
 }

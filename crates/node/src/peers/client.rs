@@ -10,6 +10,7 @@ use quorate_core::{
 use quorate_disk::PinnedDisk;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
+use quorate_threads::ThreadPool;
 use quorate_transport::{RejectReason, Transport};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -22,6 +23,8 @@ use crate::tasks::Task;
 pub(crate) struct ClusterClient {
     pub(crate) transport: Transport,
     pub(crate) runtime: Handle,
+    /// Threads for blocking work.
+    pub(crate) pool: ThreadPool,
     pub(crate) view: Arc<MemberStatus>,
     pub(crate) live: CurrentStores,
     pub(crate) auth: AuthReader,
@@ -64,10 +67,7 @@ impl ClusterClient {
     /// fails.
     pub(crate) async fn own_hash(&self) -> Option<quorate_mvcc::HashKv> {
         let reader = self.live.reader();
-        tokio::task::spawn_blocking(move || reader.hash_kv(0))
-            .await
-            .ok()?
-            .ok()
+        self.pool.run(move || reader.hash_kv(0)).await.ok()?.ok()
     }
 
     /// Proposes a request of this member itself, and waits until it is applied.

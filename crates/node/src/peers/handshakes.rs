@@ -9,6 +9,7 @@ use quorate_core::{History, HistorySummary, Introduction, Member, MemberStatus};
 use quorate_disk::Disk;
 use quorate_metrics::TextEncoder;
 use quorate_proto::MemberId;
+use quorate_threads::ThreadPool;
 use quorate_transport::{RejectReason, Transport};
 use quorate_wal::Identity;
 use tokio::sync::{Semaphore, oneshot, watch};
@@ -150,12 +151,12 @@ impl Handshakes {
     }
 
     /// Returns the task that stores each later history.
-    pub(crate) fn store_histories(self) -> impl Future<Output = ()> {
+    pub(crate) fn store_histories(self, pool: ThreadPool) -> impl Future<Output = ()> {
         let mut unstored = self.unstored.subscribe();
         async move {
             while unstored.changed().await.is_ok() {
                 let (this, history) = (self.clone(), unstored.borrow_and_update().clone());
-                drop(tokio::task::spawn_blocking(move || this.store(&history, false)).await);
+                drop(pool.run(move || this.store(&history, false)).await);
             }
         }
     }

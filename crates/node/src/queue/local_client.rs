@@ -30,6 +30,8 @@ struct PendingRequests {
 pub(crate) struct LocalClient {
     queue: Queue,
     pending: Arc<Mutex<PendingRequests>>,
+    /// True if a request may run the raft loop on the calling thread.
+    runs_inline: bool,
 }
 
 impl LocalClient {
@@ -37,6 +39,22 @@ impl LocalClient {
         Self {
             queue,
             pending: Arc::default(),
+            runs_inline: false,
+        }
+    }
+
+    /// Returns a client whose requests may run the raft loop on the calling thread, which needs the stack for that.
+    pub(crate) fn running_inline(&self) -> Self {
+        Self {
+            runs_inline: true,
+            ..self.clone()
+        }
+    }
+
+    fn submit(&self, submissions: &mut Vec<Submission>) {
+        match self.runs_inline {
+            true => self.queue.submit(submissions),
+            false => self.queue.submit_to_raft_thread(submissions),
         }
     }
 
@@ -73,7 +91,7 @@ impl LocalClient {
                 ));
             }
         }
-        self.queue.submit(&mut submissions);
+        self.submit(&mut submissions);
         waiting.truncate(waiting.len() - submissions.len());
         let mut results = Vec::with_capacity(count);
         for (_cancel_on_drop, receiver) in waiting {
@@ -126,9 +144,7 @@ impl Drop for CancelOnDrop<'_> {
             .remove(&token.0)
             .is_some()
         {
-            self.client
-                .queue
-                .submit(&mut vec![Submission::Cancel { token }]);
+            self.client.submit(&mut vec![Submission::Cancel { token }]);
         }
     }
 }

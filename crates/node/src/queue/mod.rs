@@ -102,6 +102,14 @@ impl Inbox {
             && self.message_bytes <= MAX_INLINE_BYTES
     }
 
+    /// Takes the first submissions, as many as there is room for. Returns their number.
+    fn accept(&mut self, submissions: &mut Vec<Submission>) -> usize {
+        let room = MAX_SUBMISSIONS.saturating_sub(self.submissions.len());
+        let accepted = room.min(submissions.len());
+        self.submissions.extend(submissions.drain(..accepted));
+        accepted
+    }
+
     /// Moves all input into the empty `batch`.
     fn take(&mut self, batch: &mut InboxBatch) {
         self.message_bytes = 0;
@@ -169,6 +177,13 @@ impl Queue {
         let mut inbox = self.shared.inbox.lock();
         inbox.events.push(event);
         inbox.needs_raft_thread = true;
+        self.dispatch(inbox, 0);
+    }
+
+    /// Adds submissions as [`RequestQueue::submit`] does, but never runs the raft loop on the calling thread.
+    pub(crate) fn submit_to_raft_thread(&self, submissions: &mut Vec<Submission>) {
+        let mut inbox = self.shared.inbox.lock();
+        inbox.accept(submissions);
         self.dispatch(inbox, 0);
     }
 
@@ -342,10 +357,7 @@ impl RequestQueue for Queue {
         authors: &mut Vec<(Token, Author)>,
     ) {
         let mut inbox = self.shared.inbox.lock();
-        let accepted = MAX_SUBMISSIONS
-            .saturating_sub(inbox.submissions.len())
-            .min(submissions.len());
-        inbox.submissions.extend(submissions.drain(..accepted));
+        let accepted = inbox.accept(submissions);
         // Each accepted submission has at most one. The member skips the others.
         authors.truncate(accepted);
         inbox.authors.append(authors);

@@ -28,9 +28,7 @@ impl<O: ReplySink> RaftLoop<O> {
                 missed_since_ms,
             } = self.member.take_output();
             if let Some(job) = list_job {
-                let queue = self.queue.clone();
-                let run = move || queue.push(Event::Listed(Box::new(job.run())));
-                self.peers.cluster.runtime.spawn_blocking(run);
+                let _ = self.disk_threads.lists.send(job);
             }
             match long_write {
                 Some(job) if job.is_pause() => {

@@ -1,5 +1,5 @@
 //! Threads that access the disk: one for the log, one for the backend, one for long writes, one for slow background jobs, one for
-//! automatic defragmentations, and one that watches the paths, the free space and the memory.
+//! automatic defragmentations, and one that watches the paths, the free space and the memory. That for long lists starts with them.
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use lost_files::{FileWatch, PathCheck};
 use memory::MemoryWatch;
 use quorate_backend::FlushJob;
 use quorate_background::Throttle;
-use quorate_core::{Handles, LongWriteJob, SnapshotToSave};
+use quorate_core::{Handles, ListJob, LongWriteJob, SnapshotToSave};
 use quorate_disk::PinnedDisk;
 use quorate_mvcc::{CompactionJob, CompactionProgress};
 use quorate_snap::{Snapshot, SnapshotId, Snapshotter};
@@ -64,6 +64,7 @@ pub(crate) struct DiskThreads {
     pub(crate) backend: SyncSender<BackendCommand>,
     pub(crate) background_jobs: SyncSender<BackgroundJob>,
     pub(crate) long_writes: SyncSender<LongWriteJob>,
+    pub(crate) lists: SyncSender<ListJob>,
     /// Dropping it stops the thread that watches the disks.
     disk_watch_guard: SyncSender<()>,
     threads: Workers,
@@ -162,6 +163,7 @@ impl DiskThreads {
         })?;
         Ok(Self {
             long_writes: start_long_writes(&threads, queue.clone(), options.insight.clone())?,
+            lists: start_lists(&threads, queue.clone())?,
             wal: wal_handle,
             backend,
             background_jobs,
@@ -177,7 +179,7 @@ impl DiskThreads {
         let _ = self.background_jobs.send(BackgroundJob::Stop);
         let _ = self.backend.send(BackendCommand::Stop);
         self.wal.send(WalCommand::Stop);
-        drop((self.disk_watch_guard, self.long_writes));
+        drop((self.disk_watch_guard, self.long_writes, self.lists));
         self.threads.join();
     }
 }
@@ -215,6 +217,17 @@ fn start_long_writes(
             queue.count_busy(started.elapsed());
             insight.stalls.end_apply(started, started.elapsed());
             queue.push(Event::LongWrite(Box::new(result)));
+        }
+    })?;
+    Ok(sender)
+}
+
+/// Starts the thread for long lists, which ends when the result is dropped. The member has one job at a time.
+fn start_lists(threads: &Workers, queue: Queue) -> std::io::Result<SyncSender<ListJob>> {
+    let (sender, jobs) = sync_channel::<ListJob>(1);
+    threads.spawn(tasks::LISTS, move || {
+        for job in jobs {
+            queue.push(Event::Listed(Box::new(job.run())));
         }
     })?;
     Ok(sender)

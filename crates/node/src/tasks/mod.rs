@@ -1,10 +1,13 @@
 //! The list of a node's background tasks, with their periods, in the order in which they stop.
 //!
 //! `node/startup.rs` starts them, and `node/mod.rs` stops them. Before the node runs, the thread `starting` responds to peers. The
-//! transport sends snapshots on its own thread `image`.
+//! transport sends snapshots in the job `image`.
 mod workers;
 
 use std::time::Duration;
+
+use quorate_proto::TXN_STACK_BYTES;
+use quorate_threads::STACK_BYTES;
 
 pub(crate) use self::workers::Workers;
 
@@ -13,6 +16,8 @@ pub(crate) use self::workers::Workers;
 pub(crate) struct Task<P = ()> {
     name: &'static str,
     pub(crate) period: P,
+    /// Size of the stack, if the task has a thread of its own.
+    stack_bytes: usize,
 }
 
 type Periodic = Task<Duration>;
@@ -24,18 +29,18 @@ pub(crate) const SCRUB: Periodic = every(1_000, "scrub");
 /// Reads the limits file, counts the prefixes and guards the quota. It runs more often while the store changes.
 pub(crate) const LIMITS: Periodic = every(1_000, "limits");
 /// Follows the source of a shadow.
-pub(crate) const SHADOW: Periodic = every(100, "shadow");
+pub(crate) const SHADOW: Periodic = every(100, "shadow").handling_entries();
 /// Writes segments to the archive. It runs more often while entries wait.
-pub(crate) const BACKUP: Periodic = every(1_000, "backup");
+pub(crate) const BACKUP: Periodic = every(1_000, "backup").handling_entries();
 /// Writes bases to the archive.
-pub(crate) const BACKUP_BASE: Task = on_demand("backup-base");
+pub(crate) const BACKUP_BASE: Task = on_demand("backup-base").handling_entries();
 /// Rehearses a restore when that is due.
-pub(crate) const BACKUP_REHEARSAL: Periodic = every(1_000, "backup-rehearsal");
+pub(crate) const BACKUP_REHEARSAL: Periodic = every(1_000, "backup-rehearsal").handling_entries();
 
 // 2. The raft loop, and the threads that it stops when it ends.
 
 /// Runs the raft loop, which also ticks every `--heartbeat-interval`.
-pub(crate) const ENGINE: Task = on_demand("engine");
+pub(crate) const ENGINE: Task = on_demand("engine").handling_entries();
 /// Saves snapshot files, and prepares and frees WAL segments.
 pub(crate) const CHORES: Task = on_demand("chores");
 /// Flushes and compacts on demand, and trims the caches periodically.
@@ -43,17 +48,19 @@ pub(crate) const BACKEND: Periodic = every(5_000, "backend");
 /// Defragments after the data has shrunk. It also checks after each compaction.
 pub(crate) const DEFRAGMENT: Periodic = every(10_000, "defragment");
 /// Appends to the WAL, and syncs it.
-pub(crate) const WAL: Task = on_demand("wal");
+pub(crate) const WAL: Task = on_demand("wal").handling_entries();
 /// Checks that the paths lead to the open files, measures the free space of the disks, and refills the reserves. Also fits the
 /// cache to the memory.
 pub(crate) const DISK_WATCH: Periodic = every(1_000, "disk-watch");
 /// Applies requests that read or delete many keys.
-pub(crate) const LONG_WRITE: Task = on_demand("long-write");
+pub(crate) const LONG_WRITE: Task = on_demand("long-write").handling_entries();
+/// Builds long lists of leases or keys. Lease renewals may wait for them, so they must not queue behind snapshots on the pool.
+pub(crate) const LISTS: Task = on_demand("lists");
 
 // 3. The tokio runtime of the peer connections, and its tasks. They are cancelled together.
 
 /// Runs the connections to other members, and the following tasks.
-pub(crate) const PEERS: Task = on_demand("peers");
+pub(crate) const PEERS: Task = on_demand("peers").handling_entries();
 /// Asks each newly connected member for its capabilities.
 pub(crate) const CAPABILITIES: Periodic = every(1_000, "capabilities");
 /// Waits until the peers reach this member after its start.
@@ -83,8 +90,10 @@ pub(crate) const HISTORY_FILE: Task = on_demand("history-file");
 /// Stores `member/events.json`.
 pub(crate) const EVENTS_FILE: Task = on_demand("events-file");
 
-// 4. Threads for a single job. The node waits until they are done.
+// 4. Jobs on the pool. The node waits until they are done.
 
+/// Runs the following jobs, and the short blocking work of the tasks above.
+pub(crate) const JOBS: Task = on_demand("jobs");
 /// Reads all keys for a comparison of states.
 pub(crate) const SUMMARY: Task = on_demand("summary");
 /// Encodes the state for a member that repairs itself.
@@ -112,13 +121,31 @@ impl<P> Task<P> {
     pub(crate) fn name(&self) -> &'static str {
         self.name
     }
+
+    pub(crate) fn stack_bytes(&self) -> usize {
+        self.stack_bytes
+    }
+
+    /// Marks a task that decodes or applies entries, or that may run the raft loop. Nested transactions need a large stack.
+    const fn handling_entries(mut self) -> Self {
+        self.stack_bytes = TXN_STACK_BYTES;
+        self
+    }
 }
 
 const fn every(period_ms: u64, name: &'static str) -> Periodic {
     let period = Duration::from_millis(period_ms);
-    Task { name, period }
+    Task {
+        name,
+        period,
+        stack_bytes: STACK_BYTES,
+    }
 }
 
 const fn on_demand(name: &'static str) -> Task {
-    Task { name, period: () }
+    Task {
+        name,
+        period: (),
+        stack_bytes: STACK_BYTES,
+    }
 }

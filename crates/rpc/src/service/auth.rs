@@ -97,7 +97,10 @@ pub(super) fn authenticate(
 async fn sign_token(context: &Context, user: String, revision: u64) -> Result<String, Status> {
     let (auth, name, now_ms) = (context.auth().clone(), user.clone(), context.now_ms());
     // The slower hash before it limits the signatures. A second wait for a permit could waste that hash.
-    let signing = tokio::task::spawn_blocking(move || auth.sign_token(&name, revision, now_ms));
+    let signing = context
+        .resources
+        .threads
+        .run(move || auth.sign_token(&name, revision, now_ms));
     let token = signing.await.map_err(|_| Status::STOPPED)??;
     tracing::debug!(
         "user-name" = user,

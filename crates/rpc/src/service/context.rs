@@ -29,7 +29,7 @@ use super::watch_driver::WatchDriver;
 use super::watchdog::{CommitWatchdog, LeaderWatchdog};
 use crate::blocking::{BlockingPool, drop_on_pool};
 use crate::encode::{self, Header};
-use crate::file_reads::{FileReads, FileThreads};
+use crate::file_reads::FileReads;
 use crate::leader_client::LeaderLink;
 use crate::member_metrics::is_3_8_or_later;
 use crate::raft_client::{Mailboxes, RaftClient, unexpected_result_status};
@@ -144,9 +144,9 @@ impl Context {
         // The generation is read first. If the stores change in between, they are only read once more than necessary.
         let generation = handles.live.generation();
         let current = handles.live.current().memory_only();
-        let resources = mailboxes.resources.share(&registry);
-        let new_threads = || FileThreads::new(&registry, current.reader.event_log().bytes_max());
-        let file_reads = FileReads::new(resources.file_threads.get_or_init(new_threads).clone());
+        let event_log_bytes = current.reader.event_log().bytes_max();
+        let resources = mailboxes.resources.share(&registry, event_log_bytes);
+        let file_reads = FileReads::new(resources.file_threads.clone());
         // The registry counts one thread more than there are connection threads, for the metrics listeners.
         let threads = registry.threads().saturating_sub(1);
         let limits = AdmissionLimits::new(threads, request_timeout_ms(options.election_timeout_ms));
@@ -156,8 +156,14 @@ impl Context {
             RaftClient::new(thread, queue.clone(), mailboxes, limits, metrics.clone());
         let signal = raft_client.event_signal().clone();
         let stores = handles.live.clone();
-        let watch_driver =
-            WatchDriver::new(signal, watch_options, queue, stores, file_reads.clone());
+        let watch_driver = WatchDriver::new(
+            signal,
+            watch_options,
+            queue,
+            stores,
+            file_reads.clone(),
+            resources.threads.clone(),
+        );
         Rc::new(Self {
             resources,
             file_reads,
@@ -191,7 +197,8 @@ impl Context {
         let generation = self.handles.live.generation();
         if self.cached_stores.borrow().0 != generation {
             let current = self.handles.live.current().memory_only();
-            drop_on_pool(self.cached_stores.replace((generation, current)));
+            let replaced = self.cached_stores.replace((generation, current));
+            drop_on_pool(&self.resources.threads, replaced);
         }
         Ref::map(self.cached_stores.borrow(), |(_, current)| current)
     }

@@ -80,7 +80,7 @@ impl Services {
     /// [`ConnectionThread::run`](crate::ConnectionThread::run), since it spawns the tasks of the raft client and
     /// the watch driver.
     ///
-    /// The services with clones of one `mailboxes` are those of one member. They share its limits, locks and background thread.
+    /// The services with clones of one `mailboxes` are those of one member. They share its limits, locks and threads.
     pub fn new(
         thread: usize,
         handles: Handles,

@@ -24,6 +24,7 @@ use quorate_mvcc::{
     DeferredResponse, Error, EventSignal, FileRead, Reader, ResponsePart, StreamId, WatchCreate,
     WatchHub, WatchOptions, WatchResponse,
 };
+use quorate_threads::ThreadPool;
 use tokio::sync::{Mutex, Notify, Semaphore};
 use tokio::time::{Sleep, sleep};
 
@@ -70,6 +71,7 @@ pub(crate) struct WatchDriver {
     /// Client and task of each open stream.
     streams: RefCell<BTreeMap<StreamId, (CallOrigin, Waker)>>,
     file_reads: Rc<FileReads>,
+    blocking_threads: ThreadPool,
     running_reads: RefCell<FuturesUnordered<LocalBoxFuture<'static, Result<FileRead, Status>>>>,
     is_due: Cell<bool>,
     resume_permits: Arc<Semaphore>,
@@ -116,6 +118,7 @@ impl WatchDriver {
         queue: Arc<dyn RequestQueue>,
         current_stores: CurrentStores,
         file_reads: Rc<FileReads>,
+        blocking_threads: ThreadPool,
     ) -> Self {
         // The generation is read first. If the stores change in between, the hub only gets them once more than necessary.
         let generation = current_stores.generation();
@@ -130,6 +133,7 @@ impl WatchDriver {
             options,
             streams: RefCell::default(),
             file_reads,
+            blocking_threads,
             running_reads: RefCell::default(),
             is_due: Cell::new(false),
             resume_permits: Arc::new(Semaphore::new(RESUMES_PER_TURN)),
@@ -265,7 +269,8 @@ impl WatchDriver {
         {
             let reader = self.current_stores.reader().memory_only();
             self.hub.borrow_mut().replace_source(reader.clone());
-            drop_on_pool(self.store.replace((generation, reader)));
+            let replaced = self.store.replace((generation, reader));
+            drop_on_pool(&self.blocking_threads, replaced);
         }
     }
 

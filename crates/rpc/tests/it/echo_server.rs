@@ -97,6 +97,7 @@ impl Service for Echo {
                 let (alive, seen) = (Alive::new(&self.seen), self.seen.clone());
                 UnaryResponse::later(async move {
                     let _alive = alive;
+                    #[expect(clippy::disallowed_methods, reason = "a test has no limit of threads")]
                     let passed = tokio::task::spawn_blocking(move || drop(seen.gate.lock()));
                     passed.await.map_err(|_| Status::STOPPED)?;
                     Ok(value(body))

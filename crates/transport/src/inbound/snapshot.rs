@@ -260,7 +260,7 @@ async fn store(
     };
     let (pieces, queue) = mpsc::channel(PIECES_AHEAD_MAX);
     let (images, receiver) = (Arc::clone(&shared.store), Arc::clone(&shared.receiver));
-    let writing = tokio::task::spawn_blocking(move || {
+    let writing = shared.threads.run(move || {
         let file = write(&*images, queue)?;
         let form = file.form();
         // This runs on the writing thread, because the request may be cancelled at any time. The receiver must get every image

@@ -6,7 +6,6 @@
 use std::io::{self, Read};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf as _, Bytes};
@@ -14,6 +13,7 @@ use http::Method;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use parking_lot::Mutex;
 use quorate_proto::raftpb::Message;
+use quorate_threads::ThreadPool;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 
@@ -197,7 +197,7 @@ async fn post(
         pieces: queue,
         bytes_read: read,
         ended,
-    } = ReadAhead::begin(move || open(wanted)).await?;
+    } = ReadAhead::begin(&shared.threads, move || open(wanted)).await?;
     // An etcd member would store the checksum as a part of the image. This is checked again, because the peer may have requested
     // checksums while the image was being opened.
     let checksummed = takes_checksums();
@@ -261,9 +261,10 @@ struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// Opens the image on a new thread, which reads it ahead. If the receiver of the chunks is dropped, the thread stops at the
+    /// Opens the image on another thread, which reads it ahead. If the receiver of the chunks is dropped, the thread stops at the
     /// next chunk.
     async fn begin(
+        threads: &ThreadPool,
         open: impl FnOnce() -> io::Result<OpenedSnapshot> + Send + 'static,
     ) -> Result<Self, Error> {
         let read = Arc::new(AtomicU64::new(0));
@@ -271,8 +272,7 @@ impl ReadAhead {
         let (opened, is_opened) = oneshot::channel();
         let (pieces, queue) = mpsc::channel(PIECES_AHEAD_MAX);
         let (end, ended) = oneshot::channel();
-        let builder = thread::Builder::new().name("image".to_owned());
-        builder.spawn(move || {
+        threads.spawn("image", move || {
             let _end = end;
             // If the caller no longer waits, both the image and the error are dropped.
             match open() {

@@ -216,7 +216,7 @@ impl Fixture {
             options().recovery,
             recovery::restore,
             Queue::default(),
-            Default::default(),
+            crate::tasks::Workers::new(&Queue::default()),
             Metrics::new(),
         );
         let mut arrived = BTreeMap::new();

@@ -11,6 +11,7 @@ use quorate_insight::Insight;
 use quorate_insight::events::{EventLog, Kind};
 use quorate_insight::operator::Event;
 use quorate_insight::text::{escape, member_name};
+use quorate_threads::ThreadPool;
 use tokio::sync::Notify;
 
 use crate::config::Config;
@@ -160,10 +161,10 @@ impl Recorder {
     }
 
     /// Writes the events whenever there are new ones.
-    pub(crate) async fn keep(self: Arc<Self>) {
+    pub(crate) async fn keep(self: Arc<Self>, pool: ThreadPool) {
         loop {
             let this = self.clone();
-            let _ = tokio::task::spawn_blocking(move || this.write(false)).await;
+            let _ = pool.run(move || this.write(false)).await;
             let count = u32::try_from(self.insight.events.lock().all().len()).unwrap_or(0);
             tokio::time::sleep(PAUSE_PER_EVENT * count.saturating_sub(20)).await;
             self.changed.notified().await;

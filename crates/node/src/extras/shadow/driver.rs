@@ -15,8 +15,9 @@ use quorate_shadow::{
     Accounts, Action, Download, End, Event, Follower, Now, Options, Purpose, Record, State,
     Verdict, judge,
 };
+use quorate_threads::ThreadPool;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
-use tokio::task::{JoinSet, LocalSet, spawn_blocking};
+use tokio::task::{JoinSet, LocalSet};
 use tokio::time::MissedTickBehavior;
 
 use super::copy::OwnMember;
@@ -53,6 +54,7 @@ struct Parts {
     options: ShadowOptions,
     message_bytes: usize,
     copy: OwnMember,
+    pool: ThreadPool,
     quota: Quota,
     insight: SharedInsight,
     clock: Clock,
@@ -130,6 +132,7 @@ impl Running {
                     .cloned()
                     .collect(),
             },
+            pool: args.cluster.pool.clone(),
             quota: Quota::new(args.handles.live.backend(), args.config.quota_backend_bytes),
             insight: args.insight.clone(),
             clock: args.clock,
@@ -307,8 +310,11 @@ impl Driver {
                 Event::Unused(copy.unused(ids).await)
             }),
             Action::Hash(revision) => {
-                let hash = move || Event::Hashed(copy.handles.live.reader().hash_kv(revision).ok());
-                self.work.spawn_blocking(hash);
+                let reader = copy.handles.live.reader();
+                let hash = self.parts.pool.run(move || reader.hash_kv(revision).ok());
+                spawn(&mut self.work, async {
+                    Event::Hashed(hash.await.unwrap_or(None))
+                });
             }
             Action::Store(record) => {
                 if let Err(error) = files::store(&*self.parts.place.0, &self.parts.place.1, &record)
@@ -334,6 +340,7 @@ impl Driver {
             },
         ) = (parts.place.1.clone(), parts.follower.record().clone());
         let disk = parts.copy.disk.clone();
+        let pool = parts.pool.clone();
         let fetch = async move {
             let mut slot = slot.lock_owned().await;
             // An abandoned download may have left its file, which has the same path.
@@ -351,7 +358,7 @@ impl Driver {
                 *slot = matches!(read, Ok(Download::Data(Verdict::Continues))).then_some(file);
                 read.map_err(|error| error.to_string())
             };
-            unwrap_task(spawn_blocking(read).await)
+            pool.run(read).await.map_err(|error| error.to_string())?
         };
         spawn(&mut self.calls, async move {
             Event::Downloaded(purpose, fetch.await)

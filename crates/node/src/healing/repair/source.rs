@@ -263,7 +263,7 @@ impl RepairSource {
             let _ = sent.map_err(|error| sender.try_send(Err(error)));
         };
         self.workers
-            .spawn(tasks::REPAIR, send)
+            .spawn_job(tasks::REPAIR, send)
             .map_err(|error| error.to_string())?;
         let number = current.as_ref().map_or(0, |last| last.number + 1);
         *current = Some(Transfer {

@@ -1,15 +1,13 @@
 //! Prepares a running member for a repair: notes whom it can ask, and ends it if it is damaged and the cluster can spare it: when
 //! it can be repaired, or before its database fills the quota.
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{Condition, MemberStatus};
-use quorate_disk::{Disk as _, PinnedDisk};
+use quorate_core::Condition;
+use quorate_disk::Disk as _;
 use quorate_net::unix_time_ms;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::can_be_spared;
@@ -124,7 +122,7 @@ impl DamageWatch {
                 backend.known_damage()
             };
             let damage = match has_damage {
-                true => spawn_blocking(describe).await.ok(),
+                true => self.cluster.pool.run(describe).await.ok(),
                 false => None,
             };
             let damage = damage.flatten();
@@ -178,11 +176,10 @@ fn sources(members: &[Member], own: MemberId) -> Vec<&Member> {
 }
 
 /// Keeps the addresses of the sources outside the database, which may be unreadable when they are needed.
-pub(crate) async fn store_source_urls(
-    view: Arc<MemberStatus>,
-    disk: Arc<PinnedDisk>,
-    data_dir: PathBuf,
-) {
+pub(crate) async fn store_source_urls(cluster: ClusterClient, data_dir: PathBuf) {
+    let ClusterClient {
+        view, disk, pool, ..
+    } = cluster;
     let mut noted: Vec<Vec<String>> = notes::read(&*disk, &data_dir, notes::PEERS);
     loop {
         let members = view.members();
@@ -192,7 +189,7 @@ pub(crate) async fn store_source_urls(
             let disk = disk.clone();
             let dir = data_dir.clone();
             let list = urls.clone();
-            let written = spawn_blocking(move || store_sources(&*disk, &dir, &list));
+            let written = pool.run(move || store_sources(&*disk, &dir, &list));
             if let Ok(Ok(())) = written.await {
                 noted = urls;
             }

@@ -3,7 +3,6 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::thread::{self, JoinHandle};
 
 use quorate_backend::TableRow;
 use quorate_background::lengthen_time_slice;
@@ -23,7 +22,7 @@ pub(super) struct IncomingRows {
     reader: RowDecoder,
     /// `None` after the last row, or if no more rows are accepted.
     row_sender: Option<SyncSender<Vec<TableRow>>>,
-    load_thread: Option<JoinHandle<LoadResult>>,
+    load_result: Option<Receiver<LoadResult>>,
     receiver: SnapshotReceiver,
     number: u64,
 }
@@ -31,19 +30,25 @@ pub(super) struct IncomingRows {
 type LoadResult = Result<(BulkLoad, KeyIndexBuilder), ImageError>;
 
 impl IncomingRows {
-    /// Starts the thread that loads the rows into a new database. Makes this the newest row snapshot, so that older ones
+    /// Starts the job that loads the rows into a new database. Makes this the newest row snapshot, so that older ones
     /// abort.
     pub(super) fn start(receiver: &SnapshotReceiver) -> io::Result<Self> {
         let number = receiver.newest_rows.fetch_add(1, Ordering::Relaxed) + 1;
         let (row_sender, batches) = sync_channel(QUEUED_BATCHES_MAX);
         let this = receiver.clone();
-        let load_thread = thread::Builder::new()
-            .name(tasks::FILL.name().to_owned())
-            .spawn(move || load_rows(&this, number, &batches))?;
+        let (result_sender, load_result) = sync_channel(1);
+        let load = move || {
+            let result = load_rows(&this, number, &batches);
+            // Whoever gets the result may assume that the job holds nothing else.
+            drop((this, batches));
+            let _ = result_sender.send(result);
+        };
+        let pool = receiver.workers.pool();
+        pool.spawn_at_once(tasks::FILL.name(), load)?;
         Ok(Self {
             reader: RowDecoder::default(),
             row_sender: Some(row_sender),
-            load_thread: Some(load_thread),
+            load_result: Some(load_result),
             receiver: receiver.clone(),
             number,
         })
@@ -77,7 +82,7 @@ impl IncomingRows {
     fn finish_load(&mut self) -> io::Result<(BulkLoad, KeyIndexBuilder)> {
         self.row_sender = None;
         let gone = || io::Error::other("loading the database was aborted");
-        let load_result = self.load_thread.take().ok_or_else(gone)?.join();
+        let load_result = self.load_result.take().ok_or_else(gone)?.recv();
         load_result.map_err(|_| gone())?.map_err(io::Error::other)
     }
 

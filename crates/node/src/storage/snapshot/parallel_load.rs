@@ -1,10 +1,9 @@
-//! Loads the rows of a snapshot into a new database, on several threads.
-use std::io;
-use std::path::PathBuf;
+//! Loads the rows of a snapshot into a new database, on several threads. If the system refuses one, the calling thread does its work.
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{self, Scope, ScopedJoinHandle};
 
+use parking_lot::Mutex;
 use quorate_backend::TableRow;
 use quorate_core::{BatchPipeline, BulkLoad, ImageError};
 use quorate_mvcc::{KeyIndexBuilder, Options};
@@ -34,6 +33,48 @@ impl<'a> ParallelLoad<'a> {
     }
 }
 
+/// Builder of the key index.
+enum Indexer<'scope> {
+    Thread {
+        batches: SyncSender<Arc<Vec<TableRow>>>,
+        thread: ScopedJoinHandle<'scope, Option<KeyIndexBuilder>>,
+    },
+    /// The builder is `None` after it has rejected a row.
+    Inline(Option<Box<KeyIndexBuilder>>),
+}
+
+impl<'scope> Indexer<'scope> {
+    fn start(scope: &'scope Scope<'scope, '_>, options: &'scope Options) -> Self {
+        let (batches, queue) = sync_channel(QUEUED_BATCHES_MAX);
+        match spawn_thread(scope, "index-image", move || build_index(options, &queue)) {
+            Some(thread) => Self::Thread { batches, thread },
+            None => Self::Inline(Some(Box::new(KeyIndexBuilder::new(options)))),
+        }
+    }
+
+    /// Adds rows. Returns false if the index is known to have rejected one.
+    fn add(&mut self, rows: &Arc<Vec<TableRow>>) -> bool {
+        match self {
+            Self::Thread { batches, .. } => batches.send(Arc::clone(rows)).is_ok(),
+            Self::Inline(builder) => {
+                builder.take_if(|builder| builder.add_rows(rows).is_err());
+                builder.is_some()
+            }
+        }
+    }
+
+    /// Returns the index of all rows, or `None` if it has rejected one.
+    fn finish(self) -> Option<KeyIndexBuilder> {
+        match self {
+            Self::Thread { batches, thread } => {
+                drop(batches);
+                join(thread)
+            }
+            Self::Inline(builder) => builder.map(|builder| *builder),
+        }
+    }
+}
+
 /// Builds the key index from all batches, until the channel closes. Returns `None` if the index rejects a row.
 fn build_index(
     options: &Options,
@@ -59,35 +100,36 @@ pub(super) fn bulk_load(
     options: &Options,
     batches: &Receiver<Vec<TableRow>>,
 ) -> Result<KeyIndexBuilder, ImageError> {
-    let (to_index, index_batches) = sync_channel(QUEUED_BATCHES_MAX);
     let (to_disk, sync_requests) = sync_channel(1);
-    let backend = load.backend();
+    let backend = &load.backend();
     thread::scope(|scope| {
-        let indexing = spawn_thread(scope, "index-image", move || {
-            build_index(options, &index_batches)
-        })?;
+        let mut indexer = Indexer::start(scope, options);
         let syncing = spawn_thread(scope, "sync-image", move || {
             sync_requests.iter().try_for_each(|()| backend.write_back())
-        })?;
+        });
         let mut append_result = Ok(());
         let mut written_bytes = 0;
         while let Some((batch, bytes)) = gather_batches(batches, written_bytes / TXN_SHARE_DIVISOR)
         {
             written_bytes += bytes;
             let batch = Arc::new(batch);
-            if to_index.send(Arc::clone(&batch)).is_err() {
+            if !indexer.add(&batch) {
                 break;
             }
             append_result = load.append(&batch);
             if append_result.is_err() {
                 break;
             }
-            // A sync that waits to start covers this batch too.
-            let _ = to_disk.try_send(());
+            if syncing.is_some() {
+                // A sync that waits to start covers this batch too.
+                let _ = to_disk.try_send(());
+            } else {
+                backend.write_back().map_err(ImageError::Backend)?;
+            }
         }
-        drop((to_index, to_disk));
-        let synced = join(syncing).map_err(ImageError::Backend);
-        let key_index = join(indexing);
+        drop(to_disk);
+        let synced = syncing.map_or(Ok(()), join).map_err(ImageError::Backend);
+        let key_index = indexer.finish();
         // After a failed sync all appends fail, so the failed sync is the reason.
         synced.and(append_result)?;
         key_index.ok_or(ImageError::State("of revisions that no store writes"))
@@ -130,55 +172,57 @@ impl BatchPipeline for ParallelLoad<'_> {
     ) -> Result<(), ImageError> {
         let options = self.options;
         let (to_writer, batches) = sync_channel(QUEUED_BATCHES_MAX);
-        let (to_index, index_batches) = sync_channel(QUEUED_BATCHES_MAX);
+        // The lock lets this thread call `read` if no other one can be started.
+        let read = Mutex::new(read);
+        let read = || read.lock()();
         let (key_index, result) = thread::scope(|scope| {
-            let reading = spawn_thread(scope, "read-image", move || read_all(read, &to_writer))?;
-            let indexing = spawn_thread(scope, "index-image", move || {
-                build_index(options, &index_batches)
-            })?;
-            let mut written = Ok(());
-            for batch in batches {
-                let batch = Arc::new(batch);
-                // If the index has rejected a row, its thread accepts no more rows. They are written all the same.
-                let _ = to_index.send(Arc::clone(&batch));
-                written = write(&batch);
-                if written.is_err() {
-                    break;
+            let reading = spawn_thread(scope, "read-image", move || read_ahead(read, &to_writer));
+            let next_batch = || match reading {
+                Some(_) => batches.recv().unwrap_or(Ok(None)),
+                None => read(),
+            };
+            let mut indexer = Indexer::start(scope, options);
+            let mut write_all = || {
+                while let Some(batch) = next_batch()? {
+                    let batch = Arc::new(batch);
+                    // If the index has rejected a row, the others are written all the same.
+                    indexer.add(&batch);
+                    write(&batch)?;
                 }
-            }
-            drop(to_index);
-            let read = join(reading);
-            Ok::<_, ImageError>((join(indexing), written.and(read)))
-        })?;
+                Ok(())
+            };
+            let result = write_all();
+            drop(batches);
+            reading.map(join);
+            (indexer.finish(), result)
+        });
         self.key_index = key_index;
         result
     }
 }
 
-/// Sends each batch from `read` to `to_writer`, until there are no more or the receiver is gone.
-fn read_all(
-    read: &mut (dyn FnMut() -> Result<Option<Vec<TableRow>>, ImageError> + Send),
-    to_writer: &SyncSender<Vec<TableRow>>,
-) -> Result<(), ImageError> {
-    while let Some(batch) = read()? {
-        if to_writer.send(batch).is_err() {
-            break;
+/// Result of reading the next batch of an image.
+type NextBatch = Result<Option<Vec<TableRow>>, ImageError>;
+
+/// Sends each result of `read` to `to_writer`, until it is not a batch or the receiver is gone.
+fn read_ahead(read: impl Fn() -> NextBatch, to_writer: &SyncSender<NextBatch>) {
+    loop {
+        let next = read();
+        let is_last = !matches!(next, Ok(Some(_)));
+        if to_writer.send(next).is_err() || is_last {
+            return;
         }
     }
-    Ok(())
 }
 
+/// Starts a thread. Returns `None` if the system refuses it.
 fn spawn_thread<'scope, T: Send + 'scope>(
     scope: &'scope Scope<'scope, '_>,
     name: &str,
     work: impl FnOnce() -> T + Send + 'scope,
-) -> Result<ScopedJoinHandle<'scope, T>, ImageError> {
+) -> Option<ScopedJoinHandle<'scope, T>> {
     let thread = thread::Builder::new().name(name.to_owned());
-    let no_thread = |source: io::Error| ImageError::Io {
-        path: PathBuf::new(),
-        source,
-    };
-    thread.spawn_scoped(scope, work).map_err(no_thread)
+    thread.spawn_scoped(scope, work).ok()
 }
 
 fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {

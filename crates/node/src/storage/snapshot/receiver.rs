@@ -37,7 +37,7 @@ pub(crate) struct SnapshotReceiver {
     pub(super) recovery: Arc<recovery::Options>,
     restore: Restore,
     queue: Queue,
-    workers: Workers,
+    pub(super) workers: Workers,
     pub(super) metrics: Metrics,
     /// Number of transfers so far.
     transfers: Arc<AtomicU64>,
@@ -100,7 +100,7 @@ impl SnapshotReceiver {
         result
     }
 
-    /// Starts a thread that installs the received snapshot at `index`, and passes the restored stores to the raft loop.
+    /// Starts a job that installs the received snapshot at `index`, and passes the restored stores to the raft loop.
     /// A failure stops the member.
     pub(crate) fn install(&self, index: u64, key_index: Option<KeyIndexBuilder>) {
         self.metrics.set_installing(true);
@@ -184,10 +184,10 @@ impl SnapshotReceiver {
         self.spawn(tasks::CLOSE, move |_| drop(old));
     }
 
-    /// Runs `work` on a new thread. Stops the member if the thread cannot be started.
+    /// Runs `work` on the pool. Stops the member if the pool has no thread.
     fn spawn(&self, task: Task, work: impl FnOnce(&Self) + Send + 'static) {
         let this = self.clone();
-        if let Err(e) = self.workers.spawn(task, move || work(&this)) {
+        if let Err(e) = self.workers.spawn_job(task, move || work(&this)) {
             self.queue.push(Event::Fatal(Failure::Thread(e)));
         }
     }

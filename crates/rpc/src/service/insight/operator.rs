@@ -131,7 +131,7 @@ pub(super) async fn sample_day(context: Rc<Context>, insight: Arc<Insight>) {
             };
             own.day.lock().add(reading);
         };
-        let _ = tokio::task::spawn_blocking(read).await;
+        let _ = context.resources.threads.run(read).await;
         // The timer may end a little before the minute.
         let wait_ms = SAMPLE_MS + 500 - ((insight.unix_time_ms)() + 500) % SAMPLE_MS;
         tokio::time::sleep(Duration::from_millis(wait_ms)).await;

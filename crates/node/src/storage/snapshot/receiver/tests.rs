@@ -32,7 +32,7 @@ impl Fixture {
             options().recovery,
             recovery::restore,
             Queue::default(),
-            Default::default(),
+            Workers::new(&Queue::default()),
             Metrics::new(),
         );
         Self { disk, receiver }

@@ -1,0 +1,11 @@
+//! A pool for blocking work that goes on when the system refuses new threads.
+//!
+//! **This crate is not offered**, and may change with any release.
+//!
+//! The blocking pool of tokio lets all its idle threads end, and panics if it cannot start one again. All members of a cluster
+//! would do so at the same election. A [`ThreadPool`] keeps some threads instead. If it cannot grow, jobs wait for those.
+
+mod pool;
+mod system;
+
+pub use pool::{PoolOptions, STACK_BYTES, ThreadPool};

@@ -1,0 +1,100 @@
+//! Tests of the threads of a member, and of their stacks.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use prost::encoding::encode_varint;
+use quorate_integration_tests::cluster::{Cgroup, Cluster, ClusterSetup, Place};
+use quorate_integration_tests::polling::eventually;
+use quorate_integration_tests::{Binary, Client, skip};
+use quorate_proto::etcdserverpb as pb;
+use tokio::runtime::Builder;
+
+use crate::bad_input::call_raw;
+use crate::machine::share_machine;
+use crate::operators::{fill, wait_for_line};
+use crate::snapshots::{assert_equal_databases, cluster_with_isolated_follower};
+
+/// Time after which the pools have only the threads that they keep.
+const POOLS_SHRUNK: Duration = Duration::from_secs(11);
+
+/// Most levels of nested transactions that etcd decodes.
+const LEVELS_MAX: usize = 4_999;
+
+#[test]
+fn cluster_needs_no_new_thread() {
+    let Ok(cgroup) = Cgroup::create("pids") else {
+        return skip("all: needs the pids controller of cgroup v1").unwrap();
+    };
+    let _machine_share = share_machine();
+    let (cluster, leader, behind) = cluster_with_isolated_follower();
+    // With these, a list is too long for a connection thread.
+    fill(&cluster, leader, 1_100);
+    cgroup.set("pids.max", "1").unwrap();
+    for place in cluster.places() {
+        let pid = cluster.member(place).pid();
+        cgroup.set("cgroup.procs", &pid.to_string()).unwrap();
+    }
+    sleep(POOLS_SHRUNK);
+
+    cluster.network().heal();
+    wait_for_line(&cluster, behind, &["\"applied snapshot\""]);
+    eventually("a new leader", || {
+        let leader = cluster.wait_leader()?;
+        Ok(cluster.move_leader(leader, behind)?)
+    });
+    fill(&cluster, behind, 1);
+    for place in cluster.places() {
+        let list = pb::RangeRequest {
+            key: "key-".into(),
+            range_end: "key.".into(),
+            ..pb::RangeRequest::default()
+        };
+        let listed: pb::RangeResponse = cluster.call(place, "KV/Range", list).unwrap();
+        assert_eq!(listed.kvs.len(), 1_100);
+        cluster.begin_defragment(place).unwrap().join().unwrap();
+    }
+    assert_eq!(cluster.defragmented(), 3);
+    assert_equal_databases(&cluster);
+}
+
+/// Encodes a field with a length.
+fn field(number: u8, value: &[u8]) -> Vec<u8> {
+    let mut encoded = vec![number << 3 | 2];
+    encode_varint(value.len() as u64, &mut encoded);
+    encoded.extend(value);
+    encoded
+}
+
+/// Sends a transaction that has an encoded operation at its deepest level.
+fn call_nested(cluster: &Cluster, place: Place, operation: &[u8]) {
+    let mut txn = field(2, operation);
+    for _ in 1..LEVELS_MAX {
+        txn = field(2, &field(4, &txn));
+    }
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let client = Client::lazy(&cluster.member(place).endpoint()).unwrap();
+        call_raw(&client, "/etcdserverpb.KV/Txn", &txn).await.unwrap();
+    });
+}
+
+#[test]
+fn deepest_transactions_fit_the_stacks_of_all_members_and_of_a_restart() {
+    let _machine_share = share_machine();
+    let args = ["--max-txn-ops=10000"];
+    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &args);
+    let mut cluster = Cluster::start(&setup).unwrap();
+    cluster.wait_leader().unwrap();
+    let key = field(1, b"key");
+    for place in cluster.places() {
+        // A put, a range and a deletion.
+        for kind in [2, 1, 3] {
+            call_nested(&cluster, place, &field(kind, &key));
+        }
+    }
+    cluster.kill(0).unwrap();
+    cluster.begin_start(0).unwrap();
+    cluster.end_start(0).unwrap();
+    assert_eq!(cluster.converge().unwrap(), 7);
+}

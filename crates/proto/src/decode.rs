@@ -4,7 +4,6 @@
 //! some messages that Go accepts: a known field with another wire type, which Go treats as an unknown field, and messages that
 //! are nested more than a hundred levels deep.
 use std::any::Any;
-use std::mem::take;
 use std::{error, fmt, str};
 
 use bytes::Bytes;
@@ -49,8 +48,8 @@ const NESTED_MESSAGES_MAX: usize = 20;
 /// Most levels of nested transactions. etcd's decoder accepts no more. Its flag `--max-txn-ops`, by default 128, allows fewer.
 const NESTED_TXNS_MAX: usize = 4_999;
 
-/// Stack size in bytes for a thread that handles transactions of any depth. Each level needs up to 3 KiB.
-pub const TXN_STACK_BYTES: usize = 32 << 20;
+/// Stack size in bytes for a thread that handles transactions of any depth. A debug build needs several times more for each level.
+pub const TXN_STACK_BYTES: usize = if cfg!(debug_assertions) { 32 << 20 } else { 8 << 20 };
 
 /// A generated message.
 pub trait Decodable: Message + Name + Default + Any {}
@@ -72,77 +71,92 @@ fn decode_lenient<M: Decodable>(data: &Bytes) -> Result<M, DecodeError> {
     let mut message = M::default();
     let target: &mut dyn Any = &mut message;
     if let Some(place) = target.downcast_mut() {
-        *place = decode_txn(vec![data.clone()], 1)?;
+        *place = decode_txn(data)?;
         return Ok(message);
     }
-    let mut known = Vec::with_capacity(data.len());
-    copy_known_fields(
-        &M::full_name(),
-        data.clone(),
-        NESTED_MESSAGES_MAX,
-        &mut known,
-    )?;
-    M::decode(Bytes::from(known)).map_err(|_| DecodeError::Malformed)
+    merge(message, data.clone())
 }
 
-/// Decodes the encoded `parts` as one merged transaction at nesting depth `level`. The parts are not joined, because
-/// nested transactions would then be copied at every level.
-fn decode_txn(parts: Vec<Bytes>, level: usize) -> Result<TxnRequest, DecodeError> {
-    if level > NESTED_TXNS_MAX {
-        return Err(DecodeError::TooDeep);
-    }
+/// Decodes a transaction of any permitted depth.
+fn decode_txn(data: &Bytes) -> Result<TxnRequest, DecodeError> {
     let mut txn = TxnRequest::default();
-    for field in parts.into_iter().flat_map(Fields) {
-        match field? {
-            (1, WireType::LengthDelimited, compare) => txn.compare.push(decode(&compare)?),
-            (2, WireType::LengthDelimited, op) => txn.success.push(decode_operation(op, level)?),
-            (3, WireType::LengthDelimited, op) => txn.failure.push(decode_operation(op, level)?),
-            _ => {}
-        }
-    }
+    merge_txn(&mut txn, data.clone(), 1)?;
     Ok(txn)
 }
 
-/// Decodes a `RequestOp` of a transaction at nesting depth `level`. If it has several requests, the last one counts,
-/// but consecutive ones of the same kind are merged, as if their bytes were joined.
-fn decode_operation(data: Bytes, level: usize) -> Result<RequestOp, DecodeError> {
-    let (mut kind, mut parts) = (0, Vec::new());
+/// Merges the encoded `data` into a transaction at nesting depth `level`.
+///
+/// This function and [`merge_operation`] call each other. They keep no message on the stack, so that each level needs little.
+fn merge_txn(txn: &mut TxnRequest, data: Bytes, level: usize) -> Result<(), DecodeError> {
+    if level > NESTED_TXNS_MAX {
+        return Err(DecodeError::TooDeep);
+    }
     for field in Fields(data) {
-        if let (number @ 1..=4, WireType::LengthDelimited, part) = field? {
-            if number != kind {
-                // A request that is replaced must be valid, too.
-                decode_request(kind, take(&mut parts), level)?;
-            }
-            kind = number;
-            parts.push(part);
+        match field? {
+            (1, WireType::LengthDelimited, compare) => push_compare(txn, &compare)?,
+            (2, WireType::LengthDelimited, op) => merge_operation(push_operation(&mut txn.success), op, level)?,
+            (3, WireType::LengthDelimited, op) => merge_operation(push_operation(&mut txn.failure), op, level)?,
+            _ => {}
         }
     }
-    let request = decode_request(kind, parts, level)?;
-    Ok(RequestOp { request })
+    Ok(())
 }
 
-/// Decodes the parts of a request as one message. `number` is its field number in `RequestOp`, and `level` is the nesting depth
-/// of its transaction. Returns `None` if there are no parts.
-fn decode_request(
-    number: u32,
-    parts: Vec<Bytes>,
-    level: usize,
-) -> Result<Option<Request>, DecodeError> {
-    let body = match &parts[..] {
-        [] => return Ok(None),
-        _ if number == 4 => return Ok(Some(Request::RequestTxn(decode_txn(parts, level + 1)?))),
-        [body] => body.clone(),
-        _ => {
-            let mut fields = parts.iter().flat_map(|part| Fields(part.clone()));
-            fields.try_for_each(|field| field.map(drop))?;
-            parts.concat().into()
+#[inline(never)]
+fn push_compare(txn: &mut TxnRequest, compare: &Bytes) -> Result<(), DecodeError> {
+    txn.compare.push(decode(compare)?);
+    Ok(())
+}
+
+#[inline(never)]
+fn push_operation(branch: &mut Vec<RequestOp>) -> &mut RequestOp {
+    branch.push_mut(RequestOp::default())
+}
+
+/// Merges the encoded `data` into an operation of a transaction at nesting depth `level`. If it has several requests, the last one
+/// counts, but consecutive ones of the same kind are merged. A request that is replaced must be valid, too.
+fn merge_operation(op: &mut RequestOp, data: Bytes, level: usize) -> Result<(), DecodeError> {
+    for field in Fields(data) {
+        match field? {
+            (number @ 1..=3, WireType::LengthDelimited, part) => merge_request(op, number, part)?,
+            (4, WireType::LengthDelimited, part) => merge_txn(nested_txn(op), part, level + 1)?,
+            _ => {}
         }
-    };
-    Ok(Some(match number {
-        1 => Request::RequestRange(decode(&body)?),
-        2 => Request::RequestPut(decode(&body)?),
-        _ => Request::RequestDeleteRange(decode(&body)?),
-    }))
+    }
+    Ok(())
+}
+
+/// Returns the transaction of an operation. An empty one first replaces any other request.
+#[inline(never)]
+fn nested_txn(op: &mut RequestOp) -> &mut TxnRequest {
+    op.request.take_if(|request| !matches!(request, Request::RequestTxn(_)));
+    let empty = || Request::RequestTxn(TxnRequest::default());
+    match op.request.get_or_insert_with(empty) {
+        Request::RequestTxn(txn) => txn,
+        _ => unreachable!("any other request was removed"),
+    }
+}
+
+/// Merges a request other than a transaction into an operation. `number` is its field number in `RequestOp`.
+#[inline(never)]
+fn merge_request(op: &mut RequestOp, number: u32, part: Bytes) -> Result<(), DecodeError> {
+    op.request = Some(match (number, op.request.take()) {
+        (1, Some(Request::RequestRange(range))) => Request::RequestRange(merge(range, part)?),
+        (2, Some(Request::RequestPut(put))) => Request::RequestPut(merge(put, part)?),
+        (3, Some(Request::RequestDeleteRange(delete))) => Request::RequestDeleteRange(merge(delete, part)?),
+        (1, _) => Request::RequestRange(decode(&part)?),
+        (2, _) => Request::RequestPut(decode(&part)?),
+        _ => Request::RequestDeleteRange(decode(&part)?),
+    });
+    Ok(())
+}
+
+/// Merges the known fields of `data` into a message that contains no transaction.
+fn merge<M: Decodable>(mut message: M, data: Bytes) -> Result<M, DecodeError> {
+    let mut known = Vec::with_capacity(data.len());
+    copy_known_fields(&M::full_name(), data, NESTED_MESSAGES_MAX, &mut known)?;
+    message.merge(Bytes::from(known)).map_err(|_| DecodeError::Malformed)?;
+    Ok(message)
 }
 
 /// Appends to `out` the known fields of `data` that have the expected wire type. `message` is the full name of the
@@ -361,7 +375,7 @@ mod tests {
         let of = |parts: &[&[u8]]| {
             let data = field(3, &parts.concat());
             let plain = TxnRequest::decode(&data[..]).unwrap();
-            let slow = decode_txn(vec![data.clone().into()], 1).unwrap();
+            let slow = decode_txn(&data.clone().into()).unwrap();
             assert_eq!(plain, slow);
             let with_more: TxnRequest = read(&[&data[..], &wrong].concat()).unwrap();
             assert_eq!(with_more, plain);

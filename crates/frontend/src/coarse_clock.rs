@@ -1,21 +1,18 @@
-//! Clock of a connection thread, which the calls of a busy thread read without asking the system.
+//! Clock of a connection thread, which asks the system once for all tasks that run in a row.
 use std::cell::Cell;
 
 use tokio::sync::Notify;
 
 use crate::Clock;
 
-/// Number of reads since the last tick from which a thread is busy.
-const BUSY_READS: u32 = 32;
-
-/// Time that the ticks of a busy thread advance. Any other thread has no regular ticks, and each reader gets the exact time.
+/// The time at the first read in a round of the thread's tasks. That read wakes the tick task, which ends the round.
 #[derive(Debug)]
 pub(crate) struct CoarseClock {
     clock: Clock,
     now_ms: Cell<u64>,
     /// Number of reads since the last tick.
-    reads: Cell<u32>,
-    is_exact: Cell<bool>,
+    reads: Cell<u64>,
+    is_outdated: Cell<bool>,
     was_read: Notify,
 }
 
@@ -25,15 +22,15 @@ impl CoarseClock {
             clock,
             now_ms: Cell::new(clock.now_ms()),
             reads: Cell::new(0),
-            is_exact: Cell::new(false),
+            is_outdated: Cell::new(false),
             was_read: Notify::new(),
         }
     }
 
-    /// Returns the time in milliseconds, at most one tick old.
+    /// Returns the time in milliseconds, at most one round old.
     pub(crate) fn get(&self) -> u64 {
-        self.reads.set(self.reads.get().saturating_add(1));
-        if self.is_exact.get() {
+        self.reads.set(self.reads.get() + 1);
+        if self.is_outdated.take() {
             self.advance();
             self.was_read.notify_one();
         }
@@ -51,24 +48,18 @@ impl CoarseClock {
         self.reads.get() > 0
     }
 
-    pub(crate) fn is_busy(&self) -> bool {
-        self.reads.get() >= BUSY_READS
+    /// Returns the number of reads since the last tick, and begins to count again.
+    pub(crate) fn take_reads(&self) -> u64 {
+        self.reads.take()
     }
 
-    /// Begins the time until the next tick. Returns true if the thread is busy, and so must tick regularly.
-    pub(crate) fn begin_pause(&self) -> bool {
-        let is_busy = self.is_busy();
-        self.reads.set(0);
-        self.is_exact.set(!is_busy);
-        is_busy
-    }
-
-    /// Waits until the clock of a thread that is not busy is read.
+    /// Ends a round, and waits until the clock is read again.
     ///
     /// # Cancel safety
     ///
     /// Cancel safe.
     pub(crate) async fn next_read(&self) {
+        self.is_outdated.set(true);
         self.was_read.notified().await;
     }
 }

@@ -147,7 +147,7 @@ pub trait Service: 'static {
     /// Called once when the API server shuts down, before calls in progress are ended.
     fn stop(&self);
 
-    /// Called at every tick of the thread's coarse clock.
+    /// Called at every tick of the thread.
     fn tick(&self, now_ms: u64);
 
     /// Returns the time until which the service needs no tick if no request arrives. An idle thread then ticks only every

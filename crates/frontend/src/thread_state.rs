@@ -18,7 +18,7 @@ use crate::send_buffer::{BudgetLimits, ByteBudget};
 use crate::server_budgets::ServerBudgets;
 use crate::shared_count::SharedCount;
 
-/// Interval of the thread's coarse clock, in milliseconds.
+/// Shortest time between two ticks of a thread, in milliseconds.
 pub(crate) const TICK_MS: u64 = 20;
 
 /// Longest time between two ticks of an idle thread, in milliseconds.
@@ -159,9 +159,6 @@ impl ThreadState {
 
     /// Returns the time at which the thread needs the tick after the one at `ticked_ms`, as far as it knows now.
     pub(crate) fn next_tick_ms(&self, ticked_ms: u64) -> u64 {
-        if self.now_ms.is_busy() {
-            return ticked_ms;
-        }
         let idle_ms = match self.unsent.bytes() {
             _ if self.now_ms.has_reads() => INSPECT_MS,
             0 if ticked_ms >= self.connected_ms.get() + UNUSED_TICK_MS => UNUSED_TICK_MS,

@@ -49,7 +49,11 @@ const NESTED_MESSAGES_MAX: usize = 20;
 const NESTED_TXNS_MAX: usize = 4_999;
 
 /// Stack size in bytes for a thread that handles transactions of any depth. A debug build needs several times more for each level.
-pub const TXN_STACK_BYTES: usize = if cfg!(debug_assertions) { 32 << 20 } else { 8 << 20 };
+pub const TXN_STACK_BYTES: usize = if cfg!(debug_assertions) {
+    32 << 20
+} else {
+    8 << 20
+};
 
 /// A generated message.
 pub trait Decodable: Message + Name + Default + Any {}
@@ -94,8 +98,12 @@ fn merge_txn(txn: &mut TxnRequest, data: Bytes, level: usize) -> Result<(), Deco
     for field in Fields(data) {
         match field? {
             (1, WireType::LengthDelimited, compare) => push_compare(txn, &compare)?,
-            (2, WireType::LengthDelimited, op) => merge_operation(push_operation(&mut txn.success), op, level)?,
-            (3, WireType::LengthDelimited, op) => merge_operation(push_operation(&mut txn.failure), op, level)?,
+            (2, WireType::LengthDelimited, op) => {
+                merge_operation(push_operation(&mut txn.success), op, level)?
+            }
+            (3, WireType::LengthDelimited, op) => {
+                merge_operation(push_operation(&mut txn.failure), op, level)?
+            }
             _ => {}
         }
     }
@@ -129,7 +137,8 @@ fn merge_operation(op: &mut RequestOp, data: Bytes, level: usize) -> Result<(), 
 /// Returns the transaction of an operation. An empty one first replaces any other request.
 #[inline(never)]
 fn nested_txn(op: &mut RequestOp) -> &mut TxnRequest {
-    op.request.take_if(|request| !matches!(request, Request::RequestTxn(_)));
+    op.request
+        .take_if(|request| !matches!(request, Request::RequestTxn(_)));
     let empty = || Request::RequestTxn(TxnRequest::default());
     match op.request.get_or_insert_with(empty) {
         Request::RequestTxn(txn) => txn,
@@ -143,7 +152,9 @@ fn merge_request(op: &mut RequestOp, number: u32, part: Bytes) -> Result<(), Dec
     op.request = Some(match (number, op.request.take()) {
         (1, Some(Request::RequestRange(range))) => Request::RequestRange(merge(range, part)?),
         (2, Some(Request::RequestPut(put))) => Request::RequestPut(merge(put, part)?),
-        (3, Some(Request::RequestDeleteRange(delete))) => Request::RequestDeleteRange(merge(delete, part)?),
+        (3, Some(Request::RequestDeleteRange(delete))) => {
+            Request::RequestDeleteRange(merge(delete, part)?)
+        }
         (1, _) => Request::RequestRange(decode(&part)?),
         (2, _) => Request::RequestPut(decode(&part)?),
         _ => Request::RequestDeleteRange(decode(&part)?),
@@ -155,7 +166,9 @@ fn merge_request(op: &mut RequestOp, number: u32, part: Bytes) -> Result<(), Dec
 fn merge<M: Decodable>(mut message: M, data: Bytes) -> Result<M, DecodeError> {
     let mut known = Vec::with_capacity(data.len());
     copy_known_fields(&M::full_name(), data, NESTED_MESSAGES_MAX, &mut known)?;
-    message.merge(Bytes::from(known)).map_err(|_| DecodeError::Malformed)?;
+    message
+        .merge(Bytes::from(known))
+        .map_err(|_| DecodeError::Malformed)?;
     Ok(message)
 }
 

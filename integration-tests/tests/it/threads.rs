@@ -75,7 +75,9 @@ fn call_nested(cluster: &Cluster, place: Place, operation: &[u8]) {
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let client = Client::lazy(&cluster.member(place).endpoint()).unwrap();
-        call_raw(&client, "/etcdserverpb.KV/Txn", &txn).await.unwrap();
+        call_raw(&client, "/etcdserverpb.KV/Txn", &txn)
+            .await
+            .unwrap();
     });
 }
 

@@ -8,8 +8,11 @@ use crate::thread_state::{TICK_MS, ThreadState};
 /// Shortest time between two releases of a thread's free memory, in milliseconds.
 const RELEASE_INTERVAL_MS: u64 = 2_000;
 
-/// Ticks the thread's state and the service forever: every `TICK_MS` while the thread is busy, and otherwise when one of
-/// them has something to do. Under a light load a wake-up costs as much as a call.
+/// Number of reads of the clock in each [`TICK_MS`] from which a thread is too busy to release memory.
+const BUSY_READS: u64 = 32;
+
+/// Ticks the thread's state and the service forever, whenever one of them has something to do. Under a light load a wake-up costs
+/// as much as a call.
 pub(super) async fn tick<S: Service>(
     thread: Rc<ThreadState>,
     service: Rc<S>,
@@ -17,18 +20,17 @@ pub(super) async fn tick<S: Service>(
 ) {
     let mut due_ms = thread.clock.now_ms();
     let mut released_ms = due_ms;
+    let mut ticked_ms = due_ms;
     loop {
-        let ticked_ms = thread.tick(due_ms);
+        let previous_ms = ticked_ms;
+        ticked_ms = thread.tick(due_ms);
         service.tick(ticked_ms);
-        if !thread.now_ms.is_busy() && ticked_ms >= released_ms + RELEASE_INTERVAL_MS {
+        let is_busy = thread.now_ms.take_reads() * TICK_MS > BUSY_READS * (ticked_ms - previous_ms);
+        if !is_busy && ticked_ms >= released_ms + RELEASE_INTERVAL_MS {
             released_ms = ticked_ms;
             release_memory();
         }
-        due_ms = ticked_ms + TICK_MS;
-        match thread.now_ms.begin_pause() {
-            true => tokio::time::sleep(Duration::from_millis(TICK_MS)).await,
-            false => due_ms = wait_until_due(&thread, &*service, ticked_ms).await,
-        }
+        due_ms = wait_until_due(&thread, &*service, ticked_ms).await;
     }
 }
 
@@ -36,7 +38,7 @@ pub(super) async fn tick<S: Service>(
 async fn wait_until_due(thread: &ThreadState, service: &impl Service, ticked_ms: u64) -> u64 {
     let (mut due_ms, mut pause) = (u64::MAX, std::pin::pin!(tokio::time::sleep(Duration::MAX)));
     loop {
-        let now_ms = thread.clock.now_ms();
+        let now_ms = thread.now_ms.advance();
         let needed_ms = thread
             .next_tick_ms(ticked_ms)
             .min(service.next_tick_ms(now_ms));

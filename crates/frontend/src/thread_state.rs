@@ -29,7 +29,7 @@ const UNUSED_TICK_MS: u64 = 4_000;
 
 /// Maximum delay of PING acks in milliseconds, not counting one tick. They wait to be sent together with other frames:
 /// a client pings when it has read responses, and most of its next requests are answered sooner than this.
-const PING_ACK_DELAY_MS: u64 = 100;
+pub(crate) const PING_ACK_DELAY_MS: u64 = 100;
 
 /// Maximum delay of a tick, in milliseconds. A longer one means that the process or its machine was paused.
 const TICK_DELAY_MAX_MS: u64 = 500;

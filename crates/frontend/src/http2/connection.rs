@@ -253,8 +253,13 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
 
     /// Defers the flush if the output has only PING acks, and returns whether it did. Clients send a ping with almost every
     /// response that they read, to measure the bandwidth, and each ack would need its own write.
+    ///
+    /// The ack of a rare ping is not deferred. No frame would follow in time, and its timer costs more than the write.
     fn defer_flush(&self) -> bool {
         if self.state.take_flush() || !self.http2.http2().output().has_only_ping_acks() {
+            return false;
+        }
+        if self.state.is_rare_ping(self.thread.now_ms.get()) {
             return false;
         }
         if self.state.mark_flush_deferred() {

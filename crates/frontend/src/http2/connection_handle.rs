@@ -11,6 +11,7 @@ use super::unread_streams::{UnreadStreams, abort_large_reads};
 use crate::close_log::ClientLog;
 use crate::options::Options;
 use crate::send_buffer::{ByteBudget, SendBuf};
+use crate::thread_state::PING_ACK_DELAY_MS;
 
 /// Rate below which a client reads large responses slowly, in bytes per second. It matters only while others wait for
 /// memory.
@@ -45,6 +46,8 @@ pub(crate) struct ConnectionState {
     wants_drain: Cell<bool>,
     /// True if PING acks wait for other frames.
     is_flush_deferred: Cell<bool>,
+    /// Time until which a further PING counts as frequent.
+    frequent_pings_until_ms: Cell<u64>,
     /// True if PING acks have waited long enough.
     wants_flush: Cell<bool>,
     /// Reason why the connection must be closed at once.
@@ -117,6 +120,7 @@ impl ConnectionState {
             wants_ping: Cell::new(false),
             wants_drain: Cell::new(false),
             is_flush_deferred: Cell::new(false),
+            frequent_pings_until_ms: Cell::new(0),
             wants_flush: Cell::new(false),
             close_reason: Cell::new(None),
             log,
@@ -291,6 +295,14 @@ impl ConnectionState {
             self.is_flush_deferred.set(false);
         }
         wants_flush
+    }
+
+    /// Records that only PING acks are to be written. Returns true if the last time was longer ago than an ack may wait.
+    pub(super) fn is_rare_ping(&self, now_ms: u64) -> bool {
+        now_ms
+            >= self
+                .frequent_pings_until_ms
+                .replace(now_ms + PING_ACK_DELAY_MS)
     }
 
     /// Marks the flush as deferred. Returns true if it was not marked before; the caller must then schedule it.

@@ -2,7 +2,7 @@
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use bytes::{Buf as _, BufMut, Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 
 use crate::memory_budget::MemoryPermit;
 use crate::message_reader::PREFIX_BYTES;
@@ -28,6 +28,8 @@ const CHUNK_OVERHEAD_BYTES: usize = 80;
 
 /// Maximum number of bytes stored in a chunk itself: a tag and a length.
 const OWN_BYTES_MAX: usize = 7;
+
+const VARINT_BYTES_MAX: usize = 10;
 
 /// A few bytes stored in the chunk itself, followed by shared bytes.
 #[derive(Clone, Debug)]
@@ -283,27 +285,24 @@ impl MessageBuilder {
     /// see [`Message::check_size`].
     pub fn begin(&mut self, body_len: usize) {
         self.longest = self.longest.max(body_len);
-        self.buf.put_u8(0);
-        self.buf
-            .put_u32(u32::try_from(body_len).unwrap_or(u32::MAX));
+        let mut prefix = [0; PREFIX_BYTES];
+        prefix[1..].copy_from_slice(&u32::try_from(body_len).unwrap_or(u32::MAX).to_be_bytes());
+        self.put_slice(&prefix);
         self.announced += PREFIX_BYTES + body_len;
         self.count += 1;
     }
 
+    #[inline]
     pub fn put_slice(&mut self, bytes: &[u8]) {
-        self.buf.put_slice(bytes);
+        self.buf.extend_from_slice(bytes);
     }
 
-    pub fn put_varint(&mut self, mut value: u64) {
-        loop {
-            let [low, ..] = value.to_le_bytes();
-            value >>= 7;
-            if value == 0 {
-                self.buf.put_u8(low & 0x7f);
-                return;
-            }
-            self.buf.put_u8(low | 0x80);
-        }
+    pub fn put_varint(&mut self, value: u64) {
+        let mut encoded = [0; VARINT_BYTES_MAX];
+        let mut rest = &mut encoded[..];
+        prost::encoding::encode_varint(value, &mut rest);
+        let len = VARINT_BYTES_MAX - rest.len();
+        self.buf.extend_from_slice(&encoded[..len]);
     }
 
     /// Creates a builder for one message of `body_len` bytes. Its buffer has capacity for `fixed` bytes and for the
@@ -334,7 +333,7 @@ impl MessageBuilder {
     /// Appends bytes. Long ones are referenced instead of copied.
     pub fn append_shared(&mut self, bytes: &Bytes) {
         if bytes.len() <= self.copy_max {
-            self.buf.put_slice(bytes);
+            self.put_slice(bytes);
             return;
         }
         self.flush_copied();
@@ -357,8 +356,8 @@ impl MessageBuilder {
             }
         }
         if content.len() <= self.copy_max {
-            self.buf.put_slice(&own[..own_len]);
-            self.buf.put_slice(content);
+            self.put_slice(&own[..own_len]);
+            self.put_slice(content);
             return;
         }
         self.flush_copied();
@@ -387,10 +386,10 @@ impl MessageBuilder {
     /// # Panics
     ///
     /// If the appended bytes are not as long as announced: the client would then misread all later messages.
-    pub fn finish(mut self) -> Message {
-        self.flush_copied();
+    pub fn finish(self) -> Message {
         assert_eq!(
-            self.chunk_bytes, self.announced,
+            self.chunk_bytes + self.buf.len(),
+            self.announced,
             "an encoder measures what it writes"
         );
         self.finish_part()

@@ -347,22 +347,11 @@ pub(crate) fn txn(header: &Header, result: &TxnResult) -> Message {
     out.finish()
 }
 
-/// Response header that is encoded once and used for many responses.
-struct EncodedHeader {
-    revision: i64,
-    /// The whole field, with tag and length.
-    field: Vec<u8>,
-}
-
-impl EncodedHeader {
-    fn new(header: &Header) -> Self {
-        let mut out = MessageBuilder::with_capacity(FIXED_BYTES);
-        write_header(&mut out, header);
-        Self {
-            revision: header.public.revision,
-            field: out.into_unframed(),
-        }
-    }
+/// Returns the whole field of a header, with tag and length, for use in many responses.
+fn encode_header(header: &Header) -> Vec<u8> {
+    let mut out = MessageBuilder::with_capacity(FIXED_BYTES);
+    write_header(&mut out, header);
+    out.into_unframed()
 }
 
 /// Returns the encoded length of a watch response without its header and events.
@@ -411,17 +400,21 @@ pub(crate) fn watch(header: Header, responses: &[WatchResponse]) -> Message {
         .sum();
     let mut out = MessageBuilder::with_capacity(copied);
     // Responses that are sent together mostly have the same revision.
-    let mut head = EncodedHeader::new(&header);
-    for response in responses {
-        if head.revision != response.revision {
-            head = EncodedHeader::new(&header.at(response.revision));
+    for same in responses.chunk_by(|a, b| a.revision == b.revision) {
+        let header = header.at(same[0].revision);
+        let header_bytes = field_len(header_len(&header));
+        let encoded_header = (same.len() > 1).then(|| encode_header(&header));
+        for response in same {
+            // Encoded events include their tags and lengths.
+            let events = response.events.bytes();
+            out.begin(header_bytes + watch_fields_len(response) + events.len());
+            match &encoded_header {
+                Some(encoded) => out.put_slice(encoded),
+                None => write_header(&mut out, &header),
+            }
+            write_watch_fields(&mut out, response);
+            out.append_shared(events);
         }
-        // Encoded events include their tags and lengths.
-        let events = response.events.bytes();
-        out.begin(head.field.len() + watch_fields_len(response) + events.len());
-        out.put_slice(&head.field);
-        write_watch_fields(&mut out, response);
-        out.append_shared(events);
     }
     out.finish()
 }

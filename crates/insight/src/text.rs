@@ -31,6 +31,12 @@ pub fn escape(key: &[u8]) -> String {
             let _ = write!(text, "\\x{byte:02x}");
         }
     }
+    let is_plain = |byte: &u8| matches!(byte, b' '..=b'~') && *byte != b'\\';
+    if key.iter().all(is_plain)
+        && let Ok(plain) = str::from_utf8(key)
+    {
+        return plain.to_owned();
+    }
     let mut text = String::with_capacity(key.len());
     for chunk in key.utf8_chunks() {
         for c in chunk.valid().chars() {

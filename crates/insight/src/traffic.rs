@@ -94,15 +94,11 @@ impl Client {
         }
     }
 
-    fn without_port(&self) -> Self {
-        let host = self
-            .address
-            .rsplit_once(':')
-            .map_or(&*self.address, |(host, _)| host);
-        Self {
-            address: host.to_owned(),
-            ..self.clone()
+    fn without_port(mut self) -> Self {
+        if let Some(colon) = self.address.rfind(':') {
+            self.address.truncate(colon);
         }
+        self
     }
 }
 
@@ -203,11 +199,18 @@ impl<T> Default for Table<T> {
 }
 
 impl<T: Ord + Clone> Table<T> {
-    fn add(&mut self, item: T, counts: &Counts, factor: f64) {
+    fn add(&mut self, item: &T, counts: &Counts, factor: f64) {
         if self.items.len() >= ITEMS_MAX {
             self.prune(KEPT_MAX);
         }
-        self.items.entry(item).or_default().add(counts, factor);
+        match self.items.get_mut(item) {
+            Some(sum) => sum.add(counts, factor),
+            None => self
+                .items
+                .entry(item.clone())
+                .or_default()
+                .add(counts, factor),
+        }
     }
 
     /// Keeps the heaviest items by each measure.
@@ -299,19 +302,20 @@ impl TrafficLog {
         window.is_sampled |= weight > 1.0;
         window.total.add(counts, weight);
         self.total.add(counts, weight);
+        window.connections.add(&client, counts, weight);
+        let client = client.without_port();
         let period = self.day.at(now_ms);
         let is_new = period.items.is_empty();
-        period.add(client.without_port(), counts, weight);
+        period.add(&client, counts, weight);
         if let Some(closed) = self.day.last_closed().filter(|_| is_new) {
             closed.prune(PERIOD_CLIENTS);
         }
-        window.clients.add(client.without_port(), counts, weight);
-        window.connections.add(client, counts, weight);
+        window.clients.add(&client, counts, weight);
         for Share { key, end, counts } in shares {
             let prefix = group_of(key, end);
-            (window.keys).add(range_text(key, end, NAME_BYTES_MAX), counts, weight);
+            (window.keys).add(&range_text(key, end, NAME_BYTES_MAX), counts, weight);
             self.heat.record(now_ms, &prefix, counts, weight);
-            window.prefixes.add(prefix, counts, weight);
+            window.prefixes.add(&prefix, counts, weight);
         }
     }
 

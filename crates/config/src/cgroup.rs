@@ -1,8 +1,9 @@
 //! Memory limit and memory pressure of the process's control group, in version 1 or 2.
-use std::fs;
+use std::fs::File;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-/// The control groups of a process. Each call finds its present group, and reads that again.
+/// The control groups of a process. It may be moved to others at any time.
 #[derive(Debug)]
 pub(crate) struct ControlGroups {
     proc_self: PathBuf,
@@ -28,19 +29,34 @@ impl ControlGroups {
         }
     }
 
+    /// Finds the groups that the process is in now.
+    pub(crate) fn present(&self) -> PresentGroups<'_> {
+        PresentGroups {
+            mounts: &self.mounts,
+            groups: read_text(&self.proc_self.join("cgroup")),
+        }
+    }
+}
+
+/// The groups of the process at one moment.
+pub(crate) struct PresentGroups<'a> {
+    mounts: &'a [Mount],
+    /// Text of `/proc/self/cgroup`.
+    groups: String,
+}
+
+impl PresentGroups<'_> {
     /// Returns the lowest memory limit of the process's group and of those above it, in bytes. Returns `None` if none can be read.
     /// Without a limit, version 1 has a huge number.
     pub(crate) fn memory_limit(&self) -> Option<u64> {
-        let groups = read_text(&self.proc_self.join("cgroup"));
-        let limit = |mount: &Mount| mount.memory_limit(&groups);
+        let limit = |mount: &Mount| mount.memory_limit(&self.groups);
         self.mounts.iter().filter_map(limit).min()
     }
 
     /// Returns the pressure in the process's group. Returns `None` for version 1, or if the kernel does not track it.
     pub(crate) fn pressure(&self) -> Option<Pressure> {
-        let groups = read_text(&self.proc_self.join("cgroup"));
         let mut mounts = self.mounts.iter().filter(|mount| mount.is_v2);
-        mounts.find_map(|mount| mount.pressure(&groups))
+        mounts.find_map(|mount| mount.pressure(&self.groups))
     }
 }
 
@@ -119,8 +135,13 @@ impl Mount {
 }
 
 /// Returns the content of a file; empty if it cannot be read.
-fn read_text(path: &Path) -> String {
-    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
+pub(crate) fn read_text(path: &Path) -> String {
+    // The kernel's files report no size. With `fs::read`, each would be read in many small parts.
+    let mut bytes = Vec::with_capacity(4096);
+    match File::open(path).and_then(|file| file.take(u64::MAX).read_to_end(&mut bytes)) {
+        Ok(_) => String::from_utf8_lossy(&bytes).into_owned(),
+        Err(_) => String::new(),
+    }
 }
 
 fn has_memory(list: &str) -> bool {
@@ -136,6 +157,8 @@ fn parse_limit(text: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     /// Returns the limit of a process in `groups`. `mount` has the root and the file system of the folder with `files`.
@@ -156,7 +179,7 @@ mod tests {
             fs::create_dir_all(point.join(path).parent().unwrap()).unwrap();
             fs::write(point.join(path), text).unwrap();
         }
-        ControlGroups::find(dir.path()).memory_limit()
+        ControlGroups::find(dir.path()).present().memory_limit()
     }
 
     #[test]

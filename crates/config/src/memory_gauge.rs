@@ -2,9 +2,9 @@
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 
-use crate::cgroup::ControlGroups;
+use crate::cgroup::{ControlGroups, Pressure, read_text};
 use crate::memory_budgets::MemoryBudgets;
-use crate::resources::proc_bytes;
+use crate::resources::{labelled_bytes, proc_bytes};
 
 /// Number of measurements for which memory counts as short after the kernel has reported pressure.
 const PRESSURE_ROUNDS: u32 = 60;
@@ -50,16 +50,19 @@ impl MemoryGauge {
 
     /// Reads the limits and the use of memory again.
     pub fn measure(&mut self) -> Memory {
-        let meminfo = self.proc.join("meminfo");
+        let meminfo = read_text(&self.proc.join("meminfo"));
+        let groups = self.groups.present();
+        let pressure = groups.pressure();
         let limits = [
             self.fixed_limit.map(NonZeroU64::get),
-            self.groups.memory_limit().filter(|bytes| *bytes > 0),
-            proc_bytes(&meminfo, "MemTotal:"),
+            groups.memory_limit().filter(|bytes| *bytes > 0),
+            labelled_bytes(&meminfo, "MemTotal:"),
         ];
         let limit_bytes = limits.into_iter().flatten().min().unwrap_or(u64::MAX);
-        let usable_bytes = limit_bytes.min(self.limit_by_pressure().unwrap_or(u64::MAX));
+        let by_pressure = pressure.and_then(|pressure| self.limit_by_pressure(pressure));
+        let usable_bytes = limit_bytes.min(by_pressure.unwrap_or(u64::MAX));
         let resident = proc_bytes(self.proc.join("self/status"), "VmRSS:").unwrap_or(0);
-        let available = proc_bytes(&meminfo, "MemAvailable:").unwrap_or(u64::MAX);
+        let available = labelled_bytes(&meminfo, "MemAvailable:").unwrap_or(u64::MAX);
         Memory {
             limit_bytes,
             usable_bytes,
@@ -69,8 +72,7 @@ impl MemoryGauge {
 
     /// Returns the memory of the group if its tasks have lately waited for memory. The group has then reached a limit, visible or
     /// not, and can grow only at the expense of its own page cache.
-    fn limit_by_pressure(&mut self) -> Option<u64> {
-        let pressure = self.groups.pressure()?;
+    fn limit_by_pressure(&mut self, pressure: Pressure) -> Option<u64> {
         let before = self.stalled_us.replace(pressure.stalled_us);
         self.pressure_rounds_left = match before.is_some_and(|us| us < pressure.stalled_us) {
             true => PRESSURE_ROUNDS,

@@ -1,9 +1,9 @@
 //! Memory and processors that the process may use.
 use std::num::NonZeroUsize;
 use std::path::Path;
-use std::{env, fs, thread};
+use std::{env, thread};
 
-use crate::cgroup::ControlGroups;
+use crate::cgroup::{ControlGroups, read_text};
 use crate::memory_budgets::{LIMIT_BYTES_MIN, MemoryBudgets};
 use crate::{Config, parse_byte_count};
 
@@ -92,7 +92,7 @@ fn system_processors() -> usize {
 fn memory_of_environment(groups: &ControlGroups, of_go: Option<u64>) -> (u64, &'static str) {
     let limits = [
         (proc_bytes("/proc/meminfo", "MemTotal:"), "machine"),
-        (groups.memory_limit(), "cgroup"),
+        (groups.present().memory_limit(), "cgroup"),
         (of_go, "GOMEMLIMIT"),
     ];
     let known = limits
@@ -105,7 +105,11 @@ fn memory_of_environment(groups: &ControlGroups, of_go: Option<u64>) -> (u64, &'
 
 /// Returns the size that follows `label` in a file of `/proc`, in bytes.
 pub(crate) fn proc_bytes(path: impl AsRef<Path>, label: &str) -> Option<u64> {
-    let text = fs::read_to_string(path).ok()?;
+    labelled_bytes(&read_text(path.as_ref()), label)
+}
+
+/// Does the same with the text of such a file.
+pub(crate) fn labelled_bytes(text: &str, label: &str) -> Option<u64> {
     let size = text.lines().find_map(|line| line.strip_prefix(label))?;
     let kib: u64 = size.trim().strip_suffix(" kB")?.parse().ok()?;
     kib.checked_mul(1024)

@@ -275,12 +275,11 @@ impl SharedWriterState {
 }
 
 /// Encodes a chunk of a chunked HTTP body. Source: RFC 9112 section 7.1.
-fn encode_chunk(piece: Chunks) -> Chunks {
+fn encode_chunk(mut piece: Chunks) -> Chunks {
     let head = format!("{:X}\r\n", piece.remaining());
-    let mut framed = Chunks::from(Bytes::from(head));
-    framed.append(piece);
-    framed.push(Bytes::from_static(b"\r\n"));
-    framed
+    piece.push_front(head.into());
+    piece.push(Bytes::from_static(b"\r\n"));
+    piece
 }
 
 #[cfg(test)]

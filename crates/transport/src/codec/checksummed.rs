@@ -26,16 +26,15 @@ const RESERVED_BYTES_MAX: usize = 4 << 20;
 ///
 /// Differs from etcd: its streams have no checksums, so a changed or lost byte in the middle of a value can be applied. The
 /// length has its own checksum, so that a stream that lost its position is detected immediately.
-pub(crate) fn add_checksum(batch: Chunks) -> Chunks {
+pub(crate) fn add_checksum(mut batch: Chunks) -> Chunks {
     let mut hasher = crc32fast::Hasher::new();
     batch.parts().for_each(|part| hasher.update(part));
     let mut header = BytesMut::with_capacity(HEADER_BYTES);
     header.put_u64(batch.remaining() as u64);
     header.put_u32(crc32fast::hash(&header));
     header.put_u32(hasher.finalize());
-    let mut checksummed = Chunks::from(header.freeze());
-    checksummed.append(batch);
-    checksummed
+    batch.push_front(header.freeze());
+    batch
 }
 
 /// Decodes a checksummed stream into batches. It returns a batch only if its checksum is correct.

@@ -21,9 +21,12 @@ impl Chunks {
         }
     }
 
-    pub(crate) fn append(&mut self, other: Chunks) {
-        self.remaining += other.remaining;
-        self.parts.extend(other.parts);
+    /// Inserts a buffer before all others.
+    pub(crate) fn push_front(&mut self, part: Bytes) {
+        if !part.is_empty() {
+            self.remaining += part.len();
+            self.parts.push_front(part);
+        }
     }
 
     /// Returns the buffers in order.

@@ -105,6 +105,7 @@ impl RunningMember {
                 peer_listeners: ports.take_peers()?,
                 peer_tls: credentials.peer_client.clone(),
                 peer_connections_max: ConnectionLimits::of_process(threads).peers,
+                processors: threads,
                 // Data that is not synced is that of a test.
                 hurries: host == Host::Other || config.unsafe_no_fsync,
                 restore: recovery::restore_with_index,

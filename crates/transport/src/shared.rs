@@ -38,6 +38,8 @@ pub(crate) struct Shared {
     pub(crate) pool: Arc<Pool>,
     pub(crate) registry: Registry,
     pub(crate) handle: Handle,
+    /// Runtimes that checksum, encrypt and write the streams of entries. Without any, that of `handle` does.
+    pub(crate) stream_threads: Mutex<Vec<Handle>>,
     /// Threads that read and write snapshots.
     pub(crate) threads: ThreadPool,
     pub(crate) peers: RwLock<BTreeMap<MemberId, Arc<Peer>>>,
@@ -97,8 +99,16 @@ impl Shared {
             images: parts.images,
             store: parts.store,
             handle,
+            stream_threads: Mutex::default(),
             threads,
         }
+    }
+
+    /// Returns the runtime for the stream of entries to a peer. The peers are spread evenly.
+    pub(crate) fn stream_thread_of(&self, peer: MemberId) -> Option<Handle> {
+        let rank = self.peers.read().range(..peer).count();
+        let threads = self.stream_threads.lock();
+        threads.get(rank.checked_rem(threads.len())?).cloned()
     }
 
     /// Reports to the member, only once, that it was removed from the cluster.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use hyper::body::{Body, Frame};
 use parking_lot::Mutex;
+use quorate_proto::MemberId;
 use quorate_proto::raftpb::Message;
 use tokio::time::{Instant, Sleep};
 
@@ -377,6 +378,12 @@ pub(crate) struct StreamBody {
 }
 
 impl StreamBody {
+    /// Returns the peer if this is the stream that carries entries.
+    pub(crate) fn receiver_of_entries(&self) -> Option<MemberId> {
+        let writer = &self.stream_writer;
+        (writer.kind == StreamKind::MsgApp).then_some(writer.peer.id)
+    }
+
     /// Waits until a heartbeat must be sent.
     fn poll_heartbeat(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {

@@ -121,6 +121,12 @@ impl Transport {
         Ok(())
     }
 
+    /// Lets these runtimes write the streams of entries that peers open from now on. They must end before that of the transport.
+    #[doc(hidden)]
+    pub fn set_stream_threads(&self, threads: Vec<Handle>) {
+        *self.shared.stream_threads.lock() = threads;
+    }
+
     /// Sets the maximum number of incoming connections over all listeners. The default is 1024. When all are in use, the
     /// connection that has been idle for the longest time is closed for the next one.
     pub fn set_connections_max(&self, count: usize) {

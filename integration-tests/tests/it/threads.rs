@@ -1,13 +1,16 @@
 //! Tests of the threads of a member, and of their stacks.
 
+use std::fs;
+use std::os::unix::process::ExitStatusExt as _;
 use std::thread::sleep;
 use std::time::Duration;
 
 use prost::encoding::encode_varint;
 use quorate_integration_tests::cluster::{Cgroup, Cluster, ClusterSetup, Place};
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Binary, Client, skip};
+use quorate_integration_tests::{Binary, Client, Failure, skip};
 use quorate_proto::etcdserverpb as pb;
+use rustix::process::Signal;
 use tokio::runtime::Builder;
 
 use crate::bad_input::call_raw;
@@ -56,6 +59,55 @@ fn cluster_needs_no_new_thread() {
     }
     assert_eq!(cluster.defragmented(), 3);
     assert_equal_databases(&cluster);
+}
+
+/// Returns the number of times that the threads of a member with this name have gone to sleep.
+fn sleeps_of(cluster: &Cluster, place: Place, name: &str) -> Vec<u64> {
+    let tasks = fs::read_dir(format!("/proc/{}/task", cluster.member(place).pid())).unwrap();
+    let statuses =
+        tasks.filter_map(|task| fs::read_to_string(task.ok()?.path().join("status")).ok());
+    let named = statuses.filter(|status| status.starts_with(&format!("Name:\t{name}\n")));
+    let sleeps = |status: String| {
+        let mut lines = status.lines();
+        let count = lines.find_map(|line| line.strip_prefix("voluntary_ctxt_switches:\t"));
+        count.unwrap().parse().unwrap()
+    };
+    named.map(sleeps).collect()
+}
+
+#[test]
+fn large_entries_reach_each_follower_through_a_thread_of_its_own() {
+    const PUTS: u64 = 30;
+    let _machine_share = share_machine();
+    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &["--max-procs=16"]);
+    let mut cluster = Cluster::start(&setup).unwrap();
+    eventually("large puts through both threads", || {
+        let leader = cluster.wait_leader()?;
+        let before = sleeps_of(&cluster, leader, "peer-streams");
+        for _ in 0..PUTS {
+            let put = pb::PutRequest {
+                key: "large".into(),
+                value: vec![0; 100_000].into(),
+                ..pb::PutRequest::default()
+            };
+            let _: pb::PutResponse = cluster.call(leader, "KV/Put", put)?;
+        }
+        let after = sleeps_of(&cluster, leader, "peer-streams");
+        let busy = before
+            .iter()
+            .zip(&after)
+            .filter(|(before, after)| *after - *before > PUTS / 2);
+        match busy.count() {
+            2 => Ok(()),
+            _ => Err(Failure::new(format!("sleeps: {before:?}, then {after:?}"))),
+        }
+    });
+    cluster.converge().unwrap();
+    cluster.begin_stop(0).unwrap();
+    assert_ne!(
+        cluster.end_stop(0).unwrap().signal(),
+        Some(Signal::ABORT.as_raw())
+    );
 }
 
 /// Encodes a field with a length.

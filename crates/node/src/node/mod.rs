@@ -3,6 +3,7 @@ mod member_config;
 mod metrics;
 mod peer_service;
 mod peer_startup;
+mod peer_threads;
 mod startup;
 mod topics;
 
@@ -13,12 +14,13 @@ use std::thread::JoinHandle;
 use quorate_core::{Handles, ReplySink};
 use quorate_disk::{File, PinnedDisk};
 use quorate_insight::Insight;
-use quorate_net::{Clock, Listener, RuntimeThread};
+use quorate_net::{Clock, Listener};
 use quorate_proto::MemberId;
 use quorate_tls::ClientTls;
 use quorate_transport::Transport;
 use tokio::sync::mpsc;
 
+use self::peer_threads::PeerThreads;
 use crate::config::{Config, MemoryBudgets};
 use crate::data_dir::recovery::Restore;
 use crate::error::{ExitReason, Failure, StartError};
@@ -48,6 +50,8 @@ pub struct Options<'a, R> {
     pub peer_tls: ClientTls,
     /// Largest number of connections from other members.
     pub peer_connections_max: usize,
+    /// Number of processors that the member may use.
+    pub processors: usize,
     /// True if a sole voter is ready without waiting for a tick. Members of a cluster that it has forgotten then have no time to
     /// show it that it has lost its data, before it serves.
     pub hurries: bool,
@@ -91,7 +95,7 @@ pub struct Node {
     queue: Queue,
     /// Thread of the raft loop, until it has been joined.
     engine: Option<JoinHandle<ExitReason>>,
-    peers_runtime: Option<RuntimeThread>,
+    peer_threads: Option<PeerThreads>,
     /// Threads of the extras and the scrub, and the pool for jobs.
     workers: Workers,
     disk: Arc<PinnedDisk>,
@@ -225,7 +229,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         self.stop_raft_loop();
-        drop(self.peers_runtime.take());
+        drop(self.peer_threads.take());
         self.workers.join();
     }
 }

@@ -46,6 +46,7 @@ pub(super) struct StartArgs<'a> {
     pub(super) queue: &'a Queue,
     pub(super) clock: Clock,
     pub(super) runtime: &'a Handle,
+    pub(super) stream_threads: Vec<Handle>,
     pub(super) workers: &'a Workers,
     pub(super) connections_max: usize,
     pub(super) listeners: Vec<Listener>,
@@ -232,6 +233,7 @@ fn start_transport(
         args.workers.pool().clone(),
     )
     .map_err(StartError::Transport)?;
+    transport.set_stream_threads(args.stream_threads.clone());
     transport.set_connections_max(args.connections_max);
     Ok(ClusterClient {
         transport,

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use quorate_core::{Handles, Member, MemberOptions, RecoveredLog, ReplySink, Stores, backend_path};
-use quorate_net::{Clock, RuntimeThread};
+use quorate_net::Clock;
 use quorate_shadow::Record;
 use quorate_snap::Snapshotter;
 use quorate_wal::Wal;
 
 use super::peer_startup::{self, Peers};
+use super::peer_threads::PeerThreads;
 use super::{Node, NodeEvent, Options};
 use crate::config::{COMPACTION_SLEEP_INTERVAL, Config, Gate};
 use crate::error::{ExitReason, Failure, StartError};
@@ -55,9 +56,7 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
     let (events, threads, metrics) = (queue.clone(), workers.clone(), dir.metrics);
     let snapshot_receiver =
         SnapshotReceiver::new(place, recovery, restore, events, threads, metrics.clone());
-    let peers_runtime =
-        RuntimeThread::start_with_stack(tasks::PEERS.name().to_owned(), tasks::PEERS.stack_bytes())
-            .map_err(StartError::Thread)?;
+    let peer_threads = PeerThreads::start(options.processors).map_err(StartError::Thread)?;
     let (insight, activity_calls) = SharedInsight::new(config, &dir.disk, dir.is_forced);
     let peers = peer_startup::start(peer_startup::StartArgs {
         config,
@@ -69,7 +68,8 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
         snapshot_receiver: &snapshot_receiver,
         queue: &queue,
         clock,
-        runtime: peers_runtime.handle(),
+        runtime: peer_threads.peers(),
+        stream_threads: peer_threads.streams(),
         workers: &workers,
         connections_max: options.peer_connections_max,
         listeners: std::mem::take(&mut options.peer_listeners),
@@ -96,7 +96,7 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
         clock,
         queue,
         engine: None,
-        peers_runtime: Some(peers_runtime),
+        peer_threads: Some(peer_threads),
         workers,
         disk: dir.disk,
         _lock: opened.lock,

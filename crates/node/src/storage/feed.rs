@@ -244,6 +244,7 @@ mod tests {
                 peer_listeners: Vec::new(),
                 peer_tls,
                 peer_connections_max: 1,
+                processors: 1,
                 hurries: true,
                 restore: recovery::restore,
                 replies: Results(results),

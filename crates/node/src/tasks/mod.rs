@@ -59,6 +59,8 @@ pub(crate) const LISTS: Task = on_demand("lists");
 
 // 3. The tokio runtime of the peer connections, and its tasks. They are cancelled together.
 
+/// Writes large batches of entries to the followers, on a host with many processors. It stops before `peers`, whose timers it uses.
+pub(crate) const PEER_STREAMS: Task = on_demand("peer-streams").handling_entries();
 /// Runs the connections to other members, and the following tasks.
 pub(crate) const PEERS: Task = on_demand("peers").handling_entries();
 /// Asks each newly connected member for its capabilities.

@@ -25,7 +25,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use quorate_net::ActiveListener;
-use tokio::sync::watch;
+use quorate_proto::MemberId;
+use tokio::sync::{mpsc, watch};
 
 use self::connection_slots::ConnectionSlot;
 use self::response::ResponseBody;
@@ -67,7 +68,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, listener: ActiveListener) {
                     place = shared.connection_slots.acquire() => place,
                     () = wait_until_stopped(&mut stopped) => return,
                 };
-                tokio::spawn(serve_connection(Arc::clone(&shared), incoming, slot));
+                tokio::spawn(serve_on_its_thread(Arc::clone(&shared), incoming, slot));
             }
             Err(error) => {
                 if failures.is_multiple_of(ACCEPT_FAILURES_PER_LOG) {
@@ -81,11 +82,32 @@ pub(crate) async fn serve(shared: Arc<Shared>, listener: ActiveListener) {
     }
 }
 
-/// Serves one connection until it closes. All incoming connections pass through here.
+/// Serves one connection. Once it carries the entries for a peer, it moves to the stream thread of that peer, if there is one.
+async fn serve_on_its_thread(
+    shared: Arc<Shared>,
+    incoming: quorate_net::Incoming,
+    slot: ConnectionSlot,
+) {
+    let (on_entry_stream, mut entry_streams) = mpsc::channel(1);
+    let connection = serve_connection(Arc::clone(&shared), incoming, slot, on_entry_stream);
+    let mut connection = Box::pin(connection);
+    let peer = tokio::select! {
+        () = &mut connection => return,
+        Some(peer) = entry_streams.recv() => peer,
+    };
+    match shared.stream_thread_of(peer) {
+        Some(thread) => drop(thread.spawn(connection)),
+        None => connection.await,
+    }
+}
+
+/// Serves one connection until it closes. All incoming connections pass through here. If a peer opens its stream of entries,
+/// `on_entry_stream` gets its id.
 async fn serve_connection(
     shared: Arc<Shared>,
     incoming: quorate_net::Incoming,
     slot: ConnectionSlot,
+    on_entry_stream: mpsc::Sender<MemberId>,
 ) {
     let address = incoming.remote().map(tracing::field::display);
     let mut stopped = shared.stopped.subscribe();
@@ -103,6 +125,7 @@ async fn serve_connection(
     let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(Arc::clone(&shared_writer));
         let (shared, place) = (Arc::clone(&handler_shared), &slot);
+        let on_entry_stream = &on_entry_stream;
         let is_complete = request.body().is_end_stream();
         let answering = is_complete.then(|| DeferEofGuard::begin(&deferred_eof));
         async move {
@@ -110,6 +133,11 @@ async fn serve_connection(
             let answer = route::handle(&shared, request).await;
             // A connection with a stream carries nothing else from now on.
             place.set_busy(matches!(answer.body(), ResponseBody::Stream(_)));
+            if let ResponseBody::Stream(stream) = answer.body()
+                && let Some(peer) = stream.receiver_of_entries()
+            {
+                let _ = on_entry_stream.try_send(peer);
+            }
             drop(answering);
             Ok::<_, Infallible>(answer)
         }

@@ -127,7 +127,7 @@ async fn free_old_file(context: Rc<Context>, job: DefragmentJob) -> Result<(), S
     Ok(())
 }
 
-/// Runs the steps of `job` on the background thread until the copy is in use. The inner result is that of the job; the outer one
+/// Runs the steps of `job` as background work until the copy is in use. The inner result is that of the job; the outer one
 /// is an error if the member stops.
 async fn run_steps(
     context: &Rc<Context>,

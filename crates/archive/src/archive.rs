@@ -8,6 +8,7 @@ use crate::format::base::{Metadata, STEP_BYTES};
 use crate::format::encryption::{Decryptor, Encryptor, SALT_BYTES, read_header};
 use crate::format::envelope;
 use crate::format::segment::{CONTENT_BYTES_MAX, Segment};
+use crate::read::search::Edge;
 use crate::{
     BaseName, Error, Fault, Keys, Name, Note, SegmentName, Store, StoreError, Timeline, TimelineId,
     Upload,
@@ -15,9 +16,10 @@ use crate::{
 
 /// Largest number of segments that are downloaded together.
 pub(crate) const PREFETCH_SEGMENTS_MAX: usize = 32;
-/// Largest number of segments that one check reads, and their size in bytes from which it adds no further one.
+/// Largest number of segments that one check reads.
 const CHECKED_SEGMENTS_MAX: usize = 1_000;
-const CHECKED_BYTES: u64 = 16 << 20;
+/// Size in bytes from which no further segment is added to a download or a check.
+const READ_BYTES: u64 = 16 << 20;
 
 /// An archive in a store. Cheap to clone.
 #[derive(Clone)]
@@ -215,24 +217,15 @@ impl Archive {
         Ok(())
     }
 
-    /// Reads and checks the first of some segments, each given with its size. Returns those that it has read.
+    /// Reads and checks the first of some segments. Returns those that it has read.
     pub(crate) fn check_segments<'a>(
         &self,
-        timeline: Timeline,
-        segments: impl Iterator<Item = &'a (SegmentName, u64)>,
-    ) -> Result<Vec<(SegmentName, u64)>, Error> {
-        let (mut chosen, mut bytes) = (Vec::new(), 0_u64);
-        for segment in segments.take(CHECKED_SEGMENTS_MAX) {
-            chosen.push(*segment);
-            bytes = bytes.saturating_add(segment.1);
-            if bytes >= CHECKED_BYTES {
-                break;
-            }
-        }
+        segments: impl Iterator<Item = &'a Edge>,
+    ) -> Result<Vec<Edge>, Error> {
+        let chosen = first_segments(segments.take(CHECKED_SEGMENTS_MAX));
         for batch in chosen.chunks(PREFETCH_SEGMENTS_MAX) {
-            let mut read =
-                self.read_segments(timeline, batch.iter().map(|(name, _)| *name).collect());
-            read.try_for_each(|(_, segment)| segment.map(drop))?;
+            self.read_segments(batch)
+                .try_for_each(|read| read.map(drop))?;
         }
         Ok(chosen)
     }
@@ -240,15 +233,13 @@ impl Archive {
     /// Downloads segments together, and decodes each when the iterator reaches it.
     pub(crate) fn read_segments(
         &self,
-        timeline: Timeline,
-        names: Vec<SegmentName>,
-    ) -> impl Iterator<Item = (SegmentName, Result<Segment, Error>)> {
-        let path = |name: &SegmentName| timeline.path(Name::Segment(*name));
-        let paths: Vec<_> = names.iter().map(path).collect();
+        segments: &[Edge],
+    ) -> impl Iterator<Item = Result<Segment, Error>> {
+        let paths = Vec::from_iter(segments.iter().map(Edge::path));
         let objects = self.store.read_all(&paths).into_iter().zip(paths);
-        names.into_iter().zip(objects).map(|(name, (bytes, path))| {
-            let segment = self.decode_segment(bytes, &path, &name);
-            (name, segment.map_err(|error| Error::of_read(&path, error)))
+        objects.zip(segments).map(|((bytes, path), edge)| {
+            let segment = self.decode_segment(bytes, &path, &edge.name);
+            segment.map_err(|error| Error::of_read(&path, error))
         })
     }
 
@@ -257,8 +248,9 @@ impl Archive {
         timeline: Timeline,
         name: SegmentName,
     ) -> Result<Segment, Error> {
-        let read = self.read_segments(timeline, vec![name]).next();
-        read.expect("one result for each name").1
+        let segments = [Edge::new(timeline, name, 0)];
+        let read = self.read_segments(&segments).next();
+        read.expect("one result for each name")
     }
 
     fn decode_segment(
@@ -299,4 +291,18 @@ impl Archive {
         ids.sort_unstable();
         Ok(ids)
     }
+}
+
+/// Returns the first segments, as many as are read at once.
+pub(crate) fn first_segments<'a>(segments: impl Iterator<Item = &'a Edge>) -> Vec<Edge> {
+    let mut chosen = Vec::new();
+    let mut bytes = 0_u64;
+    for edge in segments {
+        chosen.push(*edge);
+        bytes = bytes.saturating_add(edge.size_bytes);
+        if bytes >= READ_BYTES {
+            break;
+        }
+    }
+    chosen
 }

@@ -114,6 +114,9 @@ pub enum Fault {
     /// It is a base with the state of a member that was later found to differ from the others.
     #[error("is suspect: the member that wrote it was later found to have diverged")]
     Suspect,
+    /// It is a base whose state a salvage has replaced before the requested moment.
+    #[error("predates a salvage, which changed the data")]
+    BeforeSalvage,
     /// It is a base that, with the entries after it, has other keys at this revision than a running member.
     #[error("and the entries after it do not match this member's HashKV at revision {0}")]
     NotTheClusters(i64),
@@ -125,6 +128,11 @@ impl Error {
         matches!(self, Self::Object { .. } | Self::Replay { .. })
     }
 
+    /// Returns true if the error concerns the object with this name in the store.
+    pub(crate) fn is_about(&self, path: &str) -> bool {
+        matches!(self, Self::Object { name, .. } | Self::Replay { name, .. } if name == path)
+    }
+
     /// Converts an error of reading the object `name`. The store's own errors and faults travel inside of `io::Error`.
     pub(crate) fn of_read(name: &str, error: io::Error) -> Self {
         let fault = match error.downcast::<StoreError>() {
@@ -134,6 +142,14 @@ impl Error {
             Err(error) => (error.downcast()).unwrap_or_else(|e| Fault::Changed(e.to_string())),
         };
         fault.of(name)
+    }
+}
+
+/// Turns the error of an object into `None`.
+pub(crate) fn if_intact<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if error.is_of_object() => Ok(None),
+        result => result.map(Some),
     }
 }
 

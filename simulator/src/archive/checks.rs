@@ -2,8 +2,8 @@
 use std::path::Path;
 
 use quorate_archive::{
-    Archive, Archived, Catalog, Error, Replay, ReplayOptions, Scope, Selector, Target,
-    TimelineCatalog, verify,
+    Archive, Archived, Catalog, Checkpoint, Error, Name, Replay, ReplayOptions, Scope, Selector,
+    Target, TimelineCatalog, verify,
 };
 
 use super::cluster::{Cluster, Fault};
@@ -73,18 +73,37 @@ impl Run {
 
     /// Returns true if the store has lost so much of another timeline that a restore rightly chooses none by itself.
     fn needs_name(&self, error: &Error, archived: Archived) -> bool {
-        let explains = |other: &TimelineCatalog| match error {
-            // Nothing else shows that it is the cluster's own.
-            Error::Ambiguous(_) => other.descent().is_none(),
-            // It shows entries that the writer has yet to store.
-            Error::MissingBase(_) => (other.segments.iter())
-                .any(|(name, _)| name.end.position.index > archived.end.position.index),
-            _ => false,
+        let timelines = self.timelines();
+        let others = timelines
+            .iter()
+            .filter(|t| t.timeline.id != archived.timeline);
+        let restores = |selector: &String| {
+            let restored = self.restore(&self.archive, Target::Latest, selector.parse().ok());
+            // The timeline may have only a suspect base, or the store may have lost its objects too.
+            matches!(restored, Ok(_) | Err(Error::GivenUp)) || self.has_lost_objects_of(selector)
         };
-        let timelines = Catalog::load(&self.archive).map(|catalog| catalog.timelines);
-        let mut others =
-            (timelines.iter().flatten()).filter(|t| t.timeline.id != archived.timeline);
-        self.loses_objects && others.any(explains)
+        match error {
+            Error::Ambiguous(selectors) => {
+                let has_lost_relation = self.store.faults().has_lost_relation;
+                has_lost_relation && selectors.iter().all(restores)
+            }
+            // It shows entries that the writer has yet to store.
+            Error::MissingBase(_) => {
+                let is_later = |end: Checkpoint| end.position.index > archived.end.position.index;
+                let mut segments = others.flat_map(|other| &other.segments);
+                self.loses_objects && segments.any(|(name, _)| is_later(name.end))
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns true if `verify` finds a problem in the timeline of a selector.
+    fn has_lost_objects_of(&self, selector: &str) -> bool {
+        let is_named = |t: &&TimelineCatalog| selector.starts_with(&t.timeline.id.to_string());
+        self.timelines().iter().filter(is_named).any(|timeline| {
+            let verified = verify(&self.archive, timeline, self.replay_options());
+            verified.is_ok_and(|verified| !verified.problems.is_empty())
+        })
     }
 
     /// Checks that the status is green only if a plain restore succeeds.
@@ -92,7 +111,7 @@ impl Run {
         let one_in = std::mem::take(&mut self.store.faults().one_in);
         let status = Catalog::load(&self.archive)
             .and_then(|all| all.check_restorable(&self.archive, Scope::default()));
-        let restored = status.map(|()| self.restore(&self.archive, Target::Latest, None));
+        let restored = status.map(|_| self.restore(&self.archive, Target::Latest, None));
         self.store.faults().one_in = one_in;
         match restored {
             Ok(Err(error)) => Err(Violation::new(
@@ -178,7 +197,7 @@ impl Run {
         };
         let plan = catalog.plan(archive, target, scope)?;
         let replay = Replay::run(archive, &plan, self.replay_options())?;
-        if replay.is_suspect {
+        if replay.is_suspect() {
             return Err(Error::GivenUp);
         }
         Ok(Restored {
@@ -334,7 +353,7 @@ impl Run {
         let names = timelines.iter().flat_map(|t| {
             t.segments
                 .iter()
-                .map(|(s, _)| t.timeline.path(quorate_archive::Name::Segment(*s)))
+                .map(|(s, _)| t.timeline.path(Name::Segment(*s)))
         });
         let names = Vec::from_iter(names);
         let Some(name) = self.random.pick(&Vec::from_iter(&names)) else {
@@ -350,11 +369,41 @@ impl Run {
         let is_named = problems(self).iter().any(|problem| problem.contains(name));
         self.count_damage(&catalog, name);
         match is_named {
-            true => Ok(()),
+            true => self.check_no_worse_than_missing(&catalog, name),
             false => Err(Violation::new(
                 "damage is named",
                 format!("{name} is not named"),
             )),
+        }
+    }
+
+    /// Checks that the last revision of the damaged segment at `path` is restored, if it is without that segment.
+    fn check_no_worse_than_missing(&self, catalog: &Catalog, path: &str) -> CheckResult {
+        let damaged = catalog.timelines.iter().find_map(|own| {
+            let mut names = own.segments.iter().map(|(name, _)| *name);
+            let name = names.find(|name| own.timeline.path(Name::Segment(*name)) == path)?;
+            Some((own.timeline.id, name.end.revision))
+        });
+        let (timeline, revision) = damaged.expect("the segment is from this catalog");
+        let selector = Selector {
+            timeline,
+            branch: None,
+        };
+        let restore = || self.restore(&self.archive, Target::Revision(revision), Some(selector));
+        let error = match self.store.without_faults(restore) {
+            // The name of a damaged segment still shows a fork.
+            Ok(_) | Err(Error::Ambiguous(_)) => return Ok(()),
+            Err(error) => error,
+        };
+        let removed = self.store.inner.objects().remove_entry(path);
+        let without = self.store.without_faults(restore);
+        self.store.inner.objects().extend(removed);
+        match without {
+            Ok(_) => Err(Violation::new(
+                "damage is no worse than loss",
+                format!("revision {revision} is restored only without {path}: {error}"),
+            )),
+            Err(_) => Ok(()),
         }
     }
 }

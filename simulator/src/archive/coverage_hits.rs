@@ -20,17 +20,15 @@ impl Run {
             self.coverage
                 .hit("base without a position lay beside a longer history");
         }
-        if own.histories.iter().any(|h| has_way_around_base(h, own)) {
+        if own
+            .bases
+            .last()
+            .is_some_and(|base| has_way_around(base, own))
+        {
             self.coverage.hit("segment led around the newest base");
         }
-        let mut starts = own.segments.iter().map(|(name, _)| name.from);
-        if starts.any(|from| {
-            own.histories
-                .iter()
-                .any(|h| h.end().position == from && h.end().anchor != 0)
-        }) {
-            self.coverage
-                .hit("path with a position joined a better one");
+        if has_join_without_position(own) {
+            self.coverage.hit("path with a position joined one without");
         }
         let is_extended = |other: &TimelineCatalog| {
             let notes = [
@@ -70,13 +68,11 @@ impl Run {
 
     /// Counts the layout from which the clusters were restored after the faults.
     pub(super) fn count_caught_up(&mut self) {
-        let has_given_way = |t: &TimelineCatalog| {
-            let is_taken = |base: &BaseName| t.histories.iter().any(|h| h.bases.contains(base));
-            let is_twin = |pair: &&[BaseName]| pair[0].end.position == pair[1].end.position;
-            (t.bases.windows(2).filter(is_twin)).any(|pair| is_taken(&pair[0]))
+        let has_twins = |t: &TimelineCatalog| {
+            (t.bases.windows(2)).any(|pair| pair[0].end.position == pair[1].end.position)
         };
-        if self.timelines().iter().any(has_given_way) {
-            self.coverage.hit("base gave way to an earlier twin");
+        if self.timelines().iter().any(has_twins) {
+            self.coverage.hit("two bases had one position");
         }
     }
 
@@ -100,6 +96,10 @@ impl Run {
         if timelines.iter().any(misses_jump) {
             self.coverage
                 .hit("time before a jump on another path was refused");
+        }
+        let mut pairs = timelines.iter().flat_map(|t| t.segments.windows(2));
+        if pairs.any(|pair| pair[0].0.from == pair[1].0.from) {
+            self.coverage.hit("time of two writers was refused");
         }
     }
 
@@ -131,7 +131,7 @@ impl Run {
         }
     }
 
-    fn timelines(&self) -> Vec<TimelineCatalog> {
+    pub(super) fn timelines(&self) -> Vec<TimelineCatalog> {
         let catalog = self.store.without_faults(|| Catalog::load(&self.archive));
         catalog.map(|catalog| catalog.timelines).unwrap_or_default()
     }
@@ -151,12 +151,20 @@ fn looks_like_fork(history: &History, timeline: &TimelineCatalog) -> bool {
         && others().all(|other| other.start().position.index <= end.position.index)
 }
 
-/// Returns true if a segment of another writer begins before the newest base of a history, and joins the history after it.
-fn has_way_around_base(history: &History, timeline: &TimelineCatalog) -> bool {
-    let base_index = history.bases[history.bases.len() - 1].end.position.index;
-    timeline.segments.iter().any(|(name, _)| {
-        (name.from.index + 1..name.end.position.index).contains(&base_index)
-            && segments_of(history).any(|own| own.end.position == name.end.position)
+/// Returns true if a segment of another writer begins before a base, and ends after it.
+fn has_way_around(base: &BaseName, timeline: &TimelineCatalog) -> bool {
+    let index = base.end.position.index;
+    let mut names = timeline.segments.iter().map(|(name, _)| name);
+    names.any(|name| name.from.index < index && index < name.end.position.index)
+}
+
+/// Returns true if a segment from a base without a position ends where a segment from another position does.
+fn has_join_without_position(timeline: &TimelineCatalog) -> bool {
+    let names = || timeline.segments.iter().map(|(name, _)| name);
+    let random = timeline.bases.iter().filter(|base| base.end.anchor == 0);
+    let mut firsts = random.flat_map(|base| names().filter(|name| name.from == base.end.position));
+    firsts.any(|first| {
+        names().any(|other| other.from != first.from && other.end.position == first.end.position)
     })
 }
 

@@ -21,6 +21,8 @@ pub(super) struct Faults {
     late: Vec<(String, Vec<u8>)>,
     /// True if a note was lost that has marked a base as suspect. No reader can make up for that, until a writer puts it back.
     pub(super) has_lost_warning: bool,
+    /// True if a note was lost that relates timelines to each other.
+    pub(super) has_lost_relation: bool,
     pub(super) count: u64,
 }
 
@@ -38,6 +40,7 @@ impl FaultyStore {
             deletes_one_in: 0,
             late: Vec::new(),
             has_lost_warning: false,
+            has_lost_relation: false,
             count: 0,
         };
         Self {
@@ -88,6 +91,8 @@ impl FaultyStore {
                     .insert(name.clone(), lost.slice(..lost.len() - 1));
             }
             self.faults().has_lost_warning |= name.ends_with(".suspect");
+            let relations = [".descent", ".covers", ".seen", ".stopped", ".written"];
+            self.faults().has_lost_relation |= relations.iter().any(|kind| name.ends_with(kind));
         }
     }
 

@@ -4,13 +4,14 @@
 //!
 //! | check | holds if |
 //! |---|---|
-//! | green means restorable | when a cluster has reported no trouble for a whole round of checks, the writer's keys restore its newest moment exactly. Only lost objects of another timeline may make that need a name, and the writer reports it. A green status is right at any time |
+//! | green means restorable | when a cluster has reported no trouble for a whole round of checks, the writer's keys restore its newest moment exactly. A name is needed only after notes or objects of another timeline were lost. The writer then reports it, and each listed timeline restores. A green status is right at any time |
 //! | restores are exact | each restore, at any time and also of a damaged archive, has the state of one history at the requested moment, or is refused |
 //! | a time is the cluster's | each member has the right revision for a time, or refuses |
 //! | the archive catches up | after the faults, one member of each cluster writes, and its newest state can be restored |
 //! | the archive is sound | unless objects were damaged, `verify` finds no problem but for a gap whose base was given up |
 //! | retention keeps its window | a time in the window that could be restored still can, also after one jump of a clock |
 //! | damage is named | `verify` names an object that was changed |
+//! | damage is no worse than loss | a revision that is restored without a damaged segment is also restored with it |
 mod checks;
 mod cluster;
 mod coverage_hits;

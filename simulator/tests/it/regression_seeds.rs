@@ -32,13 +32,13 @@ fn member_without_writes_is_not_repaired_from_another_history() {
 /// Two writers store segments with the same entries and different times. `verify` must read both.
 #[test]
 fn damaged_twin_of_a_replayed_segment_is_named() {
-    assert_reaches(2_000_000_000_230, "twin of a replayed segment was damaged");
+    assert_reaches(2_000_001_210_013, "twin of a replayed segment was damaged");
 }
 
 #[test]
 fn base_of_a_writer_without_a_log_is_no_fork() {
     assert_reaches(
-        2_000_000_902_477,
+        2_000_001_200_289,
         "base without a position lay beside a longer history",
     );
 }
@@ -55,7 +55,7 @@ fn timeline_of_two_writers_is_replaced_as_a_whole() {
 #[test]
 fn time_before_a_mark_from_a_wrong_clock_is_refused() {
     assert_reaches(
-        2_000_000_003_874,
+        2_000_001_211_506,
         "time before a jump on another path was refused",
     );
 }
@@ -78,19 +78,15 @@ fn timeline_with_a_late_base_from_a_wrong_clock_is_left() {
     assert_reaches(2_000_000_901_722, "base from a wrong clock had no position");
 }
 
-/// All bases on the other writer's path are damaged.
 #[test]
-fn restore_takes_the_path_with_the_newest_base() {
-    assert_reaches(2_000_000_919_882, "segment led around the newest base");
+fn segment_around_the_newest_base_does_not_hide_it() {
+    assert_reaches(2_000_001_200_464, "segment led around the newest base");
 }
 
-/// The better path begins at a base without a position, so it does not contain the end of the other one.
+/// One path begins at a base without a position, so it does not contain the end of the other one.
 #[test]
 fn path_that_joins_another_is_no_fork() {
-    assert_reaches(
-        2_000_000_000_860,
-        "path with a position joined a better one",
-    );
+    assert_reaches(2_000_001_201_090, "path with a position joined one without");
 }
 
 #[test]
@@ -101,16 +97,14 @@ fn timeline_that_grows_after_it_was_settled_is_covered_again() {
     );
 }
 
-/// The only base of the later timeline is cut short, and was never read back.
 #[test]
-fn restore_takes_the_twin_with_a_verified_base() {
-    assert_reaches(2_000_000_913_892, "later timeline had the same end");
+fn timelines_with_the_same_end_are_restored() {
+    assert_reaches(2_000_001_210_012, "later timeline had the same end");
 }
 
-/// Three writers store a base at one position. The last one is cut short, and was never read back.
 #[test]
-fn restore_takes_a_verified_base_among_twins() {
-    assert_reaches(2_000_000_919_474, "base gave way to an earlier twin");
+fn several_bases_at_one_position_are_restored() {
+    assert_reaches(2_000_001_210_003, "two bases had one position");
 }
 
 /// Only one of the two was read back, and the other one has another size.
@@ -128,13 +122,13 @@ fn member_behind_a_voter_of_unknown_history_is_not_elected() {
 /// A lost note makes three timelines replace each other in a circle. One of them has an older history before a gap.
 #[test]
 fn history_before_a_gap_is_never_the_newest() {
-    assert_reaches(2_000_000_916_109, "no timeline was the newest");
+    assert_reaches(2_000_001_214_053, "no timeline was the newest");
 }
 
 /// Two writers reach the same position, and one has not marked its entries.
 #[test]
 fn time_is_dated_by_the_writer_that_has_marked_the_entries() {
-    assert_reaches(2_000_000_916_869, "twin of a segment had no marks");
+    assert_reaches(2_000_001_210_092, "twin of a segment had no marks");
 }
 
 /// One member exits after each start, because its history cannot be compared. An empty one waits for the quorum that needs it.

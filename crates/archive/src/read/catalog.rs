@@ -1,15 +1,18 @@
 //! The content of an archive, as its listings show it.
+use crate::error::if_intact;
 use crate::{
     Archive, BaseName, Error, Fault, History, Name, Note, Rehearsed, SegmentName, Timeline,
 };
 
 /// All timelines of an archive.
+#[derive(Clone)]
 pub struct Catalog {
     /// The timelines that have objects, in order.
     pub timelines: Vec<TimelineCatalog>,
 }
 
 /// The objects of one timeline, without those that have expired.
+#[derive(Clone, Debug)]
 pub struct TimelineCatalog {
     /// The timeline.
     pub timeline: Timeline,
@@ -68,6 +71,18 @@ impl Catalog {
         Ok(Self { timelines })
     }
 
+    /// Removes the object that an error is about. Returns false if there is none.
+    pub(super) fn remove(&mut self, error: &Error) -> bool {
+        self.timelines.iter_mut().any(|own| {
+            let is_kept = |name| !error.is_about(&own.timeline.path(name));
+            let count = own.bases.len() + own.segments.len();
+            own.bases.retain(|base| is_kept(Name::Base(*base)));
+            own.segments.retain(|(s, _)| is_kept(Name::Segment(*s)));
+            own.histories = History::find(own.timeline, &own.bases, &own.segments);
+            own.bases.len() + own.segments.len() < count
+        })
+    }
+
     /// Returns the highest revision in any object.
     pub fn highest_revision(&self) -> i64 {
         let ends = self.timelines.iter().flat_map(|timeline| {
@@ -118,15 +133,7 @@ impl TimelineCatalog {
         (catalog.bases).sort_by_key(|base| (base.end.position.index, base.end.time_ms));
         (catalog.segments).sort_by_key(|(name, _)| (name.from, name.end.position));
         catalog.notes.sort_unstable();
-        // Of several bases at one position, the last one counts. That shall be one that was read back.
-        let mut ranked = catalog.bases.clone();
-        ranked.sort_by_key(|base| catalog.is_verified(*base) && !catalog.is_suspect(base));
-        let mut histories = History::find(timeline, &ranked, &catalog.segments);
-        for history in &mut histories {
-            let bases = history.bases.iter().copied();
-            history.suspects = bases.filter(|base| catalog.is_suspect(base)).collect();
-        }
-        catalog.histories = histories;
+        catalog.histories = History::find(timeline, &catalog.bases, &catalog.segments);
         catalog
     }
 
@@ -213,7 +220,7 @@ impl TimelineCatalog {
         for history in self.histories.iter().rev() {
             let mut wider = kept.clone();
             wider.retain(|other| other.start().position.index <= history.start().position.index);
-            if !history.is_continued(archive, &wider)? {
+            if if_intact(history.is_continued(archive, &wider))? != Some(true) {
                 kept.push(history);
             }
         }
@@ -268,7 +275,7 @@ impl TimelineCatalog {
 
     /// Returns an error if objects reach further than any history, because one is missing or damaged.
     pub(crate) fn check_end(&self) -> Result<(), Error> {
-        let reached = self.histories.last().map_or(0, |h| h.end().position.index);
+        let reached = self.end_index();
         let mut damage = self.damaged.iter().zip(self.damage());
         if let Some((_, error)) = damage.find(|((base, _), _)| base.end.position.index > reached) {
             return Err(error);
@@ -287,6 +294,11 @@ impl TimelineCatalog {
             }),
             _ => Ok(()),
         }
+    }
+
+    /// Returns the index at which its last history ends.
+    pub(crate) fn end_index(&self) -> u64 {
+        self.histories.last().map_or(0, |h| h.end().position.index)
     }
 
     pub(crate) fn oldest_index(&self) -> u64 {

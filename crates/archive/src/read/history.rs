@@ -1,6 +1,8 @@
 //! Histories: the paths from a base along segments that fit together.
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::error::if_intact;
 use crate::{Archive, BaseName, Checkpoint, Error, Position, SegmentName, Timeline};
 
 /// Objects from which every moment between the first base and the end can be restored.
@@ -10,17 +12,13 @@ pub struct History {
     pub timeline: Timeline,
     /// Bases on the path, the oldest first. **Invariant:** not empty.
     pub bases: Vec<BaseName>,
-    /// Those of them that are [suspect](crate::Fault::Suspect).
-    pub suspects: Vec<BaseName>,
     /// Segments from the first base on, each with its size in bytes. Each begins where the one before it ends.
     pub segments: Vec<(SegmentName, u64)>,
-    /// Position at which a further segment from its end joins a better path.
-    joins: Option<Position>,
 }
 
 impl History {
-    /// Returns all paths that cannot be extended, ordered by their ends. Two writers of one history leave two paths, and so does
-    /// a fork. The segments are sorted by their first index. Of several bases at one position, the last one is taken.
+    /// Returns a path to each position from which no segment leads on, ordered by their ends. A fork leaves two paths, and so may two
+    /// writers of one history. The segments are sorted by their first index.
     pub(crate) fn find(
         timeline: Timeline,
         bases: &[BaseName],
@@ -28,37 +26,26 @@ impl History {
     ) -> Vec<Self> {
         let bases: BTreeMap<_, _> = bases.iter().map(|b| (b.end.position, *b)).collect();
         let mut leads_to: BTreeMap<Position, &(SegmentName, u64)> = BTreeMap::new();
-        // For each position that is reached, the index of the newest base on the path to it.
-        let mut base_indexes: BTreeMap<_, _> = bases.keys().map(|at| (*at, at.index)).collect();
+        // For each position that is reached, the index at which the path to it begins.
+        let mut starts: BTreeMap<_, _> = bases.keys().map(|at| (*at, at.index)).collect();
         for segment @ (name, _) in segments {
-            let Some(base_index) = base_indexes.get(&name.from).copied() else {
+            let Some(start) = starts.get(&name.from).copied() else {
                 continue;
             };
             // A lower revision at the same position means that the writer has not marked its last entries yet. The marks of another
-            // writer, with which the path may go on, would not date them. Of two equal paths, the one with the newer base counts,
-            // because a writer checks only its newest base.
-            let is_better = |(rival, _): &&(SegmentName, u64)| {
-                (rival.end.revision, base_indexes[&rival.from]) < (name.end.revision, base_index)
-            };
-            if leads_to.get(&name.end.position).is_none_or(is_better) {
+            // writer, with which the path may go on, would not date them.
+            let rank = |name: &SegmentName| (name.end.revision, Reverse(starts[&name.from]));
+            let rival = leads_to.get(&name.end.position);
+            if rival.is_none_or(|(rival, _)| rank(rival) <= rank(name)) {
                 leads_to.insert(name.end.position, segment);
-                let at_end = bases.get(&name.end.position);
-                let newest = at_end.map_or(base_index, |base| base.end.position.index);
-                base_indexes.insert(name.end.position, newest);
+                starts.insert(name.end.position, start);
             }
         }
-        let mut ends: BTreeSet<Position> = bases.keys().chain(leads_to.keys()).copied().collect();
-        for (name, _) in leads_to.values() {
-            ends.remove(&name.from);
-        }
-        let onward = BTreeMap::from_iter(segments.iter().map(|(s, _)| (s.from, s.end.position)));
         let walk_back = |mut at: Position| {
             let mut history = Self {
                 timeline,
                 bases: Vec::from_iter(bases.get(&at).copied()),
-                suspects: Vec::new(),
                 segments: Vec::new(),
-                joins: onward.get(&at).copied(),
             };
             while let Some(segment) = leads_to.get(&at) {
                 at = segment.0.from;
@@ -69,7 +56,18 @@ impl History {
             history.segments.reverse();
             history
         };
-        let mut histories: Vec<_> = ends.into_iter().map(walk_back).collect();
+        let mut histories = Vec::new();
+        let mut ends = BTreeSet::from_iter(starts.keys().copied());
+        for segment @ (name, _) in segments {
+            ends.remove(&name.from);
+            // A path that joins one with a later start still has the moments before that start.
+            if (starts.get(&name.from)).is_some_and(|start| *start < starts[&name.end.position]) {
+                let mut history = walk_back(name.from);
+                history.segments.push(*segment);
+                histories.push(history);
+            }
+        }
+        histories.extend(ends.into_iter().map(walk_back));
         histories.sort_by_key(|history| (history.end().position.index, history.end().time_ms));
         histories
     }
@@ -92,20 +90,13 @@ impl History {
         (self.segments.last()).map_or(self.start().time_ms, |(name, _)| name.end.time_ms)
     }
 
-    /// Returns true if one of its objects ends at a position.
-    pub(crate) fn has_object_at(&self, position: Position) -> bool {
-        let ends = self.segments.iter().map(|(name, _)| name.end);
-        let mut ends = ends.chain(self.bases.iter().map(|base| base.end));
-        ends.any(|end| end.position == position)
-    }
-
     /// Returns the segments after an index.
     pub(crate) fn segments_after(&self, index: u64) -> &[(SegmentName, u64)] {
         let is_before = |(name, _): &(SegmentName, u64)| name.end.position.index <= index;
         &self.segments[self.segments.partition_point(is_before)..]
     }
 
-    /// Returns true if the history passes through a position. May read one segment. A damaged one shows nothing.
+    /// Returns true if the history passes through a position. May read one segment.
     pub(crate) fn contains(&self, archive: &Archive, position: Position) -> Result<bool, Error> {
         if position.index <= self.start().position.index {
             return Ok(position == self.start().position);
@@ -116,10 +107,7 @@ impl History {
         if name.end.position.index == position.index {
             return Ok(name.end.position == position);
         }
-        let entries = match archive.read_segment(self.timeline, *name) {
-            Err(error) if error.is_of_object() => return Ok(false),
-            read => read?.entries,
-        };
+        let entries = archive.read_segment(self.timeline, *name)?.entries;
         let before = entries.iter().filter(|e| e.entry.index <= position.index);
         Ok(before.fold(name.from, |at, e| at.after(&e.entry)) == position)
     }
@@ -155,13 +143,15 @@ impl History {
         Ok(kept)
     }
 
-    /// Returns true if one of the `others` passes through its end, or is joined by it.
+    /// Returns true if one of the `others` passes through its end. A damaged object of another timeline shows nothing.
     pub(crate) fn is_continued(&self, archive: &Archive, others: &[&Self]) -> Result<bool, Error> {
         for other in others.iter().rev() {
-            if self.joins.is_some_and(|at| other.has_object_at(at))
-                || other.contains(archive, self.end().position)?
-                || self.end().anchor == 0 && other.has_last_base_of(archive, self)?
-            {
+            let contains = other.contains(archive, self.end().position);
+            let continues = match other.timeline == self.timeline {
+                true => contains? || other.has_last_base_of(archive, self)?,
+                false => if_intact(contains)? == Some(true),
+            };
+            if continues {
                 return Ok(true);
             }
         }
@@ -175,14 +165,11 @@ impl History {
         let index = base.end.position.index;
         let is_inside = self.start().position.index <= index
             && other.end().position.index <= self.end().position.index;
-        if !is_inside || self.timeline != other.timeline {
+        if !is_inside || other.end().anchor != 0 {
             return Ok(false);
         }
-        let has_digest = || {
-            let digest = archive.metadata(other.timeline, base)?.digest;
-            Ok(digest != 0 && self.digest_at(archive, index)? == Some(digest))
-        };
-        has_digest().or_else(|error: Error| error.is_of_object().then_some(false).ok_or(error))
+        let digest = archive.metadata(other.timeline, base)?.digest;
+        Ok(digest != 0 && self.digest_at(archive, index)? == Some(digest))
     }
 
     /// Reads the running digest after one of its entries.

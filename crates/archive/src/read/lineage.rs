@@ -89,7 +89,7 @@ impl TimelineCatalog {
 
     /// Returns true if its last writer was stopped at its end.
     pub fn is_stopped(&self) -> bool {
-        let end = self.histories.last().map_or(0, |h| h.end().position.index);
+        let end = self.end_index();
         (self.notes.iter()).any(|note| matches!(note, Note::Stopped(index) if *index >= end))
     }
 }

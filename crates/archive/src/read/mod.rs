@@ -1,5 +1,5 @@
-//! The readers: a [`Catalog`] finds the histories in the listings, a [`Plan`] names the objects that lead to one moment, and a
-//! [`Replay`] applies them.
+//! The readers: a [`Catalog`] finds the histories in the listings, a [`Plan`] names one moment, a search chooses the objects that
+//! lead there, and a [`Replay`] applies them.
 
 pub(crate) mod catalog;
 mod history;
@@ -8,6 +8,7 @@ mod plan;
 mod rehearsal;
 mod replay;
 mod restorable;
+pub(crate) mod search;
 mod time;
 mod verify;
 

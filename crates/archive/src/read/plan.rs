@@ -1,7 +1,9 @@
 //! Chooses the history and the entry for a requested moment.
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
+use super::search::{Goal, Moment};
 use super::time::{Found, mark_at, mark_of};
 use crate::write::FUTURE_MS_MAX;
 use crate::{
@@ -40,11 +42,11 @@ pub struct Scope {
     pub now_ms: Option<u64>,
 }
 
-/// The way to one moment.
-#[derive(Clone, Copy, Debug)]
+/// One moment of an archive.
+#[derive(Debug)]
 pub struct Plan<'a> {
     /// History that has the moment.
-    pub history: &'a History,
+    pub history: History,
     /// Revision of the moment. At the end of a history, the replay may find a few more.
     pub revision: i64,
     /// Time of the moment's last entry in milliseconds since 1970; `None` if it was requested by its revision.
@@ -53,20 +55,51 @@ pub struct Plan<'a> {
     pub is_newest: bool,
     /// True if the requested time lies after all that the history shows.
     pub is_past_end: bool,
-    /// Index of the last entry; `None` to stop at the revision.
-    pub(crate) index: Option<u64>,
+    pub(crate) goal: Goal,
+    /// Timelines whose objects may lead to the moment.
+    pub(crate) timelines: &'a [TimelineCatalog],
     /// Family of the history's timeline.
     pub(crate) family: TimelineId,
 }
 
 impl Catalog {
-    /// Finds the way to a moment.
+    /// Finds a moment. If that needs an object that is damaged, it begins again without the object.
     ///
     /// # Errors
     /// [`Error::Empty`], [`Error::NoTimeline`], [`Error::NotCovered`], [`Error::Ambiguous`]; [`Error::MissingEntries`] if the
     /// moment may lie after a missing segment; the errors of reading a segment.
     pub fn plan(&self, archive: &Archive, target: Target, scope: Scope) -> Result<Plan<'_>, Error> {
-        let mut histories = self.histories_in(scope)?;
+        let first_error = match self.choose(self, archive, target, scope) {
+            Err(error) if error.is_of_object() => error,
+            chosen => return chosen,
+        };
+        let mut intact = self.clone();
+        intact.remove(&first_error);
+        let plan = loop {
+            match self.choose(&intact, archive, target, scope) {
+                Ok(plan) => break plan,
+                Err(error) if intact.remove(&error) => {}
+                Err(error @ (Error::Store(_) | Error::Ambiguous(_))) => return Err(error),
+                Err(_) => return Err(first_error),
+            }
+        };
+        // Damage does not move the end of the archive.
+        let is_cut = intact.of(&plan.history).end_index() < self.of(&plan.history).end_index();
+        match is_cut && (target == Target::Latest || plan.is_past_end) {
+            true => Err(first_error),
+            false => Ok(plan),
+        }
+    }
+
+    /// Chooses among the histories of `intact`, which is a part of this catalog.
+    fn choose(
+        &self,
+        intact: &Self,
+        archive: &Archive,
+        target: Target,
+        scope: Scope,
+    ) -> Result<Plan<'_>, Error> {
+        let mut histories = intact.histories_in(scope)?;
         let is_in_scope = |t: &&TimelineCatalog| histories.iter().any(|h| h.timeline == t.timeline);
         let lineage = Lineage::of(self.timelines.iter().filter(is_in_scope));
         histories.retain(|history| lineage.standing(history.timeline.id) != Standing::Trial);
@@ -91,10 +124,7 @@ impl Catalog {
         });
         let (history, mark) = match (&chosen[..], target) {
             ([], _) => return Err(Error::NotCovered),
-            ([history], Target::Latest) => {
-                let history = better_twin(self, archive, history, &all).unwrap_or(history);
-                (history, Some(mark_of(history.end())))
-            }
+            ([history], Target::Latest) => (*history, Some(mark_of(history.end()))),
             ([history], Target::Revision(revision)) => {
                 self.check_no_other_had(history, &all, revision)?;
                 (*history, None)
@@ -116,7 +146,7 @@ impl Catalog {
             }
             (several, _) => return Err(Error::Ambiguous(selectors(several))),
         };
-        let (catalog, end) = (self.of(history), history.end());
+        let catalog = self.of(history);
         let is_past_end = matches!(target, Target::Time(ms) if ms > history.last_mark_ms());
         if let (Target::Time(time_ms), true) = (target, is_past_end) {
             check_not_outlived(history, &all, &lineage, time_ms)?;
@@ -124,16 +154,25 @@ impl Catalog {
         if target == Target::Latest || is_past_end {
             self.check_end(catalog, scope)?;
         }
-        Ok(Plan {
-            history,
-            revision: match target {
-                Target::Revision(revision) => revision,
-                _ => mark.map_or(end.revision, |mark| mark.revision),
+        let revision = match target {
+            Target::Revision(revision) => revision,
+            _ => mark.map_or(history.end().revision, |mark| mark.revision),
+        };
+        let goal = match mark {
+            Some(mark) => goal_of(archive, history, &all, mark.index)?,
+            None => Goal {
+                ends: histories.iter().map(|h| h.end().position).collect(),
+                moment: Moment::Revision(revision),
             },
+        };
+        Ok(Plan {
+            history: history.clone(),
+            revision,
             time_ms: mark.map(|mark| mark.time_ms),
             is_newest: target == Target::Latest || is_newest(history),
             is_past_end,
-            index: mark.map(|mark| mark.index),
+            goal,
+            timelines: &self.timelines,
             family: catalog.family(),
         })
     }
@@ -242,7 +281,7 @@ impl Catalog {
             let id = other.timeline.id;
             let is_kin = other.timeline.cluster_id == own.timeline.cluster_id
                 || other.family() == own.family();
-            let end = own.histories.last().map_or(0, |h| h.end().position.index);
+            let end = own.end_index();
             let is_covered = own.covers(id).is_some()
                 && other
                     .segments
@@ -337,23 +376,21 @@ fn check_not_outlived(
     Err(Error::Ambiguous(selectors(&candidates)))
 }
 
-/// Returns a history of another timeline with the same end, if its newest base is better: usable, or also read back by its writer.
-fn better_twin<'a>(
-    catalog: &Catalog,
+/// Returns the goal of an entry in a history. Any of the `others` that continues the history, or is continued by it, may have the entry.
+fn goal_of(
     archive: &Archive,
     history: &History,
-    others: &[&'a History],
-) -> Option<&'a History> {
-    let rank = |history: &History| {
-        let base = history.bases.last().copied();
-        let base = base.filter(|base| !history.suspects.contains(base));
-        let usable = base.filter(|base| archive.metadata(history.timeline, *base).is_ok());
-        usable.map(|base| catalog.of(history).is_verified(base))
-    };
-    let mut twins = others.iter().copied().filter(|other| {
-        other.timeline != history.timeline && other.end().position == history.end().position
-    });
-    twins.find(|twin| rank(twin) > rank(history))
+    others: &[&History],
+    index: u64,
+) -> Result<Goal, Error> {
+    let mut ends = BTreeSet::new();
+    for other in others.iter().filter(|h| h.end().position.index >= index) {
+        if other.is_continued(archive, &[history])? || history.is_continued(archive, &[other])? {
+            ends.insert(other.end().position);
+        }
+    }
+    let moment = Moment::Index(index);
+    Ok(Goal { ends, moment })
 }
 
 /// Returns the entry for a time, from `histories` of one cluster that all have that time. No other one continues the `longest`.

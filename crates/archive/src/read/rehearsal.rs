@@ -2,6 +2,7 @@
 use quorate_core::StoreHandles;
 use quorate_mvcc::HashKv;
 
+use super::search::{Goal, Moment};
 use crate::{
     Archive, Archived, Error, Fault, Name, Note, Plan, Rehearsed, Replay, ReplayOptions,
     SourceError, Timeline, TimelineCatalog,
@@ -45,21 +46,26 @@ impl Rehearsal {
     ) -> Result<Option<i64>, Error> {
         let catalog = TimelineCatalog::load(archive, timeline)?;
         catalog.check_end()?;
-        let mut histories = catalog.histories.iter().rev();
-        let history = histories.find(|h| h.has_object_at(archived.end.position));
+        let history = catalog.histories.last().ok_or(Error::NotCovered)?;
         let plan = Plan {
-            history: history.ok_or(Error::NotCovered)?,
+            history: history.clone(),
             revision: self.expected.revision,
             time_ms: None,
             is_newest: true,
             is_past_end: false,
-            index: Some(self.index),
+            goal: Goal {
+                moment: Moment::Index(self.index),
+                ..Goal::at(archived.end.position)
+            },
+            timelines: std::slice::from_ref(&catalog),
             family: catalog.family(),
         };
-        let Some(base) = plan.bases().first().copied() else {
+        // After a gap, the archive does not have the member's moment.
+        if history.start().position.index > self.index {
             return Ok(None);
-        };
+        }
         let mut replay = Replay::run(archive, &plan, options)?;
+        let base = replay.base.name;
         if let Some(error) = replay.skipped.pop() {
             return Err(error);
         }

@@ -5,23 +5,20 @@ use std::sync::Arc;
 
 use quorate_backend::{Applied, Backend, Table, TableRow};
 use quorate_core::{
-    Applier, BatchPipeline, BboltEncoder, CommittedEntry, ImageError, Import, Request, Stores,
-    bump_revision, import_image_through,
+    Applier, ApplyError, BatchPipeline, BboltEncoder, CommittedEntry, ImageError, Import, Request,
+    Stores, bump_revision, import_image_through,
 };
 use quorate_disk::{Disk, OpenMode};
 use quorate_proto::Version;
 use quorate_proto::membershippb::ClusterVersionSetRequest;
 use quorate_snap::ImageReader;
 
-use crate::archive::PREFETCH_SEGMENTS_MAX;
+use super::search::{Edge, Moment, Route, Start};
+use crate::archive::{PREFETCH_SEGMENTS_MAX, first_segments};
 use crate::format::base::{Metadata, snapshot_bytes, write_snapshot};
 use crate::format::restored_from::{self, RestoredFrom};
-use crate::{
-    Archive, BaseName, Error, Fault, History, Name, Plan, SegmentName, Timeline, TimelineId,
-};
+use crate::{Archive, Error, Fault, Name, Plan, TimelineId};
 
-/// Size in bytes from which no further segment is added to a download.
-const PREFETCH_BYTES: u64 = 16 << 20;
 /// Largest number of entries in one transaction.
 const BATCH_ENTRIES_MAX: usize = 1_024;
 const COPY_BYTES: usize = 256 << 10;
@@ -57,10 +54,9 @@ pub enum Stage {
 /// A state that was built from the archive.
 pub struct Replay {
     applier: Applier,
-    /// Errors of the objects because of which another base than the best one was used.
+    /// Errors of the objects in place of which others were used.
     pub skipped: Vec<Error>,
-    /// True if the base that was used is suspect.
-    pub is_suspect: bool,
+    pub(crate) base: Start,
     /// Family and timeline of the plan.
     source: Option<(TimelineId, TimelineId)>,
     _file: TempFile,
@@ -80,26 +76,21 @@ impl Replay {
         plan: &Plan<'_>,
         options: ReplayOptions<'_>,
     ) -> Result<Self, Error> {
-        let (timeline, mut skipped) = (plan.history.timeline, Vec::new());
-        let load = |base| Ok((base, Self::load(archive, timeline, base, options)?));
-        let revision = plan.index.is_none().then_some(plan.revision);
-        let (index, mut from) = (plan.index.unwrap_or(u64::MAX), 0);
-        let (base, mut replay) = loop {
-            let (base, mut replay) =
-                plan.open_base(from, options.checks_digests, &mut skipped, load)?;
-            match replay.advance(archive, plan.history, index, revision, options) {
-                // A base after the damaged segment may have the requested revision.
-                Err(error @ Error::Object { .. }) => skipped.insert(0, error),
-                advanced => break advanced.map(|()| (base, replay))?,
-            }
-            from = replay.index() + 1;
-        };
-        (replay.skipped, replay.is_suspect) = (skipped, plan.history.suspects.contains(&base));
-        replay.source = Some((plan.family, timeline.id));
-        match revision.is_none_or(|revision| revision == replay.revision()) {
-            true => Ok(replay),
-            false => Err(Error::NotCovered),
+        let moment = plan.goal.moment;
+        let mut unfinished = None;
+        let follow = |route: &Route| Self::follow(archive, &mut unfinished, route, moment, options);
+        let (mut replay, skipped) = plan.search(archive, options.checks_digests, follow)?;
+        replay.skipped = skipped;
+        replay.source = Some((plan.family, plan.history.timeline.id));
+        match moment {
+            Moment::Revision(revision) if revision != replay.revision() => Err(Error::NotCovered),
+            _ => Ok(replay),
         }
+    }
+
+    /// Returns true if the base that was used is suspect.
+    pub fn is_suspect(&self) -> bool {
+        self.base.is_suspect
     }
 
     /// Returns the state.
@@ -121,7 +112,7 @@ impl Replay {
     ///
     /// # Errors
     /// The temporary database has failed.
-    pub fn set_version(&mut self, version: Version) -> Result<(), quorate_core::ApplyError> {
+    pub fn set_version(&mut self, version: Version) -> Result<(), ApplyError> {
         let request = Request::ClusterVersionSet(ClusterVersionSetRequest {
             ver: version.to_string(),
         });
@@ -166,20 +157,43 @@ impl Replay {
         Ok(revision)
     }
 
+    /// Builds the state at the end of a route. If a segment is damaged, `unfinished` keeps the state before it for the next route.
+    pub(crate) fn follow(
+        archive: &Archive,
+        unfinished: &mut Option<Self>,
+        route: &Route,
+        moment: Moment,
+        options: ReplayOptions<'_>,
+    ) -> Result<Self, Error> {
+        let mut replay = match unfinished.take().filter(|kept| kept.base == route.base) {
+            Some(kept) => kept,
+            None => Self::load(archive, route.base, options)?,
+        };
+        match replay.advance(archive, route, moment, options) {
+            Err(error @ Error::Object { .. }) => {
+                *unfinished = Some(replay);
+                Err(error)
+            }
+            advanced => advanced.map(|()| replay),
+        }
+    }
+
     /// Loads a base.
     pub(crate) fn load(
         archive: &Archive,
-        timeline: Timeline,
-        base: BaseName,
+        base: Start,
         options: ReplayOptions<'_>,
     ) -> Result<Self, Error> {
-        let (index, path) = (base.end.position.index, timeline.path(Name::Base(base)));
+        let index = base.name.end.position.index;
+        let path = base.path();
         let temp_file = |suffix| {
-            let path = options.dir.join(format!("{index}.{suffix}"));
+            let path = options
+                .dir
+                .join(format!("{}.{suffix}", Name::Base(base.name)));
             TempFile(Arc::clone(options.disk), path)
         };
         let (image_file, file) = (temp_file("snap"), temp_file("db"));
-        let metadata = download(archive, timeline, base, &image_file.1, options)?;
+        let metadata = download(archive, base, &image_file.1, options)?;
         (options.on_progress)(Stage::Load);
         let damaged = |why: &dyn std::error::Error| Fault::Changed(why.to_string()).of(&path);
         let image = ImageReader::open(&**options.disk, &image_file.1).map_err(|e| damaged(&e))?;
@@ -206,50 +220,48 @@ impl Replay {
         Ok(Self {
             applier: Applier::open(backend, metadata.settings).map_err(|e| damaged(&e))?,
             skipped: Vec::new(),
-            is_suspect: false,
+            base,
             source: None,
             _file: file,
         })
     }
 
-    /// Applies the entries of a history up to `index`, but none after the one that creates `revision`.
-    pub(crate) fn advance(
+    /// Applies the further entries of a route, up to a moment.
+    fn advance(
         &mut self,
         archive: &Archive,
-        history: &History,
-        index: u64,
-        revision: Option<i64>,
+        route: &Route,
+        moment: Moment,
         options: ReplayOptions<'_>,
     ) -> Result<(), Error> {
-        while self.entries_left(index, revision) > 0 {
-            let names = next_segments(history.segments_after(self.index()), index, revision);
-            if names.is_empty() {
-                break;
-            }
-            for (name, segment) in archive.read_segments(history.timeline, names) {
+        let is_applied = |edge: &Edge| edge.name.end.position.index <= self.index();
+        let mut rest = &route.segments[route.segments.partition_point(is_applied)..];
+        while !rest.is_empty() {
+            let batch = first_segments(rest.iter().take(PREFETCH_SEGMENTS_MAX));
+            rest = &rest[batch.len()..];
+            for (edge, segment) in batch.iter().zip(archive.read_segments(&batch)) {
                 let mut entries = segment?.entries;
+                entries.retain(|committed| committed.entry.index > self.index());
                 if !options.checks_digests {
                     entries.iter_mut().for_each(|entry| entry.digest = None);
                 }
-                let applied = self.apply(&entries, index, revision);
+                let applied = self.apply(&entries, moment);
                 applied.map_err(|source| Error::Replay {
-                    name: history.timeline.path(Name::Segment(name)),
+                    name: edge.path(),
                     source,
                 })?;
                 options.step(Stage::Apply(self.revision()))?;
+                if self.entries_left(moment) == 0 {
+                    return Ok(());
+                }
             }
         }
         Ok(())
     }
 
-    fn apply(
-        &mut self,
-        mut entries: &[CommittedEntry],
-        index: u64,
-        revision: Option<i64>,
-    ) -> Result<(), quorate_core::ApplyError> {
+    fn apply(&mut self, mut entries: &[CommittedEntry], moment: Moment) -> Result<(), ApplyError> {
         loop {
-            let count = self.entries_left(index, revision).min(BATCH_ENTRIES_MAX);
+            let count = self.entries_left(moment).min(BATCH_ENTRIES_MAX);
             match entries.split_off(..count.min(entries.len())) {
                 None | Some([]) => return Ok(()),
                 Some(batch) => self.applier.apply(0, batch)?,
@@ -257,15 +269,12 @@ impl Replay {
         }
     }
 
-    /// Returns the number of entries that cannot pass the end. Each creates at most one revision.
-    fn entries_left(&self, index: u64, revision: Option<i64>) -> usize {
-        let left = |revision: i64| {
-            revision
-                .saturating_sub(self.revision())
-                .max(0)
-                .unsigned_abs()
+    /// Returns the number of entries that cannot pass a moment. Each creates at most one revision.
+    fn entries_left(&self, moment: Moment) -> usize {
+        let count = match moment {
+            Moment::Index(index) => index.saturating_sub(self.index()),
+            Moment::Revision(last) => last.saturating_sub(self.revision()).max(0).unsigned_abs(),
         };
-        let count = (revision.map_or(u64::MAX, left)).min(index.saturating_sub(self.index()));
         usize::try_from(count).unwrap_or(usize::MAX)
     }
 }
@@ -294,34 +303,15 @@ impl BatchPipeline for ReplayOptions<'_> {
     }
 }
 
-/// Returns the first segments, as many as are downloaded together, and none after the one that reaches the end.
-fn next_segments(
-    segments: &[(SegmentName, u64)],
-    index: u64,
-    revision: Option<i64>,
-) -> Vec<SegmentName> {
-    let (mut names, mut bytes) = (Vec::new(), 0_u64);
-    for (name, size_bytes) in segments.iter().take(PREFETCH_SEGMENTS_MAX) {
-        names.push(*name);
-        bytes = bytes.saturating_add(*size_bytes);
-        let has_revision = revision.is_some_and(|revision| name.end.revision >= revision);
-        if bytes >= PREFETCH_BYTES || name.end.position.index >= index || has_revision {
-            break;
-        }
-    }
-    names
-}
-
 /// Unpacks a base into a file.
 fn download(
     archive: &Archive,
-    timeline: Timeline,
-    base: BaseName,
+    base: Start,
     to: &Path,
     options: ReplayOptions<'_>,
 ) -> Result<Metadata, Error> {
-    let path = timeline.path(Name::Base(base));
-    let (metadata, mut content) = archive.open(timeline, Name::Base(base))?;
+    let path = base.path();
+    let (metadata, mut content) = archive.open(base.timeline, Name::Base(base.name))?;
     let file = options.disk.open(to, OpenMode::Create);
     let file = file.map_err(Error::Local)?;
     let (mut buffer, mut offset) = (vec![0; COPY_BYTES], 0);

@@ -3,8 +3,9 @@ use std::collections::BTreeSet;
 
 use quorate_core::Stores;
 
+use super::search::{Goal, Route, Search, Start};
 use crate::{
-    Archive, Error, Fault, History, Name, Replay, ReplayOptions, SegmentName, TimelineCatalog,
+    Archive, Error, Fault, Name, Position, Replay, ReplayOptions, SegmentName, TimelineCatalog,
 };
 
 /// Result of a verification.
@@ -24,6 +25,10 @@ struct Verifier<'a> {
     archive: &'a Archive,
     options: ReplayOptions<'a>,
     result: Verified,
+    /// The search among all segments, and the bases that were loaded so far.
+    search: Search,
+    /// State of the last of these bases.
+    loaded: Option<Replay>,
     /// Segments that a replay has read.
     replayed: BTreeSet<SegmentName>,
 }
@@ -37,33 +42,37 @@ pub fn verify(
     catalog: &TimelineCatalog,
     options: ReplayOptions<'_>,
 ) -> Result<Verified, Error> {
+    let timeline = catalog.timeline;
+    let mut search = Search::new(std::slice::from_ref(catalog), timeline);
+    let bases = std::mem::take(&mut search.bases);
     let mut verifier = Verifier {
         archive,
         options,
         result: Verified::default(),
+        search,
+        loaded: None,
         replayed: BTreeSet::new(),
     };
     verifier.result.problems = catalog.missing();
-    let branches = catalog.branches(archive)?;
-    for history in &branches {
-        verifier.replay(history)?;
+    for base in bases.into_iter().filter(|base| !base.is_suspect) {
+        verifier.compare(base)?;
+    }
+    for history in catalog.branches(archive)? {
+        let end = verifier.replay_to(history.end().position)?;
+        let hash = |end: Replay| Some((end.revision(), end.stores().kv.reader().hash_kv(0).ok()?));
+        verifier.result.hash = end.and_then(hash).map(|(revision, kv)| (revision, kv.hash));
     }
     for (name, _) in &catalog.segments {
         if !verifier.replayed.contains(name) {
-            verifier.note(archive.read_segment(catalog.timeline, *name))?;
+            verifier.note(archive.read_segment(timeline, *name))?;
         }
     }
-    for base in catalog
-        .bases
-        .iter()
-        .chain(catalog.damaged.iter().map(|(base, _)| base))
-    {
-        if catalog.is_suspect(base) || !branches.iter().any(|h| h.bases.contains(base)) {
-            verifier.note(archive.check(catalog.timeline, Name::Base(*base)))?;
-        }
+    let suspects = catalog.bases.iter().filter(|base| catalog.is_suspect(base));
+    for base in suspects.chain(catalog.damaged.iter().map(|(base, _)| base)) {
+        verifier.note(archive.check(timeline, Name::Base(*base)))?;
     }
     if let Some((index, is_encrypted)) = catalog.oldest {
-        verifier.note(archive.check(catalog.timeline, Name::Oldest(index, is_encrypted)))?;
+        verifier.note(archive.check(timeline, Name::Oldest(index, is_encrypted)))?;
     }
     let mut result = verifier.result;
     if result.problems.iter().any(is_missing) {
@@ -81,50 +90,35 @@ pub fn verify(
 }
 
 impl Verifier<'_> {
-    fn replay(&mut self, history: &History) -> Result<(), Error> {
-        let mut state: Option<Replay> = None;
-        for base in history
-            .bases
-            .iter()
-            .filter(|base| !history.suspects.contains(base))
-        {
-            let replayed = self.advance(state, history, base.end.position.index)?;
-            let loaded = Replay::load(self.archive, history.timeline, *base, self.options);
-            let loaded = self.note(loaded)?;
-            if let Some((replayed, loaded)) = replayed.as_ref().zip(loaded.as_ref()) {
-                match difference(replayed.stores(), loaded.stores()) {
-                    None => self.result.matching_bases += 1,
-                    Some(part) => {
-                        let path = history.timeline.path(Name::Base(*base));
-                        self.result.problems.push(Fault::Differs(part).of(&path));
-                    }
-                }
-            }
-            state = loaded.or(replayed);
+    /// Loads a base, and compares it with the replay from an earlier one.
+    fn compare(&mut self, base: Start) -> Result<(), Error> {
+        let replayed = self.replay_to(base.name.end.position)?;
+        self.loaded = self.note(Replay::load(self.archive, base, self.options))?;
+        let Some(loaded) = &self.loaded else {
+            return Ok(());
+        };
+        self.search.bases.push(base);
+        match replayed.map(|replayed| difference(replayed.stores(), loaded.stores())) {
+            Some(None) => self.result.matching_bases += 1,
+            Some(Some(part)) => (self.result.problems).push(Fault::Differs(part).of(&base.path())),
+            None => {}
         }
-        let end = self.advance(state, history, history.end().position.index)?;
-        let hash = |end: Replay| Some((end.revision(), end.stores().kv.reader().hash_kv(0).ok()?));
-        self.result.hash = end.and_then(hash).map(|(revision, kv)| (revision, kv.hash));
         Ok(())
     }
 
-    /// Returns the state at `index`, or `None` if it cannot be reached.
-    fn advance(
-        &mut self,
-        state: Option<Replay>,
-        history: &History,
-        index: u64,
-    ) -> Result<Option<Replay>, Error> {
-        let Some(mut state) = state else {
-            return Ok(None);
-        };
-        let from = state.index();
-        let advanced = state.advance(self.archive, history, index, None, self.options);
-        self.result.entries += state.index() - from;
-        let segments = history.segments_after(from).iter();
-        let names = segments.map(|(name, _)| *name);
-        (self.replayed).extend(names.take_while(|name| name.end.position.index <= state.index()));
-        Ok(self.note(advanced)?.map(|()| state))
+    /// Returns the state at a position, or `None` if intact objects do not reach it.
+    fn replay_to(&mut self, position: Position) -> Result<Option<Replay>, Error> {
+        let goal = Goal::at(position);
+        let mut state = self.loaded.take();
+        let found = self.search.run(&goal, |route: &Route| {
+            let replay =
+                Replay::follow(self.archive, &mut state, route, goal.moment, self.options)?;
+            self.result.entries += position.index - route.base.name.end.position.index;
+            (self.replayed).extend(route.segments.iter().map(|edge| edge.name));
+            Ok(replay)
+        });
+        self.result.problems.append(&mut self.search.skipped);
+        found
     }
 
     /// Adds the error of an object to the problems, and returns any other.

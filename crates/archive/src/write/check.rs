@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::descent::note_others;
 use super::session::Session;
-use super::takeover::{TIMELINES_MAX, chains_from};
+use super::takeover::{TIMELINES_MAX, list_from};
+use crate::error::if_intact;
+use crate::read::search::{Edge, Goal, Route, Search};
 use crate::{
     Archive, BaseName, Catalog, Checkpoint, Error, Fault, History, Name, Note, Report, Scope,
     SegmentName, Source, Target, Timeline, TimelineCatalog, WriterOptions,
@@ -87,27 +89,25 @@ impl Checks {
         }
     }
 
-    /// Compares the sizes of a chain's segments. Reads some whose size is unknown, and the one whose turn it is. Returns true if no
+    /// Compares the sizes of a route's segments. Reads some whose size is unknown, and the one whose turn it is. Returns true if no
     /// size was unknown.
-    fn examine(&mut self, archive: &Archive, chain: &History) -> Result<bool, Error> {
-        for (name, found) in &chain.segments {
-            if let Some(stored) = self.sizes.get(name).filter(|stored| *stored != found) {
-                return Err(
-                    Fault::of_size(*found, *stored).of(&chain.timeline.path(Name::Segment(*name)))
-                );
+    fn examine(&mut self, archive: &Archive, segments: &[Edge]) -> Result<bool, Error> {
+        for edge in segments {
+            let stored = self.sizes.get(&edge.name);
+            if let Some(stored) = stored.filter(|stored| **stored != edge.size_bytes) {
+                return Err(Fault::of_size(edge.size_bytes, *stored).of(&edge.path()));
             }
         }
-        let newest = chain.segments.iter().rev().take(SIZES_MAX);
-        let read = archive.check_segments(
-            chain.timeline,
-            newest.filter(|(name, _)| !self.sizes.contains_key(name)),
-        )?;
-        read.iter()
-            .for_each(|(name, size_bytes)| self.add_size(*name, *size_bytes));
-        let next = chain.segments_after(self.read_index).first();
-        if let Some((name, _)) = next.or(chain.segments.first()) {
-            archive.check(chain.timeline, Name::Segment(*name))?;
-            self.read_index = name.end.position.index;
+        let newest = segments.iter().rev().take(SIZES_MAX);
+        let unknown = newest.filter(|edge| !self.sizes.contains_key(&edge.name));
+        let read = archive.check_segments(unknown)?;
+        for edge in &read {
+            self.add_size(edge.name, edge.size_bytes);
+        }
+        let next = (segments.iter()).find(|edge| edge.name.end.position.index > self.read_index);
+        if let Some(edge) = next.or(segments.first()) {
+            archive.check(edge.timeline, Name::Segment(edge.name))?;
+            self.read_index = edge.name.end.position.index;
         }
         Ok(read.is_empty())
     }
@@ -221,7 +221,7 @@ impl Check<'_> {
         match Catalog::load_ends(self.archive)?.plan(self.archive, Target::Latest, Scope::default())
         {
             Ok(plan) => Ok(plan.history.timeline != *timeline
-                && !plan.history.contains(self.archive, end.position)?),
+                && if_intact(plan.history.contains(self.archive, end.position))? != Some(true)),
             Err(error @ Error::Store(_)) => Err(error),
             Err(_) => Ok(true),
         }
@@ -329,10 +329,8 @@ impl Check<'_> {
             if ids.is_empty() || trusted.contains(&base) || catalog.is_suspect(&base) {
                 continue;
             }
-            let writer = match self.archive.metadata(catalog.timeline, base) {
-                Err(error) if error.is_of_object() => 0,
-                metadata => metadata?.member_id,
-            };
+            let metadata = if_intact(self.archive.metadata(catalog.timeline, base))?;
+            let writer = metadata.map_or(0, |metadata| metadata.member_id);
             if writer == 0 || ids.contains(&writer) {
                 let note = Note::Suspect(index, base.end.time_ms);
                 self.archive.put_note(catalog.timeline, note)?;
@@ -353,23 +351,12 @@ impl Check<'_> {
         reads_it: bool,
     ) -> Result<Option<Finding>, Error> {
         let (archive, timeline) = (self.archive, catalog.timeline);
-        // A restore takes a later base that a second writer has stored.
-        let is_reached = |b: &&BaseName| b.end.position.index <= self.session.end.position.index;
-        let newest = catalog
-            .bases
-            .iter()
-            .rfind(is_reached)
-            .copied()
-            .unwrap_or(own);
         let unusable = |why: &str| Ok(Some(Finding::Unusable(why.to_owned())));
         if catalog.is_suspect(&own) {
             return unusable("its newest base snapshot is from a diverged member");
         }
         if self.doubts.failed_base_ms == Some(own.end.time_ms) {
             return unusable("its newest base snapshot failed a rehearsal");
-        }
-        if newest != own {
-            archive.metadata(timeline, newest)?;
         }
         if !catalog.is_verified(own) {
             return Ok(Some(Finding::Outdated));
@@ -398,22 +385,24 @@ impl Check<'_> {
             end: from.unwrap_or(base.end),
             ..base
         };
-        let chains = chains_from(self.archive, *timeline, start)?;
-        let Some(chain) = chains
-            .iter()
-            .rfind(|chain| chain.has_object_at(end.position))
-        else {
-            let ends = chains.iter().map(History::end);
-            let mut reached = ends.filter(|reached| reached.position.index < end.position.index);
-            return Ok(Some(Finding::Missing(
-                reached.next_back().unwrap_or(start.end),
-            )));
+        let tail = list_from(self.archive, *timeline, start)?;
+        let mut search = Search::new(std::slice::from_ref(&tail), *timeline);
+        let examine = |route: &Route| {
+            let is_known = checks.examine(self.archive, &route.segments)?;
+            Ok((is_known, route.segments.len()))
         };
-        let is_known = checks.examine(self.archive, chain)?;
+        let Some((is_known, count)) = search.run(&Goal::at(end.position), examine)? else {
+            if let Some(error) = search.skipped.into_iter().next() {
+                return Err(error);
+            }
+            let mut ends = tail.histories.iter().map(History::end);
+            let reached = ends.rfind(|reached| reached.position.index < end.position.index);
+            return Ok(Some(Finding::Missing(reached.unwrap_or(start.end))));
+        };
         checks.short_checks = match from {
             _ if !is_known => 0,
             Some(_) => checks.short_checks - 1,
-            None => chain.segments.len() / PAGE_NAMES,
+            None => count / PAGE_NAMES,
         };
         checks.end = Some(*end);
         Ok(None)

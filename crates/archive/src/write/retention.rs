@@ -1,4 +1,5 @@
 //! Deletes the objects of a timeline that no moment in the retention window needs.
+use crate::error::if_intact;
 use crate::read::catalog::is_before;
 use crate::{Archive, BaseName, Error, History, Name, Timeline, TimelineCatalog};
 
@@ -28,10 +29,11 @@ pub(super) fn expire(
     window: Window,
 ) -> Result<Expiry, Error> {
     let catalog = TimelineCatalog::load(archive, timeline)?;
-    let histories = History::without_continued(archive, catalog.histories.iter().collect())?;
-    if !histories.windows(2).all(|pair| pair[1].follows(pair[0])) {
+    let histories = History::without_continued(archive, catalog.histories.iter().collect());
+    let is_one_history = |all: &Vec<&History>| all.windows(2).all(|pair| pair[1].follows(pair[0]));
+    let Some(histories) = if_intact(histories)?.filter(is_one_history) else {
         return Ok(Expiry::Forked);
-    }
+    };
     let bases = || histories.iter().flat_map(|history| &history.bases);
     let is_older = |base: &BaseName, than: &BaseName, by_ms: u64| {
         base.end.time_ms.saturating_add(by_ms) <= than.end.time_ms

@@ -6,6 +6,7 @@
 //! | is in the log, and a salvage or another digest shows that the state has changed outside it | records a gap, and stores a base |
 //! | has left the log, and the member knows that the timeline is its cluster's | records a gap, and stores a base |
 //! | differs, lies beyond the log or in the future, has left the log otherwise, or needs a key that the member lacks | tries an older timeline, and in the end begins a new one |
+use crate::error::if_intact;
 use crate::format::{is_distinctive, mix};
 use crate::{
     Archive, BaseName, Checkpoint, Error, Fault, History, Name, Notice, Position, Source,
@@ -122,10 +123,8 @@ fn has_other_state(
         .read(index..=index)?
         .pop()
         .and_then(|entry| entry.digest);
-    let archived = match history.digest_at(archive, index) {
-        Err(error) if error.is_of_object() => None,
-        digest => digest?.filter(|digest| *digest != 0),
-    };
+    let archived = if_intact(history.digest_at(archive, index))?.flatten();
+    let archived = archived.filter(|digest| *digest != 0);
     let pairs = [
         own.zip(archived),
         Some(source.snapshot()?.salvage_mark).zip(salvage_mark),
@@ -144,7 +143,7 @@ fn read_tail(
     let Some(&base) = catalog.bases.last() else {
         return Ok(None);
     };
-    let history = chains_from(archive, catalog.timeline, base)?.pop();
+    let history = list_from(archive, catalog.timeline, base)?.histories.pop();
     Ok(history.map(|history| {
         let tail = Tail {
             base,
@@ -155,17 +154,17 @@ fn read_tail(
     }))
 }
 
-/// Lists the segments after a base, and returns the paths along them, the longest last.
-pub(super) fn chains_from(
+/// Returns the catalog of one base, and of the segments after it.
+pub(super) fn list_from(
     archive: &Archive,
     timeline: Timeline,
     base: BaseName,
-) -> Result<Vec<History>, Error> {
+) -> Result<TimelineCatalog, Error> {
     let after = format!("{:016x}", base.end.position.index);
     let mut names = archive.list(timeline, "log", &after)?;
     names.retain(|(_, size_bytes)| *size_bytes > 0);
     names.push((Name::Base(base), 0));
-    Ok(TimelineCatalog::of_names(timeline, names).histories)
+    Ok(TimelineCatalog::of_names(timeline, names))
 }
 
 /// Returns true if the member's own entries lead to the position of `end`.

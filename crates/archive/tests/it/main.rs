@@ -5,4 +5,5 @@ mod cost;
 mod health;
 mod lineage;
 mod member;
+mod search;
 mod times;

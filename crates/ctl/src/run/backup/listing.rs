@@ -104,12 +104,13 @@ impl Described<'_> {
                 .catalog
                 .source_id()
                 .map(|id| format!("shadow of {id:x}"));
+            let has_suspect = (history.bases.iter()).any(|base| self.catalog.is_suspect(base));
             let notes = [
                 (source.is_some(), source.as_deref().unwrap_or_default()),
                 (!standing.is_empty(), &standing[..]),
                 (history.bases[0].closes_gap(), "after a gap"),
                 (is_forked, "one of several branches"),
-                (!history.suspects.is_empty(), "has a suspect base"),
+                (has_suspect, "has a suspect base"),
             ];
             vec![
                 format!("{:x}", history.timeline.cluster_id),

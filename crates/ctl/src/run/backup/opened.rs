@@ -163,7 +163,11 @@ impl Opened {
         };
         let mut texts =
             Vec::from_iter((problems > 0).then(|| format!("problems in the archive: {problems}")));
-        if let Err(error) = self.catalog.check_restorable(&self.archive, scope) {
+        let checked = self.catalog.check_restorable(&self.archive, scope);
+        for error in checked.iter().flatten() {
+            print_error(&format!("Warning: {error}; a restore uses other objects"));
+        }
+        if let Err(error) = checked {
             let hint = match error {
                 Error::Ambiguous(_) => {
                     "; run `quoratectl doctor` to see which one the running cluster uses"
@@ -187,9 +191,9 @@ impl Opened {
         show_progress("");
         let replay = replay.map_err(failure)?;
         for error in &replay.skipped {
-            print_error(&format!("Warning: {error}; another base snapshot was used"));
+            print_error(&format!("Warning: {error}; other objects were used"));
         }
-        if replay.is_suspect {
+        if replay.is_suspect() {
             print_error(&format!("Warning: the base snapshot {}", Fault::Suspect));
         }
         Ok(replay)

@@ -88,7 +88,7 @@ pub(super) fn other_history() -> Failure {
 
 /// Fails if a time lies after the end of the archive, unless the cluster has not changed since.
 fn check_reached(opened: &Opened, plan: &Plan<'_>, now: ResponseHeader) -> Outcome {
-    let is_live = plan.is_newest && opened.catalog.is_of(plan.history, now.cluster_id);
+    let is_live = plan.is_newest && opened.catalog.is_of(&plan.history, now.cluster_id);
     let (end, current) = (plan.history.end(), now.revision);
     if plan.is_past_end && !(is_live && current == end.revision) {
         let (last, ended) = (end.revision, moment::format(end.time_ms));

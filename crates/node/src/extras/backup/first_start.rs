@@ -140,7 +140,7 @@ fn write_snapshot(
     if plan.history.timeline.cluster_id == own_cluster && members.len() > 1 {
         let has_ended = peers.has_listened
             || opened.options.names_a_moment()
-            || catalog.of(plan.history).is_stopped();
+            || catalog.of(&plan.history).is_stopped();
         if !has_ended || (peers.is_running)(own_cluster, members) {
             return Err(StartError::RestoreWithPeers);
         }

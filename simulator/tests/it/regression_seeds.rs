@@ -131,6 +131,12 @@ fn time_is_dated_by_the_writer_that_has_marked_the_entries() {
     assert_reaches(2_000_001_210_092, "twin of a segment had no marks");
 }
 
+/// The segment with a writer's earlier marks is lost, and the one in its place has none.
+#[test]
+fn mark_of_one_writer_does_not_date_the_entries_of_another() {
+    assert_reaches(2_000_001_211_619, "time of two writers was refused");
+}
+
 /// One member exits after each start, because its history cannot be compared. An empty one waits for the quorum that needs it.
 #[test]
 fn advice_of_a_member_that_keeps_exiting_is_a_way_out() {

@@ -14,6 +14,8 @@ pub struct History {
     pub bases: Vec<BaseName>,
     /// Segments from the first base on, each with its size in bytes. Each begins where the one before it ends.
     pub segments: Vec<(SegmentName, u64)>,
+    /// Positions at which several segments begin. The path may change there from one writer to another.
+    pub(crate) junctions: BTreeSet<Position>,
 }
 
 impl History {
@@ -41,11 +43,16 @@ impl History {
                 starts.insert(name.end.position, start);
             }
         }
+        let pairs = segments
+            .windows(2)
+            .map(|pair| [pair[0].0.from, pair[1].0.from]);
+        let junctions = BTreeSet::from_iter(pairs.filter(|[a, b]| a == b).map(|[at, _]| at));
         let walk_back = |mut at: Position| {
             let mut history = Self {
                 timeline,
                 bases: Vec::from_iter(bases.get(&at).copied()),
                 segments: Vec::new(),
+                junctions: junctions.clone(),
             };
             while let Some(segment) = leads_to.get(&at) {
                 at = segment.0.from;

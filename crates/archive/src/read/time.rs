@@ -37,8 +37,16 @@ pub(super) fn mark_at(archive: &Archive, history: &History, time_ms: u64) -> Res
         }
     }
     let (mut doubtful, mut next_ms) = (None, None);
-    for segment in &segments[first_later..] {
+    for (at, segment @ (name, _)) in segments.iter().enumerate().skip(first_later) {
         let mut later = marks_of(segment)?;
+        // The mark of one writer does not date the entries that another one has left without a mark.
+        if let Some(first) = later.first_mut()
+            && at > 0
+            && history.junctions.contains(&name.from)
+            && marks_of(&segments[at - 1])?.last().map(|d| d.mark.index) != Some(name.from.index)
+        {
+            first.late_since_ms = Some(0);
+        }
         later.retain(|dated| dated.mark.time_ms > time_ms);
         let next = later.first();
         next_ms = next_ms.or(next.map(|d| d.late_since_ms.unwrap_or(d.mark.time_ms)));

@@ -52,7 +52,10 @@ pub struct CompactionJob {
     previous: i64,
     /// True if all rows that the compaction's hash covers still exist, and can be read.
     keeps_hash: bool,
+    /// False if the job ends without a relocation.
+    relocates: bool,
     state: State,
+    read_rows: usize,
     deleted_rows: u64,
 }
 
@@ -122,7 +125,9 @@ impl CompactionJob {
             revision,
             previous,
             keeps_hash,
+            relocates: true,
             state,
+            read_rows: 0,
             deleted_rows: 0,
         }
     }
@@ -136,6 +141,18 @@ impl CompactionJob {
     #[doc(hidden)]
     pub fn skip_hash(&mut self) {
         self.keeps_hash = false;
+    }
+
+    /// Gives up the relocation, or the rest of it.
+    #[doc(hidden)]
+    pub fn skip_relocation(&mut self) {
+        self.relocates = false;
+    }
+
+    /// Returns the number of full batches of rows that it has read. etcd pauses after each.
+    #[doc(hidden)]
+    pub fn finished_batches(&self) -> usize {
+        self.read_rows / self.shared.options.compaction_batch_rows.max(1)
     }
 
     /// Does a limited part of the compaction, and returns whether the job has more to do, must wait or has finished.
@@ -159,7 +176,7 @@ impl CompactionJob {
             State::Rows { .. } => self.compact_rows()?,
             State::Relocating { hash, job } => {
                 let hash = *hash;
-                if !job.step()? {
+                if !self.relocates || !job.step()? {
                     self.finish(hash)?;
                 }
             }
@@ -262,6 +279,7 @@ impl CompactionJob {
         let mut last = None;
         let mut visitor = |revision: Revision, tombstone: bool, record: &[u8], len: usize| {
             last = Some(revision);
+            self.read_rows += 1;
             let is_kept = kept.advance_to(revision);
             if self.keeps_hash {
                 hasher.add(revision, tombstone, record, || is_kept);

@@ -197,6 +197,29 @@ fn follower_with_smaller_quota_warns_and_its_alarm_ends_without_an_operator() {
     assert!(cluster.status(small).unwrap().errors.is_empty());
 }
 
+/// One pause would outlast the request. etcd makes none, because it reads less than one batch.
+#[test]
+fn compaction_pauses_only_after_a_batch_of_revisions() {
+    let setup = ClusterSetup {
+        members: 1,
+        ..ClusterSetup::three_members(
+            vec![Binary::quorate().unwrap()],
+            &["--compaction-sleep-interval=1h"],
+        )
+    };
+    let cluster = Cluster::start(&setup).unwrap();
+    let mut revision = 0;
+    for number in (0..40).chain((0..40).step_by(2)) {
+        let response = put(&cluster, 0, &number.to_string(), 100_000).unwrap();
+        revision = response.header.unwrap().revision;
+    }
+    let request = CompactionRequest {
+        revision,
+        physical: true,
+    };
+    let _: CompactionResponse = cluster.call(0, "KV/Compact", request).unwrap();
+}
+
 /// Returns the commands that the documentation lists for this case, as a script.
 fn documented_recovery() -> String {
     let page = include_str!("../../../docs/operate/alarms.md");

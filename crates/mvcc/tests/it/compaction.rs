@@ -306,6 +306,29 @@ fn few_scattered_rows_are_deleted_in_one_commit() {
     assert_eq!(syncs(61, 3), 2 * without_rows);
 }
 
+#[test]
+fn job_counts_batches_by_rows_and_can_end_without_a_relocation() {
+    let count_steps = |skips_relocation: bool| {
+        let mut db = Db::new(Options {
+            compaction_batch_rows: 2_000,
+            ..Options::default()
+        });
+        for number in (0..3_000).chain((0..3_000).step_by(2)) {
+            db.put(&format!("k{number}"), &"x".repeat(2_000));
+        }
+        let mut job = db.compact(4_501).unwrap();
+        db.flush();
+        if skips_relocation {
+            job.skip_relocation();
+        }
+        let steps = (1..).find(|_| job.step().unwrap() != CompactionProgress::More);
+        assert_eq!(job.finished_batches(), 2);
+        assert!(db.store.pending_compaction().is_none());
+        steps.unwrap()
+    };
+    assert!(count_steps(true) < count_steps(false));
+}
+
 /// Returns a store at revision 4, in which the value of `big` at revision 2 is damaged and overwritten.
 fn store_with_damaged_history() -> Db {
     let mut db = Db::new(small_options());

@@ -76,7 +76,7 @@ pub(crate) struct DiskThreadOptions {
     pub(crate) disk: std::sync::Arc<PinnedDisk>,
     pub(crate) path_check: PathCheck,
     pub(crate) insight: std::sync::Arc<quorate_insight::Insight>,
-    /// Fixed pause between two steps of a compaction, if the operator has set one.
+    /// Pause after each batch of a compaction, if the operator has set one. The throttle paces the steps that etcd does not have.
     pub(crate) compaction_pause: Option<Duration>,
     /// True if members compare the hashes of their compactions.
     pub(crate) compares_hashes: bool,
@@ -286,6 +286,11 @@ fn run_backend(
         let Some((mut job, mut timer, mut throttle)) = compaction.take() else {
             continue;
         };
+        // The next compaction frees more, and relocates in its turn.
+        if handles.live.reader().compact_revision() > job.revision() {
+            job.skip_relocation();
+        }
+        let batches = job.finished_batches();
         match timer.step(&mut job) {
             Ok(CompactionProgress::Done(summary)) => {
                 timer.end(&summary, handles.live.backend().sizes());
@@ -294,10 +299,11 @@ fn run_backend(
                 let _ = compacted.try_send(peak_bytes);
             }
             Ok(progress) => {
-                let pause = options.compaction_pause.unwrap_or_else(|| match progress {
-                    CompactionProgress::Blocked => BLOCKED_PAUSE,
+                let pause = match options.compaction_pause {
+                    Some(pause) if job.finished_batches() > batches => pause,
+                    _ if progress == CompactionProgress::Blocked => BLOCKED_PAUSE,
                     _ => throttle.delay_after(started.elapsed()),
-                });
+                };
                 compaction = Some((job, timer, throttle));
                 next_step = Instant::now() + pause;
             }

@@ -17,8 +17,10 @@ const STEP_CHUNKS: usize = 128;
 pub struct CompactionGain {
     /// The compact revision and the current one at its start.
     pub revisions: (i64, i64),
-    /// Bytes of the keys that were deleted after `since`, with their old versions.
+    /// Bytes of the keys that were deleted after `since`, with their old versions, and of the deletions that the last compaction has kept.
     pub deleted_bytes: u64,
+    /// Bytes of the deletions in the current revision. No compaction frees them until there is a later revision.
+    pub kept_bytes: u64,
     since: i64,
     /// Bytes that become free in each part of the history.
     parts: Vec<u64>,
@@ -32,6 +34,7 @@ impl CompactionGain {
         Self {
             revisions: (reader.compact_revision(), reader.current_revision()),
             deleted_bytes: 0,
+            kept_bytes: 0,
             since,
             parts: vec![0; PARTS],
             rest: Some(KeyRange::all()),
@@ -77,12 +80,13 @@ impl CompactionGain {
     fn add_key(&mut self, key_bytes: u64, changes: impl Iterator<Item = (i64, Option<u32>)>) {
         let ((compact, now), mut next, mut is_deleted) = (self.revisions, i64::MAX, false);
         for (main, put) in changes {
-            is_deleted |= put.is_none() && main > self.since;
+            is_deleted |= put.is_none() && (main > self.since || main == compact);
             // A compaction keeps the deletions of its own revision.
             let (freed_at, bytes) = put.map_or((main.saturating_add(1), key_bytes), |bytes| {
                 (next, bytes.into())
             });
             next = main;
+            self.kept_bytes += u64::from(put.is_none() && main == now) * (ROW_BYTES + bytes);
             let part = freed_at.saturating_sub(compact + 1) / self.part_revisions();
             if let Some(part) = self
                 .parts

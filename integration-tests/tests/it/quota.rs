@@ -197,6 +197,32 @@ fn follower_with_smaller_quota_warns_and_its_alarm_ends_without_an_operator() {
     assert!(cluster.status(small).unwrap().errors.is_empty());
 }
 
+/// The deletions alone fill nine tenths of the quota, and a compaction keeps them until there is a later revision.
+#[test]
+fn alarm_ends_after_many_long_keys_are_deleted_at_once() {
+    let setup = ClusterSetup {
+        members: 1,
+        ..ClusterSetup::three_members(
+            vec![Binary::quorate().unwrap()],
+            &["--quota-backend-bytes=2097152"],
+        )
+    };
+    let cluster = Cluster::start(&setup).unwrap();
+    let key = |number: usize| format!("big-{number:020000}");
+    let refusal = (0..).find_map(|number| put(&cluster, 0, &key(number), 1).err());
+    assert_eq!(refusal.unwrap().code(), Code::ResourceExhausted);
+    eventually("the alarm", || {
+        let alarms = alarm(&cluster, 0, AlarmAction::Get, 0)?;
+        alarms.first().copied().ok_or(Failure::new("no alarm"))
+    });
+    delete_all(&cluster, 0);
+    eventually("a put", || Ok(put(&cluster, 0, "after", 1)?));
+    // The second alarm compacts the deletions that the first one had to keep.
+    for number in 0..50 {
+        eventually("a put", || Ok(put(&cluster, 0, &key(number), 1)?));
+    }
+}
+
 /// One pause would outlast the request. etcd makes none, because it reads less than one batch.
 #[test]
 fn compaction_pauses_only_after_a_batch_of_revisions() {

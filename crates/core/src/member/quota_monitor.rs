@@ -12,6 +12,9 @@
 //! | a member is full, and the keys deleted since the alarm would free enough | compacts as little of the history as ends the alarm |
 //! | all members that were full have space again | ends the alarm; after a delay if it has not made the space itself |
 //!
+//! A compaction keeps the deletions of its own revision, and the alarm prevents a later one. So these do not count as used space.
+//! If they fill the database again, the next alarm compacts them.
+//!
 //! Differs from etcd, where an operator compacts, defragments and disarms.
 use std::collections::BTreeMap;
 
@@ -74,6 +77,8 @@ struct AlarmState {
     revision: Option<i64>,
     /// The leader's last survey of the history, and the time from which it may compact.
     gain: Option<(CompactionGain, u64)>,
+    /// This member's survey of what is left once the whole history is compacted.
+    remains: Option<CompactionGain>,
     has_compacted: bool,
     /// Time since when this leader sees that all members have space.
     freed_ms: Option<u64>,
@@ -232,7 +237,7 @@ impl Member {
     /// during an alarm.
     fn measure_space(&mut self) -> QuotaUsage {
         let is_compacting = self.shared_status.is_compacting();
-        let in_use_bytes = self.quota.in_use_bytes();
+        let in_use_bytes = self.quota.in_use_bytes().saturating_sub(self.kept_bytes());
         let limit_bytes = self.quota.limit_bytes();
         let is_nearly_full = self.quota.is_near_limit(in_use_bytes);
         let is_active = self.track_alarm();
@@ -260,6 +265,27 @@ impl Member {
             space,
             compacted_revision: (!is_compacting)
                 .then(|| self.stores.kv.reader().compact_revision()),
+        }
+    }
+
+    /// Returns the size of the deletions that the last compaction has kept during an alarm, if it has left no other history. Returns
+    /// 0 until the survey is over.
+    fn kept_bytes(&mut self) -> u64 {
+        let alarm = &mut self.quota_monitor.alarm;
+        if !alarm.is_active || self.shared_status.is_compacting() {
+            return 0;
+        }
+        let reader = self.stores.kv.reader();
+        let now = reader.current_revision();
+        alarm.remains.take_if(|gain| gain.revisions != (now, now));
+        if reader.compact_revision() < now {
+            return 0;
+        }
+        let survey = || CompactionGain::new(&reader, now);
+        let gain = alarm.remains.get_or_insert_with(survey);
+        match gain.step(&reader) {
+            true => gain.kept_bytes,
+            false => 0,
         }
     }
 
@@ -300,7 +326,7 @@ impl Member {
     fn compact_deletions(&mut self, limit_bytes: i64) -> Option<Request> {
         let (alarm, reader) = (&mut self.quota_monitor.alarm, self.stores.kv.reader());
         let (since, now) = (alarm.revision?, reader.current_revision());
-        if self.config.auto_compaction != AutoCompaction::Off || now <= since {
+        if self.config.auto_compaction != AutoCompaction::Off {
             return None;
         }
         alarm
@@ -321,11 +347,18 @@ impl Member {
             .in_use_bytes()
             .saturating_sub(nearly_full_bytes(limit_bytes))
             + MARGIN_BYTES;
-        if gain.deleted_bytes < needed_bytes {
-            alarm.gain.take_if(|(gain, _)| gain.revisions.1 < now);
+        let surveyed = gain.revisions.1;
+        let revision = if gain.deleted_bytes >= needed_bytes {
+            gain.revision_to_free(needed_bytes)?
+        } else if gain.deleted_bytes + gain.kept_bytes >= needed_bytes
+            && surveyed == now
+            && now > since.max(reader.compact_revision())
+        {
+            now
+        } else {
+            alarm.gain.take_if(|_| surveyed < now);
             return None;
-        }
-        let revision = gain.revision_to_free(needed_bytes)?;
+        };
         alarm.has_compacted = true;
         let notice = LogEvent::CompactionForSpace { revision };
         self.actions.notices.push(notice);

@@ -68,11 +68,14 @@ pub(crate) fn put_role(layout: &Layout, role: &Role) -> RequestOp {
     txn::put(layout.role(&role.name), to_go_json(role))
 }
 
-/// Keeps only the first of equal roles.
-fn remove_repeated_roles(user: &mut User) {
+/// Keeps only the first of equal roles, and gives the user `root` its role, whatever is stored.
+fn normalize_roles(user: &mut User) {
     if let Some(roles) = user.roles.as_mut().filter(|roles| roles.len() > 1) {
         let mut seen = BTreeSet::new();
         roles.retain(|role| seen.insert(role.clone()));
+    }
+    if user.name == ROOT && !user.is_root() {
+        user.roles.get_or_insert_default().push(ROOT.to_owned());
     }
 }
 
@@ -112,7 +115,7 @@ impl Tree<'_> {
         let Some(mut user) = record.and_then(|record| from_go_json::<User>(&record.value)) else {
             return Ok(None);
         };
-        remove_repeated_roles(&mut user);
+        normalize_roles(&mut user);
         // etcd has the hash in the record of the user.
         if let Some(hash) = self.record(&self.layout.password(name))? {
             user.password = String::from_utf8_lossy(&hash.value).into_owned();
@@ -292,7 +295,7 @@ impl Tree<'_> {
             AuthTarget::Users => {
                 let mut users = Vec::new();
                 for mut user in self.all::<User>(self.layout.all_of("/003/k//2/users"))? {
-                    remove_repeated_roles(&mut user);
+                    normalize_roles(&mut user);
                     self.charge_roles(&user, &mut bytes_left)?;
                     let roles = user
                         .roles
@@ -361,10 +364,7 @@ impl Tree<'_> {
             return Err(auth_error(409, format!("User {name} already exists.")));
         }
         let mut user = new.clone();
-        if name == ROOT && !user.is_root() {
-            user.roles.get_or_insert_default().push(ROOT.to_owned());
-        }
-        remove_repeated_roles(&mut user);
+        normalize_roles(&mut user);
         check_role_count(&user)?;
         Ok((user, if has_roles { 200 } else { 201 }))
     }

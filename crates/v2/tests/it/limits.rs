@@ -210,3 +210,21 @@ fn compacted_put_of_a_v3_client_clears_the_history() {
     }
     assert!(member.watch("GET /a?wait=true&waitIndex=2").is_ok());
 }
+
+#[test]
+fn root_keeps_its_role_although_its_record_has_none() {
+    let mut member = Member::new();
+    put_user(&mut member, "root", &[]).unwrap();
+    let root = AuthTarget::User("root".to_owned());
+    let revoke = r#"{"user":"root","revoke":["root"]}"#;
+    auth(&mut member, AuthCall::Put, root, revoke).unwrap();
+    let user = member.read(|tree| tree.user("root")).unwrap().unwrap();
+    assert!(user.is_root());
+    assert!(
+        member
+            .read(|tree| tree.allows(Some(&user), b"/a", true, true))
+            .unwrap()
+    );
+    let users = auth(&mut member, AuthCall::Get, AuthTarget::Users, "").unwrap();
+    assert!(users.contains(r#""role":"root""#), "{users}");
+}

@@ -12,6 +12,7 @@ use quorate_proto::{FieldDescriptor, FieldType, MessageDescriptor};
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::error::Category;
 
+use super::json_number::{exact_integer, with_plain_integers};
 use crate::status::{Code, Status};
 
 /// Decoders for both alphabets, each with padding and without.
@@ -61,8 +62,16 @@ pub(crate) fn read_message(
         let text = format!("objects and lists are nested more than {DEPTH_MAX} levels deep");
         return Err(Status::new(Code::InvalidArgument, text));
     }
-    let mut source = serde_json::Deserializer::from_slice(json);
-    match MessageSeed(descriptor).deserialize(&mut source) {
+    let read = |json: &[u8]| {
+        let mut source = serde_json::Deserializer::from_slice(json);
+        MessageSeed(descriptor).deserialize(&mut source)
+    };
+    // No field takes a float, so a request with an integer such as `1e3` fails at first.
+    let message = read(json).or_else(|error| match with_plain_integers(json) {
+        Some(plain) => read(&plain),
+        None => Err(error),
+    });
+    match message {
         Ok(message) => Ok(message.into()),
         Err(error) => Err(Status::new(Code::InvalidArgument, describe(&error))),
     }
@@ -458,9 +467,7 @@ fn encode<E: Error>(field: &FieldDescriptor, value: &Value<'_>) -> Result<Option
             None => return Ok(None),
         },
         (FieldType::Int32, value) => number(integer(value).map(sign_extend)),
-        (FieldType::Enum(_), Value::Integer(_) | Value::Float(_)) => {
-            number(integer(value).map(sign_extend))
-        }
+        (FieldType::Enum(_), Value::Integer(_)) => number(integer(value).map(sign_extend)),
         (FieldType::Int64, value) => number(integer(value).map(i64::cast_unsigned)),
         (FieldType::Uint32, value) => number(integer::<u32>(value).map(u64::from)),
         (FieldType::Uint64, value) => number(integer(value)),
@@ -485,28 +492,10 @@ fn sign_extend(value: i32) -> u64 {
 fn integer<T: TryFrom<i128>>(value: &Value<'_>) -> Option<T> {
     let whole = match value {
         Value::Integer(value) => *value,
-        Value::Float(value) => whole(*value)?,
-        Value::Text(text) => {
-            // A JSON number neither begins nor ends with white space.
-            if text.contains(|c: char| c.is_ascii_whitespace()) {
-                return None;
-            }
-            let number: serde_json::Number = serde_json::from_str(text).ok()?;
-            match number.as_i128() {
-                Some(value) => value,
-                None => whole(number.as_f64()?)?,
-            }
-        }
-        Value::Bool(_) => return None,
+        Value::Text(text) => exact_integer(text)?,
+        Value::Float(_) | Value::Bool(_) => return None,
     };
     T::try_from(whole).ok()
-}
-
-/// Converts a float to an integer. Returns `None` if it has a fraction, or is far too large for any field.
-fn whole(value: f64) -> Option<i128> {
-    (value.fract() == 0.0 && value.abs() < 1e30)
-        .then(|| format!("{value:.0}").parse().ok())
-        .flatten()
 }
 
 /// Decodes base64 in either alphabet, with padding or without. Line ends are ignored.
@@ -606,6 +595,18 @@ mod tests {
         let grant = r#"{"TTL":"-9223372036854775808","ID":9223372036854775807}"#;
         let grant: pb::LeaseGrantRequest = read("Lease/LeaseGrant", grant).unwrap();
         assert_eq!((grant.ttl, grant.id), (i64::MIN, i64::MAX));
+    }
+
+    #[test]
+    fn integers_with_a_fraction_are_not_rounded() {
+        let id = |text: &str| {
+            let grant =
+                read::<pb::LeaseGrantRequest>("Lease/LeaseGrant", &format!(r#"{{"ID":{text}}}"#));
+            grant.ok().map(|grant| grant.id)
+        };
+        assert_eq!(id("9007199254740993.0"), Some(9_007_199_254_740_993));
+        assert_eq!(id(r#""9007199254740993.0""#), Some(9_007_199_254_740_993));
+        assert_eq!(id("5.00000000000000000001"), None);
     }
 
     #[test]

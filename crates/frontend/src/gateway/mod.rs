@@ -17,6 +17,7 @@ mod call_record;
 mod connection;
 mod handler;
 mod handshake;
+mod json_number;
 mod json_reader;
 mod json_writer;
 mod metadata;

@@ -105,8 +105,8 @@ pub struct Connection<B> {
     has_responded: bool,
     /// True if a GOAWAY frame was sent.
     is_draining: bool,
-    /// True if new streams are ignored.
-    is_closing: bool,
+    /// Last stream that is served, once later ones are ignored. No further GOAWAY frame may raise it.
+    last_served_id: Option<u32>,
 }
 
 impl<B: Buf> Connection<B> {
@@ -144,7 +144,7 @@ impl<B: Buf> Connection<B> {
             probes_acknowledged: 0,
             has_responded: false,
             is_draining: false,
-            is_closing: false,
+            last_served_id: None,
             config,
         };
         connection.send_settings();
@@ -273,7 +273,7 @@ impl<B: Buf> Connection<B> {
     /// Returns whether the connection is finished: it accepts no new streams, and the last response is written.
     #[must_use]
     pub fn is_finished(&self) -> bool {
-        self.is_closing && self.streams.is_empty() && self.output.is_empty()
+        self.last_served_id.is_some() && self.streams.is_empty() && self.output.is_empty()
     }
 
     /// Moves queued response data to the output as far as the limits allow, and returns the bytes to write to the socket.
@@ -324,8 +324,8 @@ impl<B: Buf> Connection<B> {
     /// Sends a GOAWAY frame with an error code and a text. New streams are ignored afterwards.
     pub fn go_away(&mut self, code: ErrorCode, text: &[u8]) {
         self.is_draining = true;
-        self.is_closing = true;
-        self.send_goaway(self.last_stream_id, code, text);
+        let last_served_id = *self.last_served_id.get_or_insert(self.last_stream_id);
+        self.send_goaway(last_served_id, code, text);
     }
 
     fn send_goaway(&mut self, last_stream_id: u32, code: ErrorCode, text: &[u8]) {
@@ -382,7 +382,7 @@ impl<B: Buf> Connection<B> {
     /// Returns whether the peer must already know that the closed stream `id` is closed, so that a frame for it is an
     /// error. Source: RFC 9113 section 5.1.
     fn is_closed_for_peer(&self, id: u32) -> bool {
-        id > self.last_reset_id && !self.is_closing
+        id > self.last_reset_id && self.last_served_id.is_none()
     }
 
     /// Removes a stream with its unread data, and wakes its task.

@@ -90,13 +90,18 @@ impl RequestHead {
     }
 }
 
-/// Returns the value of the first `content-length` field, or `None` if there is none. Fails if it is not a number.
+/// Returns the value of `content-length`, or `None` if there is none. Fails unless it is digits, and the same in each field.
 fn content_length(fields: &[Field]) -> Result<Option<u64>, &'static str> {
-    let Some(field) = fields.iter().find(|f| &f.name[..] == b"content-length") else {
+    let mut lengths = fields.iter().filter(|f| &f.name[..] == b"content-length");
+    let Some(field) = lengths.next() else {
         return Ok(None);
     };
+    if lengths.any(|other| other.value != field.value) {
+        return Err("conflicting content-length fields");
+    }
     let text = std::str::from_utf8(&field.value).ok();
-    let parsed = text.and_then(|text| text.parse().ok());
+    let digits = text.filter(|text| !text.starts_with('+'));
+    let parsed = digits.and_then(|text| text.parse().ok());
     parsed.map(Some).ok_or("a non-numeric content-length")
 }
 
@@ -196,5 +201,9 @@ mod tests {
         assert_eq!(head_with(&[]).unwrap().content_length, None);
         assert_eq!(length("12"), Ok(Some(12)));
         assert!(length("-1").is_err());
+        assert!(length("+5").is_err());
+        let twice = |second| head_with(&[("content-length", "5"), ("content-length", second)]);
+        assert_eq!(twice("5").unwrap().content_length, Some(5));
+        assert!(twice("6").is_err());
     }
 }

@@ -130,7 +130,7 @@ impl<B: Buf> Connection<B> {
         head: Result<Arc<RequestHead>, Rejection>,
     ) {
         self.last_stream_id = id;
-        if self.is_closing {
+        if self.last_served_id.is_some() {
             return;
         }
         let open = u32::try_from(self.streams.len()).unwrap_or(u32::MAX);

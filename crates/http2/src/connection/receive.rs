@@ -111,12 +111,18 @@ impl<B: Buf> Connection<B> {
                 return Err(Error::protocol("PRIORITY without a stream"));
             }
             kind::PRIORITY if header.len != 5 => {
+                // An idle stream must not be reset, so the error ends the connection.
+                let malformed = |_| Error::frame_size("PRIORITY must be five bytes");
+                self.check_is_opened(header.stream_id).map_err(malformed)?;
                 self.reset_stream(header.stream_id, ErrorCode::FRAME_SIZE_ERROR);
             }
             kind::PRIORITY => check_priority(header, payload)?,
             kind::PUSH_PROMISE => return Err(Error::protocol("a client cannot push")),
             kind::GOAWAY if header.stream_id != 0 => {
                 return Err(Error::protocol("GOAWAY on a stream"));
+            }
+            kind::GOAWAY if header.len < 8 => {
+                return Err(Error::frame_size("GOAWAY must be at least eight bytes"));
             }
             // GOAWAY needs no action, since the client opens no more streams. Unknown frames are ignored.
             _ => {}
@@ -278,7 +284,7 @@ impl<B: Buf> Connection<B> {
             self.grow_windows(window);
         } else if payload == PROBE_PING {
             self.probes_acknowledged = self.probes_sent.min(self.probes_acknowledged + 1);
-        } else if payload == LAST_PING && !self.is_closing {
+        } else if payload == LAST_PING && self.last_served_id.is_none() {
             self.go_away(ErrorCode::NO_ERROR, b"");
         }
         Ok(())

@@ -87,7 +87,10 @@ impl<B: Buf> Connection<B> {
             && header.flags == flag::END_HEADERS
             && id > self.last_stream_id
             && !id.is_multiple_of(2);
-        if !is_new || self.is_closing || self.output.len() >= self.config.output_max_bytes {
+        if !is_new
+            || self.last_served_id.is_some()
+            || self.output.len() >= self.config.output_max_bytes
+        {
             return None;
         }
         let rest = input.get(header.len..)?;

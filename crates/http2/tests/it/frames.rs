@@ -11,6 +11,7 @@ use quorate_http2::{
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
+const PRIORITY: u8 = 2;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
 const PING: u8 = 6;
@@ -76,7 +77,15 @@ fn data(connection: &mut Connection<Bytes>, id: StreamId) -> Option<Bytes> {
 #[test]
 fn connection_errors_close_connection_with_their_code() {
     let open = frame(HEADERS, 4, 1, POST);
-    let cases: [(Vec<Vec<u8>>, ErrorCode); 16] = [
+    let cases: [(Vec<Vec<u8>>, ErrorCode); 18] = [
+        (
+            vec![frame(GOAWAY, 0, 0, &[0; 7])],
+            ErrorCode::FRAME_SIZE_ERROR,
+        ),
+        (
+            vec![frame(PRIORITY, 0, 1, &[0; 4])],
+            ErrorCode::FRAME_SIZE_ERROR,
+        ),
         (vec![frame(DATA, 0, 1, b"x")], ErrorCode::PROTOCOL_ERROR),
         (vec![frame(HEADERS, 4, 2, POST)], ErrorCode::PROTOCOL_ERROR),
         (vec![frame(HEADERS, 4, 0, POST)], ErrorCode::PROTOCOL_ERROR),
@@ -193,7 +202,6 @@ fn stream_errors_reset_only_that_stream() {
 
 #[test]
 fn frames_of_closed_stream_are_errors_unless_this_side_has_reset_it() {
-    const PRIORITY: u8 = 2;
     let (open, late) = (frame(HEADERS, 4, 1, POST), frame(DATA, 0, 1, b"x"));
     let reset = frame(RST_STREAM, 0, 1, &[0; 4]);
     for frames in [
@@ -547,6 +555,17 @@ fn graceful_shutdown_completes_requests_in_progress() {
         take_frames(&mut connection);
     }
     assert!(connection.is_finished() && connection.accept().is_none());
+}
+
+#[test]
+fn later_goaway_does_not_raise_the_last_stream() {
+    let mut connection = connection(Config::default());
+    receive(&mut connection, &[frame(HEADERS, 5, 1, POST)]).unwrap();
+    connection.go_away(ErrorCode::NO_ERROR, b"");
+    receive(&mut connection, &[frame(HEADERS, 5, 3, POST)]).unwrap();
+    connection.go_away(ErrorCode::ENHANCE_YOUR_CALM, b"");
+    let last = take_frames(&mut connection).pop().unwrap();
+    assert_eq!((last.0, &last.3[..4]), (GOAWAY, &[0, 0, 0, 1][..]));
 }
 
 #[test]

@@ -82,7 +82,7 @@ struct StatusDetails {
     storage_version: Arc<str>,
     downgrade: Option<Arc<str>>,
     state_capture: Option<StateCapture>,
-    backup_warning: Option<&'static str>,
+    backup_warning: Option<String>,
 }
 
 impl MemberStatus {
@@ -221,13 +221,13 @@ impl MemberStatus {
 
     /// Returns the warning about the continuous backup, if there is one.
     #[doc(hidden)]
-    pub fn backup_warning(&self) -> Option<&'static str> {
-        self.details.read().backup_warning
+    pub fn backup_warning(&self) -> Option<String> {
+        self.details.read().backup_warning.clone()
     }
 
     /// Sets the warning about the continuous backup.
     #[doc(hidden)]
-    pub fn set_backup_warning(&self, warning: Option<&'static str>) {
+    pub fn set_backup_warning(&self, warning: Option<String>) {
         self.details.write().backup_warning = warning;
     }
 

@@ -1,6 +1,9 @@
 //! The errors and warnings of a status. The protocol carries them as text, and only this file interprets that.
 use quorate_proto::etcdserverpb::StatusResponse;
 
+/// Text between a warning about the backup and its cause.
+pub const BACKUP_CAUSE: &str = "; the archive reports: ";
+
 /// Entry of a member whose database is nearly full. etcd has no such warning.
 pub const NEARLY_FULL_WARNING: &str = "warning: the database uses 90% of its quota or more";
 /// Entry of a member whose disk is nearly full.
@@ -28,6 +31,8 @@ pub enum StatusError {
     Behind,
     /// A path no longer leads to the member's files.
     LostFiles,
+    /// The backup fails, and the entry names the cause.
+    Backup,
     /// Any other entry.
     Other,
 }
@@ -37,8 +42,9 @@ impl StatusError {
     #[must_use]
     pub fn of(text: &str) -> Self {
         let kinds = [
-            // The path in this entry may contain any of the other words.
+            // The paths in these entries may contain any of the other words.
             (LOST_FILES, Self::LostFiles),
+            (BACKUP_CAUSE, Self::Backup),
             ("no leader", Self::NoLeader),
             ("NOSPACE", Self::NoSpace),
             ("CORRUPT", Self::Corrupt),

@@ -6,6 +6,9 @@ use crate::status_error::StatusError;
 /// Number of entries by which a healthy member may be behind the others. Source: etcd v3.7.1 `maxGapBetweenApplyAndCommitIndex`.
 const LAG_ENTRIES_MAX: u64 = 5_000;
 
+/// Start of the advice in a member's warning, which the remedy replaces.
+const SEE_LOG: &str = "; see the member's log";
+
 impl Report {
     /// Returns true if the member follows a leader and keeps up.
     pub(super) fn check_status(&mut self, examined: &Examined, committed: u64) -> bool {
@@ -33,9 +36,13 @@ impl Report {
                     problem,
                     "free up disk space, or enlarge the volume",
                 );
-            } else {
-                let remedy = "check the member's log for the cause";
+            } else if kind == StatusError::Backup {
+                let remedy = "make the archive at --backup-url usable again";
                 self.add("status", who, problem, remedy);
+            } else {
+                let (problem, _) = problem.split_once(SEE_LOG).unwrap_or((&problem, ""));
+                let remedy = "check the member's log for the cause";
+                self.add("status", who, problem.to_owned(), remedy);
             }
         }
         let lag = committed.saturating_sub(status.raft_applied_index);

@@ -90,8 +90,8 @@ pub(super) fn warned_status_of(context: &Context) -> WarnedStatus {
     WarnedStatus {
         status: status_of(context),
         warnings: found
-            .chain(view.backup_warning())
             .map(str::to_owned)
+            .chain(view.backup_warning())
             .chain(
                 view.suspension()
                     .map(|cause| format!("{LOST_FILES}: {cause}")),

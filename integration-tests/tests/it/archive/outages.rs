@@ -125,11 +125,11 @@ fn a_store_that_fails_is_reported_and_loses_nothing() {
     site.wait_archived(1);
     break_store(&site);
     ctl("put /a 1");
-    wait_for("the backup fails", || {
-        site.ctl(&member.endpoint(), "doctor")
-            .err()
-            .unwrap_or_default()
-    });
+    let doctor = || site.ctl(&member.endpoint(), "doctor").err();
+    wait_for("the backup fails", || doctor().unwrap_or_default());
+    let report = doctor().unwrap();
+    assert_eq!(report.matches("Not a directory").count(), 1, "{report}");
+    assert!(!report.contains("member's log"), "{report}");
     assert!(!ctl("endpoint status -w json").contains("errors"));
     assert!(member.log().contains("Not a directory"));
     ctl("put /a 2");

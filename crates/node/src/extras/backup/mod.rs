@@ -68,6 +68,8 @@ struct Shared {
     state: Mutex<State>,
     /// The last reports of the members with this archive, and this one's.
     reports: Mutex<Vec<Report>>,
+    /// Text of the writer's last error.
+    last_error: Mutex<Option<String>>,
     /// Wakes the thread `backup`, and a stop that waits for it.
     changed: Condvar,
 }
@@ -306,6 +308,7 @@ impl Shared {
             options: opened.options.clone(),
             key_ids: opened.archive.key_ids(),
             reports: Mutex::default(),
+            last_error: Mutex::default(),
             started: Instant::now(),
             state: Mutex::new(state),
             changed: Condvar::new(),

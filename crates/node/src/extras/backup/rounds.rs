@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_archive::{Duty, Election, LogSpan, Report};
 use quorate_backend::crc32c_append;
+use quorate_insight::status_error::BACKUP_CAUSE;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::AlarmType;
 use tokio::task::JoinSet;
@@ -19,7 +20,7 @@ const HANG_TIME: Duration = Duration::from_secs(60);
 const APPLY_LAG_MAX: u64 = 10_000;
 /// Lag beyond the interval from which the status has a warning. It covers a change of the writer.
 const LAG_SLACK: Duration = Duration::from_secs(15);
-const FAILS: &str = "warning: the backup fails on this member; see the member's log";
+const FAILS: &str = "warning: the backup fails on this member";
 const IS_BEHIND: &str = "warning: the backup is behind; the newest writes are not in the archive";
 
 const CANNOT_DELETE: &str =
@@ -140,18 +141,22 @@ fn own_report(shared: &Shared, diverged: Option<(u64, u64)>) -> Report {
 fn update_warning(shared: &Shared, has_failed: bool) {
     let lag_max = shared.options.interval.saturating_add(LAG_SLACK);
     let state = shared.state();
-    let warning = match shared.lag().filter(|lag| *lag > lag_max) {
-        Some(lag) => {
-            if shared.view.backup_warning() != Some(IS_BEHIND) {
-                tracing::warn!("lag-seconds" = lag.as_secs(), "the backup is behind");
-            }
-            Some(IS_BEHIND)
-        }
+    let lag = shared.lag().filter(|lag| *lag > lag_max);
+    let known = shared.view.backup_warning().unwrap_or_default();
+    if let Some(lag) = lag.filter(|_| !known.starts_with(IS_BEHIND)) {
+        tracing::warn!("lag-seconds" = lag.as_secs(), "the backup is behind");
+    }
+    let warning = match lag {
+        Some(_) => Some(IS_BEHIND),
         None if has_failed => Some(FAILS),
         None if state.cannot_delete => Some(CANNOT_DELETE),
         None if state.has_lost_key => Some(HAS_LOST_KEY),
         None if state.lacks_key => Some(LACKS_KEY),
         None => state.rehearsals.warning,
     };
+    let warning = warning.map(|warning| match &*shared.last_error.lock() {
+        Some(cause) if state.has_failed => format!("{warning}{BACKUP_CAUSE}{cause}"),
+        _ => warning.to_owned(),
+    });
     shared.view.set_backup_warning(warning);
 }

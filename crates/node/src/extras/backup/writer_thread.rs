@@ -195,6 +195,7 @@ impl WriterThread {
                 tracing::warn!(timeline = %timeline.id, reason, "leaving the current archive timeline");
             }
             Notice::Failed(error) => {
+                *self.shared.last_error.lock() = Some(error.to_string());
                 self.shared.state.lock().failures += 1;
                 let is_due = |logged: Instant| logged.elapsed() >= REPEAT_LOG_INTERVAL;
                 if self.failure_logged.is_none_or(is_due) {

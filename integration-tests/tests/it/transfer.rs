@@ -120,6 +120,14 @@ fn import_reads_a_pipe_and_names_the_cause_of_a_refusal() {
             "ctl get /app/a -w json | ctl import -",
             "JSON output from `get`",
         ),
+        (
+            "(echo Keys of May; ctl export /app/) | ctl import -",
+            "but found \"Keys of May\"",
+        ),
+        (
+            "ctl export /app/ | iconv -t UTF-32BE | ctl import -",
+            "line 1: the line is not UTF-8",
+        ),
         ("echo { | ctl import -", "jq -c"),
         ("head -c 9000000 /dev/zero | ctl import -", "/missing"),
     ] {

@@ -18,6 +18,8 @@ const FORMAT: u32 = 1;
 const LINE_BYTES_MAX: u64 = 512 << 20;
 /// Longest first line. A file of another kind may be one long line.
 const FIRST_LINE_BYTES_MAX: u64 = 1 << 20;
+/// Number of characters that an error quotes from a line.
+const SHOWN_CHARS_MAX: usize = 40;
 
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
@@ -171,7 +173,7 @@ impl Reader {
             if !text.is_empty() {
                 return serde_json::from_str(text)
                     .map(Some)
-                    .map_err(|_| self.fault(diagnose(text)));
+                    .map_err(|_| self.fault(&diagnose(text)));
             }
         }
     }
@@ -202,8 +204,8 @@ fn open_input(path: &Path) -> Outcome<Box<dyn Input>> {
 }
 
 /// Returns the likely reason why a line is not that of an export.
-fn diagnose(line: &str) -> &'static str {
-    if line == "{" {
+fn diagnose(line: &str) -> String {
+    let reason = if line == "{" {
         "the JSON is spread over several lines; join them with `jq -c .`"
     } else if line.starts_with(r#"{"header":"#) {
         "this is JSON output from `get`; create the file with `quoratectl export`"
@@ -211,7 +213,13 @@ fn diagnose(line: &str) -> &'static str {
         "this is a message that `export` wrote to standard error; remove the line"
     } else if line.starts_with('{') && !line.ends_with('}') {
         "the line is truncated"
+    } else if line.contains(['\0', char::REPLACEMENT_CHARACTER]) {
+        "the line is not UTF-8 or UTF-16 text; convert the file to UTF-8, or unpack it"
     } else {
-        "the line is not in export format"
-    }
+        let start = String::from_iter(line.chars().take(SHOWN_CHARS_MAX));
+        return format!(
+            "the line is not in export format; expected a JSON object from `quoratectl export`, but found {start:?}"
+        );
+    };
+    reason.to_owned()
 }

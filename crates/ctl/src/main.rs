@@ -30,8 +30,11 @@ fn main() -> ExitCode {
     } else {
         args.remove(0)
     };
-    let script = run::bundled::main(&program, &args);
-    match script.unwrap_or_else(|| run::main(program_name(&program), &args)) {
+    let outcome = run::interrupt::end_init_on_signal().and_then(|()| {
+        let script = run::bundled::main(&program, &args);
+        script.unwrap_or_else(|| run::main(program_name(&program), &args))
+    });
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if let Some(message) = failure.message {

@@ -7,6 +7,7 @@
 
 mod commands;
 mod connections;
+mod container;
 mod locks;
 mod offline;
 mod program;

@@ -12,7 +12,7 @@ mod doctor;
 mod elect;
 mod endpoint;
 mod insight;
-mod interrupt;
+pub(crate) mod interrupt;
 mod invocation;
 mod kv;
 mod kv_requests;

@@ -1,0 +1,53 @@
+//! The command line as the first process of a container, and as its health check.
+
+use std::fs;
+use std::process::Command;
+
+use quorate_integration_tests::polling::{eventually, wait_for, wait_until};
+use quorate_integration_tests::{Failure, Server, skip};
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::program::server;
+use crate::backups::quoratectl;
+
+const UNSHARE: [&str; 5] = ["--map-root-user", "--pid", "--fork", "--kill-child", "--"];
+
+/// Returns the process that `unshare` has started.
+fn first_process(unshare: &Server) -> Pid {
+    let children = format!("/proc/{0}/task/{0}/children", unshare.pid());
+    eventually("the child", || {
+        let pid = fs::read_to_string(&children)?.trim().parse().ok();
+        pid.and_then(Pid::from_raw).ok_or(Failure::new("no child"))
+    })
+}
+
+#[test]
+fn commands_end_on_a_signal_as_the_first_process() {
+    let probe = Command::new("unshare").args(UNSHARE).arg("true").output();
+    if !probe.is_ok_and(|output| output.status.success()) {
+        return skip("PID 1, because unshare does not work").unwrap();
+    }
+    let (setup, _server) = server(&[]);
+    let dir = tempfile::tempdir().unwrap();
+    let mut put = Command::new(quoratectl());
+    put.args(["--endpoints", &setup.endpoint(), "put", "a", "started"]);
+    assert!(put.output().unwrap().status.success());
+    // `lock` handles the signals itself, and releases its lock.
+    for (line, started, code) in [("watch a --rev 1", "started", 2), ("lock l", "l/", 0)] {
+        for signal in [Signal::TERM, Signal::INT] {
+            let mut command = Command::new("unshare");
+            command.args(UNSHARE).arg(quoratectl());
+            command.args(["--endpoints", &setup.endpoint()]);
+            let log = dir.path().join("output");
+            let mut unshare = Server::spawn(command.args(line.split(' ')), log).unwrap();
+            wait_for(started, || unshare.log_since_start());
+            kill_process(first_process(&unshare), signal).unwrap();
+            wait_until("the end", || unshare.poll().unwrap().is_some());
+            assert_eq!(
+                unshare.poll().unwrap().unwrap().code(),
+                Some(code),
+                "{line}"
+            );
+        }
+    }
+}

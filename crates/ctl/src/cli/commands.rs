@@ -492,7 +492,10 @@ const ENDPOINT: Command = Command {
             subcommand(
                 "health",
                 "Checks endpoint health",
-                &[],
+                &[Flag::boolean(
+                    "liveness",
+                    "also succeed if a member only accepts connections, for example while it waits for a quorum",
+                )],
                 Action::EndpointHealth,
             ),
             subcommand(

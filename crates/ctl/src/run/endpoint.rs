@@ -12,8 +12,8 @@ use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::Instant;
 
-use super::Invocation;
 use super::invocation::Connected;
+use super::{Invocation, liveness};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::go::duration;
 use crate::go::number::parse_uint;
@@ -65,8 +65,22 @@ async fn connect(s: &Connected, endpoint: &str) -> Outcome<Client> {
     client.map_err(|e| Failure::new(exit_status::BAD_CONNECTION, e.to_string()))
 }
 
-/// Checks all endpoints in parallel, and prints them in the order of their responses. Fails if any is unhealthy.
+/// Checks all endpoints. With `--liveness`, a member that runs need not serve.
 pub(super) async fn health(invocation: Invocation) -> Outcome {
+    let flags = &invocation.flags;
+    let addresses = flags.bool("liveness").then(|| liveness::addresses(flags));
+    let checked = check_all(invocation).await;
+    match addresses {
+        Some(addresses) if checked.is_err() && liveness::is_listening(&addresses).await => {
+            print(b"the member is running, but does not pass the health check\n");
+            Ok(())
+        }
+        _ => checked,
+    }
+}
+
+/// Checks all endpoints in parallel, and prints them in the order of their responses. Fails if any is unhealthy.
+async fn check_all(invocation: Invocation) -> Outcome {
     let s = invocation.connect().await?;
     let endpoints = endpoints(&s).await?;
     let settings = Rc::new(s.settings.clone());

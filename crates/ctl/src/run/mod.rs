@@ -17,6 +17,7 @@ mod invocation;
 mod kv;
 mod kv_requests;
 mod lease;
+mod liveness;
 mod lock;
 mod member;
 mod mirror;

@@ -1,10 +1,11 @@
 //! The command line as the first process of a container, and as its health check.
 
 use std::fs;
-use std::process::Command;
+use std::net::TcpListener;
+use std::process::{Command, Stdio};
 
 use quorate_integration_tests::polling::{eventually, wait_for, wait_until};
-use quorate_integration_tests::{Failure, Server, skip};
+use quorate_integration_tests::{Binary, Failure, Server, ServerSetup, free_port, skip};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::program::server;
@@ -49,5 +50,31 @@ fn commands_end_on_a_signal_as_the_first_process() {
                 "{line}"
             );
         }
+    }
+}
+
+#[test]
+fn member_that_waits_for_its_peers_is_live_but_not_healthy() {
+    let silent_peer = TcpListener::bind(("127.0.0.1", free_port())).unwrap();
+    for flag in ["--rejoin=false", "--rejoin"] {
+        let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+        let peer_url = format!("http://{}", setup.peer_endpoint());
+        let passes = |flags: &[&str]| {
+            let mut check = Command::new(quoratectl());
+            check.args(["endpoint", "health", "--command-timeout=300ms"]);
+            check
+                .args(flags)
+                .stdout(Stdio::null())
+                .stderr(Stdio::null());
+            check.env("ETCDCTL_ENDPOINTS", setup.endpoint());
+            check.env("ETCD_LISTEN_PEER_URLS", &peer_url);
+            check.status().unwrap().success()
+        };
+        assert!(!passes(&["--liveness"]));
+        let other = silent_peer.local_addr().unwrap();
+        let members = format!("--initial-cluster=m1={peer_url},m2=http://{other}");
+        let _server = setup.spawn_with(&["--name=m1", &members, flag]).unwrap();
+        wait_until("a live member", || passes(&["--liveness"]));
+        assert!(!passes(&[]));
     }
 }

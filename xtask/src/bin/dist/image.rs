@@ -141,7 +141,7 @@ fn config() -> Json {
         "ExposedPorts": { "2379/tcp": {}, "2380/tcp": {} },
         "StopSignal": "SIGTERM",
         "Healthcheck": {
-            "Test": ["CMD", "/usr/local/bin/quoratectl", "endpoint", "health"],
+            "Test": ["CMD", "/usr/local/bin/quoratectl", "endpoint", "health", "--liveness"],
             "Interval": 10 * NANOSECONDS_PER_SECOND,
             "Timeout": 10 * NANOSECONDS_PER_SECOND,
             "StartPeriod": 60 * NANOSECONDS_PER_SECOND,

@@ -177,7 +177,7 @@ impl FlagSet {
     }
 
     /// Parses `text` as the value of a flag, and marks the flag as set.
-    fn set(&mut self, flag: &'static Flag, text: &str) -> Result<(), String> {
+    pub(crate) fn set(&mut self, flag: &'static Flag, text: &str) -> Result<(), String> {
         let value = flag.kind.parse(text, Some(self.value(flag.name)))?;
         self.put(flag.name, value);
         Ok(())

@@ -163,6 +163,22 @@ pub(crate) fn old() -> impl Iterator<Item = &'static Flag> {
     old_flags::FLAGS.iter().map(|old| &old.flag)
 }
 
+/// Returns the flags that no version of etcd has.
+pub(crate) fn own() -> impl Iterator<Item = &'static Flag> {
+    let tables = [
+        crate::resource_limits::FLAGS,
+        crate::healing::FLAGS,
+        crate::extras::FLAGS,
+        crate::insight::FLAGS,
+        crate::backup::FLAGS,
+        crate::limits::FLAGS,
+        crate::shadow::FLAGS,
+        crate::migration::FLAGS,
+        crate::platform::FLAGS,
+    ];
+    tables.into_iter().flatten()
+}
+
 /// Returns all flags. Those of old versions come last.
 pub(crate) fn all() -> impl Iterator<Item = &'static Flag> {
     SECTIONS

@@ -43,6 +43,7 @@ mod moment;
 mod observability;
 mod old_flags;
 mod own_options;
+mod own_variables;
 mod peer_connections;
 mod platform;
 mod redact;

@@ -17,7 +17,8 @@ use crate::member_config::{self, Config};
 use crate::url::Url;
 use crate::version;
 use crate::{
-    help, ignored_flags, log_options, old_flags, peer_connections, redact, validate, yaml,
+    help, ignored_flags, log_options, old_flags, own_variables, peer_connections, redact, validate,
+    yaml,
 };
 
 /// Result of loading the configuration.
@@ -127,7 +128,11 @@ fn to_text(
     let mut texts = Vec::new();
     for (name, value) in variables {
         let name = name.to_string_lossy().into_owned();
-        if value.to_str().is_none() && name != VERSION_VARIABLE && flags.has_variable(&name) {
+        if value.to_str().is_none()
+            && name != VERSION_VARIABLE
+            && flags.has_variable(&name)
+            && !own_variables::is_optional(&name)
+        {
             return Err(name);
         }
         texts.push((name, value.to_string_lossy().into_owned()));
@@ -198,6 +203,7 @@ fn read(
                 .text("value", text),
         );
     }
+    own_variables::remove_unusable(&mut variables, flags, notices);
     flags.read_environment(&variables, notices)?;
     old_flags::clear_empty_allowed_names(flags, notices);
     let discovers = ["discovery", "discovery-srv", "discovery-srv-name"]

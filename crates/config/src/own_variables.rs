@@ -1,0 +1,136 @@
+//! The `ETCD_*` variables of the flags that etcd lacks.
+//!
+//! etcd ignores them, so somebody's script may use the same names. One that is unusable therefore prevents a start only if the
+//! feature that it configures is switched on.
+use quorate_log::{Level, Record};
+
+use crate::error::Error;
+use crate::flag::Flag;
+use crate::flag_set::{FlagSet, variable_name};
+use crate::own_options::OwnOptions;
+use crate::{flag_table, healing};
+
+/// For each feature, the flags that switch it on, and the beginnings of the names of its flags.
+const FEATURES: [(&[&str], &[&str]); 6] = [
+    (&["backup-url"], &["backup-"]),
+    (&["audit-log"], &["audit-log"]),
+    (&["shadow-of"], &["shadow-"]),
+    (&["initial-snapshot"], &["initial-snapshot"]),
+    (
+        &["root-password", "root-password-file"],
+        &["root-password", "require-auth"],
+    ),
+    (
+        &["join", "rejoin", "survivor"],
+        &["rejoin-", "follow-", "auto-promote", "read-replica"],
+    ),
+];
+
+/// Removes each variable that would be an error by itself, unless its feature is switched on. `given` has the command line.
+pub(crate) fn remove_unusable(
+    variables: &mut Vec<(String, String)>,
+    given: &FlagSet,
+    notices: &mut Vec<Record>,
+) {
+    let all = variables.clone();
+    variables.retain(|(key, text)| {
+        let flag = flag_of(key).filter(|flag| !is_switched_on(flag, given, &all));
+        let Some(Err(error)) = flag.map(|flag| check_alone(flag, text)) else {
+            return true;
+        };
+        notices.push(
+            Record::new(Level::Warn, "ignored an unusable environment variable")
+                .text("environment-variable", key.as_str())
+                .error(&error),
+        );
+        false
+    });
+}
+
+/// Returns true if etcd ignores a variable, and it switches no feature on.
+pub(crate) fn is_optional(key: &str) -> bool {
+    let is_switch = |flag: &Flag| FEATURES.iter().any(|(on, _)| on.contains(&flag.name));
+    flag_of(key).is_some_and(|flag| !is_switch(flag))
+}
+
+fn flag_of(key: &str) -> Option<&'static Flag> {
+    let key = Some(key).filter(|key| key.starts_with("ETCD_"))?;
+    flag_table::own().find(|flag| variable_name(flag.name) == key)
+}
+
+fn is_switched_on(flag: &Flag, given: &FlagSet, variables: &[(String, String)]) -> bool {
+    let is_set = |name: &&str| {
+        let mut flags = given.clone();
+        let variable = variables
+            .iter()
+            .find(|(key, _)| *key == variable_name(name));
+        if let Some((flag, (_, text))) = flag_table::find(name).zip(variable)
+            && !given.is_given(name)
+        {
+            // A value that does not parse switches nothing on.
+            let _ = flags.set(flag, text);
+        }
+        !flags.is_default(name)
+    };
+    FEATURES.iter().any(|(switches, prefixes)| {
+        prefixes.iter().any(|prefix| flag.name.starts_with(prefix)) && switches.iter().any(is_set)
+    })
+}
+
+/// Checks a value as the only setting of a member.
+fn check_alone(flag: &'static Flag, text: &str) -> Result<(), Error> {
+    let mut flags = FlagSet::new();
+    if !text.is_empty() {
+        flags.set(flag, text).map_err(Error::Invalid)?;
+    }
+    OwnOptions::from_flags(&flags)?;
+    healing::check(&flags)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Loaded;
+    use crate::tests::load_with;
+
+    /// Returns the log of a start, or `None` if it is refused.
+    fn start(args: &[&str], variables: &[(&str, &str)]) -> Option<String> {
+        match load_with(args, variables) {
+            Loaded::Start { notices, .. } => Some(format!("{notices:?}")),
+            Loaded::Exit(_) => None,
+        }
+    }
+
+    #[test]
+    fn no_value_of_a_variable_that_etcd_ignores_prevents_a_start() {
+        let keys = flag_table::own().map(|flag| variable_name(flag.name));
+        for key in keys.filter(|key| is_optional(key) || key == "ETCD_JOIN") {
+            for text in ["5", "512M", "true", "yes", "/a b"] {
+                assert!(start(&[], &[(&key, text)]).is_some(), "{key}={text}");
+            }
+        }
+    }
+
+    #[test]
+    fn unusable_variable_is_named_in_a_warning() {
+        let log = start(&[], &[("ETCD_BACKUP_RETENTION", "5")]).unwrap();
+        assert!(log.contains("ignored an unusable environment variable"));
+        assert!(log.contains("ETCD_BACKUP_RETENTION"));
+    }
+
+    #[test]
+    fn unusable_variable_of_a_feature_that_is_on_prevents_a_start() {
+        let retention = ("ETCD_BACKUP_RETENTION", "5");
+        assert_eq!(start(&["--backup-url=file:///a"], &[retention]), None);
+        let url = ("ETCD_BACKUP_URL", "file:///a");
+        assert_eq!(start(&[], &[url, retention]), None);
+        let password = ("ETCD_ROOT_PASSWORD", "secret");
+        assert_eq!(start(&[], &[password, ("ETCD_REQUIRE_AUTH", "yes")]), None);
+        assert_eq!(start(&[], &[("ETCD_INITIAL_SNAPSHOT", "/a")]), None);
+    }
+
+    #[test]
+    fn invalid_variable_of_etcd_prevents_a_start() {
+        assert_eq!(start(&[], &[("ETCD_SNAPSHOT_COUNT", "many")]), None);
+    }
+}

@@ -1,11 +1,12 @@
 //! Options with which members look after themselves. etcd has no such flags.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::error::Error;
 use crate::flag::{Flag, FlagSupport, Kind, flag};
 use crate::flag_set::FlagSet;
+use crate::initial_cluster::{PeerUrlsByName, check_members, parse_members, peer_urls_by_name};
 use crate::member_config::{Config, duration};
 use crate::url::Url;
 
@@ -27,6 +28,8 @@ pub(crate) const FLAGS: &[Flag] = &[
         "Recovers from quorum loss: the named member becomes a single-member cluster, and the others join it. Writes that it has not received are lost. Each value works once; use NAME:TAG to recover again."),
     flag("set-aside", Kind::Text, "", FlagSupport::Supported,
         "ID of the lineage to abandon, as printed in the startup error. If this member has that lineage and its cluster does not, it moves its files aside and rejoins."),
+    flag("update-peer-urls", Kind::Bool, "false", FlagSupport::Supported,
+        "Moves a cluster whose members have new addresses: dials the other members at their URLs in --initial-cluster, matched by name, and records these URLs. Set it on all members."),
     flag("auto-promote", Kind::Bool, "false", FlagSupport::Supported,
         "Promotes this learner automatically once it has caught up. Enabled by default with --join or --rejoin, unless --read-replica is set."),
     flag("read-replica", Kind::Bool, "false", FlagSupport::Supported,
@@ -53,6 +56,8 @@ pub struct HealingOptions {
     pub initial_snapshot: Option<PathBuf>,
     pub survivor: Option<String>,
     pub set_aside: Option<u64>,
+    /// The members of `--initial-cluster`, if `--update-peer-urls` is set.
+    pub new_peer_urls: Option<PeerUrlsByName>,
     pub promotes_itself: bool,
     pub is_read_replica: bool,
     pub leader_priority: i64,
@@ -76,6 +81,9 @@ pub(crate) fn check(flags: &FlagSet) -> Result<(), Error> {
         let text = "--survivor replaces --force-new-cluster; set only one of them";
         return Err(Error::Invalid(text.to_owned()));
     }
+    if flags.bool("update-peer-urls") {
+        check_move(flags).map_err(|text| Error::Invalid(format!("--update-peer-urls: {text}")))?;
+    }
     let options = HealingOptions::from_flags(flags);
     let has_snapshot = options.initial_snapshot.is_some();
     if has_snapshot && flags.bool("backup-restore") {
@@ -88,6 +96,16 @@ pub(crate) fn check(flags: &FlagSet) -> Result<(), Error> {
         return Err(Error::Invalid(text.to_owned()));
     }
     Ok(())
+}
+
+/// Checks that `--initial-cluster` is the only source of addresses, and lists this member.
+fn check_move(flags: &FlagSet) -> Result<(), String> {
+    let excluded = ["join", "survivor", "force-new-cluster", "shadow-of"];
+    if let Some(name) = excluded.into_iter().find(|name| !flags.is_default(name)) {
+        return Err(format!("cannot be used with --{name}; remove one of them"));
+    }
+    let members = parse_members(flags.text("initial-cluster"))?;
+    check_members(&members, flags.text("name"), None, Instant::now())
 }
 
 impl HealingOptions {
@@ -113,6 +131,8 @@ impl HealingOptions {
             .map(PathBuf::from),
             survivor,
             set_aside,
+            new_peer_urls: (flags.bool("update-peer-urls"))
+                .then(|| peer_urls_by_name(flags.text("initial-cluster"))),
             is_read_replica,
             leader_priority: flags.int("leader-priority"),
             repairs: flags.bool("repair"),

@@ -26,7 +26,28 @@ pub struct InitialClusterConfig {
     pub joins: bool,
 }
 
+/// Peer URLs of members, by their names.
+#[doc(hidden)]
+pub type PeerUrlsByName = BTreeMap<String, Vec<String>>;
+
 impl Config {
+    /// Returns the members of `--initial-cluster` without checking them; none if it does not parse.
+    #[doc(hidden)]
+    pub fn initial_peer_urls(&self) -> PeerUrlsByName {
+        peer_urls_by_name(&self.initial_cluster)
+    }
+
+    /// Checks that `--initial-cluster` lists this member with its advertised URLs. Retries to resolve host names until `until`.
+    ///
+    /// # Errors
+    /// Returns etcd's message.
+    #[doc(hidden)]
+    pub fn check_listed_as_advertised(&self, until: Instant) -> Result<(), String> {
+        let members = parse_members(&self.initial_cluster)?;
+        let advertised = &self.initial_advertise_peer_urls;
+        check_members(&members, &self.name, Some(advertised), until)
+    }
+
     /// Parses and checks the initial cluster of a member without data. Retries to resolve host names until `until`.
     ///
     /// # Errors
@@ -182,6 +203,13 @@ pub fn parse_members(text: &str) -> Result<BTreeMap<String, Vec<Url>>, String> {
     }
     members.values_mut().for_each(|urls| urls.sort());
     Ok(members)
+}
+
+pub(crate) fn peer_urls_by_name(text: &str) -> PeerUrlsByName {
+    let members = parse_members(text).unwrap_or_default().into_iter();
+    members
+        .map(|(name, urls)| (name, url::url_texts(&urls)))
+        .collect()
 }
 
 fn format_members(members: &BTreeMap<String, Vec<Url>>) -> String {

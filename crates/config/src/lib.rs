@@ -108,3 +108,5 @@ pub use {limits::LimitOptions, limits::QuotaGuard, yaml::read_records};
 mod reference_page;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub use initial_cluster::PeerUrlsByName;

@@ -283,10 +283,10 @@ fn check(
     old_flags::translate(flags, notices)?;
     *log = log_options::read(flags)?;
     validate::check(flags, from_file, notices)?;
-    crate::healing::check(flags)?;
     ignored_flags::warn_about_deprecated(flags, notices);
     ignored_flags::warn_about_ignored(flags, notices);
     advertise_default_host(flags, notices);
+    crate::healing::check(flags)?;
     peer_connections::raise_timeouts_and_log(flags, from_file, notices);
     lower_request_limit(flags, notices);
     warn_about_unusual_values(flags, notices);

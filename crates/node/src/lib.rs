@@ -47,7 +47,7 @@ pub use extras::shadow::Shadow;
 pub use extras::{MetricsSource, RunningExtras, check as check_extras};
 pub use healing::learners::CatchUp;
 pub use node::{Node, NodeEvent, Options};
-pub use peers::{Capabilities, token_checksum};
+pub use peers::{Capabilities, PeerAddresses, token_checksum};
 #[doc(hidden)]
 pub use report::turns::TurnLog;
 pub use start::checks::{check_names as check_data_dir_names, inspect as inspect_data_dir};

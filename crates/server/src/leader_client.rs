@@ -1,8 +1,7 @@
 //! Requests that the API server forwards to the leader.
-use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::MemberStatus;
+use quorate_node::PeerAddresses;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::{LeaseId, MemberId};
 use quorate_rpc::{LeaderClient, LeaderError, LeaderFuture, LeaseTime};
@@ -11,15 +10,7 @@ use quorate_transport::{Error, RejectReason, Transport};
 /// Sends requests to the leader over the connections between members.
 pub(crate) struct PeerLeaderClient {
     pub(crate) transport: Transport,
-    pub(crate) view: Arc<MemberStatus>,
-}
-
-impl PeerLeaderClient {
-    fn urls_of(&self, id: MemberId) -> Vec<String> {
-        let members = self.view.members();
-        let member = members.iter().find(|m| m.id == id.0);
-        member.map_or_else(Vec::new, |m| m.peer_ur_ls.clone())
-    }
+    pub(crate) addresses: PeerAddresses,
 }
 
 fn leader_error(error: Error) -> LeaderError {
@@ -35,7 +26,7 @@ fn leader_error(error: Error) -> LeaderError {
 
 impl LeaderClient for PeerLeaderClient {
     fn renew_lease(&self, leader: MemberId, id: LeaseId, timeout: Duration) -> LeaderFuture<i64> {
-        let (transport, urls) = (self.transport.clone(), self.urls_of(leader));
+        let (transport, urls) = (self.transport.clone(), self.addresses.urls_of(leader));
         Box::pin(async move {
             let response = transport.renew_lease_on(urls, id, timeout).await;
             response.map_err(leader_error)
@@ -49,7 +40,7 @@ impl LeaderClient for PeerLeaderClient {
         keys: bool,
         timeout: Duration,
     ) -> LeaderFuture<LeaseTime> {
-        let (transport, urls) = (self.transport.clone(), self.urls_of(leader));
+        let (transport, urls) = (self.transport.clone(), self.addresses.urls_of(leader));
         Box::pin(async move {
             let response = transport.time_to_live_on(urls, id, keys, timeout).await;
             let lease = response.map_err(leader_error)?;
@@ -68,7 +59,7 @@ impl LeaderClient for PeerLeaderClient {
         token: Option<String>,
         timeout: Duration,
     ) -> LeaderFuture<Vec<pb::Member>> {
-        let (transport, urls) = (self.transport.clone(), self.urls_of(leader));
+        let (transport, urls) = (self.transport.clone(), self.addresses.urls_of(leader));
         Box::pin(async move {
             let response = transport.promote_on(urls, id, token, timeout).await;
             response.map_err(leader_error)
@@ -82,9 +73,8 @@ impl LeaderClient for PeerLeaderClient {
         timeout: Duration,
     ) -> LeaderFuture<Option<MemberId>> {
         let transport = self.transport.clone();
-        let members = self.view.members();
-        let ids = members.iter().map(|m| MemberId(m.id));
-        let ids = ids.filter(|id| Some(*id) != except).collect();
+        let mut ids = self.addresses.connected_ids();
+        ids.retain(|id| Some(*id) != except);
         Box::pin(async move {
             let found = transport.member_at(urls, ids, timeout).await;
             found.map_err(leader_error)

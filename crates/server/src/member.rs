@@ -137,7 +137,7 @@ impl RunningMember {
             clock: node.clock(),
             leader: Arc::new(PeerLeaderClient {
                 transport: node.transport().clone(),
-                view: node.handles().view.clone(),
+                addresses: node.addresses().clone(),
             }),
 
             v2: v2_options::options(&config, node.transport()),

@@ -17,6 +17,7 @@ pub(crate) mod unused_space;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quorate_config::PeerUrlsByName;
 use quorate_core::{History, backend_path};
 use quorate_disk::{Disk, File, create_dir_durable};
 use quorate_shadow::Record;
@@ -30,7 +31,7 @@ use crate::data_dir::recovery::Restore;
 
 pub(crate) use self::copy::is_one_history;
 pub use self::copy::{DataCopy, Peer};
-pub use self::notes::{Forced, store_history, store_loss, store_sources};
+pub use self::notes::{Forced, Moved, store_history, store_loss, store_sources};
 pub use self::repairs::{Fault, Repairs};
 pub use self::set_aside::{Note, OldFiles, REPLACED_FILE};
 
@@ -95,6 +96,8 @@ pub struct Facts {
     pub sources: Vec<Vec<String>>,
     /// Flags that have had their effect.
     pub forced: Forced,
+    /// The last move to new peer URLs.
+    pub moved: Option<Moved>,
     /// The files of a shadow.
     pub shadow: ShadowFiles,
     /// True if the disk has room for a second database.
@@ -175,6 +178,7 @@ impl DataDir {
             repairs: notes::read(disk, path, notes::REPAIRS),
             sources: notes::read(disk, path, notes::PEERS),
             forced: notes::read(disk, path, notes::FORCED),
+            moved: notes::read(disk, path, notes::MOVED),
             shadow: ShadowFiles {
                 has_record: exists(&self.disk, &self.member_dir().join(notes::SHADOW))?,
                 record: notes::read(disk, path, notes::SHADOW),
@@ -257,6 +261,33 @@ impl DataDir {
             true => Ok(()),
             false => notes::write(&*self.disk, self.path(), notes::FORCED, forced),
         }
+    }
+
+    /// Notes the beginning of a move to the `listed` URLs, unless that is stored already. Without a list it removes the note, so that
+    /// a later move can have the same URLs. A member that `joins` has no old URLs.
+    ///
+    /// # Errors
+    /// The directory cannot be changed.
+    pub(crate) fn note_move(
+        &self,
+        facts: &Facts,
+        listed: Option<&PeerUrlsByName>,
+        joins: bool,
+    ) -> Result<(), Error> {
+        if facts.moved.as_ref().map(|moved| &moved.listed) == listed {
+            return Ok(());
+        }
+        let Some(listed) = listed else {
+            return notes::remove(&*self.disk, self.path(), notes::MOVED);
+        };
+        let members = facts.copy.iter().flat_map(|copy| &copy.members);
+        let old = members.map(|(id, peer)| (*id, peer.urls.clone()));
+        let moved = Moved {
+            listed: listed.clone(),
+            old: old.filter(|_| !joins).collect(),
+            is_recorded: joins,
+        };
+        notes::write(&*self.disk, self.path(), notes::MOVED, &moved)
     }
 
     /// Stores the list of repairs. If that fails, the limits only come later.

@@ -46,7 +46,12 @@ pub(crate) async fn handle_join_request(
     let peer_urls = serde_json::from_slice(body).ok().filter(is_valid);
     let peer_urls = peer_urls.ok_or(RejectReason::Other("malformed peer URLs".to_owned()))?;
     // A learner at the address of a member would get that member's messages.
-    if let Some(id) = member_at(cluster, peer_urls.clone(), LAG_MAX).await {
+    let found = (cluster.transport).member_at(
+        peer_urls.clone(),
+        cluster.addresses.connected_ids(),
+        LAG_MAX,
+    );
+    if let Ok(Some(id)) = found.await {
         return Err(RejectReason::Other(format!(
             "member {id} already uses these peer URLs; correct --initial-advertise-peer-urls"
         )));
@@ -68,30 +73,20 @@ pub(crate) async fn handle_promote_request(
 ) -> Result<Bytes, RejectReason> {
     let id = body.try_into().map_err(|_| RejectReason::MemberNotFound)?;
     let id = MemberId(u64::from_be_bytes(id));
-    let members = cluster.view.members();
-    let learner = members.iter().find(|member| member.id == id.0);
-    let urls = learner
-        .ok_or(RejectReason::MemberNotFound)?
-        .peer_ur_ls
-        .clone();
+    if !cluster.view.members().iter().any(|m| m.id == id.0) {
+        return Err(RejectReason::MemberNotFound);
+    }
+    let urls = cluster.addresses.urls_of(id);
     // Entries reach it over its own connections, but a snapshot would not.
-    if member_at(cluster, urls, cluster.timeout / 2).await != Some(id) {
+    let found =
+        (cluster.transport).member_at(urls, cluster.addresses.connected_ids(), cluster.timeout / 2);
+    if found.await.ok().flatten() != Some(id) {
         return Err(RejectReason::Other(
             "the leader cannot reach this learner at its peer URLs; correct them with `quoratectl member update`".to_owned(),
         ));
     }
     cluster.change_members(MemberChange::Promote { id }).await?;
     Ok(Bytes::new())
-}
-
-async fn member_at(
-    cluster: &ClusterClient,
-    urls: Vec<String>,
-    timeout: Duration,
-) -> Option<MemberId> {
-    let members = cluster.view.members();
-    let ids = members.iter().map(|member| MemberId(member.id)).collect();
-    cluster.transport.member_at(urls, ids, timeout).await.ok()?
 }
 
 /// Has this member promoted whenever it is a learner that has caught up. Ends once it is a voter.
@@ -163,7 +158,7 @@ async fn ask_etcd_for_promotion(
             .run(move || api.promote(cluster_id, &members, own));
         return promoted.await.map_err(|error| error.to_string())?;
     }
-    let urls = Vec::from_iter(members.into_iter().flat_map(|member| member.peer_ur_ls));
+    let urls = cluster.addresses.urls_of(leader);
     let promoted = cluster
         .transport
         .promote_on(urls, own, None, cluster.timeout);

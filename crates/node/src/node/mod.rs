@@ -28,7 +28,7 @@ use crate::extras::insight::ActivityCall;
 use crate::extras::{MetricsSource, RunningExtras};
 use crate::healing::repair;
 use crate::log::Logger;
-use crate::peers::{Capabilities, PeerCapabilities};
+use crate::peers::{Capabilities, PeerAddresses, PeerCapabilities};
 use crate::queue::{Event, LocalClient, Queue};
 use crate::report::metrics::Metrics;
 use crate::start::OpenedDir;
@@ -78,6 +78,7 @@ pub enum NodeEvent {
 pub struct Node {
     handles: Handles,
     transport: Transport,
+    addresses: PeerAddresses,
     capabilities: PeerCapabilities,
     transfers: repair::source::Transfers,
     local_client: LocalClient,
@@ -146,6 +147,12 @@ impl Node {
     #[must_use]
     pub fn transport(&self) -> &Transport {
         &self.transport
+    }
+
+    /// Returns the URLs at which other members are dialed.
+    #[must_use]
+    pub fn addresses(&self) -> &PeerAddresses {
+        &self.addresses
     }
 
     /// Returns what another member can do. Returns `None` for a member of etcd, and for one that is not connected or has

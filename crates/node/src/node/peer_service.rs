@@ -9,12 +9,11 @@ use quorate_net::Clock;
 use quorate_proto::etcdserverpb::Member;
 use quorate_proto::{LeaseId, MemberId};
 use quorate_threads::ThreadPool;
-use quorate_transport::{
-    BoxFuture, HashKv, RejectReason, Service, TimeToLive, Transport, Versions,
-};
+use quorate_transport::{BoxFuture, HashKv, RejectReason, Service, TimeToLive, Versions};
 use tokio::time::Instant;
 
 use super::topics::Topics;
+use crate::peers::ClusterClient;
 use crate::queue::LocalClient;
 
 /// Longest time that a request waits until all committed entries are applied. Source: etcd v3.7.1
@@ -43,9 +42,9 @@ pub(super) struct PeerService {
 }
 
 impl PeerService {
-    /// Returns the transport; `None` after the node has stopped.
-    fn transport(&self) -> Option<Transport> {
-        Some(self.topics.upgrade()?.get()?.cluster.transport.clone())
+    /// Returns the client of the other members; `None` after the node has stopped.
+    fn cluster(&self) -> Option<ClusterClient> {
+        Some(self.topics.upgrade()?.get()?.cluster.clone())
     }
 
     /// Waits until all entries are applied that were committed when it was called. Fails with `NotCaughtUp` after
@@ -90,17 +89,12 @@ impl PeerService {
             if remaining.is_zero() {
                 return Err(reject_reason(SubmitResult::Failed(Error::Timeout)));
             }
-            if let Some(transport) = self.transport()
+            if let Some(cluster) = self.cluster()
                 && leader.0 != 0
                 && leader != self.view.member_id()
             {
-                let urls = self
-                    .view
-                    .members()
-                    .iter()
-                    .find(|m| m.id == leader.0)
-                    .map_or_else(Vec::new, |m| m.peer_ur_ls.clone());
-                match transport
+                let urls = cluster.addresses.urls_of(leader);
+                match (cluster.transport)
                     .promote_on(urls, id, token.clone(), remaining)
                     .await
                 {

@@ -12,7 +12,8 @@ use tokio::runtime::Handle;
 
 use super::peer_service::PeerService;
 use super::topics::Topics;
-use crate::config::{Config, Gate, Url};
+use crate::config::{Config, Gate, url_texts};
+use crate::data_dir::{Moved, notes};
 use crate::error::StartError;
 use crate::extras::insight::SharedInsight;
 use crate::extras::root_user::RootUser;
@@ -22,12 +23,12 @@ use crate::healing::rejoin::voter::{RejoinService, watch_learner_limit};
 use crate::healing::repair::source::{RepairSource, Transfers};
 use crate::healing::repair::watch::{DamageWatch, store_source_urls};
 use crate::healing::states::StateSummaries;
-use crate::healing::{lag, learners};
+use crate::healing::{lag, learners, moves};
 use crate::peers::member_list_probe::MemberListProbe;
 use crate::peers::message_handler::PeerMessageHandler;
 use crate::peers::reachability::wait_until_reached;
 use crate::peers::{
-    ClientApi, ClusterClient, ClusterClock, Handshakes, OwnReport, PeerCapabilities,
+    ClientApi, ClusterClient, ClusterClock, Handshakes, OwnReport, PeerAddresses, PeerCapabilities,
     PeerConnections, UnansweredRequests,
 };
 use crate::queue::{LocalClient, Queue};
@@ -97,14 +98,24 @@ pub(super) fn start(args: StartArgs<'_>) -> Result<Peers, StartError> {
     let topics = peers.topics.get_or_init(|| topics(&args, &peers));
     serve(&cluster.transport, args.listeners)?;
     // If this member was removed before it received anything, one of these connections reports the removal.
-    add_remotes(&cluster.transport, args.remotes, cluster.view.member_id());
+    add_remotes(&cluster, args.remotes);
     let checker = HashChecker::new(cluster.clone());
     if config.feature_gates.is_enabled(Gate::InitialCorruptCheck) && !args.is_new {
         let checked = args.runtime.block_on(hash_checks::check_at_start(&checker));
         checked.inspect_err(|_| cluster.transport.stop())?;
     }
     start_tasks(config, &peers, topics, checker);
+    start_move(config, &cluster);
     Ok(peers)
+}
+
+fn start_move(config: &Config, cluster: &ClusterClient) {
+    if let Some(moved) = cluster.addresses.unfinished_move() {
+        let record = moves::record(cluster.clone(), moved, config.data_dir.clone());
+        cluster.start(tasks::MOVE, record);
+    } else {
+        cluster.start(tasks::MOVE, moves::advise(config, cluster.clone()));
+    }
 }
 
 fn start_tasks(config: &Config, peers: &Peers, topics: &Topics, checker: HashChecker) {
@@ -208,8 +219,9 @@ fn start_transport(
     let election_ms = ms(args.config.election_timeout());
     let timeout = Duration::from_millis(quorate_core::request_timeout_ms(election_ms));
     let dialer = Dialer::default();
+    let addresses = PeerAddresses::new(view.clone(), stored_move(args));
     let parts = Parts {
-        receiver: Arc::new(message_handler(args, dialer.clone())),
+        receiver: Arc::new(message_handler(args, addresses.clone(), dialer.clone())),
         service: Arc::new(PeerService {
             local_client: args.local_client.running_inline(),
             pool: args.workers.pool().clone(),
@@ -237,6 +249,7 @@ fn start_transport(
     transport.set_connections_max(args.connections_max);
     Ok(ClusterClient {
         transport,
+        addresses,
         runtime: args.runtime.clone(),
         pool: args.workers.pool().clone(),
         view,
@@ -249,13 +262,25 @@ fn start_transport(
     })
 }
 
-fn message_handler(args: &StartArgs<'_>, dialer: Dialer) -> PeerMessageHandler {
+/// Returns the move that the start has noted. If the note is unreadable, the move begins again.
+fn stored_move(args: &StartArgs<'_>) -> Option<Moved> {
+    let listed = args.config.healing().new_peer_urls.clone()?;
+    let stored: Moved = notes::read(&**args.disk, &args.config.data_dir, notes::MOVED);
+    Some(Moved { listed, ..stored })
+}
+
+fn message_handler(
+    args: &StartArgs<'_>,
+    addresses: PeerAddresses,
+    dialer: Dialer,
+) -> PeerMessageHandler {
     PeerMessageHandler {
         queue: args.queue.clone(),
         snapshot_receiver: args.snapshot_receiver.clone(),
         elects_early: args.config.extras().elects_early,
         member_list_probe: MemberListProbe::new(
             args.handles.view.clone(),
+            addresses,
             args.local_client.clone(),
             args.queue.clone(),
             args.config.links.local_address,
@@ -265,11 +290,12 @@ fn message_handler(args: &StartArgs<'_>, dialer: Dialer) -> PeerMessageHandler {
     }
 }
 
-fn add_remotes(transport: &Transport, remotes: &[pb::Member], own: MemberId) {
+fn add_remotes(cluster: &ClusterClient, remotes: &[pb::Member]) {
     for member in remotes {
         let id = MemberId(member.id);
-        if id != own && transport.add_peer(id, &member.peer_ur_ls).is_err() {
-            tracing::warn!("remote-peer-id" = %id, urls = ?member.peer_ur_ls, "cannot reach a member of the cluster");
+        let urls = cluster.addresses.urls_among(remotes, id);
+        if cluster.transport.add_peer(id, &urls).is_err() {
+            tracing::warn!("remote-peer-id" = %id, ?urls, "cannot reach a member of the cluster");
         }
     }
 }
@@ -286,13 +312,9 @@ fn serve(transport: &Transport, listeners: Vec<Listener>) -> Result<(), StartErr
 
 fn transport_config(args: &StartArgs<'_>) -> quorate_transport::Config {
     let view = &args.handles.view;
-    let urls = &args.config.initial_advertise_peer_urls;
     quorate_transport::Config {
         server_version: args.config.platform().version.server.to_owned(),
-        peer_urls: urls
-            .iter()
-            .map(|url: &Url| url.as_str().to_owned())
-            .collect(),
+        peer_urls: url_texts(&args.config.initial_advertise_peer_urls),
         election_timeout: args.config.election_timeout(),
         read_timeout: args.config.links.read_timeout,
         write_timeout: args.config.links.write_timeout,

@@ -82,6 +82,7 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
     let mut node = Node {
         handles,
         transport: peers.connections.cluster.transport.clone(),
+        addresses: peers.connections.cluster.addresses.clone(),
         capabilities: peers.connections.capabilities.clone(),
         transfers: peers.transfers.clone(),
         local_client: peers.connections.cluster.local_client.clone(),

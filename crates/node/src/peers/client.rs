@@ -15,6 +15,7 @@ use quorate_transport::{RejectReason, Transport};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
+use super::PeerAddresses;
 use crate::queue::{LocalClient, Queue};
 use crate::tasks::Task;
 
@@ -22,6 +23,7 @@ use crate::tasks::Task;
 #[derive(Clone)]
 pub(crate) struct ClusterClient {
     pub(crate) transport: Transport,
+    pub(crate) addresses: PeerAddresses,
     pub(crate) runtime: Handle,
     /// Threads for blocking work.
     pub(crate) pool: ThreadPool,
@@ -49,13 +51,12 @@ impl ClusterClient {
         self.runtime.spawn(request);
     }
 
-    /// Returns the id and the peer URLs of each member but this one.
+    /// Returns the id of each member but this one, and the URLs at which it is dialed.
     pub(crate) fn other_members(&self) -> Vec<(MemberId, Vec<String>)> {
-        let own = self.view.member_id().0;
         let members = self.view.members();
-        let others = members.iter().filter(|m| m.id != own);
-        others
-            .map(|m| (MemberId(m.id), m.peer_ur_ls.clone()))
+        let ids = members.iter().map(|member| MemberId(member.id));
+        ids.filter(|id| *id != self.view.member_id())
+            .map(|id| (id, self.addresses.urls_among(&members, id)))
             .collect()
     }
 

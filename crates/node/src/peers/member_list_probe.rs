@@ -11,6 +11,7 @@ use quorate_proto::raftpb::{Message, MessageType};
 use quorate_transport::PeerClient;
 use tokio::time::timeout;
 
+use super::PeerAddresses;
 use crate::queue::{Event, LocalClient, Queue};
 
 /// Longest time for a response.
@@ -29,6 +30,7 @@ const HELD_PROPOSALS_MAX: usize = 16;
 #[derive(Clone)]
 pub(crate) struct MemberListProbe {
     view: Arc<MemberStatus>,
+    addresses: PeerAddresses,
     local_client: LocalClient,
     queue: Queue,
     client: PeerClient,
@@ -48,6 +50,7 @@ struct ProbeState {
 impl MemberListProbe {
     pub(crate) fn new(
         view: Arc<MemberStatus>,
+        addresses: PeerAddresses,
         local_client: LocalClient,
         queue: Queue,
         local_address: Option<std::net::IpAddr>,
@@ -56,6 +59,7 @@ impl MemberListProbe {
     ) -> Self {
         Self {
             view,
+            addresses,
             local_client,
             queue,
             client: PeerClient::with_dialer(dialer, TIMEOUT, local_address, Some(tls)),
@@ -119,7 +123,7 @@ impl MemberListProbe {
                     held.push(message);
                 }
             }
-            if !self.probe_if_unknown(id, self.peer_urls(id)) {
+            if !self.probe_if_unknown(id, self.addresses.urls_of(id)) {
                 self.release_proposals(id);
             }
         }
@@ -132,7 +136,7 @@ impl MemberListProbe {
         if self.state.lock().checked.contains(&id) {
             return true;
         }
-        if self.peer_urls(id).is_empty() {
+        if self.addresses.urls_of(id).is_empty() {
             return true;
         }
         let is_known = self.is_known(id);
@@ -150,12 +154,6 @@ impl MemberListProbe {
             state.held.remove(&id)
         };
         self.queue.push_messages(held.unwrap_or_default());
-    }
-
-    fn peer_urls(&self, id: MemberId) -> Vec<String> {
-        let members = self.view.members();
-        let member = members.iter().find(|m| m.id == id.0);
-        member.map_or_else(Vec::new, |m| m.peer_ur_ls.clone())
     }
 
     /// Returns true if the member is in the local member list, has published its client URLs, and is not ignored.

@@ -1,4 +1,5 @@
 //! Connects the raft loop with the other members.
+mod addresses;
 mod backup_report;
 pub(crate) mod capabilities;
 mod client;
@@ -23,6 +24,8 @@ use quorate_proto::raftpb::{Message, MessageType};
 
 use crate::storage::snapshot::SnapshotEncoder;
 
+pub use addresses::PeerAddresses;
+pub(crate) use addresses::{has_old_urls, listed_urls, parking_url};
 pub(crate) use backup_report::{BACKUP_TOPIC, OwnReport};
 pub use capabilities::Capabilities;
 pub(crate) use capabilities::PeerCapabilities;
@@ -57,6 +60,7 @@ impl PeerConnections {
         for change in std::mem::take(&mut actions.peers) {
             self.apply_peer_change(change);
         }
+        self.cluster.addresses.dial(&self.cluster.transport);
         if !actions.images.is_empty() {
             let is_snapshot = |message: &mut Message| message.r#type() == MessageType::MsgSnap;
             let messages = actions.send.extract_if(.., is_snapshot);
@@ -80,7 +84,11 @@ impl PeerConnections {
     }
 
     fn apply_peer_change(&self, change: PeerChange) {
+        let addresses = &self.cluster.addresses;
         let changed = match &change {
+            PeerChange::Add { .. } | PeerChange::Update { .. } if addresses.replaces_urls() => {
+                Ok(())
+            }
             PeerChange::Add { id, urls } => self.cluster.transport.add_peer(*id, urls),
             PeerChange::Update { id, urls } => self.cluster.transport.update_peer(*id, urls),
             PeerChange::Remove { id } => {
@@ -89,6 +97,7 @@ impl PeerConnections {
             }
             PeerChange::Clear => {
                 self.cluster.transport.clear_peers();
+                addresses.forget_dialed();
                 Ok(())
             }
         };

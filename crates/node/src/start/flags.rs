@@ -5,14 +5,18 @@ use std::time::{Duration, Instant};
 
 use quorate_net::ms;
 
-use super::{Initial, mounts};
-use crate::config::{self, Config, InitialClusterConfig, url_texts};
+use super::{Initial, Plan, mounts};
+use crate::config::{self, Config, InitialClusterConfig, PeerUrlsByName, url_texts};
 use crate::data_dir::bootstrap::{self, Start};
+use crate::data_dir::{Facts, Moved};
 use crate::error::StartError;
 use crate::start::initial_cluster::new_cluster;
 
 /// Time for which a member looks for the source of a repair.
 const REPAIR_PATIENCE: Duration = Duration::from_secs(20);
+
+const NOTHING_TO_MOVE: &str = "the member has no data to move; mount its volume. To bootstrap a new cluster, remove \
+    --update-peer-urls";
 
 /// Settings of a member, as far as they concern its start.
 #[derive(Clone, Debug, Default)]
@@ -31,6 +35,10 @@ pub struct Flags {
     pub founding: Option<Start>,
     /// Peer URLs of each member that `--initial-cluster` or `--join` names.
     pub named: BTreeSet<Vec<String>>,
+    /// The members of `--initial-cluster`, if `--update-peer-urls` is set.
+    pub new_peer_urls: Option<PeerUrlsByName>,
+    /// Difference between this member's URLs in that list and its advertised ones.
+    pub own_urls_difference: Option<String>,
     /// `--initial-cluster-token`.
     pub token: String,
     /// `--force-new-cluster`.
@@ -129,6 +137,9 @@ impl Flags {
             },
             founding: (initial.filter(|i| !i.joins)).map(|i| new_cluster(&config.name, i)),
             named: named.chain(healing.join.chunks(1).map(url_texts)).collect(),
+            new_peer_urls: healing.new_peer_urls.clone(),
+            own_urls_difference: (healing.new_peer_urls.as_ref())
+                .and_then(|_| config.check_listed_as_advertised(until).err()),
             token: config.initial_cluster_token.clone(),
             forces: config.force_new_cluster,
             survivor: healing.survivor.clone(),
@@ -151,6 +162,40 @@ impl Flags {
             Some(Ok(initial)) => Ok(initial),
             Some(Err(error)) => Err(StartError::InitialCluster(error.clone())),
             None => Err(StartError::Open(bootstrap::Error::NothingToStart)),
+        }
+    }
+
+    /// Returns the stored move, if it is the one that the flags ask for, and is recorded.
+    fn finished_move<'a>(&self, facts: &'a Facts) -> Option<&'a Moved> {
+        let is_same = |moved: &&Moved| Some(&moved.listed) == self.new_peer_urls.as_ref();
+        (facts.moved.as_ref().filter(is_same)).filter(|moved| moved.is_recorded)
+    }
+
+    /// Returns the new peer URLs of each other member, while a move is unfinished.
+    pub(super) fn moving_peers(&self, facts: &Facts) -> Option<BTreeSet<Vec<String>>> {
+        let listed = self.new_peer_urls.as_ref()?;
+        let others = listed.iter().filter(|(name, _)| **name != self.name);
+        let urls = others.map(|(_, urls)| urls.clone()).collect();
+        self.finished_move(facts).is_none().then_some(urls)
+    }
+
+    /// Returns the reason why a plan must not run with `--update-peer-urls`.
+    pub(super) fn reason_not_to_move(&self, facts: &Facts, plan: Plan) -> Option<String> {
+        self.moving_peers(facts)?;
+        if plan == Plan::Bootstrap {
+            return Some(NOTHING_TO_MOVE.to_owned());
+        }
+        let difference = self.own_urls_difference.as_ref()?;
+        Some(format!(
+            "--update-peer-urls needs this member's new address in both flags: {difference}"
+        ))
+    }
+
+    /// Returns false for peer URLs from before a move. They may lead to the cluster from which this one was cloned.
+    pub(super) fn may_dial(&self, facts: &Facts, urls: &Vec<String>) -> bool {
+        match self.finished_move(facts) {
+            Some(moved) => moved.old.values().all(|old| old != urls),
+            None => (self.moving_peers(facts)).is_none_or(|peers| peers.contains(urls)),
         }
     }
 

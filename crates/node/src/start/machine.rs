@@ -75,6 +75,9 @@ impl StartMachine {
         let detail = decision.detail.clone();
         match decision.plan {
             Plan::Exit | Plan::Leave => Step::Exit,
+            plan if let Some(reason) = self.flags.reason_not_to_move(&self.facts, plan) => {
+                Step::Refuse(StartError::Refused(reason))
+            }
             Plan::Refuse(Refusal::InvalidFlags)
                 if let Err(error) = self.flags.initial_cluster() =>
             {
@@ -404,6 +407,7 @@ impl StartMachine {
         restore: recovery::Restore,
     ) -> Result<(Opened, History), bootstrap::Error> {
         let is_forced = plan == Plan::Force;
+        let joins = matches!(start, Start::Join { .. });
         let (mut opened, mut history) = dir.open(disk, (start, is_forced), restore)?;
         // A restart needs no peer URL in its flags, so the default says nothing about the address.
         let urls = &self.flags.peer_urls;
@@ -415,6 +419,7 @@ impl StartMachine {
             &self.facts,
             &Planner::forced(&self.flags, &self.facts, opened.is_new),
         )?;
+        dir.note_move(&self.facts, self.flags.new_peer_urls.as_ref(), joins)?;
         Ok((opened, history))
     }
 

@@ -32,6 +32,9 @@ const USED_SURVIVOR: &str = "ignoring --survivor because an earlier startup alre
 const UNKNOWN_SURVIVOR: &str = "--initial-cluster lacks the address of the survivor; list all members there, or set --join to the \
     survivor's peer URL";
 
+const UNRECORDED_MOVE: &str = "the other members have not recorded their new peer URLs yet; start a quorum of them with \
+    --update-peer-urls";
+
 const UNLISTED: &str =
     "the running cluster does not list this member; it will exit if it has been removed";
 
@@ -288,6 +291,8 @@ impl Planner {
             known.extend(flags.named.iter().chain(&self.peers).cloned());
             known.extend(facts.note.iter().flat_map(|note| note.voters.clone()));
         }
+        known.extend(flags.moving_peers(facts).unwrap_or_default());
+        known.retain(|urls| flags.may_dial(facts, urls));
         known.retain(|urls| {
             !urls.is_empty() && !urls.iter().any(|url| flags.peer_urls.contains(url))
         });
@@ -441,12 +446,16 @@ impl Planner {
         now: Now,
     ) -> (Repair, Option<&'a Answer>) {
         let (Survey { flags, facts, .. }, attempt) = (survey, &self.attempt);
+        let known_sources = match flags.moving_peers(facts) {
+            Some(peers) if !facts.sources.is_empty() => Vec::from_iter(peers),
+            _ => facts.sources.clone(),
+        };
         let is_of_use = |urls: &Vec<String>| {
-            facts.sources.contains(urls)
+            known_sources.contains(urls)
                 && !attempt.useless_sources.contains(urls)
                 && !(survey.running()).any(|a| a.urls == *urls && survey.is_apart_from(a))
         };
-        let has_source = facts.sources.iter().any(is_of_use);
+        let has_source = known_sources.iter().any(is_of_use);
         // Without a rejoin to turn to, a repair whose sources have all failed must be reported.
         let is_left = has_source || !facts.sources.is_empty() && !flags.rejoins;
         let is_possible = flags.repairs && is_left && !survey.is_removed();
@@ -482,7 +491,10 @@ impl Planner {
         let Survey { flags, facts, .. } = survey;
         let (applicant, (replies, stranger)) = (self.applicant(flags, facts), survey.replies());
         let without_voters = |place, reason: &str| (place, Vec::new(), reason.to_owned());
-        let voters = match applicant.next_step(&replies, waited_ms) {
+        if flags.moving_peers(facts).is_some() && survey.is_listed_elsewhere() {
+            return without_voters(Place::Unclear, UNRECORDED_MOVE);
+        }
+        let mut voters = match applicant.next_step(&replies, waited_ms) {
             Step::StartAsUsual => {
                 let (place, reason) = founding::place(survey, self.has_archive);
                 return without_voters(place, reason);
@@ -493,6 +505,10 @@ impl Planner {
             }
             Step::Ask(voters) => voters,
         };
+        voters.retain(|voter| flags.may_dial(facts, &voter.peer_urls));
+        if voters.is_empty() && flags.new_peer_urls.is_some() {
+            return without_voters(Place::Unclear, UNRECORDED_MOVE);
+        }
         let is_named = |voter: &Voter| flags.named.contains(&voter.peer_urls);
         let follows = flags.follows && voters.iter().all(is_named);
         let may_add_itself = self.is_sent || follows;

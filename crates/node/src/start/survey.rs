@@ -159,6 +159,13 @@ impl<'a> Survey<'a> {
         (replies, reason)
     }
 
+    /// Returns true if a running member lists this one's name with other peer URLs.
+    pub(super) fn is_listed_elsewhere(self) -> bool {
+        let lists = self.running().filter_map(Answer::list);
+        let mut members = lists.flat_map(|list| &list.members);
+        members.any(|member| member.name == self.flags.name && !self.is_at(member))
+    }
+
     /// Returns true if `--survivor` names another member, and neither a flag nor a running member leads to it.
     pub(super) fn lacks_survivor_address(self) -> bool {
         let flags = self.flags;

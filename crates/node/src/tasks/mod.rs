@@ -75,6 +75,8 @@ pub(crate) const LAG: Periodic = every(quorate_core::LAG_CHECK_MS, "lag");
 pub(crate) const LEARNER_LIMIT: Periodic = every(1_000, "learner-limit");
 /// Requests the promotion of this learner once it has caught up.
 pub(crate) const PROMOTION: Periodic = every(1_000, "promotion");
+/// Records the new peer URLs of a cluster that has moved, or advises a member that seems to have moved.
+pub(crate) const MOVE: Periodic = every(1_000, "move");
 /// Stores the addresses of the members that can repair this one.
 pub(crate) const REPAIR_SOURCES: Periodic = every(1_000, "repair-sources");
 /// Stops a damaged member when it can be repaired.

@@ -2,6 +2,7 @@
 
 mod backups;
 mod grown;
+mod moves;
 mod page;
 mod recover;
 mod shadow;

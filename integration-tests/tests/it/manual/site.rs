@@ -18,6 +18,8 @@ pub(super) struct Site {
     urls: Vec<(String, String)>,
     /// True if the flags of each member list only the members up to itself.
     is_grown: bool,
+    /// Flags of each member, in which `NAME` stands for its name.
+    pub(super) further_flags: &'static str,
     variables: BTreeMap<&'static str, String>,
     dir: TempDir,
 }
@@ -59,21 +61,17 @@ impl Site {
         site
     }
 
-    fn new(count: usize, is_grown: bool) -> Self {
+    /// Creates the machines, and starts no member.
+    pub(super) fn new(count: usize, is_grown: bool) -> Self {
         let mut site = Self {
             is_grown,
             servers: BTreeMap::new(),
-            urls: (0..count).map(|_| (free_url(), free_url())).collect(),
+            urls: Vec::new(),
+            further_flags: "",
             variables: BTreeMap::new(),
             dir: tempfile::tempdir().unwrap(),
         };
-        let peers = (1..)
-            .zip(&site.urls)
-            .map(|(n, (_, url))| format!("m{n}={url}"));
-        let peers = Vec::from_iter(peers).join(",");
-        let clients = Vec::from_iter(site.urls.iter().map(|(url, _)| url.as_str())).join(",");
-        site.set("INITIAL_CLUSTER", &peers);
-        site.set("ETCDCTL_ENDPOINTS", &clients);
+        site.set_urls((0..count).map(|_| (free_url(), free_url())).collect());
         site.set("ETCDCTL_COMMAND_TIMEOUT", "10s");
         site.set(
             "BACKUP_URL",
@@ -81,6 +79,25 @@ impl Site {
         );
         site.set("KEY", "/app/config");
         site
+    }
+
+    /// Returns the client URL and the peer URL of each member.
+    pub(super) fn urls(&self) -> &[(String, String)] {
+        &self.urls
+    }
+
+    /// Changes these for the following starts and commands.
+    pub(super) fn set_urls(&mut self, urls: Vec<(String, String)>) {
+        let peers = (1..).zip(&urls).map(|(n, (_, url))| format!("m{n}={url}"));
+        self.set("INITIAL_CLUSTER", &Vec::from_iter(peers).join(","));
+        let clients = Vec::from_iter(urls.iter().map(|(url, _)| url.as_str()));
+        self.set("ETCDCTL_ENDPOINTS", &clients.join(","));
+        self.urls = urls;
+    }
+
+    /// Returns the log of a running member since its start.
+    pub(super) fn log(&self, member: usize) -> String {
+        self.servers[&member].log_since_start()
     }
 
     pub(super) fn set(&mut self, name: &'static str, value: &str) {
@@ -108,7 +125,8 @@ impl Site {
         }
         let flags = format!(
             "--name {name} --data-dir {name} --listen-client-urls {client} --advertise-client-urls {client} \
-             --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster {initial}"
+             --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster {initial} {}",
+            self.further_flags.replace("NAME", &name)
         );
         self.set("FLAGS", &flags);
         self.set("NAME", &name);
@@ -188,6 +206,12 @@ impl Site {
 
     pub(super) fn stop_all(&mut self) {
         (1..=self.urls.len()).for_each(|member| self.stop(member));
+    }
+
+    pub(super) fn kill_all(&mut self) {
+        for (_, mut server) in std::mem::take(&mut self.servers) {
+            server.kill().unwrap();
+        }
     }
 
     /// Stops a member, and removes its data directory.

@@ -221,7 +221,8 @@ impl RepairSource {
         let revision = if is_compacted { 0 } else { hash.hash_revision };
         let mut requests = JoinSet::new();
         for voter in voters.iter().filter(|m| m.id != own && m.id != repaired) {
-            let (transport, urls) = (self.cluster.transport.clone(), voter.peer_ur_ls.clone());
+            let transport = self.cluster.transport.clone();
+            let urls = self.cluster.addresses.urls_of(MemberId(voter.id));
             requests.spawn(async move { transport.hash_kv_of(urls, revision, HASH_TIMEOUT).await });
         }
         let (hash, mut others) = ((hash.compact_revision, hash.hash), Vec::new());

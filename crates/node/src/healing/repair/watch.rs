@@ -178,13 +178,20 @@ fn sources(members: &[Member], own: MemberId) -> Vec<&Member> {
 /// Keeps the addresses of the sources outside the database, which may be unreadable when they are needed.
 pub(crate) async fn store_source_urls(cluster: ClusterClient, data_dir: PathBuf) {
     let ClusterClient {
-        view, disk, pool, ..
+        view,
+        disk,
+        pool,
+        addresses,
+        ..
     } = cluster;
     let mut noted: Vec<Vec<String>> = notes::read(&*disk, &data_dir, notes::PEERS);
     loop {
         let members = view.members();
         let voters = sources(&members, view.member_id());
-        let urls = Vec::from_iter(voters.iter().map(|voter| voter.peer_ur_ls.clone()));
+        let urls = voters
+            .iter()
+            .map(|voter| addresses.urls_of(MemberId(voter.id)));
+        let urls = Vec::from_iter(urls.filter(|urls| !urls.is_empty()));
         if urls != noted {
             let disk = disk.clone();
             let dir = data_dir.clone();

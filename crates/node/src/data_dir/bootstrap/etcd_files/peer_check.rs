@@ -24,11 +24,14 @@ pub(super) fn check(config: &Config, own_id: u64, members: &[ClusterMember]) -> 
     if others.is_empty() || config.force_new_cluster {
         return Ok(());
     }
+    let urls_of = |member: &ClusterMember| match &config.healing().new_peer_urls {
+        Some(listed) => listed.get(&member.name).cloned().unwrap_or_default(),
+        None => member.peer_urls.clone(),
+    };
     if let Some(own) = own.first() {
-        check_certificate(config, &own.peer_urls)?;
+        check_certificate(config, &urls_of(own))?;
     }
-    let urls = others.iter().flat_map(|member| &member.peer_urls);
-    let urls: Vec<String> = urls.cloned().collect();
+    let urls = Vec::from_iter(others.into_iter().flat_map(urls_of));
     if urls.iter().all(|url| https_host(url).is_some()) {
         check_connections(config, urls)?;
     }

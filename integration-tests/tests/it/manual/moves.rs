@@ -1,0 +1,194 @@
+//! The page about a move to new addresses.
+
+use std::net::TcpListener;
+use std::thread::sleep;
+use std::time::Duration;
+
+use quorate_integration_tests::free_port;
+use quorate_integration_tests::polling::wait_for;
+
+use super::page::{Block, blocks};
+use super::site::{Site, free_url};
+use crate::machine::share_machine;
+
+const PAGE: &str = include_str!("../../../../docs/operate/move.md");
+const RECORDED: &str = "recorded the new peer URLs; you can remove";
+
+/// Returns the client URL and the peer URL of three members in a network.
+fn urls_in(scheme: &str, network: &str) -> Vec<(String, String)> {
+    let url = |member| format!("{scheme}://{network}.{member}:{}", free_port());
+    (1..=3).map(|member| (url(member), url(member))).collect()
+}
+
+fn issue_certificates(site: &mut Site, issue: &Block, network: &str) {
+    for member in 1..=3 {
+        // On this machine, each connection comes from 127.0.0.1.
+        site.set("IP", &format!("{network}.{member},IP:127.0.0.1"));
+        site.on(member).run(issue);
+    }
+}
+
+/// Listens at the old peer URLs, as the original of a copy would.
+fn occupy(urls: &[(String, String)]) -> Vec<TcpListener> {
+    let bind = |(_, peer): &(String, String)| {
+        let listener = TcpListener::bind(peer.split_once("://").unwrap().1).unwrap();
+        listener.set_nonblocking(true).unwrap();
+        listener
+    };
+    urls.iter().map(bind).collect()
+}
+
+#[track_caller]
+fn assert_never_called(listeners: &[TcpListener]) {
+    for listener in listeners {
+        assert!(listener.accept().is_err(), "{listener:?} was called");
+    }
+}
+
+fn wait_until_recorded(site: &Site, members: &[usize]) {
+    for member in members {
+        wait_for(RECORDED, || site.log(*member));
+    }
+}
+
+#[track_caller]
+fn assert_listed(site: &Site, list: &Block, urls: &[(String, String)]) {
+    for (member, (_, peer)) in (1..).zip(urls) {
+        site.wait_for(&format!(" m{member}, {peer},"), list);
+    }
+}
+
+/// Gives `m3` another peer URL, and restarts it with its outdated list.
+fn update_third_member(site: &mut Site, url: &str) {
+    site.set("NEW_URL", url);
+    let update = "quoratectl member update $(quoratectl member list | grep ' m3,' | cut -d, -f1) --peer-urls $NEW_URL";
+    site.wait_for("updated", &update.into());
+    let start = "quorate $FLAGS --update-peer-urls --listen-peer-urls $NEW_URL --initial-advertise-peer-urls $NEW_URL";
+    site.serve(3, &start.into());
+}
+
+#[test]
+fn copy_moves_with_tls_and_authentication_and_one_member_down() {
+    let _turn = share_machine();
+    let [issue, start, list] = blocks(PAGE);
+    let plain_start = "quorate $FLAGS".into();
+    let mut site = Site::new(3, false);
+    site.sh("openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=ca -keyout ca.key -out ca.crt");
+    site.further_flags = "--cert-file NAME.crt --key-file NAME.key \
+        --peer-cert-file NAME.crt --peer-key-file NAME.key --peer-trusted-ca-file ca.crt --root-password secret --bcrypt-cost 4";
+    site.set("ETCDCTL_CACERT", "ca.crt");
+    site.set("ETCDCTL_USER", "root:secret");
+    let old = urls_in("https", "127.0.1");
+    site.set_urls(old.clone());
+    issue_certificates(&mut site, &issue, "127.0.1");
+    site.serve_all(&plain_start);
+    site.wait_for("OK", &"quoratectl put $KEY first".into());
+    site.expect_value("first");
+    site.stop_all();
+
+    let original = occupy(&old);
+    let new = urls_in("https", "127.0.2");
+    site.set_urls(new.clone());
+    issue_certificates(&mut site, &issue, "127.0.2");
+    site.serve(1, &start);
+    site.serve(2, &start);
+    wait_until_recorded(&site, &[1, 2]);
+    assert_listed(&site, &list, &new);
+    site.serve(1, &plain_start);
+    site.serve(2, &plain_start);
+    site.wait_for("OK", &"quoratectl put $KEY second".into());
+
+    site.serve(3, &start);
+    wait_until_recorded(&site, &[3]);
+    site.expect_value("second");
+    assert_never_called(&original);
+}
+
+#[test]
+fn members_that_have_swapped_addresses_name_the_flag_and_move_despite_crashes() {
+    let _turn = share_machine();
+    let [_, start, list] = blocks(PAGE);
+    let mut site = Site::start(3);
+    site.expect_value("first");
+    site.stop_all();
+    let mut urls = site.urls().to_vec();
+    urls.rotate_left(1);
+    site.set_urls(urls.clone());
+    site.serve(1, &"quorate $FLAGS".into());
+    wait_for("restart all of them with --update-peer-urls", || {
+        site.log(1)
+    });
+
+    for run_ms in [300, 1_500, 2_500, 3_500] {
+        for member in 1..=3 {
+            site.serve(member, &start);
+        }
+        sleep(Duration::from_millis(run_ms));
+        site.kill_all();
+    }
+    site.serve_all(&start);
+    assert_listed(&site, &list, &urls);
+    site.expect_value("first");
+}
+
+#[test]
+fn flag_that_stays_set_does_not_undo_a_later_update() {
+    let _turn = share_machine();
+    let [_, start, list] = blocks(PAGE);
+    let mut site = Site::start(3);
+    site.expect_value("first");
+    site.stop_all();
+    let mut urls = urls_in("http", "127.0.2");
+    site.set_urls(urls.clone());
+    site.serve_all(&start);
+    wait_until_recorded(&site, &[1, 2, 3]);
+
+    urls[2].1 = free_url();
+    update_third_member(&mut site, &urls[2].1);
+    site.serve(1, &start);
+    site.serve(2, &start);
+    site.wait_for("OK", &"quoratectl put $KEY second".into());
+    site.expect_value("second");
+    for member in 1..=3 {
+        assert!(!site.log(member).contains("dialing the other members"));
+    }
+    assert_listed(&site, &list, &urls);
+}
+
+#[test]
+fn member_that_comes_late_does_not_undo_an_update() {
+    let _turn = share_machine();
+    let [_, start, list] = blocks(PAGE);
+    let mut site = Site::start(3);
+    site.expect_value("first");
+    site.stop_all();
+    let mut urls = urls_in("http", "127.0.2");
+    site.set_urls(urls.clone());
+    site.serve(2, &start);
+    site.serve(3, &start);
+    wait_until_recorded(&site, &[2, 3]);
+    urls[2].1 = free_url();
+    update_third_member(&mut site, &urls[2].1);
+
+    site.serve(
+        1,
+        &"quorate $FLAGS --update-peer-urls --leader-priority 1".into(),
+    );
+    wait_until_recorded(&site, &[1]);
+    site.expect_value("first");
+    assert_listed(&site, &list, &urls);
+}
+
+#[test]
+fn member_with_an_old_address_in_its_flags_or_without_data_does_not_start() {
+    let _turn = share_machine();
+    let mut site = Site::start(1);
+    site.stop_all();
+    site.set("NEW_URL", &free_url());
+    let old_list = "quorate $FLAGS --update-peer-urls --initial-advertise-peer-urls $NEW_URL";
+    let refusal = site.on(1).try_run(&old_list.into()).unwrap_err();
+    assert!(refusal.to_string().contains("new address in both flags"));
+    let empty = "quorate $FLAGS --update-peer-urls --data-dir empty";
+    let refusal = site.try_run(&empty.into()).unwrap_err();
+    assert!(refusal.to_string().contains("has no data to move"));
+}

@@ -76,7 +76,7 @@ impl LeaderClient for PeerLeaderClient {
         let mut ids = self.addresses.connected_ids();
         ids.retain(|id| Some(*id) != except);
         Box::pin(async move {
-            let found = transport.member_at(urls, ids, timeout).await;
+            let found = transport.member_at_unless_silent(urls, ids, timeout).await;
             found.map_err(leader_error)
         })
     }

@@ -28,6 +28,7 @@ mod manual;
 mod membership;
 mod metrics;
 mod migration;
+mod new_addresses;
 mod operators;
 mod overload;
 mod pauses;

@@ -46,7 +46,7 @@ pub(crate) async fn handle_join_request(
     let peer_urls = serde_json::from_slice(body).ok().filter(is_valid);
     let peer_urls = peer_urls.ok_or(RejectReason::Other("malformed peer URLs".to_owned()))?;
     // A learner at the address of a member would get that member's messages.
-    let found = (cluster.transport).member_at(
+    let found = (cluster.transport).member_at_unless_silent(
         peer_urls.clone(),
         cluster.addresses.connected_ids(),
         LAG_MAX,

@@ -15,7 +15,7 @@ use super::on_leader::run_on_leader;
 use crate::leader_client::LeaderError;
 use crate::raft_client::unexpected_result_status;
 
-/// Maximum time to find out which member listens at a peer URL. Mostly there is none, which shows at once.
+/// Maximum time to find out which member listens at a peer URL. Only a cluster with slow connections takes that long.
 const PEER_URL_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn member_list(

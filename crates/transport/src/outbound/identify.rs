@@ -8,6 +8,7 @@ use http::{Method, StatusCode};
 use quorate_proto::MemberId;
 use tokio::task::JoinSet;
 
+use super::PeerClient;
 use super::pool::PeerRequest;
 use crate::codec::StreamKind;
 use crate::headers::{CLUSTER_ID, PEER_URLS, RAFT_TO};
@@ -16,6 +17,10 @@ use crate::url::PeerUrl;
 
 /// Maximum size of a rejection in bytes.
 const REJECTION_BYTES_MAX: usize = 4_096;
+/// Round trips for the first request on a new connection: a lookup, TCP, TLS and the request, with a margin for a proxy.
+const FIRST_REQUEST_ROUND_TRIPS: usize = 8;
+/// Time for the work of both sides in one round trip.
+const ROUND_TRIP_WORK: Duration = Duration::from_millis(10);
 
 /// Returns the one of the given members that listens at one of the URLs. Returns `None` if there is none, or if the result is not
 /// certain.
@@ -49,6 +54,62 @@ pub(crate) async fn member_at(
         }
     }
     None
+}
+
+/// Returns true if one of the URLs responds before a new connection to any connected peer would have.
+///
+/// That time is measured, so it suits a slow network and a busy machine alike.
+///
+/// # Cancel safety
+///
+/// Cancel safe.
+pub(crate) async fn responds_like_a_member(
+    shared: &Shared,
+    urls: &[String],
+    timeout: Duration,
+) -> bool {
+    let any_responds = async {
+        let mut requests = request_versions(shared, urls.iter().cloned(), timeout);
+        while let Some(has_responded) = requests.join_next().await {
+            if has_responded.unwrap_or(false) {
+                return true;
+            }
+        }
+        false
+    };
+    let round_trips = async {
+        for _ in 0..FIRST_REQUEST_ROUND_TRIPS {
+            let urls = connected_urls(shared);
+            request_versions(shared, urls, timeout).join_all().await;
+            tokio::time::sleep(ROUND_TRIP_WORK).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        has_responded = any_responds => has_responded,
+        () = round_trips => false,
+    }
+}
+
+fn connected_urls(shared: &Shared) -> Vec<String> {
+    let peers = shared.peers.read();
+    let connected = peers.values().filter(|p| p.state.active_since().is_some());
+    connected
+        .map(|p| p.state.picker.pick().to_string())
+        .collect()
+}
+
+/// Starts a request to each URL. Its result is true if a member has responded.
+fn request_versions(
+    shared: &Shared,
+    urls: impl IntoIterator<Item = String>,
+    timeout: Duration,
+) -> JoinSet<bool> {
+    let request = |url| {
+        let client = PeerClient::with_pool(Arc::clone(&shared.pool));
+        async move { client.versions(&[url], timeout).await.is_ok() }
+    };
+    urls.into_iter().map(request).collect()
 }
 
 /// Returns the member that listens at `url`: the only one of `members` that is not a peer there. Returns `None` if that

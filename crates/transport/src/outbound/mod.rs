@@ -18,7 +18,7 @@ pub(crate) use extensions::{
     BODY_BYTES_MAX, EXTENSION_PREFIX, LEASE_TOPIC, LeaseRequest, LeaseTtl, PendingLeaseRequest,
     decode_requests, encode_responses, exchange, exchange_with_any, lease_queue, run_lease_batches,
 };
-pub(crate) use identify::member_at;
+pub(crate) use identify::{member_at, responds_like_a_member};
 pub(crate) use pipeline::{PIPELINE_CONNECTIONS, Pipeline, run_pipeline};
 pub(crate) use pool::{DialOptions, Pool};
 pub(crate) use probe::{now_ns, run_probe};

@@ -8,7 +8,8 @@ use quorate_proto::{LeaseId, MemberId, Version};
 
 use super::Transport;
 use crate::outbound::{
-    LeaseRequest, PeerClient, exchange, exchange_with_any, member_at, run_on_runtime,
+    LeaseRequest, PeerClient, exchange, exchange_with_any, member_at, responds_like_a_member,
+    run_on_runtime,
 };
 use crate::peer::Peer;
 use crate::shared::Shared;
@@ -192,6 +193,34 @@ impl Transport {
     ) -> Result<Option<MemberId>, Error> {
         let shared = Arc::clone(&self.shared);
         let request = async move { Ok(member_at(&shared, &urls, &members, timeout).await) };
+        run_on_runtime(&self.shared.handle, request).await
+    }
+
+    /// Does the same as [`Self::member_at`], but does not wait for URLs that respond more slowly than any connected member.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Stopped`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    #[doc(hidden)]
+    pub async fn member_at_unless_silent(
+        &self,
+        urls: Vec<String>,
+        members: Vec<MemberId>,
+        timeout: Duration,
+    ) -> Result<Option<MemberId>, Error> {
+        let shared = Arc::clone(&self.shared);
+        let request = async move {
+            Ok(
+                match responds_like_a_member(&shared, &urls, timeout).await {
+                    true => member_at(&shared, &urls, &members, timeout).await,
+                    false => None,
+                },
+            )
+        };
         run_on_runtime(&self.shared.handle, request).await
     }
 

@@ -66,13 +66,19 @@ async fn connect(s: &Connected, endpoint: &str) -> Outcome<Client> {
 }
 
 /// Checks all endpoints. With `--liveness`, a member that runs need not serve.
-pub(super) async fn health(invocation: Invocation) -> Outcome {
+pub(super) async fn health(mut invocation: Invocation) -> Outcome {
+    // This also sets the flags from the environment.
+    let prepared = invocation.prepare().await;
     let flags = &invocation.flags;
     let addresses = flags.bool("liveness").then(|| liveness::addresses(flags));
-    let checked = check_all(invocation).await;
+    let check = async {
+        let (settings, printer) = prepared?;
+        check_all(invocation.connect_with(settings, printer).await?).await
+    };
+    let checked = check.await;
     match addresses {
         Some(addresses) if checked.is_err() && liveness::is_listening(&addresses).await => {
-            print(b"the member is running, but does not pass the health check\n");
+            print_error("the member is running, but does not pass the health check");
             Ok(())
         }
         _ => checked,
@@ -80,8 +86,7 @@ pub(super) async fn health(invocation: Invocation) -> Outcome {
 }
 
 /// Checks all endpoints in parallel, and prints them in the order of their responses. Fails if any is unhealthy.
-async fn check_all(invocation: Invocation) -> Outcome {
-    let s = invocation.connect().await?;
+async fn check_all(s: Connected) -> Outcome {
     let endpoints = endpoints(&s).await?;
     let settings = Rc::new(s.settings.clone());
     let timeout = s.flags.duration("command-timeout");

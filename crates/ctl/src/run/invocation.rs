@@ -50,6 +50,15 @@ impl Invocation {
     /// Reads flags from the environment, selects the output format and creates a client.
     pub(crate) async fn connect(mut self) -> Outcome<Connected> {
         let (settings, printer) = self.prepare().await?;
+        self.connect_with(settings, printer).await
+    }
+
+    /// Creates a client from the results of [`Self::prepare`].
+    pub(crate) async fn connect_with(
+        self,
+        settings: Settings,
+        printer: Printer,
+    ) -> Outcome<Connected> {
         let client = Client::new(settings.clone()).await;
         Ok(Connected {
             client: client.map_err(|e| Failure::new(exit_status::BAD_CONNECTION, e.to_string()))?,

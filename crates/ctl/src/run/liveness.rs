@@ -14,9 +14,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the addresses of the endpoints, and that of the peer port. A member that waits for others may have closed its client port.
 pub(super) fn addresses(flags: &Flags) -> Vec<String> {
-    let variable = |name| std::env::var(name).ok().filter(|text| !text.is_empty());
-    let endpoints = variable("ETCDCTL_ENDPOINTS").unwrap_or(flags.list("endpoints").join(","));
-    let peer_urls = variable("ETCD_LISTEN_PEER_URLS").unwrap_or(DEFAULT_PEER_URL.to_owned());
+    let endpoints = flags.list("endpoints").join(",");
+    let peer_urls = std::env::var("ETCD_LISTEN_PEER_URLS")
+        .ok()
+        .filter(|urls| !urls.is_empty())
+        .unwrap_or(DEFAULT_PEER_URL.to_owned());
     let address = |url: &str| {
         let (_, address) = url.split_once("://").unwrap_or(("", url));
         address.trim().trim_end_matches('/').to_owned()

@@ -78,3 +78,26 @@ fn member_that_waits_for_its_peers_is_live_but_not_healthy() {
         assert!(!passes(&[]));
     }
 }
+
+#[test]
+fn endpoints_flag_overrides_its_variable_in_a_liveness_check() {
+    let listener = TcpListener::bind(("127.0.0.1", free_port())).unwrap();
+    let open = listener.local_addr().unwrap().to_string();
+    let closed = format!("127.0.0.1:{}", free_port());
+    let passes = |flag: &str, variable: &str| {
+        let output = Command::new(quoratectl())
+            .args([
+                "endpoint",
+                "health",
+                "--liveness",
+                "--command-timeout=300ms",
+            ])
+            .args(["--endpoints", flag])
+            .env("ETCDCTL_ENDPOINTS", variable)
+            .env("ETCD_LISTEN_PEER_URLS", format!("http://{closed}"))
+            .output();
+        output.unwrap().status.success()
+    };
+    assert!(passes(&open, &closed));
+    assert!(!passes(&closed, &open));
+}

@@ -113,6 +113,7 @@ pub const RARE_NAMES: &[&str] = &[
     "first base of a timeline came after it was covered", "later timeline had the same end",
     "two bases had one position", "time of two writers was refused",
     "two bases had one index and time", "base from a wrong clock had no position",
+    "base was dated before an earlier one",
     "twin of a replayed segment was damaged", "base without a position lay beside a longer history",
     "timeline was covered beyond its newest base's segments", "time before a jump on another path was refused",
     "shadow served a read", "shadow closed its watch", "shadow copied users", "shadow took a new copy", "shadow refused a snapshot",

@@ -60,6 +60,10 @@ impl Run {
         if bases.any(|base| base.end.time_ms > future_ms && base.end.anchor == 0) {
             self.coverage.hit("base from a wrong clock had no position");
         }
+        let goes_back = |pair: &[BaseName]| pair[0].end.time_ms > pair[1].end.time_ms + JUMP_MS_MIN;
+        if timelines.iter().any(|t| t.bases.windows(2).any(goes_back)) {
+            self.coverage.hit("base was dated before an earlier one");
+        }
         if timelines.iter().any(|other| covers_beyond_tail(own, other)) {
             self.coverage
                 .hit("timeline was covered beyond its newest base's segments");

@@ -78,6 +78,12 @@ fn timeline_with_a_late_base_from_a_wrong_clock_is_left() {
     assert_reaches(2_000_000_901_722, "base from a wrong clock had no position");
 }
 
+/// A segment between the two bases is lost, so a restore would take them for the branches of a fork.
+#[test]
+fn timeline_with_a_base_from_a_slow_clock_is_left() {
+    assert_reaches(2_000_001_113_884, "base was dated before an earlier one");
+}
+
 #[test]
 fn segment_around_the_newest_base_does_not_hide_it() {
     assert_reaches(2_000_001_200_464, "segment led around the newest base");

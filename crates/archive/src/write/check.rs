@@ -153,7 +153,7 @@ impl Check<'_> {
     ) -> Result<Option<Finding>, Error> {
         let mut catalog = TimelineCatalog::load_bases(self.archive, self.session.timeline)?;
         let times = catalog.bases.iter().map(|base| base.end.time_ms);
-        self.session.latest_base_ms = times.max().unwrap_or(0);
+        self.session.base_times_ms = times.collect();
         self.mark_suspects(&mut catalog, source, looks_around)?;
         self.update_notes(&catalog)?;
         self.session.checks.compare_notes(&catalog.notes);

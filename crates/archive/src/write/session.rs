@@ -2,7 +2,7 @@
 use quorate_core::DatedMark;
 
 use super::check::Checks;
-use super::takeover::Tail;
+use super::takeover::{FUTURE_MS_MAX, Tail};
 use crate::format::segment::SegmentBuilder;
 use crate::{Archive, BaseName, Checkpoint, Descent, Error, Name, Note, Source, Timeline};
 
@@ -18,8 +18,8 @@ pub(super) struct Session {
     /// Descent of the timeline, if it is known.
     pub(super) descent: Option<Descent>,
     pub(super) checks: Checks,
-    /// Latest time of any base at the last check, in milliseconds since 1970. A former writer may have stored one late.
-    pub(super) latest_base_ms: u64,
+    /// Times of the bases at the last check, in the order of their indexes. A former writer may have stored one late.
+    pub(super) base_times_ms: Vec<u64>,
     /// Revision and time after which the first put of a client must be noted.
     pub(super) awaits_put: Option<(i64, u64)>,
     /// Time of the timeline's last mark, if a former writer has left later entries without one. The next mark is late then.
@@ -38,7 +38,7 @@ impl Session {
             log_bytes: tail.map_or(0, |tail| tail.log_bytes),
             descent: None,
             checks: Checks::default(),
-            latest_base_ms: 0,
+            base_times_ms: Vec::new(),
             awaits_put: None,
             undated_since_ms: None,
             builder: SegmentBuilder::after(end),
@@ -63,9 +63,14 @@ impl Session {
         self.builder.end().position.index
     }
 
-    /// Returns the latest time that is known to be in the timeline, or in the segment that will follow.
-    pub(super) fn latest_time_ms(&self) -> u64 {
-        self.builder.end().time_ms.max(self.latest_base_ms)
+    /// Returns true if a time in the timeline lies in the future, or that of a base lies after that of the next base. Once a segment
+    /// is lost, a restore could not tell such a timeline from one that has forked.
+    pub(super) fn has_wrong_time(&self, now_ms: u64) -> bool {
+        let is_after = |earlier: u64, later: u64| earlier > later.saturating_add(FUTURE_MS_MAX);
+        let times = &self.base_times_ms;
+        is_after(self.builder.end().time_ms, now_ms)
+            || times.iter().any(|time_ms| is_after(*time_ms, now_ms))
+            || times.windows(2).any(|pair| is_after(pair[0], pair[1]))
     }
 
     pub(super) fn has_entries(&self) -> bool {

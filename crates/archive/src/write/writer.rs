@@ -5,7 +5,7 @@ use super::check::{Check, Doubts, Finding};
 use super::descent::{note_descent, note_stop};
 use super::retention::{Expiry, Window};
 use super::session::Session;
-use super::takeover::{FUTURE_MS_MAX, Start, Tail, checkpoint_at, find_start, first_needed};
+use super::takeover::{Start, Tail, checkpoint_at, find_start, first_needed};
 use crate::{
     Archive, BaseJob, BaseName, BaseOutcome, Checkpoint, Duty, Error, Note, Notice, Report,
     Snapshot, Source, SourceError, Timeline, TimelineId, WriterOptions,
@@ -244,9 +244,9 @@ impl Writer {
         }
         let last = self.next_base.as_ref().map(Snapshot::index);
         let is_full = session.fill(source, last, self.options.segment_bytes)?;
-        if session.latest_time_ms() > source.time_ms().saturating_add(FUTURE_MS_MAX) {
+        if session.has_wrong_time(source.time_ms()) {
             let timeline = session.timeline;
-            self.leave(timeline, "it ends in the future, so a clock was wrong");
+            self.leave(timeline, "its times are out of order or in the future");
             return Ok(None);
         }
         self.has_failed &= session.has_entries();

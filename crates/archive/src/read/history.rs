@@ -79,9 +79,14 @@ impl History {
         histories
     }
 
-    /// Returns the first moment.
+    /// Returns the first moment. Its time is the earliest of all bases, because a writer that was paused dates its base late.
     pub fn start(&self) -> Checkpoint {
-        self.bases[0].end
+        let first = self.bases[0].end;
+        let times = self.bases.iter().map(|base| base.end.time_ms);
+        Checkpoint {
+            time_ms: times.fold(first.time_ms, u64::min),
+            ..first
+        }
     }
 
     /// Returns the last moment.
@@ -190,5 +195,39 @@ impl History {
         let entries = archive.read_segment(self.timeline, *name)?.entries;
         let found = entries.iter().find(|found| found.entry.index == index);
         Ok(found.and_then(|found| found.digest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::TimelineId;
+
+    fn base(index: u64, time_ms: u64) -> BaseName {
+        BaseName {
+            end: Checkpoint {
+                position: Position { index, hash: index },
+                time_ms,
+                ..Checkpoint::default()
+            },
+            previous: 0,
+            log_end: 0,
+            is_encrypted: false,
+        }
+    }
+
+    #[test]
+    fn first_base_with_a_late_time_hides_no_moment_of_the_next() {
+        let history = History {
+            timeline: Timeline {
+                cluster_id: 1,
+                id: TimelineId(1),
+            },
+            bases: vec![base(1, 56_000), base(2, 50_000)],
+            segments: Vec::new(),
+            junctions: BTreeSet::new(),
+        };
+        assert_eq!(history.start().position.index, 1);
+        assert_eq!(history.start().time_ms, 50_000);
     }
 }

@@ -14,8 +14,8 @@ use quorate_backend::{Backend, Options, Revision, Table};
 use quorate_core::{BACKEND_FILE, BboltEncoder, Import, import_image};
 use quorate_disk::RealDisk;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
-use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Binary, Failure, Outcome};
+use quorate_integration_tests::polling::{eventually, wait_for};
+use quorate_integration_tests::{Binary, Failure, Outcome, ServerSetup, free_port};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::{
@@ -366,6 +366,47 @@ fn false_divergence_notification_stops_no_member() {
     for place in cluster.places() {
         assert!(!cluster.has_ended(place).unwrap());
     }
+}
+
+/// The leader takes an unknown digest as a reason to compare the states, for which each member reads all its keys.
+#[test]
+fn new_member_without_state_does_not_report_an_unknown_digest() {
+    let _machine_share = share_machine();
+    let binary = Binary::quorate().unwrap();
+    let short_log = ["--snapshot-count=2", "--snapshot-catchup-entries=1"];
+    let leader = ServerSetup::new(&binary).unwrap().with_args(&short_log);
+    let _leader_process = leader.start().unwrap();
+    for _ in 0..10 {
+        ctl(&leader.endpoint(), None, "put key value").unwrap();
+    }
+    wait_for("saved snapshot to disk", || leader.log());
+    // No snapshot arrives at this URL.
+    let closed_url = format!("http://127.0.0.1:{}", free_port());
+    let add = format!("member add new --learner --peer-urls={closed_url} -w json");
+    let added = ctl(&leader.endpoint(), None, &add).unwrap();
+    let added: serde_json::Value = serde_json::from_str(&added).unwrap();
+    let id = added["header"]["cluster_id"].as_u64().unwrap();
+
+    let learner = ServerSetup::new(&binary).unwrap();
+    let members = format!("default=http://{},new={closed_url}", leader.peer_endpoint());
+    let _learner_process = learner
+        .spawn_with(&[
+            "--name=new",
+            "--initial-cluster-state=existing",
+            &format!("--initial-cluster={members}"),
+            &format!("--initial-advertise-peer-urls={closed_url}"),
+        ])
+        .unwrap();
+    wait_for("peer became active", || learner.log());
+    let request = format!(
+        "POST /quorate/running-digest HTTP/1.1\r\nHost: x\r\nX-Etcd-Cluster-ID: {id:x}\r\nX-Quorate-Checksum: cf6746f3\r\n\
+         X-Server-Version: 3.7.1\r\nX-Min-Cluster-Version: 3.0.0\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+    );
+    let mut socket = connect(&learner.peer_endpoint());
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let response = send(&mut socket, request.as_bytes());
+    let response = String::from_utf8_lossy(&response);
+    assert!(response.contains("no entry is applied yet"), "{response}");
 }
 
 /// D3, D5: if the leader's state differs, a leader that may not repair itself must stop.

@@ -4,6 +4,7 @@ use std::time::Duration;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use quorate_core::{DigestResponse, Submission, SubmitResult};
 use quorate_proto::MemberId;
+use quorate_transport::RejectReason;
 use tokio::task::JoinSet;
 
 use crate::peers::ClusterClient;
@@ -56,9 +57,15 @@ async fn own_digest_at(client: &LocalClient, index: u64) -> Option<DigestAt> {
 }
 
 /// Returns this member's newest digest, encoded. The response is empty if the digest is not known.
-pub(crate) async fn handle_digest_request(client: &LocalClient) -> Bytes {
-    let digest = own_digest_at(client, 0).await;
-    digest.map_or_else(Bytes::new, DigestAt::encode)
+///
+/// # Errors
+/// A new member that waits for its first snapshot has no state. An empty response would make all members read all their keys.
+pub(crate) async fn handle_digest_request(cluster: &ClusterClient) -> Result<Bytes, RejectReason> {
+    if cluster.view.applied() == 0 {
+        return Err(RejectReason::Other("no entry is applied yet".to_owned()));
+    }
+    let digest = own_digest_at(&cluster.local_client, 0).await;
+    Ok(digest.map_or_else(Bytes::new, DigestAt::encode))
 }
 
 /// Requests the digests of these members in parallel, and compares each with its own at the same index. Leaves out

@@ -41,7 +41,7 @@ impl Topics {
             DIGEST_TOPIC | STATE_TOPIC | DIVERGED_TOPIC if !self.compares_members => {
                 Ok(Bytes::new())
             }
-            DIGEST_TOPIC => Ok(handle_digest_request(&cluster.local_client).await),
+            DIGEST_TOPIC => handle_digest_request(cluster).await,
             STATE_TOPIC => Ok(self.comparer.summaries.handle_request(&body).await),
             DIVERGED_TOPIC => {
                 self.comparer.handle_diverged(&body).await;

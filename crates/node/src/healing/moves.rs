@@ -33,10 +33,16 @@ pub(crate) async fn record(cluster: ClusterClient, mut moved: Moved, data_dir: P
     tracing::info!("dialing the other members at the peer URLs in --initial-cluster");
     warn_about_unlisted(&cluster, &moved.listed);
     let members = current_members(&cluster).await;
-    // If the move has not reached this member's own URLs yet, the entries that it has caught up on are from before it too.
+    // The entries that this member has caught up on may be from before the move too. They are, if the move has not reached its own
+    // URLs yet. For a member that is not listed, nothing shows that they are not.
     let own = cluster.view.member_id();
-    if (outdated(&moved.listed, &members).iter()).any(|(id, _)| *id == own) {
-        (moved.old).extend(members.iter().map(|m| (m.id, m.peer_ur_ls.clone())));
+    let has_old_own_urls = outdated(&moved.listed, &members)
+        .iter()
+        .any(|(id, _)| *id == own);
+    for member in members.iter() {
+        if has_old_own_urls || listed_urls(&moved.listed, &members, member).is_none() {
+            moved.old.insert(member.id, member.peer_ur_ls.clone());
+        }
     }
     cluster.addresses.set_progress(moved.clone());
     let members = update_until_recorded(&cluster, &moved).await;

@@ -180,6 +180,32 @@ fn member_that_comes_late_does_not_undo_an_update() {
 }
 
 #[test]
+fn member_that_comes_late_does_not_dial_an_unlisted_member_that_is_new_to_it() {
+    let _turn = share_machine();
+    let [_, start, _] = blocks(PAGE);
+    let mut site = Site::new(3, false);
+    site.serve_all(&"quorate $FLAGS --strict-reconfig-check=false".into());
+    site.stop(3);
+    let left_behind = urls_in("http", "127.0.1");
+    site.set("OLD_URL", &left_behind[0].1);
+    let add = "quoratectl member add m4 --learner --peer-urls $OLD_URL";
+    site.wait_for("added", &add.into());
+    site.stop_all();
+
+    let original = occupy(&left_behind[..1]);
+    site.set_urls(urls_in("http", "127.0.2"));
+    for members in [&[1, 2][..], &[3]] {
+        for member in members {
+            site.serve(*member, &start);
+        }
+        for member in members {
+            wait_for("some members are not in", || site.log(*member));
+        }
+    }
+    assert_never_called(&original);
+}
+
+#[test]
 fn member_with_an_old_address_in_its_flags_or_without_data_does_not_start() {
     let _turn = share_machine();
     let mut site = Site::start(1);

@@ -28,6 +28,8 @@ pub struct DataCopy {
 /// A member, as a [`DataCopy`] lists it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peer {
+    /// Its name; empty if it was added later, and the database does not have its name yet.
+    pub name: String,
     /// Its peer URLs.
     pub urls: Vec<String>,
     /// True if it does not vote.
@@ -348,6 +350,7 @@ fn origin_of(backend: Option<&Backend>, mark: SnapshotMark) -> Option<Origin> {
 fn members_of(backend: &Backend) -> BTreeMap<u64, Peer> {
     let cluster = Cluster::restore(backend, usize::MAX).unwrap_or_default();
     let peer = |member: &quorate_core::ClusterMember| Peer {
+        name: member.name.clone(),
         urls: member.peer_urls.clone(),
         is_learner: member.is_learner,
     };
@@ -370,9 +373,14 @@ fn change(members: &mut BTreeMap<u64, Peer>, entry: &Entry, is_committed: bool) 
     struct Context {
         #[serde(rename = "peerURLs")]
         peer_urls: Vec<String>,
+        #[serde(default)]
+        name: String,
     }
-    if let Ok(Context { peer_urls }) = serde_json::from_slice(change.context()) {
+    if let Ok(Context { peer_urls, name }) = serde_json::from_slice(change.context()) {
         peer.urls = peer_urls;
+        if !name.is_empty() {
+            peer.name = name;
+        }
     }
     if change.r#type() != ConfChangeType::ConfChangeUpdateNode {
         peer.is_learner = change.r#type() == ConfChangeType::ConfChangeAddLearnerNode;

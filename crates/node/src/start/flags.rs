@@ -8,7 +8,7 @@ use quorate_net::ms;
 use super::{Initial, Plan, mounts};
 use crate::config::{self, Config, InitialClusterConfig, PeerUrlsByName, url_texts};
 use crate::data_dir::bootstrap::{self, Start};
-use crate::data_dir::{Facts, Moved};
+use crate::data_dir::{Facts, Moved, Peer};
 use crate::error::StartError;
 use crate::start::initial_cluster::new_cluster;
 
@@ -181,14 +181,55 @@ impl Flags {
 
     /// Returns the reason why a plan must not run with `--update-peer-urls`.
     pub(super) fn reason_not_to_move(&self, facts: &Facts, plan: Plan) -> Option<String> {
-        self.moving_peers(facts)?;
+        let listed = self.new_peer_urls.as_ref()?;
+        let stored = stored_owner(facts);
+        let has_new_address =
+            stored.is_some_and(|own| self.peer_urls.iter().any(|url| !own.urls.contains(url)));
+        if self.finished_move(facts).is_some() && !has_new_address {
+            return None;
+        }
         if plan == Plan::Bootstrap {
             return Some(NOTHING_TO_MOVE.to_owned());
         }
-        let difference = self.own_urls_difference.as_ref()?;
+        if let Some(own) = stored.filter(|own| !own.name.is_empty() && own.name != self.name) {
+            return Some(format!(
+                "--update-peer-urls finds members by name, but the data directory belongs to {:?}; mount this member's volume, or \
+                 correct --name",
+                own.name
+            ));
+        }
+        if let Some(difference) = &self.own_urls_difference {
+            return Some(format!(
+                "--update-peer-urls needs this member's new address in both flags: {difference}"
+            ));
+        }
+        // Once the move has begun, the stored URLs become the listed ones.
+        let has_begun = facts.moved.as_ref().is_some_and(|m| m.listed == *listed);
+        if has_begun || !has_new_address {
+            return None;
+        }
+        let unmoved = self.member_listed_at_stored_url(facts, listed)?;
         Some(format!(
-            "--update-peer-urls needs this member's new address in both flags: {difference}"
+            "--initial-cluster still has the old address of {unmoved:?}, which may belong to the cluster that this one was copied \
+             from; list a new address, or leave that member out"
         ))
+    }
+
+    /// Returns the name of another member that is listed with one of its stored URLs.
+    fn member_listed_at_stored_url<'a>(
+        &self,
+        facts: &'a Facts,
+        listed: &PeerUrlsByName,
+    ) -> Option<&'a str> {
+        let is_unmoved = |peer: &&Peer| {
+            let urls = listed.get(&peer.name);
+            urls.is_some_and(|urls| urls.iter().any(|url| peer.urls.contains(url)))
+        };
+        let members = facts.copy.as_ref()?.members.values();
+        let unmoved = members
+            .filter(|peer| peer.name != self.name)
+            .find(is_unmoved)?;
+        Some(&unmoved.name)
     }
 
     /// Returns false for peer URLs from before a move. They may lead to the cluster from which this one was cloned.
@@ -216,4 +257,10 @@ impl Flags {
         let rest = (self.survivor.as_ref()).and_then(|value| value.strip_prefix(name));
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
     }
+}
+
+/// Returns the owner of a data directory, as its files list it.
+fn stored_owner(facts: &Facts) -> Option<&Peer> {
+    let copy = facts.copy.as_ref()?;
+    copy.members.get(&copy.summary.member_id)
 }

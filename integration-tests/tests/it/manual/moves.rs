@@ -206,6 +206,45 @@ fn member_that_comes_late_does_not_dial_an_unlisted_member_that_is_new_to_it() {
 }
 
 #[test]
+fn copy_whose_list_has_an_old_address_does_not_start() {
+    let _turn = share_machine();
+    let [_, start, _] = blocks(PAGE);
+    let mut site = Site::start(3);
+    site.expect_value("first");
+    site.stop_all();
+    let old = site.urls().to_vec();
+    let original = occupy(&old);
+    let new = urls_in("http", "127.0.2");
+    site.set_urls(vec![new[0].clone(), new[1].clone(), old[2].clone()]);
+    let refusal = site.on(1).try_run(&start).unwrap_err();
+    assert!(refusal.to_string().contains("still has the old address"));
+    assert_never_called(&original);
+
+    // A copy of the moved cluster has the flag and its list already.
+    site.set_urls(new.clone());
+    site.serve_all(&start);
+    wait_until_recorded(&site, &[1, 2, 3]);
+    site.stop_all();
+    let original = occupy(&new);
+    site.set("NEW_URL", &free_url());
+    let old_list = "quorate $FLAGS --update-peer-urls --listen-peer-urls $NEW_URL --initial-advertise-peer-urls $NEW_URL";
+    let refusal = site.on(1).try_run(&old_list.into()).unwrap_err();
+    assert!(refusal.to_string().contains("new address in both flags"));
+    assert_never_called(&original);
+}
+
+#[test]
+fn member_with_the_data_of_another_name_does_not_start() {
+    let _turn = share_machine();
+    let mut site = Site::start(3);
+    site.stop_all();
+    site.set_urls(urls_in("http", "127.0.2"));
+    let start = "timeout 30 quorate $FLAGS --update-peer-urls --data-dir m2";
+    let refusal = site.on(1).try_run(&start.into()).unwrap_err().to_string();
+    assert!(refusal.contains(r#"belongs to \"m2\""#), "{refusal}");
+}
+
+#[test]
 fn member_with_an_old_address_in_its_flags_or_without_data_does_not_start() {
     let _turn = share_machine();
     let mut site = Site::start(1);

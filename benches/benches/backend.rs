@@ -45,7 +45,8 @@ fn rows(c: &mut Criterion) {
         .throughput(Throughput::Elements(ROWS.cast_unsigned()))
         .sample_size(10);
     for bytes in VALUE_BYTES {
-        let (key, value) = ("key".into(), vec![b'v'; bytes].into());
+        let key = "key".into();
+        let value = vec![b'v'; bytes].into();
         let record = KeyValue {
             key,
             value,

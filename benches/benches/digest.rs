@@ -17,7 +17,8 @@ const VALUE_BYTES: usize = 256;
 
 /// Returns an entry with a put, and the record that this put writes.
 fn put() -> (Entry, Bytes) {
-    let (key, value) = (vec![b'k'; KEY_BYTES], vec![b'v'; VALUE_BYTES]);
+    let key = vec![b'k'; KEY_BYTES];
+    let value = vec![b'v'; VALUE_BYTES];
     let request = InternalRaftRequest {
         header: Some(RequestHeader {
             id: 1 << 62,

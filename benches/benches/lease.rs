@@ -48,7 +48,8 @@ fn leases(c: &mut Criterion) {
             b.iter_batched(|| count, grant, BatchSize::PerIteration);
         });
         group.bench_function(BenchmarkId::new("renew", count), |b| {
-            let ((mut lessor, _backend), mut now_ms) = (grant(count), 0);
+            let (mut lessor, _backend) = grant(count);
+            let mut now_ms = 0;
             b.iter(|| {
                 now_ms += 1_000;
                 for id in 1..=count {

@@ -298,7 +298,8 @@ fn encode(criterion: &mut Criterion) {
 
 fn open(criterion: &mut Criterion) {
     let dir = tempfile::tempdir().expect("there is a temporary directory");
-    let (disk, path) = (Arc::new(RealDisk), dir.path().join("wal"));
+    let disk = Arc::new(RealDisk);
+    let path = dir.path().join("wal");
     let wal = Wal::create(disk.clone(), &path, IDENTITY, Options::default());
     let mut wal = wal.expect("the directory is writable");
     let data = payload(RECORD_BYTES).into();

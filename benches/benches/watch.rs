@@ -184,7 +184,8 @@ fn fan_out(criterion: &mut Criterion) {
             let requests = vec![watch_key(0); FAN_OUT / STREAMS];
             create(&mut hub, stream, requests);
         }
-        let (key, events) = (key(0), FAN_OUT * writes);
+        let key = key(0);
+        let events = FAN_OUT * writes;
         group.throughput(Throughput::Elements(events as u64));
         group.bench_function(BenchmarkId::new("writes_at_once", writes), |bencher| {
             bencher.iter_custom(|iterations| {

@@ -125,7 +125,8 @@ impl Connection {
         self.message[1..PREFIX_BYTES].copy_from_slice(&to_u32(length).to_be_bytes());
         self.send_window -= self.message.len();
 
-        let (id, first) = (self.next_stream_id, self.first_headers.take());
+        let id = self.next_stream_id;
+        let first = self.first_headers.take();
         let headers = first.as_deref().unwrap_or(&INDEXED_HEADERS);
         write_frame(&mut self.output, HEADERS, END_HEADERS, id, headers);
         let mut chunks = self.message.chunks(PAYLOAD_MAX_BYTES);
@@ -341,7 +342,8 @@ mod tests {
 
     /// Passes frames to the connection one byte at a time, and returns the calls that ended.
     fn receive(connection: &mut Connection, frames: &[(u8, u8, u32, &[u8])]) -> Vec<(u64, bool)> {
-        let (mut bytes, mut ended) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut ended = Vec::new();
         for (kind, flags, id, payload) in frames {
             write_frame(&mut bytes, *kind, *flags, *id, payload);
         }

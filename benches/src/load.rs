@@ -151,7 +151,8 @@ async fn run_connections(shared: Rc<Shared>) -> io::Result<()> {
     for _ in 0..shared.load.connections {
         sockets.push(connect_tcp(&shared.endpoint).await?);
     }
-    let (begun, mut tasks) = (Instant::now(), JoinSet::new());
+    let begun = Instant::now();
+    let mut tasks = JoinSet::new();
     for (place, socket) in (0..).zip(sockets) {
         let caller = Caller::new(Rc::clone(&shared), place, begun);
         tasks.spawn_local(caller.run(socket));
@@ -177,7 +178,8 @@ struct Caller {
 
 impl Caller {
     fn new(shared: Rc<Shared>, place: u64, now: Instant) -> Self {
-        let (pace, connections) = (shared.load.pace, shared.load.connections);
+        let pace = shared.load.pace;
+        let connections = shared.load.connections;
         let mut caller = Self {
             shared,
             unsent: VecDeque::new(),
@@ -238,7 +240,8 @@ impl Caller {
                 biased;
                 written = writer.write(output), if !output.is_empty() => connection.handle_written(written?),
                 read = reader.read(input) => {
-                    let (now, mut report) = (Instant::now(), lock(&shared.report));
+                    let now = Instant::now();
+                    let mut report = lock(&shared.report);
                     connection.handle_read(read?, |call, is_success| {
                         self.end_call(&mut report, now, call, is_success);
                     })?;
@@ -297,7 +300,8 @@ impl Caller {
             return self.continue_client(now);
         }
         report.refused += 1;
-        let (load, attempted) = (&self.shared.load, now + RETRY_PAUSE);
+        let load = &self.shared.load;
+        let attempted = now + RETRY_PAUSE;
         if load.retries && attempted < call.begun + load.timeout {
             self.paused.push_back(Call { attempted, ..call });
         } else {

@@ -24,7 +24,8 @@ impl Pinned {
     /// # Errors
     /// Returns an error if the process may not use this processor.
     pub fn to(processor: usize) -> Outcome<Self> {
-        let (before, mut only) = (sched_getaffinity(None)?, CpuSet::new());
+        let before = sched_getaffinity(None)?;
+        let mut only = CpuSet::new();
         if processor < CpuSet::MAX_CPU {
             only.set(processor);
         }

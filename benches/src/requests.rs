@@ -83,7 +83,8 @@ impl Requests {
             (REQUEST_MAX_BYTES / (value_bytes + PUT_OVERHEAD_BYTES)).min(TXN_PUTS_MAX) as u64;
         let count = (keys.end - keys.start).div_ceil(puts);
         let encode = move |number: u64, out: &mut Vec<u8>| {
-            let (first, mut put) = (keys.start + number * puts, Vec::new());
+            let first = keys.start + number * puts;
+            let mut put = Vec::new();
             for key in first..keys.end.min(first + puts) {
                 let lease = first_lease.map_or(0, |first_lease| first_lease + key);
                 put.clear();

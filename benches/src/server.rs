@@ -290,7 +290,8 @@ impl Server {
     /// # Errors
     /// Returns an error if a directory cannot be read.
     pub fn files(&self) -> Outcome<Vec<(PathBuf, fs::Metadata)>> {
-        let (mut files, mut dirs) = (Vec::new(), vec![PathBuf::new()]);
+        let mut files = Vec::new();
+        let mut dirs = vec![PathBuf::new()];
         while let Some(dir) = dirs.pop() {
             for entry in fs::read_dir(self.data_dir().join(&dir))? {
                 let entry = entry?;

@@ -31,7 +31,8 @@ impl Usage {
     /// # Errors
     /// Returns an error if the process has ended.
     pub fn of(pid: u32) -> Outcome<Self> {
-        let ([user, system, ..], status) = (cpu_times_us(pid)?, format!("/proc/{pid}/status"));
+        let [user, system, ..] = cpu_times_us(pid)?;
+        let status = format!("/proc/{pid}/status");
         let mut usage = Self {
             cpu_us: user + system,
             device_written_bytes: f64::NAN,

@@ -28,7 +28,8 @@ pub(crate) fn check(input: &[u8]) -> Option<()> {
         read_certificate(&chain[0]),
         Certificate::from_der(&chain[0]),
     ) {
-        let (theirs, number) = (theirs.tbs_certificate(), ours.serial_number);
+        let theirs = theirs.tbs_certificate();
+        let number = ours.serial_number;
         let digits = |bytes: &[u8]| Vec::from_iter(bytes.iter().copied().skip_while(|b| *b == 0));
         assert_eq!(digits(&number), digits(theirs.serial_number().as_bytes()));
         let times = [theirs.validity().not_before, theirs.validity().not_after];

@@ -51,7 +51,9 @@ pub(crate) fn check(input: &[u8]) -> Option<()> {
 }
 
 fn write_directory(disk: &SimDisk, parts: &[&[u8]]) -> Option<()> {
-    let (mut segments, mut crc, mut rows) = (vec![(0, Vec::new())], 0, Rows::new());
+    let mut segments = vec![(0, Vec::new())];
+    let mut crc = 0;
+    let mut rows = Rows::new();
     for part in parts {
         let (_, log) = segments.last_mut()?;
         match part {
@@ -101,7 +103,8 @@ fn write_snapshot(disk: &SimDisk, snapshot: &[u8]) -> Option<()> {
         crc: Some(crc32c::crc32c(snapshot)),
         data: Some(Bytes::copy_from_slice(snapshot)),
     };
-    let (term, index) = (metadata.term(), metadata.index());
+    let term = metadata.term();
+    let index = metadata.index();
     write(
         disk,
         &format!("{SNAP}/{term:016x}-{index:016x}.snap"),

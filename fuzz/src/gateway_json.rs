@@ -56,10 +56,8 @@ fn compare(json: &[u8], message: &[u8], descriptor: &MessageDescriptor) -> Optio
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     let mut text = serde_json::Deserializer::from_slice(json);
     let theirs = DynamicMessage::deserialize_with_options(descriptor.clone(), &mut text, &options);
-    let (theirs, ours) = (
-        theirs.ok()?,
-        DynamicMessage::decode(descriptor.clone(), message),
-    );
+    let theirs = theirs.ok()?;
+    let ours = DynamicMessage::decode(descriptor.clone(), message);
     // JSON shows neither unknown fields nor default values.
     let show = |message: &DynamicMessage| serde_json::to_string(message).ok();
     assert_eq!(show(&ours.expect("it is a message")), show(&theirs));

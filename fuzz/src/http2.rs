@@ -87,7 +87,8 @@ fn check_refused(id: &str, input: &[u8], output: &[u8]) {
 
 /// Replaces each frame of the type [`BULK`] by one DATA frame for each byte of its payload.
 fn expand(frames: &[u8]) -> Vec<u8> {
-    let (mut expanded, mut rest) = (Vec::new(), frames);
+    let mut expanded = Vec::new();
+    let mut rest = frames;
     for (kind, stream, payload) in split(frames) {
         let frame;
         (frame, rest) = rest.split_at(9 + payload.len());
@@ -115,8 +116,10 @@ fn serve(options: u8, wire: &[u8]) -> (Server, Result<(), Error>) {
         ..Config::default()
     };
     if has(2) {
-        (config.streams_max, config.header_list_max_bytes) = (3, 300);
-        (config.stream_window_bytes, config.output_max_bytes) = (100, 200);
+        config.streams_max = 3;
+        config.header_list_max_bytes = 300;
+        config.stream_window_bytes = 100;
+        config.output_max_bytes = 200;
     }
     let mut server = Server {
         connection: Connection::new(config),
@@ -124,7 +127,8 @@ fn serve(options: u8, wire: &[u8]) -> (Server, Result<(), Error>) {
         open: Vec::new(),
         output: Vec::new(),
     };
-    let (mut input, mut end) = (BytesMut::new(), Ok(()));
+    let mut input = BytesMut::new();
+    let mut end = Ok(());
     let read_bytes = [7, 60, 1_000, usize::MAX][usize::from(options & 3)];
     for piece in wire.chunks(read_bytes.max(wire.len() / 100)) {
         input.extend_from_slice(piece);
@@ -169,7 +173,8 @@ impl Server {
 
     /// Reads the bodies, and responds to the requests that are complete.
     fn respond(&mut self) {
-        let (connection, cx) = (&mut self.connection, Context::from_waker(Waker::noop()));
+        let connection = &mut self.connection;
+        let cx = Context::from_waker(Waker::noop());
         self.open.retain(|&(id, response_bytes)| {
             let request = self.requests.get_mut(&format!("{id:?}"));
             let (_, body) = request.expect("it was accepted");
@@ -209,7 +214,8 @@ impl Server {
 
     fn write(&mut self) {
         loop {
-            let (output, before) = (self.connection.output(), self.output.len());
+            let output = self.connection.output();
+            let before = self.output.len();
             let mut slices = [IoSlice::new(&[]); 4];
             let count = output.slices(&mut slices);
             if count == 0 {
@@ -225,7 +231,8 @@ impl Server {
 
 impl Head {
     fn new(method: &[u8], fields: impl Iterator<Item = (Vec<u8>, Vec<u8>)>) -> Self {
-        let (method, mut fields) = (method.to_vec(), Vec::from_iter(fields));
+        let method = method.to_vec();
+        let mut fields = Vec::from_iter(fields);
         fields.sort_by(|one, other| one.0.cmp(&other.0));
         Self { method, fields }
     }
@@ -245,7 +252,8 @@ fn check_output(input: &[u8], output: &[u8]) {
     let updates = split(input).filter(|(kind, stream, _)| (*kind, *stream) == (WINDOW_UPDATE, 0));
     let increments = updates.filter_map(|(.., payload)| payload.first_chunk().copied());
     let increments = increments.map(|bytes| u32::from_be_bytes(bytes) as usize);
-    let (mut frame_bytes, mut data_bytes) = (0, 0);
+    let mut frame_bytes = 0;
+    let mut data_bytes = 0;
     for (kind, _, payload) in split(output) {
         assert!(payload.len() <= PAYLOAD_BYTES_MAX, "a frame is too long");
         frame_bytes += 9 + payload.len();

@@ -12,7 +12,8 @@ const PARTS_MAX: usize = 64;
 
 /// Splits an input into its parts. A part can grow or shrink without an effect on the others.
 pub(crate) fn parts(input: &[u8]) -> Vec<&[u8]> {
-    let (mut parts, mut start) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut start = 0;
     for end in memchr::memmem::find_iter(input, SEPARATOR).take(PARTS_MAX - 1) {
         parts.push(&input[start..end]);
         start = end + SEPARATOR.len();

@@ -16,7 +16,8 @@ pub(crate) fn check(value: &[u8]) -> Option<()> {
             "{text:?}"
         );
         if !decoded.kind.is_empty() {
-            let (mut parser, mut bytes) = (Parser::new(), text.as_bytes());
+            let mut parser = Parser::new();
+            let mut bytes = text.as_bytes();
             parser.set_input_string(&mut bytes);
             let document = Document::load(&mut parser);
             assert!(document.is_ok(), "{text}: {document:?}");

@@ -15,7 +15,8 @@ const SEGMENT_BYTES: u16 = 4_096;
 /// Checks that a log which opens has the same entries at its next opening, and for its reader.
 pub(crate) fn check(input: &[u8]) -> Option<()> {
     let (options, segments) = input.split_first()?;
-    let (disk, dir) = (disk_with(&[DIR]), Path::new(DIR));
+    let disk = disk_with(&[DIR]);
+    let dir = Path::new(DIR);
     let mut previous = (0, 0);
     for segment in parts(segments) {
         let mut bytes = segment.to_vec();
@@ -45,7 +46,8 @@ pub(crate) fn check(input: &[u8]) -> Option<()> {
         (&first.entries, first.hard_state)
     );
     assert_eq!((again.snapshot, again.torn_tail), (first.snapshot, None));
-    let (oldest, last) = (first.entries.first()?, first.entries.last()?);
+    let oldest = first.entries.first()?;
+    let last = first.entries.last()?;
     let committed = LastCommitted {
         index: last.index,
         term: last.term,
@@ -70,7 +72,8 @@ fn seal(bytes: &mut [u8], previous: (u64, u32), records: usize) -> (u64, u32) {
     }
     let mut chain = crc32fast::hash(&[&bytes[..12], &bytes[16..SEGMENT_HEADER_BYTES]].concat());
     bytes[12..16].copy_from_slice(&chain.to_le_bytes());
-    let (seed, mut end) = (crc32fast::hash(&bytes[16..40]), SEGMENT_HEADER_BYTES);
+    let seed = crc32fast::hash(&bytes[16..40]);
+    let mut end = SEGMENT_HEADER_BYTES;
     for _ in 0..records {
         let crosses_sector = end % SECTOR_BYTES > SECTOR_BYTES - RECORD_HEADER_BYTES;
         let at = end.next_multiple_of(if crosses_sector { SECTOR_BYTES } else { 1 });

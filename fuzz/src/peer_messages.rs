@@ -48,7 +48,8 @@ fn messages_of_prost(mut data: &[u8]) -> Vec<Message> {
 
 /// Returns the number of rows in a snapshot, if it is whole.
 fn count_rows(data: &[u8], read_bytes: usize) -> Option<usize> {
-    let (mut decoder, mut count) = (RowDecoder::with_batch_rows_max(3), 0);
+    let mut decoder = RowDecoder::with_batch_rows_max(3);
+    let mut count = 0;
     for piece in data.chunks(read_bytes) {
         decoder.push(piece);
         while let Some(rows) = decoder.next_batch().ok()? {

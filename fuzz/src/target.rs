@@ -83,7 +83,8 @@ mod tests {
     #[test]
     fn each_corpus_passes_and_has_inputs_that_are_accepted_and_rejected() {
         for target in TARGETS {
-            let (dir, name) = (env!("CARGO_MANIFEST_DIR"), target.name);
+            let dir = env!("CARGO_MANIFEST_DIR");
+            let name = target.name;
             let file = std::fs::File::open(format!("{dir}/corpus/{name}.gz")).unwrap();
             let corpus = std::io::read_to_string(GzDecoder::new(file)).unwrap();
             let run = |(at, line): (usize, &str)| {

@@ -138,7 +138,8 @@ impl Client {
     {
         let mut request = Request::new(request);
         request.set_timeout(limit);
-        let (path, codec) = (etcd_path(method), ProstCodec::<Q, A>::default());
+        let path = etcd_path(method);
+        let codec = ProstCodec::<Q, A>::default();
         let call = async {
             let mut grpc = self.ready(request.metadata_mut()).await?;
             grpc.unary(request, path_and_query(&path), codec).await
@@ -282,9 +283,11 @@ fn tls_connector(
     + Send
     + use<>,
 > {
-    let (tls, address) = (files.client("h2")?, endpoint.to_owned());
+    let tls = files.client("h2")?;
+    let address = endpoint.to_owned();
     Ok(tower::service_fn(move |_| {
-        let (tls, address) = (tls.clone(), address.clone());
+        let tls = tls.clone();
+        let address = address.clone();
         async move {
             let socket = TcpStream::connect(address).await?;
             socket.set_nodelay(true)?;

@@ -36,7 +36,8 @@ pub fn invert_bytes(path: &Path, mark: &[u8]) -> Outcome {
 }
 
 fn change_marks(path: &Path, mark: &[u8], bits: u8) -> Outcome {
-    let (bytes, file) = (fs::read(path)?, File::options().write(true).open(path)?);
+    let bytes = fs::read(path)?;
+    let file = File::options().write(true).open(path)?;
     let marks = Vec::from_iter(memchr::memmem::find_iter(&bytes, mark));
     if marks.is_empty() {
         return Err(Failure::new("the file lacks the marked value"));

@@ -17,7 +17,8 @@ pub fn catch_interrupt() -> Outcome<Arc<AtomicBool>> {
         .build()?;
     let kinds = [SignalKind::interrupt(), SignalKind::terminate()];
     let [interrupt, terminate] = runtime.block_on(async { kinds.map(signal) });
-    let (mut interrupt, mut terminate) = (interrupt?, terminate?);
+    let mut interrupt = interrupt?;
+    let mut terminate = terminate?;
     let flag = Arc::<AtomicBool>::default();
     let own = Arc::clone(&flag);
     std::thread::spawn(move || {

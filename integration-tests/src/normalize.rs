@@ -126,7 +126,8 @@ pub(crate) fn flatten_watch(arrived: &[StreamItem]) -> Value {
 
 /// Combines the chunks of a range stream into one response, since servers may split them differently.
 pub(crate) fn join_chunks(messages: Vec<Value>) -> Value {
-    let (mut whole, mut kvs) = (Map::new(), Vec::new());
+    let mut whole = Map::new();
+    let mut kvs = Vec::new();
     for message in messages {
         let Some(Value::Object(mut part)) = message.get("range_response").cloned() else {
             continue;

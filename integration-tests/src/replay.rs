@@ -77,7 +77,9 @@ pub fn replay_group(binary: &Binary, group: &str) -> Outcome<usize> {
     }
     files.sort();
     files.reverse();
-    let (files, complaints, checked) = (Mutex::new(files), Mutex::new(Vec::new()), Mutex::new(0));
+    let files = Mutex::new(files);
+    let complaints = Mutex::new(Vec::new());
+    let checked = Mutex::new(0);
     thread::scope(|scope| {
         for _ in 0..PARALLEL_RECORDINGS {
             scope.spawn(|| {
@@ -122,7 +124,8 @@ fn describe_differences(file: &Path, replayed: &Replayed) -> Option<String> {
         .cloned()
         .collect::<Vec<_>>()
         .join("\n");
-    let (wrong, checked) = (replayed.wrong.len(), replayed.checked);
+    let wrong = replayed.wrong.len();
+    let checked = replayed.checked;
     Some(format!(
         "{}: {wrong} of {checked} answers differ\n{shown}",
         file.display()

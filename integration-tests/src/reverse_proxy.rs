@@ -48,7 +48,8 @@ impl ReverseProxy {
     pub fn start(kind: ReverseProxyKind, member: &str, tls: Option<&TlsFiles>) -> Outcome<Self> {
         let root = env::var_os(VARIABLE).map(PathBuf::from);
         let root = root.ok_or_else(|| Failure::new(format!("{VARIABLE} is not set")))?;
-        let (dir, endpoint) = (TempDir::new()?, format!("127.0.0.1:{}", free_port()));
+        let dir = TempDir::new()?;
+        let endpoint = format!("127.0.0.1:{}", free_port());
         let pem = dir.path().join("own.pem");
         if let Some(files) = tls {
             fs::write(
@@ -63,7 +64,8 @@ impl ReverseProxy {
                 ("nginx", "-p . -e stderr -c", nginx(&endpoint, member, pem))
             }
         };
-        let (path, log) = (dir.path().join("config"), dir.path().join("log"));
+        let path = dir.path().join("config");
+        let log = dir.path().join("log");
         fs::write(&path, config)?;
         let libraries = format!("usr/lib/{}-linux-gnu", env::consts::ARCH);
         let mut command = Command::new(root.join("usr/sbin").join(program));

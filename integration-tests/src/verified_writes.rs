@@ -96,7 +96,8 @@ impl VerifiedWrites {
         if acknowledged == changes {
             return Ok(());
         }
-        let (want, got) = (describe(acknowledged), describe(changes));
+        let want = describe(acknowledged);
+        let got = describe(changes);
         Err(Failure::new(format!(
             "revision {at} was acknowledged as {want} and is {got}"
         )))

@@ -320,7 +320,8 @@ impl Workload {
                 "the watch saw revision {seen} where the history has {is}, or saw it differently"
             )));
         }
-        let (seen, is) = (watched.iter().count(), log.iter().count());
+        let seen = watched.iter().count();
+        let is = log.iter().count();
         if seen != is {
             return Err(Failure::new(format!(
                 "the watch saw {seen} revisions of {is}"
@@ -534,7 +535,8 @@ impl Writer {
     }
 
     fn put(&mut self) -> Write {
-        let (key, value) = (self.key(), self.value());
+        let key = self.key();
+        let value = self.value();
         let lease = match self.random.below(3) {
             0 => self.leases.first().copied().unwrap_or_default(),
             _ => 0,

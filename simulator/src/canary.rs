@@ -200,7 +200,8 @@ impl Workload for CanaryWorkload {
     }
 
     fn stop(&mut self, world: &mut World) {
-        let (first, now_ms) = (world.up().first().copied(), world.now_ms());
+        let first = world.up().first().copied();
+        let now_ms = world.now_ms();
         if self.canary == Some(Canary::Stream)
             && let Some(hub) = first.and_then(|machine| world.hub(machine))
         {

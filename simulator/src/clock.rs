@@ -59,7 +59,8 @@ impl Clock {
     /// Stops the clock until a true time.
     pub(crate) fn stop_until(&mut self, now_ms: u64, until_ms: u64) {
         self.reading_ms = self.at(now_ms);
-        (self.since_ms, self.stopped_until_ms) = (until_ms, until_ms);
+        self.since_ms = until_ms;
+        self.stopped_until_ms = until_ms;
     }
 
     /// Returns the true time at which the last stop ended or will end, or 0 if the clock never stopped.

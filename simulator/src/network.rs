@@ -55,7 +55,10 @@ impl Network {
 
     /// Ends all network faults.
     pub(crate) fn heal(&mut self) {
-        (self.loss, self.duplication, self.delay_ms, self.corruption) = (0, 0, 0, 0);
+        self.loss = 0;
+        self.duplication = 0;
+        self.delay_ms = 0;
+        self.corruption = 0;
         self.end_cuts();
     }
 

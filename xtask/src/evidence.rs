@@ -34,10 +34,8 @@ pub(crate) fn records_of_tree() -> Option<(String, PathBuf)> {
             .then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
     git(&["status", "--porcelain"]).filter(String::is_empty)?;
-    let (commit, folder) = (
-        git(&["rev-parse", "HEAD"])?,
-        target_dir().ok()?.join("evidence"),
-    );
+    let commit = git(&["rev-parse", "HEAD"])?;
+    let folder = target_dir().ok()?.join("evidence");
     fs::create_dir_all(&folder).ok()?;
     let path = folder.join(&commit);
     Some((commit, path))

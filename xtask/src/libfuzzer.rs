@@ -20,7 +20,9 @@ const LIMITS: [&str; 2] = ["-max_len=20000", "-timeout=300"];
 
 /// Runs the named targets, or all, one after the other. With `--keep`, their corpus then gets the new inputs.
 pub(crate) fn run(args: &[String]) -> Outcome {
-    let (mut seconds, mut keeps, mut names) = (600, false, Vec::new());
+    let mut seconds = 600;
+    let mut keeps = false;
+    let mut names = Vec::new();
     let mut args = args.iter();
     while let Some(arg) = args.next() {
         match arg.as_str() {

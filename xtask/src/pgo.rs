@@ -28,11 +28,9 @@ pub(crate) fn run(args: &[String]) -> Outcome {
     run_command(Command::new(profdata).args(["merge", "--version"]))?;
     let [host, _] = Processor::both()?;
     let target = target_dir()?.join("pgo");
-    let (counts, merged, programs) = (
-        target.join("counts"),
-        target.join("merged.profdata"),
-        target.join(host.target()).join("lto"),
-    );
+    let counts = target.join("counts");
+    let merged = target.join("merged.profdata");
+    let programs = target.join(host.target()).join("lto");
     // With relocated counters, the file of counts is current even if the server is killed.
     let counting = [
         "-Cprofile-generate",

@@ -39,7 +39,8 @@ pub(crate) fn run(args: &[String]) -> Outcome {
             target_dir()?.join("release/quorate")
         }
     };
-    let (dir, mut surprises) = (path::absolute(dir)?, Vec::new());
+    let dir = path::absolute(dir)?;
+    let mut surprises = Vec::new();
     for (suite, pattern) in SUITES {
         if names.is_empty() || names.iter().any(|name| name == suite) {
             let out = target_dir()?.join("suites").join(suite);

@@ -92,7 +92,8 @@ impl Runner {
             return Ok(());
         }
         failed.sort();
-        let (count, names) = (failed.len(), failed.join("\n  "));
+        let count = failed.len();
+        let names = failed.join("\n  ");
         Err(format!("{count} of {} tests failed\n  {names}", tests.len()).into())
     }
 

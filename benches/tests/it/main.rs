@@ -153,7 +153,8 @@ fn server_accepts_the_connector_with_tls() -> Outcome<()> {
 
 #[test]
 fn server_that_leaves_too_little_is_killed() -> Outcome<()> {
-    let (mut memory, mut disk) = (options()?, options()?);
+    let mut memory = options()?;
+    let mut disk = options()?;
     memory.reserve.memory_bytes = u64::MAX;
     disk.reserve.disk_bytes = u64::MAX;
     for (options, reason) in [
@@ -263,7 +264,8 @@ fn churn_keeps_the_file_level_and_a_reboot_reads_it_in_order() -> Outcome<()> {
 /// The server stands in for etcd, and its twin refuses large requests.
 #[test]
 fn twin_run_finds_a_refused_workload_and_shrinks_its_scenario() -> Outcome<()> {
-    let (server, dir) = (Binary::quorate()?, tempfile::tempdir()?);
+    let server = Binary::quorate()?;
+    let dir = tempfile::tempdir()?;
     let worse = dir.path().join("quorate");
     fs::write(
         &worse,

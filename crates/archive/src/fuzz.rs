@@ -116,7 +116,8 @@ pub fn append_segment(archive: &Archive, entries: Vec<(u8, Bytes)>) {
 }
 
 fn draw_segment(random: &mut SplitMix64) -> (SegmentBuilder, Vec<CommittedEntry>) {
-    let (mut builder, mut entries) = (SegmentBuilder::after(Checkpoint::default()), Vec::new());
+    let mut builder = SegmentBuilder::after(Checkpoint::default());
+    let mut entries = Vec::new();
     for index in 1..=1 + random.below(8) {
         let entry = Entry {
             term: random.next_u64(),
@@ -162,7 +163,8 @@ fn draw_name(random: &mut SplitMix64) -> String {
 
 /// Returns other bytes: with a flipped bit, cut off, or longer.
 fn damage(random: &mut SplitMix64, bytes: &[u8]) -> Vec<u8> {
-    let (mut bytes, at) = (bytes.to_vec(), random.index(bytes.len()));
+    let mut bytes = bytes.to_vec();
+    let at = random.index(bytes.len());
     match random.below(4) {
         0 => bytes.truncate(at),
         1 => bytes.insert(at + 1, random.byte()),

@@ -40,7 +40,8 @@ pub(crate) fn authorize_accesses<K: IntoIterator<Item: AsRef<[u8]>>>(
         user: state.users.get(&identity.username).map(|user| &**user),
     };
     // Each lease is checked once: a transaction may name one lease in every operation, and all keys may be attached to it.
-    let (mut read_leases, mut write_leases) = (BTreeSet::new(), BTreeSet::new());
+    let mut read_leases = BTreeSet::new();
+    let mut write_leases = BTreeSet::new();
     for access in accesses {
         match *access {
             Access::ReadLeaseKeys(id) if !read_leases.insert(id.0) => {}

@@ -36,7 +36,8 @@ pub(crate) fn insert_permission(permissions: &mut Vec<Permission>, new: Permissi
 
 /// Sorts `all[start..end]` by key, with equal elements in the same order as in Go.
 fn sort(all: &mut [Permission], mut start: usize, mut end: usize) {
-    let (mut was_balanced, mut was_partitioned) = (true, true);
+    let mut was_balanced = true;
+    let mut was_partitioned = true;
     while end - start > INSERTION_MAX {
         let part = &mut all[start..end];
         if !was_balanced {
@@ -54,7 +55,8 @@ fn sort(all: &mut [Permission], mut start: usize, mut end: usize) {
         let (right, has_moved) = partition_by(part, |p, pivot| p.key < pivot.key);
         part.swap(0, right - 1);
         let middle = start + right - 1;
-        let (left_len, right_len) = (middle - start, end - middle);
+        let left_len = middle - start;
+        let right_len = end - middle;
         was_partitioned = !has_moved;
         was_balanced = left_len.min(right_len) >= (end - start) / 8;
         if left_len < right_len {
@@ -88,7 +90,9 @@ fn partition_by(
             return (left, has_moved);
         }
         part.swap(left, right - 1);
-        (left, right, has_moved) = (left + 1, right - 1, true);
+        left += 1;
+        right -= 1;
+        has_moved = true;
     }
 }
 
@@ -103,7 +107,8 @@ fn choose_pivot(part: &[Permission]) -> usize {
 /// Swaps three elements in the middle with pseudorandom others. The numbers depend only on the length.
 fn break_patterns(part: &mut [Permission]) {
     let len = part.len();
-    let (mut random, middle) = (len as u64, len / 4 * 2);
+    let mut random = len as u64;
+    let middle = len / 4 * 2;
     let mask = len.next_power_of_two() - 1;
     for at in middle - 1..=middle + 1 {
         random ^= random << 13;

@@ -62,7 +62,8 @@ pub fn hash(password: &str, cost: u32, salt: [u8; SALT_BYTES]) -> Result<String,
     }
     let cost = effective_cost(cost);
     let hash = raw_hash(password.as_bytes(), cost, salt);
-    let (salt, hash) = (BCRYPT_BASE64.encode(salt), BCRYPT_BASE64.encode(hash));
+    let salt = BCRYPT_BASE64.encode(salt);
+    let hash = BCRYPT_BASE64.encode(hash);
     Ok(format!("$2a${cost:02}${salt}{hash}"))
 }
 

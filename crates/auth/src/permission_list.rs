@@ -21,7 +21,8 @@ pub(crate) struct PermissionList {
 
 impl PermissionList {
     pub(crate) fn new(permissions: &[Permission]) -> Self {
-        let (mut encoded, mut starts) = (Vec::new(), Vec::with_capacity(permissions.len()));
+        let mut encoded = Vec::new();
+        let mut starts = Vec::with_capacity(permissions.len());
         for permission in permissions {
             starts.push(encoded.len());
             prost::encoding::message::encode(FIELD, permission, &mut encoded);
@@ -55,7 +56,8 @@ impl PermissionList {
     /// Returns a copy in which `new` replaces the permissions at these positions.
     pub(crate) fn replace(&self, positions: Range<usize>, new: &[Permission]) -> Self {
         let offset = |at: usize| self.starts.get(at).copied().unwrap_or(self.encoded.len());
-        let (from, to) = (offset(positions.start), offset(positions.end));
+        let from = offset(positions.start);
+        let to = offset(positions.end);
         let new = Self::new(new);
         let rest = from + new.encoded.len();
         let mut starts = Vec::with_capacity(self.len() - positions.len() + new.len());

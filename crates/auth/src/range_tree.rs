@@ -171,7 +171,8 @@ impl RangeTree {
     fn fix_double_red(&mut self, top: NodeIndex, side: usize) -> NodeIndex {
         let is_red = |at| self.node(at).is_some_and(|node| node.is_red);
         let children = self.nodes[top as usize].children;
-        let (child, other) = (children[side], children[1 - side]);
+        let child = children[side];
+        let other = children[1 - side];
         let Some(node) = self.node(child).filter(|node| node.is_red) else {
             return top;
         };

@@ -142,7 +142,8 @@ mod tests {
     proptest! {
         #[test]
         fn role_names_match_sorted_set_model(steps in prop::collection::vec((name(), any::<bool>()), 0..40)) {
-            let (mut names, mut set) = (RoleNames::default(), BTreeSet::new());
+            let mut names = RoleNames::default();
+            let mut set = BTreeSet::new();
             for (name, is_added) in &steps {
                 prop_assert_eq!(names.contains(name), set.contains(name));
                 if *is_added {

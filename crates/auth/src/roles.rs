@@ -199,7 +199,8 @@ mod tests {
                 store.role_revoke_permission(&mut txn, &request).unwrap();
                 expected.retain(|p| !is_same(p));
             } else {
-                let (name, perm) = (name(), Some(granted.clone()));
+                let name = name();
+                let perm = Some(granted.clone());
                 let request = pb::AuthRoleGrantPermissionRequest { name, perm };
                 store.role_grant_permission(&mut txn, &request).unwrap();
                 match expected.iter_mut().find(|p| p.key == granted.key) {

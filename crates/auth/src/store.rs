@@ -347,7 +347,8 @@ mod tests {
                 let role = format!("r{n}");
                 add_role(&mut store, &mut txn, &role);
                 grant(&mut store, &mut txn, "u", &role);
-                let (user, key) = (&store.state.users["u"], KeyRange::single(role.as_bytes()));
+                let user = &store.state.users["u"];
+                let key = KeyRange::single(role.as_bytes());
                 assert!(store.state.allows(user, AccessKind::Read, key));
             }
         });

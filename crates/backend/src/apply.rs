@@ -78,7 +78,8 @@ impl ApplyTxn {
             (self.shared.applied().index..=self.index).contains(&index),
             "entry {index} is not in the batch"
         );
-        (self.index, self.term) = (index, term);
+        self.index = index;
+        self.term = term;
     }
 
     /// Sets the value of a key.

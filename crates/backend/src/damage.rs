@@ -294,7 +294,8 @@ pub(crate) fn cause<T: std::error::Error + 'static>(error: &redb::Error) -> Opti
 
 impl fmt::Display for PageDamage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (found, expected) = (self.found, self.expected);
+        let found = self.found;
+        let expected = self.expected;
         match self.kind {
             DamageKind::Checksum => {
                 write!(f, "page has checksum {found:08x}, expected {expected:08x}")

@@ -46,7 +46,8 @@ impl RedbStorage {
 
     /// Converts an error of redb. After a read of a damaged page, each one is `Error::Corrupt` with its position.
     pub(crate) fn convert_error(&self, error: impl Into<redb::Error>) -> Error {
-        let (error, path) = (error.into(), self.pages.path());
+        let error = error.into();
+        let path = self.pages.path();
         if let Some(value) = cause::<DamagedValue>(&error) {
             return value.to_error(path);
         }

@@ -110,7 +110,8 @@ impl<'a> Head<'a> {
 
     /// Returns the parts of the value field in order: the number of a chunk, and a range of its bytes.
     pub(crate) fn parts(&self) -> impl Iterator<Item = (u64, Range<usize>)> + use<> {
-        let (mut position, mut left) = (self.position, self.field_len);
+        let mut position = self.position;
+        let mut left = self.field_len;
         std::iter::from_fn(move || {
             let number = position / CHUNK_BYTES as u64;
             let start = usize::try_from(position % CHUNK_BYTES as u64).ok()?;

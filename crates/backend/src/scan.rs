@@ -138,7 +138,8 @@ impl Scanner {
     /// Calls a function with each row of [`Table::Key`] and each gap, in order. Reads no large value.
     pub fn visit_keys(&mut self, mut visitor: impl FnMut(Scanned)) {
         let mut walk = Walk::new(self.root(Table::Key.name()));
-        let (mut after, mut is_in_gap) = (None, false);
+        let mut after = None;
+        let mut is_in_gap = false;
         while let Some(leaf) = self.trees.next_leaf(&mut walk) {
             is_in_gap |= leaf.node().is_err();
             for (key, row) in leaf.node().iter().flat_map(|node| node.rows()) {
@@ -189,7 +190,8 @@ impl Scanner {
 
     /// Returns all rows of a tree. Fails if one is lost.
     fn rows(&mut self, root: Option<Link>) -> Result<Vec<(Bytes, Bytes)>, Error> {
-        let (mut walk, mut rows) = (Walk::new(root), Vec::new());
+        let mut walk = Walk::new(root);
+        let mut rows = Vec::new();
         while let Some(leaf) = self.trees.next_leaf(&mut walk) {
             let node = (leaf.node()).map_err(|damage| self.error(Some(damage.offset), &damage))?;
             let copy = Bytes::copy_from_slice;

@@ -109,7 +109,8 @@ mod tests {
             &bytes[..],
             b"\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\0\0\0\0\0\0\0"
         );
-        let (mut decoded, digest) = (StateRow::decode(&bytes).unwrap(), state.encode_digest());
+        let mut decoded = StateRow::decode(&bytes).unwrap();
+        let digest = state.encode_digest();
         assert_eq!(digest, b"\x01\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0");
         assert_eq!(decoded.with_digest(&digest), state);
         // An earlier release has applied another entry.

@@ -119,7 +119,10 @@ impl Commit {
             slot.get(flag_at).filter(|exists| **exists != 0)?;
             commit.link(field(slot, at)?, field(slot, at + 8)?, shape)
         };
-        (commit.tables, commit.system_tables) = (root(1, 8), root(2, 40));
+        let tables = root(1, 8);
+        let system_tables = root(2, 40);
+        commit.tables = tables;
+        commit.system_tables = system_tables;
         Some(commit)
     }
 
@@ -143,10 +146,8 @@ impl Commit {
     /// Returns child `n` of a branch.
     pub(crate) fn child(&self, branch: Node<'_>, n: usize) -> Option<Link> {
         let number_at = 8 + 16 * (branch.len() + 1) + 8 * n;
-        let (number, checksum) = (
-            field(branch.bytes, number_at)?,
-            field(branch.bytes, 8 + 16 * n)?,
-        );
+        let number = field(branch.bytes, number_at)?;
+        let checksum = field(branch.bytes, 8 + 16 * n)?;
         self.link(number, checksum, branch.shape)
     }
 
@@ -165,8 +166,10 @@ impl Commit {
 
     /// Decodes a page number: 20 bits for the index in a region, 20 for the region, and the highest 5 for the order.
     fn link(&self, number: [u8; 8], checksum: [u8; 8], shape: Shape) -> Option<Link> {
-        let (number, order) = (u64::from_le_bytes(number), number[7] >> 3);
-        let (index, region) = (number & (0xf_ffff >> order), (number >> 20) & 0xf_ffff);
+        let order = number[7] >> 3;
+        let number = u64::from_le_bytes(number);
+        let index = number & (0xf_ffff >> order);
+        let region = (number >> 20) & 0xf_ffff;
         let header_pages = u64::from(self.region_header_pages);
         let region_pages = header_pages + u64::from(self.region_data_pages);
         let page = 1 + region * region_pages + header_pages + (index << order);
@@ -260,7 +263,8 @@ impl<'a> Node<'a> {
     }
 
     fn value_start(self, n: usize) -> Option<usize> {
-        let ([_, ends, _], first) = (self.sections(), self.key_start(self.len())?);
+        let [_, ends, _] = self.sections();
+        let first = self.key_start(self.len())?;
         self.start(n, first, ends, self.shape.value_bytes)
     }
 

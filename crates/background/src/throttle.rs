@@ -111,7 +111,8 @@ impl TimeShare {
     /// current counts of writes.
     fn end_window(&mut self, now: WriteCounts) {
         let before = std::mem::replace(&mut self.writes_before, now);
-        let (all, slow) = (now.all - before.all, now.slow - before.slow);
+        let all = now.all - before.all;
+        let slow = now.slow - before.slow;
         let percent = if slow * 100 > all * SLOW_WRITES_PERCENT_MAX {
             self.percent * 2 / 3
         } else {

@@ -273,7 +273,8 @@ impl Service<Uri> for Dialer {
     }
 
     fn call(&mut self, url: Uri) -> Self::Future {
-        let (Self { tcp, timeout }, address) = (self.clone(), address_of(&url));
+        let Self { tcp, timeout } = self.clone();
+        let address = address_of(&url);
         Box::pin(async move {
             let failed = |error| io::Error::other(format!("cannot reach {address}: {error}"));
             let tcp = tcp.dial(&address, timeout).await.map_err(failed)?;
@@ -376,9 +377,11 @@ mod tests {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.set_recv_buffer_size(128 << 10).unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-        let (address, listener) = (socket.local_addr().unwrap(), socket.listen(1).unwrap());
+        let address = socket.local_addr().unwrap();
+        let listener = socket.listen(1).unwrap();
         let _server = tokio::spawn(async move {
-            let (mut socket, mut piece) = (listener.accept().await.unwrap().0, vec![0; MIB]);
+            let mut socket = listener.accept().await.unwrap().0;
+            let mut piece = vec![0; MIB];
             for _ in 0..64 {
                 tokio::time::sleep(TIMEOUT / 50).await;
                 socket.read_exact(&mut piece).await.unwrap();

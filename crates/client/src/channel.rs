@@ -117,7 +117,8 @@ pub(crate) async fn open(
     )
     .await?;
     let (report, first_read) = oneshot::channel();
-    let (uses_tls, builder) = (tls.is_some(), builder(&endpoint, settings, tls.is_some()));
+    let uses_tls = tls.is_some();
+    let builder = builder(&endpoint, settings, tls.is_some());
     let alive = Arc::new(());
     let weak = Arc::downgrade(&alive);
     let progress = Progress::default();
@@ -211,13 +212,12 @@ impl tower_service::Service<Uri> for Connector {
     }
 
     fn call(&mut self, _: Uri) -> Self::Future {
-        let (first, endpoint, tls, timeout) = (
-            self.first.take(),
-            self.endpoint.clone(),
-            self.tls.clone(),
-            self.dial_timeout,
-        );
-        let (reconnect, dialer) = (self.reconnect, self.dialer.clone());
+        let first = self.first.take();
+        let endpoint = self.endpoint.clone();
+        let tls = self.tls.clone();
+        let timeout = self.dial_timeout;
+        let reconnect = self.reconnect;
+        let dialer = self.dialer.clone();
         let progress = self.progress.clone();
         Box::pin(async move {
             match first {

@@ -254,7 +254,8 @@ impl Client {
         request: &Bytes,
         deadline: Deadline,
     ) -> Result<Bytes, CallError> {
-        let (len, max) = (request.len(), self.settings.max_request_bytes);
+        let len = request.len();
+        let max = self.settings.max_request_bytes;
         if len > max {
             let text = format!("trying to send message larger than max ({len} vs. {max})");
             return Err(CallError::Status(Status::resource_exhausted(text)));
@@ -342,7 +343,8 @@ impl Client {
         request: &AuthenticateRequest,
         deadline: Deadline,
     ) -> Result<Option<String>, CallError> {
-        let (request, mut attempt) = (request.encode_to_vec().into(), 0);
+        let request = request.encode_to_vec().into();
+        let mut attempt = 0;
         loop {
             let error = match self.call_once(AUTHENTICATE, &request, deadline).await {
                 Ok(answer) => return Ok(Some(decode::<AuthenticateResponse>(answer)?.token)),

@@ -35,7 +35,8 @@ impl Service<http::Request<Body>> for GatedChannel {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let (response, gate) = (self.channel.call(request), self.gate.take());
+        let response = self.channel.call(request);
+        let gate = self.gate.take();
         Box::pin(async move {
             Ok(response.await?.map(|body| GatedBody {
                 body,

@@ -45,7 +45,8 @@ mod tests {
     #[tokio::test]
     async fn call_outlasts_its_period_only_during_a_transfer() {
         for (bytes, expected) in [(TRANSFER_BYTES_MIN, Some(())), (17, None)] {
-            let (progress, mut polls) = (Progress::default(), 0..20);
+            let progress = Progress::default();
+            let mut polls = 0..20;
             let call = poll_fn(|_| {
                 progress.add(bytes);
                 polls.next().map_or(Poll::Ready(()), |_| Poll::Pending)

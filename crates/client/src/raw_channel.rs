@@ -125,7 +125,8 @@ impl RawChannel {
             value.set_sensitive(name == "token");
             request.metadata_mut().insert(name, value);
         }
-        let (channel, gate) = (self.channel.clone(), self.gate.clone());
+        let channel = self.channel.clone();
+        let gate = self.gate.clone();
         let mut grpc = tonic::client::Grpc::new(GatedChannel { channel, gate })
             .max_decoding_message_size(self.max_response_bytes);
         if let Err(error) = grpc.ready().await {

@@ -74,11 +74,13 @@ impl Mount {
     fn parse(line: &str) -> Option<Self> {
         let (mount, file_system) = line.split_once(" - ")?;
         let mut file_system = file_system.split(' ');
-        let (kind, options) = (file_system.next()?, file_system.nth(1)?);
+        let kind = file_system.next()?;
+        let options = file_system.nth(1)?;
         let is_v2 = kind == "cgroup2";
         let unescape = |path: &str| path.replace("\\040", " ").replace("\\134", "\\").into();
         let mut paths = mount.split(' ').skip(3).map(unescape);
-        let (root, point) = (paths.next()?, paths.next()?);
+        let root = paths.next()?;
+        let point = paths.next()?;
         (is_v2 || kind == "cgroup" && has_memory(options)).then_some(Self { root, point, is_v2 })
     }
 
@@ -168,7 +170,8 @@ mod tests {
     )]
     fn limit(groups: &str, mount: (&str, &str), files: &[(&str, &str)]) -> Option<u64> {
         let dir = tempfile::tempdir().unwrap();
-        let (point, (root, file_system)) = (dir.path().join("fs"), mount);
+        let point = dir.path().join("fs");
+        let (root, file_system) = mount;
         let mounts = format!(
             "20 1 8:1 / / rw - ext4 /dev/sda rw\n30 20 0:26 {root} {} rw shared:4 - {file_system}\n",
             point.display()

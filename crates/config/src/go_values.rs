@@ -103,9 +103,11 @@ fn underscores_are_placed_well(text: &str) -> bool {
             if !after_digit {
                 return false;
             }
-            (after_digit, after_underscore) = (false, true);
+            after_digit = false;
+            after_underscore = true;
         } else {
-            (after_digit, after_underscore) = (byte.is_ascii_hexdigit(), false);
+            after_digit = byte.is_ascii_hexdigit();
+            after_underscore = false;
         }
     }
     !after_underscore

@@ -110,7 +110,8 @@ fn check_move(flags: &FlagSet) -> Result<(), String> {
 
 impl HealingOptions {
     pub(crate) fn from_flags(flags: &FlagSet) -> Self {
-        let (join, is_read_replica) = (flags.urls("join").to_vec(), flags.bool("read-replica"));
+        let join = flags.urls("join").to_vec();
+        let is_read_replica = flags.bool("read-replica");
         let survivor = Some(flags.text("survivor").to_owned()).filter(|name| !name.is_empty());
         let set_aside = set_aside(flags);
         let rejoins = flags.bool("rejoin") || survivor.is_some() || set_aside.is_some();

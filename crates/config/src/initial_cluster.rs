@@ -154,7 +154,8 @@ pub fn same_addresses(a: &[Url], b: &[Url], until: Instant) -> Result<(), String
         texts.sort();
         Ok(texts)
     };
-    let (a, b) = (resolved(a)?, resolved(b)?);
+    let a = resolved(a)?;
+    let b = resolved(b)?;
     match a.iter().zip(&b).find(|(a, b)| a != b) {
         None => Ok(()),
         Some((a, b)) => Err(format!("resolved urls: {a:?} != {b:?}")),

@@ -52,7 +52,8 @@ pub struct Exit {
 
 impl Exit {
     fn with_output(code: u8, stdout: impl Into<String>, stderr: impl Into<String>) -> Exit {
-        let (stdout, stderr) = (stdout.into(), stderr.into());
+        let stdout = stdout.into();
+        let stderr = stderr.into();
         Exit {
             code,
             stdout,

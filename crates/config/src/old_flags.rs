@@ -158,10 +158,12 @@ impl OldFlag {
                 ("log-level", setting, is_overridden, level)
             }
             Successor::Gate(gate) => {
-                let (mut gates, pair) = (flags.gates().clone(), format!("{gate}={value}"));
+                let mut gates = flags.gates().clone();
+                let pair = format!("{gate}={value}");
                 let is_overridden = gates.is_set_by_name(gate);
                 gates.apply(&pair).expect("a test sets every old flag");
-                let (setting, gates) = (format!("--feature-gates={pair}"), Value::Gates(gates));
+                let setting = format!("--feature-gates={pair}");
+                let gates = Value::Gates(gates);
                 ("feature-gates", setting, is_overridden, Some(gates))
             }
         };

@@ -147,7 +147,8 @@ mod tests {
         let mut args = FlagSet::new();
         let given = ["--raft-read-timeout=1s", "--raft-write-timeout=-1s"];
         args.parse_args(&given.map(str::to_owned)).unwrap();
-        let (mut flags, mut notices) = (FlagSet::new(), Vec::new());
+        let mut flags = FlagSet::new();
+        let mut notices = Vec::new();
         copy_from_args(&args, &mut flags);
         raise_timeouts_and_log(&mut flags, true, &mut notices);
         let options = PeerConnectionOptions::from_flags(&flags);

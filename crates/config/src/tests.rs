@@ -845,7 +845,8 @@ discovery-config: {token: p, client: {endpoints: [q], auth: {username: 'r:hunter
     assert_eq!(by_file.discovery, by_flags.discovery);
     assert!(by_file.socket_reuse_port && by_file.discovery.is_some());
     assert!(!format!("{by_file:?}").contains("hunter2"));
-    let (client, peer) = (&by_file.client_tls, &by_file.peer_tls);
+    let client = &by_file.client_tls;
+    let peer = &by_file.peer_tls;
     assert_eq!(
         peer.options.to_string(),
         "cert = h, key = i, client-cert=j, client-key=k, trusted-ca = l, client-cert-auth = true, crl-file = "

@@ -149,10 +149,8 @@ fn check_bootstrap(flags: &FlagSet) -> Result<(), Error> {
 /// Checks that the heartbeat interval is above 0, and the election timeout between five heartbeats and
 /// `ELECTION_MS_MAX`.
 fn check_times(flags: &FlagSet) -> Result<(), Error> {
-    let (heartbeat, election) = (
-        flags.uint("heartbeat-interval"),
-        flags.uint("election-timeout"),
-    );
+    let heartbeat = flags.uint("heartbeat-interval");
+    let election = flags.uint("election-timeout");
     if heartbeat == 0 {
         return invalid(format!(
             "--heartbeat-interval must be >0 (set to {heartbeat}ms)"

@@ -256,7 +256,8 @@ async fn call(
 ) -> Result<Json, Failure> {
     let unknown = || Failure::invalid("unknown API method");
     let known = CALLS.iter().find(|(known, _)| *known == name);
-    let (prefix, key) = (parse_key(&fields.prefix)?, parse_key(&fields.key)?);
+    let prefix = parse_key(&fields.prefix)?;
+    let key = parse_key(&fields.key)?;
     let extras = Extras {
         secrets: fields.shows_secrets,
         managed_fields: false,

@@ -26,7 +26,8 @@ pub(crate) fn diff(old: &str, new: &str) -> Vec<DiffLine> {
     );
     let signed =
         |sign, lines: &[&str]| Vec::from_iter(lines.iter().map(|line| (sign, (*line).to_owned())));
-    let (mut lines, mut shown_until) = (Vec::new(), 0);
+    let mut lines = Vec::new();
+    let mut shown_until = 0;
     for (at, (removed, added)) in hunks.iter().enumerate() {
         let first = added.start.saturating_sub(CONTEXT_LINES).max(shown_until);
         lines.extend((first > shown_until).then(|| ('@', format!("line {}", first + 1))));

@@ -165,17 +165,21 @@ impl Output<'_> {
 
 /// Indents valid JSON. The order of its fields and the digits of its numbers stay. Returns `None` if the output is full.
 fn indent(json: &str, out: &mut Output) -> Option<()> {
-    let (mut depth, mut in_string, mut is_escaped) = (0_usize, false, false);
+    let mut depth = 0_usize;
+    let mut in_string = false;
+    let mut is_escaped = false;
     for c in json.chars() {
         if in_string {
             out.push(c)?;
-            (in_string, is_escaped) = (is_escaped || c != '"', !is_escaped && c == '\\');
+            in_string = is_escaped || c != '"';
+            is_escaped = !is_escaped && c == '\\';
             continue;
         }
         if c.is_ascii_whitespace() {
             continue;
         }
-        let (follows_opening, closes) = (out.text.ends_with(['{', '[']), matches!(c, '}' | ']'));
+        let follows_opening = out.text.ends_with(['{', '[']);
+        let closes = matches!(c, '}' | ']');
         depth = (depth + usize::from(follows_opening)).saturating_sub(usize::from(closes));
         if follows_opening != closes || out.text.ends_with(',') {
             out.push('\n')?;
@@ -297,7 +301,8 @@ pub fn describe(key: &[u8], history: &History, extras: Extras, limits: &Limits) 
     };
     let count = versions.len() - usize::from(history.has_more && versions.len() > 1);
     let mut all = Vec::from_iter(versions[..count].iter().map(Shown::listed));
-    let (mut value, mut bytes) = (decode(0), 0);
+    let mut value = decode(0);
+    let mut bytes = 0;
     for (at, shown) in all.iter_mut().enumerate() {
         let is_known = versions[at..]
             .iter()
@@ -319,7 +324,8 @@ pub fn describe(key: &[u8], history: &History, extras: Extras, limits: &Limits) 
             shown.diff = Some(lines);
             shown.is_diff_cut = old.is_cut || new.is_cut;
         }
-        (shown.value, shown.is_omitted) = (std::mem::replace(&mut value, before), false);
+        shown.value = std::mem::replace(&mut value, before);
+        shown.is_omitted = false;
         bytes += shown.memory_bytes();
     }
     all

@@ -237,7 +237,8 @@ impl<T> Admission<T> {
     /// Queues a call that [`Admission::check`] has accepted, and returns the ticket that cancels it. `timeout_us` is
     /// the time that its caller allows for it.
     pub fn push(&mut self, flow: Flow, cost: u64, timeout_us: Option<u64>, item: T) -> Ticket {
-        let (timeout_us, limit_us) = (timeout_us.unwrap_or(u64::MAX), self.limits.timeout_us);
+        let timeout_us = timeout_us.unwrap_or(u64::MAX);
+        let limit_us = self.limits.timeout_us;
         let needed_us = (2 * self.window.usual_latency_us).clamp(timeout_us / 5, timeout_us / 2);
         if self.waiting_calls == 0 || self.is_overloaded() {
             self.arrivals.clear();
@@ -269,7 +270,8 @@ impl<T> Admission<T> {
     /// waited too long. Returns `None` if no call waits or there is no room.
     pub fn pop(&mut self) -> Option<(T, Result<Admitted, AdmissionError>)> {
         // A light connection does not wait for the next batch of results.
-        let (room, is_light) = (self.room(), self.connections.is_first_light());
+        let room = self.room();
+        let is_light = self.connections.is_first_light();
         let is_full = self.in_progress() >= room + if is_light { room / 4 } else { 0 };
         let (connection, groups) = self.connections.first()?;
         if is_full && self.expected > 0 && !self.may_probe {
@@ -328,7 +330,8 @@ impl<T> Admission<T> {
     /// [`AdmissionError::Expired`]. Also forgets idle flows, and ends an overload if no call has waited lately. Works
     /// at most once in [`AdmissionLimits::wait_us`], and must be called several times in that period.
     pub fn sweep(&mut self) -> Vec<T> {
-        let (now_us, mut expired) = (self.now_us, Vec::new());
+        let now_us = self.now_us;
+        let mut expired = Vec::new();
         if now_us < self.swept_us + self.limits.wait_us {
             return expired;
         }
@@ -369,7 +372,8 @@ impl<T> Admission<T> {
         let overdue_us = OVERDUE_WAITS * self.limits.wait_us;
         let since_max_us = self.service_us.checked_sub(overdue_us)?;
         while let Some((_, ticket)) = self.arrivals.pop_front_if(|(us, _)| *us <= since_max_us) {
-            let (burst, is_crowded) = (self.limits.burst, self.connections.is_crowded());
+            let burst = self.limits.burst;
+            let is_crowded = self.connections.is_crowded();
             let backlog = self
                 .backlog(ticket.flow)
                 .filter(|b| is_crowded && b.cost <= burst);
@@ -428,7 +432,8 @@ impl<T> Admission<T> {
         if waiting_cost / 2 >= backlog_max {
             return Some(AdmissionError::Full);
         }
-        let (is_overloaded, served_max) = (self.is_overloaded(), self.served_max);
+        let is_overloaded = self.is_overloaded();
+        let served_max = self.served_max;
         let backlog = self.backlog(flow).filter(|b| b.cost + ahead_cost > 0)?;
         if is_overloaded && backlog.cost + ahead_cost >= backlog.cost_max(served_max) {
             backlog.was_refused[1] = true;
@@ -480,7 +485,8 @@ impl<T> Admission<T> {
         let backlog = backlog.expect("the call has waited in this group");
         backlog.cost -= cost;
         backlog.was_refused[1] |= verdict == Some(Err(AdmissionError::Late));
-        let (is_admitted, is_empty) = (verdict == Some(Ok(())), backlog.calls.is_empty());
+        let is_admitted = verdict == Some(Ok(()));
+        let is_empty = backlog.calls.is_empty();
         if is_admitted {
             backlog.served[1] += cost;
             groups.charge(flow.group, cost);

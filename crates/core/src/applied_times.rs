@@ -169,7 +169,8 @@ mod tests {
 
     #[test]
     fn old_marks_are_thinned_in_proportion_to_their_age() {
-        let (mut times, last) = (AppliedTimes::default(), 500_000);
+        let mut times = AppliedTimes::default();
+        let last = 500_000;
         for index in 1..=last {
             record(&mut times, index, index * 20);
         }

@@ -138,7 +138,8 @@ impl Applier {
     /// Those of [`Self::apply`].
     #[doc(hidden)]
     pub fn apply_request(&mut self, request: &Request) -> Result<LastResult, ApplyError> {
-        let (applied, root) = (self.applied(), self.stores.auth.reader().root_identity());
+        let applied = self.applied();
+        let root = self.stores.auth.reader().root_identity();
         let entry = quorate_wal::Entry {
             term: applied.term.max(1),
             index: applied.index + 1,
@@ -269,9 +270,11 @@ impl CommittedEntry {
 
 /// Checks that the entries follow `applied` without a gap, and that their terms never decrease.
 fn check_order(applied: Applied, entries: &[CommittedEntry]) -> Result<(), ApplyError> {
-    let (mut after_index, mut after_term) = (applied.index, applied.term);
+    let mut after_index = applied.index;
+    let mut after_term = applied.term;
     for CommittedEntry { entry, .. } in entries {
-        let (index, term) = (entry.index, entry.term);
+        let index = entry.index;
+        let term = entry.term;
         if after_index.checked_add(1) != Some(index) || term < after_term {
             return Err(ApplyError::OutOfOrder {
                 index,
@@ -280,7 +283,8 @@ fn check_order(applied: Applied, entries: &[CommittedEntry]) -> Result<(), Apply
                 after_term,
             });
         }
-        (after_index, after_term) = (index, term);
+        after_index = index;
+        after_term = term;
     }
     Ok(())
 }

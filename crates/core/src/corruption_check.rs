@@ -205,7 +205,8 @@ mod tests {
         let mut comparison = DigestComparison::new(MemberId(1), 3);
         comparison.add_digest(9, 7, 8);
         comparison.add_digest(9, 7, 7);
-        let (two, three) = ((MemberId(2), 8), (MemberId(3), 7));
+        let two = (MemberId(2), 8);
+        let three = (MemberId(3), 7);
         assert_eq!(comparison.verdict(7, [two]), Verdict::Agreed);
         let found = comparison.verdict(7, [two, three]);
         assert_eq!(found, Verdict::Others(vec![MemberId(2)]));

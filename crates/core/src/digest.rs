@@ -187,7 +187,8 @@ mod tests {
 
     #[test]
     fn digest_started_late_is_equal_after_next_epoch() {
-        let (mut whole, mut late) = (UNKNOWN, UNKNOWN);
+        let mut whole = UNKNOWN;
+        let mut late = UNKNOWN;
         for index in 1..=EPOCH_ENTRIES + 5 {
             whole = fold_digest(whole, &entry(index), index);
             if index > 100 {
@@ -207,7 +208,8 @@ mod tests {
             (EPOCH_ENTRIES, EPOCH_ENTRIES + 1, 2 * EPOCH_ENTRIES + 1),
             (7, 2 * EPOCH_ENTRIES + 1, 3 * EPOCH_ENTRIES + 1),
         ] {
-            let (mut whole, mut late) = (UNKNOWN, unknown_digest_until(applied, last));
+            let mut whole = UNKNOWN;
+            let mut late = unknown_digest_until(applied, last);
             let mut recent = RecentDigests::new(65_536, applied, late);
             for index in 1..=known_from {
                 whole = fold_digest(whole, &entry(index), 1);

@@ -247,7 +247,8 @@ impl History {
         if step.index <= self.index {
             return false;
         }
-        (self.index, self.term) = (step.index, step.term);
+        self.index = step.index;
+        self.term = step.term;
         self.is_blank = self.is_blank && step.is_blank();
         let newest = self.branches.last_mut().filter(|b| b.term == step.term);
         let begins = match step.unrequested_change() {
@@ -275,7 +276,8 @@ impl History {
         let excess = self.branches.len().saturating_sub(BRANCHES_MAX);
         self.branches.drain(..excess);
         if excess > 0 {
-            (self.is_whole, self.witnesses) = (false, BTreeSet::new());
+            self.is_whole = false;
+            self.witnesses = BTreeSet::new();
         }
     }
 
@@ -294,7 +296,9 @@ impl History {
                 }
             }
         }
-        (self.index, self.term, self.is_blank) = (index, term, false);
+        self.index = index;
+        self.term = term;
+        self.is_blank = false;
     }
 
     /// Forgets all branches, so that the next [`Self::skip_to`] extends none.
@@ -340,7 +344,8 @@ impl History {
 
     /// Takes over the history of the leader of the last term, whose entries raft has put here. Returns true if it has.
     pub(crate) fn adopt(&mut self, leader: &Self) -> bool {
-        let (index, term) = (self.index, self.term);
+        let index = self.index;
+        let term = self.term;
         if !self.is_untracked() || leader.is_untracked() {
             return false;
         }

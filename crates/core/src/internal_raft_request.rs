@@ -29,7 +29,8 @@ pub(crate) fn encode(
         auth_revision: identity.revision,
     };
     let body_len = raw.map_or_else(|| request.encoded_len(), Bytes::len);
-    let (field, header_len) = (request.field(), header.encoded_len());
+    let field = request.field();
+    let header_len = header.encoded_len();
     let mut data = BytesMut::with_capacity(body_len + header_len + 24);
     let header_first = field > HEADER_FIELD;
     if header_first {

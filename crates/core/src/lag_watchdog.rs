@@ -38,7 +38,8 @@ impl LagWatchdog {
         self.checks += 1;
         if applied >= self.awaited.min(leader_committed) {
             self.is_behind &= self.checks > self.checks_max && applied < leader_committed;
-            (self.awaited, self.checks) = (leader_committed, 0);
+            self.awaited = leader_committed;
+            self.checks = 0;
         }
         self.is_behind |= self.checks >= self.checks_max;
         self.is_behind

@@ -236,7 +236,8 @@ impl Member {
             applied.index >= base.index && applied.index <= memory.last().index,
             "recovery let a gap pass"
         );
-        let (raft_config, thresholds) = (raft_config(&config, applied.index), options.thresholds);
+        let raft_config = raft_config(&config, applied.index);
+        let thresholds = options.thresholds;
         let mut node = start_raft(&raft_config, thresholds.few_voters, memory, logger)?;
         let status = Arc::new(MemberStatus::new(config.cluster_id, config.member_id));
         let rng = SplitMix64::new(config.seed);

@@ -47,7 +47,8 @@ mod tests {
             is_learner,
             ..pb::Member::default()
         };
-        let (voter, learner) = (Some(&member(false)), Some(&member(true)));
+        let voter = Some(&member(false));
+        let learner = Some(&member(true));
         assert_eq!(replacement_steps(voter, true, None), [Add, Promote, Remove]);
         assert_eq!(
             replacement_steps(voter, false, None),

@@ -8,7 +8,8 @@ pub fn humanized(size: u64) -> String {
     if size < 1_000 {
         return format!("{size} B");
     }
-    let (mut unit, mut scale) = (0, 1_000_u64);
+    let mut unit = 0;
+    let mut scale = 1_000_u64;
     while unit + 1 < UNITS.len() && size / scale >= 1_000 {
         scale *= 1_000;
         unit += 1;
@@ -18,7 +19,8 @@ pub fn humanized(size: u64) -> String {
         format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
     } else {
         // Ties are rounded to even, as Go does when it prints a float without decimal places.
-        let (whole, rest) = (tenths / 10, tenths % 10);
+        let whole = tenths / 10;
+        let rest = tenths % 10;
         let up = rest > 5 || (rest == 5 && whole % 2 == 1);
         format!("{} {}", whole + u128::from(up), UNITS[unit])
     }

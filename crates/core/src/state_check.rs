@@ -115,7 +115,8 @@ impl StateCheck {
         if waits || !self.last_reason.iter().any(is_needed) {
             return false;
         }
-        (self.started_ms, self.is_requested) = (now_ms, false);
+        self.started_ms = now_ms;
+        self.is_requested = false;
         self.pause_ms = (2 * self.pause_ms).clamp(PAUSE_MS_MIN, PAUSE_MS_MAX);
         true
     }
@@ -220,7 +221,8 @@ mod tests {
     /// Compares members 1, 2 and so on at index 10; member 1 leads. Each word has a member's role (`v`oter, `l`earner, or
     /// `u`nstarted voter), then its key if it responds, then `+` if it lists another learner.
     fn compare(check: &mut StateCheck, now_ms: u64, cluster: &str) -> Conclusion {
-        let (mut members, mut summaries) = (Vec::new(), BTreeMap::new());
+        let mut members = Vec::new();
+        let mut summaries = BTreeMap::new();
         for (id, word) in (1..).zip(cluster.split(' ')) {
             members.push(pb::Member {
                 id,
@@ -289,7 +291,8 @@ mod tests {
     #[test]
     fn comparison_for_another_member_leaves_an_equal_digest_watched() {
         let mut check = StateCheck::default();
-        let (id, differs_at) = (MemberId(3), Some(9));
+        let id = MemberId(3);
+        let differs_at = Some(9);
         let responses = [response(None)[0], DigestResponse { id, differs_at }];
         assert!(check.handle_digests(1_000, &responses, &[]));
         compare(&mut check, 1_000, "v7 v7 v8");

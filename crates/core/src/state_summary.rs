@@ -139,7 +139,8 @@ impl StateCapture {
 /// Returns the part for the state of authentication, the users with their roles, and the roles with their permissions.
 fn users_of(auth: &AuthStore) -> Part {
     let mut part = Part::default();
-    let (users, roles) = (auth.user_list(), auth.role_list());
+    let users = auth.user_list();
+    let roles = auth.role_list();
     part.add(&[u8::from(auth.is_enabled())]);
     for user in &users {
         part.add(user.as_bytes());
@@ -188,12 +189,14 @@ impl StateSummary {
     pub fn differences(&self, other: &Self) -> String {
         let mut texts = Vec::new();
         if self.revision != other.revision {
-            let (here, there) = (self.revision, other.revision);
+            let here = self.revision;
+            let there = other.revision;
             texts.push(format!("revision ({here} here, {there} there)"));
         }
         for ((name, here), (_, there)) in self.parts().into_iter().zip(other.parts()) {
             if here.count != there.count {
-                let (here, there) = (here.count, there.count);
+                let here = here.count;
+                let there = there.count;
                 texts.push(format!("{name} ({here} here, {there} there)"));
             } else if here != there {
                 texts.push(format!("{name} ({} on both, but not the same)", here.count));

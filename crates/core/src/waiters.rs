@@ -174,7 +174,8 @@ impl Waiters {
         else {
             return None;
         };
-        let (token, about) = (*token, *about);
+        let token = *token;
+        let about = *about;
         self.take(id);
         Some((token, about))
     }
@@ -343,7 +344,8 @@ mod tests {
     fn entry_of_another_member_with_same_id_matches_no_waiter() {
         let mut waiters = Waiters::default();
         waiters.register(deadline(1, 10), client(100));
-        let (others, own) = (Bytes::from_static(b"other"), Bytes::from_static(b"100"));
+        let others = Bytes::from_static(b"other");
+        let own = Bytes::from_static(b"100");
         assert!(waiters.take_for_entry(1, &others).is_none());
         assert!(waiters.contains(1));
         assert!(waiters.take_change(1).is_none());

@@ -70,7 +70,8 @@ impl Credentials {
     pub fn metrics_source(&self) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
         let validities = Arc::clone(&self.validities);
         move |text| {
-            let (validities, now) = (validities.lock(), SystemTime::now());
+            let validities = validities.lock();
+            let now = SystemTime::now();
             text.own_metric("quorate_certificate_expiry_days");
             let mut files = BTreeSet::new();
             // Each file gets one sample, although two listeners may have loaded different versions of it for a moment.
@@ -118,7 +119,8 @@ impl Credentials {
         let of_servers = self.servers.iter().flat_map(ServerTls::refresh);
         let current: BTreeSet<Validity> = of_servers.chain(self.peer_client.refresh()).collect();
         if self.warned_at.elapsed() >= WARNING_INTERVAL {
-            (self.warned, self.warned_at) = (BTreeSet::new(), Instant::now());
+            self.warned = BTreeSet::new();
+            self.warned_at = Instant::now();
         }
         for validity in current.difference(&self.warned) {
             validity.warn_if_due(SystemTime::now());

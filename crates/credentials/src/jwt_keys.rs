@@ -59,7 +59,8 @@ impl JwtKeyFiles {
         auth.set_unix_time(now_ms, ms(unix.unwrap_or_default()));
         // New contents are used only after two checks in a row find them: a half-written HMAC secret looks like a whole
         // one.
-        let (last, current) = (self.watched.last(), self.watched.current());
+        let last = self.watched.last();
+        let current = self.watched.current();
         if self.known.is_some() && !Arc::ptr_eq(&last, &current) {
             return;
         }

@@ -69,8 +69,10 @@ fn add_self_signed_for(
         );
     }
     let options = &mut tls.options;
-    (options.cert_file, options.key_file) = (Some(cert_file), Some(key_file));
-    (options.min_version, options.max_version) = (given.min_version, given.max_version);
+    options.cert_file = Some(cert_file);
+    options.key_file = Some(key_file);
+    options.min_version = given.min_version;
+    options.max_version = given.max_version;
     options.cipher_suites = given.cipher_suites;
     options.skips_verification = true;
     Ok(())
@@ -98,7 +100,8 @@ impl Acceptors {
         logger: &Logger,
         connection_threads: usize,
     ) -> Result<Self, String> {
-        let (client, peer) = (&config.client_tls.options, &config.peer_tls.options);
+        let client = &config.client_tls.options;
+        let peer = &config.peer_tls.options;
         check_cipher_suites(&client.cipher_suites).map_err(|error| error.to_string())?;
         log_options(logger, "starting with peer TLS", peer);
         log_options(logger, "starting with client TLS", client);

@@ -332,11 +332,10 @@ impl<'a> Discovery<'a> {
 
     /// Adds the member in a registration key to the registry, and logs the result.
     fn add(&self, registry: &mut Registry, kv: &KeyValue) {
-        let (key, urls) = (
-            String::from_utf8_lossy(&kv.key),
-            String::from_utf8_lossy(&kv.value),
-        );
-        let (key, urls) = (key.trim(), urls.trim());
+        let key = String::from_utf8_lossy(&kv.key);
+        let urls = String::from_utf8_lossy(&kv.value);
+        let key = key.trim();
+        let urls = urls.trim();
         match registry.add(key, urls, kv.create_revision) {
             Ok(()) => log!(
                 info,

@@ -52,12 +52,10 @@ pub struct SrvCluster {
 /// If it is called from an asynchronous task.
 pub fn srv_cluster(options: &SrvOptions) -> Result<SrvCluster, Error> {
     let members = block_on(all_members(options))?;
-    let (mut pairs, mut others) = (
-        Vec::new(),
-        (0u32..)
-            .map(|number| number.to_string())
-            .filter(|name| *name != options.name),
-    );
+    let mut pairs = Vec::new();
+    let mut others = (0u32..)
+        .map(|number| number.to_string())
+        .filter(|name| *name != options.name);
     for member in &members {
         let name = if member.is_own {
             Some(options.name.clone())
@@ -94,7 +92,8 @@ pub async fn client_endpoints(
     domain: &str,
     service_name: &str,
 ) -> Result<Vec<String>, Error> {
-    let (mut endpoints, mut errors) = (Vec::new(), Vec::new());
+    let mut endpoints = Vec::new();
+    let mut errors = Vec::new();
     for (scheme, service) in services("etcd-client", service_name) {
         match resolver.lookup_srv(&service, domain).await {
             Ok(records) => endpoints.extend(
@@ -140,7 +139,8 @@ async fn all_members(options: &SrvOptions) -> Result<Vec<Member>, Error> {
         })?;
         own.push((resolve(options, host, port).await.map_err(Error::Dns)?, url));
     }
-    let (mut all, mut errors) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut errors = Vec::new();
     for (scheme, service) in services("etcd-server", &options.service_name) {
         let found = members(options, &own, scheme, &service).await;
         let error = found
@@ -181,7 +181,8 @@ async fn members(
     service: &str,
 ) -> Result<Vec<Member>, String> {
     let records = options.resolver.lookup_srv(service, &options.domain).await;
-    let (mut members, mut last_error) = (Vec::new(), String::new());
+    let mut members = Vec::new();
+    let mut last_error = String::new();
     for record in records.map_err(|error| error.to_string())? {
         let url = format!(
             "{scheme}://{}:{}",

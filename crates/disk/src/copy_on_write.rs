@@ -229,7 +229,8 @@ mod tests {
                     model[at..at + bytes.len()].copy_from_slice(&bytes);
                 }
                 assert_eq!(&*file.map().unwrap(), model);
-                let (from, mut part) = (random.index(30_000), [0; 5_000]);
+                let from = random.index(30_000);
+                let mut part = [0; 5_000];
                 let count = file.read_at(&mut part, from as u64).unwrap();
                 let expected = model.get(from..).unwrap_or_default();
                 assert_eq!(part[..count], expected[..expected.len().min(5_000)]);

@@ -51,7 +51,9 @@ impl AlignedBuffer {
         if self.cached_block.is_some() {
             memory[start..start + BLOCK_LEN].copy_from_slice(self.block(0));
         }
-        (self.memory, self.start, self.len) = (memory, start, len);
+        self.memory = memory;
+        self.start = start;
+        self.len = len;
     }
 
     fn bytes(&self, range: Range<usize>) -> &[u8] {
@@ -110,11 +112,13 @@ impl DirectFile {
                 buffer
                     .bytes_mut(filled..filled + count)
                     .copy_from_slice(now);
-                (filled, rest) = (filled + count, later);
+                filled += count;
+                rest = later;
                 if filled == buffer.len {
                     self.write_blocks(buffer.bytes(0..filled), at)?;
                     at = end_position(at, filled)?;
-                    (filled, first_is_complete) = (0, false);
+                    filled = 0;
+                    first_is_complete = false;
                 }
             }
         }

@@ -126,7 +126,9 @@ impl<T: Clone + Send + Sync + 'static> SharedLookups<T> {
         }
         let since = Instant::now();
         state.send_modify(|lookup| lookup.running_since = Some(since));
-        let (resolve, name, shared) = (self.resolve.clone(), name.to_owned(), state.clone());
+        let resolve = self.resolve.clone();
+        let name = name.to_owned();
+        let shared = state.clone();
         let spawned = THREADS.spawn(THREAD_NAME, move || {
             shared.send_replace(Lookup::ended(resolve(&name)));
         });

@@ -202,7 +202,8 @@ impl Database {
             bytes += space::backend_row_bytes(table, key.len() + value.len());
         }
         self.summary.revision = self.summary.revision.max(info.revision.main);
-        (self.rows, self.backend_bytes) = (info.rows, bytes);
+        self.rows = info.rows;
+        self.backend_bytes = bytes;
         Ok(())
     }
 
@@ -231,7 +232,8 @@ impl Database {
         let options = backend_options(identity, true);
         let backend = Backend::open(disk.clone(), path, options).map_err(database_error(path))?;
         backend.begin_bulk_load();
-        let (mut batch, mut batch_bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut batch_bytes = 0;
         let rows = Table::ALL.into_iter().flat_map(|table| self.rows_of(table));
         for (count, row) in (1..).zip(rows) {
             let (table, key, value) = row?;

@@ -51,7 +51,8 @@ enum Content {
 /// # Durability
 /// Both names are durable when this returns. After a crash the database has at least one of them.
 pub fn link_database(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
-    let (link, file) = (dirs.database(Format::Quorate), dirs.database(Format::Etcd));
+    let link = dirs.database(Format::Quorate);
+    let file = dirs.database(Format::Etcd);
     if !exists(disk, &link)? || exists(disk, &file)? {
         return Ok(());
     }
@@ -140,7 +141,8 @@ impl Directories {
     /// [`Error::TwoDatabases`]; a file cannot be read.
     #[doc(hidden)]
     pub fn find_database(&self, disk: &dyn Disk) -> Result<PathBuf, Error> {
-        let (link, file) = (self.database(Format::Quorate), self.database(Format::Etcd));
+        let link = self.database(Format::Quorate);
+        let file = self.database(Format::Etcd);
         if !self.lacks_link(disk)? {
             return Ok(link);
         }
@@ -155,7 +157,8 @@ impl Directories {
 
     /// Returns true if `db` is a database of Quorate, and `quorate.db` a file with other bytes.
     fn has_two_copies(&self, disk: &dyn Disk) -> Result<bool, Error> {
-        let (link, file) = (self.database(Format::Quorate), self.database(Format::Etcd));
+        let link = self.database(Format::Quorate);
+        let file = self.database(Format::Etcd);
         Ok(self.lacks_link(disk)?
             && !self.has_stray_link(disk)?
             && exists(disk, &link)?
@@ -164,7 +167,8 @@ impl Directories {
 
     /// Leaves the database only the name of its format, as a conversion needs it. Returns the new path of a second copy.
     pub(crate) fn unlink_database(&self, disk: &dyn Disk) -> Result<Option<PathBuf>, Error> {
-        let (link, file) = (self.database(Format::Quorate), self.database(Format::Etcd));
+        let link = self.database(Format::Quorate);
+        let file = self.database(Format::Etcd);
         let moved = match self.has_two_copies(disk)? {
             true if self.find_database(disk)? == link => Some(self.move_aside(disk, &file)?),
             true => Some(self.move_aside(disk, &link)?),

@@ -25,7 +25,8 @@ pub fn defragment_etcd(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error>
     if exists(disk, &Journal::path(dirs))? {
         return Err(Error::Converting(dirs.data.clone()));
     }
-    let (path, copy) = (dirs.database(Format::Etcd), dirs.snap.join(COPY_FILE));
+    let path = dirs.database(Format::Etcd);
+    let copy = dirs.snap.join(COPY_FILE);
     // An earlier attempt may have left the file. If it cannot be removed, creating it fails.
     let _ = disk.remove_file(&copy);
     write_copy(disk, &path, &copy).inspect_err(|_| drop(disk.remove_file(&copy)))?;

@@ -34,7 +34,9 @@ pub fn export_log(disk: &Arc<dyn Disk>, dirs: &Directories, target: &Path) -> Re
 }
 
 fn copy(disk: &Arc<dyn Disk>, dirs: &Directories, mut file: NewFile) -> Result<u64, Error> {
-    let (mut writer, mut entries, mut written) = (None, 0, Ok(()));
+    let mut writer = None;
+    let mut entries = 0;
+    let mut written = Ok(());
     let mut visit = |record| {
         match (record, &mut writer) {
             (StoredRecord::Segment(identity), None) => writer = Some(LogWriter::new(identity)),

@@ -45,7 +45,8 @@ impl Model {
     /// Performs one random action of a member (append, commit, snapshot, new term or segment) on the model and on the
     /// log.
     fn step(&mut self, etcd: &mut SimulatedEtcd, random: &mut SplitMix64) {
-        let (commit, last) = (self.hard_state.commit, self.last_index());
+        let commit = self.hard_state.commit;
+        let last = self.last_index();
         let uncommitted = commit + random.below(last - commit + 1);
         match random.below(8) {
             0 => etcd.cut(last + 1),
@@ -92,11 +93,14 @@ impl Model {
 
 /// Writes a log of random steps. Returns its directory and the state that reading it must give.
 fn random_history(random: &mut SplitMix64) -> (SimulatedEtcd, Model) {
-    let (mut etcd, mut model) = (SimulatedEtcd::new(), Model::default());
-    model.hard_state = HardState {
-        term: 1,
-        vote: IDENTITY.member_id,
-        commit: 0,
+    let mut etcd = SimulatedEtcd::new();
+    let mut model = Model {
+        hard_state: HardState {
+            term: 1,
+            vote: IDENTITY.member_id,
+            commit: 0,
+        },
+        ..Model::default()
     };
     for _ in 0..=random.below(STEPS_MAX) {
         model.step(&mut etcd, random);
@@ -152,7 +156,8 @@ pub fn fuzz_take_over(seed: u64) {
         _ => random.below(model.last_index() + 3),
     };
     for _ in 0..random.below(3) {
-        let (index, term) = (number(&mut random), number(&mut random));
+        let index = number(&mut random);
+        let term = number(&mut random);
         match random.below(4) {
             0 => etcd.append(index..=index, term),
             1 => etcd.commit(index, term),

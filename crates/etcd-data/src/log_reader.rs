@@ -233,7 +233,8 @@ impl Scan {
 
     /// Applies one record to the state of the scan. The error describes the damage.
     fn add(&mut self, record: walpb::Record) -> Result<(), String> {
-        let (kind, crc) = (record.r#type(), record.crc());
+        let kind = record.r#type();
+        let crc = record.crc();
         let data = record.data.unwrap_or_default();
         match kind {
             record::CHECKSUM if self.position == Position::default() || crc == self.crc => {}
@@ -311,7 +312,8 @@ impl Scan {
 
     /// Returns true if a snapshot record may be used: always, unless this scan requires its snapshot file to exist.
     fn counts(&self, snapshot: &walpb::Snapshot) -> bool {
-        let (index, term) = (snapshot.index(), snapshot.term());
+        let index = snapshot.index();
+        let term = snapshot.term();
         let files = self.snapshot_files.as_ref();
         files.is_none_or(|names| names.contains(&snapshot_file::name(SnapshotMark { index, term })))
     }

@@ -141,7 +141,8 @@ impl Membership {
                 Some(part) => parse::<MemberJson>(part.value.as_bytes()),
                 None => Ok(MemberJson::default()),
             };
-            let (raft, published) = (part("raftAttributes")?, part("attributes")?);
+            let raft = part("raftAttributes")?;
+            let published = part("attributes")?;
             let member = ClusterMember {
                 id,
                 peer_urls: raft.peer_urls.unwrap_or_default(),

@@ -170,7 +170,8 @@ impl Plan {
             version: database.summary.membership.version.clone(),
             ..Membership::default()
         };
-        let (index, term) = (1, INITIAL_TERM);
+        let index = 1;
+        let term = INITIAL_TERM;
         let state = MemberState {
             hard_state: HardState {
                 term,
@@ -259,7 +260,8 @@ impl Plan {
         let sizes = self.entries().iter().map(|entry| entry.data_bytes);
         let sizes = sizes.chain(self.import.iter().map(|entry| entry.data.len()));
         let entry_bytes = sizes.map(|bytes| bytes as u64 + ENTRY_OVERHEAD_BYTES).sum();
-        let (row_bytes, segment_bytes) = (self.database.backend_bytes, options.wal.segment_bytes);
+        let row_bytes = self.database.backend_bytes;
+        let segment_bytes = options.wal.segment_bytes;
         let needed = Needed::for_quorate(row_bytes, entry_bytes, segment_bytes);
         needed.check(disk, dirs).map(|()| needed)
     }
@@ -348,7 +350,8 @@ fn applied_term(database: &Database, log: &Log) -> Result<(u64, bool), Error> {
         _ => {}
     }
     if let Some(torn) = &log.torn_write {
-        let (offset, path) = (torn.offset, torn.path.display());
+        let offset = torn.offset;
+        let path = torn.path.display();
         let detail = format!(", as it ends with an incomplete write at byte {offset} of {path}");
         return Err(start_etcd_first(database, &detail));
     }

@@ -112,10 +112,8 @@ pub fn salvage(
     if exists(&**disk, &Journal::path(dirs))? {
         return Err(Error::Converting(dirs.data.clone()));
     }
-    let (path, unfinished) = (
-        dirs.database(Format::Quorate),
-        dirs.snap.join(UNFINISHED_FILE),
-    );
+    let path = dirs.database(Format::Quorate);
+    let unfinished = dirs.snap.join(UNFINISHED_FILE);
     let rename = |from: &Path, to: &Path| disk.rename(from, to).map_err(io_error("rename", from));
     let file = disk.resolve(&path).map_err(io_error("look for", &path))?;
     let mut number = 1;
@@ -269,7 +267,8 @@ fn copy_without_history(
     rows: Vec<TableRow>,
     new: &Path,
 ) -> Result<Salvaged, Error> {
-    let (scratch, applied) = (new.with_file_name(REPLAY_FILE), scanner.applied().index);
+    let scratch = new.with_file_name(REPLAY_FILE);
+    let applied = scanner.applied().index;
     let failed = |error| io_error("apply the WAL to", &scratch)(io::Error::other(error));
     let copy = || {
         remove_if_exists(&**disk, &scratch)?;
@@ -314,7 +313,8 @@ pub fn salvage_to_snapshot(
     let written = BboltEncoder::open(txn)
         .map_err(io::Error::other)
         .and_then(|mut image| {
-            let (mut hash, mut bytes) = (ImageHash::default(), vec![0; BATCH_BYTES]);
+            let mut hash = ImageHash::default();
+            let mut bytes = vec![0; BATCH_BYTES];
             while let len @ 1.. = image.read(&mut bytes)? {
                 let (piece, _) = bytes.split_at(len);
                 hash.update(piece);

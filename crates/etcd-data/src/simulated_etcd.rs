@@ -56,7 +56,8 @@ pub(crate) fn rows(index: u64, term: u64) -> Rows {
 
 impl SimulatedEtcd {
     pub(crate) fn new() -> Self {
-        let (disk, dirs) = (SimDisk::new(0), Directories::new(Path::new("/data"), None));
+        let disk = SimDisk::new(0);
+        let dirs = Directories::new(Path::new("/data"), None);
         for dir in dirs.both() {
             disk.create_dir_all(dir).expect(DISK_WORKS);
         }

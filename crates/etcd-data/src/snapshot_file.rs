@@ -35,7 +35,8 @@ pub(crate) fn encode(mark: SnapshotMark, conf_state: raftpb::ConfState, data: By
 /// error describes the damage.
 pub(crate) fn decode(bytes: &[u8], mark: SnapshotMark) -> Result<Bytes, String> {
     let file = snappb::Snapshot::decode(bytes).map_err(|error| error.to_string())?;
-    let (found, expected) = (file.crc(), crc32c_append(0, file.data()));
+    let found = file.crc();
+    let expected = crc32c_append(0, file.data());
     if found != expected {
         return Err(format!(
             "snapshot has checksum {found:08x}, expected {expected:08x}"

@@ -61,7 +61,8 @@ impl Needed {
 
     /// Checks that the file systems of the directories have this much free space.
     pub(crate) fn check(self, disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
-        let (snap, wal) = (free_space(disk, &dirs.snap)?, free_space(disk, &dirs.wal)?);
+        let snap = free_space(disk, &dirs.snap)?;
+        let wal = free_space(disk, &dirs.wal)?;
         let is_shared = snap.map(|free| free.device) == wal.map(|free| free.device);
         let snap_bytes = match is_shared {
             true => self.total_bytes(),

@@ -321,8 +321,11 @@ impl ConnectionThread {
                 },
                 _ = stop.wait_for(|stop| *stop) => break,
             };
-            let (thread, service, stop) = (thread.clone(), service.clone(), self.stop.clone());
-            let (http, timer) = (http.clone(), timer.clone());
+            let thread = thread.clone();
+            let service = service.clone();
+            let stop = self.stop.clone();
+            let http = http.clone();
+            let timer = timer.clone();
             let evicted = self.pending_handshakes.add();
             tokio::task::spawn_local(async move {
                 let _permit = permit;
@@ -419,8 +422,10 @@ impl Acceptor {
     /// Spawns a task for each listening socket. The tasks end and close their sockets when `stop` becomes true.
     fn start(self, log: &Rc<CloseLog>, stop: &watch::Receiver<bool>) {
         for (listener, traffic) in self.listeners {
-            let (workers, limit) = (self.queues.clone(), self.limit.clone());
-            let (pending_handshakes, mut stop) = (self.pending_handshakes.clone(), stop.clone());
+            let workers = self.queues.clone();
+            let limit = self.limit.clone();
+            let pending_handshakes = self.pending_handshakes.clone();
+            let mut stop = stop.clone();
             let log = log.clone();
             tokio::task::spawn_local(async move {
                 tokio::select! {

@@ -90,7 +90,8 @@ impl Call {
 
     /// Sets the deadline of a gRPC call, and whether it is unary.
     pub(crate) fn set_grpc(&mut self, deadline: Option<Instant>, is_unary: bool) {
-        (self.deadline, self.responds_at_once) = (deadline, is_unary);
+        self.deadline = deadline;
+        self.responds_at_once = is_unary;
     }
 
     /// Notes the client's library, unless an earlier call of the connection has done that.

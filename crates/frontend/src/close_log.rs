@@ -54,7 +54,8 @@ impl CloseLog {
             remote,
             next_line: Instant::now(),
         });
-        (events.count, events.remote) = (events.count + count, remote);
+        events.count += count;
+        events.remote = remote;
         drop(kinds);
         self.flush();
     }

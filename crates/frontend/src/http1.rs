@@ -83,7 +83,8 @@ pub(crate) async fn serve_client<S, T>(
 {
     let io = SharedIo::new(io);
     let client = ClientConnection::new(&io, client, &thread);
-    let (now_ms, log) = (thread.now_ms.get(), thread.client_log(client.info().remote));
+    let now_ms = thread.now_ms.get();
+    let log = thread.client_log(client.info().remote);
     let (state, too_slow) =
         ConnectionState::for_http1(client.unsent().clone(), log.clone(), now_ms);
     thread.register(&state);
@@ -215,7 +216,8 @@ where
 {
     let progress = &Rc::new(Progress::default());
     let handler = service_fn(|request: hyper::Request<Incoming>| {
-        let (request, io) = (progress.begin(request), io.clone());
+        let request = progress.begin(request);
+        let io = io.clone();
         async move {
             let response = match host_header_error(&request) {
                 Some(text) => respond(bad_request(text), false),
@@ -510,7 +512,8 @@ mod tests {
     #[test]
     fn idle_connection_has_no_time_limit() {
         let (mut client, server) = tokio::io::duplex(1 << 10);
-        let (io, (_stop, mut stopped)) = (SharedIo::new(server), watch::channel(false));
+        let io = SharedIo::new(server);
+        let (_stop, mut stopped) = watch::channel(false);
         let mut idle = std::pin::pin!(wait_for_request(&io, &mut stopped));
         assert_eq!(idle.as_mut().now_or_never(), None);
         client.write_all(b"G").now_or_never().unwrap().unwrap();

@@ -50,7 +50,8 @@ pub(crate) fn unary<S: Service + ?Sized>(
     mut call: Call,
     body: Bytes,
 ) -> UnaryResponse {
-    let (metadata, anonymous) = (std::mem::take(&mut call.metadata), call.anonymous());
+    let metadata = std::mem::take(&mut call.metadata);
+    let anonymous = call.anonymous();
     match lend(call, || service.unary(method, metadata, body)) {
         UnaryResponse::Later(future) => UnaryResponse::Later(lend_to(anonymous, future)),
         now => now,
@@ -65,7 +66,8 @@ pub(crate) fn stream<S: Service + ?Sized>(
     inbound: RequestStream,
     outbound: ResponseSink,
 ) -> LocalBoxFuture<Result<(), Status>> {
-    let (metadata, anonymous) = (std::mem::take(&mut call.metadata), call.anonymous());
+    let metadata = std::mem::take(&mut call.metadata);
+    let anonymous = call.anonymous();
     let future = lend(call, || service.stream(method, metadata, inbound, outbound));
     lend_to(anonymous, future)
 }
@@ -155,7 +157,8 @@ mod tests {
 
     #[test]
     fn wrapped_service_gets_the_whole_call_at_its_start_and_the_connection_later() {
-        let (service, call) = (Resuming::default(), call_of_alice());
+        let service = Resuming::default();
+        let call = call_of_alice();
         let response = service.unary_call(Method::KvPut, call.clone(), Bytes::new());
         assert!(response.wait().now_or_never().is_some());
         let [first, later] = &service.0.take()[..] else {

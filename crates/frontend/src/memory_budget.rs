@@ -64,7 +64,8 @@ impl Default for MemoryBudget {
 impl MemoryBudget {
     /// Creates a budget of `bytes`, and a quarter more for whole responses, but at most of `BUDGET_KIB` and `SPARE_KIB`.
     pub(crate) fn new(bytes: usize) -> Self {
-        let (kib, spare_kib) = (kib(bytes).max(1), kib(bytes / 4).clamp(1, SPARE_KIB));
+        let spare_kib = kib(bytes / 4).clamp(1, SPARE_KIB);
+        let kib = kib(bytes).max(1);
         Self {
             free: Arc::new(Semaphore::new(kib as usize)),
             kib,

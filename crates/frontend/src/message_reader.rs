@@ -109,7 +109,8 @@ impl MessageReader {
             self.prefix_len += take;
             self.rest.advance(take);
         }
-        let (flag, length) = (self.prefix[0], self.announced_bytes());
+        let flag = self.prefix[0];
+        let length = self.announced_bytes();
         if length > self.max_bytes {
             let max = self.max_bytes;
             let text = format!("grpc: received message larger than max ({length} vs. {max})");

@@ -88,7 +88,8 @@ impl MetricsListener {
             let service = Rc::new(MetricsOnly(make()));
             let open = Rc::new(OpenConnections::new(self.connections_max));
             for listener in self.listeners {
-                let (service, open) = (service.clone(), open.clone());
+                let service = service.clone();
+                let open = open.clone();
                 tokio::task::spawn_local(accept(listener, service, open));
             }
             let mut stopped = self.stopped;
@@ -167,8 +168,10 @@ async fn accept<S: Service>(listener: Listener, service: Rc<S>, open: Rc<OpenCon
             return;
         };
         permit.forget();
-        let (service, open) = (service.clone(), open.clone());
-        let (log, remote) = (open.log.clone(), incoming.remote());
+        let service = service.clone();
+        let open = open.clone();
+        let log = open.log.clone();
+        let remote = incoming.remote();
         let ended = open.add(remote);
         let mut must_end = ended.clone();
         tokio::task::spawn_local(async move {

@@ -316,10 +316,8 @@ impl Reservation {
         let Some(Memory { share, process }) = &mut self.memory else {
             return;
         };
-        let (pool, reserve) = (
-            quota.process.pool(self.bytes),
-            &quota.process.reserve.free_kib,
-        );
+        let pool = quota.process.pool(self.bytes);
+        let reserve = &quota.process.reserve.free_kib;
         let blocks_share = self.silent_checks >= BLOCKING_CHECKS_MAX
             && self.pieces.checks < BLOCKING_CHECKS_MAX / 2
             && quota.own.pool(self.bytes).has_waiters();
@@ -335,7 +333,8 @@ impl Reservation {
 
     /// Counts a check. Returns true if the client has sent nothing for too many of them, and others need the memory.
     fn check_is_in_the_way(&mut self, quota: &RequestQuota) -> bool {
-        let (own, process) = (quota.own.pool(self.bytes), quota.process.pool(self.bytes));
+        let own = quota.own.pool(self.bytes);
+        let process = quota.process.pool(self.bytes);
         let silent = self.pieces.check(quota.pieces.get());
         let blocked = self.served.check(process.served.load(Ordering::Relaxed));
         self.silent_checks = self.silent_checks.saturating_add(1);
@@ -443,7 +442,8 @@ impl RequestPermit {
     /// Ends a request. Returns the memory of a large one, which its call may keep for as long as it keeps the request.
     pub fn finish(&mut self) -> Option<Box<Reservation>> {
         let mut reservation = self.reservation.take()?;
-        (reservation.next_check, reservation.incomplete) = (None, None);
+        reservation.next_check = None;
+        reservation.incomplete = None;
         (reservation.bytes > SMALL_BYTES).then_some(reservation)
     }
 }

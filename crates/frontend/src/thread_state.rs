@@ -182,7 +182,8 @@ impl ThreadState {
 
     /// Returns the log for the connection of this client.
     pub(crate) fn client_log(&self, remote: SocketAddr) -> ClientLog {
-        let (log, remote) = (self.log.clone(), Some(remote));
+        let log = self.log.clone();
+        let remote = Some(remote);
         ClientLog { log, remote }
     }
 
@@ -347,7 +348,8 @@ mod tests {
         };
         let budgets = ServerBudgets::new(&options, 1 << 20);
         let [busy, other] = [(); 2].map(|()| {
-            let (options, budgets) = (options.clone(), budgets.clone());
+            let options = options.clone();
+            let budgets = budgets.clone();
             ThreadState::with_budgets(options, budgets, Clock::start(), Arc::default())
         });
         let calls = Vec::from_iter(std::iter::from_fn(|| busy.begin_stream(1, 0)));

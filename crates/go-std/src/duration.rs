@@ -37,7 +37,8 @@ pub fn parse_duration(text: &[u8]) -> Result<i64, String> {
             return Err(format!("time: missing unit in duration {}", quote(text)));
         }
         let unit = nanos_per(unit).ok_or_else(|| {
-            let (unit, text) = (quote(unit), quote(text));
+            let unit = quote(unit);
+            let text = quote(text);
             format!("time: unknown unit {unit} in duration {text}")
         })?;
         total += to_nanos(whole, fraction, unit).ok_or_else(invalid)?;
@@ -129,7 +130,8 @@ impl fmt::Display for GoDuration {
             1_000_000..=999_999_999 => write_decimal(f, nanos, 1_000_000, "ms"),
             _ => {
                 let seconds = nanos / NANOS_PER_SECOND;
-                let (hours, minutes) = (seconds / 3_600, seconds / 60 % 60);
+                let hours = seconds / 3_600;
+                let minutes = seconds / 60 % 60;
                 if hours > 0 {
                     write!(f, "{hours}h")?;
                 }

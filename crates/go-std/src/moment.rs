@@ -147,7 +147,8 @@ impl<'a> Fields<'a> {
     }
 
     fn civil(&self) -> Option<DateTime> {
-        let (date, time) = (Date::new(self.year?, self.month?, self.day?), self.time?);
+        let date = Date::new(self.year?, self.month?, self.day?);
+        let time = self.time?;
         let hour = match (self.is_afternoon, time.hour()) {
             (None, hour) => hour,
             (Some(is_afternoon), hour @ 1..=12) => hour % 12 + 12 * i8::from(is_afternoon),

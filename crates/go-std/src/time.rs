@@ -12,7 +12,8 @@ const DAYS_PER_ERA: i64 = 146_097;
 /// Formats nanoseconds since 1970 in UTC, without trailing zeros, like Go's `time.RFC3339Nano`.
 #[must_use]
 pub fn format_rfc3339(ns: i64) -> String {
-    let (seconds, fraction) = (ns.div_euclid(NS_PER_S), ns.rem_euclid(NS_PER_S));
+    let seconds = ns.div_euclid(NS_PER_S);
+    let fraction = ns.rem_euclid(NS_PER_S);
     let mut text = String::new();
     push_seconds(&mut text, seconds);
     if fraction != 0 {
@@ -51,9 +52,12 @@ pub fn push_rfc3339_micros(text: &mut String, micros: u64) {
 
 /// Appends the UTC date and time of day for `seconds` since 1970, without fraction and time zone.
 fn push_seconds(text: &mut String, seconds: i64) {
-    let (days, of_day) = (seconds.div_euclid(S_PER_DAY), seconds.rem_euclid(S_PER_DAY));
+    let days = seconds.div_euclid(S_PER_DAY);
+    let of_day = seconds.rem_euclid(S_PER_DAY);
     let (year, month, day) = civil_from_days(days);
-    let (hour, minute, second) = (of_day / 3600, of_day / 60 % 60, of_day % 60);
+    let hour = of_day / 3600;
+    let minute = of_day / 60 % 60;
+    let second = of_day % 60;
     // Writing to a string does not fail.
     let _ = write!(
         text,
@@ -70,8 +74,12 @@ pub fn parse_rfc3339(text: &str) -> Option<i64> {
         plain.then(|| digits.parse().ok())?
     };
     let sign = |at: usize, signs: &[u8]| signs.contains(text.as_bytes().get(at)?).then_some(());
-    let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
-    let (hour, minute, second) = (number(11, 13)?, number(14, 16)?, number(17, 19)?);
+    let year = number(0, 4)?;
+    let month = number(5, 7)?;
+    let day = number(8, 10)?;
+    let hour = number(11, 13)?;
+    let minute = number(14, 16)?;
+    let second = number(17, 19)?;
     for (at, signs) in [
         (4, b"--"),
         (7, b"--"),

@@ -205,7 +205,8 @@ fn parse_host(scheme: &str, host: &str) -> Result<Vec<u8>, String> {
 /// Parses an IPv6 address in brackets, with an optional zone and port.
 fn parse_ip_literal(host: &str) -> Result<Vec<u8>, String> {
     let end = host.rfind(']').ok_or("missing ']' in host")?;
-    let (literal, port) = (&host[1..end], &host[end + 1..]);
+    let literal = &host[1..end];
+    let port = &host[end + 1..];
     check_port(port)?;
     let (address, zone) = literal.split_at(literal.find("%25").unwrap_or(literal.len()));
     let mut decoded = unescape(address, Part::Host)?;

@@ -56,7 +56,9 @@ impl RequestHead {
             .count();
         check_fields(&fields[pseudo_count..])?;
         let mut head = Self::default();
-        let (mut method, mut scheme, mut path) = (None, None, None);
+        let mut method = None;
+        let mut scheme = None;
+        let mut path = None;
         for Field { name, value } in fields.drain(..pseudo_count) {
             if !is_value(&value) {
                 return Err("a value with control characters");

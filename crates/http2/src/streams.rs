@@ -106,7 +106,9 @@ mod tests {
     proptest! {
         #[test]
         fn streams_behave_like_a_map(steps in prop::collection::vec((any::<bool>(), 0..12_u32), 0..200)) {
-            let (mut streams, mut model, mut last) = (Streams::new(), BTreeMap::new(), 1_u32);
+            let mut streams = Streams::new();
+            let mut model = BTreeMap::new();
+            let mut last = 1_u32;
             for (is_opened, distance) in steps {
                 if is_opened {
                     last += 2 + distance / 8 * 2;

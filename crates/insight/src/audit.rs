@@ -92,7 +92,8 @@ impl Queue {
         }
         self.reported_ms = now_ms;
         for (user, count) in std::mem::take(&mut self.skipped) {
-            let (start, user) = (line_start(now_ms), serde_json::Value::from(user));
+            let start = line_start(now_ms);
+            let user = serde_json::Value::from(user);
             let line = format!("{start},\"user\":{user},\"skipped\":{count}}}\n");
             self.bytes.extend(line.bytes());
         }
@@ -218,7 +219,8 @@ mod tests {
 
     #[test]
     fn each_line_is_queued_as_json_or_counted() {
-        let (log, mut batch) = (AuditLog::new(Level::All), Vec::new());
+        let log = AuditLog::new(Level::All);
+        let mut batch = Vec::new();
         let line = Line {
             user: "a\"\n",
             method: "Put",
@@ -240,7 +242,8 @@ mod tests {
 
     #[test]
     fn each_user_has_a_burst_of_limited_lines_and_the_others_are_counted() {
-        let (log, mut batch) = (AuditLog::new(Level::All), Vec::new());
+        let log = AuditLog::new(Level::All);
+        let mut batch = Vec::new();
         let record = |unix_ms, user, count| {
             let line = Line {
                 user,

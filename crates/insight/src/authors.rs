@@ -31,7 +31,8 @@ struct Entry {
 impl Authors {
     /// Adds a revision after all others, and forgets the oldest ones.
     pub fn add(&mut self, revision: i64, author: Author) {
-        let (place, mut bytes) = ((author.remote, author.method), size_of::<Entry>());
+        let place = (author.remote, author.method);
+        let mut bytes = size_of::<Entry>();
         let author = match self.shared.get(&place) {
             Some(known) if known.user == author.user => known.clone(),
             _ => {

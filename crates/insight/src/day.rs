@@ -67,10 +67,8 @@ impl Day {
 
 #[expect(clippy::cast_possible_truncation, reason = "a chart needs few digits")]
 fn sample(before: &Reading, now: &Reading) -> Sample {
-    let (old, new) = (
-        Metrics::parse(&before.metrics),
-        Metrics::parse(&now.metrics),
-    );
+    let old = Metrics::parse(&before.metrics);
+    let new = Metrics::parse(&now.metrics);
     let took = Duration::from_millis(now.unix_ms.saturating_sub(before.unix_ms).max(1_000));
     let rate = |increase: f64| (increase / took.as_secs_f64()) as f32;
     let value = |name| new.value(name).unwrap_or(0.0) as f32;
@@ -110,7 +108,8 @@ mod tests {
             });
         }
         let samples = day.samples();
-        let (count, first) = (samples.len(), samples[0]);
+        let count = samples.len();
+        let first = samples[0];
         assert_eq!((count, first.unix_ms / SAMPLE_MS), (1_440, 560));
         assert_eq!((first.cpu, first.writes), (0.5, 2.0));
         assert_eq!(day.earlier_metrics(), "process_cpu_seconds_total 59940\n");

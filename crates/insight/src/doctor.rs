@@ -287,7 +287,8 @@ impl Report {
     }
 
     fn check_healing(&mut self, examined: &Examined, metrics: &Metrics, now_s: f64) {
-        let (who, label) = (Some(examined), examined.label());
+        let who = Some(examined);
+        let label = examined.label();
         let scrub = "scrub --cluster";
         if metrics.value("quorate_repair_sending") > Some(0.0) {
             self.notes.push(format!("A repair is in progress: {label} is sending its data to a member that is offline until the repair completes."));
@@ -418,7 +419,8 @@ mod tests {
     fn revisions_are_compared_only_after_the_same_entry() {
         for (other, count) in [((9, 5), 0), ((10, 6), 0), ((9, 6), 1)] {
             let mut members = [1, 2].map(|id| member(id, ""));
-            (members[0].settled, members[1].settled) = (Some((9, 5)), Some(other));
+            members[0].settled = Some((9, 5));
+            members[1].settled = Some(other);
             assert_eq!(Report::of(&members, NOW_S).findings.len(), count);
         }
     }

@@ -122,7 +122,8 @@ pub fn merge(members: impl IntoIterator<Item = (String, Vec<Event>)>) -> Vec<Eve
         .flat_map(|(name, events)| (events.into_iter()).map(move |event| (name.clone(), event)));
     let mut named = Vec::from_iter(named);
     named.sort_by_key(|(_, event)| event.unix_ms);
-    let (mut all, mut places) = (Vec::<Event>::new(), BTreeMap::new());
+    let mut all = Vec::<Event>::new();
+    let mut places = BTreeMap::new();
     for (name, event) in named {
         let at = match event.id.is_empty() {
             true => all.len(),

@@ -118,13 +118,11 @@ mod tests {
 
     #[test]
     fn full_column_keeps_its_sum_and_its_hot_prefix() {
-        let (mut log, write) = (
-            HeatLog::default(),
-            Counts {
-                writes: 1.0,
-                ..Counts::default()
-            },
-        );
+        let mut log = HeatLog::default();
+        let write = Counts {
+            writes: 1.0,
+            ..Counts::default()
+        };
         for number in 0..1_000 {
             log.record(5, &number.to_string(), &write, 1.0);
             log.record(5, "hot", &write, 1.0);

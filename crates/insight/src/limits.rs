@@ -123,14 +123,10 @@ impl Limited {
         let limited = Resource::ALL
             .into_iter()
             .find(|resource| self.limits.of(*resource) > 0);
-        let (prefix, resource) = (
-            &self.prefix,
-            self.reached.or(limited).unwrap_or(Resource::LiveBytes),
-        );
-        let (used, limit) = (
-            resource.show(self.used.of(resource)),
-            resource.show(self.limits.of(resource)),
-        );
+        let prefix = &self.prefix;
+        let resource = self.reached.or(limited).unwrap_or(Resource::LiveBytes);
+        let used = resource.show(self.used.of(resource));
+        let limit = resource.show(self.limits.of(resource));
         let what = ["of live data", "keys", "of history"][resource as usize];
         let size =
             Resource::LiveBytes.show(self.used.live_bytes.saturating_add(self.used.history_bytes));

@@ -80,7 +80,8 @@ mod tests {
     /// The JSON of a record is larger than the record, because it names each field.
     #[test]
     fn records_of_the_worst_day_are_below_their_bound() {
-        let (insight, long) = (Insight::new(|| 1_440 * SAMPLE_MS, None), "x".repeat(9_999));
+        let insight = Insight::new(|| 1_440 * SAMPLE_MS, None);
+        let long = "x".repeat(9_999);
         for minute in 0..=1_440_u32 {
             let unix_ms = u64::from(minute) * SAMPLE_MS;
             insight.day.lock().add(Reading {
@@ -114,7 +115,8 @@ mod tests {
                 .unwrap()
                 .len()
         };
-        let (events, day) = (len(RecordsRequest::Events), len(RecordsRequest::Day));
+        let events = len(RecordsRequest::Events);
+        let day = len(RecordsRequest::Day);
         assert!((400_000..1 << 20).contains(&events), "{events}");
         assert!((400_000..1 << 20).contains(&day), "{day}");
     }

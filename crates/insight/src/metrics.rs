@@ -143,10 +143,8 @@ mod tests {
 
     #[test]
     fn counters_are_summed_over_labels() {
-        let (before, now) = (
-            Metrics::parse("a 1"),
-            Metrics::parse("# a 9\na{t=\"x y\"} 2\na{t=\"z\"} 1e+01\nab 5\nbroken"),
-        );
+        let before = Metrics::parse("a 1");
+        let now = Metrics::parse("# a 9\na{t=\"x y\"} 2\na{t=\"z\"} 1e+01\nab 5\nbroken");
         assert_eq!((now.value("a"), now.value("b")), (Some(12.0), None));
         assert_eq!(
             (now.increase(&before, "a"), before.increase(&now, "a")),

@@ -227,9 +227,11 @@ async fn history_by_ranges(
     source: &impl Source,
     request: &HistoryRequest,
 ) -> Result<History, Failure> {
-    let (mut history, mut before) = (History::default(), request.before);
+    let mut history = History::default();
+    let mut before = request.before;
     while history.versions.len() < request.limit {
-        let (key, revision) = (unescape(&request.key).into(), (before - 1).max(0));
+        let key = unescape(&request.key).into();
+        let revision = (before - 1).max(0);
         let kv = match range(
             source,
             pb::RangeRequest {

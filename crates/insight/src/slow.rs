@@ -92,7 +92,8 @@ impl SlowCalls {
 
     /// Adds a call.
     pub fn record(&self, call: SlowCall) {
-        let (mut windows, number) = (self.windows.lock(), call.unix_ms / WINDOW_MS);
+        let mut windows = self.windows.lock();
+        let number = call.unix_ms / WINDOW_MS;
         let calls = windows.at(call.unix_ms);
         let at = calls.partition_point(|other| other.took_us >= call.took_us);
         calls.insert(at, call);

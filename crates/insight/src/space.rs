@@ -255,7 +255,8 @@ impl Node {
     }
 
     fn is_worth_a_split(&self, all_bytes: u64) -> bool {
-        let (bytes, (of_prefix, of_all)) = (self.sizes.bytes(), SPLIT_PERCENT_MIN);
+        let bytes = self.sizes.bytes();
+        let (of_prefix, of_all) = SPLIT_PERCENT_MIN;
         self.children.first().is_some_and(|largest| {
             // A prefix with nearly all is no answer, if it has prefixes in it.
             let is_all = bytes * 10 >= all_bytes * 9

@@ -104,7 +104,9 @@ mod tests {
 
     #[test]
     fn time_of_a_write_is_split_by_the_steps_in_it() {
-        let (zero, ms, stalls) = (Instant::now(), Duration::from_millis, Stalls::default());
+        let zero = Instant::now();
+        let ms = Duration::from_millis;
+        let stalls = Stalls::default();
         let split = |from, to| stalls.split(zero + ms(from), zero + ms(to));
         (0..20).for_each(|step| stalls.end_sync(zero + ms(5 * step), ms(5)));
         assert_eq!(split(0, 100), (ms(10), ms(0)), "it has waited for others");

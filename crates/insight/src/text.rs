@@ -73,7 +73,8 @@ pub fn member_name(id: u64, name: &str) -> String {
 /// Reverses [`escape`]. Any other backslash stands for itself.
 #[must_use]
 pub fn unescape(text: &str) -> Vec<u8> {
-    let (mut key, mut rest) = (Vec::new(), text);
+    let mut key = Vec::new();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once('\\') {
         key.extend(before.bytes());
         let digits = after.strip_prefix('x').and_then(|digits| digits.get(..2));
@@ -170,7 +171,8 @@ mod tests {
             ("\0", "\0", "*", ""),
             ("/a", "\0", "/a ..", ""),
         ] {
-            let (key, end) = (key.as_bytes(), end.as_bytes());
+            let key = key.as_bytes();
+            let end = end.as_bytes();
             assert_eq!(
                 (&*range_text(key, end, 9), common_prefix(key, end)),
                 (text, prefix.as_bytes())

@@ -298,7 +298,8 @@ impl TrafficLog {
         counts: &Counts,
         weight: u32,
     ) {
-        let (window, weight) = (self.windows.at(now_ms), f64::from(weight));
+        let window = self.windows.at(now_ms);
+        let weight = f64::from(weight);
         window.is_sampled |= weight > 1.0;
         window.total.add(counts, weight);
         self.total.add(counts, weight);
@@ -411,8 +412,11 @@ mod tests {
 
     #[test]
     fn one_percent_of_a_flood_is_among_the_first_twenty() {
-        let (begun, mut random) = (Instant::now(), SplitMix64::new(1));
-        let (mut log, mut sampler, mut samples) = (TrafficLog::new(0), Sampler::new(2, begun), 0);
+        let begun = Instant::now();
+        let mut random = SplitMix64::new(1);
+        let mut log = TrafficLog::new(0);
+        let mut sampler = Sampler::new(2, begun);
+        let mut samples = 0;
         for us in (0..10_000_000).step_by(20) {
             let number = if random.one_in(100) {
                 0
@@ -453,7 +457,8 @@ mod tests {
 
     #[test]
     fn few_calls_are_all_counted_and_a_rare_large_one_stays() {
-        let (begun, mut log) = (Instant::now(), TrafficLog::new(0));
+        let begun = Instant::now();
+        let mut log = TrafficLog::new(0);
         let mut sampler = Sampler::new(2, begun);
         log.record(
             0,

@@ -20,10 +20,8 @@ pub(crate) fn unwrap(frame: &[u8]) -> Option<Vec<u8>> {
                 .iter()
                 .rev()
                 .fold(0, |len, byte| len << 7 | u64::from(byte & 0x7f));
-            let (mut value, mut decoder) = (
-                Vec::new(),
-                flate2::bufread::DeflateDecoder::new(data).take(len + 1),
-            );
+            let mut value = Vec::new();
+            let mut decoder = flate2::bufread::DeflateDecoder::new(data).take(len + 1);
             (len <= VALUE_BYTES_MAX && decoder.read_to_end(&mut value).ok()? as u64 == len)
                 .then_some(value)
         }

@@ -47,7 +47,8 @@ impl<'l> Decoder<'l> {
         let counted = Fields::new(bytes).map(|field| self.left.take().and(field.ok()));
         let mut fields: Vec<Field> = counted.collect::<Option<_>>()?;
         fields.sort_by_key(|field| field.number);
-        let (mut entries, mut replacement) = (Vec::new(), None);
+        let mut entries = Vec::new();
+        let mut replacement = None;
         for run in fields.chunk_by(|a, b| a.number == b.number) {
             let number = run.first()?.number;
             let Some(schema) = message.iter().find(|schema| schema.number == number) else {
@@ -169,7 +170,8 @@ fn timestamp(of: Type, bytes: &[u8]) -> Option<Node<'static>> {
     if bytes.is_empty() {
         return Some(Node::Null);
     }
-    let (mut seconds, mut nanos) = (0, 0);
+    let mut seconds = 0;
+    let mut nanos = 0;
     for field in Fields::new(bytes) {
         match field.ok()? {
             Field {

@@ -81,7 +81,8 @@ static TABLE: LazyLock<Table> = LazyLock::new(|| parse(include_str!("fields.txt"
 
 fn parse(text: &'static str) -> Table {
     let mut table = Table::new();
-    let (mut api_version, mut name) = ("", "");
+    let mut api_version = "";
+    let mut name = "";
     for line in text.lines().filter(|line| !line.starts_with('#')) {
         if let Some(rest) = line.strip_prefix('@') {
             api_version = rest;

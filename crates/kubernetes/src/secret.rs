@@ -43,10 +43,8 @@ pub(crate) fn hide_nested(node: &mut Node) -> bool {
         replace(node);
         return true;
     }
-    let (is_secret, is_list) = (
-        has_secret_data(node),
-        node.text_at("kind") == Some("SecretList"),
-    );
+    let is_secret = has_secret_data(node);
+    let is_list = node.text_at("kind") == Some("SecretList");
     match node {
         _ if is_secret => hide(node),
         Node::List(items) => items

@@ -10,17 +10,19 @@ pub(crate) fn rfc3339(seconds: i64, micros: Option<i64>) -> Option<String> {
     if !SECONDS.contains(&seconds) || !(0..1_000_000).contains(&micros.unwrap_or(0)) {
         return None;
     }
-    let (days, of_day) = (
-        seconds.div_euclid(86_400) + 719_468,
-        seconds.rem_euclid(86_400),
-    );
-    let (era, of_era) = (days / 146_097, days % 146_097);
+    let days = seconds.div_euclid(86_400) + 719_468;
+    let of_day = seconds.rem_euclid(86_400);
+    let era = days / 146_097;
+    let of_era = days % 146_097;
     let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
     let of_year = of_era - (365 * year + year / 4 - year / 100);
     let month = (5 * of_year + 2) / 153;
     let day = of_year - (153 * month + 2) / 5 + 1;
-    let (year, month) = (era * 400 + year + month / 10, (month + 2) % 12 + 1);
-    let (hour, minute, second) = (of_day / 3_600, of_day / 60 % 60, of_day % 60);
+    let year = era * 400 + year + month / 10;
+    let month = (month + 2) % 12 + 1;
+    let hour = of_day / 3_600;
+    let minute = of_day / 60 % 60;
+    let second = of_day % 60;
     let fraction = micros.map_or(String::new(), |micros| format!(".{micros:06}"));
     Some(format!(
         "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}{fraction}Z"

@@ -142,7 +142,8 @@ impl Attachments {
                     prev: NIL,
                     next: NIL,
                 });
-                let (items, hasher) = (&self.items, &self.hasher);
+                let items = &self.items;
+                let hasher = &self.hasher;
                 self.by_key[table_of(hash)]
                     .insert_unique(hash, item, |&i| hasher.hash_one(&*items.get(i).key));
                 item
@@ -236,7 +237,9 @@ impl Attachments {
             self.items.get_mut(head).prev = item;
         }
         let node = self.items.get_mut(item);
-        (node.lease, node.prev, node.next) = (lease, NIL, head);
+        node.lease = lease;
+        node.prev = NIL;
+        node.next = head;
     }
 
     /// Takes a key's item out of its lease's list. The item itself stays stored.
@@ -269,7 +272,8 @@ mod tests {
     proptest! {
         #[test]
         fn attachments_match_map_model(steps in prop::collection::vec((0..4u8, 0..6u8, 0..4u32), 1..80)) {
-            let (mut attachments, mut model) = (Attachments::new(), BTreeMap::<Vec<u8>, u32>::new());
+            let mut attachments = Attachments::new();
+            let mut model = BTreeMap::<Vec<u8>, u32>::new();
             for (what, key, lease) in steps {
                 let key = vec![b'k', key];
                 match what {

@@ -35,7 +35,8 @@ impl<T: Clone + Default> Chunks<T> {
 
     /// Returns the value of a slot, for changing it.
     pub(crate) fn get_mut(&mut self, slot: u32) -> &mut T {
-        let (chunk, offset) = (slot as usize / CHUNK_SLOTS, slot as usize % CHUNK_SLOTS);
+        let chunk = slot as usize / CHUNK_SLOTS;
+        let offset = slot as usize % CHUNK_SLOTS;
         if self.chunks.len() <= chunk {
             self.chunks.resize_with(chunk + 1, Arc::default);
         }

@@ -214,7 +214,9 @@ mod tests {
     proptest! {
         #[test]
         fn timer_wheel_matches_map_model(steps in prop::collection::vec(step(), 1..60)) {
-            let (mut wheel, mut model, mut now) = (Wheel::new(), BTreeMap::new(), 0u64);
+            let mut wheel = Wheel::new();
+            let mut model = BTreeMap::new();
+            let mut now = 0u64;
             for step in steps {
                 match step {
                     Step::Set(timer, delay) => {

@@ -127,7 +127,8 @@ impl<'a> Put<'a> {
     /// Returns the first limit that it exceeds. An update has a margin of live bytes. The history comes last.
     fn exceeded(&self, limits: Amounts, used: Amounts) -> Option<Resource> {
         let exceeds = |limit: i64, used: i64, added: i64| limit > 0 && used + added > limit;
-        let (growth, live) = (self.growth(), limits.live_bytes);
+        let growth = self.growth();
+        let live = limits.live_bytes;
         let is_harmless =
             self.is_plain_update() && (self.bytes <= TINY_BYTES || self.is_seldom_written());
         let margin = if self.is_new() { 0 } else { live / 10 };

@@ -22,8 +22,9 @@ pub(crate) struct Dominant {
 impl Dominant {
     /// Finds them by a scan of the whole index.
     pub(crate) fn scan(stores: Stores<'_>) -> Vec<Self> {
-        let (mut tree, first, reader) =
-            (TreeBuilder::new(&[]), "\0".into(), &stores.handles.reader);
+        let mut tree = TreeBuilder::new(&[]);
+        let first = "\0".into();
+        let reader = &stores.handles.reader;
         let all = KeyRange::from_wire(&first, &first);
         reader.visit_sizes(&all, 0, reader.current_revision(), |key, sizes| {
             let sizes = Sizes {

@@ -82,12 +82,13 @@ impl Guard {
         may_wait: bool,
         wake: &dyn Fn(),
     ) -> Result<Ticket, Denial> {
-        let (mut ticket, reader) = (Ticket::default(), &stores.handles.reader);
+        let mut ticket = Ticket::default();
+        let reader = &stores.handles.reader;
         if self.mode != GuardMode::Enforce {
             return Ok(ticket);
         }
-        let (live_bytes, pending_bytes) =
-            (put_bytes(request, reader), self.pending.get().live_bytes);
+        let live_bytes = put_bytes(request, reader);
+        let pending_bytes = self.pending.get().live_bytes;
         if live_bytes > 0
             && stores.reaches(GUARD_PERCENT, pending_bytes)
             && let Some(scan) = self.request_scan(stores, may_wait, wake)?
@@ -144,10 +145,8 @@ impl Guard {
         if !is_near || self.mode == GuardMode::Off {
             return Vec::from_iter(self.scan.lock().take().map(|_| Notice::Released));
         }
-        let (old, revision) = (
-            self.scan.lock().clone(),
-            stores.handles.reader.current_revision(),
-        );
+        let old = self.scan.lock().clone();
+        let revision = stores.handles.reader.current_revision();
         let is_recent = |old: &Scan| old.revision == revision || time_ms < old.time_ms + RESCAN_MS;
         if old
             .as_ref()
@@ -181,10 +180,8 @@ impl Guard {
 
     /// Returns the dominant prefixes in the sizes of all keys, also before the database is near its quota.
     pub(crate) fn predict(&self, stores: Stores<'_>, root: &Node) -> Vec<Limited> {
-        let (all, is_near) = (
-            Dominant::find(root, stores),
-            stores.reaches(GUARD_PERCENT, 0),
-        );
+        let all = Dominant::find(root, stores);
+        let is_near = stores.reaches(GUARD_PERCENT, 0);
         let is_on = stores.quota_bytes().is_some() && self.mode != GuardMode::Off;
         all.iter()
             .filter(|_| is_on)
@@ -194,7 +191,8 @@ impl Guard {
 
     /// Returns `None` unless it names a prefix, or has refused a write.
     pub(crate) fn figures(&self) -> Option<RuleFigures> {
-        let (rows, refused) = (self.rows(&[]), self.refused.load(Ordering::Relaxed));
+        let rows = self.rows(&[]);
+        let refused = self.refused.load(Ordering::Relaxed);
         (!rows.is_empty() || refused > 0).then(|| RuleFigures {
             is_enforced: self.mode == GuardMode::Enforce,
             reached: rows.len() as u64,

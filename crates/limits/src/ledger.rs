@@ -64,10 +64,11 @@ pub(crate) struct Ledger {
 impl Ledger {
     /// Counts the prefixes of the rules. It reads the whole index of their keys. The `known` children stay apart.
     pub(crate) fn walk(rules: Rules, known: &[Vec<u8>], stores: Stores<'_>) -> Self {
-        let (reader, account) = (&stores.handles.reader, |rule| Account {
+        let reader = &stores.handles.reader;
+        let account = |rule| Account {
             rule,
             ..Account::default()
-        });
+        };
         let mut ledger = Self {
             accounts: (0..rules.all().len()).map(account).collect(),
             walked: Some(stores.index_state()),
@@ -108,7 +109,8 @@ impl Ledger {
                 None => patterns.get(&old.rule_of(account).pattern()).copied(),
             };
             if let Some(at) = place {
-                let (activity, rule) = (account.activity.clone(), self.accounts[at].rule);
+                let activity = account.activity.clone();
+                let rule = self.accounts[at].rule;
                 let is_same = self.rules.all()[rule] == *old.rule_of(account);
                 self.accounts[at].activity = Activity {
                     refusal: activity.refusal.filter(|_| is_same),
@@ -142,7 +144,8 @@ impl Ledger {
         } else if self.children.len() >= CHILDREN_MAX || len > CHILD_BYTES_MAX {
             return Some(rule);
         }
-        let (child, at) = (key[..len].to_vec(), self.accounts.len());
+        let child = key[..len].to_vec();
+        let at = self.accounts.len();
         self.children.insert(child.clone(), at);
         self.accounts.push(Account {
             rule,
@@ -154,7 +157,8 @@ impl Ledger {
 
     /// Counts the next few revisions that the store has published. Returns true if there are no further ones.
     pub(crate) fn catch_up(&mut self, reader: &Reader) -> bool {
-        let (log, first) = (reader.event_log(), self.revision + 1);
+        let log = reader.event_log();
+        let first = self.revision + 1;
         let last = log.last_revision();
         if last < first || self.accounts.is_empty() {
             return true;
@@ -174,10 +178,8 @@ impl Ledger {
             let Some(at) = self.place_of(&event.key) else {
                 continue;
             };
-            let (old, bytes) = (
-                reader.key_state(&event.key, event.revision).live,
-                i64::try_from(event.record.len()).unwrap_or(0),
-            );
+            let old = reader.key_state(&event.key, event.revision).live;
+            let bytes = i64::try_from(event.record.len()).unwrap_or(0);
             let live = if event.kind == EventKind::Put {
                 bytes
             } else {
@@ -205,7 +207,8 @@ impl Ledger {
             return Ok(());
         };
         let rule = self.rule_of(&self.accounts[place]);
-        let (limits, reader) = (rule.limits, &at.stores.handles.reader);
+        let limits = rule.limits;
+        let reader = &at.stores.handles.reader;
         if rule.only_warns {
             return Ok(());
         }

@@ -128,10 +128,8 @@ impl Limiter {
             .accounts
             .iter()
             .filter(|account| account.used.keys > 0);
-        let (used, rules) = (
-            BTreeSet::from_iter(filled.map(|account| account.rule)),
-            state.ledger.rules.clone(),
-        );
+        let used = BTreeSet::from_iter(filled.map(|account| account.rule));
+        let rules = state.ledger.rules.clone();
         drop(state);
         let unused = (0..).zip(rules.all()).filter(|(at, _)| !used.contains(at));
         let unused = unused.map(|(_, rule)| format!("{} matches no key", rule.name));
@@ -145,7 +143,8 @@ impl Limiter {
 
     /// Returns the figures of the file's rules by their names, and those of the guard.
     pub fn figures(&self, now_ms: u64) -> BTreeMap<String, RuleFigures> {
-        let (state, mut all) = (self.state.lock(), BTreeMap::new());
+        let state = self.state.lock();
+        let mut all = BTreeMap::new();
         state.ledger.add_figures(now_ms, &mut all);
         for (name, own) in &mut all {
             own.refused = state.refused.get(name).copied().unwrap_or(0);
@@ -163,7 +162,8 @@ impl State {
         request: &Request,
         succeeds: bool,
     ) -> Result<Ticket, Denial> {
-        let (mut ticket, reader) = (Ticket::default(), &stores.handles.reader);
+        let mut ticket = Ticket::default();
+        let reader = &stores.handles.reader;
         let mut context = PutContext {
             now_ms,
             stores,

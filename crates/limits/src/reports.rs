@@ -70,7 +70,8 @@ impl Ledger {
                 continue;
             };
             let most = |resource| own.used.of(resource).max(account.used.of(resource));
-            (own.used, own.limits) = (Amounts::from(Resource::ALL.map(most)), rule.limits);
+            own.used = Amounts::from(Resource::ALL.map(most));
+            own.limits = rule.limits;
             if self.reached(account, now_ms).is_some() {
                 own.reached += 1;
                 own.prefix

@@ -72,7 +72,8 @@ impl Rule {
             }
             "prefix" => {
                 let mut parts = value.split('*').map(unescape);
-                (self.head, self.tails) = (parts.next().unwrap_or_default(), parts.collect());
+                self.head = parts.next().unwrap_or_default();
+                self.tails = parts.collect();
                 if self.tails.iter().any(Vec::is_empty) {
                     return Err(format!(
                         "in {value:?}, use \"*/\" to limit each child separately, or omit \"*\" to limit all keys together"
@@ -130,13 +131,12 @@ impl Rules {
     /// # Errors
     /// The line and the cause of the first mistake.
     pub fn parse(records: &[Vec<Field>]) -> Result<Self, String> {
-        let (mut all, mut prefixes, mut names) = (
-            Vec::new(),
-            BTreeMap::new(),
-            BTreeSet::from([GUARD_RULE.to_owned()]),
-        );
+        let mut all = Vec::new();
+        let mut prefixes = BTreeMap::new();
+        let mut names = BTreeSet::from([GUARD_RULE.to_owned()]);
         for (number, fields) in (1..).zip(records) {
-            let (rule, line) = (Rule::parse(number, fields)?, line_of(fields));
+            let rule = Rule::parse(number, fields)?;
+            let line = line_of(fields);
             if let Some(earlier) = prefixes.insert((rule.head.clone(), rule.tails.clone()), line) {
                 return Err(format!(
                     "line {line}: the rule on line {earlier} has the same prefix"

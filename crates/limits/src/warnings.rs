@@ -46,7 +46,8 @@ impl Rules {
             .map(|(at, _)| &self.all()[at])
             .max_by_key(rank)?
             .name;
-        let (new, key) = (&self.all()[self.find(key)?.0].name, escape(key));
+        let new = &self.all()[self.find(key)?.0].name;
+        let key = escape(key);
         (old != new).then(|| {
             format!(
                 "keys such as \"{key}\" count toward {new}; up to release 0.1.2 they counted toward {old}"

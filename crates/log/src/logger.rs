@@ -222,7 +222,8 @@ impl Logger {
         let Some(queue) = &self.shared.queue else {
             return;
         };
-        let (backlog, len) = (&self.shared.backlog, line.len());
+        let backlog = &self.shared.backlog;
+        let len = line.len();
         if backlog.bytes.fetch_add(len, Relaxed) + len > QUEUE_BYTES_MAX
             || queue.try_send(Message::Line(line)).is_err()
         {

@@ -243,7 +243,8 @@ mod tests {
         let left: Vec<PathBuf> = backups.list().unwrap().into_values().flatten().collect();
         assert_eq!(left, [path(2, ".gz"), path(3, ".gz")]);
         assert!(path(4, ".other").exists());
-        let (file, mut text) = (File::open(path(3, ".gz")).unwrap(), String::new());
+        let file = File::open(path(3, ".gz")).unwrap();
+        let mut text = String::new();
         assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o600);
         flate2::read::GzDecoder::new(file)
             .read_to_string(&mut text)

@@ -68,7 +68,8 @@ impl RotatingFile {
     }
 
     fn reopen_if_moved(&mut self) -> io::Result<()> {
-        let (open, named) = (self.file.metadata()?, self.backups.path.metadata());
+        let open = self.file.metadata()?;
+        let named = self.backups.path.metadata();
         if !named.is_ok_and(|named| (named.dev(), named.ino()) == (open.dev(), open.ino())) {
             self.file = open_for_append(&self.backups.path)?;
             self.len = self.file.metadata()?.len();
@@ -109,7 +110,8 @@ impl RotatingFile {
         // Only root can change the owner of a file. A new file with another owner is better than none.
         let _ = fchown(&file, Some(old_metadata.uid()), Some(old_metadata.gid()));
         let _ = file.set_permissions(old_metadata.permissions());
-        (self.file, self.len) = (file, 0);
+        self.file = file;
+        self.len = 0;
         if let Some(compressor) = &self.compressor {
             // If the channel is full, the compressor runs again anyway, and finds this file too.
             let _ = compressor.try_send(());

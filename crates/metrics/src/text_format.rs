@@ -271,7 +271,8 @@ fn sum_histograms(families: &[&Metric]) -> Vec<(String, HistogramSnapshot)> {
 
 fn write_histogram(out: &mut String, name: &str, labels: &str, histogram: &HistogramSnapshot) {
     let comma = if labels.is_empty() { "" } else { "," };
-    let (bucket, mut below) = (format!("{name}_bucket"), 0);
+    let bucket = format!("{name}_bucket");
+    let mut below = 0;
     for (bound, count) in histogram.bounds.iter().zip(&histogram.counts) {
         below += count;
         let labels = format!("{labels}{comma}le=\"{}\"", format_number(*bound));

@@ -275,7 +275,8 @@ impl CompactionJob {
         };
         let options = &self.shared.options;
         let batch_rows = options.compaction_batch_rows;
-        let (mut rows_left, mut bytes_left) = (batch_rows, options.scan_batch_bytes);
+        let mut rows_left = batch_rows;
+        let mut bytes_left = options.scan_batch_bytes;
         let mut last = None;
         let mut visitor = |revision: Revision, tombstone: bool, record: &[u8], len: usize| {
             last = Some(revision);
@@ -318,7 +319,8 @@ impl CompactionJob {
             read => read?,
         }
         let Some(last) = last else {
-            let (hash, gone) = (hasher.finish(), std::mem::take(gone));
+            let hash = hasher.finish();
+            let gone = std::mem::take(gone);
             self.delete(&gone)?;
             let job = Box::new(self.shared.backend.relocate());
             self.state = State::Relocating { hash, job };
@@ -365,7 +367,8 @@ impl CompactionJob {
             .finished_compaction
             .fetch_max(self.revision, Ordering::AcqRel);
         if self.keeps_hash {
-            let (revision, compact_revision) = (self.revision, self.previous);
+            let revision = self.revision;
+            let compact_revision = self.previous;
             self.shared.hashes.store(CompactionHash {
                 hash,
                 compact_revision,

@@ -43,7 +43,8 @@ impl CompactionGain {
 
     /// Surveys some more keys. Returns true when all are done.
     pub fn step(&mut self, reader: &Reader) -> bool {
-        let (shared, now) = (&reader.shared, self.revisions.1);
+        let shared = &reader.shared;
+        let now = self.revisions.1;
         for _ in 0..STEP_CHUNKS {
             let Some(range) = self.rest.take() else { break };
             let index = shared.index.read();
@@ -78,7 +79,9 @@ impl CompactionGain {
 
     /// Adds the changes of a key, the newest first: each with its revision, and the size of a put.
     fn add_key(&mut self, key_bytes: u64, changes: impl Iterator<Item = (i64, Option<u32>)>) {
-        let ((compact, now), mut next, mut is_deleted) = (self.revisions, i64::MAX, false);
+        let (compact, now) = self.revisions;
+        let mut next = i64::MAX;
+        let mut is_deleted = false;
         for (main, put) in changes {
             is_deleted |= put.is_none() && (main > self.since || main == compact);
             // A compaction keeps the deletions of its own revision.

@@ -36,7 +36,8 @@ fn holds(view: &View<'_>, at: i64, compare: &Compare) -> Result<bool, ReadError>
         };
     }
     let chunk = std::cell::RefCell::new(Vec::new());
-    let (mut any, mut all) = (false, true);
+    let mut any = false;
+    let mut all = true;
     let visitor = |_: KeyParts<'_>, version: KeyVersion| {
         chunk.borrow_mut().push(version);
         ControlFlow::Continue(())

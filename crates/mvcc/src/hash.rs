@@ -254,7 +254,8 @@ fn live_revisions(
     at: i64,
     compact: i64,
 ) -> Result<(Vec<Revision>, bool), ReadError> {
-    let (mut revisions, mut any) = (Vec::new(), false);
+    let mut revisions = Vec::new();
+    let mut any = false;
     let visitor = |_: KeyParts<'_>, version: KeyVersion| {
         any = true;
         if compact <= 0 {

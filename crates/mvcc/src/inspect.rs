@@ -60,7 +60,9 @@ impl Reader {
     /// Returns the deleted keys among the next few of a range, each with the revision of its deletion, and the rest of the range.
     #[doc(hidden)]
     pub fn deleted_keys(&self, range: &KeyRange) -> (Vec<(Vec<u8>, i64)>, Option<KeyRange>) {
-        let (shared, now, mut found) = (&self.shared, self.current_revision(), Vec::new());
+        let shared = &self.shared;
+        let now = self.current_revision();
+        let mut found = Vec::new();
         let index = shared.index.read();
         let progress =
             index.visit_versions(range, shared.options.index_chunk_keys, |key, versions| {
@@ -87,7 +89,9 @@ impl Reader {
         now: i64,
         mut visitor: impl FnMut(&[u8], KeySizes),
     ) {
-        let (shared, mut rest, mut whole_key) = (&self.shared, range.clone(), Vec::new());
+        let shared = &self.shared;
+        let mut rest = range.clone();
+        let mut whole_key = Vec::new();
         loop {
             let index = shared.index.read();
             let progress =
@@ -156,8 +160,10 @@ impl Reader {
         count_max: usize,
         bytes_max: usize,
     ) -> Result<(Vec<KeyChange>, bool), Error> {
-        let (shared, up_to) = (&self.shared, up_to.min(self.current_revision()));
-        let (_pin, mut found) = (shared.revisions.pin(), Vec::new());
+        let shared = &self.shared;
+        let up_to = up_to.min(self.current_revision());
+        let _pin = shared.revisions.pin();
+        let mut found = Vec::new();
         shared
             .index
             .read()
@@ -168,7 +174,8 @@ impl Reader {
                     .skip_while(|(revision, _)| revision.main > up_to);
                 found.extend(newest_first.take(count_max.saturating_add(1)));
             });
-        let (mut changes, mut bytes) = (Vec::new(), 0);
+        let mut changes = Vec::new();
+        let mut bytes = 0;
         for (revision, put) in found {
             if changes.len() == count_max || changes.len() >= 2 && bytes >= bytes_max {
                 return Ok((changes, true));

@@ -135,7 +135,8 @@ impl PinnedRead {
         &self,
         step: impl FnOnce(&View<'_>) -> Result<R, ReadError>,
     ) -> Result<R, Error> {
-        let (shared, budget) = (&self.0.shared, Budget::new(self.0.limit));
+        let shared = &self.0.shared;
+        let budget = Budget::new(self.0.limit);
         let view = View {
             budget: Some(&budget),
             ..shared.view(&shared.backend, None)

@@ -83,7 +83,8 @@ fn oldest(
     {
         return Ok(Some((known.key, version)));
     }
-    let (mut key, mut oldest) = (Vec::new(), None::<KeyVersion>);
+    let mut key = Vec::new();
+    let mut oldest = None::<KeyVersion>;
     let visitor = |(prefix, rest): KeyParts<'_>, version: KeyVersion| {
         if oldest.is_none_or(|oldest| version.create_revision < oldest.create_revision) {
             key.clear();

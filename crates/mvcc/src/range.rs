@@ -220,7 +220,8 @@ fn fetch(
     }
     let limit = fetch_limit(request);
     let mut last = None;
-    let (fetched, mut charged_bytes) = (RefCell::new(fetched), 0);
+    let fetched = RefCell::new(fetched);
+    let mut charged_bytes = 0;
     let visitor = |key: (&[u8], &[u8]), version| {
         let mut fetched = fetched.borrow_mut();
         fetched.count += 1;
@@ -261,7 +262,8 @@ pub(crate) fn fetch_limit(request: &RangeRequest) -> usize {
 
 /// Returns true if a key's mod and create revisions are within the request's bounds. A bound of 0 means none.
 pub(crate) fn passes_filters(request: &RangeRequest, version: &KeyVersion) -> bool {
-    let (modified, created) = (version.revision.main, version.create_revision);
+    let modified = version.revision.main;
+    let created = version.create_revision;
     let above = |max: i64, revision: i64| max != 0 && revision > max;
     let below = |min: i64, revision: i64| min != 0 && revision < min;
     !(above(request.max_mod_revision, modified)

@@ -242,7 +242,8 @@ impl RangeCursor {
                 Some(SortTarget::Value) => (in_value_order(view, range)?, Position::End),
                 Some(_) => in_rank_order(view, range, &self.position, wanted)?,
             };
-            (self.batch, self.position) = (batch.into(), position);
+            self.batch = batch.into();
+            self.position = position;
         }
         Ok(self
             .batch
@@ -319,7 +320,8 @@ fn in_key_order(
     wanted: usize,
 ) -> Result<(Vec<Entry>, Position), ReadError> {
     let keys = position.rest_of(range);
-    let (mut batch, mut next) = (Vec::new(), Position::End);
+    let mut batch = Vec::new();
+    let mut next = Position::End;
     let mut keys_left = view
         .options
         .index_chunk_keys
@@ -425,8 +427,10 @@ fn visit_ranked(
     range: &PinnedRange,
     mut visit: impl FnMut(Rank, KeyParts<'_>, &KeyVersion),
 ) -> Result<(), ReadError> {
-    let (target, is_descending) = (sort_target(range), is_descending(range));
-    let (fetched_max, mut number) = (fetch_limit(&range.request), 0);
+    let target = sort_target(range);
+    let is_descending = is_descending(range);
+    let fetched_max = fetch_limit(&range.request);
+    let mut number = 0;
     let visitor = |key: KeyParts<'_>, version: KeyVersion| {
         number += 1;
         let value = match target {

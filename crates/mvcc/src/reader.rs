@@ -238,14 +238,12 @@ impl Reader {
             return Err(Error::Compacted);
         }
         let mut revisions: Vec<RevisionEvents> = Vec::new();
-        let (mut next, mut rows_left, mut bytes_left) = (
-            Revision {
-                main: from.max(0),
-                sub: 0,
-            },
-            rows_max,
-            bytes_max,
-        );
+        let mut next = Revision {
+            main: from.max(0),
+            sub: 0,
+        };
+        let mut rows_left = rows_max;
+        let mut bytes_left = bytes_max;
         while next.main < to {
             // A revision is always read to its end, whatever the limits are.
             let (end, rows, bytes) = if rows_left > 0 && bytes_left > 0 {
@@ -382,7 +380,8 @@ impl History for Reader {
             main: self.current_revision().saturating_add(1),
             sub: 0,
         };
-        let (from, to) = (revisions.start, revisions.end.min(unpublished));
+        let from = revisions.start;
+        let to = revisions.end.min(unpublished);
         if from >= to {
             return Ok(Vec::new());
         }

@@ -42,7 +42,8 @@ impl Shared {
         backend: &Backend,
         read: impl Fn(&View<'_>, i64, i64) -> Result<R, ReadError>,
     ) -> Result<R, Error> {
-        let (current, compact) = (self.revisions.current(), self.revisions.compact());
+        let current = self.revisions.current();
+        let compact = self.revisions.compact();
         // The two revisions are not read atomically, so `compact` may be above `current`.
         if compact <= current {
             let view = self.view(backend, Some(&self.revisions));

@@ -73,7 +73,8 @@ impl VisibleRevisions {
     /// Keeps later compactions from removing any revision that is readable now, until the result is dropped.
     pub(crate) fn pin(&self) -> RevisionPin<'_> {
         let mut pins = self.pins.lock();
-        let (current, compact) = (self.current(), self.compact());
+        let current = self.current();
+        let compact = self.compact();
         *pins.entry(compact).or_default() += 1;
         RevisionPin {
             revisions: self,

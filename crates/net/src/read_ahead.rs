@@ -55,7 +55,8 @@ impl AsyncRead for ReadAhead {
         out.put_slice(&rest[..count]);
         this.consumed += count;
         if this.consumed == this.buffer.len() {
-            (this.buffer, this.consumed) = (Vec::new(), 0);
+            this.buffer = Vec::new();
+            this.consumed = 0;
         }
         Poll::Ready(Ok(()))
     }

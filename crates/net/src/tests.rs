@@ -11,9 +11,11 @@ use crate::{ActiveListener, Listener, Socket, SocketOptions, Stream, TlsAcceptor
 
 fn tls(dir: &TempDir, unfinished_max: usize) -> (TlsAcceptor, ClientTls) {
     let (cert, key) = self_signed(dir.path(), &["localhost".into()], 1).unwrap();
-    let (mut server, mut client) = (TlsOptions::default(), TlsOptions::default());
+    let mut server = TlsOptions::default();
+    let mut client = TlsOptions::default();
     client.trusted_ca_file = Some(cert.clone());
-    (server.cert_file, server.key_file) = (Some(cert), Some(key));
+    server.cert_file = Some(cert);
+    server.key_file = Some(key);
     let server = ServerTls::new(&server, &[]).unwrap();
     let runtimes = vec![Handle::current()];
     let acceptor = TlsAcceptor::with_limit(server, "client", runtimes, unfinished_max);
@@ -120,7 +122,8 @@ async fn oldest_unfinished_handshake_makes_room() {
 #[test]
 fn only_abandoned_unix_sockets_are_replaced() {
     let dir = TempDir::new().unwrap();
-    let (socket, file) = (dir.path().join("socket"), dir.path().join("file"));
+    let socket = dir.path().join("socket");
+    let file = dir.path().join("file");
     let first = Listener::bind_unix(&socket).unwrap();
     std::fs::File::create(&file).unwrap();
     for path in [&socket, &file] {

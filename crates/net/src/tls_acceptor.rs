@@ -138,7 +138,8 @@ impl Shared {
             return Ok(socket.into());
         }
         // The socket stays registered with this thread's runtime, which wakes the task on the other one.
-        let (tls, address) = (self.tls.clone(), remote.map(|remote| remote.ip()));
+        let tls = self.tls.clone();
+        let address = remote.map(|remote| remote.ip());
         let handshake = async move {
             let stream = tls.accept_from(ReadAhead::new(socket), address).await;
             stream.map(Stream::tls)
@@ -155,7 +156,8 @@ impl Shared {
     /// Source: etcd v3.7.1 server/embed/config_logging.go `logTLSHandshakeFailureFunc`.
     fn log(&self, remote: Option<SocketAddr>, rejection: &Rejection) {
         let remote = remote.map_or_else(|| "@".to_owned(), |remote| remote.to_string());
-        let (error, endpoint) = (go_error_text(&rejection.error), self.endpoint);
+        let error = go_error_text(&rejection.error);
+        let endpoint = self.endpoint;
         if rejection.error.kind() == ErrorKind::UnexpectedEof {
             return tracing::debug!(
                 "remote-addr" = remote,

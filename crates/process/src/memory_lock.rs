@@ -81,7 +81,8 @@ fn check_limit_is_ignored(limit_bytes: u64) -> io::Result<()> {
 /// Returns an error if the system cannot start the thread.
 pub fn lock_database(path: PathBuf) -> io::Result<()> {
     thread::Builder::new().name("mlock".to_owned()).spawn(move || {
-        let (mut locked, mut has_failed) = (LockedFile::default(), false);
+        let mut locked = LockedFile::default();
+        let mut has_failed = false;
         loop {
             let result = locked.update(&path);
             if let (Err(error), false) = (&result, has_failed) {
@@ -118,7 +119,8 @@ impl LockedFile {
         } else {
             0
         });
-        (self.inode, self.len) = (metadata.ino(), None);
+        self.inode = metadata.ino();
+        self.len = None;
         for (at, offset) in (0..len).step_by(MAPPING_BYTES).enumerate() {
             if at == self.mappings.len() {
                 let fd = file.as_raw_fd();
@@ -194,7 +196,8 @@ mod tests {
 
     /// Returns the locked kibibytes of all mappings of files whose path contains `path`.
     fn locked_kib(path: &Path) -> u64 {
-        let (mut is_of_file, mut sum) = (false, 0);
+        let mut is_of_file = false;
+        let mut sum = 0;
         for line in fs::read_to_string("/proc/self/smaps").unwrap().lines() {
             let words: Vec<&str> = line.split_whitespace().collect();
             match words[0] {

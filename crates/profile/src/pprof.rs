@@ -257,7 +257,8 @@ mod tests {
     #[test]
     fn ids_of_encoded_profile_lead_to_names_of_functions() {
         let mut profile = Profile::new(Kind::Cpu);
-        let (thread, addresses) = (Some("engine".to_owned()), current_stack(64));
+        let thread = Some("engine".to_owned());
+        let addresses = current_stack(64);
         profile.add(Stack { thread, addresses }, &[2, 20]);
         profile.add(Stack::default(), &[1, 10]);
         let mut bytes = Vec::new();

@@ -65,7 +65,8 @@ pub(crate) struct Symbols {
 impl Symbols {
     /// Looks up the functions, files and lines of all addresses in a profile.
     pub(crate) fn resolve(profile: &Profile) -> Self {
-        let (mut frames, mut placeholders) = (BTreeMap::new(), BTreeMap::new());
+        let mut frames = BTreeMap::new();
+        let mut placeholders = BTreeMap::new();
         for stack in profile.samples.keys() {
             for &address in &stack.addresses {
                 frames.entry(address).or_insert_with(|| resolve(address));

@@ -14,7 +14,8 @@ const THREADS_DIR: &str = "/proc/self/task";
 pub fn thread_profile() -> io::Result<Profile> {
     let mut profile = Profile::new(Kind::Threads);
     for name in thread_ids()?.into_iter().filter_map(thread_name) {
-        let (thread, addresses) = (Some(name), Vec::new());
+        let thread = Some(name);
+        let addresses = Vec::new();
         profile.add(Stack { thread, addresses }, &[1]);
     }
     Ok(profile)

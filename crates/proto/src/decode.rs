@@ -399,7 +399,8 @@ mod tests {
             value: "v".into(),
             ..Default::default()
         };
-        let (key, value) = (put(&field(1, b"k")), put(&field(2, b"v")));
+        let key = put(&field(1, b"k"));
+        let value = put(&field(2, b"v"));
         assert_eq!(of(&[&range, &key, &value]), Some(Request::RequestPut(want)));
         let want = RangeRequest {
             key: "r".into(),
@@ -432,7 +433,8 @@ mod tests {
     #[test]
     fn unknown_groups_may_be_nested_as_deeply_as_in_go() {
         let groups = |levels: usize| {
-            let (open, close) = ([0xa3, 6].repeat(levels), [0xa4, 6].repeat(levels));
+            let open = [0xa3, 6].repeat(levels);
+            let close = [0xa4, 6].repeat(levels);
             [open, vec![0x0d, 1, 2, 3, 4], close, field(1, b"k")].concat()
         };
         for levels in [1, 150, NESTED_GROUPS_MAX] {

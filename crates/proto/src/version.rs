@@ -20,7 +20,9 @@ impl Version {
             let digits = !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
             digits.then(|| part.parse::<u64>().ok()).flatten()
         });
-        let (major, minor, _patch) = (numbers.next()??, numbers.next()??, numbers.next()??);
+        let major = numbers.next()??;
+        let minor = numbers.next()??;
+        let _patch = numbers.next()??;
         numbers.next().is_none().then_some(Self { major, minor })
     }
 

@@ -99,7 +99,8 @@ impl EndpointOptions {
         } else {
             "-"
         };
-        let (mut endpoints, mut errors) = (Vec::new(), Vec::new());
+        let mut endpoints = Vec::new();
+        let mut errors = Vec::new();
         for (scheme, service) in [("https", "etcd-client-ssl"), ("http", "etcd-client")] {
             let service = format!("{service}{dash}{}", self.service_name);
             match resolver.lookup_srv(&service, domain).await {
@@ -131,7 +132,8 @@ async fn keep_secure(
         options.trusted_ca_file = Some(file.to_owned());
         ClientTls::new(&options, &[]).map_err(|error| error.to_string())
     });
-    let (tls, mut secure) = (tls.transpose()?, Vec::new());
+    let tls = tls.transpose()?;
+    let mut secure = Vec::new();
     for endpoint in endpoints {
         let checked = match &tls {
             _ if !endpoint.url.starts_with("https://") => Err("it is insecure".to_owned()),
@@ -153,7 +155,8 @@ async fn keep_secure(
 /// Connects to `address`, and checks that its certificate is trusted by `tls` and valid for `domain` or for its own host name.
 async fn verify(tls: &ClientTls, address: &str, domain: &str) -> Result<(), String> {
     let host = split_host_port(address).map_or(address, |(host, _)| host);
-    let (dialer, mut reason) = (quorate_net::Dialer::default(), String::new());
+    let dialer = quorate_net::Dialer::default();
+    let mut reason = String::new();
     for name in [domain, host] {
         let socket = dialer
             .dial(address, DIAL_TIMEOUT)

@@ -236,7 +236,8 @@ pub(crate) mod tests {
 
     #[test]
     fn permit_is_held_until_work_ends_even_if_caller_is_gone() {
-        let (pool, turns) = (pool(1), FairSemaphore::new("test", 1, Arc::default()));
+        let pool = pool(1);
+        let turns = FairSemaphore::new("test", 1, Arc::default());
         run(async {
             let (begun, is_begun) = tokio::sync::oneshot::channel();
             let (end, is_ended) = std::sync::mpsc::channel::<()>();
@@ -287,7 +288,8 @@ pub(crate) mod tests {
     #[tokio::test]
     async fn reserved_memory_grows_per_attempt_and_is_freed_with_response() {
         let pool = pool(1);
-        let (budget, all) = (pool.usage.budget(), BUDGET_KIB as usize);
+        let budget = pool.usage.budget();
+        let all = BUDGET_KIB as usize;
         let (answer, attempts) = read(&pool, 20).await;
         let (message, ()) = answer.unwrap();
         assert_eq!((attempts, budget.free_kib()), (2, all - 1));

@@ -254,7 +254,8 @@ impl Drop for LeaveOnDrop<'_> {
             return;
         }
         state.last_warning = Some(now);
-        let (waiting, permits) = (state.waiters.len(), state.permits);
+        let waiting = state.waiters.len();
+        let permits = state.permits;
         drop(state);
         tracing::warn!(
             work = self.semaphore.work,

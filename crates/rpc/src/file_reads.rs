@@ -138,7 +138,8 @@ impl FileReads {
         let result = change(queue);
         let jobs_max = self.threads.count / CONNECTION_DIVISOR;
         if !queue.reads.is_empty() && !queue.has_new_job && queue.jobs < jobs_max {
-            (queue.jobs, queue.has_new_job) = (queue.jobs + 1, true);
+            queue.jobs += 1;
+            queue.has_new_job = true;
             // The job serves several calls.
             origin.deadline = None;
             tokio::task::spawn_local(self.clone().run_job(origin));
@@ -160,7 +161,8 @@ impl FileReads {
             (VecDeque::from_iter(queue.reads.drain(..count)), room)
         });
         let job = self.threads.pool.run(move || {
-            let (begun, mut done) = (Instant::now(), Vec::new());
+            let begun = Instant::now();
+            let mut done = Vec::new();
             while let Some(read) = reads.pop_front() {
                 done.push(read(room));
                 if begun.elapsed() >= JOB_TIME {

@@ -196,7 +196,8 @@ impl LargeRead {
                 break;
             };
             if let Some(end) = cursor.summary() {
-                (self.ranges[at].more, self.ranges[at].count) = (end.more, end.count);
+                self.ranges[at].more = end.more;
+                self.ranges[at].count = end.count;
                 self.cursors.pop_front();
             } else if self.kept.is_some() {
                 let kvs = cursor.next_kvs(PIECE_BYTES)?;

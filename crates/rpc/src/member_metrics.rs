@@ -103,7 +103,8 @@ fn write_identity(handles: &Handles, server_version: &str, text: &mut TextEncode
     // Like etcd, a member keeps showing alarms that have ended since it started, with the value 0.
     for (alarms, value) in [(&*view.alarms(), 1), (&view.ended_alarms(), 0)] {
         for alarm in alarms {
-            let (kind, id) = (alarm_name(alarm.alarm), hex(alarm.member_id));
+            let kind = alarm_name(alarm.alarm);
+            let id = hex(alarm.member_id);
             text.labelled_sample(&[&kind, &id], value);
         }
     }

@@ -208,10 +208,8 @@ impl RaftClient {
         metrics: Arc<ThreadMetrics>,
     ) -> Rc<Self> {
         // One inbox is that of the metrics listeners.
-        let (threads, cost_max) = (
-            mailboxes.inboxes.len().saturating_sub(1),
-            mailboxes.waiting_cost_max,
-        );
+        let threads = mailboxes.inboxes.len().saturating_sub(1);
+        let cost_max = mailboxes.waiting_cost_max;
         let limits = cost_max.map_or(limits, |bytes| limits.shared_within(threads, bytes));
         Rc::new(Self {
             waiting_cost: cost_max.map(|_| SharedCount::new(mailboxes.waiting_cost.clone())),
@@ -247,7 +245,8 @@ impl RaftClient {
         request: Request,
         identity: Identity,
     ) -> ProposalFuture {
-        let (op, started) = (request.op(), Instant::now());
+        let op = request.op();
+        let started = Instant::now();
         let token = self.waiters.borrow_mut().acquire(self.thread);
         let token = token.and_then(|token| {
             let proposal = Proposal {
@@ -457,7 +456,8 @@ impl ProposalFuture {
 
     /// Notes the wait for the raft loop, and returns the whole duration.
     fn note_end(&self, submitted: Option<Instant>) -> Duration {
-        let (now, mut notes) = (Instant::now(), self.result.client.notes.borrow_mut());
+        let now = Instant::now();
+        let mut notes = self.result.client.notes.borrow_mut();
         let first = notes.replicated.map(|(first, _)| first).or(submitted);
         notes.replicated = first.map(|first| (first, now));
         now - self.started
@@ -549,7 +549,9 @@ mod tests {
         let mailboxes = Mailboxes::new(2);
         // One write at a time is in the raft loop.
         let mut limits = AdmissionLimits::new(1, 60_000);
-        (limits.burst, limits.window_min, limits.window_max) = (1, 1, 1);
+        limits.burst = 1;
+        limits.window_min = 1;
+        limits.window_max = 1;
         limits.backlog_max = 20 * quorate_core::OPERATION_COST;
         (
             RaftClient::new(1, queue.clone(), mailboxes.clone(), limits, Arc::default()),

@@ -97,7 +97,8 @@ mod tests {
     #[test]
     fn resources_are_shared_within_a_member_and_end_with_its_services() {
         let registry = Registry::new(1);
-        let (member, other) = (ResourceSlot::default(), ResourceSlot::default());
+        let member = ResourceSlot::default();
+        let other = ResourceSlot::default();
         let threads = [(); 2].map(|()| member.share(&registry, 0));
         let _defragmenting = threads[0].defragment_lock.clone().try_acquire_owned();
         assert!(threads[1].defragment_lock.try_acquire().is_err());

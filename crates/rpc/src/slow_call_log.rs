@@ -82,7 +82,8 @@ fn format_address(remote: SocketAddr) -> String {
 
 /// Returns the log line about the health of the member. Source: etcd v3.7.1 server/etcdserver/api/etcdhttp/health.go.
 fn health_record(report: HealthReport) -> Record {
-    let (debug, warn) = (Level::Debug, Level::Warn);
+    let debug = Level::Debug;
+    let warn = Level::Warn;
     match report {
         HealthReport::AlarmExcluded(alarm) => {
             Record::new(debug, "/health excluded alarm").text("alarm", alarm)
@@ -204,7 +205,8 @@ mod tests {
             status,
             output: output.map(str::to_owned),
         };
-        let (debug, warn) = (Level::Debug, Level::Warn);
+        let debug = Level::Debug;
+        let warn = Level::Warn;
         for (report, level, message, fields) in [
             (
                 HealthReport::Alarm("memberID:5  alarm:NOSPACE".to_owned()),

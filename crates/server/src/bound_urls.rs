@@ -76,10 +76,8 @@ fn with_ports(url: &Url, bound: &[String]) -> Vec<String> {
 
 /// Returns the URL of a listener. One that listens on all addresses has that of the loopback interface.
 fn url_of(listener: &Listener) -> String {
-    let (address, secure) = (
-        listener.address(),
-        if listener.accepts_tls() { "s" } else { "" },
-    );
+    let address = listener.address();
+    let secure = if listener.accepts_tls() { "s" } else { "" };
     match address.parse::<SocketAddr>() {
         Ok(all) if all.ip().is_unspecified() => {
             format!("http{secure}://{}:{}", Ipv4Addr::LOCALHOST, all.port())

@@ -151,7 +151,8 @@ pub(crate) fn start_connection_threads(
     let mut server = RunningServer { stop, threads };
     for worker in workers {
         let index = worker.index();
-        let (parts, mut options) = (parts.clone(), options.clone());
+        let parts = parts.clone();
+        let mut options = options.clone();
         options.seed = options.seed.wrapping_add(index as u64);
         let instrumentation = bound_server.instrumentation.clone();
         let serve = move |on_started: &dyn Fn()| {

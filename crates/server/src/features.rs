@@ -25,7 +25,8 @@ fn needs(config: &Config) -> [Need; 8] {
     let discovery = ("discovery", cfg!(feature = "discovery"));
     let profiler = ("profiler", cfg!(feature = "profiler"));
     let traces = ("traces", cfg!(feature = "traces"));
-    let (insight, observability) = (config.insight(), &config.observability);
+    let insight = config.insight();
+    let observability = &config.observability;
     [
         ("--backup-url", config.backup().is_some(), backup),
         ("--console", insight.has_console == Some(true), console),

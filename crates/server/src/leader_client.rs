@@ -26,7 +26,8 @@ fn leader_error(error: Error) -> LeaderError {
 
 impl LeaderClient for PeerLeaderClient {
     fn renew_lease(&self, leader: MemberId, id: LeaseId, timeout: Duration) -> LeaderFuture<i64> {
-        let (transport, urls) = (self.transport.clone(), self.addresses.urls_of(leader));
+        let transport = self.transport.clone();
+        let urls = self.addresses.urls_of(leader);
         Box::pin(async move {
             let response = transport.renew_lease_on(urls, id, timeout).await;
             response.map_err(leader_error)
@@ -40,7 +41,8 @@ impl LeaderClient for PeerLeaderClient {
         keys: bool,
         timeout: Duration,
     ) -> LeaderFuture<LeaseTime> {
-        let (transport, urls) = (self.transport.clone(), self.addresses.urls_of(leader));
+        let transport = self.transport.clone();
+        let urls = self.addresses.urls_of(leader);
         Box::pin(async move {
             let response = transport.time_to_live_on(urls, id, keys, timeout).await;
             let lease = response.map_err(leader_error)?;
@@ -59,7 +61,8 @@ impl LeaderClient for PeerLeaderClient {
         token: Option<String>,
         timeout: Duration,
     ) -> LeaderFuture<Vec<pb::Member>> {
-        let (transport, urls) = (self.transport.clone(), self.addresses.urls_of(leader));
+        let transport = self.transport.clone();
+        let urls = self.addresses.urls_of(leader);
         Box::pin(async move {
             let response = transport.promote_on(urls, id, token, timeout).await;
             response.map_err(leader_error)

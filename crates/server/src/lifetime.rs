@@ -43,14 +43,16 @@ pub(crate) fn run(config: Config, program: &mut Program<'_>) -> Result<ExitReaso
     resources.log();
     let mut ports =
         span.in_scope(|| Ports::open(config, program.logger, program.host, resources.threads))?;
-    let (mut starter, mut has_run) = (Starter::default(), false);
+    let mut starter = Starter::default();
+    let mut has_run = false;
     let stop = loop {
         let starting = span.enter();
         let opened = match open(&mut starter, &mut ports, &resources, program)? {
             Ok(opened) => opened,
             Err(stop) => break stop,
         };
-        let (logger, events) = (program.logger, program.events.clone());
+        let logger = program.logger;
+        let events = program.events.clone();
         let mut member = match RunningMember::start(
             opened,
             (&mut ports, &resources),

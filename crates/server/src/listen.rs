@@ -44,7 +44,8 @@ impl Listeners {
     /// # Errors
     /// Returns an error in etcd's words if an address cannot be used, or lacks a certificate.
     pub(crate) fn open(config: &Config, acceptors: &Acceptors) -> Result<Self, StartError> {
-        let (grpc_urls, http_urls) = (&config.listen_client_urls, &config.listen_client_http_urls);
+        let grpc_urls = &config.listen_client_urls;
+        let http_urls = &config.listen_client_http_urls;
         check_urls(config).map_err(StartError::Setup)?;
         warn_about_plain_peer_urls(&config.listen_peer_urls, &config.peer_tls);
         warn_about_plain_client_urls(grpc_urls.iter().chain(http_urls), &config.client_tls);
@@ -86,7 +87,8 @@ impl Listeners {
         if !self.clients.is_empty() {
             return Ok(());
         }
-        let (grpc_urls, http_urls) = (&config.listen_client_urls, &config.listen_client_http_urls);
+        let grpc_urls = &config.listen_client_urls;
+        let http_urls = &config.listen_client_http_urls;
         let traffic = if http_urls.is_empty() {
             Traffic::GrpcAndHttp
         } else {
@@ -144,9 +146,11 @@ pub(crate) fn clones(listeners: &[Listener]) -> Result<Vec<Listener>, StartError
 /// Checks that URLs with TLS have a certificate, and that no address is in both `--listen-client-urls` and
 /// `--listen-client-http-urls`.
 pub(crate) fn check_urls(config: &Config) -> Result<(), String> {
-    let (grpc_urls, http_urls) = (&config.listen_client_urls, &config.listen_client_http_urls);
+    let grpc_urls = &config.listen_client_urls;
+    let http_urls = &config.listen_client_http_urls;
     let lacks = |tls: &TlsConfig, url: &&Url| url.is_tls() && tls.options.is_empty();
-    let (client, peer) = (&config.client_tls, &config.peer_tls);
+    let client = &config.client_tls;
+    let peer = &config.peer_tls;
     if let Some(url) = config.listen_peer_urls.iter().find(|url| lacks(peer, url)) {
         return Err(format!(
             "cannot listen on TLS for {}: KeyFile and CertFile are not presented; set --peer-cert-file and --peer-key-file, or \

@@ -90,8 +90,9 @@ impl RunningMember {
             credentials,
             audit_file,
         } = prepared;
-        let (config, threads, budgets) =
-            (ports.config.clone(), resources.threads, resources.budgets);
+        let config = ports.config.clone();
+        let threads = resources.threads;
+        let budgets = resources.budgets;
         // The additional mailbox is for the metrics listeners.
         let mailboxes = Mailboxes::new(threads + 1)
             .with_waiting_bytes_max(budgets.waiting_writes)

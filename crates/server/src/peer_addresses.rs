@@ -42,7 +42,8 @@ impl PeerAddresses {
 
 /// Binds a free port without listening. The system then gives it only to a socket that asks for its number.
 fn reserve_port() -> io::Result<(String, OwnedFd)> {
-    let (family, kind) = (AddressFamily::INET, SocketType::STREAM);
+    let family = AddressFamily::INET;
+    let kind = SocketType::STREAM;
     let socket = net::socket_with(family, kind, SocketFlags::CLOEXEC, None)?;
     sockopt::set_socket_reuseaddr(&socket, true)?;
     net::bind(&socket, &SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;

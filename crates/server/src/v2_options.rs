@@ -10,7 +10,8 @@ use crate::config::{AutoCompaction, Config};
 /// Returns the options of the v2 API, or `None` if it is not served. Warns if it is served without automatic
 /// compaction.
 pub(crate) fn options(config: &Config, transport: &Transport) -> Option<V2Options> {
-    let (prefix, transport) = (config.v2_prefix.as_ref()?, transport.clone());
+    let prefix = config.v2_prefix.as_ref()?;
+    let transport = transport.clone();
     if matches!(config.auto_compaction, AutoCompaction::Off) {
         tracing::warn!(
             "the v2 API is enabled without --auto-compaction-retention, so the database will grow until it exceeds its quota; set \

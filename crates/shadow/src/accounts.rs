@@ -60,7 +60,8 @@ impl Accounts {
     /// # Errors
     /// It cannot be read.
     pub fn of_backend(backend: &Backend) -> Result<Self, Error> {
-        let (mut accounts, txn) = (Self::default(), backend.read()?);
+        let mut accounts = Self::default();
+        let txn = backend.read()?;
         for table in TABLES {
             for row in txn.scan(table, Bound::Unbounded, usize::MAX)? {
                 accounts.add(table, row)?;
@@ -160,7 +161,8 @@ impl Changes {
                     .map(|p| (p.key.clone(), p.range_end.clone(), p.perm_type)),
             )
         };
-        let (mut old, new) = (set(old), set(new));
+        let mut old = set(old);
+        let new = set(new);
         let revoked = BTreeSet::from_iter(
             old.difference(&new)
                 .map(|(key, end, _)| (key.clone(), end.clone())),

@@ -22,7 +22,8 @@ impl Compactions {
     /// Returns the revision to ask for, if a search begins. The copy is compacted at `own`, and the source has reached `newest`.
     pub(crate) fn begin(&mut self, now_ms: u64, own: i64, newest: i64) -> Option<i64> {
         self.pace.begin(now_ms).then(|| {
-            (self.low, self.high) = (self.found.unwrap_or(own).max(own), newest);
+            self.low = self.found.unwrap_or(own).max(own);
+            self.high = newest;
             self.asked = self.low.max(1);
             self.asked
         })
@@ -69,10 +70,12 @@ mod tests {
             (40, 950, 900, 900, 11),
             (40, 777_777, 1_000_000, 777_777, 21),
         ] {
-            let (mut compactions, mut reads) = (Compactions::default(), 0);
+            let mut compactions = Compactions::default();
+            let mut reads = 0;
             let mut asked = compactions.begin(0, own, newest);
             while let Some(revision) = asked {
-                (asked, reads) = (compactions.handle_reply(0, revision < compact), reads + 1);
+                asked = compactions.handle_reply(0, revision < compact);
+                reads += 1;
             }
             assert_eq!(compactions.found(), Some(found));
             assert!(reads <= reads_max, "{reads} for {compact}");

@@ -110,7 +110,8 @@ impl Comparison {
         let place = |hash: &HashKv| (hash.hash_revision, hash.compact_revision.max(1));
         let own = own.filter(|own| place(own) == place(&theirs));
         if own.is_some_and(|own| own.hash == theirs.hash) {
-            (self.step, self.differed) = (Step::Idle, None);
+            self.step = Step::Idle;
+            self.differed = None;
             self.pace.finish(now_ms, self.interval_ms);
             return Some(Outcome::Equal(theirs.hash_revision));
         }

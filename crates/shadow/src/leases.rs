@@ -118,10 +118,8 @@ impl Leases {
 
     /// Forgets the questions, whose connection has ended.
     pub(crate) fn abort(&mut self) {
-        let (held, known) = (
-            std::mem::take(&mut self.held),
-            std::mem::take(&mut self.known),
-        );
+        let held = std::mem::take(&mut self.held);
+        let known = std::mem::take(&mut self.known);
         *self = Self {
             held,
             known,

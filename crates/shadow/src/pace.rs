@@ -26,7 +26,8 @@ impl Pace {
     pub(crate) fn begin(&mut self, now_ms: u64) -> bool {
         let begins = !self.is_running && now_ms >= self.due_ms;
         if begins {
-            (self.begun_ms, self.is_running) = (Some(now_ms), true);
+            self.begun_ms = Some(now_ms);
+            self.is_running = true;
         }
         begins
     }

@@ -35,7 +35,8 @@ impl Polls {
         if self.running.is_some() || now.ms < self.due_ms {
             return false;
         }
-        (self.sent, self.due_ms) = (self.sent + 1, now.ms + INTERVAL_MS);
+        self.sent += 1;
+        self.due_ms = now.ms + INTERVAL_MS;
         self.running = Some(Poll {
             number: self.sent,
             sent: now,
@@ -69,7 +70,8 @@ impl Polls {
     }
 
     pub(crate) fn abort(&mut self) {
-        (self.running, self.due_ms) = (None, 0);
+        self.running = None;
+        self.due_ms = 0;
         self.awaited.clear();
     }
 }

@@ -96,7 +96,8 @@ fn first_key(copy: &Reader, request: &RangeRequest) -> Result<Option<KeyValue>, 
 /// # Errors
 /// [`Error::Early`]; one of the two cannot be read.
 pub fn judge(image: &ImageReader, origin: Origin, copy: &Reader) -> Result<Verdict, Error> {
-    let (place, own) = (Origin::of(image)?, copy.current_revision());
+    let place = Origin::of(image)?;
+    let own = copy.current_revision();
     let scheduled = compact_revision(image, SCHEDULED_COMPACTION)?;
     let finished = compact_revision(image, FINISHED_COMPACTION)?;
     if let Err(reason) = origin.check_leads_to(place) {

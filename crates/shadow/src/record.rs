@@ -68,9 +68,12 @@ impl Record {
 
     /// Takes in that the copy was filled from a snapshot.
     pub fn note_copy(&mut self, origin: Origin, auth: AuthState, unix_ms: u64) {
-        (self.lacks_passwords, self.source_bytes) = (false, 0);
-        (self.copied_unix_ms, self.copy_gap) = (unix_ms, None);
-        (self.origin, self.auth) = (origin, auth);
+        self.lacks_passwords = false;
+        self.source_bytes = 0;
+        self.copied_unix_ms = unix_ms;
+        self.copy_gap = None;
+        self.origin = origin;
+        self.auth = auth;
         self.copies += 1;
         self.compared = Compared {
             count: self.compared.count,

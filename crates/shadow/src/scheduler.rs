@@ -47,7 +47,9 @@ impl Scheduler {
         });
         let begins = (self.last.is_none() || has_rested) && is_due();
         if begins {
-            (self.last, self.begun_ms, self.took_ms) = (Some(read), now_ms, None);
+            self.last = Some(read);
+            self.begun_ms = now_ms;
+            self.took_ms = None;
         }
         begins
     }

@@ -31,7 +31,8 @@ impl Revision {
             operations: Vec::new(),
             put_keys: BTreeSet::new(),
         };
-        let (mut compare, mut deleted) = (Vec::new(), Vec::<Bytes>::new());
+        let mut compare = Vec::new();
+        let mut deleted = Vec::<Bytes>::new();
         for (kind, kv) in self.events.iter().filter_map(decode) {
             if compare.is_empty() {
                 compare.push(version_before(kind, &kv));

@@ -125,7 +125,8 @@ pub(crate) fn decode(bytes: &Bytes) -> Decoded {
     let Some((crc, rest)) = after.split_first_chunk() else {
         return damaged("file is too short", 0, HEADER_BYTES, len);
     };
-    let (expected, found) = (u32::from_le_bytes(*crc), checksum(prefix, rest));
+    let expected = u32::from_le_bytes(*crc);
+    let found = checksum(prefix, rest);
     if expected != found {
         let offset = u64::try_from(PREFIX_LEN).unwrap_or(0);
         return damaged("checksum", offset, u64::from(expected), u64::from(found));

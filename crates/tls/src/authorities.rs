@@ -105,7 +105,8 @@ impl Authorities {
 /// for a key or a revocation list in the file.
 fn read_authorities(files: &Files, path: &Path) -> Result<Vec<Certificate>, Error> {
     let blocks = files.blocks(path)?;
-    let (mut certificates, mut others) = (Vec::new(), Vec::new());
+    let mut certificates = Vec::new();
+    let mut others = Vec::new();
     for block in &blocks {
         match Certificate::parse(&block.der) {
             Ok(certificate) => certificates.push(certificate),

@@ -122,7 +122,8 @@ impl Certificate {
         } else {
             return None;
         };
-        let (now, limit) = (date_text(now), date_text(limit));
+        let now = date_text(now);
+        let limit = date_text(limit);
         Some(format!("current time {now} is {relation} {limit}"))
     }
 

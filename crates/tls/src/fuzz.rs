@@ -87,7 +87,8 @@ fn damage(random: &mut SplitMix64, bytes: &mut Vec<u8>) {
 }
 
 fn to_pem(block: &Block) -> Vec<u8> {
-    let (label, base64) = (&block.label, STANDARD.encode(&block.der));
+    let label = &block.label;
+    let base64 = STANDARD.encode(&block.der);
     format!("-----BEGIN {label}-----\n{base64}\n-----END {label}-----\n").into_bytes()
 }
 

@@ -28,7 +28,8 @@ impl Identity {
     pub(crate) fn new(files: &Files, cert_file: &Path, key_file: &Path) -> Result<Self, Error> {
         let key = private_key(files, key_file)?;
         let blocks = certificate_blocks(files, cert_file)?;
-        let (mut rest, mut rejected) = (Vec::new(), Vec::new());
+        let mut rest = Vec::new();
+        let mut rejected = Vec::new();
         for block in blocks {
             match Certificate::parse(&block.der) {
                 Ok(certificate) => rest.push(certificate),
@@ -75,7 +76,8 @@ impl Identity {
 
     /// Loads the certificate and the key, and returns a value that reloads them whenever their files change.
     pub(crate) fn watch(cert_file: &Path, key_file: &Path) -> Result<Watched<Self>, Error> {
-        let (cert_file, key_file) = (cert_file.to_owned(), key_file.to_owned());
+        let cert_file = cert_file.to_owned();
+        let key_file = key_file.to_owned();
         let paths = vec![cert_file.clone(), key_file.clone()];
         Watched::new(paths, move |files| Self::new(files, &cert_file, &key_file))
     }

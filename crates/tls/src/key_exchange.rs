@@ -61,7 +61,8 @@ mod tests {
     #[test]
     fn points_that_are_compressed_or_off_the_curve_are_rejected() {
         let good = P521.start().unwrap().pub_key().to_vec();
-        let (mut off_curve, compressed) = (good.clone(), [&[2], &good[1..67]].concat());
+        let mut off_curve = good.clone();
+        let compressed = [&[2], &good[1..67]].concat();
         off_curve[100] ^= 1;
         let complete = |point: &[u8]| P521.start().unwrap().complete(point);
         assert_eq!(complete(&good).unwrap().secret_bytes().len(), 66);

@@ -67,7 +67,8 @@ impl Revocations {
 
 /// Returns the revoked serial numbers of one or more lists in DER. White space may follow each list.
 fn read_lists(der: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let (mut input, mut serials) = (Reader(der), Vec::new());
+    let mut input = Reader(der);
+    let mut serials = Vec::new();
     loop {
         serials.extend(read_serials(&mut input)?);
         input = Reader(input.0.trim_ascii_start());

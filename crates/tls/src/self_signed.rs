@@ -37,7 +37,8 @@ pub fn self_signed(dir: &Path, hosts: &[String], years: u64) -> Result<(PathBuf,
     }
     let cannot_write = |error| Error::of_file(dir, format!("cannot be written: {error}"));
     let dir = std::path::absolute(dir).map_err(cannot_write)?;
-    let (cert_file, key_file) = (dir.join("cert.pem"), dir.join("key.pem"));
+    let cert_file = dir.join("cert.pem");
+    let key_file = dir.join("key.pem");
     let now = SystemTime::now();
     if cert_file.exists() && key_file.exists() {
         let files = Files::read(&[cert_file.clone(), key_file.clone()])?;
@@ -76,7 +77,8 @@ fn generate(
 ) -> Result<(String, String), rcgen::Error> {
     let mut params = CertificateParams::new(hosts)?;
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
-    (params.not_before, params.not_after) = (epoch + not_before, epoch + not_after);
+    params.not_before = epoch + not_before;
+    params.not_after = epoch + not_after;
     params.distinguished_name = DistinguishedName::new();
     (params.distinguished_name).push(DnType::OrganizationName, "etcd");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -188,7 +188,8 @@ impl Verifier {
     /// Returns true if the certificate has an allowed common name or host name, or if the options list none. As in etcd, this
     /// check applies to servers too.
     fn is_allowed(&self, leaf: &Certificate) -> bool {
-        let (common_names, hosts) = (&self.options.allowed_cns, &self.options.allowed_hostnames);
+        let common_names = &self.options.allowed_cns;
+        let hosts = &self.options.allowed_hostnames;
         (common_names.is_empty() || common_names.contains(&leaf.common_name))
             && (hosts.is_empty() || hosts.iter().any(|host| verify_host(leaf, host).is_ok()))
     }

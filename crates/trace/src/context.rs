@@ -25,8 +25,12 @@ impl Parent {
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         let mut parts = text.split(|byte| *byte == b'-');
         let mut next = |digits: usize| hex(parts.next().filter(|part| part.len() == digits)?);
-        let (version, trace_id, span_id, flags) = (next(2)?, next(32)?, next(16)?, next(2)?);
-        let (span_id, flags) = (u64::try_from(span_id).ok()?, u8::try_from(flags).ok()?);
+        let version = next(2)?;
+        let trace_id = next(32)?;
+        let span_id = next(16)?;
+        let flags = next(2)?;
+        let span_id = u64::try_from(span_id).ok()?;
+        let flags = u8::try_from(flags).ok()?;
         let is_valid = match version {
             0 => parts.next().is_none() && flags <= SAMPLED | RANDOM,
             version => version < 0xff,

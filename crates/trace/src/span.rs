@@ -114,7 +114,8 @@ impl Span {
     }
 
     fn set(&mut self, key: &str, value: Value) {
-        let (attributes, new) = (&mut self.message.attributes, KeyValue::new(key, value));
+        let attributes = &mut self.message.attributes;
+        let new = KeyValue::new(key, value);
         match attributes.iter_mut().find(|attribute| attribute.key == key) {
             Some(old) => *old = new,
             None => attributes.push(new),

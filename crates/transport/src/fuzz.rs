@@ -198,8 +198,9 @@ fn checksummed_batches(seed: u64) {
         corrupt(&mut random, &mut bytes);
     }
     let piece = 1 + random.index(500);
-    let (mut decoder, mut decoded, mut is_rejected) =
-        (ChecksummedDecoder::default(), Vec::new(), false);
+    let mut decoder = ChecksummedDecoder::default();
+    let mut decoded = Vec::new();
+    let mut is_rejected = false;
     'feeding: for part in bytes.chunks(piece) {
         decoder.push(part.to_vec().into());
         loop {

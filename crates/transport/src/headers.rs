@@ -82,7 +82,8 @@ impl Identity {
     /// [`Error::IncompatibleVersion`], also for an invalid version; [`Error::ClusterMismatch`].
     pub(crate) fn check(&self, headers: &HeaderMap) -> Result<(), Error> {
         let read = |name| version_in(headers, name).ok_or(Error::IncompatibleVersion);
-        let (server, min_cluster) = (read(SERVER_VERSION)?, read(MIN_CLUSTER_VERSION)?);
+        let server = read(SERVER_VERSION)?;
+        let min_cluster = read(MIN_CLUSTER_VERSION)?;
         if server < self.min_version || min_cluster > self.version {
             return Err(Error::IncompatibleVersion);
         }

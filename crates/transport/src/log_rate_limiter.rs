@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn repeated_line_is_logged_once_and_then_rarely_until_reset() {
-        let (repeats, start) = (LogRateLimiter::default(), Instant::now());
+        let repeats = LogRateLimiter::default();
+        let start = Instant::now();
         let told = (0..3_600).filter(|second| {
             let now = start + Duration::from_secs(*second);
             repeats.allow_at("away", 1, now)

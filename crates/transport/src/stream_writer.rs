@@ -151,7 +151,8 @@ impl StreamWriter {
             return Err(messages);
         }
         let mut messages = Some(messages);
-        let (kind, checksummed) = (self.kind, writer.checksummed);
+        let kind = self.kind;
+        let checksummed = writer.checksummed;
         let written = writer.shared_writer.try_write_chunk(|| {
             let batch = encode_batch(kind, messages.take().unwrap_or_default());
             if checksummed {

@@ -341,7 +341,8 @@ impl Tree<'_> {
 
     /// Returns the user that a `PUT` creates or changes, and the status of the response. Stores nothing.
     fn changed_user(&self, body: &UserBody) -> Result<(User, u16), Error> {
-        let (new, name) = (&body.user, &body.user.name);
+        let new = &body.user;
+        let name = &body.user.name;
         let has_roles = new.roles.iter().flatten().next().is_some();
         let changes_roles = !body.grant.is_empty() || !body.revoke.is_empty();
         if has_roles && changes_roles {

@@ -115,7 +115,8 @@ impl AuthRequest {
     /// The body of a `PUT` is invalid.
     pub fn parse(call: AuthCall, target: AuthTarget, body: &[u8]) -> Result<Self, Error> {
         let invalid = || Error::message(400, "Invalid JSON in request body.");
-        let (mut user, mut role) = (UserBody::default(), RoleBody::default());
+        let mut user = UserBody::default();
+        let mut role = RoleBody::default();
         let mismatch = match (call, &target) {
             (AuthCall::Put, AuthTarget::User(name)) => {
                 user = from_go_json(body).ok_or_else(invalid)?;

@@ -55,7 +55,8 @@ impl Dump {
                 .is_some_and(|switch| switch.value != "false"),
             ..Self::default()
         };
-        let (users, roles) = (layout.user(""), layout.role(""));
+        let users = layout.user("");
+        let roles = layout.role("");
         for record in records {
             let undecodable = || {
                 invalid(format!(
@@ -89,7 +90,8 @@ impl Dump {
             ..Self::default()
         };
         for node in store.nodes() {
-            let (path, value) = (node.path.as_bytes(), node.value.clone().unwrap_or_default());
+            let path = node.path.as_bytes();
+            let value = node.value.clone().unwrap_or_default();
             let undecodable = || invalid(format!("cannot decode {:?}", node.path));
             if path.starts_with(b"/1/") {
                 let path = KeyPath::parse(&path[2..])?;
@@ -133,8 +135,10 @@ impl Dump {
 
     /// Encodes the dump as JSON, with the remaining TTLs at `now_ns`.
     pub fn to_json(&self, now_ns: i64) -> Vec<u8> {
-        let (users, roles) = (to_go_json(&self.users), to_go_json(&self.roles));
-        let (index, is_enabled) = (self.index, self.is_auth_enabled);
+        let users = to_go_json(&self.users);
+        let roles = to_go_json(&self.roles);
+        let index = self.index;
+        let is_enabled = self.is_auth_enabled;
         let head = format!(
             r#"{{"index":{index},"authEnabled":{is_enabled},"users":{users},"roles":{roles},"nodes":["#
         );

@@ -144,7 +144,8 @@ impl Error {
     pub fn to_json(&self) -> Vec<u8> {
         match self {
             Self::Key { code, cause, index } => {
-                let (number, message) = (*code as u16, code.status_and_message().1);
+                let number = *code as u16;
+                let message = code.status_and_message().1;
                 let mut out =
                     format!(r#"{{"errorCode":{number},"message":"{message}""#).into_bytes();
                 if !cause.is_empty() {

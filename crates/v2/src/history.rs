@@ -136,7 +136,8 @@ impl SearchState {
     /// # Errors
     /// Those of [`HistorySearch::advance`].
     pub fn step(&self, tree: &Tree<'_>, watch: &Watch) -> Result<Self, Error> {
-        let (past, revision) = (self.past.clone(), tree.revision);
+        let past = self.past.clone();
+        let revision = tree.revision;
         let mut past = HistorySearch { watch, past }.resume(tree, revision + 1)?;
         if past.spans.is_empty() {
             past.extend(tree, revision + 1)?;
@@ -156,8 +157,9 @@ impl SearchState {
         watch: &'a Watch,
     ) -> Option<(HistorySearch<'a>, Tree<'a>)> {
         let past = self.past.as_ref().filter(|past| past.spans.is_empty())?;
-        let (revision, indexes, past) =
-            (reader.current_revision(), past.indexes, Some(past.clone()));
+        let revision = reader.current_revision();
+        let indexes = past.indexes;
+        let past = Some(past.clone());
         let import = |at: i64| reader.key_state(&layout.import, Revision::new(at + 1, 0));
         let tree = Tree {
             layout,
@@ -354,7 +356,8 @@ impl Tree<'_> {
             }
             return Ok(start);
         }
-        let (mut oldest, mut end) = (start, self.revision);
+        let mut oldest = start;
+        let mut end = self.revision;
         while oldest < end {
             let middle = oldest.midpoint(end);
             if self.at(middle).last_change()?.1 < first_kept {
@@ -402,7 +405,8 @@ impl Tree<'_> {
         if to.saturating_sub(from) <= SCAN_REVISIONS_MAX {
             return Ok(vec![(from, to)]);
         }
-        let (mut spans, mut end) = (Vec::new(), to);
+        let mut spans = Vec::new();
+        let mut end = to;
         loop {
             end = self.at(end - 1).last_change()?.0;
             if end < from {

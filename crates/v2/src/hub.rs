@@ -104,7 +104,8 @@ impl WatchHub {
         if self.by_path.is_empty() {
             self.revision = tree.revision;
         }
-        let (watch, past) = (search.watch, search.finish(tree, self.revision + 1)?);
+        let watch = search.watch;
+        let past = search.finish(tree, self.revision + 1)?;
         let mut watcher = Watcher {
             watch: watch.clone(),
             start_revision: past.end,
@@ -272,7 +273,8 @@ impl WatchHub {
                 let mut ids = self.watchers_at_or_above(&change);
                 if change.removes_directory() {
                     // The search needs no indexes.
-                    let (revision, indexes) = (change.revision - 1, Indexes::default());
+                    let revision = change.revision - 1;
+                    let indexes = Indexes::default();
                     let before = Tree {
                         layout,
                         reader,

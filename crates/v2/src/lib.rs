@@ -22,7 +22,9 @@
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let backend = Backend::open(Arc::new(SimDisk::new(1)), Path::new("db"), quorate_backend::Options::default())?;
 //! let (mut store, _leases) = Store::restore(&backend, quorate_mvcc::Options::default())?;
-//! let (layout, reader, now_ns) = (Layout::default(), store.reader(), 0);
+//! let layout = Layout::default();
+//! let reader = store.reader();
+//! let now_ns = 0;
 //!
 //! let Call::Write(write) = KeyRequest::parse("PUT", b"/a/b", b"", b"value=1")?.call else { unreachable!() };
 //! let (request, plan) = Tree::read(&layout, &reader, |tree| tree.plan(now_ns, &write, 0))?;

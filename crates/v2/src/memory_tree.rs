@@ -45,7 +45,8 @@ impl MemoryTree {
     /// # Errors
     /// The error of the write, which then changes nothing.
     pub fn write(&mut self, now_ns: i64, write: &Write) -> Result<Event, Error> {
-        let (path, action) = (&write.path, write.operation.action());
+        let path = &write.path;
+        let action = write.operation.action();
         let condition = match &write.operation {
             Operation::CreateInOrder => {
                 let path = path.numbered_child(self.index.saturating_add(1))?;

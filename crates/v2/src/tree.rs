@@ -231,7 +231,9 @@ impl<'a> Tree<'a> {
         limit: &mut ReadLimit,
     ) -> Result<Vec<Node>, Error> {
         let mut read = |part| self.records(self.layout.level(part, depth, dir), false, limit);
-        let (nodes, created, ttls) = (read(Part::Node)?, read(Part::Created)?, read(Part::Ttl)?);
+        let nodes = read(Part::Node)?;
+        let created = read(Part::Created)?;
+        let ttls = read(Part::Ttl)?;
         Ok(assemble(
             self.layout,
             self.indexes,
@@ -246,13 +248,12 @@ pub(crate) fn assemble(
     indexes: Indexes,
     [nodes, created, ttls]: [&[KeyValue]; 3],
 ) -> Vec<Node> {
-    let (created, ttls) = (
-        by_path(layout, Part::Created, created),
-        by_path(layout, Part::Ttl, ttls),
-    );
+    let created = by_path(layout, Part::Created, created);
+    let ttls = by_path(layout, Part::Ttl, ttls);
     let node = |record: &KeyValue| {
         let name = layout.parse(Part::Node, &record.key)?;
-        let (created, ttl) = (created.get(&name.0).copied(), ttls.get(&name.0).copied());
+        let created = created.get(&name.0).copied();
+        let ttl = ttls.get(&name.0).copied();
         Some(indexes.node(name, record, created, ttl))
     };
     let mut nodes: Vec<Node> = nodes.iter().filter_map(node).collect();

@@ -111,7 +111,8 @@ impl Plan {
             return Ok(None);
         };
         let name = (self.node.path.clone(), self.was_dir);
-        let (created, ttl) = (record(1)?, record(2)?);
+        let created = record(1)?;
+        let ttl = record(2)?;
         Ok(Some(self.indexes.node(
             name,
             &own,
@@ -298,7 +299,8 @@ impl Tree<'_> {
     /// Adds the comparisons and operations of a set or a creation to the draft, including those for missing ancestors. Fails if
     /// an ancestor is a file, if a directory is in the way, or if a creation finds any node there.
     fn create(&self, draft: &mut Draft, write: &Write) -> Result<(), Error> {
-        let (layout, path) = (self.layout, draft.plan.node.path.clone());
+        let layout = self.layout;
+        let path = draft.plan.node.path.clone();
         let is_set = draft.plan.action == Action::Set;
         draft.plan.is_refresh = is_set && write.is_refresh;
         let prev = if draft.plan.is_refresh {
@@ -313,7 +315,8 @@ impl Tree<'_> {
             Some((prev, _)) => draft.has_ttl = prev.expiration_ns.is_some(),
             None => path.check_removable()?,
         }
-        let (file, dir) = (layout.node(&path, false), layout.node(&path, true));
+        let file = layout.node(&path, false);
+        let dir = layout.node(&path, true);
         let created = layout.part(Part::Created, &path);
         draft.compares.push(txn::absent(dir.clone()));
         if !is_set {
@@ -428,7 +431,8 @@ impl Tree<'_> {
 
     /// Plans the deletion of a node, and with `is_recursive` of all below it. Otherwise a directory must be empty.
     fn remove(&self, draft: &mut Draft, node: &Node, is_recursive: bool) -> Result<(), Error> {
-        let (layout, path) = (self.layout, &node.path);
+        let layout = self.layout;
+        let path = &node.path;
         draft.plan.was_dir = node.is_dir;
         draft.has_ttl = node.expiration_ns.is_some();
         draft.ops.extend([

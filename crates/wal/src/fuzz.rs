@@ -115,10 +115,8 @@ pub fn fuzz_flip_every(seed: u64) {
     static LOG: OnceLock<FixedLog> = OnceLock::new();
     let log = LOG.get_or_init(write_fixed_log);
     let bit = seed.wrapping_mul(FLIP_STRIDE) % FLIPPED_BITS;
-    let (file, at) = (
-        bit / 8 / FLIPPED_SEGMENT_BYTES,
-        bit / 8 % FLIPPED_SEGMENT_BYTES,
-    );
+    let file = bit / 8 / FLIPPED_SEGMENT_BYTES;
+    let at = bit / 8 % FLIPPED_SEGMENT_BYTES;
     let disk = Arc::new(SimDisk::new(seed));
     let made = disk.create_dir_all(Path::new(DIR));
     assert!(made.is_ok(), "{made:?}");
@@ -214,7 +212,9 @@ fn data_of(term: u64, index: u64) -> Bytes {
 /// Creates a log with random batches, some of which replace entries or have a snapshot mark.
 fn write_log(random: &mut SplitMix64, disk: &Arc<SimDisk>, options: &Options) -> Result<(), Error> {
     let mut wal = Wal::create(disk.clone(), Path::new(DIR), IDENTITY, options.clone())?;
-    let (mut term, mut last, mut marked) = (1, 0, 0);
+    let mut term = 1;
+    let mut last = 0;
+    let mut marked = 0;
     for ticket in 0..random.below(APPENDS_MAX) {
         term += random.below(2);
         // Sometimes replaces a few of the newest entries.

@@ -127,7 +127,8 @@ impl LogExtent {
             return Ok(Truncation::DropFront(0));
         }
         if !matches_log {
-            let (last, earlier) = (self.next - 1, self.discarded);
+            let last = self.next - 1;
+            let earlier = self.discarded;
             *self = LogExtent::new(mark, mark.index + 1);
             self.discarded = match earlier {
                 Some((contradicted, earlier_last)) => Some((contradicted, earlier_last.max(last))),

@@ -79,7 +79,8 @@ impl LogReader {
         bytes_max: usize,
         committed: LastCommitted,
     ) -> Result<Vec<Entry>, Error> {
-        let (first, last) = (*indexes.start(), committed.index.min(*indexes.end()));
+        let first = *indexes.start();
+        let last = committed.index.min(*indexes.end());
         if first > last {
             return Ok(Vec::new());
         }
@@ -256,7 +257,8 @@ impl Search<'_> {
 
     /// Adds an entry, which replaces the one at the same index and all later ones.
     fn add_entry(&mut self, path: &Path, position: Position, header: &RecordHeader) {
-        let (index, term) = (header.index, header.term);
+        let index = header.index;
+        let term = header.term;
         if let Some(run) = self.runs.back_mut()
             && (run.last + 1, run.term, run.position.sequence) == (index, term, position.sequence)
         {
@@ -297,7 +299,8 @@ impl Search<'_> {
         match end {
             _ if self.has(index, term) => Ok(self.runs),
             Some((path, end)) if !self.runs.is_empty() => {
-                let (what, next) = ("WAL ends before a committed entry", self.next());
+                let what = "WAL ends before a committed entry";
+                let next = self.next();
                 Err(end.corrupt(&path, next, what, index, next - 1))
             }
             _ => Err(missing(self.dir, self.first, index)),

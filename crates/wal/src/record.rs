@@ -116,9 +116,14 @@ impl RecordHeader {
         if crc != header_crc(fields.0, seed, offset) {
             return None;
         }
-        let (previous, payload_crc, payload_len) = (fields.u32()?, fields.u32()?, fields.u32()?);
-        let (synced_to, zero_sectors) = (fields.u64()?, fields.u32()?);
-        let (term, index, kind) = (fields.u64()?, fields.u64()?, fields.u8()?);
+        let previous = fields.u32()?;
+        let payload_crc = fields.u32()?;
+        let payload_len = fields.u32()?;
+        let synced_to = fields.u64()?;
+        let zero_sectors = fields.u32()?;
+        let term = fields.u64()?;
+        let index = fields.u64()?;
+        let kind = fields.u8()?;
         let type_byte = fields.u8()?;
         Some(RecordHeader {
             crc,

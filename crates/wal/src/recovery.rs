@@ -243,7 +243,8 @@ pub(crate) fn read_header_of(file: &dyn File, path: &Path) -> Result<(SegmentHea
             supported: FORMAT_VERSION,
         },
         SegmentHeaderError::Damaged { expected, found } => {
-            let (expected, found) = (u64::from(expected), u64::from(found));
+            let expected = u64::from(expected);
+            let found = u64::from(found);
             corrupt(path, 0, 0, "segment head checksum", expected, found)
         }
     })
@@ -628,7 +629,8 @@ fn repair(
     end: ScanResult,
 ) -> Result<Option<TornTail>, Error> {
     let bytes = &segment.bytes;
-    let (from, stop) = (memory_len(end.durable), memory_len(end.end));
+    let from = memory_len(end.durable);
+    let stop = memory_len(end.end);
     let unproven = bytes.get(from..stop).unwrap_or_default().to_vec();
     let tail = bytes.get(stop..).unwrap_or_default();
     let torn_len = used_len(tail);

@@ -55,7 +55,8 @@ impl SalvagedLog {
             identity,
             ..SalvagedLog::default()
         };
-        let (segments, mut end) = (Listing::read(disk, dir)?.segments, None);
+        let segments = Listing::read(disk, dir)?.segments;
+        let mut end = None;
         for (number, (sequence, path)) in segments.iter().enumerate() {
             let is_last = number + 1 == segments.len();
             let mut file = Blocks::read(disk, path)?;
@@ -148,7 +149,8 @@ impl SalvagedLog {
             }
             let Some(header) = header else {
                 self.add_hole();
-                (end, chain) = (record::find_header(bytes, at, seed)?, None);
+                end = record::find_header(bytes, at, seed)?;
+                chain = None;
                 continue;
             };
             let stop = at + HEADER_BYTES + u64::from(header.payload_len);
@@ -156,13 +158,15 @@ impl SalvagedLog {
             let is_intact = |payload: &[u8]| crc32fast::hash(payload) == header.payload_crc;
             let payload = payload.and_then(|payload| correct(payload, is_intact));
             self.add_record(&header, payload);
-            (end, chain) = (record::record_end(stop), Some(header.crc));
+            end = record::record_end(stop);
+            chain = Some(header.crc);
         }
     }
 
     /// Applies a record, whose payload may be lost.
     fn add_record(&mut self, header: &RecordHeader, payload: Option<&[u8]>) {
-        let (term, index) = (header.term, header.index);
+        let term = header.term;
+        let index = header.index;
         match header.record_type {
             RecordType::HardState => {
                 self.hard_state = HardState {

@@ -470,7 +470,8 @@ impl ActiveSegment {
         segment: UnnamedSegment,
     ) -> Result<ActiveSegment, Error> {
         let path = dir.join(segment_name(header.sequence, header.next_index));
-        let (capacity, crc) = (segment.prepared.len, segment.header_crc);
+        let capacity = segment.prepared.len;
+        let crc = segment.header_crc;
         let file = segment.rename(disk, &path)?;
         Ok(ActiveSegment {
             file,

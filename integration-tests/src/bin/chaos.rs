@@ -63,7 +63,8 @@ fn run(arguments: &Arguments) -> Outcome {
         "{} members, seed {}, {} minutes",
         options.members, options.seed, arguments.minutes
     ));
-    let (mut runs, mut writes) = (0, 0);
+    let mut runs = 0;
+    let mut writes = 0;
     let total = Duration::from_secs_f64(arguments.minutes * 60.0);
     if arguments.is_drawn {
         return run_drawn_clusters(options.seed, total);
@@ -95,7 +96,8 @@ fn run(arguments: &Arguments) -> Outcome {
 
 /// Draws one run after the other, until the time is over. It goes on after a run with findings.
 fn run_drawn_clusters(first_seed: u64, total: Duration) -> Outcome {
-    let (begun, programs) = (Instant::now(), Programs::of_environment()?);
+    let begun = Instant::now();
+    let programs = Programs::of_environment()?;
     for missing in programs.missing() {
         print_line(&format!("left out: the settings that need {missing}"));
     }
@@ -103,7 +105,9 @@ fn run_drawn_clusters(first_seed: u64, total: Duration) -> Outcome {
         print_line(&format!("left out: overmounted directories: {reason}"));
     }
     let interrupt = catch_interrupt()?;
-    let (mut runs, mut writes, mut failed) = (0, 0, Vec::new());
+    let mut runs = 0;
+    let mut writes = 0;
+    let mut failed = Vec::new();
     for seed in first_seed.. {
         let options = DrawnOptions::draw(&programs, seed);
         print_line(&format!(
@@ -119,7 +123,8 @@ fn run_drawn_clusters(first_seed: u64, total: Duration) -> Outcome {
         match outcome {
             Ok(report) => {
                 print_line(&format!("  {report}"));
-                (runs, writes) = (runs + 1, writes + report.acknowledged);
+                runs += 1;
+                writes += report.acknowledged;
                 failed.extend(report.findings.first().map(|_| seed));
             }
             Err(failure) => {
@@ -145,13 +150,16 @@ fn run_drawn_clusters(first_seed: u64, total: Duration) -> Outcome {
 
 /// Overloads one new cluster after the other, until the time is over.
 fn run_overloads(options: &ChaosOptions, times: u32, total: Duration) -> Outcome {
-    let (begun, mut options) = (Instant::now(), options.clone());
-    let (mut runs, mut writes) = (0, 0);
+    let begun = Instant::now();
+    let mut options = options.clone();
+    let mut runs = 0;
+    let mut writes = 0;
     while begun.elapsed() < total {
         let report = overload(&options, times);
         let report = report.map_err(|e| e.during(&format!("FAILED with seed {}", options.seed)))?;
         print_line(&report.to_string());
-        (runs, writes) = (runs + 1, writes + report.acknowledged);
+        runs += 1;
+        writes += report.acknowledged;
         options.seed += 1;
     }
     print_line(&format!(
@@ -172,8 +180,11 @@ fn arguments() -> Outcome<Arguments> {
         lie: None,
         asks_doctor: true,
     };
-    let (mut only, mut minutes, mut rest) = (None, 10.0, String::new());
-    let (mut overload, mut is_drawn) = (None, true);
+    let mut only = None;
+    let mut minutes = 10.0;
+    let mut rest = String::new();
+    let mut overload = None;
+    let mut is_drawn = true;
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         let value = args.next().ok_or_else(|| Failure::new(USAGE))?;

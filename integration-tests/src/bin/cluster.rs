@@ -72,8 +72,10 @@ fn print_line(line: &str) {
 }
 
 fn arguments() -> Outcome<Options> {
-    let (mut dir, mut binaries) = (PathBuf::from("target/cluster"), Vec::new());
-    let (mut has_tls, mut is_fresh) = (false, false);
+    let mut dir = PathBuf::from("target/cluster");
+    let mut binaries = Vec::new();
+    let mut has_tls = false;
+    let mut is_fresh = false;
     let mut args = std::env::args().skip(1).peekable();
     while let Some(arg) = args.next() {
         match arg.as_str() {
@@ -157,10 +159,8 @@ fn start(
     certificates: Option<&Certificates>,
 ) -> Outcome<MemberProcess> {
     let (name, client, peer) = MEMBERS[place];
-    let (dir, binary) = (
-        &options.dir,
-        &options.binaries[place % options.binaries.len()],
-    );
+    let dir = &options.dir;
+    let binary = &options.binaries[place % options.binaries.len()];
     let scheme = certificates.map_or("http", |_| "https");
     let log = dir.join(format!("{name}.log"));
     let url = |port: u16| format!("{scheme}://127.0.0.1:{port}");
@@ -241,14 +241,16 @@ async fn report_until_ended(
                 Ok(None) => {}
                 Ok(Some(status)) if member.is_reported_ready => {
                     member.has_ended = true;
-                    let (name, command) = (member.name, &member.command);
+                    let name = member.name;
+                    let command = &member.command;
                     print_line(&format!(
                         "{name} ended, {status}; the others go on. To start it again:\n  {command}"
                     ));
                 }
                 ended => {
                     member.has_ended = true;
-                    let (name, log) = (member.name, member.log.display());
+                    let name = member.name;
+                    let log = member.log.display();
                     return Failure::new(format!("{name} ended, {ended:?}; its log is {log}"));
                 }
             }

@@ -27,7 +27,8 @@ fn options() -> Outcome<CrashOptions> {
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
-    let (mut loops, mut seed) = (LOOPS, u64::from(since.subsec_nanos()));
+    let mut loops = LOOPS;
+    let mut seed = u64::from(since.subsec_nanos());
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         let value = args.next().unwrap_or_default();

@@ -74,7 +74,8 @@ impl Corruption {
             Corruption::WatchOrder => corrupt_watch(recording, |messages| {
                 let full = |message: &&mut Message| !message.events.is_empty();
                 let mut last = messages.iter_mut().rev().filter(full);
-                let (one, other) = (last.next()?, last.next()?);
+                let one = last.next()?;
+                let other = last.next()?;
                 std::mem::swap(&mut one.events, &mut other.events);
                 Some(())
             }),
@@ -126,11 +127,10 @@ fn make_read_stale(recording: &mut Recording) -> Option<()> {
         .collect();
     for later in &reads {
         for earlier in &reads {
-            let (old, new) = (&recording.calls[*earlier], &recording.calls[*later]);
-            let (from, to) = (
-                answer_of(recording, *earlier)?,
-                answer_of(recording, *later)?,
-            );
+            let old = &recording.calls[*earlier];
+            let new = &recording.calls[*later];
+            let from = answer_of(recording, *earlier)?;
+            let to = answer_of(recording, *later)?;
             if old.request == new.request
                 && old.ended_us < new.begun_us
                 && from.revision < to.revision
@@ -160,9 +160,11 @@ fn invent_value(recording: &mut Recording) -> Option<()> {
 
 fn swap_writes(recording: &mut Recording) -> Option<()> {
     let writes = acknowledged_writes(recording);
-    let (one, other) = (*writes.first()?, *writes.last()?);
+    let one = *writes.first()?;
+    let other = *writes.last()?;
     let revision = |number: usize| recording.calls[number].reply.answer().map(|a| a.revision);
-    let (first, last) = (revision(one)?, revision(other)?);
+    let first = revision(one)?;
+    let last = revision(other)?;
     for (number, revision) in [(one, last), (other, first)] {
         if let Reply::Done(answer) = &mut recording.calls[number].reply {
             answer.revision = revision;
@@ -173,7 +175,8 @@ fn swap_writes(recording: &mut Recording) -> Option<()> {
 
 fn repeat_revision(recording: &mut Recording) -> Option<()> {
     let writes = acknowledged_writes(recording);
-    let (one, other) = (*writes.first()?, *writes.last()?);
+    let one = *writes.first()?;
+    let other = *writes.last()?;
     let revision = recording.calls[one].reply.answer()?.revision;
     if let Reply::Done(answer) = &mut recording.calls[other].reply {
         answer.revision = revision;

@@ -507,8 +507,10 @@ fn damaged_member_may_leave_out_a_previous_pair_but_not_change_it() {
         story.watch(history);
         let event = put(kv("a", "3", 2, 4, 2));
         let watch = story.watch(vec![Event { previous, ..event }]);
-        (watch.range, watch.from) = (KeyRange::single(b"a"), 3);
-        (watch.previous, watch.may_lack_previous) = (true, true);
+        watch.range = KeyRange::single(b"a");
+        watch.from = 3;
+        watch.previous = true;
+        watch.may_lack_previous = true;
         story
     };
     story(None).assert_passes();
@@ -580,7 +582,8 @@ fn compacted_error_without_compaction_is_detected() {
     // An empty store is at revision 1. A watch from there on is behind a compaction at 2.
     story.call(Request::Compact(2), done(5, vec![]));
     let mut first = cancel.clone();
-    (first.at_us, first.compacted) = (story.clock_us + 2_000, 2);
+    first.at_us = story.clock_us + 2_000;
+    first.compacted = 2;
     let watch = story.watch(Vec::new());
     watch.from = 1;
     watch.messages.push(first);
@@ -713,7 +716,8 @@ fn history_of_100_000_writes_passes() {
     let mut history = HistoryBuilder::new();
     let mut events = Vec::new();
     for step in 0..100_000_i64 {
-        let (key, value) = (format!("k{}", step % 100), format!("v{step}"));
+        let key = format!("k{}", step % 100);
+        let value = format!("v{step}");
         let round = step / 100;
         history.put(&key, &value, step + 2);
         events.push(put(kv(&key, &value, step % 100 + 2, step + 2, round + 1)));

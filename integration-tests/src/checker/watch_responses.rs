@@ -19,7 +19,8 @@ pub fn check_watch_responses(recording: &Recording, members: &[usize]) -> Vec<Vi
         let answer = call.reply.answer()?;
         has_changes(&answer.results).then_some((answer.revision, call.begun_us))
     });
-    let (begun_us, mut violations) = (BTreeMap::from_iter(writes), Violations::default());
+    let begun_us = BTreeMap::from_iter(writes);
+    let mut violations = Violations::default();
     let watches = recording.watches.iter();
     for watch in watches.filter(|watch| members.contains(&watch.member)) {
         let who = format!("client {} on member {}", watch.client, watch.member);
@@ -40,7 +41,8 @@ pub fn check_watch_responses(recording: &Recording, members: &[usize]) -> Vec<Vi
 
 /// Returns the revisions of the first and the last event of a response.
 fn revisions(message: &Message) -> Option<(i64, i64)> {
-    let (first, last) = (message.events.first()?, message.events.last()?);
+    let first = message.events.first()?;
+    let last = message.events.last()?;
     Some((first.kv.modified, last.kv.modified))
 }
 

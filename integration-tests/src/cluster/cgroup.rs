@@ -24,7 +24,8 @@ impl Cgroup {
         let own = (groups.lines()).find_map(|line| line.split_once(&format!(":{controller}:")));
         let (_, own) =
             own.ok_or_else(|| Failure::new(format!("there is no {controller} cgroup")))?;
-        let (pid, number) = (std::process::id(), CREATED.fetch_add(1, Relaxed));
+        let pid = std::process::id();
+        let number = CREATED.fetch_add(1, Relaxed);
         let dir = format!("/sys/fs/cgroup/{controller}{own}/quorate-{pid}-{number}");
         fs::create_dir(&dir)?;
         Ok(Cgroup { dir: dir.into() })

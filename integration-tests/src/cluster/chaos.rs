@@ -107,7 +107,8 @@ impl fmt::Display for Report {
             self.recovered.as_millis(),
         )?;
         if let Some(healed) = self.healed {
-            let (first, all) = (healed.first.as_millis(), healed.all.as_millis());
+            let first = healed.first.as_millis();
+            let all = healed.all.as_millis();
             write!(
                 f,
                 ", wires healed: served after {first:>4} ms, all after {all:>5} ms"
@@ -259,7 +260,9 @@ pub fn record(options: &ChaosOptions, scenario: &'static Scenario) -> Outcome<Re
     faults.map_err(|failure| run.cluster.failure(&failure.to_string()))?;
     let recovered = run.end_faults();
     let recovered = recovered.map_err(|failure| run.cluster.failure(&failure.to_string()))?;
-    let (time, steps, healed) = (begun.elapsed(), run.steps, run.healed);
+    let time = begun.elapsed();
+    let steps = run.steps;
+    let healed = run.healed;
     if options.asks_doctor {
         let diagnosed = run.diagnose_steps();
         diagnosed.map_err(|failure| run.cluster.failure(&failure.to_string()))?;
@@ -736,7 +739,10 @@ pub(super) fn save_recording(recording: &Recording, logs: &str) -> Outcome<Strin
         writeln!(file, "{call:?}")?;
     }
     for watch in &recording.watches {
-        let (client, member, range, from) = (watch.client, watch.member, &watch.range, watch.from);
+        let client = watch.client;
+        let member = watch.member;
+        let range = &watch.range;
+        let from = watch.from;
         writeln!(file, "watch of {client} on {member}, {range:?} from {from}")?;
         for message in &watch.messages {
             writeln!(file, "  {message:?}")?;

@@ -60,10 +60,8 @@ impl Planted {
             member.client_url(),
         ];
         let names = |finding: &Value| {
-            let (check, text) = (
-                finding["check"].as_str().unwrap_or_default(),
-                finding.to_string(),
-            );
+            let check = finding["check"].as_str().unwrap_or_default();
+            let text = finding.to_string();
             check == "quorum"
                 || checks.contains(&check) && labels.iter().any(|label| text.contains(label))
         };

@@ -166,7 +166,8 @@ fn helper() -> Outcome<PathBuf> {
         let own = std::env::current_exe()?;
         let exe_dir = own.parent().ok_or_else(|| Failure::new("no directory"))?;
         let dir = tempfile::tempdir_in(exe_dir)?;
-        let (source, program) = (dir.path().join("slow_disk.c"), dir.path().join("slow_disk"));
+        let source = dir.path().join("slow_disk.c");
+        let program = dir.path().join("slow_disk");
         fs::write(&source, SLOW_DISK_SOURCE)?;
         run(Command::new("cc")
             .arg("-O1")

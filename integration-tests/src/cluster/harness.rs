@@ -138,7 +138,8 @@ impl Cluster {
         for place in 0..=setup.members {
             let mut member = cluster.new_member(place)?;
             member.client_tls.clone_from(&clients.tls);
-            let (proxy_port, peer) = (member.proxy_port, member.peer_port);
+            let proxy_port = member.proxy_port;
+            let peer = member.peer_port;
             if proxy_port != peer {
                 cluster.network.open_listener(place, proxy_port, peer)?;
             }
@@ -180,7 +181,8 @@ impl Cluster {
         let name = format!("m{}", self.names);
         self.names += 1;
         let binary = &self.setup.binaries[place % self.setup.binaries.len()];
-        let (client, peer) = (free_port(), free_port());
+        let client = free_port();
+        let peer = free_port();
         let proxy_port = if self.setup.is_direct {
             peer
         } else {
@@ -345,7 +347,8 @@ impl Cluster {
     /// # Errors
     /// The port is in use.
     pub fn move_peer_address(&mut self, place: Place) -> Outcome<String> {
-        let (old, new) = (self.members[place].peer_url(), free_port());
+        let old = self.members[place].peer_url();
+        let new = free_port();
         self.members[place].proxy_port = new;
         self.network
             .open_listener(place, new, self.members[place].peer_port)?;

@@ -490,7 +490,8 @@ impl Load {
             is_held: AtomicBool::new(false),
             visits: Arc::new(()),
         });
-        let (of_thread, options) = (Arc::clone(&shared), options.clone());
+        let of_thread = Arc::clone(&shared);
+        let options = options.clone();
         let thread = thread::Builder::new()
             .name("load".to_owned())
             .spawn(move || runtime.block_on(run(of_thread, options)))?;
@@ -562,7 +563,8 @@ impl Drop for Load {
 
 async fn run(shared: Arc<Shared>, options: LoadOptions) -> Outcome<Recording> {
     let mut random = Random::new(options.seed);
-    let (mut workers, mut watchers) = (JoinSet::new(), JoinSet::new());
+    let mut workers = JoinSet::new();
+    let mut watchers = JoinSet::new();
     let mut numbers = 0..;
     let mut next = || numbers.next().unwrap_or_default();
     for place in 0..shared.endpoints.len() {

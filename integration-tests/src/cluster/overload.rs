@@ -88,14 +88,16 @@ pub fn overload(options: &ChaosOptions, times: u32) -> Outcome<OverloadReport> {
 }
 
 fn run(cluster: &mut Cluster, options: &ChaosOptions, times: u32) -> Outcome<OverloadReport> {
-    let (all, places) = (cluster.endpoints(), cluster.places());
+    let all = cluster.endpoints();
+    let places = cluster.places();
     let endpoints: Vec<&str> = places.iter().map(|p| &*all[*p].endpoint).collect();
     let leader = cluster.wait_leader()?;
     for id in 1..=LEASES {
         let grant = pb::LeaseGrantRequest { ttl: TTL_S, id };
         let _: pb::LeaseGrantResponse = cluster.call(leader, "Lease/LeaseGrant", grant)?;
     }
-    let (stop_writes, stop_renewals) = (AtomicBool::new(false), AtomicBool::new(false));
+    let stop_writes = AtomicBool::new(false);
+    let stop_renewals = AtomicBool::new(false);
     thread::scope(|scope| {
         let renewals = scope.spawn(|| block_on(renew(&endpoints, &stop_renewals)));
         let writes = scope.spawn(|| block_on(write(&endpoints, times, &stop_writes)));
@@ -118,7 +120,8 @@ fn block_on<T>(future: impl Future<Output = Outcome<T>>) -> Outcome<T> {
 
 /// Kills and starts members, every second time the leader, until the time is over. Returns the number of kills.
 fn kill_members(cluster: &mut Cluster, options: &ChaosOptions) -> Outcome<u64> {
-    let (mut random, begun) = (Random::new(options.seed), Instant::now());
+    let mut random = Random::new(options.seed);
+    let begun = Instant::now();
     let mut kills = 0;
     while begun.elapsed() < options.time {
         thread::sleep(random.between(FAULT_PAUSE.0, FAULT_PAUSE.1));
@@ -139,7 +142,8 @@ async fn write(endpoints: &[&str], times: u32, stop: &AtomicBool) -> Outcome<Wri
     let endpoints = endpoints.repeat(CONNECTIONS).into_iter();
     let clients: Vec<Client> = endpoints.map(Client::lazy).collect::<Outcome<_>>()?;
     let mut clients = clients.iter().cycle();
-    let (writes, mut open) = (Rc::new(Writes::default()), JoinSet::new());
+    let writes = Rc::new(Writes::default());
+    let mut open = JoinSet::new();
     let mut send = |open: &mut JoinSet<()>| {
         let client = clients.next().expect("a cluster has a member");
         open.spawn_local(write_once(client.clone(), writes.clone()));
@@ -150,7 +154,8 @@ async fn write(endpoints: &[&str], times: u32, stop: &AtomicBool) -> Outcome<Wri
         open.join_next().await;
     }
     let measured = writes.acknowledged.borrow().len().max(MEASURE_OPEN) as u128;
-    let (begun, mut made) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut made = 0;
     while !stop.load(Ordering::Relaxed) {
         sleep(SEND_INTERVAL).await;
         while open.try_join_next().is_some() {}
@@ -227,7 +232,8 @@ async fn renew_once(client: &Client) -> Outcome<Option<i64>> {
 /// Checks that each member has all leases and all acknowledged writes, and no refused one.
 fn check(cluster: &Cluster, writes: &Writes, kills: u64) -> Outcome<OverloadReport> {
     cluster.converge()?;
-    let (acknowledged, refused) = (writes.acknowledged.borrow(), writes.refused.borrow());
+    let acknowledged = writes.acknowledged.borrow();
+    let refused = writes.refused.borrow();
     for place in cluster.places() {
         let wrong = |what: String| Err(Failure::new(format!("member {place} {what}")));
         let keys = read_keys(cluster, place)?;

@@ -191,7 +191,9 @@ async fn send_calls(
         let Ok(permit) = Arc::clone(&room).try_acquire_owned() else {
             continue;
         };
-        let (route, target, recorder) = (router.route, router.next_target()?, recorder.clone());
+        let route = router.route;
+        let target = router.next_target()?;
+        let recorder = recorder.clone();
         tokio::spawn(async move {
             let begun = Instant::now();
             let result = timeout(options.timeout, target.call(is_read)).await;

@@ -293,10 +293,8 @@ async fn proxy_connection(
     let Some(dialer) = find_connecting_member(shared, from, local).await else {
         return;
     };
-    let (forward, back) = (
-        shared.subscribe((dialer, to)),
-        shared.subscribe((to, dialer)),
-    );
+    let forward = shared.subscribe((dialer, to));
+    let back = shared.subscribe((to, dialer));
     if !wait_open(forward.clone(), back.clone()).await {
         return;
     }
@@ -543,7 +541,8 @@ mod tests {
         let (network, _near, _far) = connect();
         let target = TcpListener::bind("127.0.0.1:0").unwrap();
         target.set_nonblocking(true).unwrap();
-        let (proxy_port, port) = (free_port(), target.local_addr().unwrap().port());
+        let proxy_port = free_port();
+        let port = target.local_addr().unwrap().port();
         network.set(0, 2, LinkRules::CUT);
         network.set(1, 2, LinkRules::CUT);
         network.open_listener(2, proxy_port, port).unwrap();

@@ -92,7 +92,8 @@ impl Request {
             .headers
             .iter()
             .map(|(name, value)| format!("{name}: {value}\r\n"));
-        let (headers, length) = (headers.collect::<String>(), self.body.len());
+        let headers = headers.collect::<String>();
+        let length = self.body.len();
         format!(
             "{} HTTP/1.1\r\nHost: localhost\r\n{headers}Content-Length: {length}\r\n\r\n{}",
             self.line, self.body

@@ -41,7 +41,8 @@ pub fn replay(endpoint: &str, path: &Path) -> Outcome<usize> {
         saved: BTreeMap::new(),
         watches: BTreeMap::new(),
     };
-    let (mut pattern, mut compared) = (Pattern::default(), 0);
+    let mut pattern = Pattern::default();
+    let mut compared = 0;
     for (at, line) in fs::read_to_string(path)?.lines().enumerate() {
         let place = format!("{}:{}", path.display(), at + 1);
         let step: Value = serde_json::from_str(line)?;

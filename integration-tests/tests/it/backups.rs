@@ -198,7 +198,8 @@ fn backup_can_be_saved_to_pipe_or_stdout() {
     let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
     let _server = setup.start().unwrap();
     Ctl::of(&setup).run_ok("put key value");
-    let (pipe, backup) = (dir.path().join("pipe"), dir.path().join("backup"));
+    let pipe = dir.path().join("pipe");
+    let backup = dir.path().join("backup");
     run_ok(Path::new("mkfifo"), &[text(&pipe)]);
     let save = |target: &str| {
         let mut command = Command::new(quoratectl());

@@ -22,7 +22,8 @@ fn new_setup() -> ServerSetup {
 
 /// Returns all files below `dir` with their contents, except for the reserve and links.
 fn read_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let (mut found, mut open) = (BTreeMap::new(), vec![dir.to_path_buf()]);
+    let mut found = BTreeMap::new();
+    let mut open = vec![dir.to_path_buf()];
     while let Some(dir) = open.pop() {
         for entry in fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();

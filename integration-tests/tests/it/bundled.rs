@@ -30,10 +30,8 @@ impl Container {
             Vec::from_iter(named.map(|(n, s)| format!("m{n}=http://{}", s.peer_endpoint())));
         let mut names = (0..).map(|n| format!("m{n}"));
         setups.map(|setup| {
-            let (client, peer) = (
-                format!("http://{}", setup.endpoint()),
-                format!("http://{}", setup.peer_endpoint()),
-            );
+            let client = format!("http://{}", setup.endpoint());
+            let peer = format!("http://{}", setup.peer_endpoint());
             let variables = vec![
                 (variable, value.to_owned()),
                 ("ETCD_NAME", names.next().unwrap()),
@@ -134,7 +132,8 @@ fn job_removes_the_members_beyond_the_new_size_and_they_stay_away() {
     let _turn = share_machine();
     let [first, mut second] = Container::cluster("ETCD_ROOT_PASSWORD", "secret");
     second.variables.push(("ETCD_ON_K8S", "yes".to_owned()));
-    let (_first, mut removed) = (first.start(), second.start());
+    let _first = first.start();
+    let mut removed = second.start();
     let members = || ctl(&first.setup.endpoint(), "--user=root:secret member list");
     wait_for(", m1,", members);
     assert_has(

@@ -56,7 +56,8 @@ async fn closed_connections_get_their_reason_in_goaway_and_in_the_log() {
         (Vec::new(), "no response to a keep-alive ping"),
     ] {
         let mut socket = connect(&setup, &[GREETING, &frames].concat());
-        let (remote, mut received) = (socket.local_addr().unwrap().to_string(), Vec::new());
+        let remote = socket.local_addr().unwrap().to_string();
+        let mut received = Vec::new();
         socket.read_to_end(&mut received).unwrap();
         assert!(received.ends_with(reason.as_bytes()), "{reason}");
         wait_for_line(&server, &["closed client connection", reason, &remote]).await;
@@ -93,7 +94,8 @@ async fn memory_of_ended_streams_goes_back_while_the_member_is_idle() {
     let server = setup.start().unwrap();
     let mib = || memory_mib(server.pid(), "RssAnon:");
     let client = Client::connect(&setup.endpoint()).await.unwrap();
-    let (before, mut watches) = (mib(), JoinSet::new());
+    let before = mib();
+    let mut watches = JoinSet::new();
     for _ in 0..10_000 {
         let create = pb::WatchCreateRequest {
             key: "k".into(),

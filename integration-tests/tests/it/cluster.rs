@@ -161,7 +161,8 @@ fn three_members_keep_guarantees_over_tls() {
 fn mixed_clusters_keep_guarantees_and_migrate_over_tls() {
     let etcd = Binary::etcd().unwrap();
     let secured = Secured::new();
-    let (etcd, quorate) = (etcd.with_tls(&secured.server), secured.quorate());
+    let etcd = etcd.with_tls(&secured.server);
+    let quorate = secured.quorate();
     for binaries in [[&etcd, &etcd, &quorate], [&etcd, &quorate, &quorate]] {
         run_each(
             &options(binaries.map(Binary::clone).to_vec(), 3, SCENARIO_TIME),

@@ -108,7 +108,8 @@ fn change_value(backend: &Backend, value: &'static str) {
     let before = backend.applied();
     let mut found = None;
     let read = backend.read().unwrap();
-    let (from, to) = (Revision::new(0, 0), Revision::new(i64::MAX, 0));
+    let from = Revision::new(0, 0);
+    let to = Revision::new(i64::MAX, 0);
     let look = |rev: Revision, tombstone: bool, record: &[u8]| {
         let kv = KeyValue::decode(record).unwrap();
         if kv.key == KEY.as_bytes() && kv.value == RIGHT.as_bytes() {

@@ -177,7 +177,8 @@ fn wait(child: &mut Child, limit: Duration) -> String {
 
 /// Splits a line into words. `'...'` is a single word.
 fn split(line: &str) -> Vec<String> {
-    let (mut words, mut rest) = (Vec::new(), line.trim());
+    let mut words = Vec::new();
+    let mut rest = line.trim();
     while !rest.is_empty() {
         let (word, after) = match rest.strip_prefix('\'') {
             Some(quoted) => quoted.split_once('\'').unwrap(),
@@ -210,7 +211,8 @@ fn run_script(path: &str) {
     let spare = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = spare.local_addr().unwrap().to_string();
     session.masks.push((address, "SPARE"));
-    let (mut fresh, mut wrong) = (String::new(), Vec::new());
+    let mut fresh = String::new();
+    let mut wrong = Vec::new();
     for block in text.split("\n\n").filter(|block| !block.trim().is_empty()) {
         let (line, want) = block
             .split_once("\n----\n")

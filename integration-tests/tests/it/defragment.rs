@@ -76,7 +76,8 @@ fn defragmentation_shrinks_database_while_writes_continue() {
         assert!(before.db_size > 20_000_000, "{}", before.db_size);
         assert!(before.db_size_in_use < 2_000_000);
 
-        let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::default());
+        let stop = Arc::new(AtomicBool::new(false));
+        let written = Arc::default();
         let writer = Client::connect(&endpoint).await.unwrap();
         let writing = tokio::spawn(write_until_stopped(
             writer,
@@ -179,7 +180,8 @@ fn defragment_and_check_health(args: &[&str], times: usize) -> bool {
         }
         let health = async || -> i32 {
             let codec = ProstCodec::<HealthCheckRequest, HealthCheckResponse>::default();
-            let (path, nothing) = ("/grpc.health.v1.Health/Check", MetadataMap::new());
+            let path = "/grpc.health.v1.Health/Check";
+            let nothing = MetadataMap::new();
             let asked = client.unary(path, HealthCheckRequest::default(), codec, nothing);
             asked.await.unwrap().status
         };

@@ -21,7 +21,8 @@ fn member(binary: &Binary, name: &str, service: &ServerSetup, secured: &Secured)
 
 #[test]
 fn members_form_a_cluster_of_the_registered_size_and_restart_without_the_service() {
-    let (secured, quorate) = (Secured::new(), Binary::quorate().unwrap());
+    let secured = Secured::new();
+    let quorate = Binary::quorate().unwrap();
     let service = ServerSetup::new(&secured.quorate()).unwrap();
     let mut running_service = service.start().unwrap();
     let size = "put /_etcd/registry/token/_config/size 2";

@@ -121,7 +121,8 @@ fn distorted(message: &Message, random: &mut Random) -> Vec<u8> {
             .then(|| bytes_field(UNKNOWN_FIELD, b"?", false)),
     );
     for (field, value) in message {
-        let (field, is_long) = (*field, random.one_in(3));
+        let field = *field;
+        let is_long = random.one_in(3);
         let (ignored, valid) = match value {
             Value::Number(number) => (
                 number_field(field, 1, false),
@@ -175,8 +176,10 @@ fn draw(random: &mut Random, lease: &mut u64) -> (&'static str, u64, Message) {
 fn check(binaries: Vec<Binary>, seed: u64) {
     let _turn = share_machine();
     let cluster = direct_cluster(binaries, &[]);
-    let (endpoint, mut random) = (cluster.member(0).endpoint(), Random::new(seed));
-    let (mut entries, mut lease) = (Vec::new(), 0);
+    let endpoint = cluster.member(0).endpoint();
+    let mut random = Random::new(seed);
+    let mut entries = Vec::new();
+    let mut lease = 0;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();

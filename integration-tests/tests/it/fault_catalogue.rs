@@ -57,7 +57,8 @@ fn folder(name: &str) -> PathBuf {
 
 /// Returns the names of all test functions below a directory.
 fn names_of_tests(folder: &Path) -> BTreeSet<String> {
-    let (mut found, mut open) = (BTreeSet::new(), vec![folder.to_path_buf()]);
+    let mut found = BTreeSet::new();
+    let mut open = vec![folder.to_path_buf()];
     while let Some(dir) = open.pop() {
         for entry in fs::read_dir(&dir).unwrap() {
             let path = entry.unwrap().path();

@@ -44,7 +44,8 @@ fn run_away(
         .enable_all()
         .build();
     let write = async |number| {
-        let (client, mut count) = (Client::connect(endpoint).await.unwrap(), 0);
+        let client = Client::connect(endpoint).await.unwrap();
+        let mut count = 0;
         loop {
             let put = pb::PutRequest {
                 key: key(number, count).into(),
@@ -100,7 +101,8 @@ fn compact(endpoint: &str) {
 fn guard_blocks_a_runaway_writer_alone_and_releases_it() {
     for (clients, bytes, keys) in [(8, 900_000, 1), (32, 20_000, usize::MAX)] {
         let setup = setup(&["--quota-backend-bytes=16000000", "--quota-guard=enforce"]);
-        let (_server, endpoint) = (setup.start().unwrap(), setup.endpoint());
+        let _server = setup.start().unwrap();
+        let endpoint = setup.endpoint();
         ctl(&endpoint, "put /calm/a 1");
         let (_, refusal) = run_away(&endpoint, clients, bytes, |client, count| {
             format!("/wild/{}", (count * clients + client) % keys)
@@ -138,7 +140,8 @@ fn guard_blocks_a_runaway_writer_alone_and_releases_it() {
 #[test]
 fn du_predicts_the_blocked_prefix_and_only_others_raise_the_alarm() {
     let setup = setup(&["--quota-backend-bytes=2000000", "--quota-guard=enforce"]);
-    let (mut server, endpoint) = (setup.start().unwrap(), setup.endpoint());
+    let mut server = setup.start().unwrap();
+    let endpoint = setup.endpoint();
     for key in ["a", "b", "c", "d"] {
         ctl(
             &endpoint,
@@ -166,7 +169,8 @@ fn du_predicts_the_blocked_prefix_and_only_others_raise_the_alarm() {
 #[test]
 fn by_default_the_guard_only_names_the_prefix() {
     let setup = setup(&["--quota-backend-bytes=8000000", "--metrics-with-prefixes"]);
-    let (_server, endpoint) = (setup.start().unwrap(), setup.endpoint());
+    let _server = setup.start().unwrap();
+    let endpoint = setup.endpoint();
     let (_, refusal) = run_away(&endpoint, 1, 100_000, |_, count| format!("/wild/{count}"));
     assert_has(refusal.message(), &["database space exceeded"]);
     wait_for("\"prefix\":\"/wild/\"", || setup.log());
@@ -194,7 +198,8 @@ fn file_limits_each_route_and_is_read_again() {
         &path,
         "- {prefix: /*/, keys: 50, name: teams}\n- {prefix: '', live-bytes: 2 kB}\n",
     );
-    let (mut server, endpoint) = (setup.start().unwrap(), setup.endpoint());
+    let mut server = setup.start().unwrap();
+    let endpoint = setup.endpoint();
     let (count, refusal) = run_away(&endpoint, 16, 10, |client, count| {
         format!("/a/{client}-{count}")
     });

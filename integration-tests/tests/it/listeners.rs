@@ -46,7 +46,8 @@ fn members_make_their_own_certificates_and_keep_them() {
 
 #[test]
 fn members_and_clients_use_unix_sockets_with_and_without_tls() {
-    let (secured, dir) = (Secured::new(), TempDir::new().unwrap());
+    let secured = Secured::new();
+    let dir = TempDir::new().unwrap();
     let url = |scheme: &str, name: &str| format!("{scheme}://{}/{name}", dir.path().display());
     let peers = [url("unix", "peer0"), url("unixs", "peer1")];
     let clients = [url("unixs", "client0"), url("unix", "client1")];

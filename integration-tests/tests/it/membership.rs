@@ -413,10 +413,8 @@ fn member_with_old_copy_of_its_data_causes_no_data_loss() {
     let (leader, old) = leader_and_follower(&cluster);
     fill(&cluster, leader, 20);
     cluster.converge().unwrap();
-    let (data, copy) = (
-        cluster.member(old).data_dir(),
-        cluster.dir().join("yesterday"),
-    );
+    let data = cluster.member(old).data_dir();
+    let copy = cluster.dir().join("yesterday");
     cluster.begin_stop(old).unwrap();
     cluster.end_stop(old).unwrap();
     copy_tree(&data, &copy);

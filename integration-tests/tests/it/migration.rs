@@ -153,7 +153,8 @@ fn recorded_members_answer_as_etcd_did_also_after_the_way_back() {
 #[test]
 fn data_commands_describe_convert_and_clean_up() {
     let (dir, _) = recorded("killed-3.7");
-    let (dir, path) = (dir.path(), dir.path().to_str().unwrap());
+    let path = dir.path().to_str().unwrap();
+    let dir = dir.path();
     let described = data("inspect", dir);
     for line in [
         "format:          etcd\n",
@@ -246,7 +247,8 @@ fn v2_discovery_is_needed_only_by_a_member_without_data() {
 #[test]
 fn database_copied_into_an_empty_directory_becomes_a_new_cluster() {
     let (old, _) = recorded("killed-3.6");
-    let (raw, backup) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let raw = tempfile::tempdir().unwrap();
+    let backup = tempfile::tempdir().unwrap();
     let database = |dir: &TempDir| dir.path().join("member/snap/db");
     for dir in [&raw, &backup] {
         fs::create_dir_all(dir.path().join("member/snap")).unwrap();
@@ -304,7 +306,8 @@ fn running_etcd_is_not_taken_over_and_etcd_does_not_harm_a_directory_of_quorate(
 #[test]
 #[ignore = "needs a real etcd"]
 fn etcd_3_6_and_etcdutl_read_the_directory_after_a_downgrade() {
-    let (etcd, etcd_3_6) = (Binary::etcd().unwrap(), Binary::etcd_3_6().unwrap());
+    let etcd = Binary::etcd().unwrap();
+    let etcd_3_6 = Binary::etcd_3_6().unwrap();
     let (dir, expected) = recorded("killed-3.7");
     let setup = setup_on(&quorate(), dir.path());
     let mut server = setup.start().unwrap();
@@ -332,10 +335,8 @@ struct Rolling {
 }
 
 fn wait_writes(cluster: &Cluster, load: &Load) {
-    let (enough, deadline) = (
-        load.writes() + WRITES_PER_STEP,
-        Instant::now() + WRITES_TIMEOUT,
-    );
+    let enough = load.writes() + WRITES_PER_STEP;
+    let deadline = Instant::now() + WRITES_TIMEOUT;
     while load.writes() < enough {
         assert!(
             Instant::now() < deadline,

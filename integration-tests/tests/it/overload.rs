@@ -54,7 +54,8 @@ fn load(runtime: &Runtime, cluster: &Cluster, under_way: usize, time: Duration) 
     for connection in 0..connections {
         let client = client(runtime, cluster, places[connection % places.len()]);
         for number in 0..under_way / connections {
-            let (client, counts) = (client.clone(), Arc::clone(&counts));
+            let client = client.clone();
+            let counts = Arc::clone(&counts);
             let work = async move {
                 let key = format!("load/{connection}/{number}");
                 while Instant::now() < end {
@@ -141,7 +142,8 @@ fn overload_causes_no_leader_change_and_no_lease_expiry() {
     let (busy, busy_refused) = load(&runtime, &cluster, BUSY, BUSY_TIME);
     let (done, refused) = load(&runtime, &cluster, TOO_MANY, OVERLOAD_TIME);
     let after = cluster.status(leader).unwrap();
-    let (busy, done) = (busy / BUSY_TIME.as_secs(), done / OVERLOAD_TIME.as_secs());
+    let busy = busy / BUSY_TIME.as_secs();
+    let done = done / OVERLOAD_TIME.as_secs();
     let memory: Vec<u64> = cluster
         .places()
         .into_iter()
@@ -232,7 +234,8 @@ fn concurrent_large_reads_of_one_connection_are_served_with_little_memory() {
     let _: PutResponse = runtime.block_on(client.call("KV/Put", put)).unwrap();
     let mut reads = JoinSet::new();
     for _ in 0..100 {
-        let (client, key) = (client.clone(), "large".into());
+        let client = client.clone();
+        let key = "large".into();
         let request = RangeRequest {
             key,
             ..RangeRequest::default()

@@ -126,7 +126,8 @@ impl PausedCluster {
     /// Pauses a member, changes a value in the meantime, reads the value from the paused member and resumes it. Returns the
     /// numbers of answered and failed reads.
     fn pause_and_read(&mut self, paused: Place, round: usize) -> (usize, usize) {
-        let (old, new) = (format!("old-{round}"), format!("new-{round}"));
+        let old = format!("old-{round}");
+        let new = format!("new-{round}");
         eventually("a put", || Ok(put(&self.cluster, paused, &old, 0)?));
         self.grant_lease_at(paused);
         let others: Vec<Place> = self.cluster.places();
@@ -144,7 +145,8 @@ impl PausedCluster {
         }
         thread::sleep(PAUSE.saturating_sub(begun.elapsed()));
         self.cluster.pause(paused, false).unwrap();
-        let (mut answered, mut refused) = (0, 0);
+        let mut answered = 0;
+        let mut refused = 0;
         for outcome in self.runtime.block_on(reads.join_all()) {
             match outcome {
                 Ok(Ok(value)) => {

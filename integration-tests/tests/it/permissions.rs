@@ -138,7 +138,8 @@ impl Pair {
 /// Returns a random key and `range_end`. Many ranges end before their key.
 fn random_range(random: &mut Random) -> (String, String) {
     let mut letter = || char::from(b'a' + u8::try_from(random.below(9)).unwrap()).to_string();
-    let (key, end) = (letter(), letter());
+    let key = letter();
+    let end = letter();
     let range_end = match random.below(8) {
         0 | 1 => String::new(),
         2 if random.one_in(4) => "\0".to_owned(),
@@ -171,7 +172,8 @@ async fn permission_checks_match_real_etcd() {
         pair.call_and_compare::<_, AuthUserAddResponse>("Auth/UserAdd", add)
             .await;
         for role in roles {
-            let (user, role) = (user.into(), (*role).into());
+            let user = user.into();
+            let role = (*role).into();
             let grant = AuthUserGrantRoleRequest { user, role };
             pair.call_and_compare::<_, AuthUserGrantRoleResponse>("Auth/UserGrantRole", grant)
                 .await;

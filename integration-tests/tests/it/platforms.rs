@@ -75,7 +75,8 @@ fn directory_of_rke2_needs_its_flag_once() {
 #[test]
 fn member_follows_its_initial_cluster_into_the_running_one_also_after_a_removal() {
     let _turn = share_machine();
-    let (first, second) = (setup(), setup());
+    let first = setup();
+    let second = setup();
     let [first_url, second_url] =
         [&first, &second].map(|one| format!("http://{}", one.peer_endpoint()));
     let flags = [
@@ -86,7 +87,8 @@ fn member_follows_its_initial_cluster_into_the_running_one_also_after_a_removal(
     let alone = format!("--initial-cluster=a={first_url}");
     let first = first.with_args(&[&flags[..], &["--name=a", &alone]].concat());
     let _first = first.start().unwrap();
-    let (both, mut ids) = (format!("{alone},b={second_url}"), Vec::new());
+    let both = format!("{alone},b={second_url}");
+    let mut ids = Vec::new();
     let second = second.with_args(&[&flags[..], &["--name=b", &both]].concat());
     for _ in 0..2 {
         let mut server = second.spawn().unwrap();
@@ -122,7 +124,8 @@ fn member_follows_its_initial_cluster_into_the_running_one_also_after_a_removal(
 #[test]
 #[ignore = "needs a real etcd"]
 fn initial_member_founds_no_second_cluster_while_etcd_runs_without_it() {
-    let (etcd, second) = (ServerSetup::new(&Binary::etcd().unwrap()).unwrap(), setup());
+    let etcd = ServerSetup::new(&Binary::etcd().unwrap()).unwrap();
+    let second = setup();
     let _etcd = etcd.start().unwrap();
     let both = format!(
         "--initial-cluster=a=http://{},b=http://{}",
@@ -160,7 +163,8 @@ fn removed_member_of_etcd_adds_and_promotes_itself_with_the_root_password() {
     ] {
         wait_for("exit 0", || ctl(&old[0].endpoint(), line));
     }
-    let (mut replaced, key) = (Vec::new(), tempfile::NamedTempFile::new().unwrap());
+    let mut replaced = Vec::new();
+    let key = tempfile::NamedTempFile::new().unwrap();
     fs::write(&key, "key").unwrap();
     // The members of etcd do not take these tokens.
     let tokens = format!(

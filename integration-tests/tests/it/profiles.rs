@@ -81,7 +81,8 @@ async fn profiles_of_busy_server_name_its_threads_and_functions() {
         ("heap?debug=1", &["inuse_space", "raft_loop::"]),
         ("allocs?seconds=1&debug=1", &["alloc_space", "raft_loop::"]),
     ] {
-        let (endpoint, path) = (setup.endpoint(), format!("/debug/pprof/{name}"));
+        let endpoint = setup.endpoint();
+        let path = format!("/debug/pprof/{name}");
         fetch_under_load(&setup, parts, move || http_get(&endpoint, &path)).await;
     }
 }
@@ -157,7 +158,8 @@ fn second_cpu_profile_is_rejected_and_first_does_not_delay_shutdown() {
     let (setup, mut server) = start(&["--enable-pprof"]);
     let (sender, responses) = std::sync::mpsc::channel();
     for _ in 0..2 {
-        let (socket, sender) = (request(&setup, "/profile?seconds=600"), sender.clone());
+        let socket = request(&setup, "/profile?seconds=600");
+        let sender = sender.clone();
         std::thread::spawn(move || sender.send(String::from_utf8(response(socket).1).unwrap()));
     }
     let rejection = "Could not enable CPU profiling: cpu profiling already in use\n";

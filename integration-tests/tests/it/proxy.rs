@@ -30,10 +30,8 @@ pub(crate) struct Proxy {
 
 impl Proxy {
     fn spawn(command: &str, endpoints: &str, flags: &str) -> Self {
-        let (dir, endpoint) = (
-            TempDir::new().unwrap(),
-            format!("127.0.0.1:{}", free_port()),
-        );
+        let dir = TempDir::new().unwrap();
+        let endpoint = format!("127.0.0.1:{}", free_port());
         let child = Command::new(Binary::quorate().unwrap().path())
             .args([
                 command,
@@ -141,7 +139,8 @@ pub(crate) async fn enable_auth(proxy: &Proxy) -> [MetadataMap; 2] {
 }
 
 async fn get(endpoint: &str, path: &str) -> String {
-    let (mut socket, mut response) = (TcpStream::connect(endpoint).await.unwrap(), String::new());
+    let mut socket = TcpStream::connect(endpoint).await.unwrap();
+    let mut response = String::new();
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).await.unwrap();
     socket.read_to_string(&mut response).await.unwrap();
@@ -350,11 +349,9 @@ async fn lease_is_renewed_through_the_proxy() {
 async fn cache_follows_writes_and_permissions() {
     let server = Embedded::start(&[]);
     let proxy = Proxy::grpc(&server.endpoint(), "");
-    let (reader, writer, nobody) = (
-        proxy.client().await,
-        proxy.client().await,
-        MetadataMap::new(),
-    );
+    let reader = proxy.client().await;
+    let writer = proxy.client().await;
+    let nobody = MetadataMap::new();
     for value in ["1", "2", "3"] {
         put(&writer, "key", value).await;
         assert_eq!(
@@ -452,11 +449,9 @@ fn both_sides_use_tls_and_the_proxy_has_no_user() {
     let _server = setup.start().unwrap();
     let flags = |common_name| {
         let files = secured.user(common_name);
-        let (cert, key, authority) = (
-            files.own.cert.display(),
-            files.own.key.display(),
-            files.authority.display(),
-        );
+        let cert = files.own.cert.display();
+        let key = files.own.key.display();
+        let authority = files.authority.display();
         let own = &secured.server.own;
         format!(
             "--cert={cert} --key={key} --cacert={authority} --trusted-ca-file={authority} --cert-file={} --key-file={}",

@@ -204,11 +204,10 @@ async fn slow_reader_delays_nobody_and_misses_nothing() {
     let server = Embedded::start(&[]);
     let proxy = Proxy::grpc(&server.endpoint(), "");
     let client = proxy.client().await;
-    let (mut fast, mut slow) = (
-        Watch::on_key(&client).await,
-        Watch::on_key(&proxy.client().await).await,
-    );
-    let (value, mut revisions) = ("x".repeat(512 * 1024), Vec::new());
+    let mut fast = Watch::on_key(&client).await;
+    let mut slow = Watch::on_key(&proxy.client().await).await;
+    let value = "x".repeat(512 * 1024);
+    let mut revisions = Vec::new();
     while proxy
         .metric("etcd_grpc_proxy_watchers_coalescing_total")
         .await

@@ -127,7 +127,8 @@ fn lists(message: &'static MessageDescriptor) -> Vec<Vec<&'static FieldDescripto
 
 fn json_bodies(message: &'static MessageDescriptor) -> Vec<String> {
     let values = json_values();
-    let (wide, deep) = (&values[0], &values[values.len() - 1]);
+    let wide = &values[0];
+    let deep = &values[values.len() - 1];
     // The gateway knows the name `ttl` only where it means a lease's.
     let mut bodies = vec![
         format!(r#"{{"ttl":{wide},"unknown":{deep}}}"#),

@@ -23,7 +23,8 @@ async fn some_logins_of_a_crowd_succeed() {
     for line in ["user add root:secret", "auth enable"] {
         ctl(&setup.endpoint(), None, line).unwrap();
     }
-    let (begun, mut callers) = (Instant::now(), JoinSet::new());
+    let begun = Instant::now();
+    let mut callers = JoinSet::new();
     let client = Client::connect(&setup.endpoint()).await.unwrap();
     for number in 0..300 {
         let client = client.clone();

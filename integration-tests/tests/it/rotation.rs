@@ -102,7 +102,8 @@ async fn log_in_and_put(setups: &[ServerSetup], first: usize, files: &TlsFiles) 
         (connect(first).await.call("Auth/Authenticate", login).await).unwrap();
     let mut metadata = MetadataMap::new();
     metadata.insert("token", login.token.parse().unwrap());
-    let (client, codec) = (connect(first + 1).await, ProstCodec::default());
+    let client = connect(first + 1).await;
+    let codec = ProstCodec::default();
     let written = client.unary("/etcdserverpb.KV/Put", put("a"), codec, metadata);
     let _: PutResponse = written.await.unwrap();
     login.token
@@ -118,12 +119,14 @@ fn no_request_fails_while_all_certificates_and_keys_are_replaced() {
 }
 
 async fn rotate_under_load() {
-    let (old, new) = (Secured::new(), Secured::new());
+    let old = Secured::new();
+    let new = Secured::new();
     let secret = Secret {
         dir: old.dir.path().to_owned(),
         versions: Cell::new(0),
     };
-    let (old_ca, new_ca) = (read(&old.authority.file()), read(&new.authority.file()));
+    let old_ca = read(&old.authority.file());
+    let new_ca = read(&new.authority.file());
     let old_keys = jwt_keys();
     secret.update(&leaf(&old.server));
     secret.update(&old_keys);
@@ -137,7 +140,8 @@ async fn rotate_under_load() {
     let mut servers = start_all(&setups);
     enable_auth(&setups[0].endpoint(), &files);
 
-    let (rounds, is_done) = (Cell::new(0), Cell::new(false));
+    let rounds = Cell::new(0);
+    let is_done = Cell::new(false);
     let load = async {
         while !is_done.get() {
             log_in_and_put(&setups, rounds.replace(rounds.get() + 1), &files).await;
@@ -163,7 +167,8 @@ async fn rotate_under_load() {
         step(&[("ca", new_ca.clone())]).await;
         step(&jwt_keys()).await;
         let mut options = quorate_auth::JwtOptions::default();
-        (options.sign_method, options.public_key) = ("ES256".into(), old_keys[1].1.clone());
+        options.sign_method = "ES256".into();
+        options.public_key = old_keys[1].1.clone();
         let old_keys = quorate_auth::JwtKeys::new(options).unwrap();
         for member in 0..3 {
             while old_keys

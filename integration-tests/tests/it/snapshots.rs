@@ -39,10 +39,8 @@ fn catch_up(cluster: &mut Cluster, leader: Place, behind: Place) {
 }
 
 fn wait_for_sent_line(cluster: &Cluster, leader: Place, behind: Place, form: &str) {
-    let (form, to) = (
-        format!("\"form\":\"{form}\""),
-        format!("{:x}", cluster.id(behind)),
-    );
+    let form = format!("\"form\":\"{form}\"");
+    let to = format!("{:x}", cluster.id(behind));
     for message in [
         "\"sending database snapshot\"",
         "\"sent database snapshot\"",

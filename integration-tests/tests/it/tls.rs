@@ -159,7 +159,8 @@ async fn common_name_is_the_user_of_grpc_calls_and_not_of_the_gateway() {
     let setup = ServerSetup::new(&secured.quorate()).unwrap();
     let setup = setup.with_args(&["--client-cert-auth", "--bcrypt-cost=4"]);
     let _server = setup.start().unwrap();
-    let (endpoint, alice) = (setup.endpoint(), secured.user("alice"));
+    let endpoint = setup.endpoint();
+    let alice = secured.user("alice");
     enable_auth(&endpoint, &secured.user("root"));
     assert_eq!(ctl(&endpoint, Some(&alice), "put a 1").unwrap(), "OK\n");
     let denied = ctl(&endpoint, Some(&alice), "put b 1").unwrap_err();
@@ -174,7 +175,8 @@ async fn common_name_is_the_user_of_grpc_calls_and_not_of_the_gateway() {
 
 #[tokio::test]
 async fn rejections_reach_the_client_and_the_log() {
-    let (secured, other) = (Secured::new(), Secured::new());
+    let secured = Secured::new();
+    let other = Secured::new();
     let list = secured.dir.path().join("list.crl");
     fs::write(&list, secured.authority.revocation_list(&[0x1234]).unwrap()).unwrap();
     let args = [

@@ -70,7 +70,8 @@ async fn serve(socket: TcpStream, sender: mpsc::UnboundedSender<otlp::ResourceSp
     while let Some(Ok((request, mut response))) = connection.accept().await {
         let sender = sender.clone();
         tokio::spawn(async move {
-            let (mut stream, mut body) = (request.into_body(), Vec::new());
+            let mut stream = request.into_body();
+            let mut body = Vec::new();
             while let Some(Ok(data)) = stream.data().await {
                 stream.flow_control().release_capacity(data.len()).unwrap();
                 body.extend(data);
@@ -113,7 +114,8 @@ impl Caller {
     }
 
     async fn call<Q: Message + 'static>(&mut self, method: &str, flags: &str, request: Q) {
-        let (path, metadata) = (format!("/etcdserverpb.{method}"), self.metadata(flags));
+        let path = format!("/etcdserverpb.{method}");
+        let metadata = self.metadata(flags);
         // The spans tell the result.
         let _ = self
             .client
@@ -127,7 +129,8 @@ impl Caller {
         method: &str,
         requests: Vec<Q>,
     ) -> tonic::Streaming<()> {
-        let (path, metadata) = (format!("/etcdserverpb.{method}"), self.metadata("01"));
+        let path = format!("/etcdserverpb.{method}");
+        let metadata = self.metadata("01");
         let (sender, receiver) = mpsc::channel(1);
         let mut requests = requests.into_iter();
         sender.try_send(requests.next().unwrap()).unwrap();
@@ -229,7 +232,8 @@ async fn send_calls(caller: &mut Caller) {
 }
 
 async fn send_streams(caller: &mut Caller) {
-    let (metadata, codec) = (caller.metadata("01"), ProstCodec::<_, ()>::default());
+    let metadata = caller.metadata("01");
+    let codec = ProstCodec::<_, ()>::default();
     let responses =
         caller
             .client

@@ -12,7 +12,8 @@ use crate::healing::{assert_has, ctl};
 
 fn move_a_prefix(binary: &Binary) {
     let setup = ServerSetup::new(binary).unwrap();
-    let (_server, endpoint) = (setup.start().unwrap(), setup.endpoint());
+    let _server = setup.start().unwrap();
+    let endpoint = setup.endpoint();
     let run = |args: &[&[u8]]| {
         let mut command = Command::new(quoratectl());
         command
@@ -30,10 +31,8 @@ fn move_a_prefix(binary: &Binary) {
     for number in 0..40 {
         run(&[b"put", format!("/a/{number}").as_bytes(), b"v"]);
     }
-    let (dir, export) = (
-        tempfile::tempdir().unwrap(),
-        String::from_utf8(run(&[b"export", b"/a/"])).unwrap(),
-    );
+    let dir = tempfile::tempdir().unwrap();
+    let export = String::from_utf8(run(&[b"export", b"/a/"])).unwrap();
     let import = |text: &str, flags: &str| {
         let path = dir.path().join("export.json");
         fs::write(&path, text).unwrap();

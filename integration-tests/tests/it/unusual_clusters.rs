@@ -209,7 +209,8 @@ fn members_with_different_timeouts_checkpoints_and_quotas_have_one_state() {
 #[ignore = "needs a real etcd"]
 fn members_of_etcd_refuse_the_same_learners() {
     let _machine_share = share_machine();
-    let (etcd, quorate) = (Binary::etcd().unwrap(), Binary::quorate().unwrap());
+    let etcd = Binary::etcd().unwrap();
+    let quorate = Binary::quorate().unwrap();
     let mut members = Members::start([&quorate, &etcd, &quorate], Difference::None);
     let add = |name| {
         format!(

@@ -31,7 +31,8 @@ const LONG_S: i64 = 600;
 /// Creates a program that runs the server with its own wall clock. The offset of the clock is in the file `wall-clock` in the
 /// working directory.
 fn with_own_clock(dir: &Path) -> Binary {
-    let (source, library) = (dir.join("wall_clock.c"), dir.join("wall_clock.so"));
+    let source = dir.join("wall_clock.c");
+    let library = dir.join("wall_clock.so");
     fs::write(&source, SOURCE).unwrap();
     let built = Command::new("cc")
         .args(["-O1", "-shared", "-fPIC", "-o"])

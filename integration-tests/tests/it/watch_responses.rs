@@ -192,7 +192,9 @@ async fn check_catch_up(writer: &Client, endpoint: &str) {
 /// responses of its watchers stay in the order of their revisions, and its request for progress is answered after them.
 async fn check_pause(writer: &Client, endpoint: &str) {
     let mut watch = Watch::open(endpoint, &[prefix("paused/a"), prefix("paused/b")]).await;
-    let (value, mut expected, mut revision) = ("v".repeat(30_000), Vec::new(), 0);
+    let value = "v".repeat(30_000);
+    let mut expected = Vec::new();
+    let mut revision = 0;
     for _ in 0..60 {
         for (watch_id, key) in (0..).zip(["paused/a/key", "paused/b/key"]) {
             revision = put(writer, key, &value).await;

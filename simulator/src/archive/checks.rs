@@ -31,7 +31,8 @@ impl Run {
             return Ok(());
         };
         let (since_ms, end) = &mut self.green;
-        let (green_ms, check_ms) = (self.now_ms - *since_ms, self.options.check_ms());
+        let green_ms = self.now_ms - *since_ms;
+        let check_ms = self.options.check_ms();
         // A check follows the first segment after its time, and otherwise comes five times later.
         let has_stored = green_ms > check_ms && *end.get_or_insert(archived.end) != archived.end;
         if !has_stored && green_ms <= 5 * check_ms + STEP_MS {

@@ -70,8 +70,10 @@ impl Cluster {
     ) {
         let at = usize::try_from(random.below(self.members.len() as u64)).unwrap_or(0);
         let new_id = self.members.iter().map(|m| m.machine.id).max().unwrap_or(0) + 1;
-        let (last, member) = (self.history.last_index(), &mut self.members[at]);
-        let (machine, until_ms) = (&mut member.machine, now_ms + random.between(2_000, 15_000));
+        let last = self.history.last_index();
+        let member = &mut self.members[at];
+        let machine = &mut member.machine;
+        let until_ms = now_ms + random.between(2_000, 15_000);
         match fault {
             Fault::Restart => {}
             Fault::LoseLog => return machine.first = last + random.below(2),
@@ -107,7 +109,8 @@ impl Cluster {
             && random.one_in(20)
         {
             let machine = &mut self.members[at].machine;
-            (machine.is_wrong, machine.diverged) = (false, Some(self.history.last_index()));
+            machine.is_wrong = false;
+            machine.diverged = Some(self.history.last_index());
             self.restart(at, random, now_ms);
         }
         let runs = |member: &Member| now_ms >= member.stalled_until_ms;
@@ -116,10 +119,8 @@ impl Cluster {
             .iter()
             .filter(|m| runs(m) && now_ms >= self.deaf_until_ms);
         let reports = Vec::from_iter(heard.filter_map(|member| member.sent));
-        let (leader, is_alone) = (
-            self.members[self.leader].machine.id,
-            self.members.len() == 1,
-        );
+        let leader = self.members[self.leader].machine.id;
+        let is_alone = self.members.len() == 1;
         for member in self.members.iter_mut().filter(|member| runs(member)) {
             member.apply(&self.history, now_ms);
             member.report.leader = leader;

@@ -141,10 +141,8 @@ impl History {
                 });
             }
             kind => {
-                let (value, lease) = (
-                    random.number().to_string().into(),
-                    if kind == 7 { id } else { 0 },
-                );
+                let value = random.number().to_string().into();
+                let lease = if kind == 7 { id } else { 0 };
                 request.put = Some(pb::PutRequest {
                     key,
                     value,

@@ -226,7 +226,8 @@ mod tests {
         let mut run = Run::new(1);
         run.add_cluster(History::after(&[]));
         (0..60).try_for_each(|_| run.step(false, 0)).unwrap();
-        let (cluster, store) = (&run.clusters[0], &run.store);
+        let cluster = &run.clusters[0];
+        let store = &run.store;
         let history = &cluster.history;
         store.faults().one_in = 4;
         let take_over = |_| {

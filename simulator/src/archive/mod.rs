@@ -99,7 +99,8 @@ pub(crate) fn run_seed(seed: u64, mut trace: Trace) -> Report {
 impl Run {
     fn new(seed: u64) -> Self {
         let mut random = Random::for_purpose(seed, "archive");
-        let (store, is_encrypted) = (Arc::new(FaultyStore::new(seed)), random.one_in(3));
+        let store = Arc::new(FaultyStore::new(seed));
+        let is_encrypted = random.one_in(3);
         let archive = |digits: &str| {
             let file = String::from_iter(digits.chars().map(|d| d.to_string().repeat(64) + "\n"));
             Archive::new(
@@ -156,7 +157,8 @@ impl Run {
 
     fn run(&mut self) -> CheckResult {
         self.add_cluster(History::after(&[]));
-        let (forks, fault_one_in) = (self.random.one_in(3), self.random.choose(&[5, 20, 100]));
+        let forks = self.random.one_in(3);
+        let fault_one_in = self.random.choose(&[5, 20, 100]);
         if forks {
             // Only the check of a single cluster finds out when a wrong state has left the archive.
             self.faults.retain(|fault| *fault != Fault::Diverge);

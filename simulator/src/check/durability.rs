@@ -104,7 +104,8 @@ impl DurableLog {
                 ));
             }
         }
-        let (before, now) = (self.hard_state, log.hard_state);
+        let before = self.hard_state;
+        let now = log.hard_state;
         let (term, vote) = self.announced_vote;
         if now.term < term || now.term == term && now.vote != vote {
             return Some(format!(

@@ -78,7 +78,8 @@ pub(crate) fn can_be_read(world: &World) -> bool {
 /// Checks that the number of log entries is in proportion to the number of requests. It finds entries that cause ever more
 /// entries.
 pub(crate) fn check_log_growth(world: &World) -> Result<(), Violation> {
-    let (entries, asked) = (world.committed().len() as u64, world.submission_count());
+    let entries = world.committed().len() as u64;
+    let asked = world.submission_count();
     let own = OWN_ENTRIES_PER_S * world.now_ms().max(1_000) / 1_000;
     if entries > ENTRIES_PER_REQUEST * asked + own {
         let text =
@@ -122,7 +123,8 @@ fn check_leases(machine: &Machine, first: &mut Option<Vec<i64>>) -> Result<(), V
     let Some(member) = machine.member() else {
         return Ok(());
     };
-    let (number, lessor) = (machine.number, &member.stores().lessor);
+    let number = machine.number;
+    let lessor = &member.stores().lessor;
     let mut ids: Vec<i64> = lessor.leases().iter().map(|id| id.0).collect();
     ids.sort_unstable();
     let keys = |id: &i64| lessor.keys(LeaseId(*id)).map_or(0, |keys| keys.len());
@@ -148,10 +150,8 @@ fn log_length_error(
     names: &[String],
 ) -> Option<String> {
     let durable = running.member.stores().backend.durable().index;
-    let (unsaved, count) = (
-        durable.saturating_sub(running.saved_snapshot.max(running.snapshot_at_start)),
-        machine.limits.snapshot_count,
-    );
+    let unsaved = durable.saturating_sub(running.saved_snapshot.max(running.snapshot_at_start));
+    let count = machine.limits.snapshot_count;
     if unsaved > count {
         return Some(format!(
             "holds {unsaved} entries durably behind its last snapshot, and is to save one after {count}"

@@ -34,7 +34,8 @@ impl Invariants {
                 return Some(Violation::new("one leader each term", text));
             }
         }
-        let (applied, committed) = (status.applied(), status.committed());
+        let applied = status.applied();
+        let committed = status.committed();
         if applied < running.compared_index {
             let text = format!(
                 "m{number} goes back from entry {} to {applied}",

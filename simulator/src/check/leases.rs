@@ -203,7 +203,8 @@ impl LeaseTimes {
     ) -> Result<(), Violation> {
         let passed = |since: &ClockReadings| {
             let machine = machine?;
-            let (now, then) = (clocks.get(&machine)?, since.get(&machine)?);
+            let now = clocks.get(&machine)?;
+            let then = since.get(&machine)?;
             Some(now.saturating_sub(*then))
         };
         // A machine that joined after the last renewal has no clock reading from that time.
@@ -305,7 +306,8 @@ impl LeaseTimes {
     /// Returns true if a lease is about to expire on a machine's clock, or should have expired a moment ago.
     pub fn is_near_expiry(&self, id: i64, clocks: &ClockReadings, machine: u64) -> bool {
         let passed_ms = self.active.get(&id).and_then(|lease| {
-            let (now, then) = (clocks.get(&machine)?, lease.renewed_at.get(&machine)?);
+            let now = clocks.get(&machine)?;
+            let then = lease.renewed_at.get(&machine)?;
             Some((now.saturating_sub(*then), lease.ttl_ms))
         });
         passed_ms.is_some_and(|(passed_ms, ttl_ms)| {

@@ -83,7 +83,8 @@ pub fn check_backup(
     applied_index: u64,
     stores: &Stores,
 ) -> Result<(), Violation> {
-    let (is, must) = (stores.cluster.version(), model.cluster_at(applied_index));
+    let is = stores.cluster.version();
+    let must = model.cluster_at(applied_index);
     let version = match is == must.version() {
         true => Ok(()),
         false => Err(Mismatch::Wrong(format!(
@@ -113,10 +114,8 @@ fn check_state(model: &Model, applied_index: u64, stores: &Stores) -> [Result<()
 
 fn check_keys(model: &Model, applied_index: u64, stores: &Stores) -> Result<(), Mismatch> {
     let reader = stores.kv.reader();
-    let (revision, compact) = (
-        model.revision_at(applied_index),
-        model.compact_at(applied_index),
-    );
+    let revision = model.revision_at(applied_index);
+    let compact = model.compact_at(applied_index);
     let is = (reader.current_revision(), reader.compact_revision());
     if is != (revision, compact) {
         let text = format!("is at revision and compact revision {is:?}, not {revision}, {compact}");
@@ -179,13 +178,15 @@ fn check_leases(model: &Model, applied_index: u64, stores: &Stores) -> Result<()
 }
 
 fn check_users(model: &Model, applied_index: u64, stores: &Stores) -> Result<(), String> {
-    let (store, expected) = (&stores.auth, model.auth_at(applied_index));
+    let store = &stores.auth;
+    let expected = model.auth_at(applied_index);
     let is = (store.is_enabled(), store.revision());
     let must = (expected.is_enabled(), expected.revision());
     if is != must {
         return Err(format!("has authentication {is:?}, not {must:?}"));
     }
-    let (users, roles) = (store.user_list(), store.role_list());
+    let users = store.user_list();
+    let roles = store.role_list();
     if !users.iter().eq(expected.users()) || !roles.iter().eq(expected.roles()) {
         return Err(format!("has users {users:?} and roles {roles:?}"));
     }
@@ -205,7 +206,8 @@ fn check_users(model: &Model, applied_index: u64, stores: &Stores) -> Result<(),
 }
 
 fn check_cluster(model: &Model, applied_index: u64, member: &Member) -> Result<(), String> {
-    let (is, must) = (&member.stores().cluster, model.cluster_at(applied_index));
+    let is = &member.stores().cluster;
+    let must = model.cluster_at(applied_index);
     let members: Vec<Peer> = is.members().map(peer).collect();
     if members != must.members() {
         return Err(format!(
@@ -221,7 +223,8 @@ fn check_cluster(model: &Model, applied_index: u64, member: &Member) -> Result<(
             "knows the members {removed:?} as removed, not {must:?}"
         ));
     }
-    let (version, downgrade) = (is.version(), is.downgrade_target());
+    let version = is.version();
+    let downgrade = is.downgrade_target();
     if version != must.version() || downgrade.as_deref() != must.downgrade() {
         return Err(format!(
             "is of version {version} on its way to {downgrade:?}"

@@ -313,7 +313,8 @@ impl ProposalTracker {
             .iter()
             .filter_map(|at| model.applied_entry(*at));
         // A member that received the first copy in a snapshot responds after the second one.
-        let (first, mut all) = (steps.clone().next(), steps);
+        let first = steps.clone().next();
+        let mut all = steps;
         let repeated = all.find(|step| self.may_duplicate && step.outcome == *got);
         let Some(step) = repeated.or(first) else {
             let what = self.describe(tag);
@@ -373,7 +374,8 @@ mod tests {
 
     /// Returns a model with one tagged put, the tracker and the tag.
     fn one_put() -> (Model, ProposalTracker, u64) {
-        let (mut model, mut tracker) = (Model::new(1, 1), ProposalTracker::default());
+        let mut model = Model::new(1, 1);
+        let mut tracker = ProposalTracker::default();
         let tag = tracker.begin_proposal(&model, put());
         let step = model.apply(&entry(1, tag)).unwrap().clone();
         tracker.check_committed(&model, &step).unwrap();

@@ -57,7 +57,8 @@ fn writes_in_file(disk: &SimDisk, path: &Path) -> Vec<u64> {
 
 /// Returns the writes in a log. If it does not open, these are all that its segments show.
 fn writes_in_log(machine: &Machine, dir: &Path, entries: Entries) -> Vec<u64> {
-    let (disk, copy) = (&machine.disk, SimDisk::new(0));
+    let disk = &machine.disk;
+    let copy = SimDisk::new(0);
     let mut segments = paths_in(disk, dir);
     segments.retain(|path| is_named(path, ".wal"));
     for path in &segments {
@@ -110,7 +111,8 @@ impl Run {
     /// removal must all be on one that runs.
     pub(super) fn check_kept(&self, number: u64, held: &Holdings, action: &str) -> CheckResult {
         let own = holdings(&self.hosts[&number].machine, Entries::All);
-        let (mut gone, mut given_up) = (&held.all - &own.all, &held.kept - &own.kept);
+        let mut gone = &held.all - &own.all;
+        let mut given_up = &held.kept - &own.kept;
         for host in self.hosts.values().filter(|host| host.address != number) {
             if gone.is_empty() && given_up.is_empty() {
                 break;

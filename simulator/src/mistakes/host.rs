@@ -100,7 +100,8 @@ impl Host {
 
     /// Returns the flags that its settings give.
     pub(super) fn read_flags(&self) -> Flags {
-        let (settings, name) = (&self.settings, format!("m{}", self.machine.number));
+        let settings = &self.settings;
+        let name = format!("m{}", self.machine.number);
         let (initial, token) = match self.is_stranger() {
             true => (vec![self.address], "staging"),
             false => (settings.initial.clone(), TOKEN),
@@ -177,13 +178,15 @@ impl Host {
     pub(super) fn end(&mut self, lost_power: Option<u64>, until_ms: u64) {
         self.machine.end_process(lost_power);
         self.machine.disk.set_capacity(None);
-        (self.process, self.shown) = (Process::Down { until_ms }, None);
+        self.process = Process::Down { until_ms };
+        self.shown = None;
         self.has_refused_state = false;
     }
 
     /// Lets other files fill its disk as far as `room_percent` says.
     pub(super) fn fill_disk(&self) {
-        let (disk, dir) = (&self.machine.disk, Path::new(DATA_DIR));
+        let disk = &self.machine.disk;
+        let dir = Path::new(DATA_DIR);
         let database = disk
             .open(&backend_path(dir), OpenMode::Read)
             .and_then(|file| file.len());

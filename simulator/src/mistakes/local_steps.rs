@@ -26,7 +26,8 @@ impl Host {
                 Ok((self.flags.clone(), facts))
             },
         );
-        (self.shown, self.state) = (Some(state.inquiry()), state);
+        self.shown = Some(state.inquiry());
+        self.state = state;
         polled
     }
 
@@ -37,7 +38,8 @@ impl Host {
         plan: Plan,
         backup: Vec<u8>,
     ) -> Result<Step, StartError> {
-        let (mut dir, disk) = (self.data_dir(), self.machine.disk.clone());
+        let mut dir = self.data_dir();
+        let disk = self.machine.disk.clone();
         let failed = |error: io::Error| StartError::Refused(error.to_string());
         match step {
             Step::FetchBackup => self.state.restore(&mut dir, |restore| {
@@ -54,10 +56,8 @@ impl Host {
             Step::Convert => self.state.convert(&mut dir, |_| {
                 let mut options = quorate_etcd_data::Options::default();
                 options.wal = self.machine.limits.wal_options();
-                let (disk, dirs) = (
-                    Arc::new(disk) as Arc<dyn Disk>,
-                    Directories::new(Path::new(DATA_DIR), None),
-                );
+                let disk = Arc::new(disk) as Arc<dyn Disk>;
+                let dirs = Directories::new(Path::new(DATA_DIR), None);
                 let taken = take_over(&disk, &dirs, &options, &mut |_| {});
                 taken.map(drop).map_err(bootstrap::Error::TakeOver)
             }),

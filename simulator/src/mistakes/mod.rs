@@ -103,11 +103,13 @@ impl Run {
             ..Limits::default()
         };
         let count = random.choose(&[3, 3, 3, 3, 3, 5]);
-        let (rejoins, follows) = (!random.one_in(4), random.one_in(2));
+        let rejoins = !random.one_in(4);
+        let follows = random.one_in(2);
         let room_percent = random.one_in(2).then_some(150);
         let host = |number| {
             let mut host = Host::new(number, count, limits.clone(), random.number());
-            (host.settings.rejoins, host.settings.follows) = (rejoins, rejoins && follows);
+            host.settings.rejoins = rejoins;
+            host.settings.follows = rejoins && follows;
             host.room_percent = room_percent;
             (number, host)
         };
@@ -213,9 +215,11 @@ mod tests {
     #[test]
     fn member_whose_log_fits_no_state_of_the_cluster_rejoins() {
         let mut run = Run::new(MISTAKE_SEEDS_FROM, Trace::Off);
-        (run.has_handshakes, run.mistakes) = (false, 1);
+        run.has_handshakes = false;
+        run.mistakes = 1;
         for host in run.hosts.values_mut() {
-            (host.settings.rejoins, host.room_percent) = (true, None);
+            host.settings.rejoins = true;
+            host.room_percent = None;
             host.machine.limits.snapshot_count = 6;
         }
         run.wait(30);

@@ -153,7 +153,8 @@ impl Run {
     }
 
     fn inject(&mut self, fault: Fault, number: u64) {
-        let (seed, percent) = (self.random.number(), self.random.choose(&[20, 150, 150]));
+        let seed = self.random.number();
+        let percent = self.random.choose(&[20, 150, 150]);
         match fault {
             Fault::Kill => _ = self.stop(number, None),
             Fault::LosePower => _ = self.stop(number, Some(seed)),
@@ -188,11 +189,13 @@ impl Run {
     }
 
     fn err(&mut self, mistake: Mistake, hosts: &[u64]) {
-        let (chosen, tag) = (self.random.choose(&self.numbers()), self.mistakes);
+        let chosen = self.random.choose(&self.numbers());
+        let tag = self.mistakes;
         if matches!(mistake, Mistake::Restore) && self.shelf.backup.is_none() {
             self.take_backup(chosen);
         }
-        let (all, loses_others) = (self.numbers(), self.random.one_in(2));
+        let all = self.numbers();
+        let loses_others = self.random.one_in(2);
         for number in hosts.iter().copied() {
             let empty = SimDisk::new(self.random.number());
             let host = self.stop(number, None);
@@ -241,11 +244,11 @@ impl Run {
     pub(super) fn swap_volume(&mut self, number: u64, volume: SimDisk) {
         let host = self.host(number);
         volume.set_capacity(None);
-        let (old, was_stranger) = (
-            std::mem::replace(&mut host.machine.disk, volume),
-            host.is_stranger(),
-        );
-        (host.machine.number, host.lost_id, host.refusal) = (number, None, None);
+        let old = std::mem::replace(&mut host.machine.disk, volume);
+        let was_stranger = host.is_stranger();
+        host.machine.number = number;
+        host.lost_id = None;
+        host.refusal = None;
         if !was_stranger {
             self.shelf.volumes.insert(number, old);
         }
@@ -290,7 +293,8 @@ impl Run {
                     .values_mut()
                     .filter(|host| host.address != number)
                 {
-                    (host.settings.set_aside, host.process) = (id, Process::Down { until_ms });
+                    host.settings.set_aside = id;
+                    host.process = Process::Down { until_ms };
                 }
             }
             Plan::Refuse(Refusal::AnotherHistory) => {

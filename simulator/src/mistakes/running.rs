@@ -38,7 +38,8 @@ impl Run {
 
     pub(super) fn tick(&mut self, number: u64) -> CheckResult {
         let machine = &self.hosts[&number].machine;
-        let (own, now_ms) = (machine.member_id, self.now_ms);
+        let own = machine.member_id;
+        let now_ms = self.now_ms;
         let dialed = machine.running.iter().flat_map(RunningMember::dialed_peers);
         let peers = Vec::from_iter(dialed.filter_map(|(id, _)| Some((id, self.peer(number, id)?))));
         let rejects = |(_, to): (MemberId, u64)| {
@@ -79,7 +80,8 @@ impl Run {
 
     fn store_notes(&mut self, number: u64) {
         let host = self.host(number);
-        let (own, dir) = (host.identity(), Path::new(DATA_DIR));
+        let own = host.identity();
+        let dir = Path::new(DATA_DIR);
         let Some(running) = host.machine.running.as_mut() else {
             return;
         };
@@ -101,11 +103,13 @@ impl Run {
 
     /// Lets a member check the list of a caller of which it does not know that it has run.
     fn request_list(&mut self, number: u64, caller: u64) -> CheckResult {
-        let (now_ms, host) = (self.now_ms, &self.hosts[&number]);
+        let now_ms = self.now_ms;
+        let host = &self.hosts[&number];
         let Some((own, its)) = host.member().zip(self.hosts[&caller].member()) else {
             return Ok(());
         };
-        let (id, members) = (its.status().member_id(), its.status().members());
+        let id = its.status().member_id();
+        let members = its.status().members();
         let is_known = own
             .status()
             .members()
@@ -169,7 +173,8 @@ impl Run {
             value: value_of(write).into(),
             ..PutRequest::default()
         });
-        let (raw, identity) = (None, quorate_auth::Identity::NONE);
+        let raw = None;
+        let identity = quorate_auth::Identity::NONE;
         let result = self.call(number, |token| {
             Submission::Propose(Proposal {
                 token,
@@ -277,11 +282,10 @@ impl Run {
     }
 
     fn send(&mut self, number: u64, mut message: Message, image: Option<SnapshotSource>) {
-        let (id, own) = (
-            MemberId(message.to()),
-            self.hosts[&number].machine.member_id,
-        );
-        let (to, is_snapshot) = (self.peer(number, id), image.is_some());
+        let id = MemberId(message.to());
+        let own = self.hosts[&number].machine.member_id;
+        let to = self.peer(number, id);
+        let is_snapshot = image.is_some();
         let step_rows = self.hosts[&number].machine.limits.export_rows;
         let image = image.and_then(|source| make_image(source, false, step_rows).ok());
         let mut deliver = |to| {
@@ -427,7 +431,8 @@ impl Run {
 }
 
 fn write_files(running: &mut RunningMember, actions: Actions) -> Result<(), String> {
-    (running.writing, running.release_index) = (actions.persist, actions.release_log);
+    running.writing = actions.persist;
+    running.release_index = actions.release_log;
     if let Some(synced) = running.write_log()? {
         running.member.handle_synced(&synced);
     }

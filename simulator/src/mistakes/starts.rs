@@ -53,11 +53,9 @@ impl Run {
         };
         let host = self.host(number);
         if host.process != Process::Starting {
-            (host.process, host.state, host.flags) = (
-                Process::Starting,
-                StartMachine::default(),
-                host.read_flags(),
-            );
+            host.flags = host.read_flags();
+            host.process = Process::Starting;
+            host.state = StartMachine::default();
         } else if !now.ms.is_multiple_of(PAUSE_MS) {
             return Ok(());
         }
@@ -184,7 +182,8 @@ impl Run {
     }
 
     fn ask(&mut self, number: u64, inquiry: &Inquiry) -> Step {
-        let (state, targets) = (&self.hosts[&number].state, &inquiry.targets);
+        let state = &self.hosts[&number].state;
+        let targets = &inquiry.targets;
         let calls = |host: &&Host| {
             let mut dialed = host
                 .machine
@@ -268,7 +267,8 @@ impl Run {
             Plan::Repair(_) => Entries::KnownAsCommitted,
             _ => Entries::All,
         };
-        let (held, seed) = (self.held_by(number, entries), self.random.number());
+        let held = self.held_by(number, entries);
+        let seed = self.random.number();
         let disk = self.hosts[&number].machine.disk.clone();
         let is_drawn = !self.crash_points.is_enabled && self.random.one_in(5);
         if is_drawn {
@@ -343,9 +343,12 @@ impl Run {
     }
 
     fn open(&mut self, number: u64, decision: &Decision, start: Start) -> CheckResult {
-        let (now_ms, has_handshakes, plan) = (self.now_ms, self.has_handshakes, decision.plan);
+        let now_ms = self.now_ms;
+        let has_handshakes = self.has_handshakes;
+        let plan = decision.plan;
         let host = &self.hosts[&number];
-        let (disk, facts) = (&host.machine.disk, host.state.facts().clone());
+        let disk = &host.machine.disk;
+        let facts = host.state.facts().clone();
         disk.set_capacity(None);
         let crash = self.crash_points.begin(disk);
         let opened = host.state.open(
@@ -370,26 +373,32 @@ impl Run {
                 return self.fail(number, last, &error.to_string());
             }
         };
-        let (id, cluster_id) = (opened.member_id, opened.cluster_id);
-        (host.machine.member_id, host.machine.cluster_id) = (id, cluster_id);
+        let id = opened.member_id;
+        let cluster_id = opened.cluster_id;
+        host.machine.member_id = id;
+        host.machine.cluster_id = cluster_id;
         let remotes = match start {
             Start::Join { members, .. } => members,
             Start::Restart | Start::Found { .. } => Vec::new(),
         };
-        let (history, within_ms) = (has_handshakes.then_some(history), decision.leader_within_ms);
+        let history = has_handshakes.then_some(history);
+        let within_ms = decision.leader_within_ms;
         if let Err(why) = (host.machine).run_opened(opened, history, remotes, within_ms, now_ms) {
             return self.fail(number, LastFailure::Fatal, &why);
         }
         host.state.handle_run();
         host.lists_asked_ms.clear();
-        (host.process, host.shown, host.refusal, host.sources) =
-            (Process::Running, None, None, facts.sources);
+        host.process = Process::Running;
+        host.shown = None;
+        host.refusal = None;
+        host.sources = facts.sources;
         self.check_opened(number, plan)
     }
 
     fn check_opened(&mut self, number: u64, plan: Plan) -> CheckResult {
         let host = self.host(number);
-        let (id, cluster_id) = (host.machine.member_id, host.machine.cluster_id);
+        let id = host.machine.member_id;
+        let cluster_id = host.machine.cluster_id;
         let own_cluster = host
             .flags
             .founding

@@ -111,7 +111,8 @@ impl Run {
     }
 
     pub(super) fn add_learner(&mut self, to: u64, number: u64) -> CheckResult<Option<Start>> {
-        let (peer_urls, is_learner) = (vec![peer_url(number)], true);
+        let peer_urls = vec![peer_url(number)];
+        let is_learner = true;
         let id = self.change(
             to,
             MemberChange::Add {

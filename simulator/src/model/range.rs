@@ -51,7 +51,8 @@ pub fn range(
         });
     }
     let limit = usize::try_from(request.limit).ok().filter(|l| *l > 0);
-    let (order, target) = (request.sort_order, request.sort_target);
+    let order = request.sort_order;
+    let target = request.sort_target;
     let is_default = order == NONE || (order == ASCEND && target == KEY);
     if is_default
         && !is_filtered(request)

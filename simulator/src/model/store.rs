@@ -223,8 +223,10 @@ impl Model {
         request: &pb::InternalRaftRequest,
         compact: &mut i64,
     ) -> Option<Outcome> {
-        let (leases, auth) = (&self.leases, self.auth.clone());
-        let (keys, now) = (&self.keys, self.keys.revision());
+        let leases = &self.leases;
+        let auth = self.auth.clone();
+        let keys = &self.keys;
+        let now = self.keys.revision();
         let keys_of = |id| match leases.exists(id) {
             true => keys.of_lease(id, now),
             false => Vec::new(),

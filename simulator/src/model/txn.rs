@@ -259,7 +259,8 @@ pub(super) fn put(
     request: &PutRequest,
 ) -> Result<(i64, Option<KeyValue>), Refusal> {
     let before = write.get(&request.key);
-    let (mut value, mut lease) = (request.value.clone(), request.lease);
+    let mut value = request.value.clone();
+    let mut lease = request.lease;
     if request.ignore_value {
         value = before.clone().ok_or(Refusal::KeyNotFound)?.value;
     }

@@ -190,9 +190,12 @@ impl Machine {
 
     /// Forgets all that belongs to the id under which its member has run before.
     pub(crate) fn forget_old_id(&mut self) {
-        (self.damage, self.next_version) = (None, None);
-        (self.has_joined, self.gets_wrong_digest) = (false, false);
-        (self.appends_until_damage_shows, self.overwritten) = (0, 0);
+        self.damage = None;
+        self.next_version = None;
+        self.has_joined = false;
+        self.gets_wrong_digest = false;
+        self.appends_until_damage_shows = 0;
+        self.overwritten = 0;
         self.durable = DurableLog::default();
         self.log.clear();
     }

@@ -45,9 +45,11 @@ impl Machine {
             return Err(format!("its members are {members:x?}"));
         }
         self.compare_stores(&copy, revision, 0)?;
-        let (own, other) = (self.reader()?, copy.current_stores().reader());
+        let own = self.reader()?;
+        let other = copy.current_stores().reader();
         let hash = |reader: &Reader| reader.hash_kv(revision).map_err(|e| e.to_string());
-        let (own, other) = (hash(&own)?, hash(&other)?);
+        let own = hash(&own)?;
+        let other = hash(&other)?;
         if own.compact_revision == other.compact_revision && own.hash != other.hash {
             return Err(format!("it hashes to {other:?}, not {own:?}"));
         }
@@ -126,7 +128,8 @@ impl Machine {
         let member = self.member().ok_or("it does not run")?;
         let state = member.stores().backend.read().map_err(|e| e.to_string())?;
         let mut stream = BboltEncoder::open(state).map_err(|e| e.to_string())?;
-        let (mut bytes, mut hash) = (Vec::new(), ImageHash::default());
+        let mut bytes = Vec::new();
+        let mut hash = ImageHash::default();
         stream.read_to_end(&mut bytes).map_err(|e| e.to_string())?;
         hash.update(&bytes);
         bytes.extend_from_slice(&hash.finish());
@@ -145,8 +148,10 @@ impl Machine {
             ..
         } = opened;
         let mut config = self.config(now_ms);
-        (config.member_id, config.cluster_id) = (member_id, cluster_id);
-        let (tick_ms, mut own_ms) = (config.tick_ms, self.clock.at(now_ms));
+        config.member_id = member_id;
+        config.cluster_id = cluster_id;
+        let tick_ms = config.tick_ms;
+        let mut own_ms = self.clock.at(now_ms);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let options = self.member_options(None, &[], true, None);
         let mut member = Member::with_options(config, options, log, stores, &logger, own_ms)

@@ -129,7 +129,8 @@ impl RunningMember {
         let Some(snapshot) = self.snapshots_to_save.pop_front() else {
             return Ok(());
         };
-        let (term, index) = (snapshot.term, snapshot.index);
+        let term = snapshot.term;
+        let index = snapshot.index;
         let id = SnapshotId { term, index };
         let body = snapshot.body;
         let saved = self.snapshotter.save(&Snapshot { id, body });

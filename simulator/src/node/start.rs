@@ -65,7 +65,8 @@ impl Machine {
         has_handshakes: bool,
     ) -> Result<StartReport, (LastFailure, String)> {
         self.epoch += 1;
-        (self.is_disk_new, self.shown) = (false, None);
+        self.is_disk_new = false;
+        self.shown = None;
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let options = self.bootstrap_options(&disk);
         let (names, _) = self.files();
@@ -148,7 +149,8 @@ impl Machine {
         leader_within_ms: Option<u64>,
         now_ms: u64,
     ) -> Result<StartReport, String> {
-        let (log, stores) = (opened.log, opened.stores);
+        let log = opened.log;
+        let stores = opened.stores;
         let report = self.start_report(&log, &stores, opened.is_new, opened.torn_tail.is_some());
         let applied = stores.backend.applied().index;
         self.durable.reset(&log);

@@ -99,25 +99,33 @@ impl Plan {
     /// Turns a drawn plan into one with a focus. The workload adapts its operations too.
     pub(super) fn focus_on(&mut self, focus: Focus) {
         let mut random = Random::for_purpose(self.seed, "focus");
-        (self.members, self.length_ms, self.is_beyond) = (3, 5_000, false);
-        (self.clients, self.think_ms) = (4, random.choose(&[20, 60]));
+        self.members = 3;
+        self.length_ms = 5_000;
+        self.is_beyond = false;
+        self.clients = 4;
+        self.think_ms = random.choose(&[20, 60]);
         self.faults = Faults::none();
         for (kind, rate) in focus.faults().iter().filter(|_| !random.one_in(4)) {
             self.faults = std::mem::take(&mut self.faults).with(*kind, *rate);
         }
         let limits = &mut self.limits;
-        (limits.tick_ms, limits.election_ticks) = (random.choose(&[20, 50]), 5);
-        (limits.quota_bytes, limits.has_quota) = (0, false);
+        limits.tick_ms = random.choose(&[20, 50]);
+        limits.election_ticks = 5;
+        limits.quota_bytes = 0;
+        limits.has_quota = false;
         limits.sync_ms = limits.sync_ms.min(10);
         match focus {
             Focus::TornLog => {
-                (limits.bounds, limits.batch_bytes) = (Bounds::default(), 1 << 16);
-                (limits.segment_bytes, limits.snapshot_count) = (128 << 10, 300);
+                limits.bounds = Bounds::default();
+                limits.batch_bytes = 1 << 16;
+                limits.segment_bytes = 128 << 10;
+                limits.snapshot_count = 300;
             }
             Focus::Snapshots => (limits.snapshot_count, limits.catchup_entries) = (5, 1),
             Focus::Checkpoints => (limits.checkpoint_ms, self.length_ms) = (Some(500), 10_000),
             Focus::Removals | Focus::StaleLeader => {
-                (limits.strict, self.has_mixed_flags) = (false, false);
+                limits.strict = false;
+                self.has_mixed_flags = false;
                 self.members = 5;
             }
             Focus::Tombstones => limits.compaction_rows = 1,

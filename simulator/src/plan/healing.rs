@@ -34,11 +34,15 @@ impl Plan {
         let mut random = Random::for_purpose(self.seed, "healing");
         self.members = random.choose(&[3, 3, 3, 3, 5]);
         self.length_ms = random.choose(&[2_000, 3_000, 4_000]);
-        (self.clients, self.think_ms) = (2, random.choose(&[150, 400]));
+        self.clients = 2;
+        self.think_ms = random.choose(&[150, 400]);
         // A rejoin takes several election timeouts, and should be hit by faults.
-        (self.limits.tick_ms, self.limits.election_ticks) = (random.choose(&[20, 50]), 5);
+        self.limits.tick_ms = random.choose(&[20, 50]);
+        self.limits.election_ticks = 5;
         self.limits.sync_ms = self.limits.sync_ms.min(10);
-        (self.is_beyond, self.has_repairs, self.has_rejoins) = (false, true, true);
+        self.is_beyond = false;
+        self.has_repairs = true;
+        self.has_rejoins = true;
         if !random.one_in(16) {
             self.faults = Faults::none();
         }

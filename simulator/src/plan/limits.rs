@@ -219,9 +219,11 @@ impl Limits {
             max_request_bytes: choose_size(random, &[4 << 10, 64 << 10, 1 << 20]),
             ..Self::default()
         };
-        let (pre_vote, advance) = (limits.pre_vote, limits.advance);
+        let pre_vote = limits.pre_vote;
+        let advance = limits.advance;
         limits.draw_member_limits(random);
-        (limits.pre_vote, limits.advance) = (pre_vote, advance);
+        limits.pre_vote = pre_vote;
+        limits.advance = advance;
         limits
     }
 

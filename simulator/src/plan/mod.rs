@@ -139,7 +139,8 @@ impl Plan {
         // A member that has created its cluster alone can create it again.
         let may_grow = plan.faults.rate(FaultKind::EmptyDisk) > 0 && !plan.is_beyond;
         if may_grow && Random::for_purpose(seed, "growth").one_in(3) {
-            (plan.members, plan.joiners) = (1, plan.members - 1);
+            plan.joiners = plan.members - 1;
+            plan.members = 1;
         }
         plan
     }

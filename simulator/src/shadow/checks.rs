@@ -42,7 +42,8 @@ impl Run {
     }
 
     pub(super) fn check_progress(&mut self) -> CheckResult {
-        let (reached, revision) = (self.follower.progress().reached, self.copy.revision());
+        let reached = self.follower.progress().reached;
+        let revision = self.copy.revision();
         let Some(read) = self.read.take_if(|read| reached > read.sent) else {
             return Ok(());
         };
@@ -124,7 +125,8 @@ impl Run {
 
     /// Returns a part in which the copy differs from the source now.
     fn difference(&self) -> Option<&'static str> {
-        let (copy, source) = (&self.copy, &self.source.store);
+        let copy = &self.copy;
+        let source = &self.source.store;
         let hash = |store: &super::Store| store.reader().hash_kv(0).ok().map(|hash| hash.hash);
         if (copy.revision(), copy.contents()) != (source.revision(), source.contents()) {
             Some("keys")
@@ -140,7 +142,8 @@ impl Run {
 
     /// Fails unless the shadow has stopped, or is equal to its source and has compared that since a time.
     pub(super) fn check_settled(&self, since_ms: u64) -> CheckResult {
-        let (state, compared) = (self.follower.state(), self.stored.compared);
+        let state = self.follower.state();
+        let compared = self.stored.compared;
         let is_compared = state == State::Following
             && compared.unix_ms > since_ms
             && compared.revision == self.source.store.revision();

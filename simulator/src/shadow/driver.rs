@@ -51,19 +51,22 @@ impl Run {
     pub(super) fn restart(&mut self) {
         self.note("the shadow starts");
         self.follower = Follower::new(self.options, self.stored.clone(), self.now());
-        (self.watch, self.read) = (None, None);
+        self.watch = None;
+        self.read = None;
         self.work.clear();
     }
 
     /// Replaces the copy with a snapshot.
     pub(super) fn install(&mut self, image: &ImageReader) {
-        let (origin, accounts) = (Origin::of(image), Accounts::of_image(image));
+        let origin = Origin::of(image);
+        let accounts = Accounts::of_image(image);
         (self.stored).note_copy(
             origin.expect("it is sound"),
             accounts.expect("it is sound").state,
             self.now_ms,
         );
-        (self.copy, self.log) = (Store::new(Some((image, 1))), VecDeque::new());
+        self.copy = Store::new(Some((image, 1)));
+        self.log = VecDeque::new();
         self.note_copy();
         self.restart();
     }
@@ -280,10 +283,8 @@ impl Run {
 
     /// Lets the source send the next response of the watch.
     fn send_events(&mut self) {
-        let (revision, is_cut) = (
-            self.source.store.revision(),
-            self.now_ms < self.cut_until_ms,
-        );
+        let revision = self.source.store.revision();
+        let is_cut = self.now_ms < self.cut_until_ms;
         let Some(mut watch) = self
             .watch
             .take_if(|watch| !watch.is_silent && !is_cut && watch.next <= revision)
@@ -302,7 +303,8 @@ impl Run {
         }
         // A compaction keeps only the last change that its own revision has made to a key.
         self.has_dropped |= watch.next == self.source.store.reader().compact_revision();
-        (watch.next, watch.is_silent) = (next, message.canceled);
+        watch.next = next;
+        watch.is_silent = message.canceled;
         while watch.has_fragments && message.events.len() > 3 {
             let events = message.events.drain(..3).collect();
             let part = WatchMessage {

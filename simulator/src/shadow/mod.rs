@@ -220,7 +220,8 @@ impl Run {
         if self.read.is_some() || !self.random.one_in(10) {
             return self.handle(Event::Tick);
         }
-        let (revision, restores) = (self.source.store.revision(), self.source.restores);
+        let revision = self.source.store.revision();
+        let restores = self.source.restores;
         self.read = Some(Read {
             sent: self.follower.progress().sent,
             revision,
@@ -240,10 +241,8 @@ impl Run {
             self.written_ms = self.now_ms;
             self.cut_until_ms = self.now_ms + self.random.choose(&[0, 2_000, 10_000]);
         }
-        let (is_broken, is_silent) = (
-            is_restored || self.has_fault(Fault::BrokenWatch),
-            self.has_fault(Fault::SilentWatch),
-        );
+        let is_broken = is_restored || self.has_fault(Fault::BrokenWatch);
+        let is_silent = self.has_fault(Fault::SilentWatch);
         if let Some(watch) = &mut self.watch {
             watch.is_silent |= is_silent;
             if is_broken {

@@ -32,10 +32,8 @@ pub(super) fn draw(random: &mut Random, revision: i64) -> Request {
         }
         7..10 => account_change(random),
         10 if random.one_in(2) => {
-            let (count, lease) = (
-                random.choose(&[20, 150, 300]),
-                id * i64::from(random.one_in(2)),
-            );
+            let count = random.choose(&[20, 150, 300]);
+            let lease = id * i64::from(random.one_in(2));
             txn((0..count).map(|_| put(random, MANY_KEYS, lease)))
         }
         11 => txn([
@@ -72,7 +70,8 @@ fn key(number: u64) -> Bytes {
 }
 
 fn put(random: &mut Random, keys: u64, lease: i64) -> Operation {
-    let (key, value) = (key(random.below(keys)), random.number().to_string().into());
+    let key = key(random.below(keys));
+    let value = random.number().to_string().into();
     Operation::RequestPut(pb::PutRequest {
         key,
         value,
@@ -94,7 +93,8 @@ fn delete(random: &mut Random, keys: u64) -> Operation {
 fn account_change(random: &mut Random) -> Request {
     let mut name = || if random.one_in(2) { "root" } else { "other" }.to_owned();
     let (name, role) = (name(), name());
-    let (key, range_end) = (key(random.below(2)), Bytes::new());
+    let key = key(random.below(2));
+    let range_end = Bytes::new();
     // Base64 of a hash that nobody checks.
     let hashed_password = format!("AAA{}", random.below(9));
     match random.below(14) {

@@ -140,7 +140,8 @@ impl Source {
             ..WatchMessage::default()
         };
         let Ok(revisions) = reader.history(first, i64::MAX, rows_max, usize::MAX) else {
-            (message.canceled, message.compact_revision) = (true, reader.compact_revision());
+            message.canceled = true;
+            message.compact_revision = reader.compact_revision();
             return (message, first);
         };
         for event in revisions.iter().flat_map(|revision| &revision.events) {

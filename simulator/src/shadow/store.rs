@@ -103,7 +103,9 @@ impl Store {
     }
 
     pub(super) fn snapshot(&self) -> ImageReader {
-        let (disk, path, mut bytes) = (SimDisk::new(1), Path::new("/snapshot"), Vec::new());
+        let disk = SimDisk::new(1);
+        let path = Path::new("/snapshot");
+        let mut bytes = Vec::new();
         let txn = self.stores().backend.read().expect("the disk is sound");
         let mut encoder = BboltEncoder::open(txn).expect("the database is sound");
         encoder

@@ -131,7 +131,8 @@ impl World {
     /// Returns the admission queue of a running member, with its clock set; `None` if the run has no admission.
     fn admission(&mut self, number: u64) -> Option<&mut MemberAdmission> {
         let limits = self.admission_limits?;
-        let (epoch, now_ms) = (self.epoch(number), self.member_now_ms(number));
+        let epoch = self.epoch(number);
+        let now_ms = self.member_now_ms(number);
         self.admissions
             .retain(|machine, queue| *machine != number || queue.epoch == epoch);
         let queue = self

@@ -73,7 +73,8 @@ impl World {
         let Some(leader) = self.leader() else {
             return;
         };
-        let (now_ms, until_ms) = (self.now_ms, self.now_ms + EXILE_MS);
+        let now_ms = self.now_ms;
+        let until_ms = self.now_ms + EXILE_MS;
         for (number, machine) in &mut self.machines {
             if *number == leader {
                 machine.clock.stop_until(now_ms, until_ms);

@@ -130,7 +130,8 @@ impl World {
         let machine = self.machines.get_mut(&machine);
         if let Some(running) = machine.and_then(|m| m.running.as_mut()) {
             running.inbox.push(Submission::Cancel { token });
-            let (number, is_first) = (running.number, running.inbox.len() == 1);
+            let number = running.number;
+            let is_first = running.inbox.len() == 1;
             if is_first {
                 self.after(1, number, Event::Inbox);
             }

@@ -123,10 +123,8 @@ impl World {
     /// Compares the newest digest of member `id` with that of the member on machine `number`. Returns `None` if `id` does
     /// not respond.
     fn digest_response(&self, number: u64, id: MemberId) -> Option<DigestResponse> {
-        let (own, other) = (
-            self.machine(number)?.member()?,
-            self.reachable_member(number, id)?,
-        );
+        let own = self.machine(number)?.member()?;
+        let other = self.reachable_member(number, id)?;
         let index = other.status().applied();
         let digests = own.digest_at(index).zip(other.digest_at(index));
         let differs_at = digests.and_then(|(own, other)| (own != other).then_some(index));
@@ -168,7 +166,8 @@ impl World {
 
     /// Checks that a comparison suspects a member only if one may differ.
     fn check_report(&mut self, number: u64, report: &ComparisonReport) {
-        let (index, verdict) = (report.index, &report.verdict);
+        let index = report.index;
+        let verdict = &report.verdict;
         self.write_trace(|| format!("m{number} compares states at entry {index}: {verdict:?}"));
         self.add_to_digest(verdict);
         let leads = self.running(number).is_some_and(|r| r.member.leads());

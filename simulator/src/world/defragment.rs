@@ -32,7 +32,8 @@ impl World {
         let Some(job) = running.defragmentation.take() else {
             return Ok(());
         };
-        let (compacts, flushes) = (running.compaction.is_some(), running.flush.is_some());
+        let compacts = running.compaction.is_some();
+        let flushes = running.flush.is_some();
         match job.step() {
             Ok(DefragmentStep::More(job)) => {
                 running.defragmentation = Some(job);

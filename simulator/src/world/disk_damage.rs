@@ -89,7 +89,8 @@ impl World {
             return;
         }
         let machines = self.unremoved_machines();
-        let (is_all, is_same) = (random.one_in(3), random.one_in(2));
+        let is_all = random.one_in(3);
+        let is_same = random.one_in(2);
         let mut struck = 0;
         for number in &machines {
             if is_all || random.one_in(2) {
@@ -206,7 +207,8 @@ impl World {
     /// snapshot directory. Returns the name of the damage, or `None` for an unknown machine.
     fn corrupt_next_read(&mut self, number: u64) -> Option<&'static str> {
         let machine = self.machines.get_mut(&number)?;
-        let (kind, fault) = (OperationKind::Read, Fault::FlipBit);
+        let kind = OperationKind::Read;
+        let fault = Fault::FlipBit;
         match machine.running {
             Some(_) => machine.disk.inject_next(kind, fault),
             // A wrong bit at the end of the log would look like an unwritten record, so a start must read the log correctly.
@@ -319,7 +321,9 @@ fn pick_file(machine: &Machine, random: &mut Random) -> Option<(PathBuf, &'stati
     let in_wal = wal.into_iter().map(|name| Machine::wal_dir().join(name));
     let database = Machine::snap_dir().join(BACKEND_FILE);
     let ends_in = |path: &Path, end: &str| path.extension().is_some_and(|e| e == end);
-    let (mut segments, mut marks, mut others) = (Vec::new(), Vec::new(), Vec::new());
+    let mut segments = Vec::new();
+    let mut marks = Vec::new();
+    let mut others = Vec::new();
     for path in in_snap.chain(in_wal).filter(|path| *path != database) {
         if is_log_segment(&path) {
             segments.push(path);

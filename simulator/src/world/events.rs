@@ -354,7 +354,8 @@ impl World {
         let Some(running) = self.running(number) else {
             return Ok(());
         };
-        let (mut is_done, mut steps) = (false, running.compaction_steps);
+        let mut is_done = false;
+        let mut steps = running.compaction_steps;
         for _ in 0..at_once {
             steps += 1;
             is_done = running.compact_step()?;
@@ -388,7 +389,8 @@ impl World {
         let Some((install, key_index)) = running.install.take() else {
             return Ok(());
         };
-        let (compacts, flushes) = (running.compaction.is_some(), running.flush.is_some());
+        let compacts = running.compaction.is_some();
+        let flushes = running.flush.is_some();
         let defragments = running.defragmentation.is_some();
         let watches = running.hub.stats().watchers > 0;
         let received = running.snapshot_dir.snap_dir.join(rows_file(install.index));

@@ -71,7 +71,8 @@ impl World {
         else {
             return;
         };
-        let (member, next) = (&mut running.member, position.needed);
+        let member = &mut running.member;
+        let next = position.needed;
         match [(); 2].map(|()| member.open_feed(next, lag_bytes)) {
             [Ok(reading), Ok(keeping)] => {
                 member.request_feed(reading, next);
@@ -138,10 +139,8 @@ impl World {
         if let Err(why) = self.check_feed_entries(&reader, &entries) {
             return self.fail_feed(number, &why);
         }
-        let (first, stores) = (
-            reader.next,
-            self.feed_random.one_in(STORE_ONE_IN) || self.nemesis.is_over(),
-        );
+        let first = reader.next;
+        let stores = self.feed_random.one_in(STORE_ONE_IN) || self.nemesis.is_over();
         reader.next += entries.len() as u64;
         let running = self.running(number).expect("it handles an event");
         running.member.request_feed(reader.reading, reader.next);

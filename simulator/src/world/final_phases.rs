@@ -86,7 +86,8 @@ impl World {
     /// only the work that needs no other member counts there.
     pub(crate) fn pending_work(&self) -> Option<String> {
         self.machines().find_map(|machine| {
-            let (number, running) = (machine.number, machine.running.as_ref()?);
+            let number = machine.number;
+            let running = machine.running.as_ref()?;
             let what = if self.is_feed_behind(number, running.member.status().applied()) {
                 "a feed read"
             } else if self.plan.is_beyond && self.may_fail(number) {

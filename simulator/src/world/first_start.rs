@@ -32,7 +32,9 @@ impl World {
     pub(super) fn begin_inquiry(&mut self, starting: Box<Starting>, plan: Plan) {
         let number = starting.number;
         let machine = &self.machines[&number];
-        let (start, own, epoch) = (machine.start.clone(), machine.member_id, machine.epoch);
+        let start = machine.start.clone();
+        let own = machine.member_id;
+        let epoch = machine.epoch;
         let present = self.members();
         let members: Vec<(u64, &[String])> = match &start {
             Start::Found { members, .. } => members.iter().map(|m| (m.id, &*m.peer_urls)).collect(),

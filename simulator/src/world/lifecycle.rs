@@ -26,7 +26,8 @@ impl World {
 
     /// Starts a member with the data on its disk.
     pub(super) fn open_and_run(&mut self, starting: &Starting, plan: Plan) {
-        let (number, now_ms) = (starting.number, self.now_ms);
+        let number = starting.number;
+        let now_ms = self.now_ms;
         let has_other_limits = self.draw_limits_again(number);
         let Some(machine) = self.machines.get_mut(&number) else {
             return;
@@ -258,7 +259,8 @@ impl World {
         let ran = machine.running.is_some();
         let forgets_loss = machine.would_forget_loss();
         machine.end_process(lost_power);
-        (machine.is_faulty, machine.has_met_fault) = (false, false);
+        machine.is_faulty = false;
+        machine.has_met_fault = false;
         if hidden {
             // A lost record at the end of the log looks like an unwritten one, so this member must not start again.
             machine.status = Status::Failed("its log's end was damaged".to_owned());
@@ -355,7 +357,8 @@ fn classify(machine: &Machine, why: &str) -> LastFailure {
     let Some(member) = machine.member() else {
         return LastFailure::Fatal;
     };
-    let (backend, text) = (&member.stores().backend, why.to_owned());
+    let backend = &member.stores().backend;
+    let text = why.to_owned();
     let failure = match member.failure_kind() {
         Some(kind) => Failure::Member(kind, text),
         None if why == DIVERGED_MESSAGE => Failure::Diverged(text),

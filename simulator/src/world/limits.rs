@@ -76,7 +76,8 @@ impl World {
         work: impl FnOnce(&mut MemberLimits, u64, Stores<'_>) -> T,
     ) -> Option<T> {
         self.limits.as_ref()?;
-        let (epoch, now_ms) = (self.epoch(number), self.member_now_ms(number));
+        let epoch = self.epoch(number);
+        let now_ms = self.member_now_ms(number);
         let live = self.running(number)?.member.current_stores();
         let Limits { random, members } = self.limits.as_mut()?;
         members.retain(|machine, limits| *machine != number || limits.epoch == epoch);
@@ -172,10 +173,8 @@ fn walk(
     prefixes: &BTreeMap<String, [i64; 3]>,
 ) -> BTreeMap<String, [i64; 3]> {
     let mut sums = BTreeMap::from_iter(prefixes.keys().map(|prefix| (prefix.clone(), [0; 3])));
-    let (all, now) = (
-        KeyRange::from_wire(&"\0".into(), &"\0".into()),
-        handles.reader.current_revision(),
-    );
+    let all = KeyRange::from_wire(&"\0".into(), &"\0".into());
+    let now = handles.reader.current_revision();
     handles.reader.visit_sizes(&all, 0, now, |key, sizes| {
         let key = quorate_insight::text::escape(key);
         if let Some((_, [live, keys, history])) = sums

@@ -161,8 +161,10 @@ impl World {
         let Some(machine) = self.machines.get_mut(&number) else {
             return;
         };
-        (machine.disk, machine.damage) = (disk, Some(damage));
-        (machine.durable, machine.next_version) = (DurableLog::default(), None);
+        machine.disk = disk;
+        machine.damage = Some(damage);
+        machine.durable = DurableLog::default();
+        machine.next_version = None;
         machine.is_disk_new = damage == EMPTY_DISK;
         machine.log.clear();
         self.write_trace(|| format!("m{number}'s {damage}"));

@@ -344,7 +344,8 @@ impl World {
         let Some(random) = random.filter(|_| is_kind) else {
             return;
         };
-        let (is_hit, kind) = (random.one_in(2), random.pick(&ORDER_SENSITIVE[..3]));
+        let is_hit = random.one_in(2);
+        let kind = random.pick(&ORDER_SENSITIVE[..3]);
         // Creating the new database uses the same operations before, so some of them are skipped.
         let skipped = random.below(SKIPPED_OPERATIONS_MAX);
         let Some(machine) = self.machines.get_mut(&victim) else {
@@ -365,7 +366,8 @@ impl World {
         let Some(random) = random.filter(|_| is_kind) else {
             return;
         };
-        let (is_hit, operations) = (random.one_in(4), random.below(ARRIVAL_OPERATIONS));
+        let is_hit = random.one_in(4);
+        let operations = random.below(ARRIVAL_OPERATIONS);
         let Some(machine) = self.machines.get_mut(&victim) else {
             return;
         };
@@ -408,7 +410,8 @@ impl World {
         self.uncounted_cuts.clear();
         self.operator.stop_random_changes();
         self.end_unpowered_members();
-        let (now_ms, numbers) = (self.now_ms, self.machines.keys().copied());
+        let now_ms = self.now_ms;
+        let numbers = self.machines.keys().copied();
         numbers
             .collect::<Vec<_>>()
             .into_iter()
@@ -420,10 +423,12 @@ impl World {
             machine.disk.set_capacity(None);
             machine.clock.set_rate(now_ms, 0);
             machine.paused_until_ms = machine.paused_until_ms.min(now_ms);
-            (machine.inbox_full_from_ms, machine.disconnected_until_ms) = (u64::MAX, 0);
+            machine.inbox_full_from_ms = u64::MAX;
+            machine.disconnected_until_ms = 0;
             machine.slowdown = (0, 0);
             machine.disk.power_off_at(u64::MAX);
-            (machine.is_power_loss_planned, machine.is_planned_kill) = (false, false);
+            machine.is_power_loss_planned = false;
+            machine.is_planned_kill = false;
         }
         self.release_postponed();
         self.start_all();

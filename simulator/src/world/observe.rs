@@ -18,7 +18,8 @@ impl World {
         };
         let status = running.member.status();
         let leads = running.member.leads();
-        let (began, ended) = (leads && !running.was_leader, !leads && running.was_leader);
+        let began = leads && !running.was_leader;
+        let ended = !leads && running.was_leader;
         let is_far_behind = running.member.is_flush_far_behind();
         let committed = status.committed();
         let in_flight = status.proposals_pending() > 0 && status.appended() > committed;

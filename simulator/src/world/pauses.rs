@@ -53,10 +53,12 @@ impl World {
         let is_all = random.one_in(4);
         let mut frozen = 0;
         for victim in machines {
-            let (is_hit, bits) = (is_all || random.one_in(2), random.between(1, PAUSE_BITS));
+            let is_hit = is_all || random.one_in(2);
+            let bits = random.between(1, PAUSE_BITS);
             let ms = random.between(1 << (bits - 1), 1 << bits);
             let has_room = random.one_in(2);
-            let (room_ms, dialed_ms) = (random.below(ms), random.below(REDIAL_MS_MAX));
+            let room_ms = random.below(ms);
+            let dialed_ms = random.below(REDIAL_MS_MAX);
             if is_hit {
                 frozen += usize::from(self.is_up(*victim));
                 let full_ms = (!has_room).then_some(room_ms);

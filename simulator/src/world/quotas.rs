@@ -22,7 +22,8 @@ impl World {
         let told = self
             .running(number)
             .and_then(|r| r.member.status().leader_report());
-        let (mut usages, mut conditions) = (Vec::new(), Vec::new());
+        let mut usages = Vec::new();
+        let mut conditions = Vec::new();
         for &id in ids {
             let status = self.reachable_member(number, id).map(Member::status);
             if let Some((status, told)) = status.as_ref().zip(told) {

@@ -26,7 +26,8 @@ impl World {
         let Some(damage) = member.stores().backend.known_damage() else {
             return;
         };
-        let (status, voters) = (member.status(), || member.stores().cluster.voters());
+        let status = member.status();
+        let voters = || member.stores().cluster.voters();
         status.set_awaits_repair(true);
         let others = voters().map(|voter| MemberId(voter.id));
         let told = |id| Some((id, self.reachable_member(number, id)?.status().condition()));

@@ -21,7 +21,8 @@ impl World {
         let in_log = LogReader::new(Arc::new(disk.clone()), &Machine::wal_dir())
             .scrub(synced, &mut |_| true);
         let in_log = in_log.unwrap_or_else(|error| vec![error]);
-        let (mut position, mut has_suspects) = (Some(0), false);
+        let mut position = Some(0);
+        let mut has_suspects = false;
         while let Some(step) = position.and_then(|from| backend.scrub_step(&disk, from).ok()) {
             has_suspects |= !step.suspects.is_empty();
             position = step.next;

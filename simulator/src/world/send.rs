@@ -77,7 +77,8 @@ impl World {
         let Some(machine) = self.machines.get_mut(&from) else {
             return;
         };
-        let (term, candidate) = (message.term.unwrap_or(0), candidate.unwrap_or(0));
+        let term = message.term.unwrap_or(0);
+        let candidate = candidate.unwrap_or(0);
         if let Some(why) = machine.durable.record_vote(term, candidate) {
             self.fail(Violation::new(
                 "one vote each term",

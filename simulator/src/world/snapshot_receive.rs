@@ -59,7 +59,8 @@ impl World {
         ) else {
             return;
         };
-        let (kv, bytes) = (&running.recovery.kv, image.bytes.clone());
+        let kv = &running.recovery.kv;
+        let bytes = image.bytes.clone();
         let begun = running
             .incoming_snapshots
             .begin(&running.snapshot_dir, kv, bytes, chunking);

@@ -144,7 +144,9 @@ impl World {
             ms: self.now_ms,
             unix_ms: WALL_CLOCK_START_MS + self.now_ms,
         };
-        let (number, is_twin, flags) = (starting.number, starting.twin.is_some(), &starting.flags);
+        let number = starting.number;
+        let is_twin = starting.twin.is_some();
+        let flags = &starting.flags;
         let Ok::<_, Infallible>((decision, step)) = starting.state.poll(now, |may_skip_wal| {
             let facts = (!is_twin).then(|| self.read_facts(number, may_skip_wal));
             Ok((flags.clone(), facts.unwrap_or_default()))
@@ -263,7 +265,8 @@ impl World {
     }
 
     fn ask_others(&mut self, starting: &Starting, inquiry: Inquiry) -> Vec<Answer> {
-        let (Starting { number, twin, .. }, last) = (starting, starting.state.last_failure());
+        let Starting { number, twin, .. } = starting;
+        let last = starting.state.last_failure();
         let shown = Shown {
             is_new: inquiry.is_new,
             is_damaged: last.needs_repair() && last != LastFailure::Divergence,

@@ -189,7 +189,8 @@ fn format_membership_event(event: &LogEvent) -> String {
             is_learner,
         } => {
             let what = if *is_learner { "learner" } else { "voter" };
-            let (id, urls) = (MemberId(*id), urls.join(", "));
+            let id = MemberId(*id);
+            let urls = urls.join(", ");
             match kind {
                 MemberChangeKind::Added => format!("adds {what} {id} at {urls}"),
                 MemberChangeKind::Promoted => format!("lets learner {id} vote"),
@@ -220,7 +221,8 @@ fn format_membership_event(event: &LogEvent) -> String {
             format!("does not let a learner vote yet: it has entry {matched}, its leader {leader}")
         }
         LogEvent::ConfigurationChanged { voters, learners } => {
-            let (voters, learners) = (format_ids(voters), format_ids(learners));
+            let voters = format_ids(voters);
+            let learners = format_ids(learners);
             format!("has these voters now: {voters}; learners: {learners}")
         }
         LogEvent::ConfigurationRefused(why) => format!("refuses a change of members: {why}"),
@@ -235,7 +237,8 @@ fn format_membership_event(event: &LogEvent) -> String {
             format!("notes that the cluster's version is {version}; before: {before}")
         }
         LogEvent::StorageVersion { before, version } => {
-            let (before, version) = (or_none(before), or_none(version));
+            let before = or_none(before);
+            let version = or_none(version);
             format!("sets its storage version to {version}; before: {before}")
         }
         LogEvent::StorageVersionKept { version, needed } => {
@@ -343,7 +346,8 @@ mod tests {
     #[test]
     fn events_are_printed_as_readable_text() {
         assert_eq!(format_event(&Event::WriteLog), "writes its log");
-        let (to, ok) = (MemberId(0xab), false);
+        let to = MemberId(0xab);
+        let ok = false;
         let text = "hears that its snapshot has not reached member ab";
         assert_eq!(format_event(&Event::SnapshotSent { to, ok }), text);
         let installed = LogEvent::SnapshotInstalled {

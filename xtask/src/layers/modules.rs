@@ -24,7 +24,8 @@ const ALIASES: [&str; 3] = ["config", "log", "version"];
 
 /// Returns a message for each module without a place, and for each import against the order. Tests may import any module.
 pub(super) fn check(source: &Path) -> io::Result<Vec<String>> {
-    let (mut paths, mut breaches) = (vec![source.to_owned()], Vec::new());
+    let mut paths = vec![source.to_owned()];
+    let mut breaches = Vec::new();
     while let Some(path) = paths.pop() {
         if path.is_dir() {
             for entry in fs::read_dir(&path)? {

@@ -125,7 +125,8 @@ fn build(root: &Path, patches: &[Patch]) -> Result<PathBuf, Box<dyn std::error::
 
 /// Prints the results of the selected mutants, as rows for the table in the mutants' README.
 fn print_results(wanted: &[&Patch], results: &Results) -> Outcome {
-    let (mut seeds, mut missed): (Vec<u64>, Vec<&str>) = (Vec::new(), Vec::new());
+    let mut seeds: Vec<u64> = Vec::new();
+    let mut missed: Vec<&str> = Vec::new();
     println!("| mutant | row | seeds | found by |\n|---|---|---|---|");
     for patch in wanted {
         let verdict = results.get(&patch.name);

@@ -103,7 +103,8 @@ impl MutantRun<'_> {
 
 /// Returns the first seed to run after `done` seeds, and the number of seeds to run in one process.
 fn next_seeds(done: u64) -> (u64, u64) {
-    let (turn, within) = (done / CHUNK_SEEDS, done % CHUNK_SEEDS);
+    let turn = done / CHUNK_SEEDS;
+    let within = done % CHUNK_SEEDS;
     let kinds = KINDS.len() as u64;
     let kind = KINDS[usize::from(turn % kinds == 1)];
     (

@@ -172,7 +172,8 @@ impl Hunk {
         let hint = self.line.saturating_sub(1);
         let wanted = hint.saturating_add_signed(moved);
         for fuzz in 0..=FUZZ_LINES_MAX {
-            let (start, end) = (fuzz.min(self.before), fuzz.min(self.after));
+            let start = fuzz.min(self.before);
+            let end = fuzz.min(self.after);
             let old = &self.old[start..self.old.len() - end];
             if old.is_empty() && !self.old.is_empty() {
                 continue;

@@ -110,7 +110,8 @@ mod tests {
     fn run_continues_with_results_of_same_build() {
         let folder = std::env::temp_dir().join(format!("quorate-results-{}", std::process::id()));
         fs::create_dir_all(&folder).unwrap();
-        let (path, simulator) = (folder.join("results.txt"), folder.join("simulator"));
+        let path = folder.join("results.txt");
+        let simulator = folder.join("simulator");
         fs::write(&simulator, "one build").unwrap();
         let found = Verdict::Found(17, "durability".to_owned());
         let results = Results::open(&path, &simulator, false).unwrap();

@@ -67,15 +67,11 @@ fn steady_load(settings: &Settings, has_backup: bool) -> Outcome<(f64, f64)> {
         Pace::Rate(PUTS_PER_SECOND),
         4,
     );
-    let (cpu_before, load) = (
-        cluster.cpu()?,
-        load.start(&cluster.member(leader).endpoint()),
-    );
+    let cpu_before = cluster.cpu()?;
+    let load = load.start(&cluster.member(leader).endpoint());
     sleep(settings.period(19.5));
-    let (report, cpu_s) = (
-        load.take_report(),
-        (cluster.cpu()? - cpu_before).as_secs_f64(),
-    );
+    let report = load.take_report();
+    let cpu_s = (cluster.cpu()? - cpu_before).as_secs_f64();
     drop(load);
     let revision = revision_of(&cluster, leader)?;
     cluster
@@ -129,10 +125,8 @@ fn takeover(settings: &Settings) -> Outcome<()> {
 
 /// Returns the value of `quorate_backup_NAME`.
 fn metric(cluster: &Cluster, place: usize, name: &str) -> Outcome<f64> {
-    let (mut stream, mut text) = (
-        TcpStream::connect(cluster.member(place).endpoint())?,
-        String::new(),
-    );
+    let mut stream = TcpStream::connect(cluster.member(place).endpoint())?;
+    let mut text = String::new();
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
     stream.read_to_string(&mut text)?;
     let prefix = format!("quorate_backup_{name} ");
@@ -143,7 +137,8 @@ fn metric(cluster: &Cluster, place: usize, name: &str) -> Outcome<f64> {
 fn restore(settings: &Settings) -> Outcome<()> {
     let dir = tempfile::tempdir()?;
     let mut cluster = start(settings, 1, &[QUOTA])?;
-    let (keys, entries) = (settings.scaled(BASE_KEYS), settings.scaled(ENTRIES));
+    let keys = settings.scaled(BASE_KEYS);
+    let entries = settings.scaled(ENTRIES);
     let (fill, count) = Requests::fill("base", 0..keys, 1_024, None);
     run_load(&cluster, fill, count, 16)?;
     cluster.kill(0)?;
@@ -157,7 +152,8 @@ fn restore(settings: &Settings) -> Outcome<()> {
         backup(settings, dir.path(), &["restore", "restored.db"])?;
         seconds.push(begun.elapsed().as_secs_f64());
     }
-    let (base_s, all_s) = (seconds[0], seconds[1]);
+    let base_s = seconds[0];
+    let all_s = seconds[1];
     println!(
         "restore of {keys} keys: {base_s:.1} s; with {entries} entries after them: {all_s:.1} s"
     );

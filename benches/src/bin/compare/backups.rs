@@ -23,7 +23,8 @@ const KEYS: u64 = 1_000_000;
 const FILL: &str = "--clients 500 --conns 100 put --key-size 32 --val-size 256 --key-space-size 1000000 --sequential-keys --total {n}";
 
 pub(crate) fn main() -> Outcome<()> {
-    let (settings, mut results) = (Settings::parse(&[])?, Results::default());
+    let settings = Settings::parse(&[])?;
+    let mut results = Results::default();
     let tool = settings.tool()?;
     for (name, binary) in &settings.servers {
         let [client, utility] = ["etcdctl", "etcdutl"].map(|program| match *name {
@@ -38,10 +39,8 @@ pub(crate) fn main() -> Outcome<()> {
             tls: None,
         }
         .run(FILL, settings.scaled(KEYS))?;
-        let (file, restored) = (
-            cluster.dir().join("backup.db"),
-            cluster.dir().join("restored"),
-        );
+        let file = cluster.dir().join("backup.db");
+        let restored = cluster.dir().join("restored");
         let commands = [
             (&client, "save", Some(format!("--endpoints={endpoints}"))),
             (&utility, "status", None),

@@ -38,7 +38,8 @@ const FIGURES: [&str; 5] = [
 pub(crate) fn main() -> Outcome<()> {
     let settings = Settings::parse(&["--server", "--data"])?;
     machine::catch_interrupts()?;
-    let (scale, mut results) = (settings.scale * DATA_SCALE, Results::default());
+    let scale = settings.scale * DATA_SCALE;
+    let mut results = Results::default();
     for (name, binary) in &settings.servers {
         let cgroup = Cgroup::create("memory")
             .map_err(|error| format!("a memory limit needs root and cgroup v1: {error}"))?;
@@ -56,7 +57,8 @@ pub(crate) fn main() -> Outcome<()> {
             }
             evict_from_page_cache(&server.data_dir())?;
             cgroup.set("memory.limit_in_bytes", &bytes.to_string())?;
-            let (kills, mut values) = (cgroup.oom_kills()?, Vec::new());
+            let kills = cgroup.oom_kills()?;
+            let mut values = Vec::new();
             match within_limit(&server, || measure(&settings, &server, scale, &mut values)) {
                 Some(Ok(())) => {}
                 Some(Err(error)) if cgroup.oom_kills()? == kills => return Err(error),

@@ -81,9 +81,11 @@ fn heal(
     cluster: &mut Cluster,
     start: impl FnOnce(&mut Cluster) -> Result<(), Failure>,
 ) -> Outcome<()> {
-    let (probe, begun) = (Probe::start(&cluster.endpoints())?, Instant::now());
+    let probe = Probe::start(&cluster.endpoints())?;
+    let begun = Instant::now();
     start(cluster)?;
-    let (took, times) = (begun.elapsed(), probe.finish()?);
+    let took = begun.elapsed();
+    let times = probe.finish()?;
     let gaps = times
         .windows(2)
         .map(|pair| (pair[1] - pair[0], pair[0] - begun));

@@ -86,7 +86,8 @@ fn cost(settings: &Settings) -> Outcome<()> {
         for round in 0..4 * settings.rounds {
             let mut times = [0.0; 2];
             for side in [round % 2, 1 - round % 2] {
-                let ((cluster, endpoint), count) = (&servers[side], settings.scaled(200_000));
+                let (cluster, endpoint) = &servers[side];
+                let count = settings.scaled(200_000);
                 let cpu = cluster.cpu()?;
                 run(endpoint, (requests(), count), 200)?;
                 times[side] = (cluster.cpu()? - cpu).as_secs_f64();
@@ -122,7 +123,8 @@ fn du(settings: &Settings) -> Outcome<()> {
         16,
     )?;
     let begun = Instant::now();
-    let (found, took) = (ctl(settings, &endpoint, "du")?, begun.elapsed());
+    let found = ctl(settings, &endpoint, "du")?;
+    let took = begun.elapsed();
     let scanned = ctl(settings, &endpoint, "du --scan")?;
     let is_equal = ["keys", "live_bytes"].iter().all(|sum| {
         found["root"][sum] == scanned["root"][sum]
@@ -162,10 +164,8 @@ fn top(settings: &Settings) -> Outcome<()> {
             .zip(row["reads"].as_f64())
             .is_some_and(|(bytes, reads)| bytes / reads < HOT_BYTES_MAX)
     };
-    let (of_key, of_connection) = (
-        rank("keys", |row| row["item"] == "hot"),
-        rank("connections", is_hot),
-    );
+    let of_key = rank("keys", |row| row["item"] == "hot");
+    let of_connection = rank("connections", is_hot);
     println!(
         "rank of 1 % of {:.0} calls/s after 10 s: key {of_key:?}, connection {of_connection:?}",
         others.take_report().rate()

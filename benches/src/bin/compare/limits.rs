@@ -47,10 +47,8 @@ pub(crate) fn main() -> Outcome<()> {
     if settings.wants("refusals") {
         let mut ratios = Vec::new();
         for _ in 0..settings.rounds {
-            let (alone, beside) = (
-                p99_ms(&settings, &file, false)?,
-                p99_ms(&settings, &file, true)?,
-            );
+            let alone = p99_ms(&settings, &file, false)?;
+            let beside = p99_ms(&settings, &file, true)?;
             println!("p99 of the others: {alone:.2} ms alone, {beside:.2} ms beside the refusals");
             ratios.push(beside / alone);
         }
@@ -75,7 +73,8 @@ fn puts(prefixes: u64) -> Requests {
 
 fn cpu_us(settings: &Settings, flag: &str) -> Outcome<f64> {
     let (server, setup) = start(settings, flag)?;
-    let (count, before) = (settings.scaled(PUTS), Usage::of(server.pid())?);
+    let count = settings.scaled(PUTS);
+    let before = Usage::of(server.pid())?;
     let load = Load {
         count,
         ..Load::new(puts(1_000), Pace::Clients(500), 4)
@@ -97,7 +96,8 @@ fn p99_ms(settings: &Settings, flag: &str, has_runaway: bool) -> Outcome<f64> {
     let runaway = has_runaway.then(|| runaway.start(&setup.endpoint()));
     let others = Load::new(puts(99), Pace::Rate(PUTS_PER_SECOND), 4).start(&setup.endpoint());
     sleep(settings.period(15.0));
-    let (report, refused) = (others.take_report(), runaway.map(|load| load.take_report()));
+    let report = others.take_report();
+    let refused = runaway.map(|load| load.take_report());
     match report.failed() > 0 || refused.is_some_and(|refused| refused.acknowledged > 1) {
         true => Err("the wrong puts have failed".into()),
         false => Ok(report.percentile_ms(99)),

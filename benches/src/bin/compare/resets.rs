@@ -16,7 +16,8 @@ pub(crate) fn main() -> Outcome<()> {
     for (name, binary) in &settings.servers {
         let cluster = Cluster::start(&ClusterSetup::three_members(vec![binary.clone()], &[]))?;
         let leader = cluster.wait_leader()?;
-        let (term, resets) = (cluster.status(leader)?.raft_term, settings.scaled(RESETS));
+        let term = cluster.status(leader)?.raft_term;
+        let resets = settings.scaled(RESETS);
         for _ in 0..resets {
             for follower in [1, 2].map(|step| (leader + step) % 3) {
                 cluster.network().reset(leader, follower);

@@ -29,7 +29,8 @@ pub(crate) fn main() -> Outcome<()> {
     if settings.wants("effect") {
         let mut ratios = Vec::new();
         for _ in 0..settings.rounds {
-            let (watched, shadowed) = (p99_ms(&settings, false)?, p99_ms(&settings, true)?);
+            let watched = p99_ms(&settings, false)?;
+            let shadowed = p99_ms(&settings, true)?;
             println!(
                 "p99 of the source: {watched:.2} ms with a watcher, {shadowed:.2} ms with a shadow"
             );
@@ -85,7 +86,8 @@ async fn watch(
     let (_sender, mut responses) = client
         .stream::<_, pb::WatchResponse>("Watch/Watch", request)
         .await?;
-    let (deadline, mut arrivals) = (tokio::time::Instant::now() + time, BTreeMap::new());
+    let deadline = tokio::time::Instant::now() + time;
+    let mut arrivals = BTreeMap::new();
     while let Ok(response) = tokio::time::timeout_at(deadline, responses.message()).await {
         let events = response?.ok_or("the watch has ended")?.events.into_iter();
         arrivals.extend(events.filter_map(|event| Some((event.kv?.mod_revision, Instant::now()))));
@@ -98,7 +100,8 @@ fn p99_ms(settings: &Settings, has_shadow: bool) -> Outcome<f64> {
     let shadow = has_shadow
         .then(|| start_shadow(settings, &source.endpoint()))
         .transpose()?;
-    let (load, time) = (start_load(&source), settings.period(20.0));
+    let load = start_load(&source);
+    let time = settings.period(20.0);
     match shadow {
         Some(_) => sleep(time),
         None => drop(runtime()?.block_on(watch(&source.endpoint(), "\0", time))?),
@@ -108,8 +111,9 @@ fn p99_ms(settings: &Settings, has_shadow: bool) -> Outcome<f64> {
 
 /// Measures the time from the source's response to a put until a watcher of the shadow has it.
 fn lag(settings: &Settings, round_trip_ms: u64) -> Outcome<()> {
-    let ((_server, source), network, port) =
-        (start_source(settings)?, Network::new(1)?, free_port());
+    let (_server, source) = start_source(settings)?;
+    let network = Network::new(1)?;
+    let port = free_port();
     let endpoint = source.endpoint();
     network.open_listener(
         0,
@@ -128,11 +132,9 @@ fn lag(settings: &Settings, round_trip_ms: u64) -> Outcome<()> {
             (server, setup)
         }
     };
-    let (_load, time, watched) = (
-        start_load(&source),
-        settings.period(20.0),
-        shadow.endpoint(),
-    );
+    let _load = start_load(&source);
+    let time = settings.period(20.0);
+    let watched = shadow.endpoint();
     let both = futures_util::future::try_join(
         watch(&watched, "probe", time + PROBE_PATIENCE),
         probe(&endpoint, time),
@@ -144,11 +146,9 @@ fn lag(settings: &Settings, round_trip_ms: u64) -> Outcome<()> {
     let lags: Option<Vec<_>> = responses.into_iter().map(lag).collect();
     let mut lags = lags.ok_or("the shadow does not keep up")?;
     lags.sort_unstable();
-    let (p50, p99, mib) = (
-        lags[lags.len() / 2],
-        lags[lags.len() * 99 / 100],
-        server.resident_bytes()? >> 20,
-    );
+    let p50 = lags[lags.len() / 2];
+    let p99 = lags[lags.len() * 99 / 100];
+    let mib = server.resident_bytes()? >> 20;
     println!(
         "lag with a round trip of {round_trip_ms} ms: p50 {p50:.1?}, p99 {p99:.1?}; {mib} MiB"
     );
@@ -157,8 +157,9 @@ fn lag(settings: &Settings, round_trip_ms: u64) -> Outcome<()> {
 
 /// Puts a key again and again for a time, and returns each revision with the time of its response.
 async fn probe(endpoint: &str, time: Duration) -> Outcome<Vec<(i64, Instant)>> {
-    let (client, begun, mut responses) =
-        (Client::connect(endpoint).await?, Instant::now(), Vec::new());
+    let client = Client::connect(endpoint).await?;
+    let begun = Instant::now();
+    let mut responses = Vec::new();
     // The watch begins meanwhile.
     tokio::time::sleep(PROBE_PATIENCE / 10).await;
     while responses.is_empty() || begun.elapsed() < time {
@@ -196,10 +197,8 @@ fn deletion(settings: &Settings) -> Outcome<()> {
         let _: pb::DeleteRangeResponse = client.call("KV/DeleteRange", all).await?;
         let begun = Instant::now();
         wait_for_keys(&shadow, 0).await?;
-        let (copies, mib) = (
-            shadow.log().matches("copied the source").count(),
-            server.resident_bytes()? >> 20,
-        );
+        let copies = shadow.log().matches("copied the source").count();
+        let mib = server.resident_bytes()? >> 20;
         println!(
             "deletion of {keys} keys: followed after {:.1?}; snapshots: {copies}; {mib} MiB",
             begun.elapsed()
@@ -210,7 +209,8 @@ fn deletion(settings: &Settings) -> Outcome<()> {
 
 /// Waits until a linearizable read of the shadow counts so many keys.
 async fn wait_for_keys(shadow: &ServerSetup, keys: u64) -> Outcome<()> {
-    let (client, begun) = (Client::lazy(&shadow.endpoint())?, Instant::now());
+    let client = Client::lazy(&shadow.endpoint())?;
+    let begun = Instant::now();
     let all = pb::RangeRequest {
         key: "key".into(),
         range_end: "kez".into(),

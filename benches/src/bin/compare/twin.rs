@@ -53,7 +53,8 @@ pub(crate) fn main() -> Outcome<()> {
         println!("There is no {version}/etcd next to etcd, so 3.7 takes its place in migrations.");
     }
     let names = Vec::from_iter(ON_DATA.iter().map(|(name, _)| *name));
-    let (begun, mut verdicts) = (Instant::now(), Vec::new());
+    let begun = Instant::now();
+    let mut verdicts = Vec::new();
     for seed in (first..=u64::MAX).take(SEEDS_MAX) {
         let mut scenario = Scenario::draw(seed, &names, settings.scale);
         steps.iter().for_each(|steps| scenario.keep_steps(steps));

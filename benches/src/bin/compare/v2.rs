@@ -63,7 +63,8 @@ fn measure(binary: &Binary, case: &str, requests: u64) -> Outcome<Figures> {
     let endpoint = cluster.member(0).endpoint();
     let clients = (0..CLIENTS).map(|number| Client::new(&endpoint, number));
     let clients = clients.collect::<Result<Vec<_>, _>>()?;
-    let (cpu_before, begun) = (cluster.cpu()?, Instant::now());
+    let cpu_before = cluster.cpu()?;
+    let begun = Instant::now();
     let latencies = thread::scope(|scope| {
         let spawn = |client: Client| scope.spawn(move || client.run(case, requests));
         let threads: Vec<_> = clients.into_iter().map(spawn).collect();
@@ -74,7 +75,8 @@ fn measure(binary: &Binary, case: &str, requests: u64) -> Outcome<Figures> {
         });
         results.collect::<Result<Vec<_>, _>>()
     });
-    let (elapsed, cpu) = (begun.elapsed(), cluster.cpu()?.saturating_sub(cpu_before));
+    let elapsed = begun.elapsed();
+    let cpu = cluster.cpu()?.saturating_sub(cpu_before);
     let mut latencies = latencies?.concat();
     latencies.sort_unstable();
     let total = f64::from(u32::try_from(latencies.len())?);

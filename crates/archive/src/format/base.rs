@@ -62,7 +62,8 @@ pub(crate) fn write_snapshot(
     output: &mut dyn Write,
     step: &mut dyn FnMut(usize) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (mut hash, mut buffer) = (ImageHash::default(), vec![0; STEP_BYTES]);
+    let mut hash = ImageHash::default();
+    let mut buffer = vec![0; STEP_BYTES];
     loop {
         let piece = match image.read(&mut buffer)? {
             0 => return output.write_all(&hash.finish()),

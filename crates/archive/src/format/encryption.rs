@@ -171,7 +171,8 @@ mod tests {
         let keys = Keys::parse(&[b'1'; 64]).unwrap();
         let whole = PIECE_BYTES + TAG_BYTES;
         for len in [2 * PIECE_BYTES, 2 * PIECE_BYTES + 1] {
-            let (plain, mut bytes) = (vec![7; len], Vec::new());
+            let plain = vec![7; len];
+            let mut bytes = Vec::new();
             let mut encryptor = Encryptor::new(&mut bytes, &keys, "a", &[0; SALT_BYTES]).unwrap();
             encryptor.write_all(&plain).unwrap();
             encryptor.finish().unwrap();

@@ -129,7 +129,8 @@ fn read_skippable_frame(input: &mut impl Read, magic: u32, bytes_max: u32) -> io
     let mut head = [0; 8];
     input.read_exact(&mut head)?;
     let mut head = &head[..];
-    let (found, size) = (head.get_u32_le(), head.get_u32_le());
+    let found = head.get_u32_le();
+    let size = head.get_u32_le();
     if found != magic || size > bytes_max {
         return Err(Fault::changed("a frame is malformed").into());
     }

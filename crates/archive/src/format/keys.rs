@@ -89,10 +89,8 @@ impl Key {
 
     /// Derives the key of one object from its header, which has a random salt, and its name.
     pub(crate) fn of_object(&self, header: &[u8], name: &str) -> LessSafeKey {
-        let (secret, info) = (
-            Salt::new(HKDF_SHA256, header).extract(&self.0),
-            [name.as_bytes()],
-        );
+        let secret = Salt::new(HKDF_SHA256, header).extract(&self.0);
+        let info = [name.as_bytes()];
         let key = secret.expand(&info, &AES_256_GCM);
         LessSafeKey::new(UnboundKey::from(key.expect("one key is a short output")))
     }
@@ -104,7 +102,8 @@ mod tests {
 
     #[test]
     fn keys_are_read_as_editors_save_them() {
-        let (hex, base64) = ("aB".repeat(32), STANDARD.encode([7; 32]));
+        let hex = "aB".repeat(32);
+        let base64 = STANDARD.encode([7; 32]);
         let text = format!("\u{feff}# new\r\n {hex} # since May\r\n\r\n{base64}");
         let keys = Keys::parse(text.as_bytes()).unwrap();
         assert_eq!(keys.first().0, [0xab; 32]);

@@ -102,7 +102,8 @@ impl Name {
         let numbers = numbers.split('-').map(|n| u64::from_str_radix(n, 16).ok());
         let name = match (suffix, &numbers.collect::<Option<Vec<_>>>()?[..]) {
             ("zst", [first, hash, end @ ..]) => {
-                let (index, hash) = (first.checked_sub(1)?, *hash);
+                let index = first.checked_sub(1)?;
+                let hash = *hash;
                 Self::Segment(SegmentName {
                     from: Position { index, hash },
                     end: checkpoint(end).filter(|end| end.position.index > index)?,
@@ -146,17 +147,21 @@ fn checkpoint(numbers: &[u64]) -> Option<Checkpoint> {
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = |end: &Checkpoint| {
-            let (Position { index, hash }, anchor) = (end.position, end.anchor);
-            let (revision, time_ms) = (end.revision, end.time_ms);
+            let Position { index, hash } = end.position;
+            let anchor = end.anchor;
+            let revision = end.revision;
+            let time_ms = end.time_ms;
             format!("{index:016x}-{hash:016x}-{anchor:x}-{revision:x}-{time_ms:x}")
         };
         match self {
             Self::Segment(SegmentName { from, end, .. }) => {
-                let (first, hash) = (from.index + 1, from.hash);
+                let first = from.index + 1;
+                let hash = from.hash;
                 write!(f, "{first:016x}-{hash:016x}-{}.zst", text(end))?;
             }
             Self::Base(base) => {
-                let (previous, log_end) = (base.previous, base.log_end);
+                let previous = base.previous;
+                let log_end = base.log_end;
                 write!(f, "{}-{previous:x}-{log_end:x}.db.zst", text(&base.end))?;
             }
             Self::Oldest(index, _) => write!(f, "{index:016x}.oldest")?,

@@ -88,8 +88,9 @@ impl fmt::Display for Note {
         match *self {
             Self::Descent(descent) => {
                 let (parent, revision) = descent.parent.unwrap_or((TimelineId(0), 0));
-                let (family, origin, branch) =
-                    (descent.family, descent.origin_revision, descent.branch);
+                let family = descent.family;
+                let origin = descent.origin_revision;
+                let branch = descent.branch;
                 write!(
                     f,
                     "{family}-{parent}-{revision:x}-{origin:x}-{branch:x}.descent"
@@ -106,7 +107,9 @@ impl fmt::Display for Note {
                 write!(f, "{index:016x}-{time_ms:x}-{bytes:x}.verified")
             }
             Self::Rehearsed(done) => {
-                let (time_ms, took_ms, revision) = (done.time_ms, done.took_ms, done.revision);
+                let time_ms = done.time_ms;
+                let took_ms = done.took_ms;
+                let revision = done.revision;
                 write!(f, "{time_ms:016x}-{took_ms:x}-{revision:x}.rehearsed")
             }
         }

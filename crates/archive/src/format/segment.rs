@@ -66,7 +66,8 @@ impl SegmentBuilder {
 
     /// Adds the mark of the last entry. Its time is raised to that of the mark before it.
     pub(crate) fn mark(&mut self, dated: DatedMark) {
-        let (mark, is_late) = (dated.mark, dated.late_since_ms.is_some());
+        let mark = dated.mark;
+        let is_late = dated.late_since_ms.is_some();
         assert_eq!(mark.index, self.end.position.index, "of the last entry");
         self.end.revision = mark.revision;
         self.end.time_ms = self.end.time_ms.max(mark.time_ms);
@@ -109,7 +110,8 @@ impl Segment {
         mut content: Bytes,
         name: &SegmentName,
     ) -> Result<Self, Fault> {
-        let (mut segment, mut position) = (Self::default(), name.from);
+        let mut segment = Self::default();
+        let mut position = name.from;
         while content.has_remaining() {
             (segment.read_record(&mut content, &mut position))
                 .ok_or_else(|| Fault::changed("a record is malformed"))?;

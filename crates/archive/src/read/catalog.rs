@@ -118,7 +118,8 @@ impl TimelineCatalog {
             oldest: marks.max(),
             expired: Vec::new(),
         };
-        let (oldest, mut bases) = (catalog.oldest_index(), Vec::new());
+        let oldest = catalog.oldest_index();
+        let mut bases = Vec::new();
         for (name, size_bytes) in names {
             catalog.size_bytes = catalog.size_bytes.saturating_add(size_bytes);
             match name {

@@ -159,10 +159,8 @@ impl Line<'_> {
     fn has_all_of(&self, other: &Self) -> bool {
         let parent = self.descent.and_then(|descent| descent.parent);
         let has_all = |(id, revision)| id == other.id && other.last.end().revision <= revision;
-        let (own, its) = (
-            self.last.end().position.index,
-            other.last.end().position.index,
-        );
+        let own = self.last.end().position.index;
+        let its = other.last.end().position.index;
         let covers = self.catalog.covers(other.id) >= Some(its) && its <= own;
         let is_covered = other.catalog.covers(self.id) >= Some(own) && own <= its;
         match (covers, is_covered) {
@@ -194,7 +192,8 @@ impl Line<'_> {
             return true;
         }
         // A revision also grows when a lease expires.
-        let (written_ms, ended_ms) = (self.catalog.written_ms(), other.last.end().time_ms);
+        let written_ms = self.catalog.written_ms();
+        let ended_ms = other.last.end().time_ms;
         let has_ended = match self.id > other.id {
             true => {
                 let begun_ms = self.first.start().time_ms.min((self.id.0 >> 32) * 1_000);

@@ -139,7 +139,8 @@ impl Catalog {
                     false => found.next_ms,
                 };
                 if next_ms.is_some_and(|ms| self.is_from_wrong_clock(history, ms, scope)) {
-                    let (first, last) = (found.mark.revision, self.highest_revision());
+                    let first = found.mark.revision;
+                    let last = self.highest_revision();
                     return Err(Error::TimeUnknown { first, last });
                 }
                 (history, Some(found.mark))
@@ -228,7 +229,8 @@ impl Catalog {
 
     /// Returns true if a time in a history lies after the present, or after the start of a timeline that has all its writes.
     fn is_from_wrong_clock(&self, history: &History, time_ms: u64, scope: Scope) -> bool {
-        let (id, revision) = (history.timeline.id, history.end().revision);
+        let id = history.timeline.id;
+        let revision = history.end().revision;
         let is_child = |other: &&TimelineCatalog| {
             let parent = other.descent().and_then(|descent| descent.parent);
             parent.is_some_and(|(parent, reached)| parent == id && reached >= revision)
@@ -403,7 +405,8 @@ fn date<'a>(
     longest: &[&History],
     time_ms: u64,
 ) -> Result<(&'a History, Found), Error> {
-    let (mut answers, mut unknown) = (Vec::new(), None);
+    let mut answers = Vec::new();
+    let mut unknown = None;
     for history in histories {
         match mark_at(archive, history, time_ms) {
             Ok(found) => answers.push((*history, found)),

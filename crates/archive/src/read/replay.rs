@@ -147,7 +147,8 @@ impl Replay {
             None => self.revision(),
         };
         let mut image = BboltEncoder::open(backend.read().map_err(ImageError::from)?)?;
-        let (mut written, total) = (0, snapshot_bytes(&image));
+        let mut written = 0;
+        let total = snapshot_bytes(&image);
         let mut step = |bytes| {
             written += bytes as u64;
             on_progress(Stage::Write(written, total));
@@ -192,7 +193,8 @@ impl Replay {
                 .join(format!("{}.{suffix}", Name::Base(base.name)));
             TempFile(Arc::clone(options.disk), path)
         };
-        let (image_file, file) = (temp_file("snap"), temp_file("db"));
+        let image_file = temp_file("snap");
+        let file = temp_file("db");
         let metadata = download(archive, base, &image_file.1, options)?;
         (options.on_progress)(Stage::Load);
         let damaged = |why: &dyn std::error::Error| Fault::Changed(why.to_string()).of(&path);
@@ -295,7 +297,8 @@ impl BatchPipeline for ReplayOptions<'_> {
         while let Some(batch) = read()? {
             write(&batch)?;
             if !(self.goes_on)() {
-                let (path, source) = (self.dir.to_owned(), std::io::ErrorKind::Interrupted.into());
+                let path = self.dir.to_owned();
+                let source = std::io::ErrorKind::Interrupted.into();
                 return Err(ImageError::Io { path, source });
             }
         }
@@ -314,7 +317,8 @@ fn download(
     let (metadata, mut content) = archive.open(base.timeline, Name::Base(base.name))?;
     let file = options.disk.open(to, OpenMode::Create);
     let file = file.map_err(Error::Local)?;
-    let (mut buffer, mut offset) = (vec![0; COPY_BYTES], 0);
+    let mut buffer = vec![0; COPY_BYTES];
+    let mut offset = 0;
     loop {
         let count = content.read(&mut buffer);
         let count = count.map_err(|error| Error::of_read(&path, error))?;

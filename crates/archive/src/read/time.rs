@@ -36,7 +36,8 @@ pub(super) fn mark_at(archive: &Archive, history: &History, time_ms: u64) -> Res
             break;
         }
     }
-    let (mut doubtful, mut next_ms) = (None, None);
+    let mut doubtful = None;
+    let mut next_ms = None;
     for (at, segment @ (name, _)) in segments.iter().enumerate().skip(first_later) {
         let mut later = marks_of(segment)?;
         // The mark of one writer does not date the entries that another one has left without a mark.

@@ -30,7 +30,9 @@ pub struct BaseOutcome {
 impl BaseJob {
     /// Stores the base, reads it back, and then deletes what has expired. Calls `pause` after each step, and gives up if it returns false.
     pub fn run(self, pause: &mut dyn FnMut() -> bool) -> BaseOutcome {
-        let (archive, timeline, name) = (self.archive.clone(), self.timeline, self.name);
+        let archive = self.archive.clone();
+        let timeline = self.timeline;
+        let name = self.name;
         let window = self.window;
         let stored = self.store(pause);
         let expiry = window.filter(|_| stored.is_ok());
@@ -57,10 +59,8 @@ impl BaseJob {
             pause().then_some(()).ok_or_else(given_up)?;
         }
         let mut image = sizer.finish()?;
-        let (path, size) = (
-            self.timeline.path(Name::Base(self.name)),
-            snapshot_bytes(&image),
-        );
+        let path = self.timeline.path(Name::Base(self.name));
+        let size = snapshot_bytes(&image);
         let mut step = |_| {
             pause()
                 .then_some(())

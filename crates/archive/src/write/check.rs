@@ -123,7 +123,8 @@ impl Checks {
 
     /// Makes the next check look at all other timelines again.
     pub(super) fn unsettle(&mut self) {
-        (self.settled, self.are_settled) = (BTreeSet::new(), false);
+        self.settled = BTreeSet::new();
+        self.are_settled = false;
     }
 }
 
@@ -249,7 +250,8 @@ impl Check<'_> {
 
     /// Puts a lost descent or source back, and removes the signs of a stop and the earlier ones of a put.
     fn update_notes(&mut self, catalog: &TimelineCatalog) -> Result<(), Error> {
-        let (archive, timeline) = (self.archive, catalog.timeline);
+        let archive = self.archive;
+        let timeline = catalog.timeline;
         match (catalog.descent(), self.session.descent) {
             (None, Some(known)) => archive.put_note(timeline, Note::Descent(known))?,
             (found, _) => self.session.descent = found,
@@ -286,7 +288,8 @@ impl Check<'_> {
         source: &dyn Source,
         looks_around: bool,
     ) -> Result<(), Error> {
-        let (archive, diverged) = (self.archive, &self.doubts.diverged);
+        let archive = self.archive;
+        let diverged = &self.doubts.diverged;
         let (known, findings) = &self.session.checks.trusted;
         let known = if findings == diverged {
             &known[..]
@@ -295,10 +298,8 @@ impl Check<'_> {
         };
         let mut trusted = self.mark_in(own, known)?;
         if looks_around && !diverged.is_empty() {
-            let (history, mut others) = (
-                source.history(),
-                archive.timelines_of(own.timeline.cluster_id)?,
-            );
+            let history = source.history();
+            let mut others = archive.timelines_of(own.timeline.cluster_id)?;
             others.retain(|other| *other != own.timeline);
             for other in others.into_iter().rev().take(TIMELINES_MAX) {
                 let mut other = TimelineCatalog::load_bases(archive, other)?;
@@ -350,7 +351,8 @@ impl Check<'_> {
         own: BaseName,
         reads_it: bool,
     ) -> Result<Option<Finding>, Error> {
-        let (archive, timeline) = (self.archive, catalog.timeline);
+        let archive = self.archive;
+        let timeline = catalog.timeline;
         let unusable = |why: &str| Ok(Some(Finding::Unusable(why.to_owned())));
         if catalog.is_suspect(&own) {
             return unusable("its newest base snapshot is from a diverged member");

@@ -42,7 +42,8 @@ pub(super) fn note_descent(
             .descent()
             .is_some_and(|d| d.branch != 0 && history.has_part(d.branch));
         if !has_family && !catalog.bases.is_empty() && (shares_branch || history.is_restored()) {
-            (descent.family, has_family) = (catalog.family(), true);
+            descent.family = catalog.family();
+            has_family = true;
         }
     }
     archive.put_note(timeline, Note::Descent(descent))?;
@@ -75,7 +76,8 @@ pub(super) fn note_others(
     others.sort_by_key(|other| Reverse(other.id));
     others.truncate(TIMELINES_MAX);
     settled.retain(|timeline| others.contains(timeline));
-    let (mut has_seen, count) = (false, others.len());
+    let mut has_seen = false;
+    let count = others.len();
     for other in others {
         let is_later = other.id > own.timeline.id;
         let end = match other.cluster_id == own.timeline.cluster_id {

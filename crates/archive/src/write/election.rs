@@ -200,7 +200,8 @@ mod tests {
 
     fn archived(index: u64) -> Option<Archived> {
         let mut end = crate::Checkpoint::default();
-        (end.position.index, end.anchor) = (index, index);
+        end.position.index = index;
+        end.anchor = index;
         Some(Archived {
             timeline: crate::TimelineId(1),
             end,
@@ -220,7 +221,8 @@ mod tests {
             (21, log(21, false, 25), 2),
         ];
         for (from_s, (index, log, writer)) in (0..).step_by(10).zip(rounds) {
-            (members[0].1.archived, members[1].2) = (archived(index), log);
+            members[0].1.archived = archived(index);
+            members[1].2 = log;
             assert_eq!(settle(&mut members, from_s), [writer], "{index} {log:?}");
         }
     }
@@ -243,7 +245,8 @@ mod tests {
     #[test]
     fn member_without_the_entries_writes_if_no_other_one_can() {
         let mut members = cluster([1, 2]);
-        (members[0].1.archived, members[0].1.has_failed) = (archived(10), true);
+        members[0].1.archived = archived(10);
+        members[0].1.has_failed = true;
         members[1].2 = log(21, true, 30);
         assert_eq!(settle(&mut members, 0), [2]);
     }

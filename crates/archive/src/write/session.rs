@@ -138,7 +138,8 @@ impl Session {
         let size_bytes = archive.put(&path, self.builder.metadata(), self.builder.content())?;
         self.checks.add_size(name, size_bytes);
         self.log_bytes += self.builder.content().len() as u64;
-        (self.end, self.is_sealed) = (name.end, false);
+        self.end = name.end;
+        self.is_sealed = false;
         self.builder = SegmentBuilder::after(name.end);
         Ok(())
     }

@@ -83,7 +83,8 @@ impl Snapshot {
 
     /// Returns true if it has a put after a revision.
     pub(crate) fn has_put_after(&self, revision: i64) -> bool {
-        let (first, mut has_put) = (Revision::new(revision.saturating_add(1), 0), false);
+        let first = Revision::new(revision.saturating_add(1), 0);
+        let mut has_put = false;
         let visited = (self.txn).visit_heads(first, Revision::MAX, |_, is_tombstone, _, _| {
             has_put = !is_tombstone;
             match has_put {

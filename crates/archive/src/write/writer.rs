@@ -151,7 +151,8 @@ impl Writer {
 
     /// Takes in the outcome of the job.
     pub fn finish_base(&mut self, now_ms: u64, outcome: BaseOutcome) {
-        let (timeline, name) = (outcome.timeline, outcome.name);
+        let timeline = outcome.timeline;
+        let name = outcome.name;
         self.is_base_running = false;
         let Some(session) = self.session.as_mut().filter(|s| s.timeline == timeline) else {
             return;
@@ -215,15 +216,20 @@ impl Writer {
         archived: Option<Archived>,
         source: &mut dyn Source,
     ) -> Result<(), Error> {
-        (self.session, self.next_base) = (None, None);
-        (self.finding, self.cannot_delete) = (None, false);
+        self.session = None;
+        self.next_base = None;
+        self.finding = None;
+        self.cannot_delete = false;
         if let Some(archived) = archived {
-            (self.archived, self.known) = (Some(archived), Some(archived.timeline));
+            self.archived = Some(archived);
+            self.known = Some(archived.timeline);
             keep_after(source, archived.end);
         }
         if self.due.probe.is_some_and(|due_ms| now_ms >= due_ms) {
             self.archive.timelines_of(self.options.cluster_id)?;
-            (self.has_failed, self.base_failures, self.due.probe) = (false, 0, None);
+            self.has_failed = false;
+            self.base_failures = 0;
+            self.due.probe = None;
         }
         Ok(())
     }
@@ -304,8 +310,8 @@ impl Writer {
                 archive.put_note(timeline, Note::Shadows(id))?;
             }
             let descent = note_descent(archive, source, timeline, &snapshot)?;
-            (session.descent, session.awaits_put) =
-                (Some(descent), Some((descent.origin_revision, 0)));
+            session.descent = Some(descent);
+            session.awaits_put = Some((descent.origin_revision, 0));
             session.note_put(archive, source)?;
         }
         self.session = Some(session);
@@ -317,7 +323,8 @@ impl Writer {
     /// Returns the job for the next base, once the segments reach it.
     fn begin_next_base(&mut self, now_ms: u64, source: &dyn Source) -> Option<BaseJob> {
         let session = self.session.as_mut()?;
-        let (timeline, end) = (session.timeline, session.end);
+        let timeline = session.timeline;
+        let end = session.end;
         let snapshot = (self.next_base).take_if(|next| next.index() == end.position.index)?;
         let tail = Tail {
             base: session.base?,
@@ -406,7 +413,8 @@ impl Writer {
                 return Ok(());
             }
             Some(Finding::Missing(end)) => {
-                (self.session, self.next_base) = (None, None);
+                self.session = None;
+                self.next_base = None;
                 (
                     *end,
                     "its newest base snapshot or a later segment is missing or truncated"
@@ -430,8 +438,10 @@ impl Writer {
     }
 
     fn leave(&mut self, timeline: Timeline, reason: &'static str) {
-        (self.session, self.next_base) = (None, None);
-        (self.known, self.may_search) = (None, false);
+        self.session = None;
+        self.next_base = None;
+        self.known = None;
+        self.may_search = false;
         self.notices.push(Notice::Left(timeline, reason));
     }
 

@@ -120,7 +120,8 @@ fn emptied_store_is_mended_while_nobody_writes() {
 #[test]
 fn nothing_counts_as_archived_while_the_base_cannot_be_read() {
     let mut member = Member::start("", "a");
-    let (revision, base) = (member.put(), member.names(".db").remove(0));
+    let revision = member.put();
+    let base = member.names(".db").remove(0);
     let zeros = vec![0; member.store.objects()[&base].len()];
     member.store.objects().insert(base, zeros.into());
     let is_reported = |_| {
@@ -174,7 +175,8 @@ fn base_of_a_member_that_has_differed_is_replaced_and_refused() {
         ..OPTIONS
     };
     member.restart("", options);
-    let (before, _) = (member.put(), member.put());
+    let before = member.put();
+    let _ = member.put();
     for (id, bases) in [(3, 1), (1, 2)] {
         member.writer.hear(&Report {
             diverged: Some((id, 3)),
@@ -190,11 +192,13 @@ fn base_of_a_member_that_has_differed_is_replaced_and_refused() {
 
 #[test]
 fn rehearsal_finds_another_state_and_its_report_brings_a_base() {
-    let (mut member, mut other) = (Member::start("", "a"), Member::start("", "b"));
+    let mut member = Member::start("", "a");
+    let mut other = Member::start("", "b");
     let revision = member.put();
     other.put();
     let rehearse = |of: &Member| -> Result<Option<i64>, Error> {
-        let (archived, rehearsal) = (member.archived(), Rehearsal::begin(&of.state.handles())?);
+        let archived = member.archived();
+        let rehearsal = Rehearsal::begin(&of.state.handles())?;
         let timeline = Timeline {
             cluster_id: OPTIONS.cluster_id,
             id: archived.timeline,

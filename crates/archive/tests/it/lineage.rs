@@ -87,7 +87,8 @@ impl Line {
     fn expire_lease(&mut self, minute: u64) {
         let from = self.end.position;
         self.end.position.index += 1;
-        (self.end.revision, self.end.time_ms) = (self.end.revision + 1, minute * 60_000);
+        self.end.revision += 1;
+        self.end.time_ms = minute * 60_000;
         self.put(Name::Segment(SegmentName {
             from,
             end: self.end,
@@ -208,7 +209,8 @@ fn time_in_a_gap_is_not_taken_from_a_trial_with_writes() {
     trial.write(7);
     // The segments after the fourth minute are lost.
     production.end.position.index += 9;
-    (production.end.revision, production.end.time_ms) = (13, 9 * 60_000);
+    production.end.revision = 13;
+    production.end.time_ms = 9 * 60_000;
     production.put(Name::Base(BaseName {
         end: production.end,
         previous: 5,

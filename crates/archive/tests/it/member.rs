@@ -104,7 +104,8 @@ impl Member {
     pub(crate) fn restart(&mut self, keys: &str, options: WriterOptions) {
         self.archive = with_keys(&self.store, keys);
         self.writer = Writer::new(self.archive.clone(), options);
-        (self.keeper, self.state.times) = (Timekeeper::new(100, 1_000), AppliedTimes::default());
+        self.keeper = Timekeeper::new(100, 1_000);
+        self.state.times = AppliedTimes::default();
     }
 
     pub(crate) fn put_value(&mut self, value: &'static str) {
@@ -136,7 +137,8 @@ impl Member {
     /// Changes its digest outside the log, as a salvage does, and restarts. It then knows no digest of an earlier entry.
     pub(crate) fn salvage(&mut self) {
         let State { applier, log, .. } = &mut self.state;
-        let (backend, applied) = (applier.stores().backend.clone(), applier.applied());
+        let backend = applier.stores().backend.clone();
+        let applied = applier.applied();
         backend
             .begin_apply(applied.index, applied.term)
             .commit(applied.digest / 2);

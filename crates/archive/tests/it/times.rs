@@ -58,13 +58,15 @@ fn entries_that_a_writer_left_without_a_mark_are_not_dated_by_its_successor() {
 #[test]
 fn clock_that_was_ahead_for_one_put_spoils_no_later_time() {
     let mut member = Member::start("", "a");
-    let (before, before_ms) = (member.put(), member.now_ms - 6_000);
+    let before = member.put();
+    let before_ms = member.now_ms - 6_000;
     member.ahead_ms = 2 * HOUR_MS;
     member.run(1_000);
     member.put();
     let wrong_ms = member.now_ms - 1_000;
     member.ahead_ms = 0;
-    let (revision, time_ms) = ((0..5).map(|_| member.put()).last(), member.now_ms - 1_000);
+    let revision = (0..5).map(|_| member.put()).last();
+    let time_ms = member.now_ms - 1_000;
     let last = member.put();
     assert_eq!(member.restore(Time(time_ms)).ok(), revision);
     assert_eq!(member.restore(Time(before_ms)), Ok(before));
@@ -107,7 +109,8 @@ fn time_that_really_passes_deletes_what_is_before_the_window() {
 fn refusal_of_a_time_before_a_clock_fell_behind_names_its_revision() {
     let mut member = Member::start("", "a");
     member.ahead_ms = 2 * HOUR_MS;
-    let (_, before) = (member.put(), member.put());
+    let _ = member.put();
+    let before = member.put();
     let time_ms = member.now_ms + member.ahead_ms - 2_000;
     member.ahead_ms = 0;
     member.put();

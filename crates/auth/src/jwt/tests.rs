@@ -56,7 +56,8 @@ fn every_method_signs_and_verifies_with_all_forms_of_public_keys() {
     for (methods, algorithm) in cases {
         let pair = key_pair(algorithm);
         let certificate = CertificateParams::default().self_signed(&pair).unwrap();
-        let (private, public) = (pair.serialize_pem(), pair.public_key_pem());
+        let private = pair.serialize_pem();
+        let public = pair.public_key_pem();
         for method in methods {
             let signer = keys(method, private.as_bytes(), public.as_bytes());
             let token = signer.sign("al\"ice", 7, 1_000).unwrap();
@@ -116,10 +117,8 @@ fn keys_are_found_in_files_as_people_have_them() {
         &long_oid,
         vec![5, 0],
     ));
-    let (certificate, key) = (
-        params.self_signed(&pair).unwrap().pem(),
-        pair.serialize_pem(),
-    );
+    let certificate = params.self_signed(&pair).unwrap().pem();
+    let key = pair.serialize_pem();
     let parameters = String::from_utf8(pem("EC PARAMETERS", b"\x06\x01\x2a")).unwrap();
     for file in [
         format!("\u{feff}{certificate}\u{feff}{key}"),
@@ -267,7 +266,8 @@ fn tokens_of_replaced_keys_stay_valid_until_they_expire() {
 
 #[test]
 fn announced_keys_are_accepted_for_a_while_and_do_not_sign() {
-    let (accepted, next) = (AcceptedKeys::default(), || keys("HS256", b"new", b""));
+    let accepted = AcceptedKeys::default();
+    let next = || keys("HS256", b"new", b"");
     accepted.replace(secret("HS256"), 0);
     let of_other_member = next().sign("a", 1, 0).unwrap();
     assert!(accepted.verify(&of_other_member, 0).is_err());

@@ -100,7 +100,8 @@ fn auth_revision_is_stored_with_every_change() {
         let before = fixture.auth.revision();
         change(&mut fixture).unwrap();
         assert_eq!(fixture.auth.revision(), before + 1, "change {n}");
-        let (users, roles) = (fixture.auth.user_list(), fixture.auth.role_list());
+        let users = fixture.auth.user_list();
+        let roles = fixture.auth.role_list();
         fixture.restart(n % 2 == 0);
         assert_eq!(
             fixture.auth.revision(),

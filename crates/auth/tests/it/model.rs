@@ -594,7 +594,8 @@ fn change(fixture: &mut Fixture, step: &Step) -> Result<(), Error> {
 /// Drops a transaction. If it has changed the store, checks that this is poisoned, and restores it.
 fn drop_txn(fixture: &mut Fixture, role: Option<&str>) {
     let state = |auth: &AuthStore| (auth.is_enabled(), auth.revision());
-    let (before, reader) = (state(&fixture.auth), fixture.reader());
+    let before = state(&fixture.auth);
+    let reader = fixture.reader();
     let add = |name: &str| pb::AuthRoleAddRequest { name: name.into() };
     let mut txn = fixture.backend().begin_apply(fixture.index, 1);
     let _ = match role {
@@ -606,7 +607,8 @@ fn drop_txn(fixture: &mut Fixture, role: Option<&str>) {
         return;
     }
     let mut txn = fixture.backend().begin_apply(fixture.index, 1);
-    let (root, auth) = (fixture.identity("root"), &mut fixture.auth);
+    let root = fixture.identity("root");
+    let auth = &mut fixture.auth;
     let later = [
         auth.role_add(&mut txn, &add("later")).err(),
         (auth.authorize(&root, Stage::Apply, &Operation::Compact, keys_of_lease)).err(),

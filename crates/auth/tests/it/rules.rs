@@ -319,7 +319,8 @@ fn tokens_are_invalidated_by_changes_expiry_and_restart() {
         world.auth.authenticate(name, "letters", index, 0).unwrap()
     };
     let is_valid = |token: &str, now_ms| reader.identity_of_token(Some(token), now_ms).is_ok();
-    let (u, root) = (login(&fixture, "u"), login(&fixture, "root"));
+    let u = login(&fixture, "u");
+    let root = login(&fixture, "root");
     fixture.user_change_password("u", hashed("new")).unwrap();
     assert!(!is_valid(&u, 0) && is_valid(&root, 0));
     let u = login(&fixture, "u");

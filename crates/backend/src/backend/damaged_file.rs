@@ -83,7 +83,8 @@ impl Backend {
     /// The file cannot be opened.
     pub fn scrub_step(&self, disk: &dyn Disk, from: u64) -> Result<ScrubStep, Error> {
         let file = Arc::clone(self.shared.view.read().snapshot.file());
-        let (pages, path) = (file.pages(), file.pages().path());
+        let pages = file.pages();
+        let path = file.pages().path();
         let direct = disk.open_direct(path, OpenMode::Read);
         let mut step = pages.scrub_step(&*direct.map_err(|e| io_error(path, e))?, from);
         if pages.file().is_removed().unwrap_or(true) {
@@ -100,7 +101,8 @@ impl Backend {
     pub fn find_damage(&self, disk: &dyn Disk) -> Result<Option<Vec<Finding>>, Error> {
         // No page of this or a later commit is reused while the snapshot lives, unless redb fails.
         let snapshot = self.snapshot();
-        let (file, pages) = (snapshot.file(), snapshot.file().pages());
+        let file = snapshot.file();
+        let pages = snapshot.file().pages();
         let direct = disk.open_direct(pages.path(), OpenMode::Read);
         let direct = direct.map_err(|e| io_error(pages.path(), e))?;
         // Between two writes, the header is that of a complete commit.
@@ -216,6 +218,7 @@ pub(super) fn forget_deleted_values(snapshot: &Snapshot) {
 
 /// Returns true if [`Shared::recover`] has something to do.
 pub(super) fn needs_recovery(snapshot: &Snapshot) -> bool {
-    let (file, damage) = (snapshot.file(), snapshot.file().pages().damage());
+    let file = snapshot.file();
+    let damage = snapshot.file().pages().damage();
     !damage.is_fatal() && (file.has_failed() || damage.is_unsaved())
 }

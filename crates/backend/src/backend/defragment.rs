@@ -359,7 +359,8 @@ impl Shared {
         let applied = file.state.applied;
         let state = copy.file.copy(changed, rows, Some(applied), copy.state)?;
         let path = file.file.pages().path().to_path_buf();
-        let (found, expected) = (state.rows_bytes, file.state.rows_bytes);
+        let found = state.rows_bytes;
+        let expected = file.state.rows_bytes;
         if found != expected {
             let what =
                 format!("copied {found} bytes of rows, but the state row records {expected}");

@@ -193,7 +193,8 @@ impl Shared {
             return Err(Error::Poisoned);
         }
         let guard = PoisonGuard::new(self, &file.file);
-        let (before, mut attempts) = (file.state, 1);
+        let before = file.state;
+        let mut attempts = 1;
         let snapshot = loop {
             match self.try_write(file, before, &write) {
                 Ok(snapshot) => break Arc::new(snapshot),

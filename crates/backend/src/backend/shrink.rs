@@ -21,7 +21,8 @@ impl Backend {
     /// After an error or a crash, the file has the same rows. Its next opening may have to read all of it.
     pub fn shrink(self) -> Result<(), Error> {
         let path = self.snapshot().file().pages().path().to_owned();
-        let (disk, options) = (Arc::clone(&self.shared.disk), self.shared.options);
+        let disk = Arc::clone(&self.shared.disk);
+        let options = self.shared.options;
         let pages = || PagedFile::open(&*disk, &path, &options);
         let attempt = |backend: Backend| {
             backend.relocate_and_close()?;

@@ -70,7 +70,9 @@ fn check_records(disk: &SimDisk, ages: [&Age; 2], seed: u64) {
 
 /// Writes and compacts a database, so that its pages are reused. Returns its state after each commit.
 fn grow(disk: &SimDisk, random: &mut Random) -> Result<Vec<Age>, Error> {
-    let (backend, mut ages, mut stored) = (open(disk)?, Vec::new(), VecDeque::new());
+    let backend = open(disk)?;
+    let mut ages = Vec::new();
+    let mut stored = VecDeque::new();
     let age = || -> Result<Age, Error> {
         Ok(Age {
             bytes: disk.peek(Path::new(PATH)).expect("the file exists"),
@@ -113,11 +115,13 @@ fn add_rows(backend: &Backend, random: &mut Random) -> Result<Vec<Revision>, Err
 /// Returns one of two files, mostly the first, in which some runs of pages are those of the other.
 fn splice(files: [&[u8]; 2], random: &mut Random) -> Vec<u8> {
     let first = usize::from(random.below(4) == 0);
-    let (mut bytes, other) = (files[first].to_vec(), files[1 - first]);
+    let mut bytes = files[first].to_vec();
+    let other = files[1 - first];
     let len = bytes.len().min(other.len());
     let used = bytes[..len].iter().rposition(|byte| *byte != 0);
     let pages = used.unwrap_or(0) / PAGE + 1;
-    let (checksums, has_valid_pages) = (2 * PAGE..3 * PAGE, random.below(3) > 0);
+    let checksums = 2 * PAGE..3 * PAGE;
+    let has_valid_pages = random.below(3) > 0;
     for _ in 0..=random.below(3) {
         let start = 3 + random.below(pages - 3);
         let end = pages.min([pages, start + 1 + random.below(8)][random.below(2)]);
@@ -143,7 +147,8 @@ struct Scan {
 
 /// Returns `None` if a table other than [`Table::Key`] is damaged.
 fn scan(scanner: &mut Scanner) -> Option<Scan> {
-    let (mut revisions, mut gaps) = (Vec::new(), Vec::new());
+    let mut revisions = Vec::new();
+    let mut gaps = Vec::new();
     scanner.visit_keys(|scanned| match scanned {
         Scanned::Row { revision, .. } => revisions.push(revision),
         Scanned::Gap { after, before } => gaps.push((after, before)),

@@ -125,13 +125,15 @@ impl Snapshot {
         mut visit: impl FnMut(ValuePlace) -> bool,
     ) -> Result<Option<Revision>, Error> {
         let reader = self.reader(Table::Key);
-        let (mut wants_more, mut next) = (true, None);
+        let mut wants_more = true;
+        let mut next = None;
         self.visit_stored_revisions(from, Revision::MAX, |rev, tombstone, stored| {
             if !wants_more {
                 next = Some(rev);
                 return Ok(ControlFlow::Break(()));
             }
-            let (key, (record_len, chunks)) = (rev.table_key(tombstone), reader.extent(stored)?);
+            let key = rev.table_key(tombstone);
+            let (record_len, chunks) = reader.extent(stored)?;
             wants_more = visit(ValuePlace {
                 key,
                 record_len,
@@ -146,7 +148,8 @@ impl Snapshot {
     pub(crate) fn revision(&self, rev: Revision) -> Result<Option<Bytes>, Error> {
         self.check_row(rev)?;
         let read = || -> Result<_, redb::Error> {
-            let (key, row) = (rev.table_key(false), self.stored_revision(rev)?);
+            let key = rev.table_key(false);
+            let row = self.stored_revision(rev)?;
             row.map(|row| {
                 self.reader(Table::Key)
                     .into_record(key.as_bytes(), row.value())

@@ -107,7 +107,8 @@ impl Survey {
         root: Option<Link>,
         table: Option<Table>,
     ) -> Vec<Link> {
-        let (mut walk, mut roots) = (Walk::new(root), Vec::new());
+        let mut walk = Walk::new(root);
+        let mut roots = Vec::new();
         while let Some(leaf) = scanner.trees.next_leaf(&mut walk) {
             let node = leaf.node().ok();
             self.has_lost_rows |= node.is_none() && table.is_some();

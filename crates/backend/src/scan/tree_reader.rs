@@ -66,10 +66,12 @@ impl TreeReader {
 
     /// Follows the children that `choose` returns for the depth and the content of each branch.
     fn descend(&mut self, root: Link, choose: impl Fn(usize, Node<'_>) -> usize) -> Leaf {
-        let (mut link, mut branches) = (root, Vec::new());
+        let mut link = root;
+        let mut branches = Vec::new();
         loop {
             let raw = self.read(link);
-            let (node, depth) = (link.node(&raw.bytes), branches.len());
+            let node = link.node(&raw.bytes);
+            let depth = branches.len();
             let child = (!raw.is_lost() && node.is_branch() && depth < DEPTH_MAX)
                 .then(|| choose(depth, node))
                 .and_then(|child| Some((child, self.commit.child(node, child)?)));

@@ -47,7 +47,8 @@ impl ValueReader {
 
     pub(super) fn read(&self, trees: &mut TreeReader, head: &Head<'_>) -> Value {
         let (before, after) = head.around_value();
-        let (mut record, mut damage) = (before.to_vec(), None);
+        let mut record = before.to_vec();
+        let mut damage = None;
         let is_whole = head.parts().all(|(number, part)| {
             let Some(root) = self.chunks else {
                 return false;

@@ -36,7 +36,8 @@ fn read_model(backend: &Backend) -> Model {
 
 #[test]
 fn append_rows_writes_same_rows_as_maintenance() {
-    let (first, second) = (rows(1, 400), rows(401, 300));
+    let first = rows(1, 400);
+    let second = rows(401, 300);
     let disk_of_appended = disk(1);
     let appended = open(&disk_of_appended).unwrap();
     appended.append_rows(&first).unwrap();
@@ -93,7 +94,8 @@ fn append_rows_panics_after_first_apply() {
 #[test]
 fn power_loss_leaves_only_complete_row_batches() {
     let sound = disk(1);
-    let (first, second) = (rows(1, 40), rows(41, 40));
+    let first = rows(1, 40);
+    let second = rows(41, 40);
     let fill = |disk: &SimDisk, done: &mut usize| -> Result<(), Error> {
         let backend = open(disk)?;
         for batch in [&first, &second] {

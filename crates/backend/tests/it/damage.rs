@@ -139,14 +139,17 @@ fn page_of_another_file_is_detected_or_harmless() {
 
 #[test]
 fn page_of_another_commit_with_its_checksum_is_detected_or_harmless() {
-    let ((disk, model), path) = (filled(1), Path::new(PATH));
+    let (disk, model) = filled(1);
+    let path = Path::new(PATH);
     let good = disk.peek(path).unwrap();
     let backend = open(&disk).unwrap();
     (22..30).for_each(|main| put_and_flush(&backend, main, 300));
     drop(backend);
-    let (newer, mut stale) = (disk.peek(path).unwrap(), 0);
+    let newer = disk.peek(path).unwrap();
+    let mut stale = 0;
     for page in 3..good.len().min(newer.len()) / 4096 {
-        let (mut bad, checksum) = (good.clone(), 2 * 4096 + (page - 3) * 4);
+        let mut bad = good.clone();
+        let checksum = 2 * 4096 + (page - 3) * 4;
         for span in [page * 4096..(page + 1) * 4096, checksum..checksum + 4] {
             bad[span.clone()].copy_from_slice(&newer[span]);
         }
@@ -183,7 +186,8 @@ pub(crate) fn put_and_flush(backend: &Backend, main: usize, len: usize) {
 
 /// Returns copies of a file with large values, each with a flipped bit in another page of these values.
 fn files_with_damaged_value() -> Vec<SimDisk> {
-    let (good, path) = (disk(1), Path::new(PATH));
+    let good = disk(1);
+    let path = Path::new(PATH);
     let backend = open(&good).unwrap();
     for (main, len) in (1..).zip(VALUE_LENS) {
         put_and_flush(&backend, main, len);
@@ -217,7 +221,8 @@ fn damaged_value_is_named_and_remembered_and_others_stay_readable() {
             match backend.value(revision(main)) {
                 Ok(found) => assert_eq!(found.unwrap(), key_value(main as u64, len)),
                 Err(error) => {
-                    let (text, key) = (error.to_string(), format!("\"key\" at revision {main}"));
+                    let text = error.to_string();
+                    let key = format!("\"key\" at revision {main}");
                     for part in [PATH, "is corrupt at byte", &key, "put or delete the key"] {
                         assert!(text.contains(part), "{text}");
                     }
@@ -285,11 +290,13 @@ fn flushes_and_other_reads_succeed_while_a_reader_meets_damage() {
 #[test]
 fn damaged_page_of_rows_fails_only_the_reads_that_need_it() {
     let (good, model) = filled(1);
-    let (path, rows) = (Path::new(PATH), model.revisions());
+    let path = Path::new(PATH);
+    let rows = model.revisions();
     let good = good.peek(path).unwrap();
     let mut damaged_pages = 0;
     for page in (3..good.len() / 4096).filter(|page| good[page * 4096] != 0) {
-        let (mut bad, disk) = (good.clone(), disk(1));
+        let mut bad = good.clone();
+        let disk = disk(1);
         bad[page * 4096 + 9] ^= 1;
         disk.poke(path, bad).unwrap();
         let Ok(backend) = open(&disk) else { continue };

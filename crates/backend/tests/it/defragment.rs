@@ -100,7 +100,8 @@ fn check(backend: &Backend, model: &Model) {
 #[test]
 fn defragmentation_shrinks_file_and_keeps_all_rows() {
     let disk = disk(1);
-    let (backend, mut model) = (open(&disk).unwrap(), Model::default());
+    let backend = open(&disk).unwrap();
+    let mut model = Model::default();
     fill(&backend, &mut model, 12_000).unwrap();
     let done = defragment(&backend).unwrap();
     assert!(done.copied);
@@ -168,7 +169,8 @@ fn applies_flushes_and_compactions_work_between_defragment_steps() {
         let (backend, mut model) = filled(&disk);
         let before = backend.read().unwrap();
         let expected_before = model.clone();
-        let (mut index, mut steps) = (400, 0);
+        let mut index = 400;
+        let mut steps = 0;
         let done = run(backend.defragment(OPTIONS).unwrap(), || {
             steps += 1;
             for _ in 0..every {
@@ -283,7 +285,9 @@ fn power_loss_during_defragmentation_leaves_consistent_state() {
     let filled = disk.crash(&CrashPolicy::KeepAll);
     let run = |disk: &SimDisk| {
         let backend = open(disk)?;
-        let (mut now, mut durable, mut next) = (model.clone(), model.clone(), model.clone());
+        let mut now = model.clone();
+        let mut durable = model.clone();
+        let mut next = model.clone();
         let end = defragment_under_load(&backend, &mut now, &mut durable, &mut next);
         Ok::<_, Error>((end, durable, next))
     };

@@ -165,7 +165,8 @@ fn replaced_file_is_truncated_only_without_readers_and_other_names() -> Result<(
     const O_PATH: i32 = 0o10_000_000;
     let records = vec![key_value(1, 1 << 20); 18];
     for user in test_size::sample(4, ["none", "reader", "link", "handle"]) {
-        let (has_reader, has_link) = (user == "reader", user == "link");
+        let has_reader = user == "reader";
+        let has_link = user == "link";
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("db");
         let backend = Backend::open(Arc::new(RealDisk), &path, small_options())?;

@@ -85,7 +85,8 @@ struct Run {
 
 impl Run {
     fn new(seed: u64) -> Run {
-        let (disk, mut random) = (disk(seed), Random::new(seed));
+        let disk = disk(seed);
+        let mut random = Random::new(seed);
         Run {
             backend: open_drawn(&disk, &mut random),
             random,
@@ -197,7 +198,8 @@ impl Run {
     }
 
     fn misuse(&self, kind: u8) {
-        let (backend, applied) = (&self.backend, self.current.applied);
+        let backend = &self.backend;
+        let applied = self.current.applied;
         let call = || {
             let mut txn = backend.begin_apply(applied.index + 1, applied.term);
             let next = Revision::new(self.last.main + 1, 0);

@@ -88,9 +88,13 @@ impl Churn {
 fn file_stays_within_its_bound_under_churn() {
     const STEP_BYTES: usize = 128 << 10;
     for seed in 0..test_size::pick(2, 8) {
-        let (disk, mut churn, has_slow_reader) = (disk(seed), Churn::new(seed), seed % 2 == 1);
+        let disk = disk(seed);
+        let mut churn = Churn::new(seed);
+        let has_slow_reader = seed % 2 == 1;
         let backend = open_scaled(&disk, STEP_BYTES).unwrap();
-        let (mut bound, mut reader, mut pinned_bytes) = (0, None, 0);
+        let mut bound = 0;
+        let mut reader = None;
+        let mut pinned_bytes = 0;
         for round in 0..test_size::pick(15, 100) {
             let added_bytes = churn.add(&backend, round);
             // A reader keeps all pages that are written while it is open. Each new byte may move about two others.
@@ -105,7 +109,8 @@ fn file_stays_within_its_bound_under_churn() {
                 pinned_bytes = 0;
             }
         }
-        let (found, bound) = (written_bytes(&disk), bound + 4 * STEP_BYTES);
+        let found = written_bytes(&disk);
+        let bound = bound + 4 * STEP_BYTES;
         println!("seed {seed}: {found} of {bound} bytes");
         assert!(found <= bound, "seed {seed}: {found} > {bound}");
         assert_eq!(content(&backend).revisions().len(), churn.live.len());
@@ -143,7 +148,8 @@ fn check_power_losses(work: impl Fn(&SimDisk, Backend) -> Result<(), Error>) {
         disk.power_off_at(at);
         let _ended = run(&disk);
         let killed = disk.crash(&CrashPolicy::KeepAll);
-        let (backend, mut next) = (open(&killed).unwrap(), Some(0));
+        let backend = open(&killed).unwrap();
+        let mut next = Some(0);
         backend.set_thresholds(Thresholds {
             scrub_step_pages: 1 << (at % 7),
             ..Thresholds::default()

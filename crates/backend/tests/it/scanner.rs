@@ -8,7 +8,8 @@ use std::path::Path;
 
 /// Returns the rows whose records are readable, and the ranges of the gaps.
 fn scan(scanner: &mut Scanner) -> (Vec<RevisionRow>, Vec<[Option<Revision>; 2]>) {
-    let (mut rows, mut gaps) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut gaps = Vec::new();
     scanner.visit_keys(|scanned| match scanned {
         Scanned::Row {
             revision,
@@ -36,7 +37,8 @@ fn for_each_damage(
     damage: impl Fn(usize, &mut [u8]),
     mut check: impl FnMut(usize, Scanner),
 ) -> usize {
-    let (good, mut failures) = (disk.peek(Path::new(PATH)).unwrap(), 0);
+    let good = disk.peek(Path::new(PATH)).unwrap();
+    let mut failures = 0;
     let pages = good.chunks(4096).enumerate();
     for (page, _) in pages.filter(|(_, bytes)| bytes.iter().any(|byte| *byte != 0)) {
         let mut bad = good.clone();
@@ -52,7 +54,8 @@ fn for_each_damage(
 
 #[test]
 fn flipped_bit_in_any_page_is_reported_and_costs_nothing() {
-    let ((disk, model), mut reported) = (filled(1), 0);
+    let (disk, model) = filled(1);
+    let mut reported = 0;
     let flip = |page: usize, bytes: &mut [u8]| bytes[page * 397 % 2000] ^= 1 << (page % 8);
     let failures = for_each_damage(&disk, flip, |page, mut scanner| {
         assert!(scanner.is_complete() && scanner.applied() == model.applied);
@@ -65,7 +68,8 @@ fn flipped_bit_in_any_page_is_reported_and_costs_nothing() {
 
 #[test]
 fn overwritten_page_costs_only_its_rows() {
-    let ((disk, model), mut small_gaps) = (filled(1), 0);
+    let (disk, model) = filled(1);
+    let mut small_gaps = 0;
     let all = model.revisions();
     let overwrite = |_, bytes: &mut [u8]| bytes.fill(7);
     let failures = for_each_damage(&disk, overwrite, |page, mut scanner| {
@@ -98,7 +102,8 @@ fn overwritten_page_of_a_chunk_costs_only_the_values_on_it() {
     txn.commit(0);
     flush(&backend);
     drop(backend);
-    let (overwrite, mut pages) = (|_, bytes: &mut [u8]| bytes.fill(7), 0);
+    let overwrite = |_, bytes: &mut [u8]| bytes.fill(7);
+    let mut pages = 0;
     for_each_damage(&disk, overwrite, |page, mut scanner| {
         let (rows, gaps) = scan(&mut scanner);
         let is_right =
@@ -115,7 +120,8 @@ fn overwritten_page_of_a_chunk_costs_only_the_values_on_it() {
 
 #[test]
 fn cut_off_file_is_reported_and_keeps_the_rows_before_its_end() {
-    let (disk, path) = (disk(1), Path::new(PATH));
+    let disk = disk(1);
+    let path = Path::new(PATH);
     put_and_flush(&open(&disk).unwrap(), 1, 100);
     let mut bytes = disk.peek(path).unwrap();
     bytes.pop();
@@ -127,7 +133,8 @@ fn cut_off_file_is_reported_and_keeps_the_rows_before_its_end() {
 
 #[test]
 fn open_file_names_the_keys_of_a_damaged_page_but_not_of_an_unused_one() {
-    let (disk, path) = (disk(1), Path::new(PATH));
+    let disk = disk(1);
+    let path = Path::new(PATH);
     let backend = open(&disk).unwrap();
     put_and_flush(&backend, 1, 1_000);
     let keys_after_flip = |at: usize| {
@@ -137,7 +144,8 @@ fn open_file_names_the_keys_of_a_damaged_page_but_not_of_an_unused_one() {
         let findings = backend.find_damage(&disk).unwrap().unwrap();
         Vec::from_iter(findings.into_iter().map(|finding| finding.keys))
     };
-    let (bytes, value) = (disk.peek(path).unwrap(), key_value(1, 1_000));
+    let bytes = disk.peek(path).unwrap();
+    let value = key_value(1, 1_000);
     // The page that redb reserves for its header is never used.
     assert!(keys_after_flip(3 * 4096).is_empty());
     let at = bytes.windows(600).position(|part| part == &value[200..800]);

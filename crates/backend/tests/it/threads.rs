@@ -53,7 +53,9 @@ fn concurrent_readers_see_only_complete_batches() {
             }
         });
         for reader in 0..2 {
-            let (backend, newest, done) = (&backend, &newest, &done);
+            let backend = &backend;
+            let newest = &newest;
+            let done = &done;
             scope.spawn(move || {
                 while !done.load(Ordering::Acquire) {
                     let main = newest.load(Ordering::Acquire);

@@ -36,7 +36,8 @@ impl Root {
     pub(super) fn open(path: PathBuf) -> Arc<Self> {
         let seen = Mutex::default();
         let root = Arc::new(Self { path, seen });
-        let (shared, (sender, done)) = (Arc::clone(&root), mpsc::sync_channel(1));
+        let shared = Arc::clone(&root);
+        let (sender, done) = mpsc::sync_channel(1);
         let builder = thread::Builder::new().name("backup-dir".to_owned());
         if builder.spawn(move || sender.send(shared.check())).is_ok() {
             // The first call finds the same error.
@@ -109,7 +110,8 @@ impl Root {
 fn mount_of(path: &Path, table: &str) -> Option<String> {
     let mounts = table.lines().filter_map(|line| {
         let (place, origin) = line.split_once(" - ")?;
-        let (mut place, mut origin) = (place.split(' ').skip(3), origin.split(' '));
+        let mut place = place.split(' ').skip(3);
+        let mut origin = origin.split(' ');
         let fields = [place.next()?, place.next()?, origin.next()?, origin.next()?];
         let point = fields[1].replace("\\040", " ").replace("\\134", "\\");
         path.starts_with(&point).then_some((point.len(), fields))

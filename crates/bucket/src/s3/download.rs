@@ -41,7 +41,8 @@ impl<'a> Download<'a> {
 
     /// Returns the next bytes, at least one, or `None` at the end of the object.
     pub(super) async fn next_piece(&mut self) -> Result<Option<Bytes>, Failure> {
-        let (mut attempts, mut result) = (None, self.receive().await);
+        let mut attempts = None;
+        let mut result = self.receive().await;
         while let Err(failure) = result {
             let attempts = attempts.get_or_insert_with(Attempts::begin);
             attempts.pause(self.client.limits(), failure).await?;

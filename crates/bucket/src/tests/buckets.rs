@@ -69,7 +69,8 @@ fn redirect(mock: &Mock, status: u16, server: String) {
 
 #[test]
 fn a_temporary_redirect_is_followed_on_the_same_host() {
-    let (front, back) = (Mock::start(), Mock::start());
+    let front = Mock::start();
+    let back = Mock::start();
     let store = open(&front.url, NO_REPETITION);
     redirect(&front, 307, back.url.clone());
     put(&store, "t/a", b"moved").unwrap();
@@ -161,7 +162,8 @@ fn a_web_identity_goes_to_the_named_server() {
 
 #[test]
 fn bad_credentials_of_sts_fail_at_once() {
-    let (mock, variable) = (with_sts("line\nbreak"), ("UNRELATED", ""));
+    let mock = with_sts("line\nbreak");
+    let variable = ("UNRELATED", "");
     assert_fails(
         list_as("forged", &mock, variable),
         "cannot get credentials: the server returned InvalidIdentityToken",
@@ -172,7 +174,8 @@ fn bad_credentials_of_sts_fail_at_once() {
 
 #[test]
 fn credentials_of_a_container_do_not_pass_the_proxy() {
-    let (agent, proxy) = (Mock::start(), Mock::start());
+    let agent = Mock::start();
+    let proxy = Mock::start();
     let credentials = r#"{"AccessKeyId":"tester","SecretAccessKey":"s","Token":"t","Expiration":"2999-01-01T00:00:00Z"}"#;
     agent.handle(move |_, _| Response::new(200, credentials));
     let file = tempfile::NamedTempFile::new().unwrap();

@@ -149,10 +149,8 @@ fn minio_keeps_the_contract() {
             .spawn()
             .unwrap(),
     );
-    let (store, began) = (
-        open(&format!("http://{address}"), Patience::READER),
-        Instant::now(),
-    );
+    let store = open(&format!("http://{address}"), Patience::READER);
+    let began = Instant::now();
     while let Err(error) = store.dirs("") {
         assert!(began.elapsed() < Duration::from_secs(60), "{error}");
         thread::sleep(Duration::from_millis(100));

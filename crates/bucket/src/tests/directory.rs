@@ -8,7 +8,8 @@ use crate::directory::Directory;
 #[test]
 fn a_root_that_has_vanished_is_an_error_until_it_is_back() {
     let dir = tempfile::tempdir().unwrap();
-    let (root, away) = (dir.path().join("root"), dir.path().join("away"));
+    let root = dir.path().join("root");
+    let away = dir.path().join("away");
     let writer = Directory::new(root.clone(), Arc::default());
     put(&writer, "t/log/a", b"old").unwrap();
     let unused = Directory::new(root.clone(), Arc::default());

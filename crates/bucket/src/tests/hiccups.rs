@@ -168,7 +168,8 @@ fn cancelling_ends_a_patient_call() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     let usage = Arc::<Usage>::default();
-    let (settings, variables) = (settings(&endpoint), lookup(&KEYS));
+    let settings = settings(&endpoint);
+    let variables = lookup(&KEYS);
     let store = S3::new(
         &settings,
         "bucket",

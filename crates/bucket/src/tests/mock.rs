@@ -175,7 +175,8 @@ impl Request {
 
     /// Returns the texts of the elements `name` in the body.
     fn elements(&self, name: &str) -> Vec<String> {
-        let (body, tag) = (String::from_utf8_lossy(&self.body), format!("<{name}>"));
+        let body = String::from_utf8_lossy(&self.body);
+        let tag = format!("<{name}>");
         let texts = body
             .split(&tag)
             .skip(1)
@@ -321,17 +322,16 @@ impl Bucket {
         let Some(range) = request.header("range").strip_prefix("bytes=") else {
             return Response::new(200, bytes.clone()).header("etag", tag);
         };
-        let (start, len) = (
-            range.trim_end_matches('-').parse::<usize>().unwrap(),
-            bytes.len(),
-        );
+        let start = range.trim_end_matches('-').parse::<usize>().unwrap();
+        let len = bytes.len();
         let response = Response::new(206, &bytes[start..]).header("etag", tag);
         response.header("content-range", &format!("bytes {start}-{}/{len}", len - 1))
     }
 
     fn list(&self, request: &Request) -> Response {
         let parameter = |name| request.parameter(name).unwrap_or_default();
-        let (prefix, groups) = (parameter("prefix"), parameter("delimiter") == "/");
+        let prefix = parameter("prefix");
+        let groups = parameter("delimiter") == "/";
         let after = match request.parameter("continuation-token") {
             _ if self.is_old => parameter("marker"),
             Some(token) => String::from_utf8(STANDARD.decode(token).unwrap()).unwrap(),

@@ -102,7 +102,8 @@ fn directories_are_found_if_the_server_ignores_the_delimiter() {
 #[test]
 fn each_step_of_an_upload_in_parts_must_be_confirmed() {
     let mock = Mock::start();
-    let (store, bytes) = (open(&mock.url, NO_REPETITION), content(LARGE_BYTES));
+    let store = open(&mock.url, NO_REPETITION);
+    let bytes = content(LARGE_BYTES);
     let completes =
         |request: &Request| request.method == "POST" && request.parameter("uploadId").is_some();
     let steps: [fn(&Request) -> bool; 3] = [

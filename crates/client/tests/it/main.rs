@@ -73,7 +73,8 @@ async fn serve(socket: impl AsyncRead + AsyncWrite + Unpin, tls: Option<ServerTl
 
 async fn tcp_server(security: &Security) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, tls) = (listener.local_addr().unwrap(), server_tls(security));
+    let address = listener.local_addr().unwrap();
+    let tls = server_tls(security);
     tokio::spawn(async move {
         while let Ok((socket, _)) = listener.accept().await {
             tokio::spawn(serve(socket, tls.clone()));
@@ -83,7 +84,8 @@ async fn tcp_server(security: &Security) -> String {
 }
 
 fn unix_server(path: &Path, security: &Security) {
-    let (listener, tls) = (UnixListener::bind(path).unwrap(), server_tls(security));
+    let listener = UnixListener::bind(path).unwrap();
+    let tls = server_tls(security);
     tokio::spawn(async move {
         while let Ok((socket, _)) = listener.accept().await {
             tokio::spawn(serve(socket, tls.clone()));
@@ -108,8 +110,10 @@ async fn call(endpoints: &str, security: &Security, seconds: u64) -> String {
 #[tokio::test]
 async fn every_form_of_endpoint_is_reached_with_the_authority_of_etcd() {
     let dir = tempfile::tempdir().unwrap();
-    let (none, all) = (Security::default(), certificates(dir.path()));
-    let (plain, secure) = (tcp_server(&none).await, tcp_server(&all).await);
+    let none = Security::default();
+    let all = certificates(dir.path());
+    let plain = tcp_server(&none).await;
+    let secure = tcp_server(&all).await;
     unix_server(&dir.path().join("plain"), &none);
     unix_server(&dir.path().join("localhost:1"), &all);
     let dir = dir.path().display();
@@ -144,9 +148,12 @@ async fn every_form_of_endpoint_is_reached_with_the_authority_of_etcd() {
 
 #[tokio::test]
 async fn failed_handshakes_are_named_in_the_error() {
-    let (dir, other_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (all, foreign) = (certificates(dir.path()), certificates(other_dir.path()));
-    let (none, mut anonymous) = (Security::default(), Security::default());
+    let dir = tempfile::tempdir().unwrap();
+    let other_dir = tempfile::tempdir().unwrap();
+    let all = certificates(dir.path());
+    let foreign = certificates(other_dir.path());
+    let none = Security::default();
+    let mut anonymous = Security::default();
     anonymous.cacert.clone_from(&all.cacert);
     let secure = tcp_server(&all).await;
     let missing = format!("unix:{}/missing", dir.path().display());

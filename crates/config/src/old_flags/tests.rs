@@ -247,7 +247,8 @@ fn allowed_names_may_be_one_string_or_empty() {
     let text = "client-transport-security: {allowed-cn: a, allowed-hostname: ''}\n\
                 peer-transport-security: {allowed-cn: 'b,c', allowed-hostname: d}";
     let (by_file, _) = with_file(text, |file| config(&[file]));
-    let (client, peer) = (by_file.client_tls.options, by_file.peer_tls.options);
+    let client = by_file.client_tls.options;
+    let peer = by_file.peer_tls.options;
     assert_eq!(client.allowed_cns, ["a"]);
     assert!(client.allowed_hostnames.is_empty());
     assert_eq!(peer.allowed_cns, ["b,c"]);

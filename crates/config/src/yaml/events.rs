@@ -86,7 +86,8 @@ fn find_tag_before_comma(text: &str) -> Option<usize> {
     let bytes = text.as_bytes();
     let mut masked = text.to_owned();
     // These tell whether a tag that goes on after the current byte ends before a comma: a short one, or `!<...>`.
-    let (mut ends_short, mut ends_verbatim) = (false, false);
+    let mut ends_short = false;
+    let mut ends_verbatim = false;
     for (at, byte) in bytes.iter().enumerate().rev() {
         let next = bytes.get(at + 1);
         match byte {
@@ -103,7 +104,8 @@ fn find_tag_before_comma(text: &str) -> Option<usize> {
     if masked == text {
         return None;
     }
-    let (mut parser, mut depth) = (parser(&masked), 0);
+    let mut parser = parser(&masked);
+    let mut depth = 0;
     // A document is not read any deeper, and the parser takes quadratic time for that.
     while depth <= DEPTH_MAX {
         match parser.parse().map(|event| event.data) {

@@ -50,10 +50,8 @@ pub fn read_records(bytes: &[u8], key: &str) -> Result<Vec<Record>, String> {
 
 fn record(document: &Document, node: &Node, merges_left: &mut usize) -> Result<Record, String> {
     let field = |(name, value): &(NodeId, NodeId)| {
-        let (line, name) = (
-            document.node(*name).line,
-            text(document, *name).unwrap_or_default(),
-        );
+        let line = document.node(*name).line;
+        let name = text(document, *name).unwrap_or_default();
         let value = text(document, *value)
             .ok_or_else(|| format!("line {line}: {name:?} requires a single value"))?;
         Ok((line, name.to_owned(), value.to_owned()))

@@ -4,7 +4,8 @@ use super::*;
 const TEXTS: &str = include_str!("tests/texts.tsv");
 
 fn read_bytes(bytes: &[u8]) -> Result<(FlagSet, Vec<Record>), String> {
-    let (mut flags, mut notices) = (FlagSet::new(), Vec::new());
+    let mut flags = FlagSet::new();
+    let mut notices = Vec::new();
     read(bytes, &mut flags, &mut notices)
         .map(|()| (flags, notices))
         .map_err(|error| error.to_string())

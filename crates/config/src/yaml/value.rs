@@ -232,7 +232,8 @@ impl Decoder<'_> {
         if self.alias_steps <= 100 || self.steps <= 1_000 {
             return Ok(());
         }
-        let (steps, alias_steps) = (self.steps as f64, self.alias_steps as f64);
+        let steps = self.steps as f64;
+        let alias_steps = self.alias_steps as f64;
         let share = ((steps - MANY.0) / (MANY.1 - MANY.0)).clamp(0.0, 1.0);
         if alias_steps / steps > 0.99 - 0.89 * share {
             return Err("document contains excessive aliasing".to_owned());

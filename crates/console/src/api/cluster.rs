@@ -44,7 +44,8 @@ pub(super) async fn overview(cluster: &impl Cluster) -> Result<Json, Failure> {
     let activities = query::ask(cluster, &ActivityRequest::Health)
         .await?
         .unwrap_or_default();
-    let (mut members, mut foreign) = (Vec::new(), Vec::new());
+    let mut members = Vec::new();
+    let mut foreign = Vec::new();
     for member in list.members {
         match activities.iter().find(|activity| activity.id == member.id) {
             Some(activity) if !activity.is_foreign => {
@@ -73,7 +74,8 @@ pub(super) async fn overview(cluster: &impl Cluster) -> Result<Json, Failure> {
 }
 
 fn member(examined: &Examined, committed: u64) -> Json {
-    let (member, metrics) = (&examined.member, examined.metrics.as_ref());
+    let member = &examined.member;
+    let metrics = examined.metrics.as_ref();
     let status = examined.status.as_ref().ok().map(|status| {
         json!({
             "is_leader": status.leader == member.id,

@@ -66,7 +66,9 @@ pub(super) async fn level(
     prefix: &[u8],
     from: Vec<u8>,
 ) -> Result<Json, Failure> {
-    let (mut entries, mut bytes, mut next) = (Vec::new(), 0, Some(from));
+    let mut entries = Vec::new();
+    let mut bytes = 0;
+    let mut next = Some(from);
     while let Some(from) = next.take_if(|_| entries.len() < ENTRIES_MAX && bytes < LIST_BYTES_MAX) {
         let page = names(cluster, prefix, from, STEP_KEYS).await?;
         let mut from = Vec::new();
@@ -99,8 +101,11 @@ pub(super) async fn search(
     from: Vec<u8>,
     text: &str,
 ) -> Result<Json, Failure> {
-    let (mut found, mut bytes, mut searched) = (Vec::new(), 0, 0);
-    let (text, mut next) = (text.to_lowercase(), Some(from));
+    let mut found = Vec::new();
+    let mut bytes = 0;
+    let mut searched = 0;
+    let text = text.to_lowercase();
+    let mut next = Some(from);
     'steps: for _ in 0..SEARCH_STEPS {
         let Some(from) = next.take() else { break };
         let page = names(cluster, prefix, from, SEARCH_STEP_KEYS).await?;

@@ -90,8 +90,10 @@ pub(super) async fn users(cluster: &impl Cluster) -> Result<Json, Failure> {
     let all_roles: pb::AuthRoleListResponse = cluster
         .call("/etcdserverpb.Auth/RoleList", pb::AuthRoleListRequest {})
         .await?;
-    let (mut users, mut roles) = (Vec::new(), Vec::new());
-    let (mut names, mut left) = (all_users.users.iter().take(NAMES_MAX), LIST_BYTES_MAX);
+    let mut users = Vec::new();
+    let mut roles = Vec::new();
+    let mut names = all_users.users.iter().take(NAMES_MAX);
+    let mut left = LIST_BYTES_MAX;
     while let Some(name) = names.next().filter(|_| left > 0) {
         let request = pb::AuthUserGetRequest { name: name.clone() };
         let user: pb::AuthUserGetResponse =
@@ -100,7 +102,8 @@ pub(super) async fn users(cluster: &impl Cluster) -> Result<Json, Failure> {
         users
             .push(json!({"name": name_text(name), "roles": shown, "role_count": user.roles.len()}));
     }
-    let (mut names, mut left) = (all_roles.roles.iter().take(NAMES_MAX), LIST_BYTES_MAX);
+    let mut names = all_roles.roles.iter().take(NAMES_MAX);
+    let mut left = LIST_BYTES_MAX;
     while let Some(name) = names.next().filter(|_| left > 0) {
         let request = pb::AuthRoleGetRequest { role: name.clone() };
         let role: pb::AuthRoleGetResponse =

@@ -147,12 +147,15 @@ impl Model {
     }
 
     fn send(&mut self, at: usize) {
-        let (client, now_us) = (&mut self.clients[at], self.now_us);
+        let client = &mut self.clients[at];
+        let now_us = self.now_us;
         let made = |us: u64| us * client.rate / 1_000_000;
         let due = made(now_us) - made(now_us - STEP_US);
         for _ in 0..due + client.concurrency.saturating_sub(client.open) {
             client.open += 1;
-            let (flow, cost, call) = (client.flow, client.cost, (at, now_us));
+            let flow = client.flow;
+            let cost = client.cost;
+            let call = (at, now_us);
             if let Some(admitted) = self.admission.try_admit(cost) {
                 self.log.push_back((call, admitted));
             } else if let Err(why) = self.admission.check(flow) {
@@ -388,13 +391,17 @@ fn check_random_calls(rng: &mut SplitMix64, limits: AdmissionLimits) {
     const COST_MAX: u64 = 30;
     let mut admission = Admission::<u64>::new(limits);
     let mut waiting = BTreeMap::<u64, (Ticket, u64)>::new();
-    let (mut admitted, mut now_us) = (VecDeque::new(), 0);
+    let mut admitted = VecDeque::new();
+    let mut now_us = 0;
     let mut probes = 0;
     for id in 0..600 {
         now_us += rng.below(1_000);
         admission.handle_time(now_us);
-        let (connection, group, cost) = (rng.below(4), rng.below(3), 1 + rng.below(COST_MAX));
-        let (flow, timeout_us) = (Flow { connection, group }, Some(rng.below(100_000)));
+        let connection = rng.below(4);
+        let group = rng.below(3);
+        let cost = 1 + rng.below(COST_MAX);
+        let flow = Flow { connection, group };
+        let timeout_us = Some(rng.below(100_000));
         match rng.below(10) {
             0..4 => match admission.try_admit(cost) {
                 Some(call) => admitted.push_back(call),

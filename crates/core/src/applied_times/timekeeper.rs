@@ -80,13 +80,15 @@ impl Timekeeper {
 
     /// Takes the news that the member has lacked entries since before its start: from a time in milliseconds since 1970.
     pub fn handle_late_start(&mut self, since_ms: u64) {
-        (self.needs_read, self.late_start_ms) = (true, Some(since_ms));
+        self.needs_read = true;
+        self.late_start_ms = Some(since_ms);
     }
 
     /// Records the member's state. Without a late start, the first call must find it up to date. Returns true if the caller must begin a linearizable
     /// read, and pass its result to [`Self::handle_read`].
     pub fn observe(&mut self, times: &mut AppliedTimes, seen: Observation) -> bool {
-        let (now_ms, unix_ms) = (seen.now_ms, seen.applied.time_ms);
+        let now_ms = seen.now_ms;
+        let unix_ms = seen.applied.time_ms;
         let offset_ms = unix_ms.wrapping_sub(now_ms).cast_signed();
         match self.offset_ms.replace(offset_ms) {
             None => self.complete_ms = now_ms,
@@ -98,12 +100,16 @@ impl Timekeeper {
                     earlier.min(times.now_ms).min(unix_ms),
                     seen.applied.revision,
                 ));
-                (self.needs_read, self.complete_ms, self.read_ms) = (true, now_ms, None);
+                self.needs_read = true;
+                self.complete_ms = now_ms;
+                self.read_ms = None;
             }
             Some(_) => {}
         }
         if seen.contact == Contact::Alone {
-            (self.needs_read, self.complete_ms, self.margin_ms) = (false, now_ms, 0);
+            self.needs_read = false;
+            self.complete_ms = now_ms;
+            self.margin_ms = 0;
         }
         self.needs_read |= now_ms.saturating_sub(self.complete_ms) > self.slack_ms;
         if !self.needs_read {
@@ -138,8 +144,11 @@ impl Timekeeper {
     /// Takes the result of the last read that was requested. The member must have been observed since it has applied its entries.
     pub fn handle_read(&mut self, has_succeeded: bool) {
         if let Some(read_ms) = self.read_ms.take().filter(|_| has_succeeded) {
-            (self.complete_ms, self.margin_ms) = (read_ms, 0);
-            (self.needs_read, self.awaited, self.late_start_ms) = (false, None, None);
+            self.complete_ms = read_ms;
+            self.margin_ms = 0;
+            self.needs_read = false;
+            self.awaited = None;
+            self.late_start_ms = None;
         }
     }
 
@@ -155,7 +164,8 @@ impl Timekeeper {
                 return;
             }
             if at_ms > self.complete_ms {
-                (self.complete_ms, self.margin_ms) = (at_ms, margin_ms);
+                self.complete_ms = at_ms;
+                self.margin_ms = margin_ms;
             }
         }
     }

@@ -25,7 +25,8 @@ impl Stores {
             Request::Authenticate(r) => {
                 // The token must have the same name on members of etcd. They use the consistent index, which is that of
                 // the previous entry. Source: etcd v3.7.1 server/etcdserver/apply/backend.go Authenticate.
-                let (letters, index) = (&r.simple_token, ctx.index - 1);
+                let letters = &r.simple_token;
+                let index = ctx.index - 1;
                 let token = auth.authenticate(&r.name, letters, index, ctx.now_ms)?;
                 return Ok(AuthResponse::Token(token));
             }

@@ -136,7 +136,8 @@ impl ApplyBatch {
         if let EntryOutcome::Request(_, Err(error)) = outcome
             && error.is_fatal()
         {
-            let (index, why) = (entry.index, error.to_string());
+            let index = entry.index;
+            let why = error.to_string();
             return Err(ApplyError::Store { index, why });
         }
         let effect = EntryEffect {
@@ -214,7 +215,8 @@ impl ApplyBatch {
                 || (is_checkpoint && stores.stores_checkpoints()),
             response_limit: local.response_limit,
         };
-        let (txn, effects) = (&mut self.txn, &mut self.effects);
+        let txn = &mut self.txn;
+        let effects = &mut self.effects;
         let result = stores.apply(
             txn,
             ctx,

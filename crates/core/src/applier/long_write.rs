@@ -126,7 +126,8 @@ impl LongWrite {
         txn: &mut ApplyTxn,
         meter: &WorkMeter,
     ) -> Result<KeysWritten, quorate_mvcc::Error> {
-        let (limit, partial) = (self.response_limit, &mut self.progress.partial_txn);
+        let limit = self.response_limit;
+        let partial = &mut self.progress.partial_txn;
         let exists = |id| self.leases.contains_key(&LeaseId(id));
         Ok(match &self.request {
             Request::Put(r) => KeysWritten::Put(kv.put_metered(txn, meter, r, exists, limit)?),

@@ -107,7 +107,8 @@ impl Stores {
         effects: &mut Effects,
     ) -> Result<ApplyResult, Error> {
         let Self { kv, lessor, .. } = self;
-        let (meter, limit) = (ctx.meter, ctx.response_limit);
+        let meter = ctx.meter;
+        let limit = ctx.response_limit;
         let exists = |id| lessor.exists(LeaseId(id));
         Ok(match request {
             Request::Put(r) => {
@@ -148,7 +149,8 @@ impl Stores {
                 effects.alarms_index.get_or_insert(ctx.index);
                 let capture = StateCapture::if_requested(request, ctx.index, self);
                 effects.state_capture = capture.or(effects.state_capture);
-                let (before, selected) = (self.alarm_list().len(), self.alarms.apply(txn, r));
+                let before = self.alarm_list().len();
+                let selected = self.alarms.apply(txn, r);
                 let after = self.alarm_list().len();
                 let changed = selected.first().filter(|_| after != before);
                 effects

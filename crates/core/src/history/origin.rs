@@ -25,8 +25,10 @@ impl Origin {
     /// # Errors
     /// The database cannot be read.
     pub fn of(backend: &Backend) -> Result<Self, Error> {
-        let (txn, newest) = (backend.read()?, backend.flushed_revision());
-        let (mut hash, mut is_empty) = (Sha1::new(), newest.is_none());
+        let txn = backend.read()?;
+        let newest = backend.flushed_revision();
+        let mut hash = Sha1::new();
+        let mut is_empty = newest.is_none();
         if let Some(newest) = newest {
             hash.update(newest.table_key(false).as_bytes());
             hash.update(txn.value(newest)?.unwrap_or_default());
@@ -41,7 +43,8 @@ impl Origin {
                 )?;
                 let Some((last, _)) = rows.last() else { break };
                 rows.iter().for_each(|(key, _)| hash.update(key));
-                (from, is_empty) = (Bound::Excluded(last.clone()), false);
+                from = Bound::Excluded(last.clone());
+                is_empty = false;
             }
         }
         let bytes = hash.finalize().into_iter().take(8);

@@ -44,7 +44,8 @@ impl HistorySummary {
     /// Describes the copy to a person who must choose between it and the `other` history.
     #[must_use]
     pub fn describe(&self, other: &History) -> String {
-        let (revision, index) = (self.revision, self.history.index);
+        let revision = self.revision;
+        let index = self.history.index;
         let end = match self.later_writes {
             _ if revision == 0 => format!("has no readable database, and ends at entry {index}"),
             0 => format!("has revision {revision}, and ends at entry {index}"),

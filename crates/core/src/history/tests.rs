@@ -27,7 +27,8 @@ fn log(text: &str) -> Vec<Entry> {
             '+' => change(ConfChangeType::ConfChangeAddNode),
             '!' => change(ConfChangeType::ConfChangeRemoveNode),
             _ => {
-                let (id, nobody) = (u64::from(letter), Identity::default());
+                let id = u64::from(letter);
+                let nobody = Identity::default();
                 (0, internal_raft_request::encode(id, &nobody, &put, None))
             }
         };
@@ -82,7 +83,8 @@ fn copy_is_contained_only_in_a_history_that_has_all_its_requests() {
         ("+2ab3", "+2abc", Contained, false),
         ("+2", "+3xy", Contained, true),
     ] {
-        let (copy, cluster) = (founded(own), founded(other));
+        let copy = founded(own);
+        let cluster = founded(other);
         assert_eq!(copy.relation_to(&cluster), relation, "{own} {other}");
         assert_eq!(
             copy.is_in_line_with(&cluster),
@@ -157,10 +159,12 @@ fn parting_is_the_first_branch_that_the_other_lacks() {
 
 #[test]
 fn very_old_copy_is_unknown() {
-    let (old, mut long) = (founded("+2a"), founded("+2a"));
+    let old = founded("+2a");
+    let mut long = founded("+2a");
     let mut entry = log("+2a").remove(2);
     for _ in 0..BRANCHES_MAX {
-        (entry.index, entry.term) = (entry.index + 1, entry.term + 1);
+        entry.index += 1;
+        entry.term += 1;
         long.extend(std::slice::from_ref(&entry), u64::MAX);
     }
     assert_eq!(long.branches.len(), BRANCHES_MAX);

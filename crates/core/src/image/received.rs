@@ -404,7 +404,9 @@ pub fn install_rows(
 
 /// Reads the applied index, its term and, if present, its digest from an image.
 fn read_applied(image: &ImageReader) -> Result<Applied, ImageError> {
-    let (mut index, mut term, mut digest) = (0, 0, None);
+    let mut index = 0;
+    let mut term = 0;
+    let mut digest = None;
     for row in image.rows(Table::Meta.name().as_bytes()) {
         let (key, value) = row.map_err(ImageError::Image)?;
         if key == CONSISTENT_INDEX_KEY {

@@ -407,7 +407,8 @@ fn write_snapshot_and_wal(
     restore: &RestoreConfig,
     initial_cluster: &InitialCluster,
 ) -> Result<(), ImageError> {
-    let (member, cluster) = (initial_cluster.member_id.0, initial_cluster.cluster_id.0);
+    let member = initial_cluster.member_id.0;
+    let cluster = initial_cluster.cluster_id.0;
     let position = SnapshotId {
         term: INITIAL_TERM,
         index: initial_cluster.last_index,

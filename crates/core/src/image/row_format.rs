@@ -322,7 +322,8 @@ impl RowDecoder {
         };
         let mut sizes = &header[1..];
         let mut size = || usize::try_from(sizes.get_u32_le()).unwrap_or(usize::MAX);
-        let (key_bytes, value_bytes) = (size(), size());
+        let key_bytes = size();
+        let value_bytes = size();
         if key_bytes == 0 || key_bytes > KEY_BYTES_MAX || value_bytes > VALUE_BYTES_MAX {
             return Err(damaged("malformed: a row is too large"));
         }

@@ -103,7 +103,8 @@ fn truncated_row_snapshot_is_rejected_and_leaves_no_file() {
 fn failed_write_of_row_snapshot_leaves_no_file() {
     let source = new_disk();
     let backend = sample(&source);
-    let (state, index) = (encode_rows(&backend), backend.applied().index);
+    let state = encode_rows(&backend);
+    let index = backend.applied().index;
     for fault in [Fault::Fail, Fault::NoSpace] {
         let mut failed = 0;
         for at in test_size::sample(7, (0..40).chain((40..).step_by(37))) {

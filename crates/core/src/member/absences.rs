@@ -19,7 +19,9 @@ pub(super) struct Absences {
 impl Member {
     /// Publishes the absent members after the connections were set.
     pub(super) fn track_absences(&mut self) {
-        let (cluster, absences, now_ms) = (&self.stores.cluster, &mut self.absences, self.now_ms);
+        let cluster = &self.stores.cluster;
+        let absences = &mut self.absences;
+        let now_ms = self.now_ms;
         let removed = cluster.removed().count();
         let mut before = std::mem::take(&mut absences.since_ms);
         if std::mem::replace(&mut absences.removed, removed) != removed {

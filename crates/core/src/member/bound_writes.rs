@@ -34,7 +34,8 @@ impl Member {
     ///
     /// Other requests of this member are not proposed again, so a leader that hands over must pass them on.
     pub(super) fn bind_to_term(&mut self, entries: &[Entry]) -> Option<u64> {
-        let (leader, term) = (MemberId(self.node.raft.leader_id), self.node.raft.term);
+        let leader = MemberId(self.node.raft.leader_id);
+        let term = self.node.raft.term;
         let may_bind = self.is_leader() || self.binding_peers.contains(&leader);
         let ids = entries.iter().map(entry_id);
         (may_bind && self.callers.waiters.bind_all(ids, term)).then_some(term)

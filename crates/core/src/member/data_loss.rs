@@ -290,7 +290,8 @@ impl Member {
             // The only voter needs no messages, and has added no member that could send one.
             return false;
         }
-        let (from, now_ms) = (message.from(), self.now_ms);
+        let from = message.from();
+        let now_ms = self.now_ms;
         let senders = self.data_loss.senders.as_ref();
         let previous = match senders.and_then(|senders| senders.get(&from)) {
             Some(Sender::Accepted) => return true,
@@ -472,7 +473,8 @@ impl Member {
             }
             _ => return,
         };
-        let (tick_ms, forget_ms) = (self.config.tick_ms, self.config.election_timeout_ms());
+        let tick_ms = self.config.tick_ms;
+        let forget_ms = self.config.election_timeout_ms();
         if self
             .data_loss
             .add_evidence(why, self.now_ms, tick_ms, forget_ms)

@@ -47,10 +47,8 @@ impl Member {
         };
         let has_links = self.active_peers.0.len() > 1;
         if has_links && self.config.initial_election_tick_advance {
-            let (ticks, links) = (
-                self.config.election_ticks.saturating_sub(2),
-                self.active_peers.0.len(),
-            );
+            let ticks = self.config.election_ticks.saturating_sub(2);
+            let links = self.active_peers.0.len();
             let notice = LogEvent::ElectionAdvanced { ticks, links };
             self.actions.notices.push(notice);
             for _ in 0..ticks {

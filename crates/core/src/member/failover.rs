@@ -137,7 +137,8 @@ impl Member {
     /// candidate, and answers a worse one with its own request.
     pub(super) fn admit_pre_vote(&mut self, request: &Message) -> bool {
         let rank = (request.log_term, request.index, Reverse(request.from));
-        let (own, term) = (self.rank(), self.node.raft.term);
+        let own = self.rank();
+        let term = self.node.raft.term;
         let is_campaigning = self.node.raft.state == StateRole::PreCandidate;
         let Some(election) = self.early_election().filter(|_| request.term == term + 1) else {
             return true;
@@ -167,7 +168,8 @@ impl Member {
 
     /// Returns false if this leader's connections to a majority are down. The others may then elect another one at once.
     pub(super) fn is_connected_to_quorum(&self) -> bool {
-        let (own, voters) = (self.config.member_id, || self.stores.cluster.voters());
+        let own = self.config.member_id;
+        let voters = || self.stores.cluster.voters();
         self.active_peers
             .count_connected_since(own, voters(), u64::MAX)
             > voters().count() / 2
@@ -223,7 +225,8 @@ impl Member {
     }
 
     fn early_election(&mut self) -> Option<&mut EarlyElection> {
-        let (term, now_ms) = (self.node.raft.term, self.now_ms);
+        let term = self.node.raft.term;
+        let now_ms = self.now_ms;
         let election = self.failover.early_election.as_mut();
         election.filter(|election| election.term == term && now_ms < election.ends_ms)
     }

@@ -53,15 +53,18 @@ impl Member {
 
     /// Returns applied entries from `first` on, or what a reader needs to get them from the write-ahead log.
     fn locate_entries(&self, first: u64) -> Location {
-        let (log, applied) = (self.node.store(), self.applied);
-        let (entries_max, bytes_max) = (self.thresholds.feed_entries, self.thresholds.feed_bytes);
+        let log = self.node.store();
+        let applied = self.applied;
+        let entries_max = self.thresholds.feed_entries;
+        let bytes_max = self.thresholds.feed_bytes;
         let digest_at = |index| {
             self.digest_at(index)
                 .or_else(|| self.feeds.digest_at(index))
         };
         if first < log.first_kept() {
             let indexes = (first..=applied.index).take(entries_max);
-            let (index, term) = (applied.index, applied.term);
+            let index = applied.index;
+            let term = applied.term;
             return Location::Log {
                 first,
                 digests: indexes.map(digest_at).collect(),
@@ -69,7 +72,8 @@ impl Member {
                 bytes_max,
             };
         }
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for entry in log.entries_between(first - 1, applied.index) {
             if entries.len() == entries_max || bytes >= bytes_max {
                 break;

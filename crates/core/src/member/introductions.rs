@@ -115,7 +115,9 @@ impl Introductions {
         let is_free =
             |p: &&mut Peer| !p.is_asked && p.asked_ms.is_none_or(|ms| now_ms >= ms + pause_ms);
         if let Some(peer) = self.peers.get_mut(&id).filter(is_free) {
-            (peer.is_asked, peer.is_stale, peer.asked_ms) = (true, false, Some(now_ms));
+            peer.is_asked = true;
+            peer.is_stale = false;
+            peer.asked_ms = Some(now_ms);
             self.due.push(MemberId(id));
         }
     }
@@ -177,7 +179,8 @@ impl Member {
         let Some(peer) = state.and_then(|state| state.peers.get_mut(&id.0)) else {
             return;
         };
-        (peer.is_asked, peer.is_down) = (false, !matches!(introduction, Introduction::Untold));
+        peer.is_asked = false;
+        peer.is_down = !matches!(introduction, Introduction::Untold);
         match introduction {
             // The address may lead to another member by now.
             Introduction::Told(summary) if summary.member_id == id.0 && summary.is_running => {
@@ -193,12 +196,13 @@ impl Member {
 
     /// Takes the history summary of a peer, from its request or its response.
     pub fn handle_history_summary(&mut self, summary: &HistorySummary) {
-        let (id, now_ms, raft) = (summary.member_id, self.now_ms, &self.node.raft);
-        let (members, is_blank) = (self.stores.cluster.members().count(), self.is_blank());
-        let (counts, may_yield) = (
-            !self.stores.cluster.is_removed(id),
-            self.may_be_outvoted_by(summary),
-        );
+        let id = summary.member_id;
+        let now_ms = self.now_ms;
+        let raft = &self.node.raft;
+        let members = self.stores.cluster.members().count();
+        let is_blank = self.is_blank();
+        let counts = !self.stores.cluster.is_removed(id);
+        let may_yield = self.may_be_outvoted_by(summary);
         let Some(state) = self.introductions.as_mut().filter(|_| counts) else {
             return;
         };
@@ -227,7 +231,9 @@ impl Member {
             Acquaintance::Foreign(since_ms) => since_ms,
             _ => None,
         };
-        (peer.waiting_since_ms, peer.is_down, peer.has_leader) = (None, false, summary.has_leader);
+        peer.waiting_since_ms = None;
+        peer.is_down = false;
+        peer.has_leader = summary.has_leader;
         peer.set_url(&summary.peer_url);
         peer.commit_index = summary.history.index;
         peer.acquaintance = match is_in_line {
@@ -299,7 +305,8 @@ impl Member {
     /// Returns true if a message may go to raft. Asks its sender if that is not introduced.
     pub(super) fn admit_by_history(&mut self, message: &Message) -> bool {
         use MessageType::{MsgPreVoteResp, MsgProp, MsgVoteResp};
-        let (from, now_ms) = (message.from(), self.now_ms);
+        let from = message.from();
+        let now_ms = self.now_ms;
         if self.is_introduced(from) {
             let is_vote = matches!(message.r#type(), MsgPreVoteResp | MsgVoteResp);
             return !is_vote || message.reject() || !self.lacks_committed_entries();
@@ -333,7 +340,9 @@ impl Member {
 
     /// Makes the requests due that wait for a connection or for a pause, and admits the peers that cannot be asked.
     pub(super) fn ask_peers(&mut self) {
-        let (cluster, raft, now_ms) = (&self.stores.cluster, &self.node.raft, self.now_ms);
+        let cluster = &self.stores.cluster;
+        let raft = &self.node.raft;
+        let now_ms = self.now_ms;
         let Some(state) = &mut self.introductions else {
             return;
         };
@@ -405,7 +414,8 @@ impl Member {
 
     /// Asks all peers again after a new branch. Meanwhile only the leader and those that have its entries stay introduced.
     fn renew_introductions(&mut self) {
-        let (raft, leads) = (&self.node.raft, self.is_leader());
+        let raft = &self.node.raft;
+        let leads = self.is_leader();
         let Some(state) = &mut self.introductions else {
             return;
         };
@@ -416,7 +426,8 @@ impl Member {
                 if !follows && *id != raft.leader_id {
                     peer.acquaintance = Acquaintance::Unmet;
                 }
-                (peer.is_stale, peer.asked_ms) = (true, None);
+                peer.is_stale = true;
+                peer.asked_ms = None;
             }
         }
         self.ask_peers();
@@ -444,7 +455,8 @@ impl Peer {
             self.waiting_since_ms = self.link_ms.map(|_| now_ms);
         }
         if (self.waiting_since_ms).is_some_and(|ms| now_ms >= ms + PATIENCE_MS) {
-            (self.acquaintance, self.is_stale) = (Acquaintance::Untold, true);
+            self.acquaintance = Acquaintance::Untold;
+            self.is_stale = true;
             self.waiting_since_ms = None;
         }
     }

@@ -35,7 +35,8 @@ impl Member {
     /// Sets the priority of this member, and those that other members have told.
     #[doc(hidden)]
     pub fn set_leader_priorities(&mut self, own: i64, others: BTreeMap<MemberId, i64>) {
-        (self.priorities.own, self.priorities.others) = (own, others);
+        self.priorities.own = own;
+        self.priorities.others = others;
     }
 
     /// Notes a `MsgTimeoutNow` that this member sends or receives.
@@ -64,7 +65,8 @@ impl Member {
             self.hand_over_to_preferred();
         } else if self.applied.index >= index && self.should_ask_to_lead() {
             self.delay_next_transfer();
-            let (from, to) = (self.config.member_id.0, self.node.raft.leader_id);
+            let from = self.config.member_id.0;
+            let to = self.node.raft.leader_id;
             let mut request = Message {
                 from,
                 to,
@@ -126,7 +128,8 @@ impl Member {
     }
 
     fn should_ask_to_lead(&self) -> bool {
-        let (own, leader) = (self.config.member_id, MemberId(self.node.raft.leader_id));
+        let own = self.config.member_id;
+        let leader = MemberId(self.node.raft.leader_id);
         let mut voters = self.stores.cluster.voters().map(|m| MemberId(m.id));
         let is_better =
             |id| self.priority_of(id) > self.priorities.own && self.active_peers.is_active(id);

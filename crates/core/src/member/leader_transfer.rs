@@ -74,7 +74,8 @@ impl Member {
 
     /// Replies to the callers whose target leads now, and to those that waited too long.
     pub(super) fn finish_transfers(&mut self) {
-        let (now_ms, leader) = (self.now_ms, self.node.raft.leader_id);
+        let now_ms = self.now_ms;
+        let leader = self.node.raft.leader_id;
         let limit_ms = self.config.request_timeout_ms();
         let finished = self
             .callers

@@ -49,7 +49,8 @@ impl ListJobs {
             None if self.waiting.is_empty() => return None,
             None => self.waiting.remove(0),
         };
-        (self.is_running, self.caller) = (true, Some(job.token));
+        self.is_running = true;
+        self.caller = Some(job.token);
         Some(job)
     }
 
@@ -100,7 +101,8 @@ impl Member {
     /// Replies with the ids of all leases, ordered by expiry.
     pub(super) fn list_leases(&mut self, token: Token) {
         let lessor = &self.stores.lessor;
-        let (snapshot, count) = (lessor.snapshot(), lessor.lease_count());
+        let snapshot = lessor.snapshot();
+        let count = lessor.lease_count();
         let build = move || SubmitResult::LeaseLeases(snapshot.leases());
         self.reply_with_list(token, count, build);
     }
@@ -125,7 +127,8 @@ impl Member {
         if self.long_writes.is_turn_spent() {
             count_max /= SPENT_DIVISOR;
         }
-        let (jobs, lessor) = (&mut self.callers.list_jobs, &self.stores.lessor);
+        let jobs = &mut self.callers.list_jobs;
+        let lessor = &self.stores.lessor;
         if lessor.key_count_of(id) <= count_max || !jobs.is_enabled {
             let keys = lessor.keys_in_attach_order(id).unwrap_or_default();
             self.long_writes.spend(keys.len() * CHECKED_KEY_WORK);

@@ -201,7 +201,8 @@ impl Member {
 
     /// Returns the index up to which the log is compacted while no snapshot is being sent.
     pub(super) fn default_compact_index(&self) -> u64 {
-        let (log, entries) = (self.node.store(), self.config.catchup_entries);
+        let log = self.node.store();
+        let entries = self.config.catchup_entries;
         log.compact_point(self.applied.index, entries, self.catchup_bytes())
     }
 
@@ -227,7 +228,8 @@ impl Member {
         let Some(matched) = slowest.filter(|matched| self.is_leader() && *matched < point) else {
             return point;
         };
-        let (entries, bytes) = (self.config.catchup_entries, self.config.bounds.held_bytes);
+        let entries = self.config.catchup_entries;
+        let bytes = self.config.bounds.held_bytes;
         let log = self.node.store();
         // A follower that is beyond these limits needs a snapshot anyway.
         match log.compact_point(self.applied.index, entries, bytes) <= matched {

@@ -103,7 +103,8 @@ impl Member {
         if let Some(progress) = result.progress {
             writes.was_job_heavy = result.work >= turn_work / 2;
             writes.read_ahead_index = writes.read_ahead_index.max(result.read_ahead_index);
-            let (entry, backend) = (&self.backlog[0], &self.stores.backend);
+            let entry = &self.backlog[0];
+            let backend = &self.stores.backend;
             let txn = (result.txn).unwrap_or_else(|| backend.begin_apply(entry.index, entry.term));
             self.apply_batch(ApplyBatch::resume(txn, self.applied, progress), 1);
         }
@@ -112,7 +113,8 @@ impl Member {
 
     /// Starts the job for the first entry of the backlog. If that `needed_file`, the job also reads ahead for the next entries.
     pub(super) fn start_long_write(&mut self, write: LongWrite, needed_file: bool) {
-        let (entry, writes) = (&self.backlog[0], &mut self.long_writes);
+        let entry = &self.backlog[0];
+        let writes = &mut self.long_writes;
         let read_ahead = (writes.turn_work)
             .filter(|_| needed_file && entry.index > writes.read_ahead_index)
             .map(|work| ReadAhead::new(self.backlog.range(1..), self.config.member_id, work));

@@ -95,7 +95,8 @@ impl Member {
     /// Sends a snapshot message with a read transaction of the current state. Reports it as failed instead if it would
     /// have to wait until a new term or vote is durable (`waits`), or if the state at its index cannot be read.
     pub(super) fn send_snapshot(&mut self, mut message: Message, waits: bool) {
-        let (to, index) = (message.to, message.get_snapshot().get_metadata().index);
+        let to = message.to;
+        let index = message.get_snapshot().get_metadata().index;
         let is_now = index == self.stores.backend.applied().index;
         match self.stores.backend.read() {
             Ok(state) if is_now && !waits => {

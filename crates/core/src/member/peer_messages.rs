@@ -163,7 +163,8 @@ impl Member {
     ) -> Result<(), RejectReason> {
         use raftpb::MessageType as T;
         let raft = &self.node.raft;
-        let (term, index) = (message.term.unwrap_or(0), message.index.unwrap_or(0));
+        let term = message.term.unwrap_or(0);
+        let index = message.index.unwrap_or(0);
         let last = raft.raft_log.last_index();
         match kind {
             // Only the current leader must have all acknowledged entries. After a crash, a former leader may lack
@@ -187,7 +188,8 @@ impl Member {
                 self.data_loss.record_append(message);
                 let committed = raft.raft_log.committed;
                 let conflicts = |e: &raftpb::Entry| {
-                    let (index, term) = (e.index.unwrap_or(0), e.term.unwrap_or(0));
+                    let index = e.index.unwrap_or(0);
+                    let term = e.term.unwrap_or(0);
                     let kept = raft.raft_log.term(index).ok().filter(|t| *t != 0);
                     kept.is_some_and(|kept| kept != term)
                 };

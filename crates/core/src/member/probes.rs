@@ -18,7 +18,8 @@ pub(super) struct ResentProbes(BTreeMap<u64, u64>);
 impl Member {
     /// Passes the response to a heartbeat or an append to raft.
     pub(super) fn step_follower_response(&mut self, response: Message) {
-        let (raft, from) = (&self.node.raft, response.from);
+        let raft = &self.node.raft;
+        let from = response.from;
         let is_current = self.is_leader() && response.term == raft.term;
         let probed = raft
             .prs()

@@ -132,7 +132,8 @@ impl Member {
     /// member is missing, NOSPACE alarms stay until they are disarmed.
     pub fn handle_member_quotas(&mut self, reports: &[(MemberId, Option<QuotaUsage>)]) {
         let monitor = &mut self.quota_monitor;
-        (monitor.is_requesting, monitor.reported_ms) = (false, self.now_ms);
+        monitor.is_requesting = false;
+        monitor.reported_ms = self.now_ms;
         monitor.reports = reports.iter().copied().collect();
         let is_listed = |id: &MemberId| monitor.reports.contains_key(id);
         monitor.logged_limits.retain(|id, _| is_listed(id));
@@ -324,8 +325,10 @@ impl Member {
     /// Returns the compaction that ends the alarm of a member with this quota, if the keys deleted during the alarm would suffice for
     /// that. Returns `None` if automatic compaction is on, or until the survey and the delay are over.
     fn compact_deletions(&mut self, limit_bytes: i64) -> Option<Request> {
-        let (alarm, reader) = (&mut self.quota_monitor.alarm, self.stores.kv.reader());
-        let (since, now) = (alarm.revision?, reader.current_revision());
+        let alarm = &mut self.quota_monitor.alarm;
+        let reader = self.stores.kv.reader();
+        let since = alarm.revision?;
+        let now = reader.current_revision();
         if self.config.auto_compaction != AutoCompaction::Off {
             return None;
         }

@@ -117,7 +117,8 @@ impl Member {
     /// The follower's read then needs no heartbeats. They would prove that a majority is still in the leader's term after the read
     /// has begun. The leader is when it responds, and the follower when it takes the response: in a later term it drops it.
     fn is_quorum_with(&self, follower: u64) -> bool {
-        let (conf, own) = (self.node.store().conf_state(), self.config.member_id.0);
+        let conf = self.node.store().conf_state();
+        let own = self.config.member_id.0;
         let are_voters = conf.voters.contains(&own) && conf.voters.contains(&follower);
         are_voters && follower != own && conf.voters.len() <= 3 && conf.voters_outgoing.is_empty()
     }

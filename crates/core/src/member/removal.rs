@@ -158,7 +158,8 @@ impl Member {
         let Some(removal) = &mut self.pending_removals.own else {
             return;
         };
-        let (now_ms, own) = (self.now_ms, self.config.member_id.0);
+        let now_ms = self.now_ms;
+        let own = self.config.member_id.0;
         if now_ms > removal.ends_ms || self.stores.cluster.is_removed(own) {
             self.pending_removals.own = None;
             return;

@@ -287,7 +287,8 @@ impl Member {
     fn process_next_ready(&mut self) {
         let mut ready = self.node.ready();
         if let Some(state) = ready.ss() {
-            let (leader, role) = (state.leader_id, state.raft_state);
+            let leader = state.leader_id;
+            let role = state.raft_state;
             self.handle_role_change(leader, role);
         }
         for state in ready.take_read_states() {
@@ -298,7 +299,8 @@ impl Member {
             }
         }
         let entries = ready.take_entries();
-        let (number, must_sync) = (ready.number(), ready.must_sync());
+        let number = ready.number();
+        let must_sync = ready.must_sync();
         // A new commit index alone needs no write: a restart learns it from the log and the applied index.
         let hard_state = ready.hs().cloned();
         let mut is_vote = false;

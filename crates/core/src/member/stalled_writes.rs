@@ -48,7 +48,8 @@ impl StalledWrites {
     /// Removes and returns the oldest entries that a waiter still needs, until they exceed `bytes_max`. Drops the
     /// entries among them that nobody waits for.
     pub(super) fn take_awaited(&mut self, waiters: &Waiters, bytes_max: usize) -> Vec<Entry> {
-        let (mut taken, mut bytes) = (Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut bytes = 0;
         while bytes <= bytes_max
             && let Some(entry) = self.entries.pop_front()
         {

@@ -24,7 +24,8 @@ impl Member {
         if self.backlog.is_empty() || self.is_installing() || self.is_single_member() {
             return Some(false);
         }
-        let (waiting, first) = (&mut self.waiting_revocations, self.backlog[0].index);
+        let waiting = &mut self.waiting_revocations;
+        let first = self.backlog[0].index;
         if waiting.proposers.len() > 2 * self.backlog.len() {
             waiting.proposers.retain(|(_, index), _| *index >= first);
         }

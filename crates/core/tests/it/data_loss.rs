@@ -249,7 +249,8 @@ fn deliver_one_per_tick(
 #[test]
 fn member_stops_if_leader_refers_to_its_lost_entries() {
     let (mut member, _wal) = follower();
-    let (ahead, usual) = (heartbeat(LEADER, 1, 7), heartbeat(LEADER, 1, 0));
+    let ahead = heartbeat(LEADER, 1, 7);
+    let usual = heartbeat(LEADER, 1, 0);
     let mut ticks = 0;
     let contradicted = [&ahead, &ahead, &usual, &ahead, &ahead];
     deliver_one_per_tick(&mut member, &mut ticks, contradicted.map(Clone::clone));
@@ -462,7 +463,8 @@ fn first_election_and_joining_member_wait_for_no_list() {
 #[test]
 fn initial_member_follows_leader_without_list_after_five_seconds_of_messages() {
     let (mut member, _wal) = founding_member();
-    let (beat, mut ticks) = (heartbeat(LEADER, 9, 0), 0);
+    let beat = heartbeat(LEADER, 9, 0);
+    let mut ticks = 0;
     deliver_one_per_tick(&mut member, &mut ticks, vec![beat.clone(); 10]);
     // A pause does not count.
     ticks += 100;

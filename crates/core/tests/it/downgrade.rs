@@ -36,7 +36,8 @@ fn started() -> Harness {
 
 fn versions(harness: &Harness) -> (String, String) {
     let view = harness.member.status();
-    let (cluster, storage) = (view.cluster_version(), view.storage_version());
+    let cluster = view.cluster_version();
+    let storage = view.storage_version();
     (cluster.to_string(), storage.to_string())
 }
 

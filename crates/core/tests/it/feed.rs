@@ -93,10 +93,12 @@ fn put_large(harness: &mut Harness, count: usize) {
 /// Sends an image of the member's state to another disk, and returns an applier on it.
 fn copy_of(harness: &Harness) -> Applier {
     let state = harness.member.stores().backend.read().unwrap();
-    let (index, mut bytes) = (state.applied().index, Vec::new());
+    let index = state.applied().index;
+    let mut bytes = Vec::new();
     let mut encoder = BboltEncoder::open_for_member(state).unwrap();
     encoder.read_to_end(&mut bytes).unwrap();
-    let (disk, dir): (Arc<dyn Disk>, _) = (Arc::new(SimDisk::new(2)), Path::new("/"));
+    let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(2));
+    let dir = Path::new("/");
     let mut image = IncomingImage::begin(&disk, dir, 0).unwrap();
     image.append(&bytes).unwrap();
     image.persist(index).unwrap();
@@ -106,7 +108,8 @@ fn copy_of(harness: &Harness) -> Applier {
 
 fn assert_same_state(copy: &Stores, original: &Stores) {
     assert_eq!(copy.backend.applied(), original.backend.applied());
-    let (keys, original_keys) = (copy.kv.reader(), original.kv.reader());
+    let keys = copy.kv.reader();
+    let original_keys = original.kv.reader();
     assert_eq!(keys.hash_kv(0).unwrap(), original_keys.hash_kv(0).unwrap());
     assert_eq!(keys.hash().unwrap(), original_keys.hash().unwrap());
     for table in Table::ALL {
@@ -135,7 +138,8 @@ fn change_members(harness: &mut Harness, change: MemberChange) -> MemberId {
 }
 
 fn add_learner(harness: &mut Harness, url: &str) -> MemberId {
-    let (peer_urls, is_learner) = (vec![url.to_owned()], true);
+    let peer_urls = vec![url.to_owned()];
+    let is_learner = true;
     change_members(
         harness,
         MemberChange::Add {
@@ -277,7 +281,8 @@ fn an_applier_finishes_the_compaction_in_its_image() {
 
 #[test]
 fn an_applier_refuses_a_gap_and_another_history() {
-    let (mut harness, mut other) = (serving(), serving());
+    let mut harness = serving();
+    let mut other = serving();
     harness.put("a", "1");
     other.put("a", "2");
     let mut copy = copy_of(&other);
@@ -303,10 +308,8 @@ fn the_log_is_held_until_the_reader_has_moved_on_or_left() {
     let mut feed = Feed::open(&mut harness, first, NO_LIMIT);
     let slower = Feed::open(&mut harness, first + 30, NO_LIMIT);
     put_large(&mut harness, 60);
-    let (snapshot, segments) = (
-        *harness.saved_snapshots.last().unwrap(),
-        segment_count(&harness),
-    );
+    let snapshot = *harness.saved_snapshots.last().unwrap();
+    let segments = segment_count(&harness);
     assert!(snapshot >= first + 50 && segments > 8);
     assert_eq!(harness.released, first - 1);
 
@@ -383,7 +386,8 @@ fn a_nearly_full_disk_lowers_the_limit() {
 #[test]
 fn feeds_are_limited_in_number_and_end_with_their_member() {
     let mut harness = serving();
-    let (next, member) = (applied(&harness) + 1, &mut harness.member);
+    let next = applied(&harness) + 1;
+    let member = &mut harness.member;
     let ids: Vec<_> = (0..FEEDS_MAX)
         .map(|_| member.open_feed(next, NO_LIMIT).unwrap())
         .collect();

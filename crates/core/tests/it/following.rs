@@ -103,7 +103,8 @@ fn learner_forgets_a_silent_leader_and_follows_it_again() {
         ..ConfState::default()
     };
     let (mut member, _) = member_of(conf_state, config(), MemberOptions::default(), Vec::new());
-    let (tick_ms, timeout_ticks) = (config().tick_ms, config().election_ticks);
+    let tick_ms = config().tick_ms;
+    let timeout_ticks = config().election_ticks;
     let mut now_ms = 0;
     let mut leader_after = |member: &mut Member, ticks| {
         for _ in 0..ticks {

@@ -130,7 +130,8 @@ fn connected_peer_that_cannot_be_asked_is_admitted_after_five_seconds() {
 /// A member that restarts before its first entry knows nobody. It accepts no stream, and asks nobody.
 #[test]
 fn peer_without_a_connection_is_asked_again_after_an_election_timeout() {
-    let (mut harness, peer) = (Harness::new(), MemberId(0x77));
+    let mut harness = Harness::new();
+    let peer = MemberId(0x77);
     let listed = pb::Member {
         id: peer.0,
         ..pb::Member::default()

@@ -127,7 +127,8 @@ fn acknowledged_writes_survive_a_crash_at_any_point() {
         let mut harness = started();
         let mut acknowledged = Vec::new();
         for i in 0..(seed % 37) {
-            let (key, value) = (format!("k{}", i % 7), format!("{i}"));
+            let key = format!("k{}", i % 7);
+            let value = format!("{i}");
             harness.put(&key, &value);
             acknowledged.push((key, value));
             if i % 3 == 0 {
@@ -527,7 +528,8 @@ fn cancelled_renewal_of_expired_lease_gets_no_reply() {
 /// Creates a member with the user `root` and authentication on.
 fn with_users() -> Harness {
     let mut harness = started();
-    let (root, hash) = ("root".to_owned(), "aGFzaA==".to_owned());
+    let root = "root".to_owned();
+    let hash = "aGFzaA==".to_owned();
     let setup = [
         Request::AuthUserAdd(pb::AuthUserAddRequest {
             name: root.clone(),

@@ -149,7 +149,8 @@ fn leader_transfers_leadership_before_its_own_removal() {
     let mut leading = LeaderHarness::elected();
     propose_self_removal(&mut leading);
     let view = leading.member.status();
-    let (term, last) = (view.term(), view.appended());
+    let term = view.term();
+    let last = view.appended();
     let next = Message {
         term: Some(term + 1),
         ..Message::default()

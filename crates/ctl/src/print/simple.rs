@@ -183,7 +183,8 @@ pub(super) fn role_get(role: &[u8], answer: &AuthRoleGetResponse, out: &mut Vec<
 }
 
 fn permission_line(permission: &Permission, out: &mut Vec<u8>) {
-    let (key, end) = (&permission.key, &permission.range_end);
+    let key = &permission.key;
+    let end = &permission.range_end;
     let shown = escape_name(key);
     out.push(b'\t');
     match end.as_ref() {

@@ -117,7 +117,8 @@ impl<'a> Holder<'a> {
         let LeaseGrantResponse { id, .. } = granted.map_err(to_failure)?;
         let lease = Rc::new(Lease::new(&s.client, id));
         let ended = |end| Loss::Lease(end).into_failure(expired);
-        let (first, renewed) = (lease.begin().await.map_err(ended)?, Rc::clone(&lease));
+        let first = lease.begin().await.map_err(ended)?;
+        let renewed = Rc::clone(&lease);
         let mut lease_ended = Box::pin(async move {
             let limit = |validity: Validity| validity.end() - validity.margin();
             renewed.keep_alive(first, limit, drop).await
@@ -195,7 +196,8 @@ impl<'a> Holder<'a> {
     /// Deletes the key, which gives up the lock or the leadership. Does not revoke the lease. The inner result is an error if
     /// the key was gone already.
     pub(super) async fn release(&self, deadline: Option<Instant>) -> Outcome<Result<(), Loss>> {
-        let (client, delete) = (&self.key.s.client, self.key.entry.delete());
+        let client = &self.key.s.client;
+        let delete = self.key.entry.delete();
         // Number of deletions that may have reached a server.
         let sent = Cell::new(0);
         let attempt = || async {

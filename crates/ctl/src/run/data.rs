@@ -81,7 +81,8 @@ fn describe_salvage(salvaged: &Salvaged) -> String {
     if salvaged.lacks_wal {
         let _ = writeln!(text, "{LACKS_WAL}");
     }
-    let (keys, revision) = (salvaged.keys, salvaged.revision);
+    let keys = salvaged.keys;
+    let revision = salvaged.revision;
     text += &match (salvaged.is_rebuilt, salvaged.has_history) {
         (true, _) => format!("Rebuilt the database from the WAL at revision {revision}"),
         (_, true) => format!("Salvaged {keys} keys at revision {revision}, with their history"),
@@ -123,7 +124,8 @@ pub(super) fn etcd_quota_bytes(database_bytes: u64) -> u64 {
 }
 
 fn show_etcd_size(bytes: u64) -> String {
-    let (size, quota) = (humanized(bytes), etcd_quota_bytes(bytes));
+    let size = humanized(bytes);
+    let quota = etcd_quota_bytes(bytes);
     format!("{size} ({bytes} bytes); etcd needs --quota-backend-bytes={quota} or more")
 }
 
@@ -281,7 +283,8 @@ fn show_member(member: &ClusterMember) -> String {
     } else {
         "voter"
     };
-    let (peer_urls, client_urls) = (member.peer_urls.join(","), member.client_urls.join(","));
+    let peer_urls = member.peer_urls.join(",");
+    let client_urls = member.client_urls.join(",");
     let text = format!(
         "{:x}, {role}, {}, {peer_urls}, {client_urls}",
         member.id, member.name
@@ -307,7 +310,8 @@ fn start_action(start: &Result<StartAction, Error>) -> (&'static str, String) {
             let size = humanized(*needed_bytes);
             let mut text = format!("takes over the etcd member, which needs {size} of free space");
             if let Some(torn) = torn_write {
-                let (offset, path) = (torn.offset, torn.path.display());
+                let offset = torn.offset;
+                let path = torn.path.display();
                 let _ = write!(
                     text,
                     "; drops an incomplete write at byte {offset} of {path}"

@@ -93,7 +93,8 @@ pub(crate) fn range(flags: &Flags, args: &[Vec<u8>]) -> Outcome<RangeRequest> {
 
 /// Returns the first key and the range end, from `--prefix`, `--from-key` or a second argument.
 fn key_and_range_end(flags: &Flags, key: &[u8], end: Option<&Vec<u8>>) -> Outcome<(Bytes, Bytes)> {
-    let (prefix, from_key) = (flags.bool("prefix"), flags.bool("from-key"));
+    let prefix = flags.bool("prefix");
+    let from_key = flags.bool("from-key");
     if end.is_some() && (prefix || from_key) {
         return Err(Failure::bad_args(TOO_MANY_FOR_RANGE));
     }

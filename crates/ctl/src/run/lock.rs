@@ -54,11 +54,13 @@ pub(super) async fn lock(invocation: Invocation) -> Outcome {
             "lock takes a lock name argument and an optional command to execute",
         ));
     };
-    let (name, command) = (name.clone(), command.to_vec());
+    let name = name.clone();
+    let command = command.to_vec();
     let s = invocation.connect().await?;
     let mut interrupt = Interrupt::new()?;
     let ttl = Some(s.flags.int("ttl")).filter(|ttl| *ttl > 0);
-    let (ttl, entry) = (ttl.unwrap_or(TTL_DEFAULT_S), (&name[..], Bytes::new()));
+    let ttl = ttl.unwrap_or(TTL_DEFAULT_S);
+    let entry = (&name[..], Bytes::new());
     let expired = "mutex: session is expired";
     let held = Holder::acquire(&s, entry, ttl, expired, &mut interrupt).await?;
     if command.is_empty() {

@@ -39,10 +39,8 @@ pub(super) async fn make_mirror(invocation: Invocation) -> Outcome {
             "make-mirror takes one destination argument",
         ));
     }
-    let (prefix, given) = (
-        invocation.flags.bytes("prefix"),
-        invocation.flags.bytes("dest-prefix"),
-    );
+    let prefix = invocation.flags.bytes("prefix");
+    let given = invocation.flags.bytes("dest-prefix");
     let dest_prefix = match (invocation.flags.bool("no-dest-prefix"), given.is_empty()) {
         (true, false) => {
             return Err(Failure::bad_args(
@@ -113,7 +111,8 @@ struct Mirror {
 impl Mirror {
     /// Copies the existing keys, unless `--rev` is above 1, and then all changes. Only an error ends it.
     async fn run(&self) -> Outcome<Infallible> {
-        let (source, prefix) = (&self.source, &self.prefix[..]);
+        let source = &self.source;
+        let prefix = &self.prefix[..];
         let mut copy = FirstCopy::new(source, prefix);
         let changes = match source.flags.int("rev") {
             ..=1 => {

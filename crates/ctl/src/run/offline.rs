@@ -82,7 +82,8 @@ pub(super) fn migrate(flags: &Flags) -> Outcome {
 
 /// Defragments the database in `--data-dir`. Returns the directory and the time taken, as texts.
 fn defragment(flags: &Flags) -> Outcome<(String, String)> {
-    let (dir, begun) = (flags.string("data-dir"), Instant::now());
+    let dir = flags.string("data-dir");
+    let begun = Instant::now();
     let database = database_of(flags);
     let disk = match disk_for_owner_of(&database) {
         Some(disk) => disk,
@@ -143,10 +144,8 @@ fn hash_of_file(path: &Path, flags: &Flags) -> AnyResult<HashKv> {
 /// Returns the database file that `path` means: the one in it if `path` is a data directory, Quorate's database if it is
 /// a missing `db` file of etcd next to that; otherwise `path` itself.
 fn database_path(path: &Path) -> AnyResult<PathBuf> {
-    let (dirs, sibling) = (
-        Directories::new(path, None),
-        path.with_file_name(BACKEND_FILE),
-    );
+    let dirs = Directories::new(path, None);
+    let sibling = path.with_file_name(BACKEND_FILE);
     Ok(if path.is_dir() && is_etcds(&dirs) {
         dirs.database(Format::Etcd)
     } else if path.is_dir() {
@@ -319,7 +318,8 @@ fn open(
     path: &Path,
     flags: &Flags,
 ) -> Result<Backend, quorate_backend::Error> {
-    let (timeout, begun) = (flags.duration("timeout"), Instant::now());
+    let timeout = flags.duration("timeout");
+    let begun = Instant::now();
     let may_wait =
         || flags.kind("timeout").is_some() && (timeout.is_zero() || begun.elapsed() < timeout);
     loop {

@@ -183,7 +183,8 @@ impl<'a> Lease<'a> {
 
     /// Sends one renewal on `stream` or on a new one, and waits for its response.
     async fn send(&self, stream: Option<Stream>) -> Result<Renewal, CallError> {
-        let (request, is_stream_new) = (LeaseKeepAliveRequest { id: self.id }, stream.is_none());
+        let request = LeaseKeepAliveRequest { id: self.id };
+        let is_stream_new = stream.is_none();
         if is_stream_new {
             // The wait for a connection must not count against the TTL.
             self.client.endpoint(None).await?;

@@ -37,7 +37,8 @@ fn describe(step: Step) -> &'static str {
 }
 
 pub(super) async fn replace(invocation: Invocation) -> Outcome {
-    let (id, urls) = (member_id(&invocation)?, peer_urls(&invocation)?);
+    let id = member_id(&invocation)?;
+    let urls = peer_urls(&invocation)?;
     let mut s = invocation.connect().await?;
     // Refusals are expected, and are reported once.
     s.settings.warn = |_| {};
@@ -122,7 +123,8 @@ async fn doubt_about_pair(
 
 /// Returns true if the metrics of an endpoint show a connection to the member.
 async fn is_active_peer(s: &Connected, id: u64) -> bool {
-    let (id, timeout) = (format!("{id:x}"), s.flags.duration("command-timeout"));
+    let id = format!("{id:x}");
+    let timeout = s.flags.duration("command-timeout");
     let endpoints = s.settings.endpoints.iter();
     let metrics = join_all(endpoints.map(|url| fetch_metrics(&s.settings, url, timeout))).await;
     let mut peers = metrics

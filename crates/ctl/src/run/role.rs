@@ -174,7 +174,8 @@ fn revoked_line(role: &[u8], key: &[u8], end: &[u8]) -> Vec<u8> {
 /// Returns the key and range end of a permission, from `args` (key and optional end), `--prefix` and `--from-key`. An
 /// empty key is replaced by the zero byte.
 fn permission_range(flags: &Flags, args: &[Vec<u8>]) -> Outcome<(Vec<u8>, Vec<u8>)> {
-    let (prefix, from_key) = (flags.bool("prefix"), flags.bool("from-key"));
+    let prefix = flags.bool("prefix");
+    let from_key = flags.bool("from-key");
     let key = &args[0];
     if key.is_empty() {
         let end = if prefix || from_key {

@@ -73,7 +73,8 @@ async fn scrub_member(s: &Connected, endpoint: &str) -> Result<Option<ScrubStatu
             }
             false => return Ok(Some(status)),
             true => {
-                let (read, total) = (humanized(status.read_bytes), humanized(status.total_bytes));
+                let read = humanized(status.read_bytes);
+                let total = humanized(status.total_bytes);
                 show_progress(&format!(
                     "{}: {read} of at most {total}",
                     escape_line(endpoint)

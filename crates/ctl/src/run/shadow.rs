@@ -72,10 +72,8 @@ async fn connect(invocation: Invocation) -> Outcome<Connected> {
 }
 
 async fn ask_status(s: &Connected, deadline: Deadline) -> Result<ShadowStatusResponse, CallError> {
-    let (path, request) = (
-        format!("{OPERATOR_PATH}ShadowStatus"),
-        ShadowStatusRequest {},
-    );
+    let path = format!("{OPERATOR_PATH}ShadowStatus");
+    let request = ShadowStatusRequest {};
     s.client
         .call(&path, &request, deadline, RetryPolicy::NonRepeatable)
         .await
@@ -122,7 +120,8 @@ fn span(ms: u64) -> String {
 }
 
 fn describe(status: &ShadowStatusResponse) -> String {
-    let (source, quota) = (status.source_endpoints.join(","), status.quota_bytes);
+    let source = status.source_endpoints.join(",");
+    let quota = status.quota_bytes;
     let version = Some(&status.source_version).filter(|version| !version.is_empty());
     let version = version.map_or_else(String::new, |version| format!(", version {version}"));
     let cluster = format!("{source} (cluster {:x}{version})", status.source_cluster_id);
@@ -167,7 +166,8 @@ fn figures(status: &ShadowStatusResponse) -> [(&'static str, String); 6] {
     let both = |own: String, source: String| {
         own + &if_heard(format!("; the source has {source}")).unwrap_or_default()
     };
-    let (since, copies) = (status.since_unix_ms, status.copies);
+    let since = status.since_unix_ms;
+    let copies = status.copies;
     let since = format!(
         "{}, {} ago (snapshots: {copies})",
         moment::format(since),
@@ -181,7 +181,8 @@ fn figures(status: &ShadowStatusResponse) -> [(&'static str, String); 6] {
         "in sync with the source as of {} ago",
         ago(status.complete_unix_ms)
     );
-    let (compared, time) = (status.compared_revision, ago(status.compared_unix_ms));
+    let compared = status.compared_revision;
+    let time = ago(status.compared_unix_ms);
     let hashes = match (status.compared_unix_ms, status.comparisons) {
         (0, _) => "not compared yet".to_owned(),
         (_, count) => format!("equal at revision {compared}, {time} ago (comparisons: {count})"),
@@ -203,7 +204,8 @@ fn figures(status: &ShadowStatusResponse) -> [(&'static str, String); 6] {
 }
 
 fn describe_promotion(promoted: ShadowPromoteResponse) -> String {
-    let (copied, revision) = (promoted.copied_revision, promoted.revision);
+    let copied = promoted.copied_revision;
+    let revision = promoted.revision;
     let how = match copied == revision {
         true => format!(
             "Promoted at revision {revision}, with the same hash as the source. History and watches continue."

@@ -202,12 +202,11 @@ fn parse_compare(line: &Line) -> Outcome<Compare> {
             "malformed comparison: {shown}"
         )));
     };
-    let (target, rest) = (
-        String::from_utf8_lossy(&line.text[..paren]),
-        &line.text[paren + 1..],
-    );
+    let target = String::from_utf8_lossy(&line.text[..paren]);
+    let rest = &line.text[paren + 1..];
     let parts = split_compare(rest).map_err(|(key, op)| {
-        let (key, op) = (quote(&key), String::from_utf8_lossy(&op).into_owned());
+        let key = quote(&key);
+        let op = String::from_utf8_lossy(&op).into_owned();
         Failure::invalid_input(format!(
             "malformed comparison: {shown}; got {target}({key}) {op} \"\""
         ))

@@ -181,7 +181,8 @@ pub(super) async fn grant_role(invocation: Invocation) -> Outcome {
         "user grant command requires user name and role name as its argument",
     )?;
     let s = invocation.connect().await?;
-    let (user, role) = (s.text(0), s.text(1));
+    let user = s.text(0);
+    let role = s.text(1);
     let line = format!("Role {role} is granted to user {user}");
     let request = AuthUserGrantRoleRequest { user, role };
     let answer: AuthUserGrantRoleResponse = s
@@ -206,7 +207,8 @@ pub(super) async fn revoke_role(invocation: Invocation) -> Outcome {
         "user revoke-role requires user name and role name as its argument",
     )?;
     let s = invocation.connect().await?;
-    let (name, role) = (s.text(0), s.text(1));
+    let name = s.text(0);
+    let role = s.text(1);
     let line = format!("Role {role} is revoked from user {name}");
     let request = AuthUserRevokeRoleRequest { name, role };
     let answer: AuthUserRevokeRoleResponse = s

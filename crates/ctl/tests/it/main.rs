@@ -150,7 +150,8 @@ fn members(rows: &Rows) -> Vec<String> {
         .filter(|((table, _), _)| *table == Table::Members);
     members
         .map(|((_, key), value)| {
-            let (key, value) = (String::from_utf8_lossy(key), String::from_utf8_lossy(value));
+            let key = String::from_utf8_lossy(key);
+            let value = String::from_utf8_lossy(value);
             format!("{key} {value}")
         })
         .collect()
@@ -201,7 +202,8 @@ fn restore_writes_new_member_list_into_each_data_dir() {
 #[ignore = "needs a real etcd"]
 fn restore_writes_same_rows_as_etcdutl() {
     let dir = tempfile::tempdir().unwrap();
-    let (dir, backup) = (dir.path(), &make_backup(dir.path()));
+    let backup = &make_backup(dir.path());
+    let dir = dir.path();
     let program = Path::new(env!("CARGO_BIN_EXE_quoratectl"));
     let etcd = env::var_os("QUORATE_REFERENCE_ETCD").unwrap();
     let etcdutl = Path::new(&etcd).with_file_name("etcdutl");

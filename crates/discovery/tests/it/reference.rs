@@ -81,7 +81,8 @@ fn member_of_etcd_finds_the_same_cluster() {
     log.find(|line| line.contains("waiting for peers from discovery service"))
         .unwrap();
     let mut options = ServiceOptions::default();
-    (options.endpoints, options.token) = (urls[..1].to_vec(), "t".into());
+    options.endpoints = urls[..1].to_vec();
+    options.token = "t".into();
     let own = format!("quorate=http://{}", own.local_addr().unwrap());
     let cluster = join_cluster(&options, 0xb, &own).unwrap();
     assert_eq!(cluster, format!("etcd={},{own}", urls[3]));

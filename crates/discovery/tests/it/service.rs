@@ -93,7 +93,8 @@ async fn user_logs_in_and_the_password_stays_out_of_debug_output() {
         ..with_size("1", &[])
     })
     .await;
-    (options.user, options.password) = ("u".into(), "secret".into());
+    options.user = "u".into();
+    options.password = "secret".into();
     assert!(!format!("{options:?}").contains("secret"));
     let error = join(options.clone()).await.unwrap_err().to_string();
     assert_eq!(

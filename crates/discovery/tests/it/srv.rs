@@ -16,7 +16,8 @@ const ZONE: &str = "a.test A 127.0.0.1
 async fn cluster(own_url: &str, change: fn(&mut SrvOptions)) -> Result<SrvCluster, Error> {
     let mut options = SrvOptions::default();
     options.resolver = Resolver::new(MockServer::parse(ZONE).unwrap().start().await.unwrap(), "");
-    (options.domain, options.name) = ("test".into(), "own".into());
+    options.domain = "test".into();
+    options.name = "own".into();
     options.advertise_peer_urls = vec![Url::parse(own_url).unwrap()];
     change(&mut options);
     tokio::task::spawn_blocking(move || srv_cluster(&options))

@@ -253,7 +253,8 @@ impl Tree {
         let mut tree = self.clone();
         for node in tree.nodes.values_mut() {
             if let Node::File(file) = node {
-                (file.locked_by, file.handles) = (None, 0);
+                file.locked_by = None;
+                file.handles = 0;
             }
         }
         tree.forget_unreachable();

@@ -238,7 +238,8 @@ fn direct_writes_larger_than_one_transfer_keep_order() {
 #[test]
 fn only_empty_directories_are_removed() {
     on_both(|disk, dir| {
-        let (inner, file) = (dir.join("inner"), dir.join("inner/file"));
+        let inner = dir.join("inner");
+        let file = dir.join("inner/file");
         disk.create_dir_all(&inner).unwrap();
         disk.open(&file, OpenMode::Create).unwrap();
         assert!(!disk.has_record_lock(&file).unwrap());

@@ -92,9 +92,11 @@ async fn foreign_packets_are_ignored_and_a_damaged_response_is_an_error() {
         while let Ok((len, client)) = socket.recv_from(&mut buffer).await {
             // The response claims 200 records and has none.
             let mut damaged = buffer[..len].to_vec();
-            (damaged[2], damaged[7]) = (0x81, 200);
+            damaged[2] = 0x81;
+            damaged[7] = 200;
             let mut foreign = damaged.clone();
-            (foreign[0], foreign[3]) = (!foreign[0], 3);
+            foreign[0] = !foreign[0];
+            foreign[3] = 3;
             for packet in [b"x", &foreign[..], &damaged[..]] {
                 socket.send_to(packet, client).await.unwrap();
             }

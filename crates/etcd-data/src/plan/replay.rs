@@ -53,7 +53,8 @@ pub(super) fn replay(
         true => &log.entries,
         false => log.split_after(summary.index).1,
     };
-    let (mut version_max, mut last_v2_index) = (None, 0);
+    let mut version_max = None;
+    let mut last_v2_index = 0;
     log.visit(disk, entries, |entry| {
         if entry.index <= summary.index && is_v2_request(&entry) {
             last_v2_index = entry.index;
@@ -116,7 +117,8 @@ pub(super) fn log_from_older_snapshot(
     database: &Database,
     log: &Log,
 ) -> Result<Option<Log>, Error> {
-    let (summary, newest) = (&database.summary, log.snapshot);
+    let summary = &database.summary;
+    let newest = log.snapshot;
     if !summary.storage_version.is_empty()
         || Version::parse(&summary.membership.version) >= Some(VERSION_WITHOUT_V2_MEMBERS)
         || newest.index == 0

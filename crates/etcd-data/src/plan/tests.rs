@@ -21,7 +21,8 @@ fn member(database: &Rows) -> SimulatedEtcd {
 }
 
 fn backend(etcd: &SimulatedEtcd) -> Backend {
-    let (disk, path) = (etcd.disk.clone(), etcd.dirs.database(Format::Quorate));
+    let disk = etcd.disk.clone();
+    let path = etcd.dirs.database(Format::Quorate);
     let options = crate::database::backend_options(IDENTITY, false);
     Backend::open(std::sync::Arc::new(disk), &path, options).unwrap()
 }
@@ -62,7 +63,9 @@ fn unapplied_and_uncommitted_entries_keep_their_bytes_and_the_vote_stays() {
     assert_eq!(extent(&log), [0, 10, 5, 2, IDENTITY.member_id]);
     let entries: Vec<_> = (1..=10).map(|index| entry(index, 2)).collect();
     assert_eq!((log.identity, log.entries), (IDENTITY, entries));
-    let (index, term, digest) = (3, 2, 0);
+    let index = 3;
+    let term = 2;
+    let digest = 0;
     assert_eq!(
         applied(&etcd),
         Applied {
@@ -223,7 +226,8 @@ fn members_of_etcd_3_4_come_from_the_log_and_its_digest_stays_unknown() {
         context: Some(r#"{"id":10,"peerURLs":["http://a:2"]}"#.into()),
         ..ConfChange::default()
     };
-    let (kind, data) = (1, change.encode_to_vec().into());
+    let kind = 1;
+    let data = change.encode_to_vec().into();
     etcd.log.entry(&Entry {
         kind,
         data,

@@ -21,7 +21,8 @@ pub(super) fn copy_all(
     other_rows: Vec<TableRow>,
     path: &Path,
 ) -> Result<Salvaged, Error> {
-    let (backend, mut rows) = (create(disk, scanner, path)?, Vec::new());
+    let backend = create(disk, scanner, path)?;
+    let mut rows = Vec::new();
     let mut has_gap = false;
     scanner.visit_keys(|scanned| match scanned {
         Scanned::Row {
@@ -53,7 +54,8 @@ pub(super) fn copy_current(
     mut other_rows: Vec<TableRow>,
     path: &Path,
 ) -> Result<Salvaged, Error> {
-    let (backend, applied) = (create(disk, scanner, path)?, scanner.applied());
+    let backend = create(disk, scanner, path)?;
+    let applied = scanner.applied();
     let mut salvaged = copy_keys(replayed.unwrap_or(scanner), earlier, &backend, i64::MAX)?;
     salvaged.revision = salvaged.revision.max(compact_revision(&other_rows));
     let previous = other_rows
@@ -108,7 +110,9 @@ fn append(
     mut read: impl FnMut(Revision) -> Option<Bytes>,
 ) -> Result<Vec<Revision>, Error> {
     backend.begin_bulk_load();
-    let (mut batch, mut bytes, mut lost) = (Vec::new(), 0, Vec::new());
+    let mut batch = Vec::new();
+    let mut bytes = 0;
+    let mut lost = Vec::new();
     for (revision, tombstone) in rows {
         let Some(record) = read(revision) else {
             lost.push(revision);

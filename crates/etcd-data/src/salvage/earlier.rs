@@ -42,8 +42,9 @@ impl EarlierState {
         let Some((_, rebuilt)) = rebuild::rebuild_up_to(disk, log, last, path)? else {
             return Ok(None);
         };
-        let (mut scanner, mut keys, mut revisions) =
-            (Scanner::open(&**disk, path)?, BTreeMap::new(), Vec::new());
+        let mut scanner = Scanner::open(&**disk, path)?;
+        let mut keys = BTreeMap::new();
+        let mut revisions = Vec::new();
         scanner.visit_keys(|scanned| {
             if let Scanned::Row {
                 revision,

@@ -91,7 +91,8 @@ pub(super) fn apply_up_to(
     }
     applier.flush()?;
     let kv = &applier.stores().kv;
-    (salvaged.revision, salvaged.keys) = (kv.current_revision(), kv.reader().keys_total());
+    salvaged.revision = kv.current_revision();
+    salvaged.keys = kv.reader().keys_total();
     Ok(())
 }
 

@@ -53,7 +53,8 @@ fn member_keeps_the_ids_and_the_members_that_etcd_reports() {
     for name in RECORDED {
         let member = Member::recorded(name);
         let expected = String::from_utf8(archive(name).remove("expected").unwrap()).unwrap();
-        let (old_files, old_tree) = (member.files(""), member.tree(""));
+        let old_files = member.files("");
+        let old_tree = member.tree("");
         let before = inspect(&member.shared(), &dirs()).unwrap();
         assert!(
             matches!(before.start, Ok(StartAction::TakeOver { .. })),
@@ -97,7 +98,8 @@ fn way_back_and_second_take_over_give_the_same_member() {
     for name in RECORDED {
         let member = Member::recorded(name);
         let state = member.take_over().unwrap().unwrap().state;
-        let (content, quorate_files) = (member.content(), member.files(""));
+        let content = member.content();
+        let quorate_files = member.files("");
         assert_eq!(to_etcd(&member.shared(), &dirs()).unwrap(), state);
         assert!(member.files("quorate.2") == quorate_files);
         let again = to_etcd(&member.shared(), &dirs());
@@ -347,7 +349,8 @@ fn files_of_etcd_are_not_dropped_without_the_database_that_replaced_them() {
 
 #[test]
 fn marker_of_a_new_history_from_an_earlier_attempt_is_removed() {
-    let (member, data_dir) = (Member::recorded("killed-3.7"), Path::new("/data"));
+    let member = Member::recorded("killed-3.7");
+    let data_dir = Path::new("/data");
     mark_new_history(&member.disk, data_dir).unwrap();
     member.take_over().unwrap();
     assert!(!has_new_history(&member.disk, data_dir).unwrap());

@@ -44,12 +44,11 @@ fn run_take_over(member: &Member) {
 
 #[test]
 fn crash_at_any_operation_of_a_take_over_leaves_etcd_or_a_committed_conversion() {
-    let (etcd, converted) = (
-        Member::recorded("killed-3.5"),
-        Member::recorded("killed-3.5"),
-    );
+    let etcd = Member::recorded("killed-3.5");
+    let converted = Member::recorded("killed-3.5");
     converted.take_over().unwrap();
-    let (old_files, expected) = (etcd.files(""), converted.content());
+    let old_files = etcd.files("");
+    let expected = converted.content();
     crash_everywhere(&etcd.disk, run_take_over, |member, at| {
         let mut files = member.files("");
         files.remove(&format!("{JOURNAL}.tmp"));
@@ -109,10 +108,8 @@ fn interrupted(etcd: &Member) -> Vec<Member> {
 
 #[test]
 fn power_loss_while_the_conversion_of_a_killed_process_is_completed_loses_nothing() {
-    let (etcd, converted) = (
-        Member::recorded("no-keys-3.4"),
-        Member::recorded("no-keys-3.4"),
-    );
+    let etcd = Member::recorded("no-keys-3.4");
+    let converted = Member::recorded("no-keys-3.4");
     converted.take_over().unwrap();
     let expected = converted.files("");
     for killed in interrupted(&etcd) {
@@ -129,10 +126,8 @@ fn power_loss_while_the_conversion_of_a_killed_process_is_completed_loses_nothin
 
 #[test]
 fn interrupted_conversion_survives_other_commands() {
-    let (etcd, converted) = (
-        Member::recorded("killed-3.7"),
-        Member::recorded("killed-3.7"),
-    );
+    let etcd = Member::recorded("killed-3.7");
+    let converted = Member::recorded("killed-3.7");
     converted.take_over().unwrap();
     for member in interrupted(&etcd) {
         let dropped = drop_etcd_files(&member.disk, &dirs());
@@ -160,12 +155,11 @@ fn interrupted_conversion_survives_other_commands() {
 
 #[test]
 fn error_of_any_operation_is_reported_and_the_next_start_succeeds() {
-    let (etcd, converted) = (
-        Member::recorded("killed-3.6"),
-        Member::recorded("killed-3.6"),
-    );
+    let etcd = Member::recorded("killed-3.6");
+    let converted = Member::recorded("killed-3.6");
     converted.take_over().unwrap();
-    let (operations, expected) = (converted.disk.operations(), converted.content());
+    let operations = converted.disk.operations();
+    let expected = converted.content();
     for at in test_size::sample(17, 0..operations) {
         let member = Member {
             disk: etcd.disk.kill(),

@@ -53,7 +53,8 @@ pub(crate) fn archive(name: &str) -> BTreeMap<String, Vec<u8>> {
             .trim_end_matches('\0')
             .to_owned()
     };
-    let (mut files, mut rest) = (BTreeMap::new(), &tar[..]);
+    let mut files = BTreeMap::new();
+    let mut rest = &tar[..];
     while rest[0] != 0 {
         let (header, body) = rest.split_at(TAR_BLOCK_BYTES);
         let size = usize::from_str_radix(&text(&header[124..136]), 8).unwrap();

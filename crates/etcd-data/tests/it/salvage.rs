@@ -51,9 +51,11 @@ enum Damage {
 impl Member {
     /// Writes small and large values, and deletes some. Releases the first segments of the WAL unless `keeps_wal`.
     fn crashed(keeps_wal: bool) -> Member {
-        let (disk, mut random) = (new_disk(), SplitMix64::new(7));
+        let disk = new_disk();
+        let mut random = SplitMix64::new(7);
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-        let (cluster_id, member_id) = (1, 2);
+        let cluster_id = 1;
+        let member_id = 2;
         let identity = Identity {
             cluster_id,
             member_id,
@@ -68,7 +70,8 @@ impl Member {
             ..Default::default()
         };
         let mut applier = applier(&shared, backend_options);
-        let (mut member, mut flushed_data) = (Member::default(), Bytes::new());
+        let mut member = Member::default();
+        let mut flushed_data = Bytes::new();
         for index in 1..=LAST {
             let entry = member.draw_entry(index, &mut random);
             let batch = Batch {
@@ -87,7 +90,8 @@ impl Member {
             };
             let _synced = wal.append(&[batch]).unwrap();
             if index <= FLUSHED {
-                (member.flushed_revision, flushed_data) = (member.revision(), entry.data.clone());
+                member.flushed_revision = member.revision();
+                flushed_data = entry.data.clone();
                 apply(&mut applier, entry);
             }
             if index % 40 == 0 {
@@ -216,7 +220,8 @@ impl Member {
 
     /// Salvages the member with each damage. Returns the kinds of results, other than a complete one.
     fn check(&self, damage: Damage, keeps_wal: bool) -> BTreeSet<&'static str> {
-        let (acknowledged, mut kinds) = ((self.keys(), self.revision()), BTreeSet::new());
+        let acknowledged = (self.keys(), self.revision());
+        let mut kinds = BTreeSet::new();
         for (path, at) in test_size::sample(5, self.places()) {
             let place = format!("byte {at} of {}", path.display());
             let is_database = path == database();
@@ -301,7 +306,8 @@ fn keys_of(rows: impl IntoIterator<Item = (Bytes, Bytes)>) -> Keys {
 type Outcome = Result<(Salvaged, (Keys, i64)), Error>;
 
 fn to_snapshot(disk: &SimDisk) -> Outcome {
-    let (shared, mut bytes): (Arc<dyn Disk>, _) = (Arc::new(disk.clone()), Vec::new());
+    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+    let mut bytes = Vec::new();
     let salvaged = salvage_to_snapshot(&shared, &dirs(), Path::new("/temporary"), &mut bytes)?;
     disk.poke(Path::new("/snapshot"), bytes).unwrap();
     let image = ImageReader::open(disk, Path::new("/snapshot")).unwrap();
@@ -361,7 +367,8 @@ fn wal_that_ends_before_the_database_restores_the_keys_that_it_has() {
     member.changes.truncate(usize::try_from(FLUSHED).unwrap());
     let mut expected = member.keys();
     expected.retain(|_, (_, revision)| *revision <= IN_WAL);
-    let (mut places, mut repaired) = (member.places(), 0);
+    let mut places = member.places();
+    let mut repaired = 0;
     places.retain(|(path, _)| *path == database());
     for place in places {
         let (salvaged, found) = match to_snapshot(&member.damaged(place, Damage::Garbage)) {

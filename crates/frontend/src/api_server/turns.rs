@@ -96,7 +96,8 @@ mod tests {
     #[test]
     fn turn_names_the_connection_that_ran_in_it() {
         const BUSY: Duration = Duration::from_millis(2);
-        let (timer, remote) = (TurnTimer::default(), SocketAddr::from(([127, 0, 0, 1], 7)));
+        let timer = TurnTimer::default();
+        let remote = SocketAddr::from(([127, 0, 0, 1], 7));
         let mut turns = Vec::new();
         {
             let busy = pin!(async {

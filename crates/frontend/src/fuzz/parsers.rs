@@ -18,7 +18,8 @@ pub async fn http1_requests(sent: &[u8], capacity: usize) -> Vec<(String, Vec<u8
     let (_stop, stopped) = watch::channel(false);
     let seen = RefCell::new(Vec::new());
     let answer = async |request: hyper::Request<RequestBody>| {
-        let ((head, mut body), mut bytes) = (request.into_parts(), Vec::new());
+        let (head, mut body) = request.into_parts();
+        let mut bytes = Vec::new();
         loop {
             match poll_fn(|cx| body.poll_data(cx)).await {
                 Some(Ok(data)) => bytes.extend(data),
@@ -28,7 +29,8 @@ pub async fn http1_requests(sent: &[u8], capacity: usize) -> Vec<(String, Vec<u8
         }
         hyper::Response::new(HttpBody::full(""))
     };
-    let (log, mut sink) = (ClientLog::default(), tokio::io::sink());
+    let log = ClientLog::default();
+    let mut sink = tokio::io::sink();
     let serve = async { serve_with(&SharedIo::new(server), &answer, &log, stopped).await };
     let send = async {
         requests.write_all(sent).await?;
@@ -62,7 +64,8 @@ pub fn write_json(
 
 /// Returns the objects of a body that arrives in pieces of `piece_bytes`, up to the first text that is no object.
 pub fn json_objects(body: &[u8], piece_bytes: usize) -> Vec<Bytes> {
-    let (mut splitter, mut objects) = (ObjectSplitter::default(), Vec::new());
+    let mut splitter = ObjectSplitter::default();
+    let mut objects = Vec::new();
     for piece in body.chunks(piece_bytes) {
         splitter.push(piece);
         while let Some(object) = splitter.next_object() {

@@ -41,7 +41,9 @@ pub fn websocket(seed: u64) {
 
 /// Returns frames of messages and pings, and the text of the messages.
 fn valid_frames(random: &mut SplitMix64) -> (Vec<u8>, Vec<u8>) {
-    let (mut wire, mut text, mut is_begun) = (Vec::new(), Vec::new(), false);
+    let mut wire = Vec::new();
+    let mut text = Vec::new();
+    let mut is_begun = false;
     for left in (0..=random.index(FRAMES_MAX)).rev() {
         let payload: Vec<u8> = random.bytes(20).iter().map(|byte| byte & 0x7f).collect();
         if left > 0 && random.one_in(4) {
@@ -80,7 +82,8 @@ fn receive(pieces: &[&[u8]]) -> (Vec<u8>, Option<CloseCode>) {
     let options = Options::default();
     let socket = WebSocket::new(SharedIo::new(server), Vec::new(), &options, quota);
     let socket = socket.now_or_never().expect("nothing is read yet");
-    let (mut text, mut end) = (Vec::new(), None);
+    let mut text = Vec::new();
+    let mut end = None;
     {
         let mut run = pin!(socket.run(async |mut body: RequestBody| {
             while let Some(Ok(data)) = poll_fn(|cx| body.poll_data(cx)).await {

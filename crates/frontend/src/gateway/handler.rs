@@ -107,7 +107,8 @@ impl<S: Service> Gateway<S> {
         read_ahead: Vec<u8>,
         client: &ClientConnection,
     ) {
-        let (thread, client) = (&self.thread, client.for_websocket());
+        let thread = &self.thread;
+        let client = client.for_websocket();
         // The call's quota may be used up by a request that needs the next message.
         let quota = thread.new_request_quota(client.info().remote);
         let socket = WebSocket::new(io, read_ahead, &thread.options, quota).await;
@@ -179,7 +180,8 @@ impl<S: Service> Gateway<S> {
         responses: Rc<PendingResponses>,
         client: &ClientConnection,
     ) -> LocalBoxFuture<Result<(), Status>> {
-        let (method, call) = (record.method(), client.new_call(metadata));
+        let method = record.method();
+        let call = client.new_call(metadata);
         let unsent = ByteBudget::for_stream(client.unsent());
         if method.kind() != MethodKind::Unary {
             let max_bytes = self.thread.options.stream_unsent_max_bytes;
@@ -187,7 +189,8 @@ impl<S: Service> Gateway<S> {
             let requests = RequestStream::for_gateway(requests);
             return self.service.stream_call(method, call, requests, sink);
         }
-        let (service, record) = (self.service.clone(), record.clone());
+        let service = self.service.clone();
+        let record = record.clone();
         let info = client.info().clone();
         let quota = client.requests().clone();
         Box::pin(async move {

@@ -79,7 +79,9 @@ pub(crate) fn read_message(
 
 /// Returns true if the first value of a text exceeds [`DEPTH_MAX`].
 fn is_too_deep(json: &[u8]) -> bool {
-    let (mut bytes, mut depth, mut is_in_string) = (json.iter(), 0, false);
+    let mut bytes = json.iter();
+    let mut depth = 0;
+    let mut is_in_string = false;
     while let Some(byte) = bytes.next() {
         match byte {
             b'\\' => _ = bytes.next(),
@@ -100,7 +102,8 @@ fn describe(error: &serde_json::Error) -> String {
     if error.classify() == Category::Eof {
         return "unexpected EOF".to_owned();
     }
-    let (line, column) = (error.line(), error.column());
+    let line = error.line();
+    let column = error.column();
     let text = error.to_string();
     let position = format!(" at line {line} column {column}");
     let text = text.strip_suffix(&position).unwrap_or(&text);

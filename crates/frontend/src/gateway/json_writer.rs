@@ -101,7 +101,8 @@ impl JsonWriter {
         mut source: impl Buf,
         events_json_len: Option<NonZeroUsize>,
     ) -> Result<Option<usize>, Malformed> {
-        let (mut len, mut text) = (0, String::new());
+        let mut len = 0;
+        let mut text = String::new();
         loop {
             // `write_field` has checked that the source has the value.
             if let Some(left) = self.value_left.take() {
@@ -285,7 +286,8 @@ mod tests {
             .output;
         let encoded = message.encode_to_vec();
         let mut source = &encoded[..];
-        let (mut all, mut part) = (String::new(), String::new());
+        let mut all = String::new();
+        let mut part = String::new();
         let mut writer = JsonWriter::new(output, source.len(), &mut part);
         let mut totals = Vec::new();
         loop {

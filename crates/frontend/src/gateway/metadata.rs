@@ -102,7 +102,8 @@ mod tests {
     #[test]
     fn credentials_are_those_that_the_call_will_use() {
         let has = |fields: &[_]| has_credentials("/v3/watch", &headers(fields));
-        let (upgrade, websocket) = (("connection", "upgrade"), ("upgrade", "websocket"));
+        let upgrade = ("connection", "upgrade");
+        let websocket = ("upgrade", "websocket");
         assert!(has(&[("authorization", "a")]) && has(&[("grpc-metadata-token", "a")]));
         assert!(!has(&[]) && !has(&[("authorization", "")]) && !has(&[("cookie", "token=a")]));
         assert!(has(&[upgrade, websocket, ("cookie", "token=a")]));

@@ -40,7 +40,8 @@ pub(super) fn error_response(status: &Status, is_stream: bool) -> Response<HttpB
 
 /// Returns the JSON of an error. For a stream, it is wrapped in an object `error` and ends with a newline.
 pub(super) fn status_json(status: &Status, is_stream: bool) -> String {
-    let (code, message) = (status.code().number(), quote(status.message()));
+    let code = status.code().number();
+    let message = quote(status.message());
     if is_stream {
         format!("{{\"error\":{{\"code\":{code},\"message\":{message}}}}}\n")
     } else {

@@ -76,7 +76,8 @@ mod tests {
     #[tokio::test]
     async fn frames_must_add_up_to_the_announced_length() {
         for (len, expected) in [(3, None), (4, Some(b"4\r\nabcd\r\n".to_vec())), (5, None)] {
-            let (mut out, mut body) = (Vec::new(), HttpBody::full("cd"));
+            let mut out = Vec::new();
+            let mut body = HttpBody::full("cd");
             let mut chunk = ChunkWriter::new(len, "ab".into()).unwrap();
             let written =
                 std::future::poll_fn(|cx| chunk.poll_write(cx, &mut out, &mut body)).await;

@@ -148,7 +148,8 @@ pub(super) fn poll_read<T: AsyncRead + Unpin>(
     let start = buf.filled().len();
     loop {
         ready!(Pin::new(&mut *io).poll_read(cx, buf))?;
-        let (read, mut next) = (&buf.filled()[start..], position.get());
+        let read = &buf.filled()[start..];
+        let mut next = position.get();
         let (passed, rest) = read.split_at(next.advance(read));
         position.set(next);
         if rest.is_empty() {

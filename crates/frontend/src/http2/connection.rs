@@ -119,7 +119,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         }
         let http2 = SharedConnection::new(quorate_http2::Connection::new(config(&thread)));
         let unsent = thread.new_connection_budget();
-        let (now_ms, log) = (thread.now_ms.get(), thread.client_log(client.remote));
+        let now_ms = thread.now_ms.get();
+        let log = thread.client_log(client.remote);
         let state = Rc::new(ConnectionState::new(
             http2.clone(),
             unsent.clone(),
@@ -227,7 +228,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
 
     /// Makes sure that requests which wait for memory do not keep the peer from freeing it.
     fn watch_waiting_requests(&mut self, cx: &mut Context<'_>) {
-        let (requests, unsent) = (&*self.requests, &*self.client.unsent);
+        let requests = &*self.requests;
+        let unsent = &*self.client.unsent;
         if !requests.has_waiters() {
             self.stall_detector = None;
             return requests.relax();
@@ -311,7 +313,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     /// Takes one received call after the other, and reads from the socket whenever there is none. Pending when the socket has
     /// no more input, and ready when the turn is used up before. Fails if the connection must end.
     fn poll_use_turn(&mut self, cx: &mut Context<'_>, limits: TurnLimits) -> Poll<Result<(), End>> {
-        let (mut reads, mut timed_since) = (0, None);
+        let mut reads = 0;
+        let mut timed_since = None;
         for step in 1..=limits.steps_max {
             if step % STARTS_PER_CLOCK_READ == 0 {
                 let now = Instant::now();
@@ -487,7 +490,8 @@ mod tests {
         sender.write_all(&[0; 9]).await.unwrap();
         let thread = ThreadState::new(Options::default(), Clock::start(), Arc::default());
         let client = Rc::new(ConnectionInfo::plain("127.0.0.1:1".parse().unwrap()));
-        let (service, stop) = (Rc::new(Unused), tokio::sync::watch::channel(false).1);
+        let service = Rc::new(Unused);
+        let stop = tokio::sync::watch::channel(false).1;
         let http = ClientHttp::new(service.clone(), thread.clone(), Arc::default(), stop);
         let opened =
             Connection::open(server, client, (service, Rc::new(http)), thread.clone()).await;

@@ -332,7 +332,8 @@ mod tests {
 
     #[test]
     fn http1_client_is_closed_if_it_stalls_while_memory_is_short_but_never_for_silence() {
-        let (options, unsent) = (Options::default(), ByteBudget::new(None));
+        let options = Options::default();
+        let unsent = ByteBudget::new(None);
         let (state, closed) = ConnectionState::for_http1(unsent.clone(), ClientLog::default(), 0);
         let mut closed = std::pin::pin!(closed);
         let mut is_closed_at = |now_ms, is_short| {

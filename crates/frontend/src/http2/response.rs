@@ -68,7 +68,8 @@ impl ResponseWriter {
             return Err(Status::CONTEXT_CANCELED);
         }
         let has_header = self.state == SendState::Streaming;
-        let (count, len) = (message.count(), message.body_len());
+        let count = message.count();
+        let len = message.body_len();
         let payload = SendBuf::new(message, budget);
         let content_type = &self.content_type;
         let sent = self.stream.send(|http2, id| {

@@ -225,7 +225,8 @@ mod tests {
                 (Method::LeaseGrant, Vec::new(), Ok(grant)),
             ],
         );
-        let (range, text) = ("/etcdserverpb.KV/Range", "key:\"k\" limit:3");
+        let range = "/etcdserverpb.KV/Range";
+        let text = "key:\"k\" limit:3";
         assert_eq!(reports[0], expected(range, [0, 5, 9, 2], text));
         assert_eq!(reports[1], expected(range, [0, 5, 0, 0], text));
         assert_eq!(reports[2], expected(range, [-1; 4], ""));

@@ -52,7 +52,8 @@ impl StallDetector {
             let next = Instant::now() + CHECK_INTERVAL;
             self.next_check.as_mut().reset(next);
             if !self.check_is_stalled(requests, unsent) {
-                (self.probe, self.silent_probes) = (None, 0);
+                self.probe = None;
+                self.silent_probes = 0;
                 continue;
             }
             let mut http2 = connection.http2();

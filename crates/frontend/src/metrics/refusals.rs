@@ -36,7 +36,8 @@ impl ThreadMetrics {
     #[doc(hidden)]
     pub fn refused(&self, call: &RefusedCall<'_>) {
         let refusals = &mut *self.refusals.lock();
-        let (client, reason) = (Some(call.remote.ip()), call.reason);
+        let client = Some(call.remote.ip());
+        let reason = call.reason;
         match refusals.totals.get_mut(&(client, reason)) {
             Some(total) => *total += 1,
             None => {

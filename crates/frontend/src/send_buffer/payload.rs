@@ -27,7 +27,8 @@ impl SendBuf {
     ///
     /// The response to a write never counts as reserved, so its client may read it as slowly as it needs.
     pub fn new(message: Message, budget: &Rc<ByteBudget>) -> Self {
-        let (remaining, is_of_write) = (message.wire_len(), message.is_of_write());
+        let remaining = message.wire_len();
+        let is_of_write = message.is_of_write();
         let (pieces, room) = message.into_parts();
         let room = room.or_else(|| {
             let is_large = remaining >= BUDGETED_BYTES_MIN && !is_of_write;

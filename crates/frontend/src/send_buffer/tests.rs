@@ -79,7 +79,8 @@ fn unread_streams_stop_calls_only_near_the_hard_limit() {
     assert_eq!(connection.pause(), Pause::Streams);
     let response = connection.hold(1);
     let wakes = Arc::new(Wakes::default());
-    let (waker, mut waiter) = (Waker::from(wakes.clone()), None);
+    let waker = Waker::from(wakes.clone());
+    let mut waiter = None;
     let mut poll = || connection.poll_calls_resumed(&mut Context::from_waker(&waker), &mut waiter);
     assert!(poll().is_pending());
     drop(response);

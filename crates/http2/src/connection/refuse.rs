@@ -50,7 +50,8 @@ impl<B: Buf> Connection<B> {
             block.clear();
             return Ok(false);
         };
-        let (id, body_len) = (header.stream_id, body.len());
+        let id = header.stream_id;
+        let body_len = body.len();
         let head = self.decode_request(&input[..header.len])?;
         let is_refused = head
             .as_ref()

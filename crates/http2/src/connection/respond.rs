@@ -140,7 +140,8 @@ impl<B: Buf> Connection<B> {
                 flags |= flag::END_HEADERS;
             }
             self.output.push_frame(frame, flags, id, part);
-            (frame, flags) = (kind::CONTINUATION, 0);
+            frame = kind::CONTINUATION;
+            flags = 0;
         }
     }
 

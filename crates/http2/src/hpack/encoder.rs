@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn table_that_shrinks_and_grows_between_blocks_announces_both_sizes() {
-        let (mut encoder, mut block) = (Encoder::new(), Vec::new());
+        let mut encoder = Encoder::new();
+        let mut block = Vec::new();
         encoder.set_table_size_max(0);
         encoder.set_table_size_max(30);
         encoder.encode(std::iter::empty(), &mut block);
@@ -106,7 +107,8 @@ mod tests {
 
     #[test]
     fn encoded_responses_shrink_to_one_byte_per_field() {
-        let (mut encoder, mut decoder) = (Encoder::new(), Decoder::new());
+        let mut encoder = Encoder::new();
+        let mut decoder = Decoder::new();
         let long = [b'x'; 300];
         let response: [(&str, &[u8]); 5] = [
             (":status", b"200"),

@@ -53,7 +53,9 @@ const fn build() -> Code {
         by_length: [none; LENGTH_MAX + 1],
         bytes: [0; 256],
     };
-    let (mut next, mut filled, mut length) = (0_u32, 0, 1);
+    let mut next = 0_u32;
+    let mut filled = 0;
+    let mut length = 1;
     while length <= LENGTH_MAX {
         next <<= 1;
         code.by_length[length] = CodeRange {
@@ -83,7 +85,8 @@ const fn build() -> Code {
 pub(super) fn decode(encoded: &[u8], max: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity((encoded.len() * 8 / LENGTH_MIN).min(max));
     // `window` has the next bits of the input, beginning at its highest bit.
-    let (mut window, mut bits) = (0_u64, 0);
+    let mut window = 0_u64;
+    let mut bits = 0;
     let mut rest = encoded.iter();
     loop {
         while bits <= 56 {

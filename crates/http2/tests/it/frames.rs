@@ -202,7 +202,8 @@ fn stream_errors_reset_only_that_stream() {
 
 #[test]
 fn frames_of_closed_stream_are_errors_unless_this_side_has_reset_it() {
-    let (open, late) = (frame(HEADERS, 4, 1, POST), frame(DATA, 0, 1, b"x"));
+    let open = frame(HEADERS, 4, 1, POST);
+    let late = frame(DATA, 0, 1, b"x");
     let reset = frame(RST_STREAM, 0, 1, &[0; 4]);
     for frames in [
         vec![open.clone(), reset.clone(), open.clone()],
@@ -369,7 +370,9 @@ fn window_grows_for_many_short_requests_whether_they_are_read_or_not() {
             window_budget: Arc::new(WindowBudget::new(8 << 20)),
             ..Config::default()
         });
-        let (mut window, mut ids, mut acks) = (65_535, (1..).step_by(2), Vec::new());
+        let mut window = 65_535;
+        let mut ids = (1..).step_by(2);
+        let mut acks = Vec::new();
         // In each round trip, the client sends all that the window of the connection allows.
         for _ in 0..20 {
             receive(&mut connection, &std::mem::take(&mut acks)).unwrap();
@@ -527,7 +530,8 @@ fn window_changes_cost_more_with_more_streams() {
             receive(&mut connection, &[frame(SETTINGS, 0, 0, &setting)]).is_err()
         })
     };
-    let (few, many) = (frames_until_closed(1), frames_until_closed(5_000));
+    let few = frames_until_closed(1);
+    let many = frames_until_closed(5_000);
     assert!(many.unwrap() * 100 < few.unwrap(), "{few:?} {many:?}");
 }
 
@@ -641,7 +645,8 @@ fn repeated_refusals_follow_the_header_table() {
         .filter(|f| f.0 == HEADERS)
         .map(|f| &f.3[..])
         .collect();
-    let (literal, indexed) = (b"\x40\x01a\x01b", [0x80 | 0x3e]);
+    let literal = b"\x40\x01a\x01b";
+    let indexed = [0x80 | 0x3e];
     assert!(blocks[0].ends_with(literal) && blocks[3].ends_with(literal));
     assert_eq!(blocks[1..3], [&indexed; 2]);
 }
@@ -652,7 +657,8 @@ fn refused_requests_return_their_window_and_stop_when_the_output_is_full() {
         output_max_bytes: 2_000,
         ..Config::default()
     };
-    let (window, body) = (config.connection_window_bytes, [0; 16_001]);
+    let window = config.connection_window_bytes;
+    let body = [0; 16_001];
     let mut connection = connection(config);
     let mut refused = 0;
     while !connection.has_streams() {

@@ -25,7 +25,8 @@ impl Report {
                     && let Ok(id) = u64::from_str_radix(id, 16)
                 {
                     let peer = peers.entry(id).or_default();
-                    (peer.url, peer.is_running) = (peer.url.max(url), peer.is_running || up > 0.0);
+                    peer.url = peer.url.max(url);
+                    peer.is_running = peer.is_running || up > 0.0;
                     peer.reporters.push(label.clone());
                 }
             }

@@ -109,7 +109,8 @@ mod tests {
     fn member_that_serves_at_an_unlisted_address_is_named_with_its_listed_url() {
         let mut leader = member(1, "etcd_network_active_peers{Local=\"1\",Remote=\"2\"} 0");
         let mut moved = member(2, "");
-        (leader.release, moved.was_read) = (Some(String::new()), true);
+        leader.release = Some(String::new());
+        moved.was_read = true;
         moved.member.peer_ur_ls.push("http://old:2380".to_owned());
         let report = Report::of(&[leader, moved], NOW_S);
         assert_eq!(report.verdict().text, "The cluster is serving requests.");
@@ -137,8 +138,10 @@ mod tests {
     #[test]
     fn member_that_only_hears_its_leader_is_cut_off() {
         let cut = "etcd_network_active_peers{Local=\"x\",Remote=\"1\"} 0";
-        let (mut of_quorate, mut unready) = (member(3, cut), member(3, ""));
-        (of_quorate.release, unready.fails_reads) = (Some(String::new()), true);
+        let mut of_quorate = member(3, cut);
+        let mut unready = member(3, "");
+        of_quorate.release = Some(String::new());
+        unready.fails_reads = true;
         for (third, start) in [
             (of_quorate, "(3) is disconnected from the leader"),
             (unready, "Reads time out on (3)"),

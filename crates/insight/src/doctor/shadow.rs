@@ -78,14 +78,10 @@ impl Report {
 
     fn check_shadow_state(&mut self, examined: &Examined, metrics: &Metrics, state: &str) {
         let value = |name| metrics.value(name).unwrap_or(0.0);
-        let (lag_s, revisions) = (
-            value("quorate_shadow_lag_seconds"),
-            value("quorate_shadow_lag_revisions"),
-        );
-        let (who, labels) = (
-            Some(examined),
-            metrics.series("quorate_shadow_source_info").next(),
-        );
+        let lag_s = value("quorate_shadow_lag_seconds");
+        let revisions = value("quorate_shadow_lag_revisions");
+        let who = Some(examined);
+        let labels = metrics.series("quorate_shadow_source_info").next();
         let source = match labels.as_ref().map(|(labels, _)| &labels[..]) {
             Some([id, endpoints]) => format!(" of {endpoints} (cluster {id})"),
             _ => String::new(),

@@ -58,7 +58,8 @@ impl Report {
 
     /// Returns true if a member that has told nothing is connected to a cluster that works.
     fn check_unseen(&mut self, examined: &Examined, error: &str) -> bool {
-        let (who, has_quorum) = (Some(examined), self.has_quorum == Some(true));
+        let who = Some(examined);
+        let has_quorum = self.has_quorum == Some(true);
         let member = &examined.member;
         if self.foreign_peers.contains(&member.id) {
             return false;

@@ -101,7 +101,8 @@ impl Report {
         }
         self.check_alarms(members);
         for examined in leaderless.into_iter().filter(|_| members.len() > 1) {
-            let (label, data) = (examined.label(), examined.end_of_data(now_s));
+            let label = examined.label();
+            let data = examined.end_of_data(now_s);
             let (check, problem, remedy) = match self.has_quorum {
                 Some(false) => break,
                 Some(true) => (

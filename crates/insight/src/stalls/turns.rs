@@ -68,7 +68,9 @@ mod tests {
 
     #[test]
     fn longest_turn_is_reported_for_one_to_two_minutes() {
-        let (zero, s, turns) = (Instant::now(), Duration::from_secs, Turns::default());
+        let zero = Instant::now();
+        let s = Duration::from_secs;
+        let turns = Turns::default();
         for (ended, took) in [(0, 1), (59, 3), (61, 2)] {
             turns.record(zero + s(ended), s(took));
         }
@@ -78,7 +80,9 @@ mod tests {
 
     #[test]
     fn all_long_turns_are_counted_and_few_are_logged() {
-        let (zero, ms, turns) = (Instant::now(), Duration::from_millis, Turns::default());
+        let zero = Instant::now();
+        let ms = Duration::from_millis;
+        let turns = Turns::default();
         let logged = [(0, 100), (200, 101), (500, 201), (900, 202), (10_900, 101)]
             .map(|(ended, took)| turns.record(zero + ms(ended), ms(took)));
         assert_eq!(logged, [false, true, false, true, true]);

@@ -73,7 +73,8 @@ impl Sampler {
             let wanted = u128::from(Self::SAMPLES) * elapsed.as_micros().max(1_000);
             let weight = (u128::from(self.calls) * Self::PERIOD.as_micros()).div_ceil(wanted);
             self.weight = u32::try_from(weight).unwrap_or(u32::MAX).clamp(1, 10_000);
-            (self.calls, self.since) = (0, now);
+            self.calls = 0;
+            self.since = now;
         }
         self.random
             .one_in(self.weight.into())
@@ -122,7 +123,8 @@ mod tests {
             ..Counts::default()
         };
         let mut shares = Share::equal(&[(&b"small"[..], &b""[..]); 128], &all);
-        (shares[127].key, shares[127].counts.bytes) = (b"large", 1e5);
+        shares[127].key = b"large";
+        shares[127].counts.bytes = 1e5;
         let kept = sampler.thin_out(unix_ms, shares);
         let large = kept.iter().find(|share| share.key == b"large").unwrap();
         let writes: f64 = kept.iter().map(|share| share.counts.writes).sum();

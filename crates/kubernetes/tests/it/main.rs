@@ -197,7 +197,8 @@ fn scalars_are_quoted_where_yaml_needs_it() {
 #[test]
 fn deep_values_need_little_stack_and_bounded_output() {
     let json = |depth: usize| {
-        let (open, close) = (r#"{"a":"#.repeat(depth), "}".repeat(depth));
+        let open = r#"{"a":"#.repeat(depth);
+        let close = "}".repeat(depth);
         format!("{open}[{}0]{close}", "0,".repeat(10_000))
     };
     // The field 28 of a schema is `not`, another schema, and the field 8 is `default`, in JSON.

@@ -212,10 +212,8 @@ impl Fixture {
     /// Drops a transaction. If it has changed the lessor, checks that this is poisoned, and restores it.
     fn drop_txn(&mut self, id: LeaseId, grants: bool) {
         let Self { store, lessor, .. } = self;
-        let (mut txn, now_ms) = (
-            store.backend().begin_apply(store.index, 1),
-            self.model.now_ms,
-        );
+        let mut txn = store.backend().begin_apply(store.index, 1);
+        let now_ms = self.model.now_ms;
         let result = match grants {
             true => lessor.grant(&mut txn, id, 10, now_ms).map(drop),
             false => lessor.revoke(&mut txn, id),

@@ -48,10 +48,8 @@ impl Member {
             max_learners: 1,
         };
         let applier = Applier::open(backend.clone(), settings).unwrap();
-        let (reader, quota) = (
-            applier.stores().kv.reader(),
-            Quota::new(backend.clone(), QUOTA_BYTES),
-        );
+        let reader = applier.stores().kv.reader();
+        let quota = Quota::new(backend.clone(), QUOTA_BYTES);
         let mut member = Self {
             applier,
             handles: StoreHandles {
@@ -129,7 +127,8 @@ impl Member {
     }
 
     fn delete(&mut self, prefix: &str) {
-        let (key, range_end) = (prefix.to_owned().into(), format!("{prefix}~").into());
+        let key = prefix.to_owned().into();
+        let range_end = format!("{prefix}~").into();
         self.write(&Request::DeleteRange(pb::DeleteRangeRequest {
             key,
             range_end,

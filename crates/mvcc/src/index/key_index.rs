@@ -152,7 +152,8 @@ impl KeyIndex {
             }
             return WalkProgress::Done;
         }
-        let (mut tombstone, mut left) = (first, keys_max);
+        let mut tombstone = first;
+        let mut left = keys_max;
         with_bounds(range, |bounds| {
             let flow = tree.visit_live_mut(bounds, |key, versions| {
                 let version = versions

@@ -82,7 +82,8 @@ impl PackedKeys {
         }
         let rest = &key[self.prefix_len as usize..];
         let start = self.start(i);
-        let (before, end) = (self.bytes.len(), start + rest.len());
+        let before = self.bytes.len();
+        let end = start + rest.len();
         grow(&mut self.bytes, rest.len());
         self.bytes.resize(before + rest.len(), 0);
         self.bytes.copy_within(start..before, end);
@@ -195,7 +196,8 @@ impl PackedKeys {
         if from == to {
             return 0;
         }
-        let (count, rests) = (to - from, self.end(to - 1) - self.start(from));
+        let count = to - from;
+        let rests = self.end(to - 1) - self.start(from);
         prefix_len + count * self.prefix_len as usize + rests - count * prefix_len
     }
 }

@@ -92,7 +92,8 @@ impl Tree {
 
     /// Returns the number of live keys before a key.
     pub(super) fn live_before(&self, key: &[u8]) -> usize {
-        let (mut node, mut before) = (&self.root, 0);
+        let mut node = &self.root;
+        let mut before = 0;
         loop {
             match node {
                 Node::Leaf(leaf) => {

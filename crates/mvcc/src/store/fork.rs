@@ -48,7 +48,8 @@ impl Store {
             "the store has changed since the fork"
         );
         self.unpublished.append(&mut fork.unpublished);
-        (self.current, self.poisoned) = (fork.current, fork.poisoned);
+        self.current = fork.current;
+        self.poisoned = fork.poisoned;
         self.last_change = std::mem::take(&mut fork.last_change);
     }
 

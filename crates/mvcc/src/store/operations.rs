@@ -31,7 +31,8 @@ impl Store {
         } else {
             None
         };
-        let (mut value, mut lease) = (&request.value[..], request.lease);
+        let mut value = &request.value[..];
+        let mut lease = request.lease;
         if let Some((bytes, record)) = &kept {
             if request.ignore_value {
                 value = &bytes[record.value.clone()];

@@ -93,12 +93,14 @@ impl IndexedEncoder {
         let Some(span) = events.span(selection, work) else {
             return Ok(None);
         };
-        let (revision, bytes) = (span.end.main, events.bytes_max(selection));
+        let revision = span.end.main;
+        let bytes = events.bytes_max(selection);
         let batch = if self.encoder.budget.defers(source, bytes, span.start) {
             defer(source, range, filter, span)
         } else {
             *work += selection.len();
-            let (wanted, event_at) = (events.positions(selection), |at| events.event(at));
+            let wanted = events.positions(selection);
+            let event_at = |at| events.event(at);
             self.encoder
                 .encode(source, event_at, &wanted, (range, filter))?
         };

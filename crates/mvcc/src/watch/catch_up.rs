@@ -190,8 +190,10 @@ impl<H: History> WatchHub<H> {
 
     /// Returns the first events of some revisions, or `None` if the log no longer has them.
     fn read_log(&self, Range { start, end }: Range<i64>) -> Option<EventRange> {
-        let (rows_max, bytes_max) = (self.options.stretch_rows, self.options.stretch_bytes);
-        let (log, mut revisions) = (self.source.event_log(), Vec::new());
+        let rows_max = self.options.stretch_rows;
+        let bytes_max = self.options.stretch_bytes;
+        let log = self.source.event_log();
+        let mut revisions = Vec::new();
         let read = log.read(start, end, rows_max, bytes_max, &mut revisions);
         (read == LogRead::Read).then(|| EventRange::new(start, end, revisions))
     }

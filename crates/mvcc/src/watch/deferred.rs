@@ -121,7 +121,8 @@ fn read_log(
     options: &WatchOptions,
 ) -> Option<Vec<EventRecord>> {
     // No event may be left in the first revision, so the next one is read too.
-    let (mut read, from) = (Vec::new(), revisions.start.main);
+    let mut read = Vec::new();
+    let from = revisions.start.main;
     if log.read(from, revisions.end.main + 1, 2, usize::MAX, &mut read) == LogRead::Forgotten {
         return None;
     }
@@ -230,7 +231,8 @@ impl DeferredResponse {
 
     /// Takes the full fragments out of the events read so far; with `is_end`, also the final message.
     fn take_messages(&mut self, fragment_bytes: usize, is_end: bool) -> Vec<WatchResponse> {
-        let (bytes, mut messages) = (self.builder.len_bytes(), Vec::new());
+        let bytes = self.builder.len_bytes();
+        let mut messages = Vec::new();
         if bytes > 0 && (is_end || self.head.fragment && bytes >= fragment_bytes) {
             let mut response = self.head.clone();
             response.events = std::mem::take(&mut self.builder).finish();

@@ -196,7 +196,8 @@ impl<H: History> WatchHub<H> {
     /// unsynced. Returns the number of responses, including those that did not fit.
     pub(super) fn send_batches(&mut self, batches: &[WatcherBatch]) -> usize {
         let first = self.synced_revision + 1;
-        let (mut full, mut response_count) = (Vec::new(), 0);
+        let mut full = Vec::new();
+        let mut response_count = 0;
         for batch in batches {
             let send = |watchers: &mut Slab<WatcherIndex, Watcher>, member: &Member| {
                 response_count += 1;

@@ -39,7 +39,8 @@ pub(super) struct IncompleteBatch {
 impl IncompleteBatch {
     /// Reads the previous key-values, and fills the gaps.
     pub(super) fn complete(&self, source: &impl History) -> Result<(), Error> {
-        let (mut whole, mut copied) = (BatchBuilder::with_capacity(self.builder.len_bytes()), 0);
+        let mut whole = BatchBuilder::with_capacity(self.builder.len_bytes());
+        let mut copied = 0;
         for &(offset, ref event) in &self.builder.gaps {
             whole.bytes.put_slice(&self.builder.bytes[copied..offset]);
             let prev = source.value_before(&event.key, event.revision.main)?;
@@ -162,11 +163,14 @@ impl EventBatch {
         }
         let most = limit_bytes.saturating_sub(RESPONSE_FIXED_BYTES_MAX + 1);
         let mut parts = Vec::new();
-        let (mut start, mut at, mut count) = (0, 0, 0);
+        let mut start = 0;
+        let mut at = 0;
+        let mut count = 0;
         while let Some((_, len)) = next_field(&self.bytes()[at..]) {
             if count > 0 && at + len - start > most {
                 parts.push(EventBatch::encoded(self.bytes().slice(start..at), count));
-                (start, count) = (at, 0);
+                start = at;
+                count = 0;
             }
             at += len;
             count += 1;
@@ -279,7 +283,9 @@ fn next_field(bytes: &[u8]) -> Option<(usize, usize)> {
     if bytes.is_empty() {
         return None;
     }
-    let (mut at, mut len, mut shift) = (1, 0, 0);
+    let mut at = 1;
+    let mut len = 0;
+    let mut shift = 0;
     loop {
         let byte = bytes[at];
         at += 1;

@@ -244,7 +244,8 @@ impl<H: History> WatchHub<H> {
         events: EventRange,
         work: &mut usize,
     ) -> Result<(), Error> {
-        let (events, kept) = (Arc::new(events), self.options.stretches_kept);
+        let events = Arc::new(events);
+        let kept = self.options.stretches_kept;
         self.event_ranges.insert(&events, kept);
         self.send_event_range(position, &events, work)
     }
@@ -257,7 +258,8 @@ fn scan(
     &Range { start, end }: &Range<i64>,
     revision_bytes_max: Option<usize>,
 ) -> Result<Outcome, Error> {
-    let (rows_max, bytes_max) = (options.stretch_rows, options.stretch_bytes);
+    let rows_max = options.stretch_rows;
+    let bytes_max = options.stretch_bytes;
     let found = |revisions| Outcome::Events(EventRange::new(start, end, revisions));
     let Some(revision_bytes_max) = revision_bytes_max else {
         return source.history(start, end, rows_max, bytes_max).map(found);

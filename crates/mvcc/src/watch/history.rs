@@ -121,9 +121,11 @@ impl EventRange {
 
 /// Groups ordered events by their main revision.
 pub(super) fn into_revisions(events: Vec<EventRecord>) -> Vec<Arc<RevisionEvents>> {
-    let (mut rest, mut revisions) = (events.into_iter().peekable(), Vec::new());
+    let mut rest = events.into_iter().peekable();
+    let mut revisions = Vec::new();
     while let Some(first) = rest.next() {
-        let (main, mut events) = (first.revision.main, vec![first]);
+        let main = first.revision.main;
+        let mut events = vec![first];
         events.extend(from_fn(|| rest.next_if(|one| one.revision.main == main)));
         revisions.push(Arc::new(RevisionEvents { main, events }));
     }

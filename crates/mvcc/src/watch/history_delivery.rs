@@ -59,7 +59,8 @@ impl<H: History> WatchHub<H> {
         watchers: &[Position],
         events: &EventRange,
     ) -> Result<(), Error> {
-        let (main, encoders) = (events.revisions[0].main, &mut self.large_encoders);
+        let main = events.revisions[0].main;
+        let encoders = &mut self.large_encoders;
         let kept = encoders.iter().position(|(kept, _)| *kept == main);
         let (_, mut encoder) = kept.and_then(|at| encoders.remove(at)).unwrap_or_else(|| {
             let events = IndexedEvents::new(events.revisions.clone());
@@ -80,7 +81,8 @@ impl<H: History> WatchHub<H> {
 
     fn send_revisions(&mut self, watchers: &[Position], events: &EventRange) -> Result<(), Error> {
         // Watchers that get the same bytes are served in the same step, at the rank of the first one.
-        let (mut watchers, mut ranks) = (watchers.to_vec(), BTreeMap::new());
+        let mut watchers = watchers.to_vec();
+        let mut ranks = BTreeMap::new();
         let need = |hub: &Self, &Position { next, watcher, .. }: &Position| {
             let Watcher { group, filter, .. } = hub.watchers[watcher];
             (next, group, filter)
@@ -89,16 +91,16 @@ impl<H: History> WatchHub<H> {
             ranks.entry(need(self, position)).or_insert(rank);
         }
         watchers.sort_by_cached_key(|position| ranks[&need(self, position)]);
-        let (options, budget) = (
-            self.options.clone(),
-            EncodeBudget::new(self.response_bytes_max),
-        );
+        let options = self.options.clone();
+        let budget = EncodeBudget::new(self.response_bytes_max);
         let mut encoder = HistoryEncoder::new(events, &options, budget);
         let responses_max = self
             .streams
             .responses_queued
             .saturating_add(options.step_responses_max() as u64);
-        let (mut backlogs, mut last_need, mut own_backlog) = (BTreeMap::new(), None, 0);
+        let mut backlogs = BTreeMap::new();
+        let mut last_need = None;
+        let mut own_backlog = 0;
         for position @ Position { next, watcher, .. } in watchers {
             let is_new = last_need != Some(need(self, &position));
             if self.streams.responses_queued >= responses_max
@@ -170,7 +172,8 @@ impl<H: History> WatchHub<H> {
         if events.is_empty() {
             return true;
         }
-        let (to, streams) = (&mut self.watchers[watcher], &mut self.streams);
+        let to = &mut self.watchers[watcher];
+        let streams = &mut self.streams;
         let sent = streams.send(to.stream, to.watch_id, to.fragment, revision, events);
         to.quiet &= sent == SendResult::Full;
         sent == SendResult::Queued

@@ -136,8 +136,11 @@ impl<'a> HistoryEncoder<'a> {
             return Ok(batch.clone());
         }
         let mut builder = BatchBuilder::default();
-        let (mut revisions, mut current, mut next_cursor) = (0, 0, self.range.to);
-        let (mut span, mut is_deferred) = (None, false);
+        let mut revisions = 0;
+        let mut current = 0;
+        let mut next_cursor = self.range.to;
+        let mut span = None;
+        let mut is_deferred = false;
         for &at in &self.matches[&group][first..] {
             let event = self.events[at as usize];
             self.work += 1;

@@ -43,14 +43,17 @@ impl Selection {
 impl IndexedEvents {
     /// Sorts the events. The deletion of a range is sorted already, and needs only a pass over its keys.
     pub(super) fn new(revisions: Vec<Arc<RevisionEvents>>) -> IndexedEvents {
-        let (mut starts, mut count) = (Vec::with_capacity(revisions.len()), 0);
+        let mut starts = Vec::with_capacity(revisions.len());
+        let mut count = 0;
         for revision in &revisions {
             starts.push(count);
             count += u32::try_from(revision.events.len()).expect("fewer than 2^32 events");
         }
         let mut positions = Vec::with_capacity(count as usize);
         let mut bytes_before = Vec::with_capacity(count as usize + 1);
-        let (mut bytes, mut put_count, mut is_in_order) = (0, 0, true);
+        let mut bytes = 0;
+        let mut put_count = 0;
+        let mut is_in_order = true;
         for kind in [EventKind::Put, EventKind::Delete] {
             put_count = positions.len();
             let events = (0..).zip(revisions.iter().flat_map(|revision| &revision.events));

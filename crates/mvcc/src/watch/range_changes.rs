@@ -94,7 +94,8 @@ impl RangeChanges {
         work: &mut usize,
     ) -> Option<RangeChanges> {
         let no_put = matches!(subject, Subject::Range { no_put: true, .. });
-        let (shared, mut rest) = (reader.shared(), range.unpack());
+        let shared = reader.shared();
+        let mut rest = range.unpack();
         let behind = usize::try_from(revisions.end - revisions.start).ok()?;
         let keys_max = behind
             .saturating_mul(KEYS_PER_REVISION_MAX)
@@ -104,7 +105,8 @@ impl RangeChanges {
             .read()
             .count(&rest, i64::MAX)
             .filter(|live| *live <= keys_max)?;
-        let (mut changes, mut keys) = (Vec::new(), 0);
+        let mut changes = Vec::new();
+        let mut keys = 0;
         while keys <= keys_max {
             let index = shared.index.read();
             let walk =
@@ -144,7 +146,9 @@ impl RangeChanges {
     /// Returns the whole revisions from `from` on that one turn reads, or `None` if the first one is too large.
     fn part(&self, from: i64, options: &WatchOptions, room_bytes: usize) -> Option<RangeChanges> {
         let first = self.changes.partition_point(|one| one.revision.main < from);
-        let (rest, mut count, mut bytes) = (&self.changes[first..], 0, 0);
+        let rest = &self.changes[first..];
+        let mut count = 0;
+        let mut bytes = 0;
         let mut bytes_max = options.step_bytes_max();
         for revision in rest.chunk_by(|a, b| a.revision.main == b.revision.main) {
             bytes += revision.iter().map(|change| change.bytes).sum::<usize>();

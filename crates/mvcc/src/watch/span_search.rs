@@ -41,7 +41,8 @@ impl SpanSearch {
         watched: impl Iterator<Item = &'a PackedRange>,
         options: &WatchOptions,
     ) -> SpanSearch {
-        let (mut ranges, mut index) = (Vec::new(), RangeIndex::new(options.seed));
+        let mut ranges = Vec::new();
+        let mut index = RangeIndex::new(options.seed);
         for range in watched.take(options.step_work_max()) {
             if index.find(&ranges, range).is_none() {
                 let number = u32::try_from(ranges.len()).expect("fewer than 2^32 watchers");

@@ -246,7 +246,9 @@ impl Streams {
         at: StreamIndex,
         bytes_max: usize,
     ) -> Vec<Arc<IncompleteBatch>> {
-        let (stream, mut claimed, mut bytes) = (&self.streams[at], Vec::new(), 0);
+        let stream = &self.streams[at];
+        let mut claimed = Vec::new();
+        let mut bytes = 0;
         for response in &stream.outbox {
             bytes += response.queued_bytes();
             let batch = response.events.as_incomplete();
@@ -280,7 +282,8 @@ impl Streams {
             ..WatchResponse::default()
         };
         let fits = self.fits(at, response.queued_bytes());
-        let (stream, backlog_max) = (&mut self.streams[at], self.options.backlog_responses_max());
+        let stream = &mut self.streams[at];
+        let backlog_max = self.options.backlog_responses_max();
         // Beyond so many responses, revisions are merged as in etcd. A client needs more time for a response than for an event.
         stream.is_full |=
             !fits || stream.outbox.len() >= stream.watchers.len().max(2 * backlog_max);
@@ -295,7 +298,9 @@ impl Streams {
     /// hide the gap. Returns true if the client's cancellation of the watcher is queued; responses from there on stay.
     pub(super) fn discard_responses(&mut self, at: StreamIndex, watch_id: i64) -> bool {
         let stream = &mut self.streams[at];
-        let (mut is_removed, mut bytes, mut events) = (false, 0, 0);
+        let mut is_removed = false;
+        let mut bytes = 0;
+        let mut events = 0;
         stream.outbox.retain(|response| {
             let is_own = response.watch_id == watch_id && !response.created;
             is_removed |= is_own && response.canceled && response.compact_revision == 0;
@@ -339,7 +344,9 @@ impl Streams {
     /// Takes as many responses as fit into `bytes_max` bytes, but at least one if there is one. Stops before an incomplete
     /// response, and after a deferred one.
     pub(super) fn take(&mut self, at: StreamIndex, bytes_max: usize) -> Vec<WatchResponse> {
-        let (stream, mut out, mut bytes) = (&mut self.streams[at], Vec::new(), 0);
+        let stream = &mut self.streams[at];
+        let mut out = Vec::new();
+        let mut bytes = 0;
         while !stream.awaits_values()
             && let Some(mut response) = (stream.outbox)
                 .pop_front_if(|next| bytes == 0 || bytes + next.queued_bytes() <= bytes_max)

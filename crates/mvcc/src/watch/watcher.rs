@@ -28,7 +28,8 @@ pub(super) struct Watcher {
 
 impl Watcher {
     pub(super) fn subject(&self, uses_index: bool) -> Subject {
-        let (group, no_put) = (self.group, self.filter.no_put);
+        let group = self.group;
+        let no_put = self.filter.no_put;
         match uses_index {
             true => Subject::Range { group, no_put },
             false => Subject::All,

@@ -41,7 +41,9 @@ impl<H: History> WatchHub<H> {
     /// state at once.
     pub(super) fn leave_state(&mut self, at: WatcherIndex) -> i64 {
         let watcher = &mut self.watchers[at];
-        let (stream, group, filter) = (watcher.stream, watcher.group, watcher.filter);
+        let stream = watcher.stream;
+        let group = watcher.group;
+        let filter = watcher.filter;
         match watcher.state {
             State::Synced { position } => {
                 if let Some(moved) = self.groups.remove_member(group, filter, position) {

@@ -221,10 +221,12 @@ fn resume(store: &Store, mut ranges: impl Iterator<Item = (usize, usize)>) -> us
         ..WatchOptions::default()
     };
     let mut hub = WatchHub::new(store.reader(), options).with_backlog_bytes(4 << 20);
-    let (mut events, mut has_work) = (0, true);
+    let mut events = 0;
+    let mut has_work = true;
     while has_work {
         has_work = ranges.next().is_some_and(|(first, end)| {
-            let (key, range_end) = (bytes(&key(first)), bytes(&key(end)));
+            let range_end = bytes(&key(end));
+            let key = bytes(&key(first));
             let stream = hub.open_stream(0);
             hub.create(
                 stream,
@@ -280,7 +282,8 @@ fn wide_watchers_that_resume_one_after_another_share_two_scans() {
             assert_eq!(resume(store, ranges), watchers * 17_000)
         })
     };
-    let (one, many) = (scans(1), scans(30));
+    let one = scans(1);
+    let many = scans(30);
     assert!(many < 3 * one, "{many} against {one} bytes");
 }
 
@@ -297,7 +300,8 @@ fn many_watchers_of_one_slow_stream_read_little_in_vain() {
             let mut hub = WatchHub::new(store.reader(), options);
             let stream = hub.open_stream(0);
             for n in 0..100 {
-                let (key, range_end) = (bytes(&key(n * 100)), bytes(&key(n * 100 + 100)));
+                let range_end = bytes(&key(n * 100 + 100));
+                let key = bytes(&key(n * 100));
                 hub.create(
                     stream,
                     WatchCreate {
@@ -323,7 +327,8 @@ fn many_watchers_of_one_slow_stream_read_little_in_vain() {
 
 #[test]
 fn write_from_memory_never_reads_the_file_and_finds_what_was_read_ahead() {
-    let (db, k) = (aged(100, 1, 2_100), key(7));
+    let db = aged(100, 1, 2_100);
+    let k = key(7);
     let compare = |target: CompareTarget| {
         let compare = vec![Compare {
             key: bytes(&k),
@@ -364,7 +369,8 @@ fn write_from_memory_never_reads_the_file_and_finds_what_was_read_ahead() {
                         .read_ahead(&batch, &WorkMeter::unlimited(), &request, true)
                         .unwrap();
                 }
-                let (meter, limit) = (WorkMeter::in_memory(usize::MAX), Some(ReadLimit::NONE));
+                let meter = WorkMeter::in_memory(usize::MAX);
+                let limit = Some(ReadLimit::NONE);
                 let request = txn(vec![op(request.clone())]);
                 let result =
                     store.txn_metered(&mut batch, &meter, &request, |_| true, limit, &mut None);
@@ -386,7 +392,8 @@ fn interrupted_read_does_not_use_up_the_limit_of_the_response() {
         bytes_max: 13_000,
         ..ReadLimit::NONE
     });
-    let (request, mut partial) = (txn(vec![op(Request::RequestRange(range("k", "l")))]), None);
+    let request = txn(vec![op(Request::RequestRange(range("k", "l")))]);
+    let mut partial = None;
     let written = db.apply(|store, batch| {
         (0..1_000).map(WorkMeter::in_memory).find_map(|meter| {
             store
@@ -455,7 +462,9 @@ fn narrow_watcher_reads_only_what_fits_into_its_stream() {
         };
         bytes_read(&db, 0, |store, _| {
             let mut hub = WatchHub::new(store.reader(), options);
-            let (key, range_end, stream) = (bytes("k"), bytes("l"), hub.open_stream(0));
+            let key = bytes("k");
+            let range_end = bytes("l");
+            let stream = hub.open_stream(0);
             hub.create(
                 stream,
                 WatchCreate {
@@ -469,6 +478,7 @@ fn narrow_watcher_reads_only_what_fits_into_its_stream() {
             assert!(hub.stats().pending_events > 0);
         })
     };
-    let (little, all) = (read_for(64 << 10), read_for(4 << 20));
+    let little = read_for(64 << 10);
+    let all = read_for(4 << 20);
     assert!(little < all / 4, "{little} against {all} bytes");
 }

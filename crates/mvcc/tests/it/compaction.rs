@@ -193,7 +193,8 @@ fn hashes_of_ten_newest_compactions_are_stored() {
 
 #[test]
 fn compaction_without_its_hash_deletes_the_same_rows() {
-    let (mut hashed, mut skipped) = (busy_store(), busy_store());
+    let mut hashed = busy_store();
+    let mut skipped = busy_store();
     hashed.compact_fully(14);
     let mut job = skipped.compact(14).unwrap();
     skipped.flush();
@@ -405,7 +406,8 @@ fn compaction_that_meets_a_damaged_page_of_rows_ends_and_stays_due() {
     }
     drop(db.compact(200).unwrap());
     db.flush();
-    let (disk, path) = (db.disk.kill(), Path::new("/data/db"));
+    let disk = db.disk.kill();
+    let path = Path::new("/data/db");
     let options = quorate_backend::Options {
         page_cache_bytes: 0,
         ..quorate_backend::Options::default()

@@ -57,7 +57,8 @@ fn read_beyond_key_or_byte_limit_is_rejected() {
 fn read_that_cannot_fit_is_rejected_without_the_file() {
     let db = filled().reopen(None);
     db.disk.drop_page_cache();
-    let (reader, single) = (db.reader().memory_only(), range("k07", ""));
+    let reader = db.reader().memory_only();
+    let single = range("k07", "");
     let fitting = reader.range_within(&single, bytes(500));
     assert!(fitting.unwrap_err().would_block());
     let read = reader.range_within(&single, bytes(50));
@@ -116,7 +117,8 @@ fn stream_chunks_stay_bounded_when_value_sizes_change() {
     }
     let options = RangeStreamOptions { chunk_bytes: CHUNK };
     let mut stream = db.reader().range_stream(&range("a", "d"), options).unwrap();
-    let (mut kvs, mut end) = (Vec::new(), None);
+    let mut kvs = Vec::new();
+    let mut end = None;
     while let Some(chunk) = stream.next_chunk().unwrap() {
         let bytes: usize = chunk.kvs.iter().map(|kv| kv.len()).sum();
         assert!(

@@ -79,7 +79,8 @@ fn compaction_waits_for_its_flush_although_its_log_index_is_durable() {
 #[test]
 #[should_panic(expected = "belongs to another backend")]
 fn transaction_of_another_backend_is_refused() {
-    let (mut db, other) = (with_durable_key(), Db::new(small_options()));
+    let mut db = with_durable_key();
+    let other = Db::new(small_options());
     let mut txn = other.backend.begin_apply(1, 1);
     drop(db.store.put(&mut txn, &put("a", "lost"), lease_exists));
 }

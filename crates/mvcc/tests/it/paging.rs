@@ -42,7 +42,8 @@ impl Pager {
 
     /// Reads the next page in each way, and checks it. Returns true if more follow.
     fn next_page(&mut self, db: &Db) -> bool {
-        let (reader, count) = (db.reader(), i64::try_from(self.left.len()).unwrap());
+        let reader = db.reader();
+        let count = i64::try_from(self.left.len()).unwrap();
         let page = reader.range_within(&self.request, self.limit).unwrap();
         let count_only = RangeRequest {
             count_only: true,

@@ -513,7 +513,8 @@ fn txn_without_responses_has_same_effect() {
         put_op("a", "x"),
         range_op("a", "\0"),
     ]);
-    let (mut with, mut without) = (filled(), filled());
+    let mut with = filled();
+    let mut without = filled();
     let answered = with.txn(&request).unwrap();
     let dropped = without
         .apply(|store, txn| store.txn_without_responses(txn, &request, lease_exists))

@@ -79,7 +79,8 @@ fn put() -> impl Strategy<Value = PutRequest> {
         any::<bool>(),
     )
         .prop_map(|(key, value, lease, ignore_value, ignore_lease, prev_kv)| {
-            let (ignore_value, ignore_lease) = (ignore_value == 0, ignore_lease == 0);
+            let ignore_value = ignore_value == 0;
+            let ignore_lease = ignore_lease == 0;
             PutRequest {
                 key,
                 value: if ignore_value { Bytes::new() } else { value },
@@ -310,7 +311,8 @@ impl Run {
 
     /// Drops a transaction. If it has changed the store, checks that this is poisoned, and restores it.
     fn drop_txn(&mut self, writes: Vec<Write>, compacts: bool) {
-        let (db, mut ahead) = (self.db.as_mut().unwrap(), self.model.clone());
+        let db = self.db.as_mut().unwrap();
+        let mut ahead = self.model.clone();
         let mut txn = db.backend.begin_apply(db.index + 1, 1);
         for write in writes {
             write_one(&mut db.store, &mut txn, &mut ahead, write);
@@ -439,7 +441,9 @@ impl Run {
                 assert_eq!(ends, 0);
                 whole.kvs.extend(chunk.kvs);
                 if let Some(end) = chunk.end {
-                    (whole.revision, whole.more, whole.count) = (end.revision, end.more, end.count);
+                    whole.revision = end.revision;
+                    whole.more = end.more;
+                    whole.count = end.count;
                     ends += 1;
                 }
             }
@@ -621,7 +625,8 @@ fn interrupted_txn(
     txn: &mut ApplyTxn,
     request: &TxnRequest,
 ) -> Result<TxnResult, Error> {
-    let (limit, mut partial) = (Some(ReadLimit::NONE), None);
+    let limit = Some(ReadLimit::NONE);
+    let mut partial = None;
     let meters = (0..400).step_by(7).map(WorkMeter::in_memory);
     let result = meters
         .chain([WorkMeter::unlimited()])
@@ -645,7 +650,8 @@ fn fill(step: usize) -> TxnRequest {
 }
 
 fn clear(from: u8, to: u8) -> DeleteRangeRequest {
-    let (key, range_end) = (format!("many/{from}").into(), format!("many/{to}").into());
+    let key = format!("many/{from}").into();
+    let range_end = format!("many/{to}").into();
     DeleteRangeRequest {
         key,
         range_end,

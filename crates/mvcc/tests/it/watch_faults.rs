@@ -103,7 +103,8 @@ fn watchers_in_any_state_survive_restored_snapshot_8411() {
         ..WatchOptions::default()
     };
     let mut hub = WatchHub::new(store.clone(), options);
-    let (stuck, stream) = (hub.open_stream(0), hub.open_stream(0));
+    let stuck = hub.open_stream(0);
+    let stream = hub.open_stream(0);
     hub.create(stuck, create("a", 0));
     hub.create(stream, create("a", 0));
     for value in 0..10 {
@@ -111,13 +112,15 @@ fn watchers_in_any_state_survive_restored_snapshot_8411() {
         while hub.advance().unwrap() {}
     }
     assert_eq!(hub.stats().slow_watchers, 2);
-    let (told_stuck, told) = (hub.take(stuck, 100), hub.take(stream, usize::MAX));
+    let told_stuck = hub.take(stuck, 100);
+    let told = hub.take(stream, usize::MAX);
     hub.create(stream, create("a", 2));
     let restored = store.snapshot(vec![vec![Write::Put("a".into(), "x".into())]], LOG_BYTES);
     hub.replace_source(restored.clone());
     restored.put("a", "y");
     let all: Vec<i64> = (2..=13).collect();
-    let (more, more_stuck) = (drain(&mut hub, stream), drain(&mut hub, stuck));
+    let more = drain(&mut hub, stream);
+    let more_stuck = drain(&mut hub, stuck);
     assert_eq!([revisions(&told, 0), revisions(&more, 0)].concat(), all);
     assert_eq!(
         [revisions(&told_stuck, 0), revisions(&more_stuck, 0)].concat(),
@@ -373,7 +376,8 @@ fn hundred_thousand_watchers_of_one_stream_get_events_in_small_steps() {
     store.put("a", "1");
     store.put("b7", "1");
     store.put("a", "2");
-    let (mut told, mut most) = (0, 0);
+    let mut told = 0;
+    let mut most = 0;
     let mut twice = BTreeSet::new();
     loop {
         let has_more = hub.advance().unwrap();
@@ -463,7 +467,8 @@ fn history_is_read_once_for_slow_client() {
     }
     let stream = hub.open_stream(0);
     hub.create(stream, create("a", 2));
-    let (mut seen, mut turns) = (Vec::new(), 0);
+    let mut seen = Vec::new();
+    let mut turns = 0;
     while seen.len() < 800 {
         hub.advance().unwrap();
         seen.extend(revisions(&hub.take(stream, 10_000), 0));
@@ -504,7 +509,8 @@ fn lagging_watcher_does_not_delay_nearly_synced_watcher() {
         for _ in 0..3000 {
             store.put("a", "x");
         }
-        let (far, near) = (hub.open_stream(0), hub.open_stream(0));
+        let far = hub.open_stream(0);
+        let near = hub.open_stream(0);
         hub.create(far, create("a", 2));
         hub.advance().unwrap();
         hub.create(near, create("a", 2990));

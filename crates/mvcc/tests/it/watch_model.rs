@@ -153,7 +153,8 @@ impl Run {
     }
 
     fn compact(&mut self) {
-        let (low, current) = (self.store.compacted().max(0), self.store.revision());
+        let low = self.store.compacted().max(0);
+        let current = self.store.revision();
         if low < current {
             let above =
                 i64::try_from(self.random.index(usize::try_from(current - low).unwrap())).unwrap();
@@ -263,7 +264,8 @@ fn run(seed: u64, steps: usize) -> (usize, usize) {
 
 #[test]
 fn random_runs_lose_repeat_or_reorder_no_events() {
-    let (mut rounds, mut compacted) = (0, 0);
+    let mut rounds = 0;
+    let mut compacted = 0;
     for seed in 0..test_size::pick(60, 600) {
         let lived = run(seed, 400);
         rounds += lived.0;

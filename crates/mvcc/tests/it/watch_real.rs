@@ -39,10 +39,8 @@ fn reader_of(db: &Db, is_memory_only: bool) -> Reader {
 impl Pair {
     fn new(random: &mut SplitMix64) -> Pair {
         let db = Db::new(small_options());
-        let (options, reads) = (
-            draw_options(random),
-            random.one_in(2).then(Default::default),
-        );
+        let options = draw_options(random);
+        let reads = random.one_in(2).then(Default::default);
         let mut hub = WatchHub::new(reader_of(&db, reads.is_some()), options.clone())
             .with_backlog_bytes(*random.pick(&[0, 0, 3000]));
         if random.one_in(2) {
@@ -110,7 +108,8 @@ impl Pair {
     }
 
     fn compact(&mut self, random: &mut SplitMix64) {
-        let (low, current) = (self.mirror.compacted().max(0), self.mirror.revision());
+        let low = self.mirror.compacted().max(0);
+        let current = self.mirror.revision();
         if low < current {
             let above =
                 i64::try_from(random.index(usize::try_from(current - low).unwrap())).unwrap();
@@ -217,7 +216,9 @@ impl Pair {
 
 #[test]
 fn watchers_of_real_store_lose_repeat_or_reorder_no_events() {
-    let (mut compacted, mut deferred, mut reads) = (0, 0, 0);
+    let mut compacted = 0;
+    let mut deferred = 0;
+    let mut reads = 0;
     for seed in 0..test_size::pick(30, 300) {
         let mut random = SplitMix64::new(seed);
         let mut pair = Pair::new(&mut random);
@@ -331,7 +332,8 @@ fn read_all(
 fn check_deletions(events: &[quorate_proto::mvccpb::Event]) {
     assert_eq!(events.len(), DELETED_KEYS);
     for (number, event) in events.iter().enumerate() {
-        let (kv, prev_kv) = (event.kv.as_ref().unwrap(), event.prev_kv.as_ref().unwrap());
+        let kv = event.kv.as_ref().unwrap();
+        let prev_kv = event.prev_kv.as_ref().unwrap();
         assert_eq!(kv.key, format!("k{number:03}"));
         assert_eq!((kv.mod_revision, prev_kv.value.len()), (3, 100));
     }

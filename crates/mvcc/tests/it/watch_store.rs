@@ -275,7 +275,8 @@ impl History for TestStore {
             self.compact(revision);
             self.remove_compacted_rows();
         }
-        let (mut rows, mut bytes) = (0, 0);
+        let mut rows = 0;
+        let mut bytes = 0;
         let mut out = Vec::new();
         for (&main, events) in self.inner.rows.borrow().range(from..to) {
             rows += events.len();

@@ -130,7 +130,8 @@ impl DataDir {
         let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(self.disk.clone()));
         let path = backend_path(self.path());
         let backend = Backend::open(view.clone(), &path, Default::default()).ok()?;
-        let (log, applied) = (self.matching_wal(view, Some(&backend))?, backend.durable());
+        let log = self.matching_wal(view, Some(&backend))?;
+        let applied = backend.durable();
         let later = log.entries.into_iter().filter(|e| e.index > applied.index);
         let entries = Vec::from_iter(later.map(|entry| CommittedEntry {
             entry,
@@ -228,10 +229,8 @@ impl DataDir {
 
     /// Removes the empty database of a first start that has ended before it had a log. It may have another id than the next one.
     pub(super) fn remove_unused_database(&mut self) -> Result<(), Error> {
-        let (view, path) = (
-            CopyOnWriteDisk::new(self.disk.clone()),
-            backend_path(self.path()),
-        );
+        let view = CopyOnWriteDisk::new(self.disk.clone());
+        let path = backend_path(self.path());
         let is_unused = |b: Backend| b.durable().index == 0 && b.flushed_revision().is_none();
         if !Wal::exists(&view, &self.options.wal_dir()).unwrap_or(true)
             && view.exists(&path).unwrap_or(false)
@@ -276,7 +275,9 @@ impl DataDir {
 
     /// Returns the history of an opened directory, and stores it if it has a new origin, branch or term.
     pub(super) fn recover_history(&self, opened: &Opened) -> History {
-        let (owner, log, backend) = (opened.wal.identity(), &opened.log, &opened.stores.backend);
+        let owner = opened.wal.identity();
+        let log = &opened.log;
+        let backend = &opened.stores.backend;
         let stored = self.stored_history(owner);
         let committed = log.hard_state.commit.max(backend.durable().index);
         let origin = origin_of(Some(backend), log.snapshot);

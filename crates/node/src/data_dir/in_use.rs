@@ -31,7 +31,8 @@ pub(crate) fn when_unused<T>(
 ) -> Result<T, Error> {
     let path = backend_path(dir.path());
     let started = Instant::now();
-    let (mut is_logged, mut is_long_wait_logged) = (false, false);
+    let mut is_logged = false;
+    let mut is_long_wait_logged = false;
     let mut retries_left = FILE_IN_USE_RETRIES;
     loop {
         let error = match attempt(dir) {

@@ -172,7 +172,8 @@ impl DataDir {
     /// # Errors
     /// The directories cannot be listed. Damaged files are no error.
     pub fn read(&self, may_skip_wal: bool) -> Result<Facts, Error> {
-        let (disk, path) = (&*self.disk, self.path());
+        let disk = &*self.disk;
+        let path = self.path();
         let mut facts = Facts {
             note: notes::read(disk, path, notes::REJOIN),
             repairs: notes::read(disk, path, notes::REPAIRS),

@@ -220,7 +220,8 @@ mod tests {
     #[test]
     fn writes_take_what_they_need_until_the_reserve_is_used_up() {
         const STEP: u64 = FIRST_RELEASE_BYTES;
-        let (sim, dir) = (SimDisk::new(1), Path::new("/"));
+        let sim = SimDisk::new(1);
+        let dir = Path::new("/");
         let disk = ReserveDisk {
             disk: Arc::new(sim.clone()),
             member_dir: dir.into(),

@@ -135,8 +135,10 @@ impl DataDir {
 
     /// Moves the WAL and the database, and removes the files that describe them. It can be repeated.
     fn move_files(&self, facts: &Facts, old_files: OldFiles) -> Result<(), Error> {
-        let (disk, path) = (&*self.disk, self.path());
-        let (wal_dir, snap_dir) = (self.options.wal_dir(), self.snap_dir());
+        let disk = &*self.disk;
+        let path = self.path();
+        let wal_dir = self.options.wal_dir();
+        let snap_dir = self.snap_dir();
         move_log(disk, &wal_dir, proof(facts, old_files))
             .map_err(disk_error("move the WAL in", &wal_dir))?;
         self.move_database(facts, old_files)?;
@@ -159,7 +161,8 @@ impl DataDir {
     ) -> Result<(), Error> {
         // The member may have waited for long, and somebody may have put other files here.
         let is_unchanged = self.read(false).is_ok_and(|now| now.copy == facts.copy);
-        let (old_id, was_removed) = (note.old_id, note.was_removed);
+        let old_id = note.old_id;
+        let was_removed = note.was_removed;
         self.move_aside(
             facts,
             note,
@@ -238,7 +241,8 @@ impl DataDir {
 
     /// Moves the database to its free place, or removes it.
     pub(crate) fn move_database(&self, facts: &Facts, old_files: OldFiles) -> Result<(), Error> {
-        let (disk, old) = (&*self.disk, backend_path(self.path()));
+        let disk = &*self.disk;
+        let old = backend_path(self.path());
         let moved = || {
             let old = disk.resolve(&old)?;
             if !disk.exists(&old)? {
@@ -273,7 +277,8 @@ fn mark(disk: &dyn Disk, place: &Path, proof: Option<&History>) -> io::Result<()
 fn make_way(disk: &dyn Disk, places: &[PathBuf], proof: Option<&History>) -> io::Result<()> {
     let mut kept = Vec::new();
     for place in places {
-        let (mark, parent) = (place.with_added_extension(MARK), place.with_file_name(""));
+        let mark = place.with_added_extension(MARK);
+        let parent = place.with_file_name("");
         let marked: Option<History> = notes::read_checked(disk, &mark);
         // No mark may be left for the files that come next.
         if disk.exists(&mark)? {

@@ -144,7 +144,8 @@ impl SnapshotDir {
 /// Reads the log position and the members of an image, and nothing else.
 fn read_image_metadata(disk: &dyn Disk, path: &Path) -> Result<ReceivedMetadata, String> {
     let image = ImageReader::open(disk, path).map_err(|e| e.to_string())?;
-    let (mut index, mut term) = (None, None);
+    let mut index = None;
+    let mut term = None;
     for row in image.rows(Table::Meta.name().as_bytes()) {
         let (key, value) = row.map_err(|e| e.to_string())?;
         let number = || <[u8; 8]>::try_from(&value[..]).ok().map(u64::from_be_bytes);

@@ -24,7 +24,8 @@ pub(super) fn shrink_if_disk_is_full(
     place: &SnapshotDir,
     backend: Backend,
 ) -> Result<Backend, Error> {
-    let (in_use_bytes, file_bytes) = (backend.sizes().in_use_bytes, backend.disk_bytes()?);
+    let in_use_bytes = backend.sizes().in_use_bytes;
+    let file_bytes = backend.disk_bytes()?;
     // A startup probe that has ended the last attempt would end this one too.
     let wanted_bytes = match backend.was_shrink_interrupted() {
         true => MARGIN_BYTES_MIN,

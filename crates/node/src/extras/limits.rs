@@ -84,7 +84,8 @@ impl Limits {
         clock: Clock,
         workers: &Workers,
     ) -> io::Result<Self> {
-        let (options, (wake, woken)) = (config.limits(), sync_channel(1));
+        let options = config.limits();
+        let (wake, woken) = sync_channel(1);
         let mode = match options.guard {
             QuotaGuard::Off => GuardMode::Off,
             QuotaGuard::Warn => GuardMode::Warn,
@@ -125,7 +126,8 @@ impl Drop for Limits {
 
 impl Worker {
     fn run(&mut self, woken: &Receiver<()>) {
-        let (mut looked, mut revision) = (Instant::now(), 0);
+        let mut looked = Instant::now();
+        let mut revision = 0;
         while !self.shared.is_stopped.load(Ordering::Acquire) {
             if looked.elapsed() >= tasks::LIMITS.period {
                 looked = Instant::now();
@@ -186,7 +188,9 @@ impl Worker {
 fn log(notice: &Notice) {
     match notice {
         Notice::Reached(limited) => {
-            let (prefix, rule, problem) = (&limited.prefix, &limited.rule, limited.problem());
+            let prefix = &limited.prefix;
+            let rule = &limited.rule;
+            let problem = limited.problem();
             tracing::warn!(
                 prefix,
                 rule,
@@ -205,10 +209,8 @@ fn log(notice: &Notice) {
 impl Shared {
     #[expect(clippy::cast_precision_loss, reason = "a ratio")]
     pub(crate) fn render_metrics(&self, text: &mut TextEncoder) {
-        let ((digest, is_failing), figures) = (
-            self.file.lock().clone(),
-            self.limiter.figures(self.clock.now_ms()),
-        );
+        let (digest, is_failing) = self.file.lock().clone();
+        let figures = self.limiter.figures(self.clock.now_ms());
         text.own_metric("quorate_limits_info")
             .labelled_sample(&[self.mode.name(), &digest], 1);
         text.own_metric("quorate_limits_file_failing")

@@ -94,7 +94,8 @@ impl RootUser {
         if password::prepare_user_add(&mut add, self.bcrypt_cost, self.salt).is_err() {
             return false;
         }
-        let (user, role) = (ROOT.to_owned(), ROOT.to_owned());
+        let user = ROOT.to_owned();
+        let role = ROOT.to_owned();
         let steps = [
             Request::AuthUserAdd(add),
             Request::AuthRoleAdd(pb::AuthRoleAddRequest { name: role.clone() }),

@@ -47,7 +47,8 @@ impl Comparer {
             self.cluster.transport.is_quorate(id)
                 && self.cluster.transport.active_since(id).is_some()
         };
-        let (zero, mut result) = (Instant::now(), TaskResult::Done);
+        let zero = Instant::now();
+        let mut result = TaskResult::Done;
         while let Some(task) =
             comparison.next(ms(zero.elapsed()), result, &self.cluster.view, is_connected)
         {

@@ -10,7 +10,8 @@ pub(crate) async fn watch(view: Arc<MemberStatus>, election_timeout_ms: u64) {
     let mut was_behind = false;
     loop {
         tokio::time::sleep(tasks::LAG.period).await;
-        let (committed, applied) = (view.leader_committed(), view.applied());
+        let committed = view.leader_committed();
+        let applied = view.applied();
         // The clients of a sole voter have no other member to turn to.
         let has_others =
             view.members().iter().filter(|m| !m.is_learner).count() > 1 || view.is_learner();

@@ -92,7 +92,8 @@ pub(crate) async fn handle_promote_request(
 /// Has this member promoted whenever it is a learner that has caught up. Ends once it is a voter.
 pub(crate) async fn promote_when_caught_up(cluster: ClusterClient, api: ClientApi) {
     let own = cluster.view.member_id().0;
-    let (mut catch_up, mut logged) = (CatchUp::default(), String::new());
+    let mut catch_up = CatchUp::default();
+    let mut logged = String::new();
     while !cluster
         .view
         .members()
@@ -116,7 +117,8 @@ pub(crate) async fn promote_when_caught_up(cluster: ClusterClient, api: ClientAp
 }
 
 async fn ask_for_promotion(cluster: &ClusterClient, api: &ClientApi) -> Result<(), String> {
-    let (own, leader) = (cluster.view.member_id(), cluster.view.leader());
+    let own = cluster.view.member_id();
+    let leader = cluster.view.leader();
     let body = Bytes::copy_from_slice(&own.0.to_be_bytes());
     let asked = (cluster.transport).exchange(leader, PROMOTE_TOPIC, body, cluster.timeout);
     let result = match asked.await {
@@ -147,7 +149,8 @@ async fn ask_etcd_for_promotion(
     api: &ClientApi,
     leader: MemberId,
 ) -> Result<(), String> {
-    let (own, cluster_id) = (cluster.view.member_id(), cluster.view.cluster_id());
+    let own = cluster.view.member_id();
+    let cluster_id = cluster.view.cluster_id();
     let mut members = cluster.view.members().to_vec();
     // A follower would pass its token on, and the leader may have another kind.
     members.retain(|member| member.id == leader.0);

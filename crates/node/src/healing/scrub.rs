@@ -75,7 +75,8 @@ pub(crate) fn start(
 
 impl Scrubber {
     fn run(&mut self) -> Result<(), Stopped> {
-        let (view, interval) = (self.cluster.view.clone(), self.interval);
+        let view = self.cluster.view.clone();
+        let interval = self.interval;
         let delay_ms =
             ms(interval.map_or(START_DELAY, |interval| interval.min(START_DELAY))).max(1);
         let first =
@@ -107,7 +108,9 @@ impl Scrubber {
                 findings = findings.len(),
                 "scrubbed all files"
             );
-            (status.is_busy, status.ended_ms, status.findings) = (false, ended_ms, findings);
+            status.is_busy = false;
+            status.ended_ms = ended_ms;
+            status.findings = findings;
         }
     }
 
@@ -115,7 +118,8 @@ impl Scrubber {
     fn round(&mut self) -> Result<Vec<String>, Stopped> {
         let total_bytes = self.total_bytes();
         let mut status = self.cluster.view.scrub();
-        (status.read_bytes, status.total_bytes) = (0, total_bytes);
+        status.read_bytes = 0;
+        status.total_bytes = total_bytes;
         drop(status);
         self.step_begun = Instant::now();
         let mut findings = self.scrub_log();
@@ -155,7 +159,9 @@ impl Scrubber {
     }
 
     fn scrub_database(&mut self) -> Result<Option<String>, Stopped> {
-        let (mut position, mut first, mut count) = (Some(0), None, 0);
+        let mut position = Some(0);
+        let mut first = None;
+        let mut count = 0;
         while let Some(from) = position {
             let step = match self
                 .cluster
@@ -221,7 +227,8 @@ fn describe_effect(findings: &[Finding]) -> String {
         let rest = if shown.len() < key.len() { "..." } else { "" };
         format!("\"{}{rest}\"", shown.escape_ascii())
     }));
-    let (more, names) = (keys.len() - names.len(), names.join(", "));
+    let more = keys.len() - names.len();
+    let names = names.join(", ");
     match (keys.len(), more) {
         (0, _) => format!("they are in use; {REMEDY}"),
         (_, 0) => format!("the affected keys include {names}; {REMEDY}"),

@@ -14,12 +14,11 @@ use crate::peers;
 use crate::report::turns;
 
 pub(super) fn sources(node: &Node, config: &Config) -> Vec<MetricsSource> {
-    let (disk, insight, transport) = (
-        node.metrics.clone(),
-        node.insight.clone(),
-        node.transport.clone(),
-    );
-    let (view, live) = (node.handles.view.clone(), node.handles.live.clone());
+    let disk = node.metrics.clone();
+    let insight = node.insight.clone();
+    let transport = node.transport.clone();
+    let view = node.handles.view.clone();
+    let live = node.handles.live.clone();
     let mut sources: Vec<MetricsSource> = vec![
         Box::new(peers::metrics_source(transport.clone(), view.member_id())),
         Box::new(repair::metrics(&*node.disk, config, node.transfers.clone())),

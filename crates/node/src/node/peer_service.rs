@@ -185,7 +185,8 @@ impl Service for PeerService {
     /// Returns the current members. While this member is not among them because the log is still arriving, returns the
     /// list that it received when it joined.
     fn members(&self) -> Vec<Member> {
-        let (own, members) = (self.view.member_id(), self.view.members());
+        let own = self.view.member_id();
+        let members = self.view.members();
         if members.iter().any(|m| m.id == own.0) || self.view.is_removed(own) {
             members.to_vec()
         } else {

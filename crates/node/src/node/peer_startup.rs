@@ -74,7 +74,8 @@ pub(super) struct Peers {
 /// # Errors
 /// Returns an error if they cannot be started, or if the initial corruption check fails.
 pub(super) fn start(args: StartArgs<'_>) -> Result<Peers, StartError> {
-    let (config, slot) = (args.config, Arc::default());
+    let config = args.config;
+    let slot = Arc::default();
     let cluster = start_transport(&args, &slot)?;
     let peers = Peers {
         connections: PeerConnections {
@@ -125,8 +126,10 @@ fn start_tasks(config: &Config, peers: &Peers, topics: &Topics, checker: HashChe
         handshakes,
         ..
     } = &peers.connections;
-    let (extras, healing) = (config.extras(), config.healing());
-    let (client, view) = (|| cluster.clone(), || cluster.view.clone());
+    let extras = config.extras();
+    let healing = config.healing();
+    let client = || cluster.clone();
+    let view = || cluster.view.clone();
     cluster.start(tasks::CAPABILITIES, capabilities.clone().collect(client()));
     cluster.start(
         tasks::CLOCK,

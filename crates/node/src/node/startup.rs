@@ -34,11 +34,14 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
     dir: OpenedDir,
     mut options: Options<'_, R>,
 ) -> Result<Node, StartError> {
-    let (config, logger, opened) = (options.config, options.logger, dir.opened);
+    let config = options.config;
+    let logger = options.logger;
+    let opened = dir.opened;
     startup_log::log_data_dir(config, logger, &opened);
     startup_log::log_serving(config, logger, &opened);
     let operator_log = startup_log::operator_log(config, logger, &opened);
-    let (is_shadow, clock) = (dir.shadow.is_some(), Clock::start());
+    let is_shadow = dir.shadow.is_some();
+    let clock = Clock::start();
     let member_config = member_config(config, &options.budgets, &opened, is_shadow);
     let features = member_options(
         &*dir.disk,
@@ -47,13 +50,19 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
         &dir.remotes,
         dir.leader_within_ms,
     )?;
-    let (log, stores) = (opened.log, opened.stores);
+    let log = opened.log;
+    let stores = opened.stores;
     let member = start_member(&options, member_config, features, log, stores, clock)?;
     let queue = Queue::with_message_bytes_max(options.budgets.uncommitted);
-    let (handles, workers) = (handles_of(&member, &queue), Workers::new(&queue));
+    let handles = handles_of(&member, &queue);
+    let workers = Workers::new(&queue);
     workers.start_pool().map_err(StartError::Thread)?;
-    let (place, recovery, restore) = (opened.place, dir.recovery, options.restore);
-    let (events, threads, metrics) = (queue.clone(), workers.clone(), dir.metrics);
+    let place = opened.place;
+    let recovery = dir.recovery;
+    let restore = options.restore;
+    let events = queue.clone();
+    let threads = workers.clone();
+    let metrics = dir.metrics;
     let snapshot_receiver =
         SnapshotReceiver::new(place, recovery, restore, events, threads, metrics.clone());
     let peer_threads = PeerThreads::start(options.processors).map_err(StartError::Thread)?;
@@ -125,7 +134,8 @@ fn start_threads<R: ReplySink + Send + 'static>(
     is_forced: bool,
     shadow: Option<Record>,
 ) -> Result<(), StartError> {
-    let (peers, on_event) = (&parts.peers, Arc::clone(&options.on_event));
+    let peers = &parts.peers;
+    let on_event = Arc::clone(&options.on_event);
     let args = extras::StartArgs {
         config: options.config,
         budgets: options.budgets,

@@ -115,7 +115,8 @@ impl PeerCapabilities {
     /// Tells the member its own priority, and the priorities and capabilities of the members that are connected.
     pub(super) fn pass_to(&self, member: &mut Member, transport: &Transport, own_priority: i64) {
         let known = self.0.lock();
-        let (mut priorities, mut binding) = (BTreeMap::new(), BTreeSet::new());
+        let mut priorities = BTreeMap::new();
+        let mut binding = BTreeSet::new();
         for (id, (since, told)) in known.iter() {
             if transport.active_since(*id) == Some(*since) {
                 priorities.extend(told.leader_priority.map(|priority| (*id, priority)));
@@ -166,8 +167,10 @@ mod tests {
 
     #[test]
     fn capabilities_hold_only_for_the_connection_on_which_they_were_told() {
-        let (known, own) = (PeerCapabilities::default(), Capabilities::own(1));
-        let (id, first) = (MemberId(2), Instant::now());
+        let known = PeerCapabilities::default();
+        let own = Capabilities::own(1);
+        let id = MemberId(2);
+        let first = Instant::now();
         let second = first + tasks::CAPABILITIES.period;
         assert!(known.insert(id, first, &own));
         assert_eq!(known.get(id, first), Some(own.clone()));

@@ -22,7 +22,8 @@ pub(crate) struct ClientApi {
 
 impl ClientApi {
     pub(crate) fn new(config: &Config, root_password: Option<String>) -> Self {
-        let (tls, mut security) = (&config.client_tls.options, Security::default());
+        let tls = &config.client_tls.options;
+        let mut security = Security::default();
         security.cert.clone_from(&tls.cert_file);
         security.key.clone_from(&tls.key_file);
         security.cacert.clone_from(&tls.trusted_ca_file);

@@ -118,7 +118,8 @@ impl Handshakes {
     /// Sends the member's history summary to these peers.
     pub(crate) fn send(&self, member: &Member, peers: Vec<MemberId>) {
         for id in peers {
-            let (this, body) = (self.clone(), self.encode(member));
+            let this = self.clone();
+            let body = self.encode(member);
             self.cluster.spawn(async move {
                 let response = this.cluster.transport.exchange_with_any(
                     id,
@@ -155,7 +156,8 @@ impl Handshakes {
         let mut unstored = self.unstored.subscribe();
         async move {
             while unstored.changed().await.is_ok() {
-                let (this, history) = (self.clone(), unstored.borrow_and_update().clone());
+                let this = self.clone();
+                let history = unstored.borrow_and_update().clone();
                 drop(pool.run(move || this.store(&history, false)).await);
             }
         }

@@ -55,7 +55,8 @@ pub(crate) async fn reports_of(
         .unwrap_or_default();
     let mut requests = JoinSet::new();
     for id in ids {
-        let (transport, body) = (cluster.transport.clone(), body.clone());
+        let transport = cluster.transport.clone();
+        let body = body.clone();
         requests.spawn(async move {
             // A request to an unreachable member would delay the reports of the others.
             if transport.active_since(id).is_none() {
@@ -143,7 +144,8 @@ fn decode(mut bytes: Bytes) -> Option<Report> {
     if bytes.is_empty() {
         return Some((usage, Condition::UNTOLD));
     }
-    let (room_bytes, bits) = (bytes.try_get_u64().ok()?, bytes.try_get_u8().ok()?);
+    let room_bytes = bytes.try_get_u64().ok()?;
+    let bits = bytes.try_get_u8().ok()?;
     let ids = (0..bytes.try_get_u16().ok()?).map(|_| bytes.try_get_u64().ok().map(MemberId));
     let condition = Condition {
         room_bytes,

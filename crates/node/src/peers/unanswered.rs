@@ -43,7 +43,8 @@ mod tests {
 
     #[test]
     fn unanswered_requests_are_logged_once_and_then_rarely() {
-        let (unanswered, start) = (UnansweredRequests::default(), Instant::now());
+        let unanswered = UnansweredRequests::default();
+        let start = Instant::now();
         let is_news = |question, answered, second| {
             let now = start + Duration::from_secs(second);
             unanswered.record_answer(question, MemberId(4), answered, now)

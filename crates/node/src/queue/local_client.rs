@@ -73,7 +73,9 @@ impl LocalClient {
         &self,
         requests: impl IntoIterator<Item = impl FnOnce(Token) -> Submission>,
     ) -> Vec<SubmitResult> {
-        let (mut submissions, mut waiting, mut count) = (Vec::new(), Vec::new(), 0);
+        let mut submissions = Vec::new();
+        let mut waiting = Vec::new();
+        let mut count = 0;
         for submission in requests {
             count += 1;
             // After a refusal none may be taken, or they would be out of order.
@@ -112,8 +114,8 @@ impl LocalClient {
             return None;
         }
         pending.last_token = (pending.last_token + 1) & !LOCAL_TOKEN_MARK;
-        let (token, (sender, receiver)) =
-            (LOCAL_TOKEN_MARK | pending.last_token, oneshot::channel());
+        let token = LOCAL_TOKEN_MARK | pending.last_token;
+        let (sender, receiver) = oneshot::channel();
         pending.reply_senders.insert(token, sender);
         Some((Token(token), receiver))
     }

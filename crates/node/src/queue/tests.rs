@@ -296,7 +296,8 @@ fn raft_thread_is_woken_for_work_left_by_inline_runs() {
     const ROUNDS: u64 = 3_000;
     let (done, rounds) = std::sync::mpsc::channel();
     let raft_thread = {
-        let (queue, ledger) = (queue.clone(), ledger.clone());
+        let queue = queue.clone();
+        let ledger = ledger.clone();
         thread::spawn(move || {
             let far = Instant::now() + Duration::from_secs(600);
             let mut events = 0;

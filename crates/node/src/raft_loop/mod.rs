@@ -202,7 +202,8 @@ impl<O: ReplySink> LoopState<O> {
         let started = Instant::now();
         self.raft_loop.stalls().begin_apply(started);
         let status = self.raft_loop.member.status();
-        let (mut stages, applied_before) = (Stages::begin(started), status.applied());
+        let mut stages = Stages::begin(started);
+        let applied_before = status.applied();
         self.catch_panic(|state| state.run_once(&mut stages, batch, next_tick));
         stages.end("sending output, or syncing the WAL");
         let took = stages.last_end - started;

@@ -10,7 +10,8 @@ impl<O: ReplySink> RaftLoop<O> {
     /// Stops the member, the transport and the disk threads, and flushes the backend after a requested stop. Returns
     /// `exit_reason`, with the failed read of the database if there was one, or a fatal one if that flush fails.
     pub(super) fn shut_down(self, exit_reason: ExitReason) -> ExitReason {
-        let (recorder, view) = (self.insight.recorder.clone(), self.member.status());
+        let recorder = self.insight.recorder.clone();
+        let view = self.member.status();
         let exit_reason = self.stop_all(exit_reason);
         recorder.close(&view, &exit_reason);
         exit_reason

@@ -53,7 +53,8 @@ impl Stopping {
         let is_second_request = std::mem::replace(&mut self.has_no_clients, true);
         // If this member still leads, or leads again, an earlier transfer has failed and a new one may start.
         if member.leads() {
-            (self.transfer, self.transferred_at_ms) = (None, None);
+            self.transfer = None;
+            self.transferred_at_ms = None;
         }
         self.transfer_leadership(member, now_ms, operator_log);
         (is_second_request || self.transfer.is_none()).then_some(ExitReason::Stopped)

@@ -63,7 +63,8 @@ impl Times {
             },
         };
         if self.keeper.observe(&mut status.applied_times(), seen) {
-            let (client, (sender, receiver)) = (cluster.local_client.clone(), oneshot::channel());
+            let client = cluster.local_client.clone();
+            let (sender, receiver) = oneshot::channel();
             self.read = Some(receiver);
             let shadow = self.shadow.clone();
             cluster.runtime.spawn(async move {

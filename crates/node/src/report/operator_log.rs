@@ -711,7 +711,8 @@ mod tests {
     #[test]
     fn storage_version_changes_are_logged_step_by_step() {
         let storage = |before: &str, version: &str| {
-            let (before, version) = (before.to_owned(), version.to_owned());
+            let before = before.to_owned();
+            let version = version.to_owned();
             let lines = lines(&[LogEvent::StorageVersion { before, version }]);
             let text = |line: &serde_json::Value| {
                 let version = line["new-storage-version"].as_str().unwrap_or_default();

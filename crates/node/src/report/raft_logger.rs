@@ -90,7 +90,8 @@ impl Serializer for Values {
 /// Returns the log lines of etcd's raft for a message of raft-rs.
 fn translate(own: MemberId, message: &str, values: &Values) -> Vec<String> {
     let of = |key| values.text(key);
-    let (term, kind) = (of("term"), values.message_type("msg type"));
+    let term = of("term");
+    let kind = values.message_type("msg type");
     if message.starts_with("RawNode created") {
         return Vec::new();
     }
@@ -112,9 +113,11 @@ fn translate(own: MemberId, message: &str, values: &Values) -> Vec<String> {
         }
         "starting a new election" => format!("is starting a new election at term {term}"),
         "broadcasting vote request" => {
-            let (kind, ids) = (values.message_type("type"), values.ids("to"));
+            let kind = values.message_type("type");
+            let ids = values.ids("to");
             let ask = |to: &MemberId| {
-                let (log_term, index) = (of("log_term"), of("log_index"));
+                let log_term = of("log_term");
+                let index = of("log_index");
                 format!(
                     "{own} [logterm: {log_term}, index: {index}] sent {kind} request to {to} at term {term}"
                 )
@@ -122,7 +125,8 @@ fn translate(own: MemberId, message: &str, values: &Values) -> Vec<String> {
             return ids.iter().map(ask).collect();
         }
         "received votes response" => {
-            let (kind, from) = (values.message_type("type"), hex(of("from")));
+            let kind = values.message_type("type");
+            let from = hex(of("from"));
             let what = if of("vote") == "true" {
                 ""
             } else {

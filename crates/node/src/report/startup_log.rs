@@ -25,7 +25,8 @@ pub(crate) fn log_data_dir(config: &Config, logger: &Logger, opened: &Opened) {
                 .uint("bytes", torn.bytes),
         );
     }
-    let (member_id, cluster_id) = (opened.member_id.to_string(), opened.cluster_id.to_string());
+    let member_id = opened.member_id.to_string();
+    let cluster_id = opened.cluster_id.to_string();
     let applied = opened.stores.backend.applied().index;
     let record = if opened.is_new {
         Record::new(Level::Info, "starting local member")

@@ -135,11 +135,15 @@ impl<'a> Asker<'a> {
         timeout: Duration,
         is_enough: impl Fn(&Answer) -> bool,
     ) -> Vec<Answer> {
-        let (client, sender) = (self.client(timeout), self.sender(MemberId(0), ClusterId(0)));
+        let client = self.client(timeout);
+        let sender = self.sender(MemberId(0), ClusterId(0));
         let mut answers = self.block_on(async {
-            let (mut requests, mut answers) = (JoinSet::new(), Vec::new());
+            let mut requests = JoinSet::new();
+            let mut answers = Vec::new();
             for (urls, is_caller) in members {
-                let (client, sender, own) = (client.clone(), sender.clone(), self.summary.clone());
+                let client = client.clone();
+                let sender = sender.clone();
+                let own = self.summary.clone();
                 requests.spawn(async move {
                     let (reply, summary) = ask(&client, sender, own, &urls, timeout).await;
                     Answer {

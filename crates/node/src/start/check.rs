@@ -83,12 +83,11 @@ impl Check {
             lookup_time(&**dir.disk(), config, &facts).min(ANSWER_TIMEOUT),
         );
         let asker = Asker::new(config, ctx.peer_tls).map_err(StartError::Runtime)?;
-        let (mut machine, mut cause) = (StartMachine::default(), None);
+        let mut machine = StartMachine::default();
+        let mut cause = None;
         // The clock advances only while the others are asked, by the time for which a real start listens.
-        let (mut ms, listened_ms) = (
-            0,
-            (LISTEN_ELECTIONS * flags.election_ms).min(flags.repair_patience_ms - 1),
-        );
+        let mut ms = 0;
+        let listened_ms = (LISTEN_ELECTIONS * flags.election_ms).min(flags.repair_patience_ms - 1);
         loop {
             let now = || Now {
                 ms,

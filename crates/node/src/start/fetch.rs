@@ -61,9 +61,11 @@ impl<'a> Rows<'a> {
 impl Read for Rows<'_> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         if self.chunk.is_empty() {
-            let (transfer, number) = (self.transfer, self.next);
+            let transfer = self.transfer;
+            let number = self.next;
             let chunk = self.ask(Request::Chunk { transfer, number });
-            (self.chunk, self.next) = (chunk.map_err(io::Error::other)?, number + 1);
+            self.chunk = chunk.map_err(io::Error::other)?;
+            self.next = number + 1;
         }
         (&mut self.chunk).reader().read(buf)
     }

@@ -59,7 +59,8 @@ impl StartMachine {
         }
         // The read may have waited for another process.
         let now = now();
-        (self.is_current, self.unix_ms) = (true, now.unix_ms);
+        self.is_current = true;
+        self.unix_ms = now.unix_ms;
         let mut decision = self.planner.decide(&self.flags, &self.facts, now);
         // Only an ordinary restart may rely on facts without the WAL.
         if self.facts.has_skipped_wal && !matches!(decision.plan, Plan::Ask | Plan::Restart) {
@@ -157,7 +158,8 @@ impl StartMachine {
             LastFailure::Unopenable => self.planner.fail_to_open(kind),
             _ => self.planner.fail(kind, peers),
         }
-        (self.cause, self.is_current) = (cause, false);
+        self.cause = cause;
+        self.is_current = false;
     }
 
     /// Takes the error of a step.
@@ -268,7 +270,8 @@ impl StartMachine {
             Err(error) => {
                 self.planner
                     .fail_repair(&decision.source, error.may_recover());
-                let (source, error) = (decision.source.join(","), error.to_string());
+                let source = decision.source.join(",");
+                let error = error.to_string();
                 if std::mem::replace(&mut self.repair_error, error.clone()) != error {
                     tracing::warn!(source, error, "cannot repair from this source");
                 }

@@ -173,7 +173,8 @@ impl Planner {
 
     /// Takes in that the last failure is mended, or that the files have changed in another way.
     pub(super) fn begin_again(&mut self) {
-        (self.last, self.attempt) = (LastFailure::Nothing, Attempt::default());
+        self.last = LastFailure::Nothing;
+        self.attempt = Attempt::default();
     }
 
     /// Returns the flags that have had their effect once the directory with these `facts` is open. `is_new` is true if it has got a
@@ -203,7 +204,8 @@ impl Planner {
 
     /// Takes in the answers to a [`Plan::Ask`].
     pub(super) fn handle_answers(&mut self, answers: Vec<Answer>) {
-        (self.attempt.answers, self.attempt.voter_reply) = (Some(answers), None);
+        self.attempt.answers = Some(answers);
+        self.attempt.voter_reply = None;
     }
 
     /// Makes the next decision begin with new answers.
@@ -303,7 +305,8 @@ impl Planner {
     pub(super) fn note(&self, facts: &Facts, voters: &[Voter]) -> Option<Note> {
         let removed = facts.copy.as_ref().filter(|_| self.attempt.is_wanted);
         let removed = removed.map(|copy| {
-            let (cluster, id) = (copy.summary.cluster_id, copy.summary.member_id);
+            let cluster = copy.summary.cluster_id;
+            let id = copy.summary.member_id;
             let mut note = Note::new(
                 ClusterId(cluster),
                 Some(MemberId(id)),
@@ -445,7 +448,8 @@ impl Planner {
         waited_ms: u64,
         now: Now,
     ) -> (Repair, Option<&'a Answer>) {
-        let (Survey { flags, facts, .. }, attempt) = (survey, &self.attempt);
+        let Survey { flags, facts, .. } = survey;
+        let attempt = &self.attempt;
         let known_sources = match flags.moving_peers(facts) {
             Some(peers) if !facts.sources.is_empty() => Vec::from_iter(peers),
             _ => facts.sources.clone(),
@@ -489,7 +493,8 @@ impl Planner {
     /// Returns the place of a member without usable data, the voters that it can ask, and what it would wait for.
     fn place(&self, survey: Survey<'_>, waited_ms: u64) -> (Place, Vec<Voter>, String) {
         let Survey { flags, facts, .. } = survey;
-        let (applicant, (replies, stranger)) = (self.applicant(flags, facts), survey.replies());
+        let applicant = self.applicant(flags, facts);
+        let (replies, stranger) = survey.replies();
         let without_voters = |place, reason: &str| (place, Vec::new(), reason.to_owned());
         if flags.moving_peers(facts).is_some() && survey.is_listed_elsewhere() {
             return without_voters(Place::Unclear, UNRECORDED_MOVE);

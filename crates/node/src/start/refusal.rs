@@ -69,13 +69,15 @@ pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> 
 }
 
 fn describe_both_histories(survey: Survey<'_>, is_first: bool) -> Option<String> {
-    let (copy, (answer, rival)) = (survey.facts.copy.as_ref()?, survey.rival(is_first)?);
+    let copy = survey.facts.copy.as_ref()?;
+    let (answer, rival) = survey.rival(is_first)?;
     let own = &HistorySummary {
         history: copy.longest().clone(),
         ..copy.summary.clone()
     };
     let own_id = format!("{:016x}", copy.id_against(&rival.history));
-    let (name, others) = (&survey.flags.name, rival.history.parting_from(&own.history));
+    let name = &survey.flags.name;
+    let others = rival.history.parting_from(&own.history);
     let others = others.map_or_else(String::new, |part| format!(" --set-aside={:016x}", part.id));
     Some(format!(
         "this member holds another history than its cluster {:x}; its files are unchanged. Here, {}. At {}, {}. Choose the lineage \

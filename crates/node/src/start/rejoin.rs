@@ -72,10 +72,8 @@ fn ask_voter(
     voter: &Voter,
     request: &Request,
 ) -> Result<MemberListResponse, Error> {
-    let (client, sender) = (
-        asker.client(CONNECT_TIMEOUT),
-        asker.sender(MemberId(0), voter.cluster_id),
-    );
+    let client = asker.client(CONNECT_TIMEOUT);
+    let sender = asker.sender(MemberId(0), voter.cluster_id);
     let request_ms = quorate_core::request_timeout_ms(ms(asker.config.election_timeout()));
     let timeout = Duration::from_millis(VOTER_TIMEOUTS * request_ms);
     let body = serde_json::to_vec(request).unwrap_or_default();

@@ -228,7 +228,8 @@ impl Rejoin {
 
 impl Shadowing {
     pub(super) fn of(flags: &Flags, facts: &Facts) -> Self {
-        let (files, is_empty) = (&facts.shadow, facts.content == Content::Empty);
+        let files = &facts.shadow;
+        let is_empty = facts.content == Content::Empty;
         match files.record.as_ref().map(|record| record.promotion) {
             _ if flags.shadows && is_empty && flags.initial != Initial::Alone => Self::Misplaced,
             _ if flags.shadows && facts.content == Content::Etcd => Self::Misplaced,

@@ -258,7 +258,8 @@ impl Round<'_> {
     }
 
     fn log(&mut self, decision: &Decision) {
-        let (plan, reason) = (decision.plan.describe(), decision.reason);
+        let plan = decision.plan.describe();
+        let reason = decision.reason;
         if matches!(decision.plan, Plan::Ask | Plan::Wait) || !self.starter.is_news(reason) {
             return;
         }

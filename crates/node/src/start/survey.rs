@@ -94,7 +94,8 @@ impl<'a> Survey<'a> {
 
     /// Returns true if a running member belongs to the cluster that the files or the flags mean. An address alone proves nothing.
     fn is_own(self, answer: &Answer, list: &RunningCluster) -> bool {
-        let (id, token) = (Some(list.cluster_id.0), &self.flags.token);
+        let id = Some(list.cluster_id.0);
+        let token = &self.flags.token;
         if self.stored_cluster().is_some() {
             return id == self.stored_cluster();
         }
@@ -117,7 +118,8 @@ impl<'a> Survey<'a> {
 
     /// Returns the lists for the applicant, and the reason if a member of another cluster keeps this one from founding or joining.
     pub(super) fn replies(self) -> (Vec<Reply>, Option<String>) {
-        let (mut replies, mut reason) = (Vec::new(), None);
+        let mut replies = Vec::new();
+        let mut reason = None;
         // A learner goes on, because no other member can join before it.
         let admits =
             |m: &pb::Member| self.flags.names_survivor(&m.name) || m.is_learner && self.is_at(m);
@@ -475,13 +477,11 @@ mod tests {
             whole,
             ..DataCopy::default()
         });
-        let (flags, facts) = (
-            Flags::default(),
-            Facts {
-                copy,
-                ..Facts::default()
-            },
-        );
+        let flags = Flags::default();
+        let facts = Facts {
+            copy,
+            ..Facts::default()
+        };
         let survey = |answers| Survey {
             flags: &flags,
             facts: &facts,

@@ -133,7 +133,9 @@ impl DiskThreads {
         threads.spawn(tasks::WAL, move || {
             run_wal_thread(&writer, &wal_commands, &events)
         })?;
-        let (events, settings, meters) = (queue.clone(), options.clone(), metrics.clone());
+        let events = queue.clone();
+        let settings = options.clone();
+        let meters = metrics.clone();
         let member = handles.clone();
         let (compacted, compactions) = sync_channel(1);
         threads.spawn(tasks::BACKEND, move || {
@@ -146,18 +148,17 @@ impl DiskThreads {
                 &compacted,
             )
         })?;
-        let (path, member) = (options.database.clone(), handles.clone());
+        let path = options.database.clone();
+        let member = handles.clone();
         if options.extras.defragments {
             let disk = options.disk.clone();
             threads.spawn(tasks::DEFRAGMENT, move || {
                 run_defragment_thread(disk, path, &member, &compactions);
             })?;
         }
-        let (events, wal_sender, keep) = (
-            queue.clone(),
-            wal_handle.command_sender(),
-            options.keep_snapshots,
-        );
+        let events = queue.clone();
+        let wal_sender = wal_handle.command_sender();
+        let keep = options.keep_snapshots;
         threads.spawn(tasks::CHORES, move || {
             run_background_jobs(snapshotter, &jobs, &events, &wal_sender, keep)
         })?;
@@ -244,8 +245,10 @@ fn run_backend(
     compacted: &SyncSender<u64>,
 ) {
     let mut compaction: Option<(CompactionJob, CompactionTimer, Throttle)> = None;
-    let (mut next_step, mut next_trim) = (Instant::now(), Instant::now());
-    let (mut caches, mut peak_bytes) = (CacheTrimmer::new(EVENT_BYTES_MIN), 0);
+    let mut next_step = Instant::now();
+    let mut next_trim = Instant::now();
+    let mut caches = CacheTrimmer::new(EVENT_BYTES_MIN);
+    let mut peak_bytes = 0;
     loop {
         if Instant::now() >= next_trim {
             caches.trim(&handles.live);
@@ -367,7 +370,8 @@ fn save(
     queue: &Queue,
     keep_snapshots: usize,
 ) -> Result<(), quorate_snap::Error> {
-    let (index, term) = (snapshot.index, snapshot.term);
+    let index = snapshot.index;
+    let term = snapshot.term;
     snapshotter.save(&Snapshot {
         id: SnapshotId { term, index },
         body: snapshot.body,

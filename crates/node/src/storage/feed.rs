@@ -224,7 +224,8 @@ mod tests {
         let Loaded::Start { config, .. } = config::load(flags.map(Into::into), []) else {
             panic!("bad flags");
         };
-        let ((results, taken), (events, event)) = (mpsc::channel(), mpsc::channel());
+        let (results, taken) = mpsc::channel();
+        let (events, event) = mpsc::channel();
         let budgets = MemoryBudgets::new(64 << 20, 1 << 20);
         let peer_tls = ClientTls::new(&TlsOptions::default(), &[]).unwrap();
         let ctx = StartContext {

@@ -108,7 +108,8 @@ impl WalWriter {
             false => self.wal.take_prepare_job(),
         };
         if let Some(job) = job {
-            (self.prepared_at, self.appended_bytes) = (Instant::now(), 0);
+            self.prepared_at = Instant::now();
+            self.appended_bytes = 0;
             // If the queue is full, the next segment is created when it is needed.
             let _ = self.background_jobs.try_send(BackgroundJob::Prepare(job));
         }

@@ -70,7 +70,8 @@ impl WarmUp {
         let (mut pass, _) = self.open()?;
         let (sender, stop) = sync_channel(0);
         let run = move || {
-            let (mut throttle, mut started) = (Throttle::without_member(), Instant::now());
+            let mut throttle = Throttle::without_member();
+            let mut started = Instant::now();
             while pass.step().is_some()
                 && stop.recv_timeout(throttle.delay_after(started.elapsed()))
                     == Err(RecvTimeoutError::Timeout)

@@ -177,7 +177,8 @@ extern "C" fn handle_signal(_: c_int, info: *mut libc::siginfo_t, context: *mut 
     let copied = unsafe {
         let errno = libc::__errno_location();
         let saved = *errno;
-        let (fd, offset) = (libc::c_long::from(stacks.as_raw_fd()), at * STACK_BYTES);
+        let fd = libc::c_long::from(stacks.as_raw_fd());
+        let offset = at * STACK_BYTES;
         let copied = libc::syscall(libc::SYS_pwrite64, fd, start, STACK_BYTES, offset);
         *errno = saved;
         copied
@@ -197,7 +198,8 @@ extern "C" fn handle_signal(_: c_int, info: *mut libc::siginfo_t, context: *mut 
 #[cfg(target_arch = "x86_64")]
 fn registers(context: &libc::mcontext_t) -> [u64; 4] {
     let value = |register: c_int| context.gregs[register.cast_unsigned() as usize].cast_unsigned();
-    let (pc, sp) = (value(libc::REG_RIP), value(libc::REG_RSP));
+    let pc = value(libc::REG_RIP);
+    let sp = value(libc::REG_RSP);
     [pc, sp, value(libc::REG_RBP), 0]
 }
 

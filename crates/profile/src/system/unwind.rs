@@ -194,7 +194,10 @@ mod tests {
                 1 => u64::MAX - random.below(64),
                 _ => code.start + random.below(code.end - code.start),
             };
-            let (pc, sp, fp, lr) = (word(), word(), word(), word());
+            let pc = word();
+            let sp = word();
+            let fp = word();
+            let lr = word();
             let bytes: Vec<u8> = (0..128).flat_map(|_| word().to_le_bytes()).collect();
             let stack = StackCopy {
                 start: sp,

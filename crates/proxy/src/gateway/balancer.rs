@@ -80,7 +80,8 @@ mod tests {
 
     #[test]
     fn weights_divide_the_connections_of_the_best_priority() {
-        let (mut balancer, mut counts) = (balancer(&[(1, 1), (1, 3), (1, 0), (2, 100)]), [0; 4]);
+        let mut balancer = balancer(&[(1, 1), (1, 3), (1, 0), (2, 100)]);
+        let mut counts = [0; 4];
         for _ in 0..10_000 {
             counts[balancer.pick(&[]).unwrap()] += 1;
         }

@@ -78,7 +78,8 @@ pub(crate) fn run(
 ) -> Result<Infallible, String> {
     let own = process::listen_address(&options.listen_address)?;
     process::runtime()?.block_on(async {
-        let (resolver, authority) = (Resolver::default(), options.authority.as_deref());
+        let resolver = Resolver::default();
+        let authority = options.authority.as_deref();
         let endpoints = options
             .endpoints
             .resolve(&resolver, authority, logger)

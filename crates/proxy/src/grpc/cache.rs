@@ -178,7 +178,8 @@ mod tests {
 
     #[test]
     fn entry_serves_one_token_until_it_expires_or_its_keys_change() {
-        let (mut cache, now) = (Cache::default(), Instant::now());
+        let mut cache = Cache::default();
+        let now = Instant::now();
         assert!(!read(&mut cache, now, "alice", |_| {}));
         assert!(!read(&mut cache, now, "bob", |_| {}));
         cache.invalidate(
@@ -193,7 +194,8 @@ mod tests {
 
     #[test]
     fn response_that_a_write_has_overtaken_is_not_stored() {
-        let (mut cache, now) = (Cache::default(), Instant::now());
+        let mut cache = Cache::default();
+        let now = Instant::now();
         read(&mut cache, now, "alice", |cache| cache.invalidate(None, 0));
         assert_eq!(cache.len(), 0);
         read(&mut cache, now, "alice", |cache| {
@@ -204,7 +206,8 @@ mod tests {
 
     #[test]
     fn full_cache_stores_nothing_until_entries_expire() {
-        let (mut cache, now) = (Cache::default(), Instant::now());
+        let mut cache = Cache::default();
+        let now = Instant::now();
         for token in 0..=ENTRIES_MAX {
             read(&mut cache, now, &token.to_string(), |_| {});
         }

@@ -25,7 +25,8 @@ const REGISTER_PAUSE: Duration = Duration::from_secs(1);
 /// Builds the response to `MemberList`: the registered proxies, or else only this one. So clients that follow the
 /// member list keep using the proxies.
 pub(super) async fn list(proxy: &Proxy, own_url: &str) -> pb::MemberListResponse {
-    let (mut header, mut members) = (pb::ResponseHeader::default(), Vec::new());
+    let mut header = pb::ResponseHeader::default();
+    let mut members = Vec::new();
     if let Some((prefix, _)) = &proxy.shared.options.resolver
         && let Ok(range) = within(LIST_TIMEOUT, read_registrations(proxy, prefix)).await
     {
@@ -108,10 +109,8 @@ async fn put_registration(
 
 /// Renews a lease until that fails.
 async fn keep_alive(proxy: &Proxy, lease: &pb::LeaseGrantResponse) -> Result<Infallible, Status> {
-    let (request, metadata) = (
-        encode(&pb::LeaseKeepAliveRequest { id: lease.id }),
-        Metadata::default(),
-    );
+    let request = encode(&pb::LeaseKeepAliveRequest { id: lease.id });
+    let metadata = Metadata::default();
     loop {
         sleep(Duration::from_secs(lease.ttl.unsigned_abs().max(1)) / 3).await;
         let renew = async {

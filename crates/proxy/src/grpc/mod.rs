@@ -100,16 +100,12 @@ pub(crate) fn run(
     let first_endpoint = process::random().index(shared.options.client.endpoints.len());
     let (report_end, ended) = mpsc::sync_channel(THREADS_MAX);
     for worker in server.workers {
-        let (shared, registry, logger, report_end) = (
-            shared.clone(),
-            registry.clone(),
-            logger.clone(),
-            report_end.clone(),
-        );
-        let (index, command_line) = (
-            worker.index(),
-            shared.options.has_profiles.then(|| args.clone()),
-        );
+        let shared = shared.clone();
+        let registry = registry.clone();
+        let logger = logger.clone();
+        let report_end = report_end.clone();
+        let index = worker.index();
+        let command_line = shared.options.has_profiles.then(|| args.clone());
         let service = move || {
             let proxy = Proxy {
                 upstream: Upstream::new(shared.clone(), first_endpoint + index),
@@ -192,7 +188,8 @@ fn listen(options: &Options) -> Result<Vec<(Listener, Traffic)>, String> {
 
 /// Spawns the cache expiry and, if configured, the registration of this proxy and the sync of the endpoints.
 fn spawn_background_tasks(proxy: &Proxy, logger: Logger) {
-    let (shared, options) = (proxy.shared.clone(), &proxy.shared.options);
+    let shared = proxy.shared.clone();
+    let options = &proxy.shared.options;
     spawn_local(async move {
         loop {
             sleep(cache::AGE_MAX / 4).await;

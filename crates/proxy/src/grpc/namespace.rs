@@ -159,7 +159,8 @@ impl Namespace {
     /// Adds the prefix to a key range of a transaction, also if the key is empty, as etcd does. A member does not check
     /// every key of a transaction.
     fn add_to_txn(&self, key: &mut Bytes, end: &mut Bytes) {
-        (*key, *end) = (self.join(key), self.range_end(end));
+        *key = self.join(key);
+        *end = self.range_end(end);
     }
 
     fn strip(&self, key: &mut Bytes) {

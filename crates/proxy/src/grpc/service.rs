@@ -64,7 +64,8 @@ impl Service for Proxy {
         inbound: RequestStream,
         outbound: ResponseSink,
     ) -> LocalBoxFuture<Result<(), Status>> {
-        let (proxy, metadata) = (self.clone(), call.metadata);
+        let proxy = self.clone();
+        let metadata = call.metadata;
         Box::pin(async move {
             let started = proxy.shared.options.logs_calls.then(Instant::now);
             let result = match method {
@@ -172,10 +173,8 @@ impl Proxy {
             Err(miss) => miss,
         };
         let response = self.forward(Method::KvRange, call, body).await?;
-        let (range, revision) = (
-            KeyRange::new(&request.key, &request.range_end),
-            revision(&response),
-        );
+        let range = KeyRange::new(&request.key, &request.range_end);
+        let revision = revision(&response);
         self.shared
             .cache
             .lock()

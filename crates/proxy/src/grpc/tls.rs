@@ -30,7 +30,8 @@ pub(super) fn for_members(security: &Security) -> Result<Option<Tls>, String> {
     }
     if tls.is_some() {
         let mut info = TlsOptions::default();
-        (info.cert_file, info.key_file) = (security.cert.clone(), security.key.clone());
+        info.cert_file = security.cert.clone();
+        info.key_file = security.key.clone();
         info.trusted_ca_file.clone_from(&security.cacert);
         tracing::info!("tls-info" = info.to_string(), "gRPC proxy client TLS");
     }
@@ -47,7 +48,8 @@ pub(super) fn for_clients(options: &Options) -> Result<Option<TlsOptions>, Strin
         let host = split_host_port(&options.listen_address).map(|(host, _)| host.to_owned());
         let hosts = Vec::from_iter(host.filter(|host| !host.is_empty()));
         let (cert, key) = self_signed(dir, &hosts, *years).map_err(|error| error.to_string())?;
-        (tls.cert_file, tls.key_file) = (Some(cert), Some(key));
+        tls.cert_file = Some(cert);
+        tls.key_file = Some(key);
     }
     check_cipher_suites(&tls.cipher_suites).map_err(|error| error.to_string())?;
     tracing::info!("tls-info" = tls.to_string(), "gRPC proxy server TLS");

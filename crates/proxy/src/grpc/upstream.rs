@@ -102,7 +102,8 @@ impl Upstream {
         let _permit = Permit::take(&self.pending_bytes, bytes, PENDING_BYTES_MAX)
             .ok_or(Status::REQUEST_TOO_MANY_REQUESTS)?;
         let fields = fields(&call.metadata)?;
-        let (process, client) = (&self.shared.responses, call.origin().connection);
+        let process = &self.shared.responses;
+        let client = call.origin().connection;
         let reservation = self.response_budgets.reservation(process, client);
         let attempt = async |connection: &Rc<Connection>| {
             let channel = reservation.gate(&connection.channel);
@@ -147,7 +148,8 @@ impl Upstream {
 
     /// Fails if the request is larger than `--max-send-bytes`.
     pub(super) fn check_size(&self, request: &Bytes) -> Result<(), Status> {
-        let (len, max) = (request.len(), self.settings().max_request_bytes);
+        let len = request.len();
+        let max = self.settings().max_request_bytes;
         if len <= max {
             return Ok(());
         }

@@ -55,7 +55,8 @@ impl PinnedRemainder {
     /// a compaction or keeps a replaced store.
     pub(super) fn start_with(&self, delay_max: Duration) -> Pieces {
         let (sender, receiver) = mpsc::channel(1);
-        let (reader, pool) = (self.reader(), self.pool.clone());
+        let reader = self.reader();
+        let pool = self.pool.clone();
         // A task of its own releases the pin even if nothing polls the response.
         tokio::spawn(async move {
             if let Err(status) = reader.send_all(&pool, &sender, delay_max).await {
@@ -91,7 +92,8 @@ impl Remainder for PinnedRemainder {
     }
 
     fn read_all(&self) -> Result<Vec<Message>, Status> {
-        let (mut reader, mut pieces) = (self.reader(), Vec::new());
+        let mut reader = self.reader();
+        let mut pieces = Vec::new();
         while !reader.ranges.is_empty() {
             pieces.push(reader.next_piece()?);
         }
@@ -127,7 +129,8 @@ impl UnreadRange {
     /// Reads the key-values of one piece: until the piece is nearly full, the step has taken its time, or the range ends.
     fn read_piece(&mut self) -> Result<Vec<Bytes>, Error> {
         let begun = Instant::now();
-        let (mut kvs, mut bytes) = (Vec::new(), 0);
+        let mut kvs = Vec::new();
+        let mut bytes = 0;
         // A nearly full piece is not worth another read.
         while !self.is_at_end() && bytes < PIECE_BYTES / 4 * 3 && begun.elapsed() < STEP_TIME {
             let next = self.cursor.next_kvs(PIECE_BYTES - bytes)?;
@@ -147,7 +150,8 @@ impl PieceReader {
         sender: &mpsc::Sender<Result<Message, Status>>,
         delay_max: Duration,
     ) -> Result<(), Status> {
-        let (mut delay, interval) = (Duration::ZERO, DELAY_CHECK_INTERVAL.min(delay_max));
+        let mut delay = Duration::ZERO;
+        let interval = DELAY_CHECK_INTERVAL.min(delay_max);
         while !self.ranges.is_empty() {
             let begun = Instant::now();
             let room = tokio::time::timeout(interval, sender.reserve()).await;

@@ -91,7 +91,8 @@ fn header() -> Header {
 }
 
 async fn collect(mut pieces: Pieces) -> Result<Vec<u8>, Status> {
-    let (unsent, mut wire) = (ByteBudget::new(None), Vec::new());
+    let unsent = ByteBudget::new(None);
+    let mut wire = Vec::new();
     while let Some(piece) = poll_fn(|cx| pieces.poll_next(cx, &unsent)).await? {
         assert!(piece.wire_len() <= PIECE_BYTES / 4 * 5);
         wire.extend_from_slice(&piece.to_wire());
@@ -126,7 +127,8 @@ async fn transaction_has_the_same_bytes_whether_it_is_kept_or_not() {
     };
     let whole = encode::txn(&header(), &reader.txn_read_only(&request).unwrap());
     for is_kept in [true, false] {
-        let (reader, request) = (reader.clone(), request.clone());
+        let reader = reader.clone();
+        let request = request.clone();
         let pool = pool(1);
         let permit = LargeRead::reserve(&pool).await.unwrap();
         let read = LargeRead::measure(&pool, permit, move |limit| reader.pin_txn(&request, limit));
@@ -148,7 +150,8 @@ async fn unread_response_fails_only_if_it_delays_a_compaction() {
             .await
             .start_with(Duration::from_millis(1))
     };
-    let (late, unread) = (start().await, start().await);
+    let late = start().await;
+    let unread = start().await;
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert!(collect(late).await.is_ok());
     let mut job = filled.overtake();

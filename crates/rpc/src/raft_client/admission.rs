@@ -66,7 +66,8 @@ impl RaftClient {
         let count = |refusal: &AdmissionError| {
             self.count_refusal(*refusal, &WriteSource::of(&proposal, origin));
         };
-        let (token, mut admission) = (proposal.token, self.admission.borrow_mut());
+        let token = proposal.token;
+        let mut admission = self.admission.borrow_mut();
         check_input_backlog(&mut admission, origin.backlog).inspect_err(count)?;
         let stage = if let Some(call) = admission.try_admit(cost) {
             self.push_proposal(proposal, author);
@@ -149,7 +150,8 @@ impl RaftClient {
     /// Submits the waiting writes that admission lets through, and fails those that it refuses. Returns false if it
     /// stopped after `REFUSALS_MAX` refusals and must be called again soon.
     pub(super) fn admit_queued(&self) -> bool {
-        let (mut refusals, mut now) = (0, None);
+        let mut refusals = 0;
+        let mut now = None;
         while refusals < REFUSALS_MAX {
             let Some((queued, verdict)) = self.admission.borrow_mut().pop() else {
                 return true;
@@ -319,7 +321,8 @@ mod tests {
                 connection,
                 ..CallOrigin::UNKNOWN
             };
-            let (user, key) = ("", key.as_bytes());
+            let user = "";
+            let key = key.as_bytes();
             client.try_shed(&WriteSource { origin, user, key }, &mut passed)
         };
         assert!(!is_shed(2, "a/2"));

@@ -47,7 +47,8 @@ pub(super) fn flow(connection: u64, proposal: &Proposal) -> Flow {
         proposal.request,
         Request::LeaseGrant(_) | Request::LeaseRevoke(_)
     );
-    let (user, key) = (&proposal.identity.username, key(&proposal.request));
+    let user = &proposal.identity.username;
+    let key = key(&proposal.request);
     of_key(connection + u64::from(is_lease), user, key)
 }
 

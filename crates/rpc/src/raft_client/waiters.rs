@@ -65,7 +65,8 @@ impl Waiters {
             }
         };
         let at = usize::try_from(slot).expect("a slot's number indexes memory");
-        (self.slots[at].state, self.slots[at].admitted) = (State::Waiting(None), None);
+        self.slots[at].state = State::Waiting(None);
+        self.slots[at].admitted = None;
         Some(token(thread, self.slots[at].generation, slot))
     }
 

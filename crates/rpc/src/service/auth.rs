@@ -95,7 +95,9 @@ pub(super) fn authenticate(
 
 /// Creates a JWT token on the blocking pool, since an RSA signature takes milliseconds.
 async fn sign_token(context: &Context, user: String, revision: u64) -> Result<String, Status> {
-    let (auth, name, now_ms) = (context.auth().clone(), user.clone(), context.now_ms());
+    let auth = context.auth().clone();
+    let name = user.clone();
+    let now_ms = context.now_ms();
     // The slower hash before it limits the signatures. A second wait for a permit could waste that hash.
     let signing = context
         .resources
@@ -135,7 +137,8 @@ pub(super) fn handle_replicated_request(
     method: Method,
     body: Bytes,
 ) -> UnaryResponse {
-    let (context, call) = (context.clone(), call.clone());
+    let context = context.clone();
+    let call = call.clone();
     UnaryResponse::later(async move {
         check_password(method, &body)?;
         let identity = context.identity(&call).await?;
@@ -170,7 +173,8 @@ async fn decode_request(
             require_admin(context, identity)?;
             let mut add: pb::AuthUserAddRequest = decode(body)?;
             check_name(&add.name)?;
-            let (cost, salt) = (context.auth().bcrypt_cost(), random_bytes()?);
+            let cost = context.auth().bcrypt_cost();
+            let salt = random_bytes()?;
             context
                 .pool(call)
                 .hash_password(move || {
@@ -182,7 +186,8 @@ async fn decode_request(
         Method::AuthUserChangePassword => {
             require_admin(context, identity)?;
             let mut change: pb::AuthUserChangePasswordRequest = decode(body)?;
-            let (cost, salt) = (context.auth().bcrypt_cost(), random_bytes()?);
+            let cost = context.auth().bcrypt_cost();
+            let salt = random_bytes()?;
             context
                 .pool(call)
                 .hash_password(move || {

@@ -377,7 +377,8 @@ impl Context {
     /// Waits until the entries that are committed now are applied, at most [`APPLY_TIMEOUT_MS`].
     pub(crate) async fn wait_applied_index(&self) -> Result<(), Status> {
         let view = &self.handles.view;
-        let (committed, ends_ms) = (view.committed(), self.now_ms() + APPLY_TIMEOUT_MS);
+        let committed = view.committed();
+        let ends_ms = self.now_ms() + APPLY_TIMEOUT_MS;
         while view.applied() < committed {
             if self.now_ms() >= ends_ms {
                 return Err(Status::TIMEOUT_WAIT_APPLIED_INDEX);

@@ -61,7 +61,8 @@ impl DefragmentLog {
 /// Defragments the member's database. Once begun, the work continues until it is done or the member stops, even if the
 /// caller goes away. Otherwise a defragmentation that takes longer than its callers wait would never be finished.
 pub(super) fn defragment(context: &Rc<Context>, call: &Call) -> UnaryResponse {
-    let (context, call) = (context.clone(), call.clone());
+    let context = context.clone();
+    let call = call.clone();
     UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Maintenance)?;

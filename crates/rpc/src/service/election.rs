@@ -153,7 +153,8 @@ async fn send_leaders(
         if let Some(leader) = leader {
             // The first put may be newer than the header.
             header.revision = header.revision.max(leader.mod_revision);
-            let (key, revision) = (leader.key.clone(), header.revision);
+            let key = leader.key.clone();
+            let revision = header.revision;
             send(header, leader).await?;
             send_changes(caller, key, revision, &send).await?;
         }

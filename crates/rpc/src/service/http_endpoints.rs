@@ -229,7 +229,8 @@ fn log_health_check(context: &Context, request: &HttpRequest, status: u16, outpu
 async fn unhealthy_reason(context: &Context, request: &HttpRequest) -> Option<String> {
     let excluded = query_values(request, "exclude");
     for alarm in &*context.handles.view.alarms() {
-        let (name, text) = (alarm_name(alarm.alarm), alarm_text(alarm));
+        let name = alarm_name(alarm.alarm);
+        let text = alarm_text(alarm);
         if excluded.iter().any(|e| *e == name) {
             report_health(context, HealthReport::AlarmExcluded(text));
             continue;
@@ -293,7 +294,8 @@ async fn run_checks(
         names.truncate(names.floor_char_boundary(UNKNOWN_CHECKS_MAX_BYTES));
         report_health(context, HealthReport::UnknownExcluded(names));
     }
-    let (mut lines, mut is_ok) = (String::new(), true);
+    let mut lines = String::new();
+    let mut is_ok = true;
     for check in checks
         .iter()
         .filter(|c| !excluded.iter().any(|e| e == c.name()))

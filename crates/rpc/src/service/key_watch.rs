@@ -54,7 +54,8 @@ impl KeyWatch {
 
     /// Appends the events of a large response, or a cancellation if they cannot be read any more.
     async fn read_deferred(&self, response: WatchResponse, out: &mut Vec<WatchResponse>) {
-        let (driver, watch_id) = (&self.context.watch_driver, response.watch_id);
+        let driver = &self.context.watch_driver;
+        let watch_id = response.watch_id;
         let mut deferred = DeferredResponse::new(response, false).map(Box::new);
         while let Some(response) = deferred {
             tokio::task::yield_now().await;

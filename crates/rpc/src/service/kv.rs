@@ -45,7 +45,8 @@ pub(super) fn range(
         let begun = Instant::now();
         return Ok(read_range(context, call, begun, identity?, request));
     }
-    let (context, call) = (context.clone(), call.clone());
+    let context = context.clone();
+    let call = call.clone();
     let begun = Instant::now();
     Ok(UnaryResponse::later(async move {
         if !request.serializable {
@@ -107,7 +108,8 @@ fn reject_write_over_quota(context: &Rc<Context>, call: &Call, request: Request)
     if limits::active(context).is_none() {
         return reject_over_quota(context, call);
     }
-    let (context, call) = (context.clone(), call.clone());
+    let context = context.clone();
+    let call = call.clone();
     UnaryResponse::later(async move {
         if let Ok(identity) = context.identity(&call).await {
             limits::admit(&context, &request, &identity).await?;
@@ -151,7 +153,8 @@ fn replicate(
             Ok(memory.attach_to(encode(&context, applied)))
         });
     }
-    let (context, call) = (context.clone(), call.clone());
+    let context = context.clone();
+    let call = call.clone();
     UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         let memory = size.reserve(&context, &call, &identity).await?;
@@ -273,7 +276,8 @@ fn guard_and_replicate_txn(
     request: pb::TxnRequest,
 ) -> UnaryResponse {
     if deleted_key_put(&request).is_some() {
-        let (context, call) = (context.clone(), call.clone());
+        let context = context.clone();
+        let call = call.clone();
         return UnaryResponse::later(guarded_txn::replicate(context, call, request));
     }
     replicate_txn(context, call, request)
@@ -301,7 +305,8 @@ fn read_only_txn(context: &Rc<Context>, call: &Call, request: pb::TxnRequest) ->
             Err(status) => UnaryResponse::Now(Err(status)),
         };
     }
-    let (context, call) = (context.clone(), call.clone());
+    let context = context.clone();
+    let call = call.clone();
     let begun = Instant::now();
     UnaryResponse::later(async move {
         if !is_local {
@@ -334,7 +339,8 @@ pub(super) fn compact(
     body: Bytes,
 ) -> Result<UnaryResponse, Status> {
     let request: pb::CompactionRequest = decode_ref(&body)?;
-    let (context, call) = (context.clone(), call.clone());
+    let context = context.clone();
+    let call = call.clone();
     Ok(UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Compact)?;

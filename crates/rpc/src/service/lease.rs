@@ -32,7 +32,8 @@ pub(super) fn grant(
     if exceeds_quota(context, quorate_core::cost(&request)) {
         return Ok(reject_over_quota(context, call));
     }
-    let (context, call) = (context.clone(), call.clone());
+    let context = context.clone();
+    let call = call.clone();
     Ok(UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::LeaseGrant)?;
@@ -58,7 +59,8 @@ pub(super) fn revoke(
     body: Bytes,
 ) -> Result<UnaryResponse, Status> {
     let request: pb::LeaseRevokeRequest = decode_ref(&body)?;
-    let (context, call) = (context.clone(), call.clone());
+    let context = context.clone();
+    let call = call.clone();
     Ok(UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::LeaseRevoke(LeaseId(request.id)))?;
@@ -205,7 +207,8 @@ pub(super) fn time_to_live(
     let request: pb::LeaseTimeToLiveRequest = decode(body)?;
     let context = context.clone();
     Ok(UnaryResponse::later(async move {
-        let (id, keys) = (LeaseId(request.id), request.keys);
+        let id = LeaseId(request.id);
+        let keys = request.keys;
         let identity = context.identity(&call).await?;
         let operation = Operation::LeaseTimeToLive { id, keys };
         if keys {

@@ -109,7 +109,8 @@ impl Caller {
             response.wait().await
         };
         let response = self.with_current_permissions(attempt).await?;
-        let (reads, origin) = (&self.context.file_reads, self.call.origin());
+        let reads = &self.context.file_reads;
+        let origin = self.call.origin();
         let wire = match response.has_remainder() {
             true => reads.run(origin, move || response.to_wire()).await?,
             false => response.to_wire(),

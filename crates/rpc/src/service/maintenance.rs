@@ -30,7 +30,8 @@ pub(super) fn alarm(
     body: Bytes,
 ) -> Result<UnaryResponse, Status> {
     let request: pb::AlarmRequest = decode(body)?;
-    let (context, call) = (context.clone(), call.clone());
+    let context = context.clone();
+    let call = call.clone();
     Ok(UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Alarm(&request))?;
@@ -52,7 +53,8 @@ pub(super) fn status(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryRe
     let WarningsRequest { wants_warnings } =
         prost::Message::decode(body.clone()).unwrap_or_default();
     let scrub: ScrubRequest = prost::Message::decode(body).unwrap_or_default();
-    let (context, call) = (context.clone(), call.clone());
+    let context = context.clone();
+    let call = call.clone();
     UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         let Some(begins) = scrub.begins else {
@@ -141,11 +143,13 @@ fn to_i64(bytes: u64) -> i64 {
 }
 
 pub(super) fn hash(context: &Rc<Context>, call: &Call) -> UnaryResponse {
-    let (context, call) = (context.clone(), call.clone());
+    let context = context.clone();
+    let call = call.clone();
     UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Maintenance)?;
-        let (pool, reader) = (context.pool(&call), context.reader().blocking());
+        let pool = context.pool(&call);
+        let reader = context.reader().blocking();
         let started = Instant::now();
         let (hash, revision) = pool.hash_store(move || reader.hash()).await??;
         context.registry.maintenance().record_hash(started);
@@ -162,11 +166,13 @@ pub(super) fn hash_kv(
     body: Bytes,
 ) -> Result<UnaryResponse, Status> {
     let request: pb::HashKvRequest = decode(body)?;
-    let (context, call) = (context.clone(), call.clone());
+    let context = context.clone();
+    let call = call.clone();
     Ok(UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Maintenance)?;
-        let (pool, reader) = (context.pool(&call), context.reader().blocking());
+        let pool = context.pool(&call);
+        let reader = context.reader().blocking();
         wait_for_compaction(&context, request.revision).await;
         let started = Instant::now();
         let hash = pool
@@ -202,7 +208,8 @@ pub(super) fn move_leader(
     body: Bytes,
 ) -> Result<UnaryResponse, Status> {
     let request: pb::MoveLeaderRequest = decode(body)?;
-    let (context, call) = (context.clone(), call.clone());
+    let context = context.clone();
+    let call = call.clone();
     Ok(UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::Maintenance)?;

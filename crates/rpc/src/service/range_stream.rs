@@ -47,7 +47,9 @@ async fn send(
         chunk_bytes: context.options.max_request_bytes,
     };
     let read_on_pool = async |mut stream: RangeStream| {
-        let (pool, view, mut keys) = (context.pool(&call), context.handles.view.clone(), 0);
+        let pool = context.pool(&call);
+        let view = context.handles.view.clone();
+        let mut keys = 0;
         let read = move || {
             let piece = read_next_chunk(&mut stream, &view, &mut keys);
             ((stream, keys), piece)
@@ -56,7 +58,8 @@ async fn send(
             .await
     };
     // The first chunk has few keys, so it is read on this thread if it is in memory.
-    let (mut stream, mut keys) = (context.reader().range_stream(&request, options)?, 0);
+    let mut stream = context.reader().range_stream(&request, options)?;
+    let mut keys = 0;
     let first = read_next_chunk(&mut stream, &context.handles.view, &mut keys);
     let ((mut stream, mut keys), mut chunk) = match first {
         Err(error) if error.would_block() => read_on_pool(stream.into_blocking()).await?,

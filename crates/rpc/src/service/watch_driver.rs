@@ -174,7 +174,8 @@ impl WatchDriver {
 
     /// Starts the file reads that the hub has requested, and returns the finished ones to it.
     fn poll_reads(&self, cx: &mut task::Context<'_>) {
-        let (mut hub, mut running) = (self.hub.borrow_mut(), self.running_reads.borrow_mut());
+        let mut hub = self.hub.borrow_mut();
+        let mut running = self.running_reads.borrow_mut();
         for read in hub.take_reads() {
             let origin = self.origin_of(read.stream);
             running.push(Box::pin(self.file_reads.run(origin, || read.run())));
@@ -297,7 +298,8 @@ impl WatchDriver {
         let origin = self.origin_of(stream);
         let mut loaded = response.load(&self.store.borrow().1, &self.options);
         if loaded.as_ref().is_err_and(Error::would_block) {
-            let (reader, options) = (self.store.borrow().1.blocking(), self.options.clone());
+            let reader = self.store.borrow().1.blocking();
+            let options = self.options.clone();
             let load = move || (response.load(&reader, &options), response);
             (loaded, response) = self.file_reads.run(origin, load).await?;
         }

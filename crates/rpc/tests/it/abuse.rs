@@ -486,7 +486,8 @@ fn loader_with_more_in_flight_than_fits_is_held_back_and_served() {
 fn incomplete_requests_of_others_get_no_call_refused() {
     let server = server_with_little_memory();
     run(async {
-        let (mut held, mut responses) = (Vec::new(), Vec::new());
+        let mut held = Vec::new();
+        let mut responses = Vec::new();
         for _ in 0..4 {
             let (client, _) = connect(server.addr).await;
             for _ in 0..10 {

@@ -94,7 +94,8 @@ impl Service for Echo {
                 })
             }
             Method::LeaseRevoke => {
-                let (alive, seen) = (Alive::new(&self.seen), self.seen.clone());
+                let alive = Alive::new(&self.seen);
+                let seen = self.seen.clone();
                 UnaryResponse::later(async move {
                     let _alive = alive;
                     #[expect(clippy::disallowed_methods, reason = "a test has no limit of threads")]

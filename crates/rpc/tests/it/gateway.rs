@@ -99,7 +99,8 @@ fn responses_are_those_of_etcd() {
         for block in blocks.filter(|block| !block.starts_with('#') && !block.is_empty()) {
             let (request, expected) = block.split_once('\n').unwrap();
             let mut parts = request.splitn(3, ' ');
-            let (method, path) = (parts.next().unwrap(), parts.next().unwrap());
+            let method = parts.next().unwrap();
+            let path = parts.next().unwrap();
             let (method, user) = method
                 .trim_end_matches(']')
                 .split_once('[')
@@ -365,10 +366,8 @@ fn gateway_calls_are_counted_as_grpc_calls() {
         let response = send(&mut client, ("POST", "/v3/kv/put"), None, r#"{"key":1}"#).await;
         assert_eq!(response.status(), 400);
         let metrics = server.registry.thread(0);
-        let (method, code) = (
-            quorate_rpc::Method::KvPut,
-            quorate_rpc::Code::InvalidArgument,
-        );
+        let method = quorate_rpc::Method::KvPut;
+        let code = quorate_rpc::Code::InvalidArgument;
         wait_until("the call is counted", || {
             metrics.handled_total(method, code) == 1
         })

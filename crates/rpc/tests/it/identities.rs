@@ -152,7 +152,8 @@ async fn clients(
         route: Route::Gateway,
     };
     set_up(&admin, grants).await;
-    let (auth, keys) = (&member.handles.auth, key_pair());
+    let auth = &member.handles.auth;
+    let keys = key_pair();
     set_keys(member, signer(&keys));
     let sign = |name, revision, unix_ms| signer(&keys).sign(name, revision, unix_ms).unwrap();
     let mut expired = admin.login("root").await;

@@ -262,7 +262,8 @@ fn range_stream_returns_each_key_once_and_count_last() {
             ..Default::default()
         });
         stream.finish();
-        let (mut keys, mut last) = (Vec::new(), None);
+        let mut keys = Vec::new();
+        let mut last = None;
         while let Ok(chunk) = stream.next::<pb::RangeStreamResponse>().await {
             let chunk = chunk.range_response.unwrap();
             assert!(last.is_none(), "only the last has a header");

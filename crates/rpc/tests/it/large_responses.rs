@@ -74,7 +74,8 @@ fn response_beyond_the_limit_of_grpc_is_rejected() {
 fn paused_response_keeps_its_revision_through_a_compaction() {
     let member = TestMember::start();
     run(async {
-        let (client, reader) = (member.client().await, member.client().await);
+        let client = member.client().await;
+        let reader = member.client().await;
         fill(&client).await;
         let mut http = reader.http().clone().ready().await.unwrap();
         let (response, mut send) = http
@@ -137,7 +138,8 @@ fn gateway_converts_a_response_in_pieces() {
         socket.read_to_string(&mut text).await.unwrap();
         // Values are removed first, since they take long to parse.
         let value = format!("{}dg==", "dnZ2".repeat(VALUE_BYTES / 3));
-        let (mut rest, mut json) = (text.split_once("\r\n\r\n").unwrap().1, String::new());
+        let mut rest = text.split_once("\r\n\r\n").unwrap().1;
+        let mut json = String::new();
         while let Some((before, after)) = rest.split_once(r#""value":""#) {
             json += &format!(r#"{before}"value":""#);
             rest = after.strip_prefix(&value).expect("a whole value");

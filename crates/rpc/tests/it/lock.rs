@@ -204,7 +204,8 @@ fn each_release_of_a_lock_wakes_one_of_many_waiters() {
         let holders = Rc::new(Cell::new(0));
         let waiting: Vec<_> = (0..waiters)
             .map(|_| {
-                let (client, holders) = (client.clone(), holders.clone());
+                let client = client.clone();
+                let holders = holders.clone();
                 spawn_local(async move {
                     let (_, key) = lock(&client, "a", 0).await.unwrap();
                     assert_eq!(holders.replace(1), 0, "another one has the lock");

@@ -305,7 +305,8 @@ impl Setup {
         let mut options = quorate_backend::Options::default();
         if let Some(cold) = &self.cold_disk {
             disk = Arc::new(cold.clone());
-            (options.page_cache_bytes, options.value_cache_bytes) = (0, 0);
+            options.page_cache_bytes = 0;
+            options.value_cache_bytes = 0;
         }
         Backend::open(disk, Path::new("/db"), options).unwrap()
     }
@@ -403,13 +404,15 @@ impl TestMember {
         let raft_inbox = inbox.clone();
         let mut threads = vec![spawn(move || raft_loop.run(&raft_inbox, clock))];
         for worker in server.workers {
-            let (handles, mailboxes, registry) =
-                (handles.clone(), mailboxes.clone(), registry.clone());
+            let handles = handles.clone();
+            let mailboxes = mailboxes.clone();
+            let registry = registry.clone();
             let service = ServiceOptions {
                 quota_bytes: setup.quota_bytes,
                 ..setup.service.clone()
             };
-            let (v2, is_wrapped) = (setup.v2.clone(), setup.is_wrapped);
+            let v2 = setup.v2.clone();
+            let is_wrapped = setup.is_wrapped;
             threads.push(spawn(move || {
                 quorate_backend::forbid_file_reads();
                 let index = worker.index();

@@ -108,7 +108,9 @@ fn unary_limited_and_streamed_ranges_return_same_keys() {
         let mut stream = client.open(STREAM).await;
         stream.send(&everything());
         stream.finish();
-        let (mut kvs, mut last, mut pieces) = (Vec::new(), None, 0);
+        let mut kvs = Vec::new();
+        let mut last = None;
+        let mut pieces = 0;
         while let Ok(piece) = stream.next::<pb::RangeStreamResponse>().await {
             let piece = piece.range_response.unwrap();
             kvs.extend(piece.kvs);

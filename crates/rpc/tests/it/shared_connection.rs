@@ -59,7 +59,8 @@ async fn finish(response: ResponseFuture) -> Result<CallResponse, h2::Error> {
 /// Sends `count` requests of 500 kB a frame at a time, in turn. Like HAProxy, it sends nothing else while the stream of the
 /// next frame is blocked. Returns the code of each response.
 async fn forward_in_order(client: &SendRequest<Bytes>, count: usize) -> Vec<u8> {
-    let (mut streams, mut responses) = (Vec::new(), Vec::new());
+    let mut streams = Vec::new();
+    let mut responses = Vec::new();
     for _ in 0..count {
         let (response, send) = open(client, RANGE).await;
         responses.push(tokio::task::spawn_local(finish(response)));
@@ -181,7 +182,8 @@ async fn member_with_values(keys: usize) -> (TestMember, Client) {
     };
     setup.options.connection_unsent_max_bytes = 256 * 1024;
     let member = TestMember::with_setup(&setup);
-    let (client, value) = (member.client().await, "v".repeat(VALUE_BYTES));
+    let client = member.client().await;
+    let value = "v".repeat(VALUE_BYTES);
     for number in 0..keys {
         client.put(&format!("k{number}"), &value).await.unwrap();
     }
@@ -224,7 +226,8 @@ fn writes_wait_for_the_memory_of_their_responses_and_all_get_them() {
         let (member, other) = member_with_values(60).await;
         let client = connect(member.addr).await;
         let revision = async || other.get("a").await.unwrap().header.unwrap().revision;
-        let (before, log) = (revision().await, member.hang_log());
+        let before = revision().await;
+        let log = member.hang_log();
         let mut responses = Vec::new();
         for (path, request) in (0..60).map(write_with_old_value) {
             responses.push(begin(&client, path, &request).await);
@@ -253,7 +256,8 @@ fn responses_that_grow_after_their_writes_have_begun_are_not_lost() {
             prev_kv: true,
             ..Default::default()
         };
-        let (log, mut responses) = (member.hang_log(), Vec::new());
+        let log = member.hang_log();
+        let mut responses = Vec::new();
         for _ in 0..300 {
             responses.push(begin(&client, PUT, &put.encode_to_vec()).await);
         }

@@ -36,7 +36,8 @@ pub(crate) struct Authority {
 
 impl Authority {
     pub(crate) fn new() -> Self {
-        let (mut params, key) = (CertificateParams::default(), crate::jwt::key_pair());
+        let mut params = CertificateParams::default();
+        let key = crate::jwt::key_pair();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         Self {
             dir: TempDir::new().unwrap(),

@@ -112,7 +112,8 @@ fn refused_writer_is_counted_with_its_address() {
     run(async {
         member.client().await;
         let _hanging = member.hang_log();
-        let (form, mut writers) = (format!("value={}", "v".repeat(1 << 20)), Vec::new());
+        let form = format!("value={}", "v".repeat(1 << 20));
+        let mut writers = Vec::new();
         // The first writes fill the window, and the others wait for admission until they are refused.
         for number in 0..50 {
             writers.push(send(&member, &format!("PUT /v2/keys/{number}"), "", &form).await);

@@ -34,7 +34,8 @@ impl TokenEnd {
     }
 
     async fn happen(self, member: &TestMember, root: &Client) {
-        let (auth, now_ms) = (&member.handles.auth, member.clock.now_ms());
+        let auth = &member.handles.auth;
+        let now_ms = member.clock.now_ms();
         match self {
             Self::JwtExpires => auth.set_unix_time(now_ms, START_UNIX_MS + 2 * JWT_TTL_MS_DEFAULT),
             Self::JwtIsOutOfDate => {
@@ -116,7 +117,8 @@ fn wait_fails_and_leaves_no_key_if_its_user_has_lost_the_permission() {
         let second = spawn_local(async move { campaign(&alice, 2, "two").await });
         wait_for_key(&root, "e/2", 1).await;
 
-        let (name, role) = ("alice".to_owned(), "r".to_owned());
+        let name = "alice".to_owned();
+        let role = "r".to_owned();
         let revoke = pb::AuthUserRevokeRoleRequest { name, role };
         call_ok(&root, "UserRevokeRole", &revoke).await;
         let denied = call_error(2, "etcdserver: permission denied");

@@ -215,7 +215,8 @@ fn watch_client_that_is_far_behind_gets_all_events_in_fewer_messages() {
         for write in writes {
             write.await.unwrap();
         }
-        let (mut revisions, mut messages) = (Vec::new(), 0);
+        let mut revisions = Vec::new();
+        let mut messages = 0;
         while revisions.len() < PUTS {
             let response = next(&mut stream).await;
             messages += 1;

@@ -65,7 +65,8 @@ fn wrapped_services_know_each_caller_by_its_certificate_and_serve_v2() {
         assert_eq!(members.unwrap().head.status(), 200);
 
         enable(&plain).await;
-        let (read_a, read_b) = (&b"\x0a\x01a"[..], &b"\x0a\x01b"[..]);
+        let read_a = &b"\x0a\x01a"[..];
+        let read_b = &b"\x0a\x01b"[..];
         for path in ["/etcdserverpb.KV/Range", "/etcdserverpb.KV/RangeStream"] {
             for (client, request, code) in [
                 (&alice, read_a, 0),

@@ -10,7 +10,8 @@ pub(super) fn look_up(
     service_name: String,
 ) -> Result<(), String> {
     let mut options = SrvOptions::default();
-    (options.domain, options.service_name) = (domain, service_name);
+    options.domain = domain;
+    options.service_name = service_name;
     options.name.clone_from(&config.name);
     let urls = config.initial_advertise_peer_urls.iter();
     options.advertise_peer_urls = urls
@@ -62,6 +63,7 @@ fn service_options(service: DiscoveryService) -> ServiceOptions {
     options.security.cacert = service.cacert;
     options.security.insecure_transport = service.insecure_transport;
     options.security.insecure_skip_tls_verify = service.insecure_skip_tls_verify;
-    (options.user, options.password) = (service.user, service.password);
+    options.user = service.user;
+    options.password = service.password;
     options
 }

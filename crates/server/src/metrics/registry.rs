@@ -11,7 +11,8 @@ use crate::observability::command_line;
 
 /// Creates the registry of all metrics. `threads` is the number of threads that serve requests.
 pub(crate) fn registry(config: &Config, logger: &Logger, node: &Node, threads: usize) -> Registry {
-    let (handles, sink) = (node.handles(), logger.clone());
+    let handles = node.handles();
+    let sink = logger.clone();
     let metrics_options = MetricsOptions {
         times_calls: config.metrics == MetricsFlag::Extensive,
         reports_calls: config.log.level == Level::Debug,

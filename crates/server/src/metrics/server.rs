@@ -33,7 +33,8 @@ impl MetricsServer {
         }
         let (mut listener_server, stop) = MetricsListener::with_listeners(listeners, parts.clock);
         listener_server.set_connections_max(ConnectionLimits::of_process(parts.threads).metrics);
-        let (thread, mut parts) = (parts.threads, parts.clone());
+        let thread = parts.threads;
+        let mut parts = parts.clone();
         // These listeners keep no statistics, and serve no console.
         parts.extras.insight = None;
         let serve = move |on_started: &dyn Fn()| {

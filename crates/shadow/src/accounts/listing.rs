@@ -104,11 +104,9 @@ fn least_changes(requests: &[Request]) -> u64 {
             _ => None,
         }
     }));
-    let (mut count, mut users, mut roles) = (
-        granted.len() as u64,
-        BTreeSet::new(),
-        BTreeMap::<_, u64>::new(),
-    );
+    let mut count = granted.len() as u64;
+    let mut users = BTreeSet::new();
+    let mut roles = BTreeMap::<_, u64>::new();
     for request in requests {
         match request {
             Request::AuthEnable(_) | Request::AuthRoleGrantPermission(_) => {}

@@ -27,10 +27,8 @@ impl Store {
     }
 
     fn apply(&mut self, request: &Request) -> Result<(), quorate_auth::Error> {
-        let (mut txn, auth) = (
-            self.0.begin_apply(self.0.applied().index + 1, 1),
-            &mut self.1,
-        );
+        let mut txn = self.0.begin_apply(self.0.applied().index + 1, 1);
+        let auth = &mut self.1;
         let result = match request {
             Request::AuthEnable(_) => auth.enable(&mut txn),
             Request::AuthDisable(_) => {
@@ -64,7 +62,9 @@ impl Store {
 
 fn draw_request(random: &mut SplitMix64) -> Request {
     let mut name = || [ROOT, ROOT, "a", "b"][random.index(4)].to_owned();
-    let (user, role, key) = (name(), name(), Bytes::from(name()));
+    let user = name();
+    let role = name();
+    let key = Bytes::from(name());
     let no_password = random.one_in(3);
     match random.below(8) {
         0 | 1 => Request::AuthUserAdd(pb::AuthUserAddRequest {
@@ -95,10 +95,8 @@ fn changes_lead_from_any_accounts_to_any_others() {
     let mut reopened = 0;
     for seed in 0..test_size::pick(40, 300) {
         let mut random = SplitMix64::new(seed);
-        let (mut own, source) = (
-            Store::draw(&mut random),
-            Store::draw(&mut random).accounts(),
-        );
+        let mut own = Store::draw(&mut random);
+        let source = Store::draw(&mut random).accounts();
         let requests = own.accounts().changes_to(&source);
         for request in &requests {
             assert!(own.apply(request).is_ok(), "seed {seed}: {request:?}");
@@ -137,7 +135,8 @@ fn draw_any_request(random: &mut SplitMix64) -> Request {
 
 #[test]
 fn listing_counts_as_complete_only_if_no_password_has_changed() {
-    let (mut random, mut explained) = (SplitMix64::new(1), 0);
+    let mut random = SplitMix64::new(1);
+    let mut explained = 0;
     for _ in 0..test_size::pick(20, 200) {
         let mut source = Store::draw(&mut random);
         for _ in 0..20 {

@@ -45,7 +45,8 @@ impl Auth {
     pub(super) fn abort(&mut self, now_ms: u64) {
         self.rounds.end(now_ms, INTERVAL_MS);
         self.end_snapshot(now_ms);
-        (self.arrived, self.used) = (None, None);
+        self.arrived = None;
+        self.used = None;
     }
 
     /// Returns true if the accounts were found equal since a time. Otherwise makes that due.
@@ -76,7 +77,8 @@ impl Follower {
     }
 
     pub(super) fn begin_password_snapshot(&mut self) {
-        let (auth, now_ms) = (&mut self.auth, self.now.ms);
+        let auth = &mut self.auth;
+        let now_ms = self.now.ms;
         let is_waiting = auth.arrived.is_some() || auth.used.is_some() || auth.target.is_some();
         if self.record.lacks_passwords
             && !is_waiting
@@ -90,7 +92,8 @@ impl Follower {
     }
 
     pub(super) fn handle_auth(&mut self, state: AuthState) {
-        let (auth, now_ms) = (&mut self.auth, self.now.ms);
+        let auth = &mut self.auth;
+        let now_ms = self.now.ms;
         auth.used = auth.arrived.take();
         if state != self.record.auth || auth.used.is_some() {
             self.actions.push(Action::ListAccounts);
@@ -103,7 +106,8 @@ impl Follower {
     }
 
     pub(super) fn handle_listing(&mut self, listing: Listing, mut own: Accounts) {
-        let (snapshot, state) = (self.auth.used.take(), listing.state);
+        let snapshot = self.auth.used.take();
+        let state = listing.state;
         let had_passwords = snapshot.is_some() || !self.record.lacks_passwords;
         own.state.revision = self.record.auth.revision;
         let (target, is_complete) = snapshot
@@ -118,7 +122,8 @@ impl Follower {
                 Request::AuthUserAdd(_) | Request::AuthUserChangePassword(_)
             )
         }) {
-            (self.auth.attempts, self.auth.snapshots) = (0, Pace::due_at(self.now.ms + RETRY_MS.0));
+            self.auth.attempts = 0;
+            self.auth.snapshots = Pace::due_at(self.now.ms + RETRY_MS.0);
         }
         self.auth.changes = Some(changes);
         self.auth.target = Some((state, is_complete));
@@ -136,7 +141,8 @@ impl Follower {
     pub(super) fn handle_auth_written(&mut self, has_succeeded: bool) {
         let written = self.auth.target.take_if(|_| self.auth.changes.is_none());
         if let Some((state, is_complete)) = written.filter(|_| has_succeeded) {
-            (self.record.auth, self.record.lacks_passwords) = (state, !is_complete);
+            self.record.auth = state;
+            self.record.lacks_passwords = !is_complete;
         }
     }
 

@@ -95,12 +95,14 @@ impl Follower {
     pub(super) fn advance_link(&mut self, copy: &Reader) {
         if self.polls.reach(copy.current_revision()) {
             self.record.complete_unix_ms = self.polls.reached.sent.unix_ms;
-            (self.record.attempts, self.link.failures) = (0, 0);
+            self.record.attempts = 0;
+            self.link.failures = 0;
             if std::mem::take(&mut self.link.has_fragments) && self.link.phase == Phase::Watching {
                 self.close_watch();
             }
         }
-        let (link, now_ms) = (&mut self.link, self.now.ms);
+        let link = &mut self.link;
+        let now_ms = self.now.ms;
         let is_written = self.local == Local::Idle && self.queue.front().is_none();
         let silence_ms = backoff(SILENCE_MS.0, link.silences, SILENCE_MS.1);
         match link.phase {
@@ -164,7 +166,8 @@ impl Follower {
                 if self.record.is_fresh(self.now) {
                     self.record.copy_gap = Some(self.gap());
                 }
-                (self.link.phase, self.link.is_verified) = (Phase::Probed, true);
+                self.link.phase = Phase::Probed;
+                self.link.is_verified = true;
                 self.copy_if_cheaper(probe.status.db_size_in_use);
             }
             Found::Key(_) | Found::Future => self.halt(other_data(revision)),
@@ -199,10 +202,11 @@ impl Follower {
                 .begin(self.now.ms, CostlyRead::Replay, || true)
         {
             let link = &mut self.link;
-            (link.phase, link.silent_since_ms, link.replay_end) =
-                (Phase::Watching, None, self.source.revision);
-            let (revision, has_fragments) =
-                (self.queue.received().saturating_add(1), link.has_fragments);
+            link.phase = Phase::Watching;
+            link.silent_since_ms = None;
+            link.replay_end = self.source.revision;
+            let revision = self.queue.received().saturating_add(1);
+            let has_fragments = link.has_fragments;
             self.actions.push(Action::Watch {
                 revision,
                 has_fragments,
@@ -227,7 +231,8 @@ impl Follower {
 
     /// Returns true if a response is from the source. Another cluster may be only a wrong address, so that is tried again.
     pub(super) fn check_cluster(&mut self, header: ResponseHeader) -> bool {
-        let (own, other) = (self.record.cluster_id, header.cluster_id);
+        let own = self.record.cluster_id;
+        let other = header.cluster_id;
         if own != other {
             self.fail(format!("the shadow is a copy of cluster {own:x}, but the source endpoint now belongs to cluster {other:x}"));
         }
@@ -264,7 +269,8 @@ impl Follower {
         {
             return;
         }
-        (self.link.silent_since_ms, self.link.silences) = (None, 0);
+        self.link.silent_since_ms = None;
+        self.link.silences = 0;
         match self.queue.push(message, |id| _ = self.leases.want(id)) {
             Ok(()) if self.queue.received() < self.link.replay_end => {}
             Ok(()) => self.scheduler.end(self.now.ms, CostlyRead::Replay),
@@ -354,7 +360,9 @@ impl Follower {
 
     pub(super) fn disconnect(&mut self, phase: Phase, reason: String) {
         self.refuse_planned(|| format!("the shadow is not following its source: {reason}"));
-        (self.link.phase, self.link.is_verified, self.link.failure) = (phase, false, reason);
+        self.link.phase = phase;
+        self.link.is_verified = false;
+        self.link.failure = reason;
         self.polls.abort();
         self.leases.abort();
         self.maintenance.abort(self.now.ms);

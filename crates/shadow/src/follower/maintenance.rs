@@ -61,7 +61,8 @@ impl Maintenance {
 
 impl Follower {
     pub(super) fn advance_maintenance(&mut self, copy: &Reader) {
-        let (maintenance, now_ms) = (&mut self.maintenance, self.now.ms);
+        let maintenance = &mut self.maintenance;
+        let now_ms = self.now.ms;
         let calls = [
             self.polls
                 .begin(self.now, self.queue.received())
@@ -100,7 +101,8 @@ impl Follower {
         {
             return;
         }
-        let (comparison, now_ms) = (&mut self.maintenance.comparison, self.now.ms);
+        let comparison = &mut self.maintenance.comparison;
+        let now_ms = self.now.ms;
         let is_first =
             self.record.compared.unix_ms == 0 && self.options.compare_interval_ms.is_some();
         if is_first && self.source.status.db_size_in_use <= QUICK_HASH_BYTES {
@@ -116,7 +118,8 @@ impl Follower {
     }
 
     pub(super) fn handle_status(&mut self, status: StatusResponse) {
-        let (now_ms, header) = (self.now.ms, status.header.unwrap_or_default());
+        let now_ms = self.now.ms;
+        let header = status.header.unwrap_or_default();
         self.maintenance.status.end(now_ms, STATUS_INTERVAL_MS);
         if !self.check_status(&status) {
             return;
@@ -190,7 +193,8 @@ impl Follower {
     pub(super) fn handle_own_hash(&mut self, hash: Option<HashKv>) {
         match self.maintenance.comparison.handle_own(self.now.ms, hash) {
             Some(Outcome::Equal(revision)) => {
-                let (count, unix_ms) = (self.record.compared.count + 1, self.now.unix_ms);
+                let count = self.record.compared.count + 1;
+                let unix_ms = self.now.unix_ms;
                 self.record.compared = Compared {
                     count,
                     revision,

@@ -101,7 +101,8 @@ impl Follower {
 
     /// Takes the next step, if it can. Returns true after the last one.
     fn prove(&mut self, planned: &mut Planned) -> bool {
-        let (now_ms, reached) = (self.now.ms, self.polls.reached.number);
+        let now_ms = self.now.ms;
+        let reached = self.polls.reached.number;
         let is_settled = self.leases.is_reconciled() && self.local == Local::Idle;
         planned.step = match planned.step {
             Step::Reaching if reached >= planned.first_poll => Step::Resting(now_ms),

@@ -94,7 +94,8 @@ impl Follower {
 
     /// Takes the next revisions whose leases are known, each as its transaction.
     fn take_revisions(&mut self, copy: &Reader) -> Vec<(Request, i64)> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while let Some(next) = self.queue.front()
             && (batch.is_empty() || !next.needs_copy() && bytes + next.bytes <= BATCH_BYTES)
             && self.leases.want_all(&next.leases)
@@ -148,7 +149,9 @@ impl Follower {
     ) {
         match leases {
             Ok(held) => {
-                (self.local, self.leases, self.version) = (Local::Idle, Leases::of(held), None);
+                self.local = Local::Idle;
+                self.leases = Leases::of(held);
+                self.version = None;
                 self.queue.restart_after(copy.current_revision());
             }
             Err(error) => self.fail_locally(&error),

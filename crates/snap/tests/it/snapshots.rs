@@ -302,10 +302,13 @@ fn snapshots_are_saved_and_released_on_real_disk() {
 #[test]
 fn newest_snapshot_survives_any_calls_and_a_power_loss() {
     for seed in 0..20 {
-        let (disk, mut random) = (SimDisk::new(seed), SplitMix64::new(seed));
-        let (snapshotter, mut newest) = (open(&disk).unwrap(), None);
+        let disk = SimDisk::new(seed);
+        let mut random = SplitMix64::new(seed);
+        let snapshotter = open(&disk).unwrap();
+        let mut newest = None;
         for _ in 0..20 {
-            let (term, index) = (random.below(3), random.below(4));
+            let term = random.below(3);
+            let index = random.below(4);
             match random.below(3) {
                 0 => drop(snapshotter.release(usize::from(index > 1)).unwrap()),
                 _ => {

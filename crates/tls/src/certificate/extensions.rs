@@ -63,7 +63,8 @@ impl Extensions {
             let mut fields = list.enter(SEQUENCE)?;
             Some((fields.oid()?, fields.flag()?, fields.enter(OCTET_STRING)?))
         });
-        let (mut extensions, mut seen) = (Self::default(), BTreeSet::new());
+        let mut extensions = Self::default();
+        let mut seen = BTreeSet::new();
         for (oid, is_critical, value) in
             list.ok_or("malformed extension, or an OID with a number above 2^31")?
         {

@@ -26,7 +26,8 @@ impl Mailbox {
 
 /// Returns the local part up to the closing quote, and the domain.
 fn split_quoted(text: &str) -> Option<(String, &str)> {
-    let (mut letters, mut local) = (text.chars(), String::new());
+    let mut letters = text.chars();
+    let mut local = String::new();
     loop {
         let letter = match letters.next()? {
             '"' => return Some((local, letters.as_str().strip_prefix('@')?)),
@@ -44,7 +45,8 @@ fn split_quoted(text: &str) -> Option<(String, &str)> {
 /// Returns a local part without quotes, which consists of atoms between dots, and the domain.
 fn split_atoms(text: &str) -> Option<(String, &str)> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-/=?^_`{|}~.".contains(c);
-    let (mut letters, mut local) = (text.chars(), String::new());
+    let mut letters = text.chars();
+    let mut local = String::new();
     loop {
         match letters.next()? {
             '@' if !local.split('.').any(str::is_empty) => return Some((local, letters.as_str())),

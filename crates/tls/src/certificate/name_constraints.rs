@@ -42,7 +42,8 @@ impl NameConstraints {
 
     /// Checks the names of a certificate below this one. A malformed name fails even if its kind has no constraints.
     pub(crate) fn check(&self, names: &AlternativeNames) -> Result<(), String> {
-        let (permitted, excluded) = (&self.permitted, &self.excluded);
+        let permitted = &self.permitted;
+        let excluded = &self.excluded;
         for address in &names.raw_addresses {
             let found = [permitted, excluded].map(|subtrees| subtrees.networks.contain(*address));
             judge("IP address", &address.to_string(), found)?;
@@ -124,8 +125,11 @@ struct Subtrees {
 
 impl Subtrees {
     fn parse(bases: &[Base<'_>]) -> Result<Self, Malformed> {
-        let (mut dns, mut uris, mut mail_domains) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut mailboxes, mut networks) = (BTreeSet::new(), Vec::new());
+        let mut dns = Vec::new();
+        let mut uris = Vec::new();
+        let mut mail_domains = Vec::new();
+        let mut mailboxes = BTreeSet::new();
+        let mut networks = Vec::new();
         for &(tag, bytes) in bases {
             let invalid = || {
                 let name = bytes.escape_ascii();
@@ -260,7 +264,8 @@ impl Network {
     /// Parses an address that is followed by its mask.
     fn parse(bytes: &[u8]) -> Option<Self> {
         let (address, mask) = bytes.split_at(bytes.len() / 2);
-        let (address, mask) = (address_of(address)?, address_of(mask)?);
+        let address = address_of(address)?;
+        let mask = address_of(mask)?;
         let size = if mask.is_ipv4() { 32 } else { 128 };
         let prefix_bits = (bits_of(mask) << (128 - size)).leading_ones();
         (bits_of(mask).count_ones() == prefix_bits).then_some(Self {
@@ -272,7 +277,8 @@ impl Network {
 
     /// Returns true if the address lies in this network. As in Go, an IPv4-mapped address lies only in an IPv4-mapped network.
     fn contains(self, address: IpAddr) -> bool {
-        let (own, other) = (self.address.to_canonical(), address.to_canonical());
+        let own = self.address.to_canonical();
+        let other = address.to_canonical();
         let difference = (bits_of(own) ^ bits_of(other)).checked_shr(self.host_bits);
         own.is_ipv4() == other.is_ipv4() && difference.unwrap_or(0) == 0
     }

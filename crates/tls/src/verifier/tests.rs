@@ -42,7 +42,8 @@ struct Outcome {
 }
 
 fn outcomes() -> Vec<Outcome> {
-    let (mut certificates, mut outcomes) = (BTreeMap::new(), Vec::new());
+    let mut certificates = BTreeMap::new();
+    let mut outcomes = Vec::new();
     for line in VERDICTS.lines() {
         let (name, roots, sent, expected) = match line.split(' ').collect::<Vec<_>>()[..] {
             ["certificate", id, der] => {

@@ -93,7 +93,8 @@ pub(crate) async fn connect_from(
         (Ok((name, _)), Ok(_)) => Ok(name),
         (served, asked) => {
             let text = |error: Option<std::io::Error>| error.as_ref().map(go_error_text);
-            let (served, asked) = (text(served.err()), text(asked.err()));
+            let served = text(served.err());
+            let asked = text(asked.err());
             Err((served.unwrap_or_default(), asked.unwrap_or_default()))
         }
     }

@@ -23,7 +23,8 @@ fn options(cert: &Path, key: &Path) -> TlsOptions {
 /// Loads a certificate and a key from files with these contents.
 fn load(cert: &str, key: &str) -> Result<ServerTls, String> {
     let dir = TempDir::new().unwrap();
-    let (cert_file, key_file) = (dir.path().join("a.crt"), dir.path().join("a.key"));
+    let cert_file = dir.path().join("a.crt");
+    let key_file = dir.path().join("a.key");
     std::fs::write(&cert_file, cert).unwrap();
     std::fs::write(&key_file, key).unwrap();
     ServerTls::new(&options(&cert_file, &key_file), &[]).map_err(|error| error.to_string())
@@ -46,7 +47,8 @@ fn keys_of_all_kinds_are_read() {
 
 #[test]
 fn certificates_may_have_any_order() {
-    let (ca_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let ca_key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let ca = params.self_signed(&ca_key).unwrap();
@@ -117,8 +119,10 @@ fn block(label: &str, der: &[u8]) -> String {
 #[tokio::test]
 async fn every_authority_of_a_bundle_is_trusted_unless_it_is_commented_out() {
     let fixture = Fixture::new();
-    let (client, mut server) = (fixture.options(leaf("a")), fixture.options(leaf("b")));
-    let (first, second) = (self_signed(authority("other")).pem(), fixture.root.pem());
+    let client = fixture.options(leaf("a"));
+    let mut server = fixture.options(leaf("b"));
+    let first = self_signed(authority("other")).pem();
+    let second = fixture.root.pem();
     for bundle in [
         format!("\u{feff}{first}\u{feff}{second}"),
         format!("{}{second}", first.trim_end()),
@@ -141,7 +145,8 @@ async fn every_authority_of_a_bundle_is_trusted_unless_it_is_commented_out() {
 fn bundle_with_an_authority_that_cannot_be_read_is_an_error() {
     let fixture = Fixture::new();
     let mut options = fixture.options(leaf("a"));
-    let (text, der) = (fixture.root.pem(), fixture.root.der());
+    let text = fixture.root.pem();
+    let der = fixture.root.der();
     let with_trust = block("TRUSTED CERTIFICATE", &[&der[..], b"\x30\0"].concat());
     for (part, expected) in [
         (with_trust.as_bytes(), "(line 1); remove its trust settings"),

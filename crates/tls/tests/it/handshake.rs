@@ -25,8 +25,11 @@ fn hello(server_name: &str, group: [u8; 2], key: &[u8]) -> Vec<u8> {
         extension(51, &vector(if key.is_empty() { &[] } else { &share })),
         extension(0, &vector(&name)),
     ];
-    let (version, random, no_session, suites, no_compression) =
-        ([3, 3], [7; 32], [0], [0, 2, 0x13, 1], [1, 0]);
+    let version = [3, 3];
+    let random = [7; 32];
+    let no_session = [0];
+    let suites = [0, 2, 0x13, 1];
+    let no_compression = [1, 0];
     let extensions = vector(&extensions.concat());
     let body = [
         &version[..],

@@ -9,7 +9,8 @@ fn own_certificate_is_checked_as_server_and_as_client() {
     let fixture = Fixture::new();
     let good = fixture.options(leaf("a"));
     check_own_certificate(&good, "localhost").unwrap();
-    let (mut legacy, mut only_server) = (leaf("localhost"), leaf("a"));
+    let mut legacy = leaf("localhost");
+    let mut only_server = leaf("a");
     legacy.subject_alt_names.clear();
     only_server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     let mut foreign = good.clone();

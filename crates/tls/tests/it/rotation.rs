@@ -36,7 +36,8 @@ fn revoke(fixture: &Fixture, serials: &[u64]) -> CertificateRevocationList {
 #[tokio::test]
 async fn next_handshake_uses_new_authorities_and_certificates() {
     let fixture = Fixture::new();
-    let (at_server, at_client) = (fixture.options(leaf("s")), fixture.options(leaf("old")));
+    let at_server = fixture.options(leaf("s"));
+    let at_client = fixture.options(leaf("old"));
     let server = ServerTls::new(&at_server, &[]).unwrap();
     let client = ClientTls::new(&at_client, &[]).unwrap();
     let name = async || connect_from(&server, &client, None).await;
@@ -66,8 +67,10 @@ async fn next_handshake_uses_new_authorities_and_certificates() {
 #[tokio::test]
 async fn revocation_lists_in_der_and_pem_apply_to_the_whole_chain() {
     let fixture = Fixture::new();
-    let (mut first, mut middle) = (leaf("client"), authority("middle"));
-    (first.serial_number, middle.serial_number) = (Some(0x80ff.into()), Some(7.into()));
+    let mut first = leaf("client");
+    let mut middle = authority("middle");
+    first.serial_number = Some(0x80ff.into());
+    middle.serial_number = Some(7.into());
     let middle = issue(middle, &fixture.root);
     let client = fixture.options_with(&pem(&[&issue(first, &middle), &middle]));
     let client = ClientTls::new(&client, &[]).unwrap();
@@ -103,8 +106,10 @@ async fn no_list_of_a_joined_file_is_skipped() {
     let mut params = leaf("client");
     params.serial_number = Some(7.into());
     let client = fixture.options(params);
-    let (other, own) = (revoke(&fixture, &[1]), revoke(&fixture, &[7]));
-    let (first, second) = (other.pem().unwrap(), own.pem().unwrap());
+    let other = revoke(&fixture, &[1]);
+    let own = revoke(&fixture, &[7]);
+    let first = other.pem().unwrap();
+    let second = own.pem().unwrap();
     let mut options = fixture.options(leaf("server"));
     for file in [
         format!("\u{feff}{first}\u{feff}{second}").into_bytes(),

@@ -140,7 +140,8 @@ async fn chain_of_a_company_serves_both_sides() {
         extension.set_criticality(true);
         extension
     };
-    let (mut middle, mut own) = (authority("middle"), leaf(""));
+    let mut middle = authority("middle");
+    let mut own = leaf("");
     let only_uris_of_a_b = b"\x30\x09\xa0\x07\x30\x05\x86\x03a.b";
     middle.custom_extensions = vec![critical(54, b"\x02\x01\0"), critical(30, only_uris_of_a_b)];
     let name = DnValue::BmpString("jürgen".try_into().unwrap());
@@ -154,10 +155,8 @@ async fn chain_of_a_company_serves_both_sides() {
 #[tokio::test]
 async fn issuer_with_the_name_of_the_root_and_another_key_is_unknown() {
     let fixture = Fixture::new();
-    let (server, forged) = (
-        fixture.options(leaf("server")),
-        self_signed(authority("root")),
-    );
+    let server = fixture.options(leaf("server"));
+    let forged = self_signed(authority("root"));
     for params in [leaf("client"), authority("client")] {
         let client = fixture.options_with(&pem(&[&issue(params, &forged), &forged]));
         assert_rejected(
@@ -188,7 +187,8 @@ async fn trusted_authorities_alone_demand_a_client_certificate() {
 async fn allowed_names_bind_clients_and_servers() {
     const FAILED: &str = "client certificate authentication failed";
     let fixture = Fixture::new();
-    let (mut a, b) = (fixture.options(leaf("a")), fixture.options(leaf("b")));
+    let mut a = fixture.options(leaf("a"));
+    let b = fixture.options(leaf("b"));
     a.allowed_cns = vec!["x".into(), "b".into()];
     assert_eq!(connect(&a, &b).await.as_deref(), Ok("b"));
     a.allowed_cns.pop();
@@ -227,7 +227,8 @@ async fn certificate_of_a_member_must_fit_its_address() {
 #[tokio::test]
 async fn versions_and_cipher_suites_must_overlap() {
     let fixture = Fixture::new();
-    let (mut server, mut client) = (fixture.options(leaf("a")), fixture.options(leaf("b")));
+    let mut server = fixture.options(leaf("a"));
+    let mut client = fixture.options(leaf("b"));
     client.max_version = Some(TlsVersion::Tls12);
     server.min_version = Some(TlsVersion::Tls13);
     let texts = ("unsupported versions", "protocol version not supported");

@@ -26,7 +26,8 @@ mod tests {
 
     #[test]
     fn bytes_are_copied_only_to_join_them() {
-        let (mut buffer, first) = (Bytes::new(), Bytes::from(b"ab".to_vec()));
+        let mut buffer = Bytes::new();
+        let first = Bytes::from(b"ab".to_vec());
         append(&mut buffer, first.clone());
         assert_eq!(buffer.as_ptr(), first.as_ptr());
         append(&mut buffer, "c".into());
@@ -35,7 +36,8 @@ mod tests {
 
     #[test]
     fn many_small_pieces_move_the_buffer_seldom() {
-        let (mut buffer, mut moves) = (Bytes::new(), 0);
+        let mut buffer = Bytes::new();
+        let mut moves = 0;
         for _ in 0..10_000 {
             let before = buffer.as_ptr();
             append(&mut buffer, "x".into());

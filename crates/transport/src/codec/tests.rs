@@ -50,7 +50,8 @@ fn entries_share_their_batch_and_keep_no_read_buffer() {
     assert_eq!(batches.next().unwrap(), None);
     batches.push(read.slice(15_000..));
     let batch = batches.next().unwrap().unwrap();
-    let (memory, mut decoder) = (batch.as_ptr_range(), decoder(StreamKind::Message));
+    let memory = batch.as_ptr_range();
+    let mut decoder = decoder(StreamKind::Message);
     decoder.push_batch(batch);
     let decoded = decoder.next().unwrap().unwrap();
     assert_eq!(decoded, message);

@@ -20,7 +20,8 @@ pub fn read_stream(is_msg_app: bool, bytes: &[u8], piece_bytes: usize) -> Vec<Me
 
 /// Returns the batches of a stream with checksums, up to its first error.
 pub fn read_batches(bytes: &[u8], piece_bytes: usize) -> Vec<Bytes> {
-    let (mut decoder, mut batches) = (ChecksummedDecoder::default(), Vec::new());
+    let mut decoder = ChecksummedDecoder::default();
+    let mut batches = Vec::new();
     for piece in bytes.chunks(piece_bytes) {
         decoder.push(piece.to_vec().into());
         loop {

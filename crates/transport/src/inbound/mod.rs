@@ -121,10 +121,12 @@ async fn serve_connection(
     };
     let socket = TimeoutStream::new(stream, shared.config.write_timeout);
     let handler_shared = Arc::clone(&shared);
-    let (shared_writer, deferred_eof) = (socket.shared_writer(), socket.deferred_eof());
+    let shared_writer = socket.shared_writer();
+    let deferred_eof = socket.deferred_eof();
     let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(Arc::clone(&shared_writer));
-        let (shared, place) = (Arc::clone(&handler_shared), &slot);
+        let shared = Arc::clone(&handler_shared);
+        let place = &slot;
         let on_entry_stream = &on_entry_stream;
         let is_complete = request.body().is_end_stream();
         let answering = is_complete.then(|| DeferEofGuard::begin(&deferred_eof));

@@ -45,7 +45,8 @@ fn decode(path: &str) -> Option<String> {
             continue;
         }
         let mut digit = || char::from(rest.next()?).to_digit(16);
-        let (high, low) = (digit()?, digit()?);
+        let high = digit()?;
+        let low = digit()?;
         let byte = u8::try_from(high * 16 + low).ok()?;
         if byte == b'/' {
             return None;

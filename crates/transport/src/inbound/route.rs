@@ -102,7 +102,8 @@ pub(super) fn check_sender(
                 request.headers().get(name)?.to_str().ok()?,
             ))
         };
-        let (from, cluster) = (text(SERVER_FROM), text(CLUSTER_ID));
+        let from = text(SERVER_FROM);
+        let cluster = text(CLUSTER_ID);
         let id = id_in(request.headers(), SERVER_FROM).map_or(0, |id| id.0);
         // A member that decides how to start has no ids yet.
         let is_starting = id == 0 && cluster == Some("0");

@@ -259,7 +259,8 @@ async fn store(
         )));
     };
     let (pieces, queue) = mpsc::channel(PIECES_AHEAD_MAX);
-    let (images, receiver) = (Arc::clone(&shared.store), Arc::clone(&shared.receiver));
+    let images = Arc::clone(&shared.store);
+    let receiver = Arc::clone(&shared.receiver);
     let writing = shared.threads.run(move || {
         let file = write(&*images, queue)?;
         let form = file.form();

@@ -181,7 +181,8 @@ async fn serve(
     listener: Listener,
     respond: impl Fn(&Parts) -> Response<Bytes> + Send + Sync + 'static,
 ) -> Result<Infallible, Error> {
-    let (listener, respond) = (listener.register()?, Arc::new(respond));
+    let listener = listener.register()?;
+    let respond = Arc::new(respond);
     loop {
         let Ok(incoming) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_PAUSE).await;

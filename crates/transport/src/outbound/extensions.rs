@@ -150,7 +150,8 @@ pub(crate) async fn run_lease_batches(
     peer: Arc<PeerState>,
     mut queue: mpsc::Receiver<PendingLeaseRequest>,
 ) {
-    let (mut batch, mut in_flight) = (Vec::new(), JoinSet::new());
+    let mut batch = Vec::new();
+    let mut in_flight = JoinSet::new();
     while queue.recv_many(&mut batch, BATCH_REQUESTS_MAX).await > 0 {
         // Removes requests whose callers have stopped waiting.
         batch.retain(|(_, waiter)| !waiter.is_closed());
@@ -217,7 +218,8 @@ pub(crate) fn decode_requests(mut bytes: Bytes) -> Option<Vec<LeaseRequest>> {
         return None;
     }
     let mut read = || {
-        let (kind, id) = (bytes.get_u8(), LeaseId(bytes.get_i64()));
+        let kind = bytes.get_u8();
+        let id = LeaseId(bytes.get_i64());
         match kind {
             0 => Some(LeaseRequest::Renew(id)),
             1 => Some(LeaseRequest::TimeToLive(id)),
@@ -255,7 +257,8 @@ fn decode_responses(mut bytes: Bytes, count: usize) -> Result<Vec<Result<LeaseTt
     }
     let mut read = || {
         let code = bytes.get_u8();
-        let (left, granted) = (bytes.get_i64(), bytes.get_i64());
+        let left = bytes.get_i64();
+        let granted = bytes.get_i64();
         Err(Error::Refused(match code {
             0 => {
                 return Ok(LeaseTtl {

@@ -52,7 +52,8 @@ mod tests {
 
     #[test]
     fn stream_may_be_silent_for_three_heartbeat_intervals_of_peer() {
-        let (own, start) = (Duration::from_secs(5), Instant::now());
+        let own = Duration::from_secs(5);
+        let start = Instant::now();
         let mut beats = HeartbeatMonitor::default();
         let second = Duration::from_secs(1);
         for at in [1, 8, 15, 15, 16] {

@@ -42,7 +42,8 @@ pub(crate) async fn member_at(
 ) -> Option<MemberId> {
     let mut tasks = JoinSet::new();
     for url in urls.iter().filter_map(|url| PeerUrl::parse(url).ok()) {
-        let (shared, members) = (Arc::clone(shared), members.to_vec());
+        let shared = Arc::clone(shared);
+        let members = members.to_vec();
         tasks.spawn(async move {
             let request = identify(&shared, &url, &members, timeout);
             tokio::time::timeout(timeout, request).await.ok()?

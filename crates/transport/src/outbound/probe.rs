@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn late_probe_response_is_not_reported_as_clock_drift() {
-        let (soon, late) = (Duration::from_millis(1), Duration::from_secs(6));
+        let soon = Duration::from_millis(1);
+        let late = Duration::from_secs(6);
         assert!(has_clock_drift(soon, 1_100_000_000) && has_clock_drift(soon, -1_100_000_000));
         assert!(!has_clock_drift(soon, 900_000_000));
         assert!(!has_clock_drift(late, 3_000_000_000) && !has_clock_drift(late, -3_000_000_000));

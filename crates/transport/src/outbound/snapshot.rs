@@ -80,7 +80,8 @@ impl SnapshotSender {
             sending.task.abort();
         }
         let under_way = Arc::new(());
-        let (term, in_progress) = (message.term(), Arc::downgrade(&under_way));
+        let term = message.term();
+        let in_progress = Arc::downgrade(&under_way);
         let sending = transfer(
             Arc::clone(shared),
             Arc::clone(peer),
@@ -106,7 +107,8 @@ impl SnapshotSender {
 
 /// Returns the function that opens the data of a message with the transport's [`SnapshotSource`](crate::SnapshotSource).
 pub(crate) fn open_from_source(shared: &Shared, message: &Message) -> OpenSnapshot {
-    let (source, index) = (Arc::clone(&shared.images), message.snapshot_index());
+    let source = Arc::clone(&shared.images);
+    let index = message.snapshot_index();
     Box::new(move |wanted| match wanted {
         WantedData::Rows => source.open(index, true),
         WantedData::ImageForQuorate => source.open_image_for_quorate(index),

@@ -309,7 +309,8 @@ impl StallDetector {
             self.under_way = is_under_way.then_some((now, 0, 0));
             return false;
         };
-        let (came, pieces) = (came + bytes, pieces + 1);
+        let came = came + bytes;
+        let pieces = pieces + 1;
         let is_over = now - since >= self.time_max;
         self.under_way = Some(if is_over {
             (now, 0, 0)

@@ -117,7 +117,8 @@ impl Transport {
         id: LeaseId,
         timeout: Duration,
     ) -> Result<i64, Error> {
-        let (client, shared) = (self.client(), Arc::clone(&self.shared));
+        let client = self.client();
+        let shared = Arc::clone(&self.shared);
         let request = async move {
             if let Some(peer) = quorate_peer_at(&shared, &urls) {
                 let renewed = peer.query_lease(LeaseRequest::Renew(id)).await?;
@@ -146,7 +147,8 @@ impl Transport {
         keys: bool,
         timeout: Duration,
     ) -> Result<TimeToLive, Error> {
-        let (client, shared) = (self.client(), Arc::clone(&self.shared));
+        let client = self.client();
+        let shared = Arc::clone(&self.shared);
         let request = async move {
             if !keys && let Some(peer) = quorate_peer_at(&shared, &urls) {
                 let seconds = peer.query_lease(LeaseRequest::TimeToLive(id)).await?;

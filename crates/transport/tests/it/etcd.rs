@@ -57,10 +57,8 @@ impl Etcd {
             .spawn()
             .unwrap();
         let log = Arc::new(Mutex::new(Vec::new()));
-        let (lines, sink) = (
-            BufReader::new(child.stderr.take().unwrap()),
-            Arc::clone(&log),
-        );
+        let lines = BufReader::new(child.stderr.take().unwrap());
+        let sink = Arc::clone(&log);
         #[expect(
             clippy::disallowed_methods,
             reason = "the test reads a program's log meanwhile"

@@ -20,7 +20,8 @@ fn lease_requests_work_with_and_without_quorate_extensions() {
             config.checksums = checksums;
             TestMember::start(&runtime, config)
         };
-        let (one, two) = (start(1), start(2));
+        let one = start(1);
+        let two = start(2);
         one.add(&two);
         two.add(&one);
         wait_for_links(&runtime, &[&one, &two]);
@@ -31,7 +32,8 @@ fn lease_requests_work_with_and_without_quorate_extensions() {
         two.service.leases.lock().unwrap().extend(leases);
         let renewing: Vec<_> = (1..=1000)
             .map(|id| {
-                let (transport, urls) = (one.transport.clone(), vec![two.url.clone()]);
+                let transport = one.transport.clone();
+                let urls = vec![two.url.clone()];
                 let renewal = async move {
                     transport
                         .renew_lease_on(urls, LeaseId(id), TEST_TIMEOUT)
@@ -42,7 +44,8 @@ fn lease_requests_work_with_and_without_quorate_extensions() {
             .collect();
         let telling: Vec<_> = (1..=1000)
             .map(|id| {
-                let (transport, urls) = (one.transport.clone(), vec![two.url.clone()]);
+                let transport = one.transport.clone();
+                let urls = vec![two.url.clone()];
                 let keys = id % 5 == 0;
                 let asking = async move {
                     transport
@@ -85,10 +88,8 @@ fn lease_requests_work_with_and_without_quorate_extensions() {
 #[test]
 fn exchange_returns_intact_response_or_error() {
     let runtime = runtime();
-    let (one, two) = (
-        TestMember::start(&runtime, config(1)),
-        TestMember::start(&runtime, config(2)),
-    );
+    let one = TestMember::start(&runtime, config(1));
+    let two = TestMember::start(&runtime, config(2));
     let proxy = Proxy::start(&runtime, &two.url);
     one.add_at(2, &proxy.url);
     two.add(&one);
@@ -125,7 +126,8 @@ fn quorate_peer_may_restart_as_an_etcd_member() {
         config.checksums = checksums;
         TestMember::start(&runtime, config)
     };
-    let (one, two) = (start(1, true), start(2, true));
+    let one = start(1, true);
+    let two = start(2, true);
     one.add(&two);
     two.add(&one);
     wait_for_links(&runtime, &[&one, &two]);
@@ -143,14 +145,16 @@ fn quorate_peer_may_restart_as_an_etcd_member() {
 fn renewal_does_not_wait_for_the_response_to_an_earlier_batch() {
     let runtime = runtime();
     let members = crate::member::cluster(&runtime, 2);
-    let (one, two) = (&members[0], &members[1]);
+    let one = &members[0];
+    let two = &members[1];
     wait(&runtime, "the peer takes batches", || {
         one.transport.is_quorate(MemberId(2))
     });
     let renewals = &two.service.renewals;
     *renewals.lock().unwrap() = Some((Arc::new(tokio::sync::Barrier::new(2)), 0));
     let renew = |id| {
-        let (transport, urls) = (one.transport.clone(), vec![two.url.clone()]);
+        let transport = one.transport.clone();
+        let urls = vec![two.url.clone()];
         runtime.spawn(async move {
             transport
                 .renew_lease_on(urls, LeaseId(id), TEST_TIMEOUT)

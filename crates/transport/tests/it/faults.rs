@@ -38,7 +38,8 @@ impl Pair {
             set(&mut config);
             TestMember::start(&runtime, config)
         };
-        let (one, two) = (start(1), start(2));
+        let one = start(1);
+        let two = start(2);
         let proxies = [
             Proxy::start(&runtime, &two.url),
             Proxy::start(&runtime, &one.url),
@@ -217,10 +218,8 @@ fn corrupt_or_lost_bytes_are_never_delivered_as_messages() {
 #[test]
 fn peer_urls_are_tried_in_turn_and_can_be_updated() {
     let runtime = runtime();
-    let (one, two) = (
-        TestMember::start(&runtime, config(1)),
-        TestMember::start(&runtime, config(2)),
-    );
+    let one = TestMember::start(&runtime, config(1));
+    let two = TestMember::start(&runtime, config(2));
     let urls = ["http://127.0.0.1:1".to_owned(), two.url.clone()];
     one.transport.add_peer(MemberId(2), &urls).unwrap();
     two.add_at(1, "http://127.0.0.1:1");
@@ -250,10 +249,8 @@ fn peer_urls_are_tried_in_turn_and_can_be_updated() {
 #[test]
 fn full_receiver_rejects_posts_and_counts_dropped_messages() {
     let runtime = runtime();
-    let (one, two) = (
-        TestMember::start(&runtime, config(1)),
-        TestMember::start(&runtime, config(2)),
-    );
+    let one = TestMember::start(&runtime, config(1));
+    let two = TestMember::start(&runtime, config(2));
     two.received(|h| h.capacity = Some(0));
     two.transport
         .add_remote(MemberId(1), std::slice::from_ref(&one.url))
@@ -400,7 +397,8 @@ fn truncated_or_corrupt_snapshots_leave_no_files() {
             config.checksums = checksums;
             config.snapshot_timeout = Duration::from_millis(500);
         });
-        let (one, two) = (&pair.one, &pair.two);
+        let one = &pair.one;
+        let two = &pair.two;
         let bytes = 2_000_000;
         *one.images.bytes.lock().unwrap() = bytes;
         let mut failures = 0;

@@ -99,7 +99,8 @@ fn complete_snapshots_arrive_in_both_directions() {
         assert_eq!(message, snapshot(from.id, to.id, index));
         assert!(std::fs::read(&path).unwrap() == image(index, bytes));
         assert_eq!(to.files(), [format!("{index:016x}.snap.db")]);
-        let (sent, received) = (from.metrics(to.id), to.metrics(from.id));
+        let sent = from.metrics(to.id);
+        let received = to.metrics(from.id);
         assert_eq!((sent.snapshots_sent, received.snapshots_received), (1, 1));
         assert_eq!(sent.snapshot_send_time.count, 1);
         assert!(received.received_bytes >= bytes as u64);

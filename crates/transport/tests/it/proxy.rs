@@ -45,11 +45,9 @@ impl Proxy {
         let condition = watch::Sender::new(NetworkCondition::Healthy);
         let closed = watch::Sender::new(false);
         let connections = Arc::new(Mutex::new(Vec::new()));
-        let (conditions, is_closed, open_connections) = (
-            condition.clone(),
-            closed.subscribe(),
-            Arc::clone(&connections),
-        );
+        let conditions = condition.clone();
+        let is_closed = closed.subscribe();
+        let open_connections = Arc::clone(&connections);
         runtime.spawn(async move {
             loop {
                 let (socket, _) = listener.accept().await.unwrap();

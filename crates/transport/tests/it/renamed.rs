@@ -22,10 +22,8 @@ fn former_names_are_the_same_types() {
 #[test]
 fn the_former_name_tells_quorate_members_too() {
     let runtime = runtime();
-    let (one, two) = (
-        TestMember::start(&runtime, config(1)),
-        TestMember::start(&runtime, config(2)),
-    );
+    let one = TestMember::start(&runtime, config(1));
+    let two = TestMember::start(&runtime, config(2));
     one.add(&two);
     two.add(&one);
     wait_for_links(&runtime, &[&one, &two]);

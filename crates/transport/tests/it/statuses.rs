@@ -359,10 +359,8 @@ fn peer_client_decodes_all_responses_and_rejections_of_server() {
 #[test]
 fn unknown_peer_gets_messages_by_post_until_it_is_added() {
     let runtime = runtime();
-    let (one, two) = (
-        TestMember::start(&runtime, config(1)),
-        TestMember::start(&runtime, config(2)),
-    );
+    let one = TestMember::start(&runtime, config(1));
+    let two = TestMember::start(&runtime, config(2));
     // `two` knows `one` and connects to it. Only this tells `one` the URLs of `two`.
     two.add(&one);
     wait(&runtime, "answer reaches the unknown one", || {
@@ -524,7 +522,8 @@ fn foreign_cluster_or_wrong_url_does_not_stop_member() {
 fn unknown_sender_needs_no_checksum_if_headers_contain_its_id() {
     let runtime = runtime();
     let start = |id| TestMember::start(&runtime, config(id));
-    let (one, two) = (start(1), start(2));
+    let one = start(1);
+    let two = start(2);
     one.add(&two);
     two.add(&one);
     wait_for_links(&runtime, &[&one, &two]);
@@ -545,7 +544,8 @@ fn unknown_sender_needs_no_checksum_if_headers_contain_its_id() {
 fn peer_that_returns_as_etcd_needs_no_checksum_and_gets_an_image() {
     let runtime = runtime();
     let start = |id| TestMember::start(&runtime, config(id));
-    let (one, two) = (start(1), start(2));
+    let one = start(1);
+    let two = start(2);
     one.add(&two);
     two.add(&one);
     wait_for_links(&runtime, &[&one, &two]);

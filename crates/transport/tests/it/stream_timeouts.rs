@@ -46,7 +46,8 @@ impl Peer {
         let url = format!("http://{}", listener.local_addr().unwrap());
         let behavior = watch::Sender::new(PeerBehavior::Healthy);
         let streams = Arc::new(Mutex::new(0));
-        let (behaviors, count) = (behavior.clone(), Arc::clone(&streams));
+        let behaviors = behavior.clone();
+        let count = Arc::clone(&streams);
         runtime.spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
                 let serving = serve(
@@ -153,10 +154,8 @@ fn silent_stream_is_reopened_unless_whole_peer_is_paused() {
 #[test]
 fn idle_connections_are_closed_when_member_needs_slot() {
     let runtime = runtime();
-    let (one, two) = (
-        TestMember::start(&runtime, config(1)),
-        TestMember::start(&runtime, config(2)),
-    );
+    let one = TestMember::start(&runtime, config(1));
+    let two = TestMember::start(&runtime, config(2));
     one.transport.set_connections_max(8);
     let address = one.url.strip_prefix("http://").unwrap();
     let strangers: Vec<TcpStream> = (0..100)

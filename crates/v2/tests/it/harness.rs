@@ -51,10 +51,8 @@ pub(crate) fn body(result: Result<Event, Error>) -> String {
 
 impl Member {
     pub(crate) fn new() -> Self {
-        let (disk, options) = (
-            Arc::new(SimDisk::new(1)),
-            quorate_backend::Options::default(),
-        );
+        let disk = Arc::new(SimDisk::new(1));
+        let options = quorate_backend::Options::default();
         let backend = Backend::open(disk, Path::new("db"), options).expect("the disk is empty");
         // A small log makes watches read the backend too.
         let options = quorate_mvcc::Options {

@@ -69,7 +69,8 @@ fn import_keeps_indexes_and_watches_continue() {
 #[test]
 fn interrupted_import_serves_nothing_and_can_be_repeated() {
     let mut member = Member::new();
-    let (first, second) = (transactions(&member, 1), transactions(&member, 2));
+    let first = transactions(&member, 1);
+    let second = transactions(&member, 2);
     assert!(member.apply(&first.begin).succeeded && member.apply(&first.steps[0]).succeeded);
     assert_eq!(
         member.call("GET /q").unwrap_err().code(),

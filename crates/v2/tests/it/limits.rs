@@ -53,10 +53,8 @@ fn roles_of_a_user_are_distinct_and_limited() {
         400
     );
     put_user(&mut member, "bob", &roles[1..]).unwrap();
-    let (bob, grant) = (
-        AuthTarget::User("bob".to_owned()),
-        r#"{"user":"bob","grant":["0"]}"#,
-    );
+    let bob = AuthTarget::User("bob".to_owned());
+    let grant = r#"{"user":"bob","grant":["0"]}"#;
     assert_eq!(
         auth(&mut member, AuthCall::Put, bob, grant)
             .unwrap_err()
@@ -114,7 +112,8 @@ fn load(queue: &mut ExpiryQueue, member: &Member, now_ns: i64) {
 
 #[test]
 fn postponed_node_lets_later_ones_expire() {
-    let (mut member, mut queue) = (Member::new(), ExpiryQueue::new(true));
+    let mut member = Member::new();
+    let mut queue = ExpiryQueue::new(true);
     member.call("PUT /a?ttl=1").unwrap();
     member.call("PUT /b?ttl=2").unwrap();
     load(&mut queue, &member, member.now_ns);
@@ -126,7 +125,8 @@ fn postponed_node_lets_later_ones_expire() {
 
 #[test]
 fn second_load_keeps_the_due_times_of_a_follower() {
-    let (mut member, mut queue) = (Member::new(), ExpiryQueue::new(false));
+    let mut member = Member::new();
+    let mut queue = ExpiryQueue::new(false);
     member.call("PUT /a?ttl=10").unwrap();
     load(&mut queue, &member, member.now_ns);
     (0..20).for_each(|_| member.put_v3("other", &"x".repeat(4_096)));

@@ -149,7 +149,8 @@ impl Run {
                     name.starts_with(b"/0") && *other >= event.node.path
                 };
                 assert!(!self.paths().iter().any(is_later), "{event:?}");
-                (write.path, write.operation) = (event.node.path.clone(), Operation::Create);
+                write.path = event.node.path.clone();
+                write.operation = Operation::Create;
             }
             let before = self.paths();
             let wanted = self.model.write(self.member.now_ns, &write);
@@ -191,7 +192,8 @@ impl Run {
     fn check_streams(&mut self) {
         for stream in &self.streams {
             let sees = |(event, before): &&(Event, Vec<KeyPath>)| {
-                let (changed, watched) = (&event.node.path, &stream.path);
+                let changed = &event.node.path;
+                let watched = &stream.path;
                 let is_below = changed.below(watched).is_some() && !changed.is_hidden_from(watched);
                 let is_removed = event.action.is_removal()
                     && event.node.is_dir

@@ -71,7 +71,8 @@ fn concurrent_writes_without_conditions_do_not_conflict() {
         "PUT /q/a?refresh=true&ttl=5",
         "POST /q",
     ];
-    let (mut plans, mut number_min) = (Vec::new(), 0);
+    let mut plans = Vec::new();
+    let mut number_min = 0;
     for text in texts.repeat(3) {
         let plan = member
             .read(|tree| tree.plan(0, &write(text), number_min))

@@ -26,14 +26,15 @@ impl LogReader {
     #[doc(hidden)]
     pub fn visit_records(&self, visit: &mut dyn FnMut(StoredRecord) -> bool) -> Result<(), Error> {
         let segments = Listing::read(&*self.disk, &self.dir)?.segments;
-        let (count, mut end) = (segments.len(), None::<(PathBuf, Position)>);
+        let count = segments.len();
+        let mut end = None::<(PathBuf, Position)>;
         for (number, (_, path)) in (1..).zip(segments) {
             let mut segment = SegmentFile::open(&*self.disk, &path)?;
             if let Some((before, end)) = &end {
                 segment.check_follows(before, *end, segment.next_index())?;
             }
-            let (mut position, mut record) =
-                (segment.start(), StoredRecord::Segment(segment.identity()));
+            let mut position = segment.start();
+            let mut record = StoredRecord::Segment(segment.identity());
             loop {
                 if !visit(record) {
                     return Ok(());
@@ -50,7 +51,9 @@ impl LogReader {
                     }
                     data => data?,
                 };
-                let (index, term, kind) = (header.index, header.term, header.kind);
+                let index = header.index;
+                let term = header.term;
+                let kind = header.kind;
                 record = match header.record_type {
                     RecordType::Entry => StoredRecord::Entry(Entry {
                         term,

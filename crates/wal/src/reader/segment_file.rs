@@ -125,7 +125,8 @@ impl SegmentFile {
 
     /// Returns the header of the record after `position`, or `None` if no intact one continues the record before.
     pub(super) fn header_at(&mut self, position: Position) -> Result<Option<RecordHeader>, Error> {
-        let (seed, offset) = (self.seed, position.header_offset());
+        let seed = self.seed;
+        let offset = position.header_offset();
         let bytes = self.bytes_at(offset, memory_len(HEADER_BYTES))?;
         let header = RecordHeader::decode(bytes, seed, offset);
         Ok(header.filter(|header| header.previous_crc == position.chain))
@@ -144,7 +145,8 @@ impl SegmentFile {
                 }
                 Some(header) if header.index == index => break header,
                 other => {
-                    let (what, found) = ("entry is missing", other.map_or(0, |other| other.index));
+                    let what = "entry is missing";
+                    let found = other.map_or(0, |other| other.index);
                     return Err(position.corrupt(&self.path, index, what, index, found));
                 }
             }
@@ -169,7 +171,8 @@ impl SegmentFile {
         let data = Bytes::copy_from_slice(self.bytes_at(position.payload_offset(), payload_len)?);
         let crc = crc32fast::hash(&data);
         if (crc, data.len()) != (header.payload_crc, payload_len) {
-            let (what, expected) = ("record payload checksum", header.payload_crc.into());
+            let what = "record payload checksum";
+            let expected = header.payload_crc.into();
             return Err(position.corrupt(&self.path, header.index, what, expected, crc.into()));
         }
         Ok(data)

@@ -117,7 +117,8 @@ impl<'a> Plan<'a> {
 
     /// Fails if the commit index is after the last entry. Such a log could not be opened.
     fn check_commit(&self) -> Result<(), Error> {
-        let (commit, last) = (self.hard_state.commit, self.extent.next() - 1);
+        let commit = self.hard_state.commit;
+        let last = self.extent.next() - 1;
         match commit > last {
             true => Err(out_of_order(
                 "commit is beyond the last entry",

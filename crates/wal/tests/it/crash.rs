@@ -266,7 +266,11 @@ fn unfinished_creation_leaves_empty_or_no_log() {
 
 #[test]
 fn random_scripts_contain_all_kinds_of_steps() {
-    let (mut reopened, mut released, mut prepared, mut marked, mut replaced) = (0, 0, 0, 0, 0);
+    let mut reopened = 0;
+    let mut released = 0;
+    let mut prepared = 0;
+    let mut marked = 0;
+    let mut replaced = 0;
     for seed in 0..6 {
         let script = Script::draw(seed, 24, 4096, 900);
         let mut last = 0;

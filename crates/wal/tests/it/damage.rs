@@ -77,7 +77,8 @@ fn every_flipped_bit_is_harmless_or_reported_with_position() {
         let (disk, options, states) = small_log(segment_bytes);
         let whole = states.last().unwrap();
         let files = files(&disk);
-        let (mut same, mut refused) = (0, 0);
+        let mut same = 0;
+        let mut refused = 0;
         for (which, (_, bytes)) in files.iter().enumerate() {
             for bit in test_size::sample(67, 0..(used(bytes) + 600).min(bytes.len()) * 8) {
                 let mut damaged = bytes.clone();
@@ -267,7 +268,8 @@ fn stale_record_at_valid_offset_is_detected() {
         }
         disk
     };
-    let (disk, stale) = (log(2), log(20));
+    let disk = log(2);
+    let stale = log(20);
     let files = files(&disk);
     let mut bytes = files[0].1.clone();
     let third = 128 + 2 * 456;

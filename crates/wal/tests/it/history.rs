@@ -73,8 +73,10 @@ proptest! {
 
     #[test]
     fn log_opens_with_all_that_it_has_accepted_of_any_batches(batches in vec(wild_batch(), 1..40)) {
-        let (disk, options) = (sim_disk(1), options(4 << 10));
-        let (mut wal, mut model) = (create(&disk, &options).unwrap(), Model::default());
+        let disk = sim_disk(1);
+        let options = options(4 << 10);
+        let mut wal = create(&disk, &options).unwrap();
+        let mut model = Model::default();
         for batch in batches {
             let batch = batch.after(&model);
             match wal.append(std::slice::from_ref(&batch)) {

@@ -103,7 +103,8 @@ fn a_segment_that_is_released_and_reused_during_a_read_is_missing() {
     let mut wal = create(&disk, &options(4096)).unwrap();
     append(&mut wal, 1, 1..=20);
     mark(&mut wal, 12, 1);
-    let (mut early, committed) = (reader(&disk), LastCommitted { index: 20, term: 1 });
+    let mut early = reader(&disk);
+    let committed = LastCommitted { index: 20, term: 1 };
     assert_eq!(early.read(1..=1, 0, committed).unwrap(), entries(1, 1..=1));
     wal.release_to(12).unwrap();
     let reused = wal.take_prepare_job().unwrap().run().unwrap();
@@ -147,10 +148,13 @@ fn a_flipped_bit_never_yields_another_entry() {
 fn a_reader_that_follows_random_scripts_gets_the_committed_entries() {
     let mut count = 0;
     for seed in 0..40 {
-        let (disk, script) = (sim_disk(seed), Script::draw(seed, 60, 4096, 900));
+        let disk = sim_disk(seed);
+        let script = Script::draw(seed, 60, 4096, 900);
         let mut wal = create(&disk, &script.options).unwrap();
-        let (mut model, mut written) = (Model::default(), BTreeMap::new());
-        let (mut reader, mut next) = (reader(&disk), 1);
+        let mut model = Model::default();
+        let mut written = BTreeMap::new();
+        let mut reader = reader(&disk);
+        let mut next = 1;
         for step in &script.steps {
             match step {
                 Step::Append(batches) => {
@@ -216,7 +220,8 @@ fn scrub_reads_the_open_segment_up_to_the_synced_entry() {
     let damage = |synced| reader(&disk).scrub(synced, &mut |_| true).unwrap().len();
     assert_eq!(damage(3), 0);
 
-    let (path, second) = (&segments(&disk)[0], &entries(1, 2..=2)[0].data[..32]);
+    let path = &segments(&disk)[0];
+    let second = &entries(1, 2..=2)[0].data[..32];
     let mut bytes = disk.peek(path).unwrap();
     let at = bytes.windows(32).position(|part| part == second).unwrap();
     bytes[at] ^= 1;

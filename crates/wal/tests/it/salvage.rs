@@ -46,9 +46,11 @@ fn sixty_entries() -> Vec<Entry> {
 #[test]
 fn intact_log_has_what_opening_returns() {
     for seed in 0..100 {
-        let (disk, script) = (sim_disk(seed), Script::draw(seed, 40, 4096, 600));
+        let disk = sim_disk(seed);
+        let script = Script::draw(seed, 40, 4096, 600);
         script.run(&disk).1.unwrap();
-        let (log, model) = (read(&disk), script.states.last().unwrap());
+        let log = read(&disk);
+        let model = script.states.last().unwrap();
         let mark = model.snapshot.unwrap_or_default();
         assert_eq!((log.snapshot, log.hard_state), (mark, model.hard_state));
         assert_eq!(log.entries_after(mark.index), model.entries, "seed {seed}");
@@ -110,7 +112,8 @@ fn missing_segment_costs_only_its_entries() {
 #[test]
 fn entry_that_a_lost_record_has_replaced_is_not_returned() {
     let replacement = filler(9, 100);
-    let (stale, last) = (entry(1, 1, "stale"), entry(2, 2, "last"));
+    let stale = entry(1, 1, "stale");
+    let last = entry(2, 2, "last");
     let disk = log_of(&[stale, entry(2, 1, replacement.clone()), last.clone()]);
     let path = &segments(&disk)[0];
     let mut bytes = disk.peek(path).unwrap();

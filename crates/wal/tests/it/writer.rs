@@ -293,7 +293,8 @@ fn log_is_recovered_with_different_disk_block_sizes() {
 #[test]
 fn log_on_real_disk_survives_segment_switches_and_reopening() {
     let dir = tempfile::tempdir().unwrap();
-    let (disk, path) = (Arc::new(RealDisk), dir.path().join("wal"));
+    let disk = Arc::new(RealDisk);
+    let path = dir.path().join("wal");
     let options = options(64 << 10);
     let mut model = Model::default();
     let mut wal = Wal::create(disk.clone(), &path, IDENTITY, options.clone()).unwrap();
@@ -344,7 +345,8 @@ fn mark_with_the_current_term_instead_of_that_of_its_entry_is_rejected() {
         (5, None),
         (5, state(2, 1, 5)),
     ] {
-        let (disk, options) = (SimDisk::new(1), options(1 << 16));
+        let disk = SimDisk::new(1);
+        let options = options(1 << 16);
         let mut wal = create(&disk, &options).unwrap();
         let entries = Batch {
             hard_state: state(2, 1, commit),
@@ -364,7 +366,8 @@ fn mark_with_the_current_term_instead_of_that_of_its_entry_is_rejected() {
 
 #[test]
 fn entries_that_a_mark_has_discarded_do_not_return_after_a_release() {
-    let (disk, options) = (SimDisk::new(1), options(1 << 16));
+    let disk = SimDisk::new(1);
+    let options = options(1 << 16);
     let mut wal = create(&disk, &options).unwrap();
     for indexes in [1..=6, 7..=9] {
         wal.cut();

@@ -40,7 +40,9 @@ pub(crate) struct DurableStore {
 impl DurableStore {
     /// Opens the store in a directory, or creates it.
     pub(crate) fn open(dir: &Path) -> Result<Self> {
-        let (disk, cluster_id, member_id) = (Arc::new(RealDisk), 1, 1);
+        let disk = Arc::new(RealDisk);
+        let cluster_id = 1;
+        let member_id = 1;
         create_dir_durable(&*disk, dir)?;
         if dir.join("db").exists() && !Wal::exists(&*disk, &dir.join("wal"))? {
             return Err("the log is lost, and with it the newest writes".into());
@@ -110,7 +112,8 @@ impl DurableStore {
             id: lease,
             ttl: ttl_s.into(),
         };
-        let (key, value) = (key.to_owned().into(), value.to_owned().into());
+        let key = key.to_owned().into();
+        let value = value.to_owned().into();
         self.write(&InternalRaftRequest {
             lease_grant: ttl_s.map(grant),
             put: Some(PutRequest {
@@ -136,7 +139,8 @@ impl DurableStore {
     }
 
     fn write(&mut self, request: &InternalRaftRequest) -> Result<()> {
-        let (index, data) = (self.next_index(), request.encode_to_vec().into());
+        let index = self.next_index();
+        let data = request.encode_to_vec().into();
         let entry = Entry {
             term: TERM,
             index,

@@ -55,7 +55,8 @@ pub(super) fn end_loss(site: &mut Site) -> Outcome {
 /// Adds a key as a further line, and then moves it to the first one.
 pub(super) fn rotate_key(site: &mut Site) -> Outcome {
     let path = site.dir().join(KEY_FILE);
-    let (old, new) = (fs::read_to_string(&path)?, new_key(&mut site.random));
+    let old = fs::read_to_string(&path)?;
+    let new = new_key(&mut site.random);
     for text in [format!("{old}{new}"), format!("{new}{old}")] {
         write_keys(site, &text)?;
         restart_each(site)?;
@@ -78,10 +79,8 @@ fn write_keys(site: &mut Site, text: &str) -> Outcome {
 
 /// Deletes all objects, or some, as a lifecycle rule does.
 pub(super) fn lose_objects(site: &mut Site) -> Outcome {
-    let (one_in, mut random) = (
-        site.random.pick(&[1, 3, 10]),
-        Random::new(site.random.number()),
-    );
+    let one_in = site.random.pick(&[1, 3, 10]);
+    let mut random = Random::new(site.random.number());
     for path in files_below(&site.dir().join(ARCHIVE)) {
         if random.one_in(one_in) && fs::remove_file(&path).is_ok() {
             site.note(format_args!("delete {}", path.display()));
@@ -103,7 +102,9 @@ fn files_below(path: &Path) -> Vec<PathBuf> {
 
 /// Takes the directory away as an unmounted share, which hides what was written below its mount point when it returns.
 pub(super) fn miss_directory(site: &mut Site) -> Outcome {
-    let (dir, away, hidden) = (site.dir().join(ARCHIVE), site.new_path(), site.new_path());
+    let dir = site.dir().join(ARCHIVE);
+    let away = site.new_path();
+    let hidden = site.new_path();
     fs::rename(&dir, &away)?;
     site.linger(1_000, 5_000)?;
     site.retry(CHECK_TIME, |_| {
@@ -117,7 +118,8 @@ pub(super) fn miss_directory(site: &mut Site) -> Outcome {
 
 /// Restores the newest moment, and runs a member on it for some seconds with the variables of the archive.
 pub(super) fn try_restore(site: &mut Site) -> Outcome {
-    let (file, dir) = (site.new_path().display().to_string(), site.new_path());
+    let file = site.new_path().display().to_string();
+    let dir = site.new_path();
     let restore = |site: &mut Site| match Ctl::run(site, &format!("backup restore {file}")) {
         Err(refusal) if site.has_forked && refusal.to_string().contains(SEVERAL) => Ok(false),
         result => result.map(|_| true),
@@ -126,7 +128,8 @@ pub(super) fn try_restore(site: &mut Site) -> Outcome {
         return Ok(());
     }
     site.has_forked = true;
-    let (client, peer) = (free_port(), free_port());
+    let client = free_port();
+    let peer = free_port();
     let binary = site.settings.tested.clone();
     let mut trial = Member::new(
         "default".to_owned(),

@@ -101,7 +101,8 @@ fn send<Q: Message + 'static, A: Message + Default + 'static>(
         .enable_all()
         .build()?;
     let calls = async move {
-        let (client, mut calls) = (endpoints[place].client()?, JoinSet::new());
+        let client = endpoints[place].client()?;
+        let mut calls = JoinSet::new();
         // This call connects and logs in for all others.
         let status = client.call_within::<_, pb::StatusResponse>(
             "Maintenance/Status",

@@ -88,7 +88,8 @@ impl Faults {
             _ => None,
         };
         let kinds = Vec::from_iter(self.kinds.iter().copied().filter_map(planted_by));
-        let ((fault, planted), now) = (self.random.pick(&kinds), Instant::now());
+        let (fault, planted) = self.random.pick(&kinds);
+        let now = Instant::now();
         begin(cluster, fault, place, (place + 1) % 3)?;
         self.is_frozen = true;
         self.standing.push((fault, place, now));
@@ -113,14 +114,10 @@ impl Faults {
             return Ok(None);
         }
         self.next = now + self.random.between(GAP.0, GAP.1);
-        let (fault, place) = (
-            self.random.pick(&self.kinds),
-            self.random.pick(&cluster.places()),
-        );
-        let (length, other) = (
-            self.random.between(LENGTH.0, LENGTH.1),
-            self.random.pick(&[1, 2]),
-        );
+        let fault = self.random.pick(&self.kinds);
+        let place = self.random.pick(&cluster.places());
+        let length = self.random.between(LENGTH.0, LENGTH.1);
+        let other = self.random.pick(&[1, 2]);
         let stands =
             |standing: &(Fault, Place, Instant)| (standing.0, standing.1) == (fault, place);
         if !cluster.running().contains(&place) || self.standing.iter().any(stands) {
@@ -139,7 +136,8 @@ impl Faults {
 
 /// Begins a fault of a running member. `other` is the far end of a single link.
 fn begin(cluster: &mut Cluster, fault: Fault, place: Place, other: Place) -> Outcome {
-    let (network, all) = (cluster.network(), cluster.places());
+    let network = cluster.network();
+    let all = cluster.places();
     let stall = |hold, delay_ms| Stall {
         hold,
         delay_ms,

@@ -46,7 +46,8 @@ pub(super) fn check_whole(site: &Site, places: &[Place]) -> Outcome {
     if let Some(place) = places.iter().find(|place| !is_ready(site, **place)) {
         return Err(Failure::new(format!("m{place} is not ready")));
     }
-    let (listed, leader) = (site.cluster.list()?, site.cluster.status(places[0])?.leader);
+    let listed = site.cluster.list()?;
+    let leader = site.cluster.status(places[0])?.leader;
     for place in places {
         let status = site.cluster.status(*place)?;
         let id = status.header.unwrap_or_default().member_id;
@@ -200,7 +201,8 @@ pub(super) fn compare_histories(site: &mut Site) -> Outcome<usize> {
             .iter()
             .find(|view| view.1 == *position && view.2 != *keys)
         {
-            let (revision, other_revision) = (keys.0, theirs.0);
+            let revision = keys.0;
+            let other_revision = theirs.0;
             site.find("histories", format!("m{one} at revision {revision} and m{other} at {other_revision} are ready, and differ"));
             return Err(Failure::new("the members serve different histories"));
         }

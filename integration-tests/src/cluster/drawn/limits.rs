@@ -26,7 +26,8 @@ pub(super) fn rules() -> String {
 
 /// Creates keys through one member until it refuses them, and then deletes them.
 pub(super) fn run_away(site: &mut Site) -> Outcome {
-    let (place, mut created) = (site.random.pick(&VOTERS), 0);
+    let place = site.random.pick(&VOTERS);
+    let mut created = 0;
     site.retry(STEP_TIMEOUT, |site| {
         // A member that is behind may not have counted the puts whose responses were lost, but each is repeated with its key.
         while created <= 2 * KEYS_MAX {

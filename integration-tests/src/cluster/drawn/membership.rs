@@ -61,7 +61,8 @@ pub(super) fn enrol(site: &mut Site, place: Place) -> Outcome {
 fn join(site: &mut Site, place: Place, listed: &[pb::Member]) -> Outcome {
     let initial = site.cluster.initial_cluster(site.cluster.places_of(listed));
     let member = site.cluster.member_mut(place);
-    (member.initial_cluster, member.is_joining) = (initial, true);
+    member.initial_cluster = initial;
+    member.is_joining = true;
     site.start_members(&[place])
 }
 
@@ -70,7 +71,8 @@ pub(super) fn reset_flags(site: &mut Site) {
     let initial = site.cluster.initial_cluster(VOTERS);
     for place in VOTERS {
         let member = site.cluster.member_mut(place);
-        (member.initial_cluster, member.is_joining) = (initial.clone(), false);
+        member.initial_cluster = initial.clone();
+        member.is_joining = false;
     }
 }
 
@@ -84,7 +86,8 @@ pub(super) fn replace(site: &mut Site, place: Place) -> Outcome {
     let url = site.cluster.member(place).peer_url();
     let line = format!("member replace {id:x} --peer-urls {url} --yes");
     Ctl::interrupt(site, &line)?;
-    let (mut command, mut is_started) = (Ctl::begin(site, &line)?, false);
+    let mut command = Ctl::begin(site, &line)?;
+    let mut is_started = false;
     site.retry(2 * STEP_TIMEOUT, |site| {
         if !is_started && matches!(listed_at(site, place), Ok(Some(member)) if member.id != id) {
             join(site, place, &site.cluster.list()?)?;

@@ -103,10 +103,8 @@ fn keep_clients_away(site: &mut Site, voters: &[Place]) -> Outcome<Acknowledged>
 /// Lets the mistake work. Somebody may write through these members, and all members may be restarted.
 fn use_members(site: &mut Site, places: &[Place]) -> Outcome {
     site.linger(2_000, 8_000)?;
-    let (place, count) = (
-        site.random.pick(places),
-        site.random.pick(&[0, 5, 3_000, 3_000]),
-    );
+    let place = site.random.pick(places);
+    let count = site.random.pick(&[0, 5, 3_000, 3_000]);
     bursts::put(site, place, count, 10, Duration::from_secs(3))?;
     if site.random.one_in(3) {
         site.stop(&VOTERS)?;

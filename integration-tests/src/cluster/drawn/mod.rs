@@ -99,7 +99,9 @@ pub struct DrawnReport {
 
 impl fmt::Display for DrawnReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seconds, faults, writes) = (self.time.as_secs(), self.faults, self.acknowledged);
+        let seconds = self.time.as_secs();
+        let faults = self.faults;
+        let writes = self.acknowledged;
         write!(
             f,
             "{seconds} s, {faults} faults, {writes} writes acknowledged, {} restores",
@@ -120,7 +122,8 @@ impl fmt::Display for DrawnReport {
 pub fn run_drawn(options: &DrawnOptions, interrupt: &Arc<AtomicBool>) -> Outcome<DrawnReport> {
     let begun = Instant::now();
     let mut site = Site::start(&options.settings, options.seed, Arc::clone(interrupt))?;
-    let (mut report, mut recording) = (DrawnReport::default(), Recording::default());
+    let mut report = DrawnReport::default();
+    let mut recording = Recording::default();
     let outcome = operate(&mut site, options).and_then(|archived_from| {
         recording = finish_load(&mut site, options)?;
         report.acknowledged = check_recording(&mut site, &recording);
@@ -135,7 +138,8 @@ pub fn run_drawn(options: &DrawnOptions, interrupt: &Arc<AtomicBool>) -> Outcome
     if !site.findings.is_empty() {
         report.kept = Some(save_recording(&recording, &site.journal_and_logs())?);
     }
-    (report.time, report.faults) = (begun.elapsed(), site.faults.times.len());
+    report.time = begun.elapsed();
+    report.faults = site.faults.times.len();
     report.findings = site.findings;
     Ok(report)
 }

@@ -203,7 +203,8 @@ fn flip_bits(site: &mut Site, place: Place) -> Outcome {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
     let mut written = Vec::new();
     for page in 1..file.metadata()?.len() / PAGE_BYTES {
-        let (at, mut byte) = (page * PAGE_BYTES + site.random.below(256), [0]);
+        let at = page * PAGE_BYTES + site.random.below(256);
+        let mut byte = [0];
         if file.read_at(&mut byte, at)? == 1 && byte != [0] {
             written.push((at, byte[0]));
         }

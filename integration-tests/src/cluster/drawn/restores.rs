@@ -219,7 +219,8 @@ fn judge_timelines(
 fn read_snapshot(path: &Path) -> Outcome<(i64, Vec<Kv>)> {
     let failure = |error: &dyn std::error::Error| Failure::new(error.to_string());
     let image = ImageReader::open(&RealDisk, path).map_err(|e| failure(&e))?;
-    let (mut revision, mut keys) = (1, BTreeMap::new());
+    let mut revision = 1;
+    let mut keys = BTreeMap::new();
     for row in image.rows(b"key") {
         let (position, record) = row.map_err(|e| failure(&e))?;
         revision = position

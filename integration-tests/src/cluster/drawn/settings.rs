@@ -126,7 +126,8 @@ impl Settings {
             DiskKind::Slow,
         ]);
         let proxy = random.pick(&[None, None, Some(Haproxy), Some(Haproxy), Some(Nginx)]);
-        let (has_backup, rejoins) = (!random.one_in(4), !random.one_in(3));
+        let has_backup = !random.one_in(4);
+        let rejoins = !random.one_in(3);
         Settings {
             tested: programs.tested.clone(),
             other: programs.others.get(other).cloned().flatten(),

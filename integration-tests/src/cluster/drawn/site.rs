@@ -161,8 +161,11 @@ impl Site {
             .elapsed()
             .unwrap_or_default()
             .as_millis();
-        let (hour, minute, second) = (ms / 3_600_000 % 24, ms / 60_000 % 60, ms / 1_000 % 60);
-        let (ms, since) = (ms % 1_000, self.load.begin().elapsed());
+        let hour = ms / 3_600_000 % 24;
+        let minute = ms / 60_000 % 60;
+        let second = ms / 1_000 % 60;
+        let ms = ms % 1_000;
+        let since = self.load.begin().elapsed();
         let _ = writeln!(
             self.journal,
             "{hour:02}:{minute:02}:{second:02}.{ms:03} {since:.1?} {text}"

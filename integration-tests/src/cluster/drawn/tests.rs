@@ -24,7 +24,8 @@ fn checks_find_a_client_that_lies_too_much_memory_a_panic_and_a_crash() {
         has_proxies: false,
     };
     let mut settings = Settings::everything(&programs);
-    (settings.has_tls, settings.has_auth) = (false, false);
+    settings.has_tls = false;
+    settings.has_auth = false;
     let mut site = Site::start(&settings, 1, Default::default()).unwrap();
 
     procedures::undo(&mut site).unwrap();

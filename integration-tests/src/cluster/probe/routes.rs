@@ -170,7 +170,8 @@ async fn post(endpoint: &str, method: &str) -> Outcome {
         "POST /v3/kv/{method} HTTP/1.1\r\nHost: {endpoint}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{JSON_BODY}",
         JSON_BODY.len()
     );
-    let (mut socket, mut response) = (TcpStream::connect(endpoint).await?, String::new());
+    let mut socket = TcpStream::connect(endpoint).await?;
+    let mut response = String::new();
     socket.write_all(request.as_bytes()).await?;
     socket.read_to_string(&mut response).await?;
     match response.lines().next().unwrap_or("no response") {

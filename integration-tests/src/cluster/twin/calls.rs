@@ -50,7 +50,8 @@ pub(super) fn run(player: &Player<'_>, seed: u64) -> Outcome<CallResults> {
         vec![method; count]
     });
     player.cluster.block_on(async {
-        let (client, mut results) = (player.client(0)?, Vec::new());
+        let client = player.client(0)?;
+        let mut results = Vec::new();
         for method in random.shuffled(methods.collect()) {
             let request = Bytes::from(draw_message(random, &method.input(), 0));
             let name = format!("{} {request:x}", path(&method));
@@ -99,7 +100,8 @@ fn draw_message(random: &mut Random, message: &MessageDescriptor, nesting: usize
 }
 
 fn draw_field(random: &mut Random, field: &FieldDescriptor, nesting: usize) -> Vec<u8> {
-    let (tag, mut out) = (field.number(), Vec::new());
+    let tag = field.number();
+    let mut out = Vec::new();
     match field.kind() {
         Kind::Message(inner) => {
             encoding::bytes::encode(tag, &draw_message(random, &inner, nesting + 1), &mut out)

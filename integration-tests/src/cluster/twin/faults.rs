@@ -148,7 +148,8 @@ fn flip_bit(player: &mut Player<'_>, place: Place) -> Outcome {
 
 /// Overwrites a key until the quota is exceeded, and then compacts, defragments and disarms.
 pub(super) fn exceed_quota(player: &mut Player<'_>) -> Outcome<CallResults> {
-    let (mut calls, mut revision) = (Vec::new(), 0);
+    let mut calls = Vec::new();
+    let mut revision = 0;
     for number in 0..QUOTA_BYTES / LARGE_VALUE_BYTES {
         let put = player.put("large", vec![1; LARGE_VALUE_BYTES]);
         revision = *put.as_ref().unwrap_or(&revision);

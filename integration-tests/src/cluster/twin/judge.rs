@@ -357,7 +357,8 @@ pub(super) fn compared_steps([etcd, quorate]: &[Play; 2]) -> (usize, Option<Stri
 
 /// Returns a scenario without the steps that have an intended difference, and a note for each of them.
 pub(super) fn without_intended(scenario: &Scenario) -> (Scenario, Vec<String>) {
-    let (mut rest, mut notes) = (scenario.clone(), Vec::new());
+    let mut rest = scenario.clone();
+    let mut notes = Vec::new();
     for (number, step) in &scenario.steps {
         for Intended { reason, entry, .. } in INTENDED
             .iter()

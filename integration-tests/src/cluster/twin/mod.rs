@@ -141,7 +141,8 @@ impl Twin {
             return Ok([on_etcd()?, on_quorate()?]);
         }
         thread::scope(|scope| {
-            let (etcd, quorate) = (scope.spawn(on_etcd), on_quorate());
+            let etcd = scope.spawn(on_etcd);
+            let quorate = on_quorate();
             Ok([
                 etcd.join().map_err(|_| Failure::new("a play panicked"))??,
                 quorate?,

@@ -327,7 +327,8 @@ impl Player<'_> {
             data.kvs
                 .iter()
                 .for_each(|kv| (&kv.key, &kv.value).hash(&mut hasher));
-            (phase.keys, phase.values) = (data.count, (!read.count_only).then(|| hasher.finish()));
+            phase.keys = data.count;
+            phase.values = (!read.count_only).then(|| hasher.finish());
             Ok(())
         })
     }

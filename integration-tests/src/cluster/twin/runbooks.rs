@@ -215,7 +215,8 @@ fn wipe(player: &mut Player<'_>, mut places: Range<Place>) -> Outcome {
     let initial = player.cluster.initial_cluster(player.places());
     places.try_for_each(|place| {
         let member = player.cluster.member_mut(place);
-        (member.initial_cluster, member.is_joining) = (initial.clone(), false);
+        member.initial_cluster = initial.clone();
+        member.is_joining = false;
         member.wipe()
     })
 }
@@ -255,17 +256,16 @@ fn restore(player: &mut Player<'_>, late: Place) -> Outcome {
 }
 
 async fn save_snapshot(player: &Player<'_>, path: &Path) -> Outcome {
-    let (client, codec) = (
-        player.client(0)?,
-        ProstCodec::<(), SnapshotResponse>::default(),
-    );
+    let client = player.client(0)?;
+    let codec = ProstCodec::<(), SnapshotResponse>::default();
     let parts = client.server_stream(
         "/etcdserverpb.Maintenance/Snapshot",
         (),
         codec,
         Default::default(),
     );
-    let (mut parts, mut file) = (parts.await?, File::create(path)?);
+    let mut parts = parts.await?;
+    let mut file = File::create(path)?;
     while let Some(part) = parts.message().await? {
         file.write_all(&part.blob)?;
     }

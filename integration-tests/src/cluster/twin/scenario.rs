@@ -120,7 +120,8 @@ impl Scenario {
                     .map(|name| Step::Workload(name)),
             );
             if let Some(Step::Runbook(restart)) = steps.get_mut(1).filter(|_| random.one_in(2)) {
-                (*restart, scenario.disk) = (Runbook::RollingReboot, DiskKind::Limited);
+                *restart = Runbook::RollingReboot;
+                scenario.disk = DiskKind::Limited;
             }
         } else if random.one_in(4) {
             steps.push(scenario.draw_contents(random, scale));

@@ -132,10 +132,8 @@ fn member_that_has_stood_still_gives_no_wrong_revision_for_that_time() {
         .into_iter()
         .find(|place| *place != writer)
         .unwrap();
-    let (stalled, other) = (
-        cluster.member(writer).endpoint(),
-        cluster.member(other).endpoint(),
-    );
+    let stalled = cluster.member(writer).endpoint();
+    let other = cluster.member(other).endpoint();
     site.ctl(&stalled, "put /a 1").unwrap();
     site.wait_archived(2);
     cluster.pause(writer, true).unwrap();
@@ -193,7 +191,8 @@ fn status_verify_and_doctor_say_when_a_restore_needs_a_timeline() {
     site.ctl(&members[0].endpoint(), "put /a b").unwrap();
     site.wait_archived(2);
     first.terminate().unwrap();
-    let (_second, endpoint) = (members[1].start().unwrap(), members[1].endpoint());
+    let _second = members[1].start().unwrap();
+    let endpoint = members[1].endpoint();
     (0..2).for_each(|_| drop(site.ctl(&endpoint, "put /a c").unwrap()));
     site.wait_archived(3);
     for line in ["status", "verify", "restore out.db"] {

@@ -89,10 +89,8 @@ impl Site {
         self.backup(format!("restore out.db {flags}").trim_end())
             .unwrap();
         let setup = ServerSetup::new(binary).unwrap();
-        let (dir, peer) = (
-            setup.data_dir(),
-            format!("http://{}", setup.peer_endpoint()),
-        );
+        let dir = setup.data_dir();
+        let peer = format!("http://{}", setup.peer_endpoint());
         let etcdutl = binary.path().with_file_name("etcdutl");
         let mut command = Command::new(if etcdutl.exists() {
             etcdutl
@@ -240,10 +238,8 @@ fn verify_names_objects_that_are_missing_cut_swapped_or_changed() {
     server.terminate().unwrap();
     let segments = site.files("log");
     for file in [&segments[segments.len() - 2], &site.files("bases")[0]] {
-        let (sound, name) = (
-            fs::read(file).unwrap(),
-            file.file_name().unwrap().to_str().unwrap(),
-        );
+        let sound = fs::read(file).unwrap();
+        let name = file.file_name().unwrap().to_str().unwrap();
         let mut changed = sound.clone();
         changed[sound.len() - 50] ^= 1;
         let other = fs::read(&segments[segments.len() - 1]).unwrap();

@@ -180,7 +180,8 @@ fn follower_that_has_caught_up_by_a_snapshot_leaves_the_archive_to_the_leader() 
         last.is_some_and(|line| line.contains(r#""writes":true"#))
     };
     let (leader, writer, follower) = eventually("one follower that writes", || {
-        let (leader, mut followers) = (cluster.wait_leader()?, cluster.places());
+        let leader = cluster.wait_leader()?;
+        let mut followers = cluster.places();
         followers.retain(|place| *place != leader);
         match followers.into_iter().partition::<Vec<_>, _>(writes) {
             (writers, others) if writers.len() == 1 => Ok((leader, writers[0], others[0])),

@@ -177,7 +177,8 @@ fn the_archive_of_another_cluster_is_read_only_if_its_timeline_is_named() {
 
 /// Changes a key while the command waits for the answer to its question.
 fn leaves_a_key_that_is_changed_meanwhile(binary: &Binary) {
-    let (site, member) = (Site::in_directory(), ServerSetup::new(binary).unwrap());
+    let site = Site::in_directory();
+    let member = ServerSetup::new(binary).unwrap();
     let _server = member.start().unwrap();
     let ctl = |line: &str| site.ctl(&member.endpoint(), line).unwrap();
     for line in ["put /a 1", "put /b 2", "put /c 3", "del --prefix /"] {
@@ -186,7 +187,8 @@ fn leaves_a_key_that_is_changed_meanwhile(binary: &Binary) {
     let mut child = command(&member, "rollback / --to-revision=4")
         .spawn()
         .unwrap();
-    let (mut output, mut text) = (BufReader::new(child.stdout.take().unwrap()), String::new());
+    let mut output = BufReader::new(child.stdout.take().unwrap());
+    let mut text = String::new();
     while !text.contains("3 to create") {
         assert!(output.read_line(&mut text).unwrap() > 0, "{text}");
     }

@@ -22,7 +22,8 @@ impl Drop for Minio {
 
 /// Starts a server on loopback with the bucket `bucket`.
 fn start_minio(has_tls: bool) -> (Minio, Site) {
-    let (mut site, address) = (Site::in_directory(), format!("127.0.0.1:{}", free_port()));
+    let mut site = Site::in_directory();
+    let address = format!("127.0.0.1:{}", free_port());
     for dir in ["data/bucket", "certs"] {
         fs::create_dir_all(site.path(dir)).unwrap();
     }

@@ -29,10 +29,8 @@ impl Site {
         let _ = fs::remove_dir_all(member.data_dir());
         self.backup(format!("restore out.db {moment}").trim_end())
             .unwrap();
-        let (dir, peer) = (
-            member.data_dir(),
-            format!("http://{}", member.peer_endpoint()),
-        );
+        let dir = member.data_dir();
+        let peer = format!("http://{}", member.peer_endpoint());
         let line = format!(
             "snapshot restore out.db --data-dir {} --initial-cluster-token new --initial-cluster default={peer} --initial-advertise-peer-urls {peer}",
             dir.display()

@@ -16,7 +16,8 @@ fn has_verified_base(site: &Site) -> bool {
 #[test]
 #[ignore = "needs the last release: cargo xtask upgrade"]
 fn archive_is_continued_by_the_upgraded_member_and_on_the_way_back() {
-    let (site, current) = (Site::in_directory(), Binary::quorate().unwrap());
+    let site = Site::in_directory();
+    let current = Binary::quorate().unwrap();
     let url = format!("--backup-url={}", site.url);
     let data_dir = site.dir.path().join("data");
     let mut is_first_base_verified = None;

@@ -75,7 +75,8 @@ fn with_snapshot(setup: ServerSetup) -> ServerSetup {
     server.wait_ready().unwrap();
     wait_for_log(&server, "saved snapshot");
     server.terminate().unwrap();
-    let (disk, dir) = (Arc::new(RealDisk), setup.data_dir().join("member/wal"));
+    let disk = Arc::new(RealDisk);
+    let dir = setup.data_dir().join("member/wal");
     let (_, log) = Wal::open(disk.clone(), &dir, Default::default()).unwrap();
     fs::remove_dir_all(&dir).unwrap();
     let mut wal = Wal::create(disk, &dir, log.identity, Default::default()).unwrap();
@@ -248,7 +249,8 @@ fn damaged_log_is_left_behind_with_a_forced_start() {
 #[test]
 fn database_file_is_a_backup() {
     let setup = stopped_member(30_000);
-    let (file, restored) = (database(&setup), new_setup());
+    let file = database(&setup);
+    let restored = new_setup();
     let before = fs::read(&file).unwrap();
     let status = ok(
         &setup,
@@ -506,12 +508,11 @@ fn pages_of_two_commits_are_named_by_each_command_and_by_a_start() {
     spliced.resize(spliced.len().max(older.len()), 0);
     spliced[..8_192].copy_from_slice(&older[..8_192]);
     fs::write(database(&setup), spliced).unwrap();
-    let (dir, file) = (setup.data_dir(), database(&setup));
-    let (dir, file, cause) = (
-        dir.display(),
-        file.display(),
-        ["while the member was running"],
-    );
+    let dir = setup.data_dir();
+    let file = database(&setup);
+    let dir = dir.display();
+    let file = file.display();
+    let cause = ["while the member was running"];
     for line in [
         format!("data inspect {dir}"),
         format!("hashkv {dir}"),

@@ -44,7 +44,8 @@ const HAS_BOTH_NAMES: &str = "test -f db; test ! -L db; test quorate.db -ef db";
 
 #[test]
 fn copy_of_db_is_current_after_a_defragmentation_and_restores() {
-    let (source, target) = (new_setup(), new_setup());
+    let source = new_setup();
+    let target = new_setup();
     session(&source, &["put k old", "defrag", "put k new"]);
     sh(&source, HAS_BOTH_NAMES);
     sh(&source, "cp -a db copy");

@@ -11,10 +11,8 @@ fn commands_use_certificates_and_name_the_reason_of_a_failed_handshake() {
     let files = authority.issue("both", "root").unwrap();
     let [ca, cert, key] =
         [authority.file(), files.cert, files.key].map(|path| path.display().to_string());
-    let (https, unixs) = (
-        format!("https://127.0.0.1:{}", free_port()),
-        format!("unixs://{}/localhost:1", dir.path().display()),
-    );
+    let https = format!("https://127.0.0.1:{}", free_port());
+    let unixs = format!("unixs://{}/localhost:1", dir.path().display());
     let _server = server(&[
         &format!("--listen-client-urls={https},{unixs}"),
         &format!("--advertise-client-urls={https}"),

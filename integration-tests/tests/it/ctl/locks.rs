@@ -39,14 +39,13 @@ fn relay(target: String) -> (String, Arc<AtomicBool>) {
         }
     }
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (address, hangs) = (
-        listener.local_addr().unwrap(),
-        Arc::new(AtomicBool::new(false)),
-    );
+    let address = listener.local_addr().unwrap();
+    let hangs = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&hangs);
     thread::spawn(move || -> io::Result<()> {
         loop {
-            let (client, server) = (listener.accept()?.0, TcpStream::connect(&target)?);
+            let client = listener.accept()?.0;
+            let server = TcpStream::connect(&target)?;
             for (mut from, to) in [(client.try_clone()?, server.try_clone()?), (server, client)] {
                 let mut to = Link(to, Arc::clone(&flag));
                 thread::spawn(move || {

@@ -7,7 +7,8 @@ use super::program::{Program, assert_ends, server};
 #[test]
 fn hashes_of_backup_and_data_directory_equal_that_of_the_member() {
     let (setup, mut running) = server(&[]);
-    let (ctl, mut utl) = (Program::etcdctl(&setup), Program::new("etcdutl"));
+    let ctl = Program::etcdctl(&setup);
+    let mut utl = Program::new("etcdutl");
     for line in [
         "put a 1",
         "put b 2",
@@ -30,7 +31,8 @@ fn hashes_of_backup_and_data_directory_equal_that_of_the_member() {
             .to_owned()
             + ", 4"
     };
-    let (newest, older) = (hash(0), hash(5));
+    let newest = hash(0);
+    let older = hash(5);
     let dir = setup.data_dir().display().to_string();
     assert_ends(
         &utl.run(&format!("hashkv {dir} --timeout 100ms")),
@@ -75,7 +77,8 @@ fn hashes_of_backup_and_data_directory_equal_that_of_the_member() {
 #[test]
 fn migrate_sets_only_known_versions_unless_forced() {
     let (setup, mut running) = server(&[]);
-    let (ctl, utl) = (Program::etcdctl(&setup), Program::new("etcdutl"));
+    let ctl = Program::etcdctl(&setup);
+    let utl = Program::new("etcdutl");
     ctl.until("endpoint status -w fields", |output| {
         output.contains("\"StorageVersion\" : \"3.7.0\"")
     });

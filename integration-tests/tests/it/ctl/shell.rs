@@ -60,7 +60,8 @@ fn silent_address_of_a_name_does_not_hide_the_other() {
     let (setup, _server) = server(&[]);
     let ctl = Program::etcdctl(&setup);
     let port = setup.endpoint().parse::<SocketAddr>().unwrap().port();
-    let (address, endpoint) = ((Ipv6Addr::LOCALHOST, port).into(), format!("two:{port}"));
+    let address = (Ipv6Addr::LOCALHOST, port).into();
+    let endpoint = format!("two:{port}");
     let with_hosts = |command: &str| {
         let hosts = r"printf '::1 two\n127.0.0.1 two\n' > hosts";
         let inside = format!("mount --bind hosts /etc/hosts && {command}");

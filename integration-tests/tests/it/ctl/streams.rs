@@ -86,10 +86,8 @@ fn value_without_its_quotes_is_refused() {
 fn snapshot_save_takes_an_endpoint_that_responds_and_leaves_no_part_file() {
     let (setup, _server) = server(&[]);
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (silent, down) = (
-        listener.local_addr().unwrap(),
-        format!("127.0.0.1:{}", free_port()),
-    );
+    let silent = listener.local_addr().unwrap();
+    let down = format!("127.0.0.1:{}", free_port());
     let all = format!("{down},{silent},{}", setup.endpoint());
     let ctl = Program::new("etcdctl").with("ENDPOINTS", &all);
     let assert_no_file = || assert_eq!(fs::read_dir(ctl.dir.path()).unwrap().count(), 1);
@@ -112,8 +110,10 @@ fn snapshot_save_takes_an_endpoint_that_responds_and_leaves_no_part_file() {
 
 #[test]
 fn mirror_survives_a_compaction_during_the_first_copy() {
-    let ((from, _source), (to, mut destination)) = (server(&[]), server(&[]));
-    let (source, copy) = (Program::etcdctl(&from), Program::etcdctl(&to));
+    let (from, _source) = server(&[]);
+    let (to, mut destination) = server(&[]);
+    let source = Program::etcdctl(&from);
+    let copy = Program::etcdctl(&to);
     // More keys than one page has.
     let fill = "for a in 0 1 2 3 4 5 6 7 8 9 a; do (echo; for b in $(seq 100 199); do echo put k$a$b v; done; echo; echo) | ./etcdctl txn || exit; done";
     let mut shell = std::process::Command::new("sh");
@@ -142,8 +142,10 @@ fn mirror_survives_a_compaction_during_the_first_copy() {
 
 #[test]
 fn mirror_resumes_after_a_compaction_only_if_it_has_missed_nothing() {
-    let ((from, mut running), (to, _destination)) = (server(&[]), server(&[]));
-    let (source, copy) = (Program::etcdctl(&from), Program::etcdctl(&to));
+    let (from, mut running) = server(&[]);
+    let (to, _destination) = server(&[]);
+    let source = Program::etcdctl(&from);
+    let copy = Program::etcdctl(&to);
     let prefixes = ["quiet", "changed", "deleted"];
     for prefix in prefixes {
         source.ok(&format!("put {prefix} 1"));

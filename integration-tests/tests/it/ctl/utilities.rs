@@ -14,8 +14,10 @@ use crate::proxy::Proxy;
 
 #[test]
 fn mirror_copies_keys_and_follows_changes_across_a_restart() {
-    let ((from, mut running), (to, _destination)) = (server(&[]), server(&[]));
-    let (source, copy) = (Program::etcdctl(&from), Program::etcdctl(&to));
+    let (from, mut running) = server(&[]);
+    let (to, _destination) = server(&[]);
+    let source = Program::etcdctl(&from);
+    let copy = Program::etcdctl(&to);
     for line in ["put a/1 x", "put a/2 y", "put other z"] {
         source.ok(line);
     }
@@ -42,8 +44,10 @@ fn mirror_copies_keys_and_follows_changes_across_a_restart() {
 
 #[test]
 fn mirror_starts_at_a_revision_unless_it_is_compacted() {
-    let ((from, _source), (to, _destination)) = (server(&[]), server(&["--max-txn-ops=2"]));
-    let (source, copy) = (Program::etcdctl(&from), Program::etcdctl(&to));
+    let (from, _source) = server(&[]);
+    let (to, _destination) = server(&["--max-txn-ops=2"]);
+    let source = Program::etcdctl(&from);
+    let copy = Program::etcdctl(&to);
     for line in [
         "put a/0 x",
         "put a/1 x",

@@ -91,7 +91,8 @@ fn embedded_member_repairs_itself_only_on_request() {
     let mut site = Site::with_data(&[]);
     site.server(0).terminate().unwrap();
     fs::write(site.data_dir(0).join("member/snap/quorate.db"), [7; 8192]).unwrap();
-    let (dir, url) = (site.data_dir(0), site.peer_url(0));
+    let dir = site.data_dir(0);
+    let url = site.peer_url(0);
     let own = [
         format!("--data-dir={}", dir.display()),
         format!("--listen-peer-urls={url}"),

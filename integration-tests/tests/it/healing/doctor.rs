@@ -93,7 +93,8 @@ fn member_that_starts_tells_what_it_waits_for() {
 fn endpoints_with_different_leaders_or_without_a_member_are_named() {
     let _turn = share_machine();
     let [one, other] = [(); 2].map(|()| ServerSetup::new(&Binary::quorate().unwrap()).unwrap());
-    let (_first, second) = (one.start().unwrap(), other.start().unwrap());
+    let _first = one.start().unwrap();
+    let second = other.start().unwrap();
     let both = format!("{},{}", one.endpoint(), other.endpoint());
     let report = ctl(&both, DOCTOR);
     assert!(report.starts_with("Clients get different data"), "{report}");

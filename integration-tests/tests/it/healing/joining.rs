@@ -114,7 +114,8 @@ fn read_replica_without_its_leader_ends_the_watches_that_require_one() {
 
 /// Replaces the first member, and checks that a second run has nothing to do.
 fn replace_first(cluster: &Cluster, first_step: &str) {
-    let (endpoint, id) = (cluster.member(1).endpoint(), cluster.id(0));
+    let endpoint = cluster.member(1).endpoint();
+    let id = cluster.id(0);
     let setup = joiner(&cluster.member(1).peer_url(), &["--read-replica"]);
     let line = format!(
         "member replace {id:x} --command-timeout=2s --peer-urls http://{}",
@@ -152,7 +153,8 @@ fn live_leader_is_replaced_after_its_successor_is_promoted() {
 fn replacement_that_may_do_harm_is_not_begun_unasked() {
     let _turn = share_machine();
     let mut cluster = direct_cluster(quorate(), &[]);
-    let (endpoint, join) = (cluster.member(1).endpoint(), cluster.member(1).peer_url());
+    let endpoint = cluster.member(1).endpoint();
+    let join = cluster.member(1).peer_url();
     let unused = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
     let hidden = format!("--advertise-client-urls=http://{}", unused.endpoint());
     let replica = joiner(&join, &["--read-replica"]);

@@ -348,7 +348,8 @@ fn second_rejoin_within_minutes_waits_for_consent_and_stays_alive() {
     );
     site.wait_logged(1, "within --rejoin-interval");
     let get = |path: &str| {
-        let (mut stream, mut text) = (TcpStream::connect(&metrics).unwrap(), String::new());
+        let mut stream = TcpStream::connect(&metrics).unwrap();
+        let mut text = String::new();
         write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
         stream.read_to_string(&mut text).unwrap();
         text

@@ -157,7 +157,8 @@ fn first_member_that_bootstraps_again_stops_no_voter_with_the_data() {
 #[test]
 fn log_says_why_members_of_different_snapshots_elect_nobody() {
     let _turn = share_machine();
-    let (source, mut site) = (Site::with_data(&[]), Site::new());
+    let source = Site::with_data(&[]);
+    let mut site = Site::new();
     for n in ALL {
         source.put(0, "more");
         site.restore(n, &source.save_backup(0));

@@ -123,10 +123,8 @@ fn damage_that_only_a_scrub_finds_is_repaired() {
     let mut cluster = cluster_with_mark(quorate(), 20_000);
     cluster.start_with(0, &[]).unwrap();
     flip_marks(&database(&cluster, 0));
-    let (pid, found) = (
-        cluster.member(0).pid(),
-        ctl(&cluster.member(0).endpoint(), "scrub"),
-    );
+    let pid = cluster.member(0).pid();
+    let found = ctl(&cluster.member(0).endpoint(), "scrub");
     assert_has(
         &found,
         &["checksum mismatches", "keys include \"marked\"", "exit 1"],
@@ -141,7 +139,8 @@ fn member_with_a_damaged_value_stays_while_the_quorum_needs_it() {
     flip_marks(&database(&cluster, 0));
     cluster.start_with(0, &[]).unwrap();
     cluster.kill(1).unwrap();
-    let (pid, endpoint) = (cluster.member(0).pid(), cluster.member(0).endpoint());
+    let pid = cluster.member(0).pid();
+    let endpoint = cluster.member(0).endpoint();
     wait_for("is corrupt", || ctl(&endpoint, "get marked"));
     assert_has(&ctl(&endpoint, "scrub"), &["A file is corrupt"]);
     assert_has(&ctl(&endpoint, "put b 2"), &["exit 0"]);
@@ -163,7 +162,8 @@ fn member_that_can_serve_does_not_stop_again_after_a_failed_repair() {
         .join("member/repair-failed.json");
     fs::write(&note, UNIX_EPOCH.elapsed().unwrap().as_millis().to_string()).unwrap();
     cluster.start_with(0, &[]).unwrap();
-    let (pid, endpoint) = (cluster.member(0).pid(), cluster.member(0).endpoint());
+    let pid = cluster.member(0).pid();
+    let endpoint = cluster.member(0).endpoint();
     wait_for("is corrupt", || ctl(&endpoint, "get marked"));
     assert_has(&ctl(&endpoint, "scrub"), &["A file is corrupt"]);
     fs::remove_file(note).unwrap();
@@ -173,7 +173,8 @@ fn member_that_can_serve_does_not_stop_again_after_a_failed_repair() {
 #[test]
 fn scrub_finds_nothing_under_writes_and_has_a_damaged_segment_released() {
     let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let (mut server, endpoint) = (setup.start().unwrap(), setup.endpoint());
+    let mut server = setup.start().unwrap();
+    let endpoint = setup.endpoint();
     assert_has(&ctl(&endpoint, "put marked MARK"), &["exit 0"]);
     let segments = || {
         let files = fs::read_dir(setup.data_dir().join("member/wal")).unwrap();
@@ -210,11 +211,10 @@ fn salvaged_snapshot_lacks_a_damaged_key_only_without_the_wal() {
     let _turn = share_machine();
     let cluster = cluster_with_mark(quorate(), 20_000);
     super::destroy_marks(&database(&cluster, 0));
-    let (dir, before) = (
-        tempfile::tempdir().unwrap(),
-        fs::read(database(&cluster, 0)).unwrap(),
-    );
-    let (file, data) = (dir.path().join("salvaged.db"), cluster.member(0).data_dir());
+    let dir = tempfile::tempdir().unwrap();
+    let before = fs::read(database(&cluster, 0)).unwrap();
+    let file = dir.path().join("salvaged.db");
+    let data = cluster.member(0).data_dir();
     let line = format!(
         "data salvage {} --snapshot {}",
         data.display(),

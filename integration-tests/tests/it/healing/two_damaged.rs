@@ -58,11 +58,10 @@ fn stop(cluster: &mut Cluster, place: Place) {
 }
 
 fn damage(cluster: &Cluster, place: Place) {
-    let (path, mark) = (database(cluster, place), MARKS[place].as_bytes());
-    let (bytes, file) = (
-        fs::read(&path).unwrap(),
-        File::options().write(true).open(&path).unwrap(),
-    );
+    let path = database(cluster, place);
+    let mark = MARKS[place].as_bytes();
+    let bytes = fs::read(&path).unwrap();
+    let file = File::options().write(true).open(&path).unwrap();
     let found = (0..)
         .zip(bytes.windows(mark.len()))
         .filter(|(_, at)| *at == mark);
@@ -120,7 +119,8 @@ fn two_members_that_do_not_start_are_repaired_by_the_third_without_a_quorum() {
 fn comparison_and_compaction_do_not_stop_a_damaged_member_that_the_quorum_needs() {
     let _turn = share_machine();
     let mut cluster = cluster_with_cold_marks(&[]);
-    let (leader, damaged) = (cluster.member(0).endpoint(), cluster.member(1).endpoint());
+    let leader = cluster.member(0).endpoint();
+    let damaged = cluster.member(1).endpoint();
     damage(&cluster, 1);
     stop(&mut cluster, 2);
     assert_has(&ctl(&leader, "scrub"), &["found no damage"]);

@@ -46,7 +46,8 @@ fn database_that_returns_to_the_log_of_an_interim_cluster_is_kept_as_it_is() {
 fn old_log_is_not_applied_to_a_restored_database() {
     let (mut site, flags) = stopped_member();
     site.take_volumes(&[0], "old");
-    let (backup, dir) = (site.shelf("backup.db"), site.data_dir(0));
+    let backup = site.shelf("backup.db");
+    let dir = site.data_dir(0);
     let restore = format!(
         "snapshot restore {} --name m0 --data-dir {} {} --initial-advertise-peer-urls {}",
         backup.display(),

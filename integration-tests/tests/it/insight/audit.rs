@@ -135,17 +135,16 @@ fn callers_without_rights_cannot_push_a_change_out_of_the_audit_log() {
     let endpoint = setup.endpoint();
     run(&endpoint, &["user add idle\u{9b}:sesame"]);
     enable_auth(&endpoint);
-    let (alice, idle) = (token(&endpoint, "alice"), token(&endpoint, "idle\u{9b}"));
+    let alice = token(&endpoint, "alice");
+    let idle = token(&endpoint, "idle\u{9b}");
     let puts = |prefix: &str| {
         let key = |number| base64(format!("{prefix}{number}{}", "\x01".repeat(1_024)));
         let put = |number| json!({"request_put": {"key": key(number)}});
         json!({"success": Vec::from_iter((0..128).map(put))})
     };
     gateway(&endpoint, "kv/txn", "", &puts(""));
-    let (put, empty) = (
-        json!({"key": "YQ=="}),
-        json!({"success": [{"request_txn": {}}]}),
-    );
+    let put = json!({"key": "YQ=="});
+    let empty = json!({"success": [{"request_txn": {}}]});
     let login = json!({"name": "\x01".repeat(2_000)});
     for _ in 0..ROUNDS {
         gateway(&endpoint, "kv/put", "", &put);

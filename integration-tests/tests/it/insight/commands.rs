@@ -16,10 +16,8 @@ use crate::machine::share_machine;
 #[test]
 fn du_agrees_with_a_scan_and_names_history_also_after_a_restart() {
     let (setup, mut server) = start(&[]);
-    let (endpoint, large) = (
-        setup.endpoint(),
-        format!("put /app/big/k {}", "x".repeat(30_000)),
-    );
+    let endpoint = setup.endpoint();
+    let large = format!("put /app/big/k {}", "x".repeat(30_000));
     run(
         &endpoint,
         &[
@@ -36,7 +34,8 @@ fn du_agrees_with_a_scan_and_names_history_also_after_a_restart() {
         let root = json(&endpoint, line)["root"].take();
         ["keys", "live_bytes", "history_bytes"].map(|sum| root[sum].as_i64().unwrap())
     };
-    let ([keys, live, history], scanned) = (sums("du"), sums("du --scan"));
+    let [keys, live, history] = sums("du");
+    let scanned = sums("du --scan");
     assert_eq!([keys, live, 0], scanned);
     assert!(
         keys == 3 && (60_000..60_200).contains(&history),
@@ -61,10 +60,8 @@ fn du_agrees_with_a_scan_and_names_history_also_after_a_restart() {
 #[test]
 fn history_has_times_deletions_and_differences_and_hides_secrets() {
     let (setup, _server) = start(&[]);
-    let (endpoint, secret) = (
-        setup.endpoint(),
-        r#"put s {"apiVersion":"v1","kind":"Secret","data":{"pin":"MTIzNA=="}}"#,
-    );
+    let endpoint = setup.endpoint();
+    let secret = r#"put s {"apiVersion":"v1","kind":"Secret","data":{"pin":"MTIzNA=="}}"#;
     run(
         &endpoint,
         &[
@@ -134,7 +131,8 @@ fn top_adds_up_all_members_and_names_those_that_are_missing() {
         run(&endpoints[1], &["put /app/hot/a 1", "put /app/hot/a 2"]);
         run(&endpoints[2], &["get /app/hot/a", "get --prefix /app/"]);
         let all = json(&endpoints[0], "top keys --once");
-        let (hot, client) = (&all["keys"][0], &all["clients"][0]["item"]);
+        let hot = &all["keys"][0];
+        let client = &all["clients"][0]["item"];
         let is_both = ["reads", "writes", "scanned"]
             .iter()
             .all(|count| hot[count].as_f64() > Some(0.0));
@@ -155,10 +153,8 @@ fn top_adds_up_all_members_and_names_those_that_are_missing() {
 #[test]
 fn top_names_a_watcher_whose_client_does_not_read() {
     let (setup, _server) = start(&[]);
-    let (endpoint, body) = (
-        setup.endpoint(),
-        r#"{"create_request":{"key":"AA==","range_end":"AA=="}}"#,
-    );
+    let endpoint = setup.endpoint();
+    let body = r#"{"create_request":{"key":"AA==","range_end":"AA=="}}"#;
     let mut socket = TcpStream::connect(&endpoint).unwrap();
     let head = "POST /v3/watch HTTP/1.1\r\nhost: x\r\nuser-agent: sleepy\r\ncontent-length";
     write!(socket, "{head}: {}\r\n\r\n{body}", body.len()).unwrap();
@@ -228,7 +224,8 @@ fn slow_names_the_stage_that_was_delayed() {
 #[ignore = "needs a real etcd"]
 fn du_and_history_work_against_etcd() {
     let setup = ServerSetup::new(&Binary::etcd().unwrap()).unwrap();
-    let (_server, endpoint) = (setup.start().unwrap(), setup.endpoint());
+    let _server = setup.start().unwrap();
+    let endpoint = setup.endpoint();
     (0..40).for_each(|number| run(&endpoint, &[&format!("put /a/{} {number}", number % 20)]));
     assert_has(&ctl(&endpoint, "du"), &["20", "from a key scan", "exit 0"]);
     assert_has(

@@ -18,11 +18,9 @@ use crate::tls::Secured;
 
 /// Returns the whole response to a call of the API, with further header `fields`.
 pub(crate) fn post(endpoint: &str, name: &str, fields: &str, body: &Value) -> String {
-    let (mut socket, body, mut response) = (
-        TcpStream::connect(endpoint).unwrap(),
-        body.to_string(),
-        String::new(),
-    );
+    let mut socket = TcpStream::connect(endpoint).unwrap();
+    let body = body.to_string();
+    let mut response = String::new();
     let head = format!(
         "POST /console/api/{name} HTTP/1.0\r\nhost: {endpoint}\r\ncontent-type: application/json\r\n{fields}"
     );
@@ -38,10 +36,8 @@ fn body_of(response: &str) -> Value {
 #[test]
 fn api_has_the_rights_of_its_user_and_no_cors() {
     let (setup, _server) = start(&[]);
-    let (endpoint, own) = (
-        setup.endpoint(),
-        json!({"prefix": "/alice/", "key": "/alice/k", "after": 1}),
-    );
+    let endpoint = setup.endpoint();
+    let own = json!({"prefix": "/alice/", "key": "/alice/k", "after": 1});
     enable_auth(&endpoint);
     assert_has(&post(&endpoint, "keys", "", &own), &[" 401 "]);
     let login = post(
@@ -116,7 +112,8 @@ fn pages_of_the_tree_have_each_entry_once() {
         });
     }
     run(&endpoint, &["put 0 outside"]);
-    let (mut found, mut from) = (Vec::new(), json!(""));
+    let mut found = Vec::new();
+    let mut from = json!("");
     while !from.is_null() {
         let mut page = body_of(&post(
             &endpoint,
@@ -152,7 +149,8 @@ fn certificate_is_a_user_only_on_request() {
     for (flag, status) in [("--console", " 401 "), ("--console-cert-auth", " 200 ")] {
         let setup = ServerSetup::new(&secured.quorate()).unwrap();
         let setup = setup.with_args(&["--client-cert-auth", "--bcrypt-cost=4", flag]);
-        let (_server, endpoint) = (setup.start().unwrap(), setup.endpoint());
+        let _server = setup.start().unwrap();
+        let endpoint = setup.endpoint();
         crate::tls::enable_auth(&endpoint, &root);
         let exchange = async {
             let socket = tokio::net::TcpStream::connect(&endpoint).await.unwrap();
@@ -218,7 +216,8 @@ fn large_versions_are_listed_and_shown_one_by_one_and_cut() {
         );
     }
     let page = bounded(&endpoint, "history", &json!({"key": "list"}));
-    let (newest, oldest) = (&page["versions"][0], &page["versions"][2]);
+    let newest = &page["versions"][0];
+    let oldest = &page["versions"][2];
     assert!(newest["value"]["is_cut"] == true && newest["is_diff_cut"] == true);
     assert!(oldest["is_omitted"] == true && oldest["change"] == "created");
     assert!(page["editable_text"].is_null());

@@ -63,7 +63,8 @@ struct Route {
 
 /// Returns all routes that the member has, in the order of the file. Fails for one that the file lacks.
 fn routes() -> Vec<Route> {
-    let (paths, mut routes) = (Services::paths(), Vec::new());
+    let paths = Services::paths();
+    let mut routes = Vec::new();
     let lines = include_str!("routes.txt").lines();
     for line in lines.filter(|line| line.starts_with('/')) {
         let words = Vec::from_iter(line.split_whitespace());
@@ -254,7 +255,8 @@ impl Member {
         caller: usize,
         message: Bytes,
     ) -> Result<Started, Status> {
-        let ((mut sender, requests), mut metadata) = (mpsc::channel(1), MetadataMap::new());
+        let (mut sender, requests) = mpsc::channel(1);
+        let mut metadata = MetadataMap::new();
         sender.try_send(message).unwrap();
         if !route.is_endless()
             || route.method.ends_with("/Observe")
@@ -287,7 +289,8 @@ impl Member {
     }
 
     fn http_request(&self, route: &Route, caller: usize) -> Request {
-        let (path, text) = (&route.path, self.request(route));
+        let path = &route.path;
+        let text = self.request(route);
         let request = match text.split_once(' ').unwrap_or((&text, "")) {
             _ if text.starts_with('{') => Request::new(format!("POST {path}")).body(&text),
             (method, rest) => Request::new(format!("{method} {path}{rest}")),
@@ -337,7 +340,8 @@ fn audited(path: &Path) -> Vec<bool> {
 
 #[test]
 fn each_route_refuses_the_callers_that_lack_what_it_needs() {
-    let (mut member, mut problems) = (Member::start(&[]), Vec::new());
+    let mut member = Member::start(&[]);
+    let mut problems = Vec::new();
     for route in routes() {
         for (caller, name) in CALLERS.iter().enumerate().take(route.needs + 1) {
             let text = member.call(&route, caller);
@@ -401,10 +405,12 @@ fn each_method_and_call_of_the_console_refuses_a_huge_request() {
 #[test]
 fn many_unread_responses_stay_within_the_memory_limit() {
     let member = Member::start(&["--memory-limit=128MiB"]);
-    let (endpoint, pid) = (member.setup.endpoint(), member.server.pid());
+    let endpoint = member.setup.endpoint();
+    let pid = member.server.pid();
     let before_mib = memory_mib(pid, "VmHWM");
     for route in routes().iter().filter(|route| route.budget != "small") {
-        let (mut sockets, mut calls) = (Vec::new(), Vec::new());
+        let mut sockets = Vec::new();
+        let mut calls = Vec::new();
         for _ in 0..6 {
             if route.is_grpc() {
                 calls.push(member.runtime.block_on(async {

@@ -82,10 +82,8 @@ fn printed_commands_work_in_a_shell_for_any_prefix() {
             &endpoint,
             (0..100).map(|last| put([prefix, &[last]].concat())),
         );
-        let (before, end) = (
-            keys(&endpoint),
-            [&prefix[..prefix.len() - 1], b"0"].concat(),
-        );
+        let before = keys(&endpoint);
+        let end = [&prefix[..prefix.len() - 1], b"0"].concat();
         let (line, undo) = warning(&setup, txn(&endpoint, [delete(prefix, end)]));
         assert_has(&line, &[r#""remote":"127.0.0.1:"#, r#""count":100"#]);
         let output = paste(&endpoint, &undo);

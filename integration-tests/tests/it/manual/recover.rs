@@ -192,7 +192,8 @@ fn only_member_starts_without_its_wal() {
 
 /// Returns a cluster with the value `second`, whose member `m3` has exited with the value `first`. Sets the variables from its message.
 fn two_lineages() -> Site {
-    let (mut site, start) = (Site::start(3), "quorate $FLAGS".into());
+    let mut site = Site::start(3);
+    let start = "quorate $FLAGS".into();
     site.expect_value("first");
     site.stop_all();
     site.sh("mv m3 volume; rm -r m1 m2");

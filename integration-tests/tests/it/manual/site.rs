@@ -50,7 +50,8 @@ impl Site {
 
     /// Does the same, but adds the members one by one, as kubeadm does.
     pub(super) fn grow(count: usize) -> Self {
-        let (mut site, start) = (Self::new(count, true), "quorate $FLAGS".into());
+        let mut site = Self::new(count, true);
+        let start = "quorate $FLAGS".into();
         site.serve(1, &start).wait_ready().unwrap();
         for member in 2..=count {
             let add = "quoratectl member add $NAME --peer-urls $PEER_URL".into();
@@ -115,7 +116,8 @@ impl Site {
 
     /// Sets the variables of a member's machine for the following commands.
     pub(super) fn on(&mut self, member: usize) -> &mut Self {
-        let ((client, peer), name) = (self.urls[member - 1].clone(), format!("m{member}"));
+        let (client, peer) = self.urls[member - 1].clone();
+        let name = format!("m{member}");
         let mut initial = self.variables["INITIAL_CLUSTER"].clone();
         if self.is_grown {
             initial = Vec::from_iter(initial.split(',').take(member)).join(",");

@@ -26,13 +26,15 @@ fn commands_of_the_tour_succeed_and_print_what_it_shows() {
     {
         return skip("the tour: one of its ports is in use").unwrap();
     }
-    let (dir, blocks) = (tempfile::tempdir().unwrap(), all_blocks(PAGE));
+    let dir = tempfile::tempdir().unwrap();
+    let blocks = all_blocks(PAGE);
     let output = File::create(dir.path().join("output")).unwrap();
     let script = String::from_iter(blocks.iter().map(|block| block.script));
     let mut shell = shell(dir.path(), &script);
     shell.process_group(0);
     shell.stdout(output.try_clone().unwrap()).stderr(output);
-    let (mut shell, deadline) = (shell.spawn().unwrap(), Instant::now() + TIMEOUT);
+    let mut shell = shell.spawn().unwrap();
+    let deadline = Instant::now() + TIMEOUT;
     while shell.try_wait().unwrap().is_none() && Instant::now() < deadline {
         thread::sleep(Duration::from_millis(100));
     }

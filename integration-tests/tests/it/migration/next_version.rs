@@ -16,10 +16,8 @@ const NEXT: &str = "--reported-version=3.8";
 
 /// Returns a program that runs Quorate with the flag, which etcd would refuse.
 fn reporting_next(dir: &Path) -> Binary {
-    let (path, program) = (
-        dir.join("quorate"),
-        fs::canonicalize(quorate().path()).unwrap(),
-    );
+    let path = dir.join("quorate");
+    let program = fs::canonicalize(quorate().path()).unwrap();
     fs::write(
         &path,
         format!("#!/bin/sh\nexec {} {NEXT} \"$@\"\n", program.display()),
@@ -60,7 +58,8 @@ fn directory_of_3_8_without_snapshot_files_is_taken_over_only_with_the_flag() {
 #[ignore = "needs a real etcd"]
 fn cluster_of_3_8_migrates_by_restarts_and_back_under_load() {
     let _machine_lock = lock_machine();
-    let (etcd, dir) = (Binary::etcd_3_8().unwrap(), tempfile::tempdir().unwrap());
+    let etcd = Binary::etcd_3_8().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let next = reporting_next(dir.path());
     let mut rolling = Rolling::start(&etcd);
     for (program, converts) in [(&next, false), (&etcd, true)] {
@@ -75,7 +74,8 @@ fn cluster_of_3_8_migrates_by_restarts_and_back_under_load() {
 #[ignore = "needs a real etcd"]
 fn members_join_a_cluster_of_3_8_and_get_snapshots_both_ways() {
     let _machine_lock = lock_machine();
-    let (etcd, dir) = (Binary::etcd_3_8().unwrap(), tempfile::tempdir().unwrap());
+    let etcd = Binary::etcd_3_8().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let next = reporting_next(dir.path());
     for (old, new) in [(&etcd, &next), (&next, &etcd)] {
         let args = ["--snapshot-count=5", "--snapshot-catchup-entries=1"];

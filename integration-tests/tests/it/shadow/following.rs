@@ -65,7 +65,8 @@ pub(super) fn shadow_has_revisions_and_leases_of_its_source_through_restarts(bin
             "--auto-compaction-retention=1",
         ],
     );
-    let (long, short) = (grant(&pair.source, 600), grant(&pair.source, 2));
+    let long = grant(&pair.source, 600);
+    let short = grant(&pair.source, 2);
     run(&pair.source, &format!("put /long 1 --lease {long}"));
     run(&pair.source, &format!("put /short 1 --lease {short}"));
     put_many(&pair.source, 2_000);
@@ -90,7 +91,8 @@ pub(super) fn shadow_has_revisions_and_leases_of_its_source_through_restarts(bin
         ctl(&pair.shadow.endpoint(), "get /old/a --rev 3")
     });
     let index = || raft_index(&pair.source);
-    let (before, compared) = (index(), pair.wait_equal()["comparisons"].as_u64());
+    let before = index();
+    let compared = pair.wait_equal()["comparisons"].as_u64();
     sleep(Duration::from_millis(1_500));
     wait_for("true", || {
         (pair.wait_equal()["comparisons"].as_u64() > compared).to_string()
@@ -227,7 +229,8 @@ pub(super) fn shadow_of_a_shadow_outlasts_a_new_copy(binary: &Binary) {
     let mut pair = Pair::start(binary, &[]);
     let second = shadow_of(&pair.shadow.endpoint());
     let _second = second.start().unwrap();
-    let (index, revision) = (raft_index(&pair.shadow), pair.revision());
+    let index = raft_index(&pair.shadow);
+    let revision = pair.revision();
     pair.shadow_server.kill().unwrap();
     (0..30).for_each(|_| drop(run(&pair.source, "put /new 1")));
     run(
@@ -282,10 +285,8 @@ pub(super) fn shadow_of_a_restored_source_stops_and_keeps_its_data(binary: &Bina
     let dir = tempfile::tempdir().unwrap();
     let url = format!("file://{}", dir.path().display());
     let mut pair = Pair::with_archive(binary, &url);
-    let (data, old) = (
-        pair.source.data_dir(),
-        pair.source.data_dir().with_extension("old"),
-    );
+    let data = pair.source.data_dir();
+    let old = pair.source.data_dir().with_extension("old");
     pair.source_server.kill().unwrap();
     copy_dir(&data, &old);
     pair.source_server = pair.source.start().unwrap();
@@ -340,7 +341,8 @@ pub(super) fn restore_while_the_shadow_is_down_changes_neither_side(binary: &Bin
     let dir = tempfile::tempdir().unwrap();
     let url = format!("file://{}", dir.path().join("archive").display());
     let mut pair = Pair::with_archive(binary, &url);
-    let (data, old) = (pair.source.data_dir(), dir.path().join("old"));
+    let data = pair.source.data_dir();
+    let old = dir.path().join("old");
     pair.source_server.kill().unwrap();
     copy_dir(&data, &old);
     pair.source_server = pair.source.start().unwrap();
@@ -378,7 +380,8 @@ pub(super) fn archive_of_a_shadow_undoes_a_compacted_deletion_in_its_source(bina
     let url = format!("file://{}", dir.path().display());
     let mut pair = Pair::with_archive(binary, &url);
     run(&pair.source, "put /old/c 4");
-    let (keys, before) = (run(&pair.source, "get /old --prefix"), pair.revision());
+    let keys = run(&pair.source, "get /old --prefix");
+    let before = pair.revision();
     run(&pair.source, "del /old --prefix");
     pair.wait_equal();
     run(

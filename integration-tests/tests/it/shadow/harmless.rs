@@ -81,10 +81,8 @@ fn shadow_and_archive_leave_free_space_and_resume() {
         .each_ref()
         .map(|dir| SmallDisk::mount(dir.path(), 300).unwrap());
     let source = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let (_source, url) = (
-        source.start().unwrap(),
-        format!("file://{}", dirs[1].path().display()),
-    );
+    let _source = source.start().unwrap();
+    let url = format!("file://{}", dirs[1].path().display());
     let shadow = shadow_of(&source.endpoint()).with_data_dir(&dirs[0].path().join("data"));
     let shadow = shadow.with_args(&[&format!("--backup-url={url}"), "--backup-interval=200ms"]);
     let _shadow = shadow.start().unwrap();

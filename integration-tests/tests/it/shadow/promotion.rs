@@ -13,7 +13,8 @@ use crate::healing::{assert_has, ctl};
 
 /// Returns the first response of a watch of all keys that is no confirmation.
 fn watch(setup: &ServerSetup, start_revision: i64) -> pb::WatchResponse {
-    let (key, range_end) = ("/".into(), "0".into());
+    let key = "/".into();
+    let range_end = "0".into();
     let create = pb::WatchCreateRequest {
         key,
         range_end,
@@ -35,7 +36,8 @@ fn watch(setup: &ServerSetup, start_revision: i64) -> pb::WatchResponse {
 
 pub(super) fn planned_promotion_continues_history_watches_and_leases(binary: &Binary) {
     let mut pair = Pair::start(binary, &[]);
-    let (lease, is_done) = (grant(&pair.source, 600), AtomicBool::new(false));
+    let lease = grant(&pair.source, 600);
+    let is_done = AtomicBool::new(false);
     let refusal = std::thread::scope(|scope| {
         scope.spawn(|| {
             while !is_done.load(Ordering::Relaxed) {
@@ -49,7 +51,8 @@ pub(super) fn planned_promotion_continues_history_watches_and_leases(binary: &Bi
     });
     assert_has(&refusal, &["stop its clients", "exit 1"]);
 
-    let (unused, last) = (grant(&pair.source, 500), pair.revision() + 1);
+    let unused = grant(&pair.source, 500);
+    let last = pair.revision() + 1;
     run(&pair.source, &format!("put /last 1 --lease {lease}"));
     let text = run(&pair.shadow, "shadow promote");
     assert_has(
@@ -127,16 +130,12 @@ pub(super) fn forced_promotion_raises_the_revision(binary: &Binary) {
 }
 
 pub(super) fn rehearsal_with_the_flags_of_the_source_is_not_taken_for_its_history(binary: &Binary) {
-    let (dir, source) = (
-        tempfile::tempdir().unwrap(),
-        ServerSetup::new(binary).unwrap(),
-    );
+    let dir = tempfile::tempdir().unwrap();
+    let source = ServerSetup::new(binary).unwrap();
     let _source = source.start().unwrap();
     run(&source, "put /a 1");
-    let (url, peer) = (
-        format!("file://{}", dir.path().display()),
-        source.peer_endpoint(),
-    );
+    let url = format!("file://{}", dir.path().display());
+    let peer = source.peer_endpoint();
     let shadow = shadow_of(&source.endpoint()).with_args(&[
         &format!("--backup-url={url}"),
         "--backup-interval=200ms",

@@ -156,10 +156,8 @@ pub(super) fn token_of_the_source_is_rejected_at_once_after_a_promotion(binary: 
     let _shadow = shadow.start().unwrap();
     run(&shadow, "--user root:pw shadow promote --force");
     let refusal = runtime().block_on(async {
-        let (client, mut metadata) = (
-            Client::connect(&source.endpoint()).await.unwrap(),
-            MetadataMap::new(),
-        );
+        let client = Client::connect(&source.endpoint()).await.unwrap();
+        let mut metadata = MetadataMap::new();
         // Each login is an entry that the log of the promoted member lacks.
         for _ in 0..50 {
             let login = pb::AuthenticateRequest {
@@ -170,13 +168,11 @@ pub(super) fn token_of_the_source_is_rejected_at_once_after_a_promotion(binary: 
                 client.call("Auth/Authenticate", login).await.unwrap();
             metadata.insert("token", token.parse().unwrap());
         }
-        let (client, read) = (
-            Client::connect(&shadow.endpoint()).await.unwrap(),
-            pb::RangeRequest {
-                key: "/k".into(),
-                ..Default::default()
-            },
-        );
+        let client = Client::connect(&shadow.endpoint()).await.unwrap();
+        let read = pb::RangeRequest {
+            key: "/k".into(),
+            ..Default::default()
+        };
         let call = client.unary(
             "/etcdserverpb.KV/Range",
             read,

@@ -31,10 +31,8 @@ fn restore(etcd: &Binary, file: &Path) -> ServerSetup {
 #[test]
 fn shadow_and_its_archive_follow_the_version_of_the_source_until_a_promotion() {
     let dir = tempfile::tempdir().unwrap();
-    let (url, file) = (
-        format!("file://{}/archive", dir.path().display()),
-        dir.path().join("out.db"),
-    );
+    let url = format!("file://{}/archive", dir.path().display());
+    let file = dir.path().join("out.db");
     let pair = Pair::with_archive(&Binary::quorate().unwrap(), &url);
     run(&pair.source, "downgrade enable 3.6");
     wait_for_cluster_version(&pair.shadow, 6);
@@ -70,10 +68,8 @@ fn backup_restores_into_each_etcd_which_then_upgrades() {
     .map(|find| find().unwrap());
     for (minor, [etcd, next]) in (5..).zip(releases.array_windows()) {
         let dir = tempfile::tempdir().unwrap();
-        let (url, file) = (
-            format!("file://{}/archive", dir.path().display()),
-            dir.path().join("out.db"),
-        );
+        let url = format!("file://{}/archive", dir.path().display());
+        let file = dir.path().join("out.db");
         let pair = Pair::with_archive(etcd, &url);
         for line in ["snapshot save", &format!("backup restore --url {url}")] {
             run(&pair.shadow, &format!("{line} {}", file.display()));

@@ -131,7 +131,8 @@ fn v3_authentication_limits_the_v2_api_to_the_permissions_of_its_v3_user() {
 #[tokio::test]
 async fn common_name_is_the_user_under_client_cert_auth() {
     let secured = Secured::new();
-    let (ann, bob) = (secured.user("ann"), secured.user("bob"));
+    let ann = secured.user("ann");
+    let bob = secured.user("bob");
     for (flag, anns_status) in [
         ("--client-cert-auth=true", " 201 "),
         ("--client-cert-auth=false", " 401 "),

@@ -18,7 +18,8 @@ fn any_member_serves_and_watches_and_ttls_survive_the_leader() {
         .map(|place| cluster.member(place).endpoint())
         .collect();
     let call = |place: usize, line: &str| Request::new(line).send(&endpoints[place]).unwrap();
-    let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
+    let first = (leader + 1) % 3;
+    let second = (leader + 2) % 3;
     wait_until("all are listed", || {
         call(first, "GET /v2/machines").body.split(", ").count() == 3
     });
@@ -70,10 +71,8 @@ fn share_a_queue_and_a_counter(call: &(impl Fn(usize, &str) -> Response + Sync))
             assert_eq!(call(place, "POST /v2/keys/queue").status, 201);
             wait_until("the swap", || {
                 let read = call(place, "GET /v2/keys/counter").json();
-                let (count, index) = (
-                    read["node"]["value"].as_str().unwrap_or("0"),
-                    read["node"]["modifiedIndex"].as_u64(),
-                );
+                let count = read["node"]["value"].as_str().unwrap_or("0");
+                let index = read["node"]["modifiedIndex"].as_u64();
                 let query = format!(
                     "prevIndex={}&value={}",
                     index.unwrap_or(u64::MAX),

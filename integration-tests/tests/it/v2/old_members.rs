@@ -10,7 +10,8 @@ const CREATE: &str = "PUT /v2/keys/leader?prevExist=false";
 #[ignore = "needs a real etcd"]
 fn only_members_of_3_5_grant_a_lock_while_they_are_in_the_cluster() {
     let _machine_share = crate::machine::share_machine();
-    let (old, new) = (Binary::etcd_3_5().unwrap(), Binary::quorate().unwrap());
+    let old = Binary::etcd_3_5().unwrap();
+    let new = Binary::quorate().unwrap();
     let setup = ClusterSetup::three_members(vec![old, new.clone(), new], &["--enable-v2"]);
     let cluster = Cluster::start(&setup).unwrap();
     let endpoint = |place| cluster.member(place).endpoint();

@@ -83,7 +83,8 @@ impl Case {
 
     fn renew(&mut self, since: &[(u64, u64)], ttl_s: i64) -> Result<(), Violation> {
         let since: ClockReadings = since.iter().copied().collect();
-        let (applied_index, now_ms) = (self.model.index(), since[&1]);
+        let applied_index = self.model.index();
+        let now_ms = since[&1];
         self.times
             .check_renewal(&self.model, 7, ttl_s, (&since, applied_index), now_ms)
     }

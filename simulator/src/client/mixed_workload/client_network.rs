@@ -160,7 +160,8 @@ impl MixedWorkload {
     }
 
     fn deliver_request(&mut self, world: &mut World, attempt: Attempt) -> CheckResult {
-        let (machine, client) = (attempt.machine, attempt.client);
+        let machine = attempt.machine;
+        let client = attempt.client;
         if !world.is_ready(machine) {
             self.retry_later(world, attempt, RECONNECT_MS);
             return Ok(());

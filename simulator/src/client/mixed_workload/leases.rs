@@ -234,7 +234,8 @@ impl MixedWorkload {
     /// that a client has tried to renew, since the leader may have done so. It also skips checkpoints that a leader made for an
     /// earlier lease with the same id and that were applied to this one: only the next leader uses them.
     pub(super) fn check_remaining_ttls(&self, world: &mut World) -> CheckResult {
-        let (election_ms, ready) = (world.plan().limits.election_ms(), world.ready());
+        let election_ms = world.plan().limits.election_ms();
+        let ready = world.ready();
         let spread_s = self.lease_times.expiry_spread_s();
         let extension_s = signed(election_ms.div_ceil(1_000) + 1 + spread_s);
         for machine in ready {
@@ -333,7 +334,8 @@ impl MixedWorkload {
         mut pending: PendingLeaseRequest,
     ) {
         pending.applied_index = Self::applied_index(world, machine).unwrap_or(0);
-        let (now_ms, asked) = (world.now_ms(), world.machine(machine));
+        let now_ms = world.now_ms();
+        let asked = world.machine(machine);
         pending.asked_ms = now_ms;
         pending.paused_at_ms = asked
             .is_some_and(|m| m.is_paused_noticeably(now_ms))

@@ -123,7 +123,8 @@ impl Swarm {
                 vec![(Put, 10), (Delete, 1), (Read, 1)]
             }
         };
-        (self.has_auth, self.has_alarms) = (focus == Focus::Permissions, false);
+        self.has_auth = focus == Focus::Permissions;
+        self.has_alarms = false;
     }
 
     fn pick(&self, random: &mut Random) -> OpKind {

@@ -12,7 +12,9 @@ impl MixedWorkload {
     /// Exceptions are paused members, clients with a shortened timeout, and requests without a time limit: membership
     /// changes and compactions that wait for the disk.
     pub(super) fn check_timeout(&self, world: &World, pending: &PendingRequest) -> CheckResult {
-        let (machine, timeout_ms, what) = (pending.machine, pending.timeout_ms, &pending.op);
+        let machine = pending.machine;
+        let timeout_ms = pending.timeout_ms;
+        let what = &pending.op;
         let since_ms = pending.since_ms;
         let is_endless = match what {
             PendingOp::Admin(ask) => ask.has_no_timeout(),

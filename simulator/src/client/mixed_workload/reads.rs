@@ -106,7 +106,8 @@ impl MixedWorkload {
                 return Err(Violation::new("reads are the model's", text));
             }
         }
-        let (epoch, revision) = (world.epoch(machine), reader.current_revision());
+        let epoch = world.epoch(machine);
+        let revision = reader.current_revision();
         world.add_to_digest(&(machine, index, revision));
         self.linearizability
             .check_monotonic(machine, epoch, index, revision)?;
@@ -218,10 +219,8 @@ impl MixedWorkload {
         reader: &Reader,
         revision: i64,
     ) -> Result<(), Mismatch> {
-        let (current, compact) = (
-            self.model.revision_at(applied_index),
-            self.model.compact_at(applied_index),
-        );
+        let current = self.model.revision_at(applied_index);
+        let compact = self.model.compact_at(applied_index);
         let at = if revision == 0 { current } else { revision };
         let expected = match at {
             negative if negative < 0 => return Ok(()),

@@ -105,10 +105,8 @@ fn replaced_leader_may_renew_leases_only_after_a_pause_too_short_to_notice() {
         let mut case = Case::new();
         case.grant(60);
         case.run_ms(100).unwrap();
-        let (term, now_ms) = (
-            case.world.member_status(1).unwrap().term(),
-            case.world.now_ms(),
-        );
+        let term = case.world.member_status(1).unwrap().term();
+        let now_ms = case.world.now_ms();
         case.clients.confirm_leader(term + 1, now_ms - 1);
         let machine = case.world.machine_mut(1);
         machine.pause_until(now_ms, now_ms + ticks * machine.limits.tick_ms);

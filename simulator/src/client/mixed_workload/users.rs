@@ -206,7 +206,8 @@ impl MixedWorkload {
             return self.draw_user_add("root".to_owned());
         }
         if newest.roles_of("root").is_some_and(|r| r.is_empty()) {
-            let (user, role) = ("root".to_owned(), "root".to_owned());
+            let user = "root".to_owned();
+            let role = "root".to_owned();
             return Request::AuthUserGrantRole(pb::AuthUserGrantRoleRequest { user, role });
         }
         match missing {
@@ -231,7 +232,8 @@ impl MixedWorkload {
                 return Some(Request::AuthRoleAdd(pb::AuthRoleAddRequest { name }));
             }
             if roles.is_empty() {
-                let (user, role) = (name.to_owned(), role.to_owned());
+                let user = name.to_owned();
+                let role = role.to_owned();
                 return Some(Request::AuthUserGrantRole(pb::AuthUserGrantRoleRequest {
                     user,
                     role,

@@ -86,7 +86,8 @@ impl MixedWorkload {
     fn draw_watch(&mut self) -> WatchCreate {
         let (mut key, mut range_end) = self.draw_key_range();
         if self.random.one_in(4) {
-            (key, range_end) = (Bytes::new(), "\0".into());
+            key = Bytes::new();
+            range_end = "\0".into();
         }
         let newest = self.model.keys().revision();
         let start_revision = match self.random.below(6) {
@@ -164,7 +165,8 @@ impl MixedWorkload {
         request.watch_id = stream.next_watch_id;
         stream.next_watch_id += 1;
         stream.watchers.insert(request.watch_id, watched);
-        let (id, from) = (stream.id, request.start_revision);
+        let id = stream.id;
+        let from = request.start_revision;
         hub.create(id, request);
         world.schedule_watches(machine);
         world
@@ -257,7 +259,8 @@ impl MixedWorkload {
 
     /// Closes the streams of disconnected clients once their members notice it.
     fn close_abandoned(&mut self, world: &mut World) {
-        let (now_ms, is_stopped) = (world.now_ms(), self.is_stopped);
+        let now_ms = world.now_ms();
+        let is_stopped = self.is_stopped;
         let is_due = |at: &mut (u64, StreamId, u64)| is_stopped || at.2 <= now_ms;
         for (machine, id, _) in self.watch_streams.abandoned.extract_if(.., is_due) {
             if let Some(hub) = world.hub(machine) {
@@ -305,7 +308,8 @@ impl MixedWorkload {
             return Ok(());
         };
         stream.is_stalled = false;
-        let (machine, id) = (stream.machine, stream.id);
+        let machine = stream.machine;
+        let id = stream.id;
         self.read_watch_stream(world, machine, id)
     }
 
@@ -419,7 +423,8 @@ impl MixedWorkload {
         for _ in 0..self.random.below(CROWD_WATCHERS_MAX + 1) {
             let mut request = self.draw_watch();
             if self.random.one_in(2) {
-                (request.key, request.range_end) = (Bytes::new(), "\0".into());
+                request.key = Bytes::new();
+                request.range_end = "\0".into();
             }
             if request.start_revision > 0 {
                 request.start_revision = request.start_revision.max(oldest);
@@ -507,7 +512,8 @@ mod tests {
     #[test]
     fn progress_of_a_stream_may_come_before_a_watcher_is_created() {
         let plan = Plan::quiet(1, 1);
-        let (mut clients, mut world) = (MixedWorkload::new(&plan), World::new(plan, Trace::Off));
+        let mut clients = MixedWorkload::new(&plan);
+        let mut world = World::new(plan, Trace::Off);
         while world.step(2_000) {}
         clients.update_model(&world).unwrap();
         let number = clients.open_stream(&mut world, 1).unwrap();

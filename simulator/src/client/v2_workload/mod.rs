@@ -174,7 +174,8 @@ impl V2Workload {
         }
         self.expire(world, machine);
         self.watch(world, machine)?;
-        let (request, newest) = (self.draw_request(), self.newest);
+        let request = self.draw_request();
+        let newest = self.newest;
         request.map_or(Ok(()), |request| {
             self.serve(world, machine, Serving { request, newest }, false)
         })
@@ -294,7 +295,8 @@ impl V2Workload {
         else {
             return;
         };
-        let (epoch, is_leader) = (world.epoch(machine), status.leader() == status.member_id());
+        let epoch = world.epoch(machine);
+        let is_leader = status.leader() == status.member_id();
         let known = self.expiry.remove(&machine);
         let known =
             known.filter(|(known, queue)| *known == epoch && queue.is_leader() == is_leader);
@@ -444,7 +446,8 @@ impl Workload for V2Workload {
                 continue;
             };
             // If a majority is lost, a member need not have all acknowledged writes.
-            let (newest, is_current) = (self.newest, !world.plan().is_beyond);
+            let newest = self.newest;
+            let is_current = !world.plan().is_beyond;
             self.serve(world, machine, Serving { request, newest }, is_current)?;
             self.watch(world, machine)?;
         }

@@ -91,16 +91,16 @@ fn crash_at_every(stride: usize) {
 /// Runs a script on three members with some writes. They must end as one cluster that has all those writes.
 fn play((name, script): &(&str, Script), crash: Option<(usize, u64)>) -> Run {
     let mut run = Run::new(0, Trace::Tail(Default::default(), 25));
-    (run.has_handshakes, run.is_upgraded) = (true, false);
-    (run.crash_points.is_enabled, run.crash_points.crash) = (true, crash);
+    run.has_handshakes = true;
+    run.is_upgraded = false;
+    run.crash_points.is_enabled = true;
+    run.crash_points.crash = crash;
     run.hosts.retain(|number, _| *number <= 3);
     for host in run.hosts.values_mut() {
         host.settings.initial = vec![1, 2, 3];
-        (
-            host.settings.rejoins,
-            host.settings.follows,
-            host.room_percent,
-        ) = (true, false, None);
+        host.settings.rejoins = true;
+        host.settings.follows = false;
+        host.room_percent = None;
     }
     let mut steps = || {
         (0..10).try_for_each(|_| run.converge())?;
@@ -179,7 +179,9 @@ fn replace(run: &mut Run, is_added: bool) -> CheckResult {
     assert!(run.change(1, MemberChange::Remove { id })?.is_some());
     assert!(!is_added || run.add_learner(1, 3)?.is_some());
     let settings = &mut stop(run, 3).settings;
-    (settings.joins, settings.rejoins, settings.follows) = (is_added, !is_added, !is_added);
+    settings.joins = is_added;
+    settings.rejoins = !is_added;
+    settings.follows = !is_added;
     Ok(())
 }
 
@@ -219,7 +221,8 @@ fn restore(run: &mut Run) -> CheckResult {
 fn shadow(run: &mut Run) -> CheckResult {
     run.hosts.retain(|number, _| *number == 1);
     let settings = &mut wipe(run, 1).settings;
-    (settings.initial, settings.shadows) = (vec![1], true);
+    settings.initial = vec![1];
+    settings.shadows = true;
     wait(run, 90)?;
     let host = stop(run, 1);
     let mut record = host.data_dir().read(false).unwrap().shadow.record.unwrap();

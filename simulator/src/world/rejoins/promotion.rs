@@ -22,7 +22,8 @@ impl World {
     /// Lets a member that has started ask for its promotion whenever it is a learner that has caught up.
     pub(in crate::world) fn promote_when_caught_up(&mut self, number: u64) {
         if self.plan.has_rejoins {
-            let (epoch, catch_up) = (self.machines[&number].epoch, CatchUp::default());
+            let epoch = self.machines[&number].epoch;
+            let catch_up = CatchUp::default();
             let promotion = Promotion {
                 number,
                 epoch,

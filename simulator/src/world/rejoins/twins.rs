@@ -36,7 +36,8 @@ impl World {
         machine: u64,
         verdict: &Result<Verdict, Refusal>,
     ) {
-        let (member, voter) = (&self.machines[&number], &self.machines[&machine]);
+        let member = &self.machines[&number];
+        let voter = &self.machines[&machine];
         let reported_ms = voter
             .clock
             .at(self.now_ms)

@@ -182,7 +182,8 @@ impl World {
 
     /// Returns the verdict of the member on `machine`, or `None` if it refuses.
     fn verdict(&mut self, application: &Application, machine: u64) -> Option<Verdict> {
-        let (number, members) = (application.starting.number, self.members_of(machine));
+        let number = application.starting.number;
+        let members = self.members_of(machine);
         let request = &application.request;
         let old = self.old_id(application, machine);
         let voter = self.machine(machine)?;

@@ -49,7 +49,8 @@ fn paused_leader_does_not_pass_on_a_write_that_was_proposed_again() {
 #[test]
 fn write_that_the_next_leader_has_is_not_proposed_again() {
     let (mut world, old, follower) = cluster();
-    let (before, appended) = (revision(&world, old), world.member(old).status().appended());
+    let before = revision(&world, old);
+    let appended = world.member(old).status().appended();
     let put = world.put(follower, "once", "1");
     while world.member(old).status().appended() == appended {
         world.run_ms(1);

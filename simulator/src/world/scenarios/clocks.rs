@@ -74,7 +74,8 @@ fn faults_t2_leases_keep_their_ttl_with_ten_percent_clock_drift() {
             let mut world = with_clocks(seed, percents, leader);
             let asked_ms = grant_lease_and_get_time(&mut world, 7);
             let lasted_ms = wait_for_lease_expiry(&mut world, 7) - asked_ms;
-            let (least, most) = (TTL_MS * 9 / 10, TTL_MS * 11 / 10 + LATE_MS);
+            let least = TTL_MS * 9 / 10;
+            let most = TTL_MS * 11 / 10 + LATE_MS;
             assert!(
                 (least..=most).contains(&lasted_ms),
                 "clocks {percents:?} led by {leader}: {lasted_ms} ms"

@@ -70,7 +70,8 @@ fn unbound_calls_that_were_lost_with_the_leader_end_with_the_first_entry_of_the_
         let (mut world, old) = cluster(1, 3);
         world.call(1 + old % 3, |member| member.set_binding_peers([].into()));
         let follower = 1 + old % 3;
-        let (lost, read) = (world.put(follower, "lost", "1"), world.read(follower));
+        let lost = world.put(follower, "lost", "1");
+        let read = world.read(follower);
         world.kill(old, loses_power, NEVER_MS);
         world.run_until("no leader", 3 * ELECTION_MS, |w| {
             w.member(follower).status().leader() != MemberId(old)
@@ -93,7 +94,8 @@ fn unbound_calls_that_were_lost_with_the_leader_end_with_the_first_entry_of_the_
 #[test]
 fn follower_that_is_refused_alone_neither_unseats_the_leader_nor_fails_a_call() {
     let (mut world, leader) = cluster(2, 3);
-    let (follower, term) = (1 + leader % 3, world.member(leader).status().term());
+    let follower = 1 + leader % 3;
+    let term = world.member(leader).status().term();
     for _ in 0..50 {
         let put = world.put(follower, "k", "v");
         world.call(follower, |member| member.handle_peer_gone(MemberId(leader)));
@@ -129,7 +131,8 @@ fn leader_that_is_cut_off_by_refusals_renews_no_lease() {
 #[test]
 fn preferred_member_leads_once_it_has_been_healthy_and_not_after_a_move_by_hand() {
     let (mut world, first) = cluster(3, 3);
-    let (preferred, other) = (1 + first % 3, 1 + (first + 1) % 3);
+    let preferred = 1 + first % 3;
+    let other = 1 + (first + 1) % 3;
     let priorities = [(first, 0), (preferred, 5), (other, 0)];
     set_priorities(&mut world, &priorities);
     world.run_ms(25 * ELECTION_MS);
@@ -209,7 +212,8 @@ fn cut(world: &mut Scenario, a: u64, b: u64) {
 #[test]
 fn preferred_member_leads_only_once_it_reaches_the_others() {
     let (mut world, first) = cluster(8, 3);
-    let (preferred, other) = (1 + first % 3, 1 + (first + 1) % 3);
+    let preferred = 1 + first % 3;
+    let other = 1 + (first + 1) % 3;
     cut(&mut world, preferred, other);
     set_priorities(&mut world, &[(first, 0), (preferred, 5), (other, 0)]);
     world.run_ms(100 * ELECTION_MS);
@@ -222,7 +226,8 @@ fn preferred_member_leads_only_once_it_reaches_the_others() {
 #[test]
 fn member_asks_a_leader_without_a_priority_only_if_it_reaches_the_others() {
     let (mut world, first) = cluster(8, 3);
-    let (preferred, other) = (1 + first % 3, 1 + (first + 1) % 3);
+    let preferred = 1 + first % 3;
+    let other = 1 + (first + 1) % 3;
     cut(&mut world, preferred, other);
     set_priorities(&mut world, &[(preferred, 5)]);
     world.run_ms(100 * ELECTION_MS);

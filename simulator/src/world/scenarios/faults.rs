@@ -116,9 +116,11 @@ impl Scenario {
 
     /// Takes the next event out of the queue and returns true, if a scripted fault postpones it or strikes at it.
     pub(super) fn disturb_next_event(&mut self) -> bool {
-        let (world, faults) = (&mut self.world, &mut self.faults);
+        let world = &mut self.world;
+        let faults = &mut self.faults;
         let item = world.queue.peek().unwrap();
-        let (number, at_ms) = (item.machine, item.at_ms);
+        let number = item.machine;
+        let at_ms = item.at_ms;
         let is_current = world.is_up(number) && world.epoch(number) == item.epoch;
         let Some(step) = step_of(&item.event).filter(|_| is_current) else {
             return false;

@@ -34,7 +34,8 @@ fn grant_leases(world: &mut Scenario, leader: u64, count: i64) {
 /// Asserts that a run waits for leases of one second, although they end later than is usually allowed.
 #[track_caller]
 fn assert_waits_for_late_leases(mut world: Scenario) {
-    let (mut clients, begun_ms) = (MixedWorkload::new(&world.world.plan), world.now_ms());
+    let mut clients = MixedWorkload::new(&world.world.plan);
+    let begun_ms = world.now_ms();
     // Any event makes the clients read the log.
     world.world.put_as_operator(1);
     let mut run = run_of(&mut world, &mut clients);
@@ -91,7 +92,8 @@ fn run_waits_for_a_backlog_that_takes_longer_than_a_write_may() {
     for _ in 0..1_000 {
         world.put(leader, "k", &"v".repeat(300));
     }
-    let (mut clients, begun_ms) = (MixedWorkload::new(&world.world.plan), world.now_ms());
+    let mut clients = MixedWorkload::new(&world.world.plan);
+    let begun_ms = world.now_ms();
     let mut run = run_of(&mut world, &mut clients);
     assert_eq!(run.converge("after the writes"), Ok(()));
     let took_ms = run.world.now_ms() - begun_ms;
@@ -236,7 +238,8 @@ fn backup_without_any_revision_is_restored_with_raised_revisions() {
     let mut world = Scenario::new(1, 1);
     world.run_ms(1_000);
     assert_eq!(world.world.reader(1).unwrap().current_revision(), 1);
-    let (now_ms, machine) = (world.now_ms(), world.world.machine_mut(1));
+    let now_ms = world.now_ms();
+    let machine = world.world.machine_mut(1);
     assert_eq!(
         machine.check_restored_backup(now_ms, 1, Some(REVISION_BUMP)),
         Ok(())
@@ -249,7 +252,8 @@ fn backup_with_raised_revisions_is_compared_after_a_later_write() {
     let (mut world, _) = Scenario::serving(1, Limits::default());
     let agreed = world.oracle.newest_revision();
     world.put_until_acknowledged("k", "later");
-    let (now_ms, machine) = (world.now_ms(), world.world.machine_mut(1));
+    let now_ms = world.now_ms();
+    let machine = world.world.machine_mut(1);
     assert_eq!(
         machine.check_restored_backup(now_ms, agreed, Some(REVISION_BUMP)),
         Ok(())

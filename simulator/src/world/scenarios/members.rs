@@ -61,7 +61,8 @@ fn members_are_added_promoted_updated_and_removed() {
         outcome,
         SubmitResult::Failed(Error::Membership(ChangeError::NotLearner))
     ));
-    let (member_id, url) = (world.machine(id).member_id, format!("http://m{id}:1"));
+    let member_id = world.machine(id).member_id;
+    let url = format!("http://m{id}:1");
     let update = MemberChange::Update {
         id: member_id,
         peer_urls: vec![url.clone()],
@@ -401,7 +402,8 @@ pub(super) fn start_added_members(world: &mut Scenario) {
 /// Gives the member on machine `to` the list of members of `from`, and again after a linearizable read.
 fn tell_member_list(world: &mut Scenario, from: u64, to: u64) {
     let status = world.member(from).status();
-    let (from, members) = (status.member_id(), status.members().to_vec());
+    let from = status.member_id();
+    let members = status.members().to_vec();
     world
         .world
         .handle_member_list(to, MemberList { from, members });

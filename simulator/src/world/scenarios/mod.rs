@@ -73,7 +73,8 @@ impl Scenario {
             ..Plan::quiet(seed, count)
         };
         let mut world = World::new(plan, Trace::Off);
-        (world.admission_limits, world.limits) = (None, None);
+        world.admission_limits = None;
+        world.limits = None;
         let mut scenario = Self {
             world,
             faults: ScriptedFaults::default(),

@@ -59,7 +59,9 @@ fn run_with_faults(seed: u64, count: u64, ms: u64) -> Scenario {
 
 #[test]
 fn faults_c1_c3_n1_n2_n3_acknowledged_writes_survive_random_faults() {
-    let (mut writes, mut reads, mut installs) = (0, 0, 0);
+    let mut writes = 0;
+    let mut reads = 0;
+    let mut installs = 0;
     for seed in 0..test_size::pick(6, 120) {
         let world = run_with_faults(seed, 3, 3_000);
         writes += world.oracle.write_count();
@@ -92,10 +94,8 @@ fn one_and_two_members_lose_no_write_under_random_faults() {
 #[test]
 fn same_seed_gives_identical_run() {
     for seed in [3, 7, 11] {
-        let (a, b) = (
-            run_with_faults(seed, 3, 2_000),
-            run_with_faults(seed, 3, 2_000),
-        );
+        let a = run_with_faults(seed, 3, 2_000);
+        let b = run_with_faults(seed, 3, 2_000);
         assert_eq!(
             (a.world.digest(), a.now_ms(), a.oracle.newest_revision()),
             (b.world.digest(), b.now_ms(), b.oracle.newest_revision())

@@ -68,7 +68,8 @@ fn member_removed_while_it_was_down_is_told_when_it_dials() {
 #[test]
 fn member_that_forwards_a_proposal_of_a_removed_one_keeps_running() {
     let (mut world, leader) = Scenario::serving(3, Limits::default());
-    let (author, forwarder) = (1 + leader % 3, 1 + (leader + 1) % 3);
+    let author = 1 + leader % 3;
+    let forwarder = 1 + (leader + 1) % 3;
     world.put(author, "k", "late");
     let mut queued = std::mem::take(&mut world.world.queue).into_vec();
     let is_proposal = |event: &Event| matches!(event, Event::Deliver(d) if d.message.r#type() == MessageType::MsgProp);
@@ -81,7 +82,8 @@ fn member_that_forwards_a_proposal_of_a_removed_one_keeps_running() {
     change(&mut world, leader, MemberChange::Remove { id });
     assert!(world.member(leader).status().is_removed(id));
     // Raft forwards a proposal under the id of its author.
-    (delivery.from, delivery.epoch) = (forwarder, world.machine(forwarder).epoch);
+    delivery.from = forwarder;
+    delivery.epoch = world.machine(forwarder).epoch;
     world.world.after(1, leader, Event::Deliver(delivery));
     world.run_ms(100);
     assert!(!world.knows_its_removal(forwarder));
@@ -107,7 +109,8 @@ fn operator_removes_member_whose_machine_is_taken() {
 #[test]
 fn operator_does_not_take_a_member_for_removed_that_a_lagging_one_does_not_know() {
     let (mut world, leader) = Scenario::serving(3, Limits::default());
-    let (behind, other) = (1 + leader % 3, 1 + (leader + 1) % 3);
+    let behind = 1 + leader % 3;
+    let other = 1 + (leader + 1) % 3;
     world.isolate(behind, true, true);
     let new = add_member(&mut world, leader, true);
     for number in [leader, other, new] {

@@ -35,7 +35,8 @@ fn power_may_be_lost_at_any_operation_of_a_stop_that_overwrites_entries() {
 #[test]
 fn shorter_pause_does_not_end_a_longer_one() {
     let (mut world, _) = Scenario::serving(1, Limits::default());
-    let (now_ms, mut random) = (world.now_ms(), Random::new(1));
+    let now_ms = world.now_ms();
+    let mut random = Random::new(1);
     let until_ms = now_ms + 100_000;
     world.world.machine_mut(1).pause_until(now_ms, until_ms);
     for _ in 0..10 {
@@ -88,10 +89,8 @@ fn older_member_stops_if_a_higher_version_comes_in_one_batch_with_a_change_of_me
 #[test]
 fn member_whose_first_start_on_an_empty_disk_fails_is_not_repaired() {
     let (mut world, leader) = Scenario::serving(3, Limits::default());
-    (
-        world.world.plan.has_repairs,
-        world.world.plan.has_handshakes,
-    ) = (true, false);
+    world.world.plan.has_repairs = true;
+    world.world.plan.has_handshakes = false;
     let emptied = 1 + leader % 3;
     world.isolate(emptied, true, true);
     world
@@ -99,10 +98,8 @@ fn member_whose_first_start_on_an_empty_disk_fails_is_not_repaired() {
         .replace_disk(emptied, SimDisk::new(1), EMPTY_DISK);
     world.run_until("its start", 5_000, |w| w.world.is_up(emptied));
     world.kill(emptied, false, 1);
-    let (disk, path) = (
-        &world.machine(emptied).disk,
-        backend_path(DATA_DIR.as_ref()),
-    );
+    let disk = &world.machine(emptied).disk;
+    let path = backend_path(DATA_DIR.as_ref());
     let mut bytes = disk.peek(&path).unwrap();
     bytes[..8_192].fill(0x55);
     disk.poke(&path, bytes).unwrap();
@@ -117,10 +114,8 @@ fn member_with_a_failed_read_and_a_full_disk_may_be_refused_and_starts_again() {
     let (mut world, leader) = Scenario::serving(3, uncached_limits());
     let number = 1 + leader % 3;
     // Without history summaries, a repair must keep the old database.
-    (
-        world.world.plan.has_repairs,
-        world.world.plan.has_handshakes,
-    ) = (true, false);
+    world.world.plan.has_repairs = true;
+    world.world.plan.has_handshakes = false;
     world.run_ms(2_000);
     world.world.toggle_full_disk(number, &mut Random::new(1));
     world.fail_reads(number);

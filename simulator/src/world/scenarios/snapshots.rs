@@ -34,7 +34,8 @@ fn cluster_with_lagging_member(seed: u64) -> (Scenario, u64) {
 fn faults_n6_follower_behind_compacted_log_catches_up_by_snapshot() {
     let (mut world, behind) = cluster_with_lagging_member(1);
     let live = world.member(behind).current_stores();
-    let (generation, reader) = (live.generation(), live.reader());
+    let generation = live.generation();
+    let reader = live.reader();
     world.heal();
     world.run_until("an install", 5_000, |w| w.installs() > 0);
     assert_eq!(live.generation(), generation + 1, "readers are told");
@@ -228,7 +229,8 @@ fn change_members(world: &mut Scenario, random: &mut Random, added: &mut Vec<Mem
 /// The oracle checks after each step that every member has links to all others. In the end all members must be ready.
 #[test]
 fn faults_18_links_survive_installs_membership_changes_and_restarts() {
-    let (mut installs, mut changes) = (0, 0);
+    let mut installs = 0;
+    let mut changes = 0;
     for seed in 0..test_size::pick(4, 60) {
         let mut random = Random::new(seed);
         let (faults, sync_ms) = draw_faults(&mut random);

@@ -64,7 +64,8 @@ fn maintainer() -> String {
 
 /// Returns the changelog of a package that was made at `seconds`. Source: Debian Policy 12.7.
 fn changelog(seconds: u64) -> Result<String> {
-    let (version, maintainer) = (version(), maintainer());
+    let version = version();
+    let maintainer = maintainer();
     let date = tools::date(seconds, "%a, %d %b %Y %T +0000")?;
     Ok(format!(
         "quorate ({version}) unstable; urgency=medium\n\n  * See CHANGELOG.md in this folder.\n\n -- {maintainer}  {date}\n"
@@ -72,7 +73,8 @@ fn changelog(seconds: u64) -> Result<String> {
 }
 
 fn control_files(release: &Release, data: &Tree) -> Result<Tree> {
-    let (mut sums, mut size_kib) = (String::new(), 0);
+    let mut sums = String::new();
+    let mut size_kib = 0;
     for (path, bytes) in data.files() {
         size_kib += bytes.len().div_ceil(1024);
         if &path[1..] != CONFFILE {

@@ -74,7 +74,8 @@ fn make(args: &[String]) -> Outcome {
         .as_deref()
         .and_then(Path::to_str)
         .unwrap_or(chart::DEFAULT_REGISTRY);
-    let (metadata, [host, other]) = (components::metadata()?, Processor::both()?);
+    let metadata = components::metadata()?;
+    let [host, other] = Processor::both()?;
     let build = |processor: Processor| -> Result<PathBuf> {
         run_command(&mut processor.build(&[]))?;
         Ok(target_dir()?.join(processor.target()).join("lto"))

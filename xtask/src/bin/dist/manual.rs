@@ -147,7 +147,8 @@ fn command_sections(help: Help<'_>, words: &[&str]) -> Result<String> {
 
 /// Converts a help text in the layout of etcdctl. Also returns the subcommands that it lists.
 fn command_body(help: &str) -> (String, Vec<String>) {
-    let (mut body, mut commands) = (String::new(), Vec::new());
+    let mut body = String::new();
+    let mut commands = Vec::new();
     let mut heading = "";
     let mut separator = "";
     for line in help.lines().filter(|line| !line.starts_with("Use \"")) {

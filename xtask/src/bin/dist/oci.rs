@@ -21,10 +21,8 @@ pub(crate) struct Layout {
 impl Layout {
     /// Adds the image for one processor.
     pub(crate) fn add(&mut self, release: &Release, files: &Tree, config: &Json) -> Result<()> {
-        let (files, created) = (
-            files.to_tar(release.seconds)?,
-            tools::date(release.seconds, "%FT%TZ")?,
-        );
+        let files = files.to_tar(release.seconds)?;
+        let created = tools::date(release.seconds, "%FT%TZ")?;
         let config = json!({
             "created": created,
             "architecture": release.architecture,

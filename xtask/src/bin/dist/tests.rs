@@ -260,10 +260,8 @@ fn image_for_other_charts_has_their_user_and_their_scripts() {
 
 #[test]
 fn chart_names_this_release() {
-    let ([tag, _], chart) = (
-        image::etcd_tags(),
-        chart::archive(0, "registry.example/team").unwrap(),
-    );
+    let [tag, _] = image::etcd_tags();
+    let chart = chart::archive(0, "registry.example/team").unwrap();
     let versions = format!("\nversion: {VERSION}\nappVersion: {tag}\n");
     assert!(text(&chart, "quorate/Chart.yaml").contains(&versions));
     assert!(text(&chart, "quorate/values.yaml").contains("  registry: registry.example/team\n"));

@@ -49,11 +49,13 @@ pub(super) async fn run(
         })
         .await?;
     tokio::time::sleep(settings.period(6.0)).await;
-    let (dir, port) = (tempfile::tempdir()?, free_port());
+    let dir = tempfile::tempdir()?;
+    let port = free_port();
     let files = Authority::create(dir.path())?
         .issue_with("apiserver", "apiserver", |_| {})?
         .own;
-    let (tokens, log) = (dir.path().join("tokens.csv"), dir.path().join("log"));
+    let tokens = dir.path().join("tokens.csv");
+    let log = dir.path().join("log");
     writeln!(File::create(&tokens)?, "{TOKEN},admin,admin,system:masters")?;
     let mut command = Command::new(program);
     command
@@ -115,10 +117,8 @@ fn succeeds(url: &str) -> Outcome<bool> {
 
 /// Returns the put of a secret, as Kubernetes stores it.
 fn secret(number: u64) -> PutRequest {
-    let (namespace, name) = (
-        format!("ns-{}", number % NAMESPACES),
-        format!("secret-{number}"),
-    );
+    let namespace = format!("ns-{}", number % NAMESPACES);
+    let name = format!("secret-{number}");
     let metadata = message(&[(1, name.as_bytes()), (3, namespace.as_bytes())]);
     let data = message(&[(1, b"data"), (2, value(number, DATA_BYTES))]);
     let kind = message(&[(1, b"v1"), (2, b"Secret")]);

@@ -129,7 +129,8 @@ async fn measure(
     server: &Server,
     work: impl Future<Output = Outcome<()>>,
 ) -> Outcome<Cost> {
-    let (before, begun) = (server.usage()?, Instant::now());
+    let before = server.usage()?;
+    let begun = Instant::now();
     tokio::time::timeout(store::TIMEOUT, work).await??;
     let seconds = begun.elapsed().as_secs_f64();
     tokio::time::sleep(settings.period(0.3)).await;

@@ -22,7 +22,8 @@ pub(super) async fn run(
     settings: &Settings,
     (server, store): &(Server, Store),
 ) -> Outcome<(Cost, [f64; 2])> {
-    let (connections, endpoint) = (store.scaled(CONNECTIONS), server.endpoint());
+    let connections = store.scaled(CONNECTIONS);
+    let endpoint = server.endpoint();
     let keys = connections * WATCHERS_PER_CONNECTION;
     let key = |number: u64| format!("/watched/{}", number * WRITE_STRIDE % keys);
     each(keys * EVENTS_PER_WATCHER, 400, |number| {

@@ -28,10 +28,8 @@ impl Store {
 
     /// Makes a call such as `KV/Put`, and reads its responses without decoding their fields.
     pub(super) async fn call<Q: Message + 'static>(&self, method: &str, request: Q) -> Outcome<()> {
-        let (path, codec) = (
-            format!("/etcdserverpb.{method}"),
-            ProstCodec::<Q, ()>::default(),
-        );
+        let path = format!("/etcdserverpb.{method}");
+        let codec = ProstCodec::<Q, ()>::default();
         let mut responses = self
             .client
             .server_stream(&path, request, codec, Default::default())
@@ -60,7 +58,8 @@ impl Store {
         count: u64,
         put: impl Fn(u64) -> pb::PutRequest,
     ) -> Outcome<()> {
-        let (count, per) = (self.scaled(count), self.data.puts_per_txn);
+        let count = self.scaled(count);
+        let per = self.data.puts_per_txn;
         let puts = |number: u64| {
             (number * per..count.min((number + 1) * per))
                 .map(&put)

@@ -92,7 +92,8 @@ fn measure_once(
     let speed = tool.run(load.args, operations)?;
     let used = Usage::of_all_since(members, &before)?;
     let sum = |figure: fn(&Usage) -> f64| used.iter().map(figure).sum::<f64>();
-    let (operations, count) = (operations as f64, members.len() as f64);
+    let operations = operations as f64;
+    let count = members.len() as f64;
     // The members share one device.
     let written_bytes = used[0].device_written_bytes / count;
     let [rate, _, p99] = speed.figures();

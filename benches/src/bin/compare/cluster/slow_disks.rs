@@ -33,7 +33,8 @@ pub(super) fn measure(settings: &Settings, results: &mut Results) -> Outcome<()>
 fn measure_once(settings: &Settings, binary: &Binary) -> Outcome<Vec<(&'static str, f64)>> {
     let cluster = start(binary, DiskKind::Slow)?;
     cluster.wait_leader()?;
-    let (mut puts, mut reads) = (Vec::new(), Vec::new());
+    let mut puts = Vec::new();
+    let mut reads = Vec::new();
     for place in cluster.places() {
         let delay = Stall {
             delay_ms: SYNC_DELAY_MS,
@@ -53,7 +54,8 @@ fn measure_once(settings: &Settings, binary: &Binary) -> Outcome<Vec<(&'static s
         load.take_report();
     }
     sleep(settings.period(PERIOD_S));
-    let ([put_p50, put_p99], [read_p50, read_p99]) = (latencies(&puts)?, latencies(&reads)?);
+    let [put_p50, put_p99] = latencies(&puts)?;
+    let [read_p50, read_p99] = latencies(&reads)?;
     Ok(vec![
         ("p50 of puts ms", put_p50),
         ("p99 of puts ms", put_p99),

@@ -116,7 +116,9 @@ impl Case {
 
     /// Reads all keys in pages, and fails if some are missing.
     pub(crate) fn list(&self, server: &Server, scale: f64) -> Outcome<()> {
-        let (client, mut from, mut keys) = (Client::connect(server)?, Some(vec![0]), 0);
+        let client = Client::connect(server)?;
+        let mut from = Some(vec![0]);
+        let mut keys = 0;
         while let Some(key) = from.take() {
             let request = RangeRequest {
                 key: key.into(),
@@ -153,7 +155,8 @@ impl Case {
     fn kind_at(&self, mut position: u64, weight: impl Fn(&Kind) -> u64) -> (&Kind, u64) {
         let mut at = 0;
         while let Some(rest) = position.checked_sub(weight(&self.kinds[at])) {
-            (position, at) = (rest, at + 1);
+            position = rest;
+            at += 1;
         }
         (&self.kinds[at], position)
     }

@@ -127,7 +127,8 @@ impl Run<'_> {
         let other = Load::new(Requests::puts(OTHER_PREFIX, 1, 8), Pace::Rate(20), 1)
             .start(&server.endpoint());
         self.case.age(server, rounds, self.scale)?;
-        let (usage, other) = (server.usage()?.since(&usage), other.take_report());
+        let usage = server.usage()?.since(&usage);
+        let other = other.take_report();
         Ok([
             disk_bytes(&server.data_dir().join("member/snap/db")) as f64 / MIB,
             usage.device_written_bytes / MIB,
@@ -148,7 +149,8 @@ impl Run<'_> {
         self.server.terminate()?;
         evict_from_page_cache(&self.server.data_dir())?;
         volume.limit(500, 60)?;
-        let (begun, reads) = (Instant::now(), volume.counts()?.reads);
+        let begun = Instant::now();
+        let reads = volume.counts()?.reads;
         let ready = self.server.start_again()?;
         self.case.list(self.server, self.scale)?;
         Ok([

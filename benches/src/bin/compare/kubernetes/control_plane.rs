@@ -259,7 +259,8 @@ impl ControlPlane {
         } else {
             0
         };
-        let (known, sent_us) = (self.revisions.borrow().get(&key).copied(), self.now_us());
+        let known = self.revisions.borrow().get(&key).copied();
+        let sent_us = self.now_us();
         let txn = pb::TxnRequest {
             compare: vec![pb::Compare {
                 key: key.clone().into(),

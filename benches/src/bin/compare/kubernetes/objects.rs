@@ -52,7 +52,8 @@ pub(crate) struct Objects {
 
 impl Objects {
     pub(crate) fn new(are_mostly_small: bool) -> Self {
-        let (mut random, mut text) = (Random::new(1), Vec::new());
+        let mut random = Random::new(1);
+        let mut text = Vec::new();
         while text.len() < TEXT_BYTES {
             let number = random.number();
             text.extend(WORDS[(number % 16) as usize].as_bytes());

@@ -124,9 +124,11 @@ fn with_costs(
     operations: u64,
     load: impl FnOnce() -> Outcome<Speed>,
 ) -> Outcome<Figures> {
-    let (before, own_us) = (server.usage()?, machine::own_cpu_us()?);
+    let before = server.usage()?;
+    let own_us = machine::own_cpu_us()?;
     let speed = load()?;
-    let (usage, files) = (server.usage()?.since(&before), server.files()?);
+    let usage = server.usage()?.since(&before);
+    let files = server.files()?;
     let costs = [
         ("CPU µs/op", usage.cpu_us / operations as f64),
         (

@@ -38,7 +38,8 @@ async fn connect(connector: &Connector) -> Outcome<HttpStream> {
 
 /// Puts values of 256 bytes as JSON over HTTP/1.1.
 pub(crate) fn gateway_puts(server: &Server, count: u64) -> Outcome<Speed> {
-    let (connector, value) = (http_connector(server)?, "dmFs".repeat(85) + "dg==");
+    let connector = http_connector(server)?;
+    let value = "dmFs".repeat(85) + "dg==";
     run(async {
         let streams = try_join_all((0..64).map(|_| connect(&connector))).await?;
         let put = async |stream: &mut _, number: u64| {
@@ -82,7 +83,9 @@ async fn measure<C>(
     interval: Option<Duration>,
     operation: impl AsyncFn(&mut C, u64) -> Outcome<()>,
 ) -> Outcome<Speed> {
-    let (next, times_ms, begun) = (Cell::new(0_u32), RefCell::new(Vec::new()), Instant::now());
+    let next = Cell::new(0_u32);
+    let times_ms = RefCell::new(Vec::new());
+    let begun = Instant::now();
     let work = async |mut client: C| -> Outcome<()> {
         while u64::from(next.get()) < count {
             let number = next.replace(next.get() + 1);

@@ -49,7 +49,8 @@ pub(crate) fn alternate(
 
 /// Opens stalled connections, and returns when the server has accepted them all.
 fn open(server: &Server, count: u64) -> Outcome<Vec<TcpStream>> {
-    let (runtime, connector) = (runtime()?, http_connector(server)?);
+    let runtime = runtime()?;
+    let connector = http_connector(server)?;
     let mut sockets = Vec::new();
     for left in (0..usize::try_from(count)?).rev() {
         let mut socket = TcpStream::connect(server.endpoint())?;

@@ -73,10 +73,8 @@ fn headlines(results: &Results) -> String {
 fn with_spread(series: &Series) -> String {
     let [ours, theirs] = &series.rounds;
     let ratios = ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs);
-    let (low, high) = (
-        ratios.clone().fold(f64::NAN, f64::min),
-        ratios.fold(f64::NAN, f64::max),
-    );
+    let low = ratios.clone().fold(f64::NAN, f64::min);
+    let high = ratios.fold(f64::NAN, f64::max);
     let digits = if low < 1.0 { 2 } else { 1 };
     format!(
         "{:.digits$}x ({low:.digits$}–{high:.digits$})",
@@ -93,8 +91,8 @@ fn worse(results: &Results) -> String {
         let figures = of_case
             .iter()
             .map(|series| format!("{}: {}", series.figure, series.pair()));
-        let (Series { table, case, .. }, figures) =
-            (of_case[0], Vec::from_iter(figures).join("; "));
+        let Series { table, case, .. } = of_case[0];
+        let figures = Vec::from_iter(figures).join("; ");
         let _ = writeln!(text, "| {table}: {case} | {figures} |");
     }
     text

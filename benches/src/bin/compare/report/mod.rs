@@ -78,7 +78,8 @@ const SETUP: &str = "benches/results/setup.txt";
 const PICTURE: &str = "benches/pictures/workloads.svg";
 
 pub(crate) fn main() -> Outcome<()> {
-    let (settings, begun) = (Settings::parse(&FIXED_FLAGS)?, Instant::now());
+    let settings = Settings::parse(&FIXED_FLAGS)?;
+    let begun = Instant::now();
     check(&settings)?;
     let tool = std::path::absolute(settings.tool()?)?;
     let setup = setup::describe(&settings)?;

@@ -42,10 +42,8 @@ pub(super) fn svg(results: &Results) -> String {
     );
     rows.sort_by(|a, b| b.cpu.total_cmp(&a.cpu));
     let per_column = rows.len().div_ceil(2).max(1);
-    let (width, height) = (
-        2.0 * COLUMN_WIDTH,
-        TOP + ROW_HEIGHT * per_column as f64 + 4.0,
-    );
+    let width = 2.0 * COLUMN_WIDTH;
+    let height = TOP + ROW_HEIGHT * per_column as f64 + 4.0;
     let title = "CPU time of Quorate as a share of etcd's";
     let mut lines = vec![
         format!(

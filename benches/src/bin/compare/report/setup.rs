@@ -7,15 +7,12 @@ use quorate_benches::{Outcome, Settings};
 /// Returns one sentence.
 pub(super) fn describe(settings: &Settings) -> Outcome<String> {
     let version = |at: usize| output(Command::new(settings.servers[at].1.path()).arg("--version"));
-    let (quorate, etcd) = (version(0)?, version(1)?);
-    let (quorate, etcd) = (
-        word_after(&quorate, "(quorate")?,
-        word_after(&etcd, "etcd Version:")?,
-    );
-    let (processors, memory) = (
-        fs::read_to_string("/proc/cpuinfo")?,
-        fs::read_to_string("/proc/meminfo")?,
-    );
+    let quorate = version(0)?;
+    let etcd = version(1)?;
+    let quorate = word_after(&quorate, "(quorate")?;
+    let etcd = word_after(&etcd, "etcd Version:")?;
+    let processors = fs::read_to_string("/proc/cpuinfo")?;
+    let memory = fs::read_to_string("/proc/meminfo")?;
     let model =
         (processors.lines()).find_map(|line| line.strip_prefix("model name")?.split_once(": "));
     let model = model.map_or(std::env::consts::ARCH, |(_, model)| model);

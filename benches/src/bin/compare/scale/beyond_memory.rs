@@ -34,7 +34,8 @@ fn run(settings: &Settings, mut options: ServerOptions, cells: &mut Vec<String>)
         fill(&server, keys, VALUE_BYTES, None)?;
         servers.push((server, keys));
     }
-    let (mut puts, mut gets) = ([vec![], vec![]], [vec![], vec![]]);
+    let mut puts = [vec![], vec![]];
+    let mut gets = [vec![], vec![]];
     for _ in 0..ROUNDS {
         for (place, (server, keys)) in servers.iter().enumerate() {
             let (put_ms, get_ms) = measure_p99(settings, server, *keys)?;
@@ -59,7 +60,8 @@ fn measure_p99(settings: &Settings, server: &Server, keys: u64) -> Outcome<(f64,
     let puts = start(Requests::puts("p/", HOT_KEYS, VALUE_BYTES));
     let gets = start(hot_gets(keys));
     server.run_for(settings.period(5.0))?;
-    let (puts, gets) = (puts.take_report(), gets.take_report());
+    let puts = puts.take_report();
+    let gets = gets.take_report();
     match puts.failed() + gets.failed() {
         0 => Ok((puts.percentile_ms(99), gets.percentile_ms(99))),
         failed => Err(format!("{failed} calls have failed").into()),

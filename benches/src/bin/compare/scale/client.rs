@@ -65,10 +65,8 @@ impl<'a> Client<'a> {
     {
         self.run(async {
             // Unlike a unary call of this client, a stream has no time limit of its own.
-            let (path, codec) = (
-                format!("/etcdserverpb.{method}"),
-                ProstCodec::<Q, A>::default(),
-            );
+            let path = format!("/etcdserverpb.{method}");
+            let codec = ProstCodec::<Q, A>::default();
             let opened = self
                 .grpc
                 .server_stream(&path, request, codec, Default::default())

@@ -27,7 +27,8 @@ const EXPIRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn run(settings: &Settings, options: ServerOptions, cells: &mut Vec<String>) -> Outcome<()> {
     let server = Server::start(options)?;
-    let (leases, expiring) = (settings.scaled(LEASES), settings.scaled(EXPIRING_LEASES));
+    let leases = settings.scaled(LEASES);
+    let expiring = settings.scaled(EXPIRING_LEASES);
     let before = server.anonymous_bytes()?;
     let granted = grant(
         &server,

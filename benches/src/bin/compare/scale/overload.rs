@@ -133,7 +133,8 @@ async fn keep_alive(client: &Client<'_>, first_lease: i64, duration: Duration) -
                 },
                 response = responses.message() => {
                     let response: LeaseKeepAliveResponse = response?.ok_or("the stream has ended")?;
-                    let (now, mut deadlines) = (Instant::now(), deadlines.borrow_mut());
+                    let now = Instant::now();
+                    let mut deadlines = deadlines.borrow_mut();
                     let deadline = deadlines.get_mut(usize::try_from(response.id - first_lease)?);
                     let deadline = deadline.ok_or("an unknown lease was renewed")?;
                     let is_alive = response.ttl > 0 && deadline.is_some_and(|at| now < at);

@@ -60,7 +60,8 @@ fn database_bytes(server: &Server) -> Outcome<u64> {
 
 /// Returns [`database_bytes`] once it has not changed for an interval.
 fn settled_database_bytes(server: &Server, interval: Duration) -> Outcome<u64> {
-    let (begun, mut before) = (Instant::now(), database_bytes(server)?);
+    let begun = Instant::now();
+    let mut before = database_bytes(server)?;
     loop {
         server.run_for(interval)?;
         let bytes = database_bytes(server)?;

@@ -19,10 +19,12 @@ const PUTS_PER_SECOND: u64 = 100;
 const AFTERMATH: Duration = Duration::from_secs(5);
 
 pub(super) fn measure(settings: &Settings) -> Outcome<()> {
-    let (keys, missed) = (settings.scaled(KEYS), settings.scaled(MISSED_REVISIONS));
+    let keys = settings.scaled(KEYS);
+    let missed = settings.scaled(MISSED_REVISIONS);
     let source =
         ServerSetup::new(&settings.servers[1].1)?.with_args(&["--quota-backend-bytes=8000000000"]);
-    let (server, endpoint) = (source.start()?, source.endpoint());
+    let server = source.start()?;
+    let endpoint = source.endpoint();
     let write = |(requests, count), clients| {
         Load {
             count,
@@ -33,7 +35,8 @@ pub(super) fn measure(settings: &Settings) -> Outcome<()> {
         .finish()
     };
     write(Requests::fill("key", 0..keys, VALUE_BYTES, None), 4)?;
-    let (dir, ctl) = (tempfile::tempdir()?, settings.servers[0].1.quoratectl()?);
+    let dir = tempfile::tempdir()?;
+    let ctl = settings.servers[0].1.quoratectl()?;
     let ctl = |endpoint: &str, args: &[&str]| {
         Command::new(ctl.path())
             .args(["--endpoints", endpoint])
@@ -66,7 +69,8 @@ pub(super) fn measure(settings: &Settings) -> Outcome<()> {
     write((Requests::puts("missed", 5_000, VALUE_BYTES), missed), 200)?;
     during("the catch-up", observed, || follow(&[]))?.terminate()?;
     during("a comparison", observed, || {
-        let (_running, begun) = (follow(&["--shadow-compare-interval=1s"])?, Instant::now());
+        let _running = follow(&["--shadow-compare-interval=1s"])?;
+        let begun = Instant::now();
         while begun.elapsed() < FOLLOW_TIMEOUT {
             if String::from_utf8(ctl(&shadow.endpoint(), &["shadow", "status"])?.stdout)?
                 .contains("equal at")
@@ -98,11 +102,11 @@ fn during<T>(
     .start(endpoint);
     let result = step()?;
     sleep(AFTERMATH);
-    let (report, peak) = (
-        load.take_report(),
-        memory_mib(server.pid(), "VmHWM").unwrap_or(0),
-    );
-    let (slowest, failed, time) = (report.percentile_ms(100), report.failed(), report.elapsed);
+    let report = load.take_report();
+    let peak = memory_mib(server.pid(), "VmHWM").unwrap_or(0);
+    let slowest = report.percentile_ms(100);
+    let failed = report.failed();
+    let time = report.elapsed;
     println!(
         "{name}: slowest put {slowest:.0} ms, {failed} failed, memory from {before} to {peak} MiB, {time:.0?}"
     );

@@ -23,7 +23,8 @@ impl Member {
                     revision: summary.revision,
                 });
             }
-            (peer.acquaintance, peer.is_down) = (Acquaintance::Foreign(None), true);
+            peer.acquaintance = Acquaintance::Foreign(None);
+            peer.is_down = true;
             peer.set_url(&summary.peer_url);
         }
     }

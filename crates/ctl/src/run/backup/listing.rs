@@ -69,7 +69,8 @@ pub(super) fn json(timelines: &[Described<'_>]) -> Vec<u8> {
 impl Described<'_> {
     /// Reads the beginning of each base and of each last segment, for their keys.
     pub(super) fn examine(&mut self, opened: &Opened) -> Outcome {
-        let (archive, known) = (&opened.archive, opened.archive.key_ids());
+        let archive = &opened.archive;
+        let known = opened.archive.key_ids();
         let last = self
             .ranges
             .iter()
@@ -176,7 +177,8 @@ impl Described<'_> {
                     format!("closed by a base at revision {}", start.revision),
                 );
             }
-            let (from, to) = (moment::format(start.time_ms), moment::format(end.time_ms));
+            let from = moment::format(start.time_ms);
+            let to = moment::format(end.time_ms);
             line(
                 "restorable:",
                 format!(
@@ -197,7 +199,8 @@ impl Described<'_> {
     }
 
     pub(super) fn paragraph(&self) -> String {
-        let (catalog, timeline) = (self.catalog, self.catalog.timeline);
+        let catalog = self.catalog;
+        let timeline = self.catalog.timeline;
         let mut text = format!(
             "Timeline {} of cluster {:x}\n",
             timeline.id, timeline.cluster_id
@@ -250,11 +253,9 @@ impl Described<'_> {
                 ),
             );
         }
-        let (size, bases, segments) = (
-            humanized(catalog.size_bytes),
-            catalog.bases.len(),
-            catalog.segments.len(),
-        );
+        let size = humanized(catalog.size_bytes);
+        let bases = catalog.bases.len();
+        let segments = catalog.segments.len();
         line(
             "size:",
             format!("{size} (bases: {bases}, segments: {segments})"),

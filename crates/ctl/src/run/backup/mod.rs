@@ -121,7 +121,8 @@ async fn restore(location: Location, flags: &Flags, file: PathBuf) -> Outcome {
     let parent = file.parent().filter(|dir| !dir.as_os_str().is_empty());
     let parent = parent.unwrap_or(".".as_ref());
     let temp = temp_dir(parent)?;
-    let (dir, part) = (temp.path().to_owned(), temp.path().join("snapshot.part"));
+    let dir = temp.path().to_owned();
+    let part = temp.path().join("snapshot.part");
     let to = part.clone();
     let summary = location
         .read(move |opened| write_snapshot(opened, target, bump, version, &dir, &to))
@@ -160,7 +161,8 @@ fn write_snapshot(
             .map_err(|error| Failure::error(error.to_string()))?;
     }
     let revision = replay.revision();
-    let (timeline, end) = (plan.history.timeline.id, plan.history.end());
+    let timeline = plan.history.timeline.id;
+    let end = plan.history.end();
     let failed = |error: io::Error| Failure::error(format!("cannot write the snapshot: {error}"));
     let file = OpenOptions::new()
         .write(true)
@@ -191,17 +193,16 @@ async fn verify(location: Location) -> Outcome {
     let temp = temp_dir(&std::env::temp_dir())?;
     let dir = temp.path().to_owned();
     let verify_all = move |opened: &Opened| {
-        let (progress, mut problems) = (progress(), 0);
+        let progress = progress();
+        let mut problems = 0;
         for catalog in selected(opened)? {
             let verified =
                 quorate_archive::verify(&opened.archive, catalog, opened.options(&dir, &progress));
             show_progress("");
             let verified = verified.map_err(failure)?;
-            let (id, entries, bases) = (
-                catalog.timeline.id,
-                verified.entries,
-                verified.matching_bases,
-            );
+            let id = catalog.timeline.id;
+            let entries = verified.entries;
+            let bases = verified.matching_bases;
             let mut text = format!(
                 "Timeline {id}: entries replayed: {entries}, base snapshots matched by the replay: {bases}"
             );
@@ -231,7 +232,8 @@ async fn delete(location: Location, flags: &Flags) -> Outcome {
         ));
     }
     let describe = |opened: &Opened| {
-        let (named, mut text) = (selected(opened)?, String::new());
+        let named = selected(opened)?;
+        let mut text = String::new();
         let is_named = |timeline: &Described<'_>| {
             named
                 .iter()

@@ -216,10 +216,8 @@ impl Opened {
 
 /// Returns the line that says how a time was understood.
 pub(in crate::run) fn understood(time_ms: u64, revision: i64, applied_ms: u64) -> String {
-    let (time, applied) = (
-        moment::format_with_zone(time_ms),
-        moment::format(applied_ms),
-    );
+    let time = moment::format_with_zone(time_ms);
+    let applied = moment::format(applied_ms);
     format!("{time} is revision {revision}; the last entry before it was applied at {applied}\n")
 }
 

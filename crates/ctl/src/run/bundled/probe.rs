@@ -77,10 +77,8 @@ mod tests {
 
     #[test]
     fn silence_of_a_majority_proves_no_outage() {
-        let (down, silent) = (
-            || Reply::Unready(String::new()),
-            || Reply::Unknown(String::new()),
-        );
+        let down = || Reply::Unready(String::new());
+        let silent = || Reply::Unknown(String::new());
         assert!(is_outage(&[down(), down()]) && is_outage(&[down(), silent()]));
         assert!(!is_outage(&[silent(), silent()]) && !is_outage(&[down(), Reply::Ready]));
     }

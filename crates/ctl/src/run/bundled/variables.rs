@@ -95,9 +95,11 @@ impl Variables {
 
     /// Returns the settings of a client that has the member's certificate. It verifies servers only if `verifies`, and if there is an authority.
     pub(super) fn client(&self, verifies: bool) -> Outcome<Settings> {
-        let (mut settings, mut security) = (Settings::default(), Security::default());
+        let mut settings = Settings::default();
+        let mut security = Security::default();
         let path = |name| self.get(name).map(PathBuf::from);
-        (security.cert, security.key) = (path("ETCD_CERT_FILE"), path("ETCD_KEY_FILE"));
+        security.cert = path("ETCD_CERT_FILE");
+        security.key = path("ETCD_KEY_FILE");
         security.cacert = path("ETCD_TRUSTED_CA_FILE").filter(|_| verifies);
         security.insecure_skip_tls_verify = security.cacert.is_none();
         settings.tls = security

@@ -129,11 +129,9 @@ pub(super) async fn datascale(invocation: Invocation) -> Outcome {
 
 /// Returns the lines of the result, and true if the check has passed.
 fn perf_verdict(report: &Report, wanted_rate: u32) -> (Vec<String>, bool) {
-    let (rate, slowest, stddev) = (
-        report.puts_per_second(),
-        report.slowest_seconds,
-        report.stddev_seconds(),
-    );
+    let rate = report.puts_per_second();
+    let slowest = report.slowest_seconds;
+    let stddev = report.stddev_seconds();
     let checks = [
         (
             rate / f64::from(wanted_rate) > RATE_SHARE_MIN,

@@ -35,7 +35,8 @@ pub(super) async fn glimpse(
         Ok::<_, NoResponse>(String::from_utf8_lossy(&response.body).into_owned())
     };
     let (text, health) = tokio::join!(get("/metrics"), get("/health?serializable=true"));
-    let (text, health) = (text?, health.unwrap_or_default());
+    let text = text?;
+    let health = health.unwrap_or_default();
     let metrics = Metrics::parse(&text);
     let Some(id) = ids(&metrics, "etcd_server_id").next() else {
         let first = text.lines().next().unwrap_or("empty response");

@@ -245,7 +245,8 @@ impl Survey {
 
 /// Returns the report on the members that were seen without a login. Their peers are known only by their ids.
 fn report_of_glimpses(glimpses: &ByUrl<Examined>) -> Report {
-    let (mut members, mut reasons) = (Vec::<Examined>::new(), Vec::new());
+    let mut members = Vec::<Examined>::new();
+    let mut reasons = Vec::new();
     for (url, found) in glimpses {
         match found {
             Ok(found)
@@ -257,12 +258,10 @@ fn report_of_glimpses(glimpses: &ByUrl<Examined>) -> Report {
         }
     }
     if members.is_empty() {
-        let (mut report, problem) = (
-            Report::default(),
-            format!(
-                "No member is available at these endpoints. {}",
-                reasons.join("; ")
-            ),
+        let mut report = Report::default();
+        let problem = format!(
+            "No member is available at these endpoints. {}",
+            reasons.join("; ")
         );
         let remedy = "check that the members are running; to see why one is still starting, use its --listen-metrics-urls as the endpoint";
         report.add("member", None, problem, remedy).critical();

@@ -22,11 +22,9 @@ pub(in crate::run) async fn du(invocation: Invocation) -> Outcome {
         return Err(Failure::bad_args("du takes at most one prefix"));
     }
     let s = invocation.connect().await?;
-    let (limit, prefix, cluster) = (
-        limit(&s)?,
-        s.args.first().cloned().unwrap_or_default(),
-        Remote::new(&s),
-    );
+    let limit = limit(&s)?;
+    let prefix = s.args.first().cloned().unwrap_or_default();
+    let cluster = Remote::new(&s);
     show_progress("scanning keys");
     let space_of = async |prefix: &[u8]| match s.flags.bool("scan") {
         true => scan_space(&cluster, prefix).await,
@@ -43,7 +41,8 @@ pub(in crate::run) async fn du(invocation: Invocation) -> Outcome {
     }
     show_progress("");
     let space = space?;
-    let (rows, mut json) = (space.root.rows(), json!(space));
+    let rows = space.root.rows();
+    let mut json = json!(space);
     json["rows"] = json!(rows);
     print_either(&s, json, || {
         to_text(&space, &rows, limit) + &advice(&space, &connection_flags(&s.flags, &s.settings))

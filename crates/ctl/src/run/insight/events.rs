@@ -16,7 +16,8 @@ pub(in crate::run) async fn events(invocation: Invocation) -> Outcome {
         return Err(Failure::bad_args("events takes no arguments"));
     }
     let s = invocation.connect().await?;
-    let (limit, cluster) = (limit(&s)?, Remote::new(&s));
+    let limit = limit(&s)?;
+    let cluster = Remote::new(&s);
     let since_ms = u64::try_from(s.flags.duration("since").as_millis()).unwrap_or(u64::MAX);
     let request = EventsRequest {
         since_unix_ms: cluster.unix_time_ms().saturating_sub(since_ms),

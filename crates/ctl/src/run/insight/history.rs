@@ -18,7 +18,8 @@ pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
         return Err(Failure::bad_args("history requires one key"));
     }
     let s = invocation.connect().await?;
-    let (wanted, cluster) = (limit(&s)?.saturating_add(1), Remote::new(&s));
+    let wanted = limit(&s)?.saturating_add(1);
+    let cluster = Remote::new(&s);
     let read = async |key: &[u8], before, limit| {
         let request = HistoryRequest {
             key: escape(key),
@@ -28,7 +29,8 @@ pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
         };
         query::history(&cluster, &request).await
     };
-    let (mut key, pasted) = (&s.args[0], from_printed(&s.args[0]));
+    let mut key = &s.args[0];
+    let pasted = from_printed(&s.args[0]);
     let mut history = read(key, 0, wanted).await?;
     if history.versions.is_empty() && pasted != *key {
         key = &pasted;

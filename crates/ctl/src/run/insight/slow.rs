@@ -17,12 +17,12 @@ pub(in crate::run) async fn slow(invocation: Invocation) -> Outcome {
         return Err(Failure::bad_args("slow takes no arguments"));
     }
     let s = invocation.connect().await?;
-    let (limit, cluster) = (limit(&s)?, Remote::new(&s));
-    let (mut found, now_ms) = (slow_calls(&cluster).await?, cluster.unix_time_ms());
-    let (age_ms, since) = (
-        |call: &SlowCall| now_ms.saturating_sub(call.unix_ms),
-        s.flags.duration("since"),
-    );
+    let limit = limit(&s)?;
+    let cluster = Remote::new(&s);
+    let mut found = slow_calls(&cluster).await?;
+    let now_ms = cluster.unix_time_ms();
+    let age_ms = |call: &SlowCall| now_ms.saturating_sub(call.unix_ms);
+    let since = s.flags.duration("since");
     // The members keep no more than the default, and their clocks may differ from this one.
     found
         .result

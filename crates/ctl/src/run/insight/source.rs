@@ -63,10 +63,8 @@ impl<'a> Remote<'a> {
         let mut settings = self.s.settings.clone();
         settings.warn = |_| {};
         let probe = async |url: &String| {
-            let (client, path) = (
-                client_for_endpoint(&settings, url).await.ok()?,
-                format!("{PATH}Activity"),
-            );
+            let client = client_for_endpoint(&settings, url).await.ok()?;
+            let path = format!("{PATH}Activity");
             let called = client
                 .call::<_, String>(
                     &path,
@@ -104,10 +102,8 @@ impl Source for Remote<'_> {
         path: &str,
         request: Q,
     ) -> Result<A, Failure> {
-        let (s, is_own) = (
-            self.s,
-            path.starts_with(PATH) || path.starts_with(OPERATOR_PATH),
-        );
+        let s = self.s;
+        let is_own = path.starts_with(PATH) || path.starts_with(OPERATOR_PATH);
         let retry = if path.ends_with("/Txn") {
             RetryPolicy::NonRepeatable
         } else {
@@ -154,7 +150,8 @@ impl Source for Remote<'_> {
 
 impl Cluster for Remote<'_> {
     async fn changes(&self, prefix: &[u8], after: i64) -> Result<Changes, Failure> {
-        let (all, deadline) = (prefix_request(prefix), Instant::now() + WATCH_TIME);
+        let all = prefix_request(prefix);
+        let deadline = Instant::now() + WATCH_TIME;
         let create = pb::WatchCreateRequest {
             key: all.key,
             range_end: all.range_end,

@@ -64,7 +64,8 @@ impl Changes {
     ) -> Outcome<Self> {
         let lists_all = s.flags.bool("dry-run");
         let mut file = BufWriter::new(spool::new());
-        let (mut counts, mut leases) = (Counts::default(), BTreeMap::from([(0, true)]));
+        let mut counts = Counts::default();
+        let mut leases = BTreeMap::from([(0, true)]);
         while let Some(key) = first_key([Some(old), until.as_deref_mut(), Some(now)]).await? {
             let now = now.take(&key);
             let old = old.take_checked(&key, now.as_ref())?;
@@ -126,7 +127,8 @@ impl Changes {
             return Ok(None);
         };
         self.unread = unread;
-        let (mut size, mut bytes) = ([0; 8], Vec::new());
+        let mut size = [0; 8];
+        let mut bytes = Vec::new();
         self.file.read_exact(&mut size).map_err(failed)?;
         (&mut self.file)
             .take(u64::from_le_bytes(size))

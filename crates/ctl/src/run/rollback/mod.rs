@@ -31,7 +31,8 @@ pub(super) async fn rollback(invocation: Invocation) -> Outcome {
     header(&s, prefix).await?;
     s.settings.warn = |_| {};
     s.client = Client::new(s.settings.clone()).await.map_err(to_failure)?;
-    let (mut report, mut unfinished) = (Report::new(&s.flags), None);
+    let mut report = Report::new(&s.flags);
+    let mut unfinished = None;
     let outcome = until_signal(run(&s, prefix, wanted, &mut report, &mut unfinished)).await;
     if let Some(revision) = unfinished {
         let moment = match s.flags.is_given("to-time") {
@@ -65,12 +66,14 @@ async fn run(
             (old, None)
         }
     };
-    let (revision, place) = (old.revision(), old.origin().description());
+    let revision = old.revision();
+    let place = old.origin().description();
     let heading = format!("Rollback to revision {revision}, from {place}:");
     report.text.line(&heading);
     let mut now = Pages::new(s, Origin::Current, prefix, 0);
     let changes = Changes::between(s, &mut old, until.as_mut(), &mut now, report).await?;
-    (report.revision, report.source) = (Some(revision), Some(old.origin().name()));
+    report.revision = Some(revision);
+    report.source = Some(old.origin().name());
     report.show_counts(changes.counts);
     if changes.counts.total() == 0 || s.flags.bool("dry-run") {
         return Ok(());

@@ -59,8 +59,10 @@ pub(super) async fn replay(
     now: ResponseHeader,
     location: Location,
 ) -> Outcome<(Box<Replay>, bool)> {
-    let (text, temp) = (TextOutput::of(&s.flags), temp_dir(&std::env::temp_dir())?);
-    let (dir, is_named) = (temp.path().to_owned(), s.flags.is_given("timeline"));
+    let text = TextOutput::of(&s.flags);
+    let temp = temp_dir(&std::env::temp_dir())?;
+    let dir = temp.path().to_owned();
+    let is_named = s.flags.is_given("timeline");
     // The file of the replay needs no name once it is built.
     let build = move |opened: &Opened| {
         let plan = opened.plan(target, Some(now.cluster_id))?;
@@ -69,7 +71,8 @@ pub(super) async fn replay(
             let applied_ms = plan.time_ms.unwrap_or(time_ms);
             text.line(understood(time_ms, plan.revision, applied_ms).trim_end());
         }
-        let (id, cluster_id) = (plan.history.timeline.id, plan.history.timeline.cluster_id);
+        let id = plan.history.timeline.id;
+        let cluster_id = plan.history.timeline.cluster_id;
         text.line(&format!("Reading timeline {id} of cluster {cluster_id:x}"));
         let is_of_shadow = !is_named && cluster_id != now.cluster_id;
         if is_of_shadow && plan.revision > now.revision {
@@ -89,9 +92,11 @@ pub(super) fn other_history() -> Failure {
 /// Fails if a time lies after the end of the archive, unless the cluster has not changed since.
 fn check_reached(opened: &Opened, plan: &Plan<'_>, now: ResponseHeader) -> Outcome {
     let is_live = plan.is_newest && opened.catalog.is_of(&plan.history, now.cluster_id);
-    let (end, current) = (plan.history.end(), now.revision);
+    let end = plan.history.end();
+    let current = now.revision;
     if plan.is_past_end && !(is_live && current == end.revision) {
-        let (last, ended) = (end.revision, moment::format(end.time_ms));
+        let last = end.revision;
+        let ended = moment::format(end.time_ms);
         return Err(Failure::error(match is_live && current > last {
             true => format!(
                 "the archive has not reached that time yet; retry, or choose one of the revisions {last} to {current} with --to-revision"

@@ -88,7 +88,8 @@ impl<'a> Pages<'a> {
             if let Some(last) = page.kvs.last() {
                 self.request.key = [&last.key[..], b"\0"].concat().into();
             }
-            (self.has_more, self.page) = (page.more, page.kvs.into());
+            self.has_more = page.more;
+            self.page = page.kvs.into();
         }
         Ok(self.page.front().map(|kv| kv.key.clone()))
     }

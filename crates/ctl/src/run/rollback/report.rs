@@ -93,7 +93,9 @@ impl Report {
     }
 
     pub(super) fn show_counts(&mut self, counts: Counts) {
-        let (created, changed, deleted) = (counts.created, counts.changed, counts.deleted);
+        let created = counts.created;
+        let changed = counts.changed;
+        let deleted = counts.deleted;
         let line = format!("{created} to create, {changed} to change, {deleted} to delete");
         self.text.line(&line);
         for (count, why) in [

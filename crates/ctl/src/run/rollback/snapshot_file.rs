@@ -23,7 +23,8 @@ pub(super) async fn open(
     let name = path.display().to_string();
     show_progress("loading the snapshot");
     let reader = on_thread(move || load(&path).map_err(|e| Failure::error(e.to_string()))).await?;
-    let (first, last) = (reader.compact_revision().max(1), reader.current_revision());
+    let first = reader.compact_revision().max(1);
+    let last = reader.current_revision();
     text.line(&format!(
         "{name} is at revision {last}, with history since revision {first}"
     ));

@@ -51,9 +51,12 @@ pub(super) async fn write_all(
     mut changes: Changes,
     report: &mut Report,
 ) -> Outcome<Left> {
-    let (mut left, mut done, total) = (Left::default(), 0, changes.counts.total());
+    let mut left = Left::default();
+    let mut done = 0;
+    let total = changes.counts.total();
     loop {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while batch.len() < BATCH_KEYS_MAX
             && bytes < BATCH_BYTES
             && let Some(change) = changes.take_next()?

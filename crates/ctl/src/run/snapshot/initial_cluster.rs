@@ -14,7 +14,8 @@ pub(super) fn members(
     name: &str,
     own_urls: &str,
 ) -> Result<Vec<InitialMember>, String> {
-    let (own, members) = (Url::parse_list(own_urls)?, parse_members(cluster)?);
+    let own = Url::parse_list(own_urls)?;
+    let members = parse_members(cluster)?;
     check_members(&members, name, Some(&own), Instant::now())?;
     let member = |(name, urls): (String, Vec<Url>)| InitialMember {
         name,

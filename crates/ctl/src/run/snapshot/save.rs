@@ -254,7 +254,8 @@ impl Download {
             return;
         }
         self.progress_drawn_at = Some(now);
-        let (done, all) = (humanized(self.size), humanized(self.size + remaining));
+        let done = humanized(self.size);
+        let all = humanized(self.size + remaining);
         show_progress(&format!("{done} of {all}"));
     }
 

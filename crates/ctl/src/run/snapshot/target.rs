@@ -255,7 +255,8 @@ mod tests {
     #[test]
     fn file_is_replaced_only_when_complete_and_symlink_to_it_stays() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, link) = (dir.path().join("file"), dir.path().join("link"));
+        let file = dir.path().join("file");
+        let link = dir.path().join("link");
         File::create(&file).unwrap();
         symlink("file", &link).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread()

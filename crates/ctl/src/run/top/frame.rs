@@ -40,7 +40,8 @@ pub(super) fn render(members: &[Member], rows: &[&Row], columns: Option<usize>) 
         .filter_map(|row| Some(&row.now.as_ref().ok()?.status));
     let newest = statuses.max_by_key(|status| (status.raft_term, status.raft_index));
     let mut out = summary(members, newest).into_bytes();
-    let (mut table, mut notes) = (Vec::new(), BTreeSet::new());
+    let mut table = Vec::new();
+    let mut notes = BTreeSet::new();
     for row in rows {
         let name = row_name(members, row);
         let mut cells = vec![name.clone()];
@@ -101,7 +102,8 @@ fn render_to_fit(rows: &[Vec<String>], columns: usize) -> Vec<u8> {
             .lines()
             .all(|line| line.chars().count() <= columns)
     };
-    let (mut out, mut start) = (Vec::new(), 1);
+    let mut out = Vec::new();
+    let mut start = 1;
     while start < HEADS.len() {
         let end = (start + 1..=HEADS.len()).rfind(|end| fits(part(start, *end)));
         let end = end.unwrap_or(HEADS.len());

@@ -151,7 +151,8 @@ async fn show(s: &Connected, interval: Duration, help: &str) -> Outcome {
     let mut settings = s.settings.clone();
     // Errors are a part of the frame, and log lines would destroy it.
     settings.warn = |_| {};
-    let (settings, timeout) = (Rc::new(settings), interval.max(RESPONSE_TIMEOUT_MIN));
+    let settings = Rc::new(settings);
+    let timeout = interval.max(RESPONSE_TIMEOUT_MIN);
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut probes = Vec::new();
@@ -181,12 +182,10 @@ async fn show(s: &Connected, interval: Duration, help: &str) -> Outcome {
 
 /// Returns the members as one server knows them. That needs no quorum.
 async fn member_list(client: &Client, timeout: Duration) -> Result<Vec<Member>, CallError> {
-    let (request, deadline) = (
-        MemberListRequest {
-            linearizable: false,
-        },
-        Instant::now().checked_add(timeout),
-    );
+    let request = MemberListRequest {
+        linearizable: false,
+    };
+    let deadline = Instant::now().checked_add(timeout);
     let list: MemberListResponse = client
         .call(
             "Cluster/MemberList",

@@ -32,7 +32,8 @@ pub(super) fn render(
     measure: usize,
     (width, height): (usize, Option<usize>),
 ) -> String {
-    let (traffic, total) = (&all.result, all.result.total);
+    let traffic = &all.result;
+    let total = all.result.total;
     let [reads, writes, bytes, _, events] = numbers(&total).map(|text| text.replace('-', "0"));
     let mut head = format!(
         "Per second: {reads} reads, {writes} writes, {bytes} bytes, {events} events. Sorted by {}.\n",
@@ -134,37 +135,33 @@ mod tests {
 
     #[test]
     fn frames_fit_a_small_terminal() {
-        let (long, counts) = (
-            "ä".repeat(200),
-            Counts {
-                reads: 99_900.0,
-                writes: 1e8,
-                bytes: 9e9,
-                scanned: 5.0,
-                events: 1.0,
-            },
-        );
+        let long = "ä".repeat(200);
+        let counts = Counts {
+            reads: 99_900.0,
+            writes: 1e8,
+            bytes: 9e9,
+            scanned: 5.0,
+            events: 1.0,
+        };
         let client = Client::new(
             &long,
             "[2001:db8:1:2:3:4:5:6]:65535".parse().unwrap(),
             &long,
         );
-        let (keys, clients) = (
-            vec![
-                Row {
-                    item: long.clone(),
-                    counts
-                };
-                30
-            ],
-            vec![
-                Row {
-                    item: client.clone(),
-                    counts
-                };
-                30
-            ],
-        );
+        let keys = vec![
+            Row {
+                item: long.clone(),
+                counts
+            };
+            30
+        ];
+        let clients = vec![
+            Row {
+                item: client.clone(),
+                counts
+            };
+            30
+        ];
         let result = Traffic {
             total: counts,
             prefixes: keys.clone(),

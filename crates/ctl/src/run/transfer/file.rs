@@ -94,7 +94,9 @@ impl Reader {
 
     /// Goes to the first key.
     pub(super) fn rewind(&mut self) -> Outcome {
-        (self.line_number, self.keys, self.last_key) = (0, 0, Vec::new());
+        self.line_number = 0;
+        self.keys = 0;
+        self.last_key = Vec::new();
         self.file
             .rewind()
             .map_err(|error| self.fault(&error.to_string()))?;
@@ -137,7 +139,8 @@ impl Reader {
         if target.is_empty() {
             return Err(self.fault("the key would be empty with this --to-prefix"));
         }
-        (self.keys, self.last_key) = (self.keys + 1, key);
+        self.keys += 1;
+        self.last_key = key;
         Ok(Some((target.into(), value.into())))
     }
 

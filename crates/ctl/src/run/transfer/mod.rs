@@ -47,7 +47,9 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
         revision: s.flags.int("rev"),
         ..prefix_request(prefix)
     };
-    let (mut keys, mut leased, mut is_first) = (0, 0, true);
+    let mut keys = 0;
+    let mut leased = 0;
+    let mut is_first = true;
     loop {
         let page = read_page(&s, &bounded, &mut request).await?;
         if request.revision <= 0 {
@@ -63,7 +65,8 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
                 leased += 1;
                 continue;
             }
-            let (key, value) = (Binary(kv.key.to_vec()), Binary(kv.value.to_vec()));
+            let key = Binary(kv.key.to_vec());
+            let value = Binary(kv.value.to_vec());
             text += &Line::Key { key, value }.to_text();
             keys += 1;
         }
@@ -112,10 +115,8 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
     let [path] = &invocation.args[..] else {
         return Err(Failure::bad_args("import needs one file"));
     };
-    let (path, flags) = (
-        Path::new(OsStr::from_bytes(path)).to_owned(),
-        &invocation.flags,
-    );
+    let path = Path::new(OsStr::from_bytes(path)).to_owned();
+    let flags = &invocation.flags;
     let to_prefix = flags
         .is_given("to-prefix")
         .then(|| flags.bytes("to-prefix"));
@@ -133,7 +134,9 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
     while reader.next_key()?.is_some() {}
     reader.rewind()?;
     let s = invocation.connect().await?;
-    let (mut counts, mut batch, mut bytes) = (Counts::default(), Vec::new(), 0);
+    let mut counts = Counts::default();
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     while let Some((key, value)) = reader.next_key()? {
         let size = 3 * key.len() + value.len();
         if batch.len() == BATCH_KEYS_MAX || bytes + size > BATCH_BYTES {

@@ -67,7 +67,9 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
             "{failure}; the v2 API serves no keys until you rerun the import"
         )));
     }
-    let (nodes, users, roles) = (dump.nodes.len(), dump.users.len(), dump.roles.len());
+    let nodes = dump.nodes.len();
+    let users = dump.users.len();
+    let roles = dump.roles.len();
     print(
         format!(
             "Imported {nodes} nodes, {users} users and {roles} roles at index {}\n",
@@ -93,7 +95,8 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
     }
     let layout = Layout::new(&invocation.flags.string("prefix"));
     let s = invocation.connect().await?;
-    let (mut records, mut revision) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut revision = 0;
     for (mut key, range_end) in layout.ranges() {
         loop {
             let request = RangeRequest {

@@ -101,7 +101,8 @@ impl<'a> Source<'a> {
 
     /// Reads the subtrees at `paths` into one dump. Returns `None` if the tree changed between two of the reads.
     async fn read_at_one_index(&self, paths: &[String]) -> Result<Option<Dump>, String> {
-        let (mut dump, mut first_index) = (Dump::default(), None);
+        let mut dump = Dump::default();
+        let mut first_index = None;
         for path in paths {
             let path = escape_path(path.trim_start_matches('/'));
             let response = self

@@ -30,8 +30,11 @@ struct Request {
 }
 
 fn v2(method: &str, path: &str, change: impl FnOnce(&mut Request)) -> Data {
-    let mut request = Request::default();
-    (request.method, request.path) = (method.to_owned(), path.to_owned());
+    let mut request = Request {
+        method: method.to_owned(),
+        path: path.to_owned(),
+        ..Request::default()
+    };
     change(&mut request);
     (EntryType::EntryNormal, request.encode_to_vec())
 }
@@ -65,7 +68,9 @@ fn add_member(id: u64) -> Data {
 fn member(entries: &[Data], more_rows: Rows) -> SimulatedEtcd {
     let mut etcd = SimulatedEtcd::new();
     for (index, (kind, data)) in (1..).zip([&[add_member(0xa)], entries].concat()) {
-        let (term, kind, data) = (2, kind as u8, data.into());
+        let term = 2;
+        let kind = kind as u8;
+        let data = data.into();
         etcd.log.entry(&Entry {
             term,
             index,
@@ -91,7 +96,8 @@ fn convert(etcd: &SimulatedEtcd, v2_prefix: Option<&str>) -> Result<TakeOver, u6
     let disk: Arc<dyn Disk> = Arc::new(etcd.disk.clone());
     let mut options = Options::default();
     options.wal.segment_bytes = 16 << 10;
-    (options.now_ns, options.v2_prefix) = (Some(100), v2_prefix.map(str::to_owned));
+    options.now_ns = Some(100);
+    options.v2_prefix = v2_prefix.map(str::to_owned);
     match take_over(&disk, &etcd.dirs, &options, &mut |_| {}) {
         Err(Error::V2Keys { count }) => Err(count),
         taken => Ok(taken.unwrap().unwrap()),
@@ -181,7 +187,8 @@ fn import_that_could_fail_or_contradict_another_member_is_not_begun() {
 fn check_sees_members_that_are_not_applied_yet_and_its_refusal_changes_nothing() {
     let etcd = member(&[add_member(0xb), put("/1/a", "1")], Rows::new());
     let names = || etcd.dirs.both().map(|dir| etcd.disk.list(dir).unwrap());
-    let (before, disk): (_, Arc<dyn Disk>) = (names(), Arc::new(etcd.disk.clone()));
+    let before = names();
+    let disk: Arc<dyn Disk> = Arc::new(etcd.disk.clone());
     let options = Options::default();
     let result = take_over_if(&disk, &etcd.dirs, &options, &mut |_| {}, &|own, all| {
         Err(format!("{own:x} of {}", all.len()))

@@ -29,7 +29,8 @@ impl<S: Service, T> Connection<S, T> {
         if !http_request::is_for_http(&self.client.info, &head) {
             return self.start_grpc(cx, stream, &head);
         }
-        let (http, thread) = (self.http.clone(), self.thread.clone());
+        let http = self.http.clone();
+        let thread = self.thread.clone();
         let client = ClientConnection::for_stream(self.client.clone(), self.requests.clone());
         let guard = thread.begin_stream(http_request::weight(&head), self.calls.len());
         let request = http_request::serve(http, thread, guard, client, stream, head);

@@ -42,7 +42,8 @@ pub(crate) fn check(
     config: &Config,
 ) -> Result<Option<(MemberState, u64)>, Error> {
     let check = |own_id, members: &[ClusterMember]| peer_check::check(config, own_id, members);
-    let (dirs, conversion) = (directories(options), conversion_options(options, config));
+    let dirs = directories(options);
+    let conversion = conversion_options(options, config);
     check_take_over(disk, &dirs, &conversion, &check).map_err(Error::TakeOver)
 }
 
@@ -170,7 +171,8 @@ fn drop_and_log(
 ) -> Result<(), quorate_etcd_data::Error> {
     if drops {
         for files in drop_etcd_files(disk, dirs)? {
-            let (path, size) = (files.path.display(), humanized(files.bytes));
+            let path = files.path.display();
+            let size = humanized(files.bytes);
             tracing::info!(%path, size, "removed the old etcd files");
         }
     }
@@ -181,7 +183,8 @@ fn drop_and_log(
             }
             Format::Quorate => "found outdated Quorate files; you can remove them",
         };
-        let (path, size) = (files.path.display(), humanized(files.bytes));
+        let path = files.path.display();
+        let size = humanized(files.bytes);
         tracing::info!(%path, size, "size-bytes" = files.bytes, "{message}");
     }
     Ok(())

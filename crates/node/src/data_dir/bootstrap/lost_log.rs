@@ -60,7 +60,8 @@ pub(super) fn continue_short_log(
     recovered: &mut Recovered,
     is_forced: bool,
 ) -> Result<(), Error> {
-    let (applied, own) = (backend.durable(), recovered.identity.member_id);
+    let applied = backend.durable();
+    let own = recovered.identity.member_id;
     let last = recovered
         .entries
         .last()

@@ -83,7 +83,8 @@ impl<'a> Repair<'a> {
     /// The directory is in use, or its log is missing or damaged.
     pub fn begin(dir: &'a mut DataDir) -> Result<Self, Error> {
         dir.lock_for_change()?;
-        let (disk, options) = (dir.disk(), dir.options());
+        let disk = dir.disk();
+        let options = dir.options();
         let wal_dir = options.wal_dir();
         let (wal, log) =
             Wal::open(disk.clone(), &wal_dir, options.wal.clone()).map_err(Error::Wal)?;
@@ -174,7 +175,8 @@ impl<'a> Repair<'a> {
             }
         }
         let load = BulkLoad::begin(disk, snap_dir, 0, *options)?;
-        let (mut decoder, mut bytes) = (RowDecoder::default(), vec![0; READ_BYTES]);
+        let mut decoder = RowDecoder::default();
+        let mut bytes = vec![0; READ_BYTES];
         while let len @ 1.. = rows.read(&mut bytes).map_err(InstallError::Receive)? {
             decoder.push(&bytes[..len]);
             while let Some(batch) = decoder.next_batch()? {
@@ -214,7 +216,8 @@ impl<'a> Repair<'a> {
     /// Marks the state in the log. That keeps the later entries if the log has the state's last one, and otherwise none of them
     /// can be committed.
     fn mark(&mut self, Applied { index, term, .. }: Applied) -> Result<(), Error> {
-        let (mark, before) = (SnapshotMark { index, term }, self.log.hard_state);
+        let mark = SnapshotMark { index, term };
+        let before = self.log.hard_state;
         if self.log.snapshot == Some(mark) {
             return Ok(());
         }

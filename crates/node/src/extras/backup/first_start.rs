@@ -116,7 +116,8 @@ fn write_snapshot(
     restore: &Restore,
     peers: &Peers<'_>,
 ) -> Result<PathBuf, StartError> {
-    let (archive, Restore { temp, member, .. }) = (&opened.archive, restore);
+    let archive = &opened.archive;
+    let Restore { temp, member, .. } = restore;
     let ids = (member.members.iter()).map(|m| member_id(&m.peer_urls, &member.token, None));
     let own_cluster = cluster_id(&Vec::from_iter(ids)).0;
     let catalog = Catalog::load(archive)?;

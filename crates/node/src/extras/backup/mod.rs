@@ -153,7 +153,8 @@ impl OpenArchive {
 
     /// Starts the backup. The raft loop must be running.
     pub(crate) fn start(self, args: &StartArgs<'_>) -> Result<Backup, StartError> {
-        let (config, view) = (args.config, &args.handles.view);
+        let config = args.config;
+        let view = &args.handles.view;
         let writer_options = WriterOptions {
             cluster_id: view.cluster_id().0,
             source_id: args.shadow.as_ref().map(|record| record.cluster_id),
@@ -175,10 +176,8 @@ impl OpenArchive {
         };
         let default_bytes = || KEPT_LOG_BYTES.min(Resources::detect(config).memory_bytes / 2);
         let kept_bytes = self.options.log_bytes.unwrap_or_else(default_bytes);
-        let (url, encrypted) = (
-            &self.options.url,
-            !self.options.key_file.as_os_str().is_empty(),
-        );
+        let url = &self.options.url;
+        let encrypted = !self.options.key_file.as_os_str().is_empty();
         tracing::info!(
             url,
             encrypted,
@@ -231,7 +230,8 @@ impl Backup {
         let mut state = shared.state.lock();
         let writes = state.phase == Phase::Running && (state.duty == Duty::Write || is_needed);
         if writes {
-            (state.phase, state.duty) = (Phase::Stopping, Duty::Write);
+            state.phase = Phase::Stopping;
+            state.duty = Duty::Write;
             shared.changed.notify_all();
             let is_stopping = |state: &mut State| state.phase == Phase::Stopping;
             (shared.changed).wait_while_for(&mut state, is_stopping, STOP_TIMEOUT);

@@ -67,7 +67,8 @@ impl Rehearser {
         lower_thread_priority();
         let _ = remove_tree(&*self.disk, &self.dir);
         let interval = self.shared.options.rehearsal_interval.unwrap_or(RETRY);
-        let (mut since, mut pause) = (Instant::now(), Duration::ZERO);
+        let mut since = Instant::now();
+        let mut pause = Duration::ZERO;
         while self.sleep() {
             let state = self.shared.state();
             let archived = state
@@ -78,7 +79,8 @@ impl Rehearser {
             } else if let Some(archived) = archived.filter(|_| since.elapsed() >= pause) {
                 let result = self.rehearse_if_due(archived, interval);
                 let _ = remove_tree(&*self.disk, &self.dir);
-                (since, pause) = (Instant::now(), self.conclude(result).min(interval));
+                since = Instant::now();
+                pause = self.conclude(result).min(interval);
             }
         }
     }
@@ -130,10 +132,8 @@ impl Rehearser {
         self.check_room(3)?;
         let resident = quorate_metrics::anonymous_bytes().unwrap_or(0);
         if 2 * resident + BUFFER_BYTES > self.memory_bytes {
-            let (needed, limit) = (
-                humanized(2 * resident + BUFFER_BYTES),
-                humanized(self.memory_bytes),
-            );
+            let needed = humanized(2 * resident + BUFFER_BYTES);
+            let limit = humanized(self.memory_bytes);
             return Err(Failure::NoRoom(format!(
                 "it may need {needed} of memory, and the limit is {limit}"
             )));
@@ -160,11 +160,10 @@ impl Rehearser {
 
     /// Restores and compares, and notes a success. Returns false if nothing could be compared.
     fn restore(&self, rehearsal: Rehearsal, archived: Archived) -> Result<bool, Failure> {
-        let (begun, timeline) = (Instant::now(), self.timeline(archived));
-        let (throttle, step_begun) = (
-            RefCell::new(Throttle::new(Arc::clone(&self.shared.view))),
-            Cell::new(begun),
-        );
+        let begun = Instant::now();
+        let timeline = self.timeline(archived);
+        let throttle = RefCell::new(Throttle::new(Arc::clone(&self.shared.view)));
+        let step_begun = Cell::new(begun);
         let no_room = Cell::new(None);
         let goes_on = || {
             thread::sleep(
@@ -215,7 +214,8 @@ impl Rehearser {
         match created.and_then(|()| self.disk.free_space(&self.dir)) {
             Err(error) => Err(Failure::NoRoom(format!("cannot use {dir}: {error}"))),
             Ok(Some(free)) if free.bytes < needed => {
-                let (free, needed) = (humanized(free.bytes), humanized(needed));
+                let free = humanized(free.bytes);
+                let needed = humanized(needed);
                 Err(Failure::NoRoom(format!(
                     "{dir} has {free} free but needs {needed}; point --backup-rehearsal-dir at a larger volume"
                 )))

@@ -116,7 +116,9 @@ async fn reports_of_others(cluster: &ClusterClient) -> Vec<Report> {
 }
 
 fn own_report(shared: &Shared, diverged: Option<(u64, u64)>) -> Report {
-    let (view, state, options) = (&shared.view, shared.state(), &shared.options);
+    let view = &shared.view;
+    let state = shared.state();
+    let options = &shared.options;
     let is_current = view.committed().saturating_sub(view.applied()) <= APPLY_LAG_MAX;
     let hangs = state
         .busy_since

@@ -34,7 +34,8 @@ pub(super) fn spawn(
     writer: Writer,
     source: MemberSource,
 ) -> io::Result<()> {
-    let ((jobs, waiting), (done, outcomes)) = (sync_channel(1), sync_channel(1));
+    let (jobs, waiting) = sync_channel(1);
+    let (done, outcomes) = sync_channel(1);
     let thread = WriterThread {
         shared: Arc::clone(&shared),
         writer,
@@ -63,7 +64,8 @@ fn store_base(shared: &Shared, job: BaseJob) -> BaseOutcome {
     job.run(&mut || {
         thread::sleep(throttle.delay_after(step_begun.elapsed()));
         step_begun = Instant::now();
-        let (state, room) = (shared.state(), shared.view.disk_room());
+        let state = shared.state();
+        let room = shared.view.disk_room();
         if first_room == u64::MAX {
             first_room = room;
         }

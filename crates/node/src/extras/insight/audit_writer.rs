@@ -38,7 +38,8 @@ impl AuditWriter {
     /// # Errors
     /// The reason why it cannot be started.
     pub fn start(file: RotatingFile, insight: &Arc<Insight>) -> Result<Self, String> {
-        let ((end, ended), shared) = (sync_channel(0), insight.clone());
+        let (end, ended) = sync_channel(0);
+        let shared = insight.clone();
         let write = move || {
             let _end = end;
             if let Some(log) = &shared.audit {
@@ -67,11 +68,15 @@ impl Drop for AuditWriter {
 
 /// Writes the lines until the log is closed. Those that cannot be written are counted as dropped.
 fn write_lines(mut file: impl std::io::Write, log: &AuditLog, unix_time_ms: fn() -> u64) {
-    let (mut batch, mut reported, mut has_failed, mut is_open) = (Vec::new(), 0, false, true);
+    let mut batch = Vec::new();
+    let mut reported = 0;
+    let mut has_failed = false;
+    let mut is_open = true;
     while is_open {
         batch.clear();
         is_open = log.take(unix_time_ms, &mut batch);
-        let (lines, dropped) = (batch.len(), log.dropped());
+        let lines = batch.len();
+        let dropped = log.dropped();
         if dropped > reported {
             batch.extend(AuditLog::dropped_line(unix_time_ms(), dropped - reported).bytes());
         }

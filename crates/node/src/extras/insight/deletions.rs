@@ -40,9 +40,11 @@ impl LargeDeletions {
         };
         let mut keys = Vec::from_iter(deleted_keys(own));
         keys.sort_unstable();
-        let (revision, range) = (own.events.main, ranges_text(own, &keys));
+        let revision = own.events.main;
+        let range = ranges_text(own, &keys);
         let user = escape_start(own.author.user.as_bytes(), NAMED_BYTES_MAX);
-        let (remote, undo) = (address_text(remote), undo_command(&keys, revision));
+        let remote = address_text(remote);
+        let undo = undo_command(&keys, revision);
         let who = if user.is_empty() { "a client" } else { &user };
         let text =
             format!("{who} at {remote} deleted {count} keys in revision {revision}: {range}");

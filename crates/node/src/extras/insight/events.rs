@@ -38,11 +38,9 @@ impl Recorder {
         insight: Arc<Insight>,
         is_forced: bool,
     ) -> Self {
-        let (disk, dir, now_ms) = (
-            plain_disk(config, disk),
-            &config.data_dir,
-            (insight.unix_time_ms)(),
-        );
+        let disk = plain_disk(config, disk);
+        let dir = &config.data_dir;
+        let now_ms = (insight.unix_time_ms)();
         let stored: Option<Vec<Event>> = notes::read(&*disk, dir, notes::EVENTS);
         if stored.is_none()
             && disk
@@ -97,7 +95,8 @@ impl Recorder {
 
     /// Adds the event for a notice, if it has one. Until a member `is_ready`, it applies entries of the past.
     pub(super) fn note(&self, view: &MemberStatus, notice: &LogEvent, is_ready: bool) {
-        let (cluster, own) = (view.cluster_id().0, || name_of(view, view.member_id().0));
+        let cluster = view.cluster_id().0;
+        let own = || name_of(view, view.member_id().0);
         let (kind, id, text) = match notice {
             LogEvent::LeaderChanged { leader: 0, .. } => {
                 (Kind::Election, None, format!("{} lost its leader", own()))

@@ -75,7 +75,8 @@ pub(super) fn deleted_keys(own: &OwnRevision) -> impl Iterator<Item = &[u8]> {
 }
 
 fn write_line(log: &AuditLog, unix_ms: u64, own: &OwnRevision) {
-    let (events, deleted) = (&own.events.events, deleted_keys(own).count() as u64);
+    let events = &own.events.events;
+    let deleted = deleted_keys(own).count() as u64;
     let named = events.iter().take(KEYS_MAX);
     let target = match (deleted > 0 && own.succeeded.is_none()).then(|| own.request()) {
         Some(Some(Request::LeaseRevoke(revoke))) => format!("ID={:016x}", revoke.id),

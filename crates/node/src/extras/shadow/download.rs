@@ -177,7 +177,8 @@ impl FirstCopy {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
-        let (runtime, begun_ms) = (runtime.map_err(|error| error.to_string())?, unix_time_ms());
+        let runtime = runtime.map_err(|error| error.to_string())?;
+        let begun_ms = unix_time_ms();
         let stopped = async {
             while goes_on() {
                 tokio::time::sleep(STOP_CHECK_INTERVAL).await;

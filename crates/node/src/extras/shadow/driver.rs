@@ -146,8 +146,8 @@ impl Running {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let ((stop, stopped), (record_sender, last)) =
-            (oneshot::channel(), std::sync::mpsc::channel());
+        let (stop, stopped) = oneshot::channel();
+        let (record_sender, last) = std::sync::mpsc::channel();
         args.workers.spawn(tasks::SHADOW, move || {
             let record = LocalSet::new().block_on(&runtime, async {
                 Driver::new(parts).run(requests, stopped).await
@@ -167,7 +167,8 @@ impl Running {
     /// promotion that is stored makes the next start compact what the log would repeat.
     pub(crate) fn stop(self) -> impl FnOnce() {
         drop(self.stop);
-        let (record, (disk, dir)) = (self.last.recv().ok(), self.place);
+        let record = self.last.recv().ok();
+        let (disk, dir) = self.place;
         move || {
             if let Some(Err(error)) = record.map(|record| files::store(&*disk, &dir, &record)) {
                 tracing::error!(%error, "cannot save the shadow's state");
@@ -269,7 +270,8 @@ impl Driver {
     }
 
     fn perform(&mut self, action: Action) {
-        let (source, copy) = (self.source.clone(), self.parts.copy.clone());
+        let source = self.source.clone();
+        let copy = self.parts.copy.clone();
         match action {
             Action::Call(call) => spawn(&mut self.calls, async move {
                 source
@@ -281,7 +283,8 @@ impl Driver {
                 revision,
                 has_fragments,
             } => {
-                let ((sender, events), mut task) = (mpsc::channel(1), JoinSet::new());
+                let (sender, events) = mpsc::channel(1);
+                let mut task = JoinSet::new();
                 task.spawn_local(async move {
                     let end = source.watch(revision, has_fragments, &sender).await;
                     let _ = sender.send(end).await;
@@ -290,7 +293,9 @@ impl Driver {
             }
             Action::CloseWatch => self.watch = None,
             Action::Disconnect => {
-                (self.calls, self.watch, self.turn) = (JoinSet::new(), None, self.turn + 1);
+                self.calls = JoinSet::new();
+                self.watch = None;
+                self.turn += 1;
                 self.source = self.parts.source(self.turn);
             }
             Action::ListAccounts => spawn(&mut self.calls, async move {
@@ -331,14 +336,15 @@ impl Driver {
 
     fn download(&mut self, purpose: Purpose) {
         tracing::info!(purpose = ?purpose, "fetching a snapshot of the source");
-        let (parts, slot, turn) = (&self.parts, self.download.clone(), self.turn);
-        let (options, stores) = (parts.options.clone(), parts.copy.handles.live.current());
-        let (
-            dir,
-            Record {
-                cluster_id, origin, ..
-            },
-        ) = (parts.place.1.clone(), parts.follower.record().clone());
+        let parts = &self.parts;
+        let slot = self.download.clone();
+        let turn = self.turn;
+        let options = parts.options.clone();
+        let stores = parts.copy.handles.live.current();
+        let dir = parts.place.1.clone();
+        let Record {
+            cluster_id, origin, ..
+        } = parts.follower.record().clone();
         let disk = parts.copy.disk.clone();
         let pool = parts.pool.clone();
         let fetch = async move {
@@ -434,7 +440,8 @@ impl Driver {
 
     /// Logs a change of the state. After a stop the member restarts, if its archive must learn of that.
     fn handle_new_state(&mut self) {
-        let (state, reason) = (self.parts.follower.state(), self.parts.follower.reason());
+        let state = self.parts.follower.state();
+        let reason = self.parts.follower.reason();
         if (self.logged.0, &self.logged.1[..]) == (state, reason) || self.end.is_some() {
             return;
         }

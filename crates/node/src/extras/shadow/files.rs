@@ -68,11 +68,9 @@ pub(crate) fn install(
     unix_ms: u64,
 ) -> Result<(), Failure> {
     dir.lock_for_change()?;
-    let (disk, wal_dir, log_options) = (
-        dir.disk().clone(),
-        dir.options().wal_dir(),
-        dir.options().wal.clone(),
-    );
+    let disk = dir.disk().clone();
+    let wal_dir = dir.options().wal_dir();
+    let log_options = dir.options().wal.clone();
     for path in [&wal_dir, &dir.snap_dir()] {
         create_dir_durable(&*disk, path).map_err(disk_error("create", path))?;
     }
@@ -151,13 +149,12 @@ fn load(
 ) -> Result<SnapshotMark, Failure> {
     let disk = dir.disk();
     let image = ImageReader::open(&**disk, &snapshot(dir.path()))?;
-    let (origin, auth) = (Origin::of(&image)?, Accounts::of_image(&image)?.state);
+    let origin = Origin::of(&image)?;
+    let auth = Accounts::of_image(&image)?.state;
     // A shadow of this one takes a log with fewer entries than revisions for that of a restored cluster.
     let index = after.index + origin.revision.unsigned_abs();
-    let (mark, path) = (
-        SnapshotMark { index, ..after },
-        dir.snap_dir().join(rows_file(index)),
-    );
+    let mark = SnapshotMark { index, ..after };
+    let path = dir.snap_dir().join(rows_file(index));
     if disk.exists(&path)? {
         disk.remove_file(&path)?;
     }

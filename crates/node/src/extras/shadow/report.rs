@@ -20,7 +20,8 @@ pub(super) fn status(
     stores: &StoreHandles,
     quota: &Quota,
 ) -> ShadowStatusResponse {
-    let (record, source) = (follower.record(), follower.source());
+    let record = follower.record();
+    let source = follower.source();
     let revision = stores.reader.current_revision();
     ShadowStatusResponse {
         state: follower.state().name().to_owned(),

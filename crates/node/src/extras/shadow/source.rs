@@ -50,7 +50,8 @@ pub(super) struct Source {
 /// # Errors
 /// A file cannot be used.
 pub(super) fn settings(options: &ShadowOptions) -> Result<Settings, String> {
-    let (mut security, mut settings) = (Security::default(), Settings::default());
+    let mut security = Security::default();
+    let mut settings = Settings::default();
     security.cacert.clone_from(&options.cacert);
     security.cert.clone_from(&options.cert);
     security.key.clone_from(&options.key);
@@ -64,7 +65,8 @@ pub(super) fn settings(options: &ShadowOptions) -> Result<Settings, String> {
         settings.credentials = Some(Credentials::Password { name, password });
     }
     settings.endpoints.clone_from(&options.endpoints);
-    (settings.dial_timeout, settings.stream_window_bytes) = (TIMEOUT, Some(WINDOW_BYTES));
+    settings.dial_timeout = TIMEOUT;
+    settings.stream_window_bytes = Some(WINDOW_BYTES);
     Ok(settings)
 }
 
@@ -131,7 +133,8 @@ impl Source {
         let attempts = (0..)
             .zip(endpoints.chunks(1))
             .map(|(position, endpoint)| attempt(position, self.to(endpoint)));
-        let (mut attempts, mut errors) = (FuturesUnordered::from_iter(attempts), BTreeSet::new());
+        let mut attempts = FuturesUnordered::from_iter(attempts);
+        let mut errors = BTreeSet::new();
         while let Some(result) = attempts.next().await {
             match result {
                 Ok(client) => return Ok(client),
@@ -152,7 +155,8 @@ impl Source {
 
     /// Returns the quota of the member in bytes, if its metrics have it. The status of etcd 3.5 does not.
     pub(super) async fn quota_of_metrics(&self) -> Option<i64> {
-        let (mut settings, endpoint) = (settings(&self.options).ok()?, self.endpoint().await.ok()?);
+        let mut settings = settings(&self.options).ok()?;
+        let endpoint = self.endpoint().await.ok()?;
         settings.endpoints = vec![endpoint.to_owned()];
         settings.prefetch_addresses().await;
         let text = timeout(TIMEOUT, http_get(&settings, endpoint, "/metrics"))
@@ -268,7 +272,8 @@ impl Source {
             revision,
             ..Default::default()
         };
-        let (client, deadline) = (self.client().await?, Some(Instant::now() + LONG_TIMEOUT));
+        let client = self.client().await?;
+        let deadline = Some(Instant::now() + LONG_TIMEOUT);
         let method = "KV/Range";
         let call = client.call(method, &request, deadline, ONCE);
         match client.unless_stalled(TIMEOUT, call).await {
@@ -307,7 +312,8 @@ impl Source {
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
     {
-        let (client, deadline) = (self.client().await?, Some(Instant::now() + LONG_TIMEOUT));
+        let client = self.client().await?;
+        let deadline = Some(Instant::now() + LONG_TIMEOUT);
         let call = client.call(method, &request, deadline, ONCE);
         match client.unless_stalled(timeout, call).await {
             Err(error) if expected.iter().any(|text| error.is(text)) => Ok(None),

@@ -152,7 +152,8 @@ impl RejoinService {
         };
         let mut questions = JoinSet::new();
         for voter in members.iter().filter(|m| !m.is_learner && m.id != old.0) {
-            let (transport, id) = (self.cluster.transport.clone(), MemberId(voter.id));
+            let transport = self.cluster.transport.clone();
+            let id = MemberId(voter.id);
             let body = Bytes::copy_from_slice(&old.0.to_be_bytes());
             questions.spawn(async move {
                 transport
@@ -198,7 +199,8 @@ fn authenticates_peers(config: &Config) -> bool {
 
 /// Warns while lasting learners leave no room for a rejoin.
 pub(crate) async fn watch_learner_limit(view: Arc<MemberStatus>, max_learners: usize) {
-    let (period, mut full_for) = (tasks::LEARNER_LIMIT.period, Duration::ZERO);
+    let period = tasks::LEARNER_LIMIT.period;
+    let mut full_for = Duration::ZERO;
     loop {
         let learners = view.members().iter().filter(|m| m.is_learner).count();
         full_for = if learners >= max_learners {

@@ -117,7 +117,8 @@ impl RepairSource {
     }
 
     fn note_damaged(&self, id: u64) {
-        let (members, mut damaged) = (self.cluster.view.members(), self.transfers.damaged.lock());
+        let members = self.cluster.view.members();
+        let mut damaged = self.transfers.damaged.lock();
         damaged.insert(id, Instant::now());
         damaged.retain(|id, _| members.iter().any(|m| m.id == *id));
     }
@@ -186,7 +187,8 @@ impl RepairSource {
     }
 
     async fn compare_with_voters(&self, repaired: u64) -> Result<(), String> {
-        let (members, own) = (self.cluster.view.members(), self.cluster.view.member_id().0);
+        let members = self.cluster.view.members();
+        let own = self.cluster.view.member_id().0;
         if self.cluster.view.is_learner()
             || repaired == own
             || !members.iter().any(|m| m.id == repaired)
@@ -225,7 +227,8 @@ impl RepairSource {
             let urls = self.cluster.addresses.urls_of(MemberId(voter.id));
             requests.spawn(async move { transport.hash_kv_of(urls, revision, HASH_TIMEOUT).await });
         }
-        let (hash, mut others) = ((hash.compact_revision, hash.hash), Vec::new());
+        let hash = (hash.compact_revision, hash.hash);
+        let mut others = Vec::new();
         while !may_be_source(&hash, &others, voters.len()) {
             let response = requests
                 .join_next()

@@ -72,7 +72,8 @@ impl DamageWatch {
 
     /// Returns the conditions of the other voters that run, and the number of all voters.
     async fn running_voters(&self) -> (Vec<(MemberId, Condition)>, usize) {
-        let (members, own) = (self.cluster.view.members(), self.cluster.view.member_id());
+        let members = self.cluster.view.members();
+        let own = self.cluster.view.member_id();
         let ids = sources(&members, own).into_iter().map(|m| MemberId(m.id));
         let running = |(id, report): (MemberId, Option<Report>)| {
             let is_etcd = !self.cluster.transport.is_quorate(id)
@@ -95,7 +96,8 @@ impl DamageWatch {
 
     /// Returns true if another voter would send its state now.
     async fn has_source(&self) -> bool {
-        let (members, own) = (self.cluster.view.members(), self.cluster.view.member_id());
+        let members = self.cluster.view.members();
+        let own = self.cluster.view.member_id();
         for voter in sources(&members, own) {
             let probe = Request::Probe(own.0).encode();
             let response = self.cluster.transport.exchange(
@@ -112,7 +114,8 @@ impl DamageWatch {
     }
 
     pub(crate) async fn run(self) {
-        let (mut pause, mut next_probe) = (PROBE_PAUSE_MIN, Instant::now() + PROBE_PAUSE_MIN);
+        let mut pause = PROBE_PAUSE_MIN;
+        let mut next_probe = Instant::now() + PROBE_PAUSE_MIN;
         loop {
             sleep(tasks::DAMAGE.period).await;
             let backend = self.cluster.live.backend();

@@ -51,7 +51,8 @@ pub(crate) fn enrol(
 }
 
 async fn attempt(asker: &Asker<'_>, urls: &[String]) -> Attempt {
-    let (config, client) = (asker.config, asker.client(asker.config.election_timeout()));
+    let config = asker.config;
+    let client = asker.client(asker.config.election_timeout());
     let (cluster_id, members) = match client.members(urls, TIMEOUT).await {
         Ok((_, members)) if members.is_empty() => {
             return Attempt::Failed("the member has not started".to_owned());

@@ -333,7 +333,8 @@ mod tests {
 
     /// Lets the member `a` join. The others respond with `lists` in turn, and have this version.
     fn join(names: &str, lists: &[&str], version: &str) -> Result<MemberId, JoinError> {
-        let (mut start, mut lists) = (FirstStart::join(settings(names)), lists.iter());
+        let mut start = FirstStart::join(settings(names));
+        let mut lists = lists.iter();
         loop {
             let response = match start.poll(0) {
                 Step::Ask(Question::Members(_), _) => {
@@ -403,7 +404,8 @@ mod tests {
     #[test]
     fn new_cluster_may_replace_a_running_one_only_with_another_token() {
         for (token, is_refused) in [("t", true), ("old", false)] {
-            let (mut start, mut running) = (found(), cluster("BA"));
+            let mut start = found();
+            let mut running = cluster("BA");
             running.members[0].id = quorate_core::member_id(&[url('b')], token, None).0;
             respond(&mut start, 0, Response::Failed);
             respond(&mut start, 0, Response::Members(running));

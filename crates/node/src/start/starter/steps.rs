@@ -39,7 +39,8 @@ impl Round<'_> {
     ) -> Result<Option<Result<OpenedDir, Stop>>, StartError> {
         let config = self.ctx.config;
         loop {
-            let (machine, dir) = (&mut self.starter.machine, &mut self.dir);
+            let machine = &mut self.starter.machine;
+            let dir = &mut self.dir;
             step = match step {
                 Step::Poll => return Ok(None),
                 Step::Wait(reason) => self.wait(&reason),
@@ -100,7 +101,8 @@ impl Round<'_> {
     }
 
     fn take_over(&mut self, start: Start) -> Result<Step, StartError> {
-        let (config, waits) = (self.ctx.config, self.ctx.waits_for_data_dir);
+        let config = self.ctx.config;
+        let waits = self.ctx.waits_for_data_dir;
         let options = bootstrap_options(config, self.ctx.budgets, start);
         // The new files are synced even with `--unsafe-no-fsync`.
         let disk: Arc<dyn Disk> = self.disk.clone();
@@ -147,8 +149,10 @@ impl Round<'_> {
 
     fn ask(&mut self, inquiry: &Inquiry) -> Result<Step, StartError> {
         let machine = &mut self.starter.machine;
-        let (flags, facts) = (machine.flags(), machine.facts());
-        let (targets, is_plain) = (&inquiry.targets, inquiry.is_plain_restart);
+        let flags = machine.flags();
+        let facts = machine.facts();
+        let targets = &inquiry.targets;
+        let is_plain = inquiry.is_plain_restart;
         self.asker.show(inquiry.is_new, inquiry.summary.as_ref());
         if !self.asker.is_listening() && (!is_plain || !targets.is_empty()) {
             let listeners = self.host.peer_listeners().map_err(StartError::Refused)?;
@@ -235,10 +239,8 @@ impl Round<'_> {
                  are empty"
             );
         }
-        let (path, took) = (
-            backend_path(&config.data_dir),
-            self.starter.opened_at.elapsed(),
-        );
+        let path = backend_path(&config.data_dir);
+        let took = self.starter.opened_at.elapsed();
         tracing::info!(path = %path.display(), took = %GoDuration::from(took), "opened backend db");
 
         etcd_files::handle_kept_files(

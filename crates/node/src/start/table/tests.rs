@@ -26,7 +26,8 @@ fn for_all(mut visit: impl FnMut(&Situation)) {
     }
     let absences = [Absence::Unexplained, Absence::Unmounted, Absence::Unfinished];
     for mut number in test_size::sample(101, 0..) {
-        let (n, flag) = (&mut number, [false, true]);
+        let n = &mut number;
+        let flag = [false, true];
         let situation = Situation {
             last: take(n, &lasts), content: take(n, &contents), absence: take(n, &absences), is_lost: take(n, &flag), has_room: take(n, &flag),
             initial: take(n, &initials), restores: take(n, &flag), force: take(n, &forces), repair: take(n, &repairs),
@@ -163,7 +164,8 @@ fn purpose_of_change(s: &Situation, released: Plan) -> Option<&'static str> {
 
 #[test]
 fn every_combination_has_a_safe_plan_that_changes_only_on_purpose() {
-    let (mut reached, mut changes) = (BTreeSet::new(), BTreeSet::new());
+    let mut reached = BTreeSet::new();
+    let mut changes = BTreeSet::new();
     for_all(|situation| {
         let row = decide(situation);
         reached.insert(std::ptr::from_ref(row));
@@ -204,14 +206,13 @@ fn only_an_empty_member_becomes_a_shadow_and_only_a_promotion_ends_that() {
             has_snapshot,
         }
     };
-    let (none, damaged) = (
-        ShadowFiles::default,
-        ShadowFiles {
-            has_record: true,
-            ..ShadowFiles::default()
-        },
-    );
-    let (no_shadow, shadow) = (P::Refuse(Refusal::NoShadow), P::Refuse(Refusal::Shadow));
+    let none = ShadowFiles::default;
+    let damaged = ShadowFiles {
+        has_record: true,
+        ..ShadowFiles::default()
+    };
+    let no_shadow = P::Refuse(Refusal::NoShadow);
+    let shadow = P::Refuse(Refusal::Shadow);
     // The plans with the flag, and without it.
     for (content, shadow, plans) in [
         (C::Empty, none(), [P::CopySource, P::Ask]),

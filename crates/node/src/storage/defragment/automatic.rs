@@ -34,9 +34,12 @@ pub(crate) fn run_defragment_thread(
 ) {
     lower_thread_priority();
     let mut defragmenter = Defragmenter::new(disk, path);
-    let (mut retry, mut not_before, started) = (RETRY_MIN, Instant::now(), Instant::now());
+    let mut retry = RETRY_MIN;
+    let mut not_before = Instant::now();
+    let started = Instant::now();
     let in_use_bytes = || handles.live.backend().sizes().in_use_bytes;
-    let (mut demand, mut failed_bytes) = (Demand::new(in_use_bytes()), 0);
+    let mut demand = Demand::new(in_use_bytes());
+    let mut failed_bytes = 0;
     let wait = |demand: &mut Demand, duration| {
         let woken = compacted.recv_timeout(duration);
         woken.map(|peak_bytes| {
@@ -75,7 +78,8 @@ pub(crate) fn run_defragment_thread(
             Outcome::Skipped => {}
             Outcome::Failed(error) => {
                 tracing::warn!(error, "failed to defragment automatically");
-                (not_before, failed_bytes) = (Instant::now() + retry, in_use_bytes());
+                not_before = Instant::now() + retry;
+                failed_bytes = in_use_bytes();
                 retry = RETRY_MAX.min(retry * 2);
             }
         }
@@ -175,7 +179,8 @@ impl Defragmenter {
             gain_bytes_min: 0,
             ..DefragmentOptions::default()
         })?;
-        let (sizes, started) = (backend.sizes(), Instant::now());
+        let sizes = backend.sizes();
+        let started = Instant::now();
         let margin_bytes = margin_bytes(sizes.in_use_bytes);
         if let Some(failed) = self.failure_if_less_free(sizes.in_use_bytes + margin_bytes) {
             return Ok(failed);

@@ -75,7 +75,8 @@ mod tests {
     #[test]
     fn steady_churn_always_needs_its_peak() {
         for cycle_s in [3, 60, 300, 3_600] {
-            let (mut demand, peak) = (Demand::new(LIVE), LIVE + cycle_s * RATE);
+            let mut demand = Demand::new(LIVE);
+            let peak = LIVE + cycle_s * RATE;
             for now_s in 1..5 * cycle_s {
                 let now = Duration::from_secs(now_s);
                 if now_s % cycle_s == 0 {
@@ -91,7 +92,8 @@ mod tests {
 
     #[test]
     fn need_falls_when_the_data_stays_small() {
-        let (mut demand, at) = (Demand::new(LIVE), Duration::from_secs);
+        let mut demand = Demand::new(LIVE);
+        let at = Duration::from_secs;
         demand.handle_compaction(at(100), 9 * LIVE, LIVE);
         assert_eq!(demand.needed_bytes(at(110), LIVE), LIVE);
         // A pause within the rhythm is no sign of that.

@@ -87,7 +87,8 @@ fn fullest(disk: &ReserveDisk) -> (u64, PathBuf) {
 }
 
 fn log(fullness: Fullness, dir: &Path, free_bytes: u64) {
-    let (path, free) = (dir.display(), humanized(free_bytes));
+    let path = dir.display();
+    let free = humanized(free_bytes);
     match fullness {
         Fullness::Roomy => tracing::info!(%path, free, "the disk has free space again"),
         Fullness::Low => {

@@ -59,7 +59,9 @@ impl Batch {
     /// Returns the encoded events from `from_revision` on, split into fragments of at most `max_bytes`. A single larger
     /// event is a fragment of its own.
     pub(super) fn parts(&self, from_revision: i64, max_bytes: usize) -> Vec<&[u8]> {
-        let (mut parts, mut start, mut end) = (Vec::new(), 0, 0);
+        let mut parts = Vec::new();
+        let mut start = 0;
+        let mut end = 0;
         for &(revision, event_end) in &self.ends {
             if revision < from_revision {
                 start = event_end;

@@ -215,7 +215,8 @@ impl Hub {
         next: i64,
         is_created: bool,
     ) -> (Id, Arc<Notify>) {
-        let (id, wake) = (self.new_id(), Arc::new(Notify::new()));
+        let id = self.new_id();
+        let wake = Arc::new(Notify::new());
         let feed = Feed {
             selector,
             watchers: BTreeMap::from([(
@@ -310,7 +311,8 @@ impl Hub {
                 })
             });
         }
-        (feed.created_revision, feed.member_revision) = (Some(revision), revision);
+        feed.created_revision = Some(revision);
+        feed.member_revision = revision;
         if feed.next == 0 {
             feed.next = revision.saturating_add(1);
         }

@@ -222,7 +222,8 @@ impl Stream {
             Item::Events(batch) => self.send_events(id, &batch),
             Item::Progress(header) => {
                 watcher.next = header.revision.saturating_add(1);
-                let (watch_id, is_wanted) = (watcher.watch_id, watcher.progress_notify);
+                let watch_id = watcher.watch_id;
+                let is_wanted = watcher.progress_notify;
                 self.header = header;
                 if is_wanted {
                     self.send_progress(watch_id, header.revision)
@@ -256,7 +257,8 @@ impl Stream {
             && watcher.watch_id != 0
             && self.by_watch_id.contains_key(&watcher.watch_id)
         {
-            (response.canceled, response.cancel_reason) = (true, DUPLICATE_ID.to_owned());
+            response.canceled = true;
+            response.cancel_reason = DUPLICATE_ID.to_owned();
             response.watch_id = NO_WATCH_ID;
         }
         if response.canceled {

@@ -90,10 +90,8 @@ pub(super) fn write_line(
     request: &Described,
     (error, head, succeeded): (Option<&Status>, Option<ResponseHead>, Option<bool>),
 ) {
-    let (method, own) = (
-        observed.method,
-        observed.call.insight.map(|own| format!("Insight{own:?}")),
-    );
+    let method = observed.method;
+    let own = observed.call.insight.map(|own| format!("Insight{own:?}"));
     let target = match (method, head) {
         _ if let Some(own) = observed.call.insight => {
             (rules(own).audit_target)(observed.body.clone())

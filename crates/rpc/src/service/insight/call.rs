@@ -186,7 +186,8 @@ impl ObservedCall {
         let Some(observer) = self.context.observer.as_ref() else {
             return;
         };
-        let (now, response) = (Instant::now(), result.ok().flatten());
+        let now = Instant::now();
+        let response = result.ok().flatten();
         let mut counts = Counts {
             bytes: amount(self.body.len() + response.map_or(0, Message::wire_len)),
             scanned: amount(self.notes.scanned),
@@ -194,7 +195,8 @@ impl ObservedCall {
         };
         let is_counted = observer.keeps_statistics && self.call.insight.is_none();
         let weight = observer.weigh(now, &counts).filter(|_| is_counted);
-        let (took, permit) = (now - self.begun, response.and_then(Message::permit));
+        let took = now - self.begun;
+        let permit = response.and_then(Message::permit);
         let is_slow = is_counted
             && self.may_be_slow(&observer.insight, took, permit.is_some())
             && !self.lacks_rights(result.err());
@@ -292,10 +294,8 @@ impl ObservedCall {
         } = self.notes;
         let (from, to) = replicated.unwrap_or((self.begun, self.begun));
         let (log_sync, apply) = observer.insight.stalls.split(from, to);
-        let (mut quorum, mut rest) = (
-            (to - from).saturating_sub(log_sync + apply),
-            took.saturating_sub(to - from + read_index + held_back),
-        );
+        let mut quorum = (to - from).saturating_sub(log_sync + apply);
+        let mut rest = took.saturating_sub(to - from + read_index + held_back);
         // A sole voter waits for nobody. Its write has waited for a thread.
         if self.context.handles.view.reads_are_linearizable() {
             rest += std::mem::take(&mut quorum);
@@ -334,7 +334,8 @@ struct Sending {
 
 impl Drop for Sending {
     fn drop(&mut self) {
-        let (mut call, send_us) = (std::mem::take(&mut self.call), micros(self.since.elapsed()));
+        let mut call = std::mem::take(&mut self.call);
+        let send_us = micros(self.since.elapsed());
         call.stages_us.send += send_us;
         call.took_us += send_us;
         call.unix_ms = (self.insight.unix_time_ms)();

@@ -101,7 +101,8 @@ impl Console {
             Route::Done(response) => return (response, None),
             Route::Api(name) => name,
         };
-        let (mut body, mut permit) = (Vec::new(), request.client.requests().new_permit());
+        let mut body = Vec::new();
+        let mut permit = request.client.requests().new_permit();
         loop {
             let next = poll_fn(|cx| {
                 request
@@ -122,7 +123,8 @@ impl Console {
         }
         // A small request that waits must not keep others from being read.
         let _large_body = permit.finish();
-        let (mut call, headers) = (request.call, &request.head.headers);
+        let mut call = request.call;
+        let headers = &request.head.headers;
         call.metadata = Metadata::collect(|name| Some(headers.get(name)?.as_bytes()));
         // As at the JSON gateway, the certificate may be that of a proxy.
         call.certificate.take_if(|_| !self.options.has_cert_auth);
@@ -243,7 +245,8 @@ impl Cluster for Caller<'_> {
         ObservedCall::begin(self.context, Method::WatchWatch, self.call.clone(), body)
             .end_stream(&permitted);
         permitted.map_err(failure)?;
-        let (reader, prefix) = (self.context.reader().blocking(), prefix.to_vec());
+        let reader = self.context.reader().blocking();
+        let prefix = prefix.to_vec();
         let changes = self
             .offload(move || read_changes(&reader, &prefix, after))
             .await?;
@@ -252,7 +255,8 @@ impl Cluster for Caller<'_> {
 
     /// Takes the keys from this member's lessor. A call would copy all of them, and fetch them from the leader.
     async fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, Failure> {
-        let (context, id) = (self.context, LeaseId(id));
+        let context = self.context;
+        let id = LeaseId(id);
         let identity = context.identity(&self.call).await.map_err(failure)?;
         let submitted = context.raft_client.submit(|token| Submission::LeaseKeys {
             token,
@@ -290,7 +294,8 @@ impl Cluster for Caller<'_> {
     }
 
     async fn glance(&self) -> Report {
-        let (context, view) = (self.context, &self.context.handles.view);
+        let context = self.context;
+        let view = &self.context.handles.view;
         let read = tokio::time::timeout(READ_TIMEOUT, context.own_read_index());
         let fails_reads = view.leader().0 != 0 && read.await.is_err();
         let insight = context.observer.as_ref().map(|observer| &observer.insight);
@@ -313,7 +318,8 @@ impl Cluster for Caller<'_> {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        let (pool, permit) = (self.context.pool(&self.call), self.permit.clone());
+        let pool = self.context.pool(&self.call);
+        let permit = self.permit.clone();
         let (result, _permit) = pool
             .step(move || Ok((work(), permit)))
             .await

@@ -58,13 +58,15 @@ pub(in crate::service) fn serve(
     method: InsightMethod,
     body: Bytes,
 ) -> UnaryResponse {
-    let (context, call) = (context.clone(), call.clone());
+    let context = context.clone();
+    let call = call.clone();
     UnaryResponse::later(async move {
         let observer = context
             .observer
             .as_ref()
             .ok_or_else(|| Status::new(Code::Unimplemented, "unknown service quorate.Insight"))?;
-        let (rules, mut permit) = (rules(method), None);
+        let rules = rules(method);
+        let mut permit = None;
         if rules.access == Access::Root {
             context.authorize(&context.identity(&call).await?, &Operation::Maintenance)?;
             if rules.reserved_values > 0 {
@@ -124,11 +126,9 @@ async fn space(
         ));
     }
     let is_stale = catch_up(context).await;
-    let (reader, file, now_ms) = (
-        context.reader().blocking(),
-        context.stores().backend.sizes(),
-        (observer.insight.unix_time_ms)(),
-    );
+    let reader = context.reader().blocking();
+    let file = context.stores().backend.sizes();
+    let now_ms = (observer.insight.unix_time_ms)();
     let revision = reader.current_revision();
     let is_usable = |mark: &TimeMark| mark.time_ms + GROWTH_WINDOW_MS >= now_ms;
     let since = {
@@ -164,7 +164,8 @@ async fn space(
 }
 
 fn sum_up(reader: &Reader, prefix: &[u8], before: i64, now: i64) -> Node {
-    let (mut tree, all) = (TreeBuilder::new(prefix), prefix_request(prefix));
+    let mut tree = TreeBuilder::new(prefix);
+    let all = prefix_request(prefix);
     reader.visit_sizes(
         &KeyRange::from_wire(&all.key, &all.range_end),
         before,
@@ -198,7 +199,8 @@ async fn history(
     let identity = context.identity(call).await?;
     context.authorize(&identity, &Operation::Range(&read))?;
     let permit = reserve(context, call, rules(InsightMethod::History).reserved_values).await?;
-    let (reader, view) = (context.reader().blocking(), context.handles.view.clone());
+    let reader = context.reader().blocking();
+    let view = context.handles.view.clone();
     let list = move || {
         Ok((
             versions(&reader, &marks_of(&view), &read.key, &request)?,
@@ -302,10 +304,8 @@ async fn activities(
     observer: &Observer,
     request: ActivityRequest,
 ) -> Vec<MemberActivity> {
-    let (members, body) = (
-        context.handles.view.members(),
-        Bytes::from(to_string(&request).unwrap_or_default()),
-    );
+    let members = context.handles.view.members();
+    let body = Bytes::from(to_string(&request).unwrap_or_default());
     let ask = async |member: &pb::Member| {
         let failed = |error: &str, is_foreign| MemberActivity {
             error: Some(error.to_owned()),
@@ -341,7 +341,8 @@ pub(super) fn own_activity(
     insight: &Insight,
     request: ActivityRequest,
 ) -> MemberActivity {
-    let (mut own, now_ms) = (MemberActivity::default(), (insight.unix_time_ms)());
+    let mut own = MemberActivity::default();
+    let now_ms = (insight.unix_time_ms)();
     match request {
         ActivityRequest::Traffic => own.traffic = insight.traffic.lock().report(now_ms),
         ActivityRequest::Heat(span) => own.heat = insight.traffic.lock().heat(now_ms, span),
@@ -359,7 +360,8 @@ pub(super) fn own_activity(
             own.earlier_metrics = day.is_sampled().then(|| latencies.collect());
             drop(day);
             let view = &context.handles.view;
-            let (applied, revision) = (view.applied(), context.reader().current_revision());
+            let applied = view.applied();
+            let revision = context.reader().current_revision();
             own.settled = (view.appended() == applied).then_some((applied, revision));
             own.newest_unix_ms = marks_of(&context.handles.view)
                 .last()

@@ -94,12 +94,13 @@ impl Observer {
         if !self.has_lagging.replace(has_any) && !has_any {
             return 0;
         }
-        let (hub, streams) = (
-            context.watch_driver.hub.borrow(),
-            self.watch_streams.borrow(),
-        );
-        let (current, now_ms) = (context.reader().current_revision(), context.now_ms());
-        let (before, mut awaited, mut lags) = (self.awaited.take(), BTreeMap::new(), Vec::new());
+        let hub = context.watch_driver.hub.borrow();
+        let streams = self.watch_streams.borrow();
+        let current = context.reader().current_revision();
+        let now_ms = context.now_ms();
+        let before = self.awaited.take();
+        let mut awaited = BTreeMap::new();
+        let mut lags = Vec::new();
         for (id, call) in &*streams {
             if let Some(lag @ (_, revisions)) = hub.lag_of(*id) {
                 let lacked = before

@@ -50,7 +50,8 @@ pub(super) async fn gather(
         };
         Err(format!("{name}: {reason}"))
     };
-    let (mut found, mut missing) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut missing = Vec::new();
     for told in join_all(context.handles.view.members().iter().map(ask)).await {
         match told {
             Ok(records) => found.push(records),
@@ -89,17 +90,16 @@ pub(super) async fn deleted_keys(
     let all = prefix_request(&request.prefix);
     context.authorize(&context.identity(call).await?, &Operation::Range(&all))?;
     let values = rules(InsightMethod::DeletedKeys).reserved_values;
-    let (permit, reader) = (
-        reserve(context, call, values).await?,
-        context.reader().blocking(),
-    );
+    let permit = reserve(context, call, values).await?;
+    let reader = context.reader().blocking();
     let range = KeyRange::from_wire(&all.key.max(request.from.into()), &all.range_end);
     let list = move || Ok(Message::encode(&find_deleted(&reader, range)).with_permit(permit));
     context.pool(call).step(list).await
 }
 
 fn find_deleted(reader: &Reader, mut range: KeyRange) -> DeletedKeysResponse {
-    let (mut response, mut bytes) = (DeletedKeysResponse::default(), 0);
+    let mut response = DeletedKeysResponse::default();
+    let mut bytes = 0;
     for _ in 0..DELETED_STEPS_MAX {
         let (found, rest) = reader.deleted_keys(&range);
         for (key, revision) in found {
@@ -122,7 +122,8 @@ fn find_deleted(reader: &Reader, mut range: KeyRange) -> DeletedKeysResponse {
 /// Takes a reading at the start, and at each full minute.
 pub(super) async fn sample_day(context: Rc<Context>, insight: Arc<Insight>) {
     loop {
-        let (registry, own) = (context.registry.clone(), insight.clone());
+        let registry = context.registry.clone();
+        let own = insight.clone();
         let read = move || {
             let reading = Reading {
                 unix_ms: (own.unix_time_ms)(),

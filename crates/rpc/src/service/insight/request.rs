@@ -162,18 +162,21 @@ impl Described {
                 (range.key, range.range_end)
             }
             Request::RequestPut(put) => {
-                (counts.writes, counts.bytes) = (1.0, amount(put.value.len()));
+                counts.writes = 1.0;
+                counts.bytes = amount(put.value.len());
                 (put.key, Bytes::new())
             }
             Request::RequestDeleteRange(delete) => {
-                (counts.writes, self.has_deletion) = (1.0, true);
+                counts.writes = 1.0;
+                self.has_deletion = true;
                 (delete.key, delete.range_end)
             }
             Request::RequestTxn(txn) => return self.add_txn(txn, outcomes),
         };
         counts.bytes += amount(key.len() + end.len());
         if let Some(Outcome::Keys { scanned, bytes }) = outcomes.next() {
-            (counts.scanned, counts.bytes) = (amount(scanned), counts.bytes + amount(bytes));
+            counts.scanned = amount(scanned);
+            counts.bytes += amount(bytes);
         }
         self.ranges.push(Operation { key, end, counts });
     }

@@ -85,7 +85,8 @@ impl Drop for ObservedV2<'_> {
         let Some(observer) = self.context.observer.as_ref() else {
             return;
         };
-        let (verified, call) = (self.user.take(), &self.call);
+        let verified = self.user.take();
+        let call = &self.call;
         let user = match verified.as_str() {
             "" => call.common_name().unwrap_or_default(),
             user => user,

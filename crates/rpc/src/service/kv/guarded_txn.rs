@@ -21,13 +21,15 @@ pub(super) async fn replicate(
     call: Call,
     request: pb::TxnRequest,
 ) -> Result<Message, Status> {
-    let (request, mut previous) = (Arc::new(request), None);
+    let request = Arc::new(request);
+    let mut previous = None;
     let pool = context.pool(&call);
     for _ in 0..ATTEMPTS_MAX {
         context.read_index().await?;
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::ReadOnlyTxn(&request))?;
-        let (reader, asked) = (context.reader().blocking(), request.clone());
+        let reader = context.reader().blocking();
+        let asked = request.clone();
         let guarded = pool
             .step(move || reader.guard_txn(&asked, LARGE_READ))
             .await?;

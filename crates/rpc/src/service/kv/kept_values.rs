@@ -56,7 +56,8 @@ pub(super) fn replicate_in_turn(
     let share_bytes = PROPOSED_BYTES_MAX / context.registry.threads().max(1);
     let permits = kept_bytes.div_ceil(share_bytes.div_ceil(THREAD_PERMITS as usize));
     let permits = u32::try_from(permits).map_or(THREAD_PERMITS, |n| n.min(THREAD_PERMITS));
-    let (context, call) = (context.clone(), call.clone());
+    let context = context.clone();
+    let call = call.clone();
     UnaryResponse::later(async move {
         let turn = context.kept_values.acquire_many(permits).await;
         let _turn = turn.map_err(|_| Status::STOPPED)?;

@@ -256,7 +256,8 @@ async fn read_large<R: ReadRequest>(
     let permit = LargeRead::reserve(pool).await?;
     // Only the calls that have memory allocate this large future.
     Box::pin(async move {
-        let (reader, pinned) = (context.reader().blocking(), request.clone());
+        let reader = context.reader().blocking();
+        let pinned = request.clone();
         let pin = move |limit| pinned.pin(&reader, limit);
         let read = LargeRead::measure(pool, permit, pin).await?;
         let header = context.whole_header(read.revision());

@@ -169,10 +169,8 @@ async fn reserve_large(
     if let Some(permit) = permit {
         return Ok(ResponseMemory::Large(permit));
     }
-    let (reader, most) = (
-        context.reader().blocking(),
-        response_limit(context.options.max_request_bytes),
-    );
+    let reader = context.reader().blocking();
+    let most = response_limit(context.options.max_request_bytes);
     if pool
         .step(move || Ok(reader.examines_too_many_keys(&request, most)))
         .await?
@@ -189,7 +187,8 @@ async fn measure_and_reserve(
     pool: &BlockingPool,
     request: &Arc<pb::TxnRequest>,
 ) -> Result<Option<MemoryPermit>, Status> {
-    let (reader, request) = (context.reader().blocking(), request.clone());
+    let reader = context.reader().blocking();
+    let request = request.clone();
     let most = response_limit(context.options.max_request_bytes);
     let measure = move |limit: ReadLimit| {
         let limit = ReadLimit {

@@ -57,7 +57,8 @@ async fn serve(
     if call != AuthCall::Get {
         context.read_index().await.map_err(cluster_error)?;
     }
-    let (request, origin) = (Arc::new(request), exchange.call.origin());
+    let request = Arc::new(request);
+    let origin = exchange.call.origin();
     while context.now_ms() < deadline_ms {
         let request = request.clone();
         let plan = api
@@ -68,7 +69,8 @@ async fn serve(
             if !result.map_err(cluster_error)?.succeeded {
                 continue;
             }
-            let (method, path) = (exchange.method(), exchange.head.uri.path());
+            let method = exchange.method();
+            let path = exchange.head.uri.path();
             tracing::info!(method, path, "changed v2 authentication");
         }
         return Ok(response::json(
@@ -81,10 +83,8 @@ async fn serve(
 
 /// Hashes a password with bcrypt on the blocking pool.
 async fn hash(api: &Api, call: &Call, text: String) -> Result<String, Error> {
-    let (cost, salt) = (
-        api.context.auth().bcrypt_cost(),
-        random_bytes().map_err(cluster_error)?,
-    );
+    let cost = api.context.auth().bcrypt_cost();
+    let salt = random_bytes().map_err(cluster_error)?;
     let pool = api.context.pool(call);
     let hashed = pool
         .hash_password(move || password::hash(&text, cost, salt))

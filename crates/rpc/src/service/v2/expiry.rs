@@ -52,7 +52,8 @@ async fn step(
     queue: &mut ExpiryQueue,
     next_warning_ms: &mut u64,
 ) -> Result<bool, Error> {
-    let (context, now_ns) = (&api.context, api.now_ns());
+    let context = &api.context;
+    let now_ns = api.now_ns();
     if advance(api, now_ns, queue).await? {
         return Ok(true);
     }
@@ -111,7 +112,8 @@ async fn step(
 async fn advance(api: &Api, now_ns: i64, queue: &mut ExpiryQueue) -> Result<bool, Error> {
     let mut result = queue.advance(now_ns, &api.shared.layout, &api.context.reader());
     if matches!(&result, Err(Error::Store(error)) if error.would_block()) {
-        let (shared, reader) = (api.shared.clone(), api.context.reader().blocking());
+        let shared = api.shared.clone();
+        let reader = api.context.reader().blocking();
         let mut lent = std::mem::replace(queue, ExpiryQueue::new(false));
         let step = move || (lent.advance(now_ns, &shared.layout, &reader), lent);
         let step = api.context.file_reads.run(CallOrigin::UNKNOWN, step);

@@ -39,7 +39,8 @@ async fn serve(api: &Rc<Api>, exchange: &mut Exchange<'_>, path: &[u8]) -> Resul
     api.authorize(exchange, need).await?;
     // Admission limits the writes that wait from here on. Small ones must not keep other requests from being read.
     let _large_body = (exchange.body_permit.as_mut()).and_then(RequestPermit::finish);
-    let (client, stats) = (exchange.client, &api.shared.stats);
+    let client = exchange.client;
+    let stats = &api.shared.stats;
     let counters = &api.context.registry.v2_store;
     match &request.call {
         Call::Get { path, is_quorum } => {
@@ -94,7 +95,8 @@ async fn get(
     path: &KeyPath,
     is_recursive: bool,
 ) -> Result<Reply, Error> {
-    let (now_ns, node) = (api.now_ns(), path.clone());
+    let now_ns = api.now_ns();
+    let node = path.clone();
     let read = move |tree: &Tree<'_>| tree.get(now_ns, &node, is_recursive, SMALL_READ);
     match api.read(exchange.call.origin(), read).await {
         Err(Error::Store(StoreError::TooLarge)) => {
@@ -111,7 +113,8 @@ async fn list(
     path: KeyPath,
     is_recursive: bool,
 ) -> Result<Reply, Error> {
-    let (shared, reader) = (api.shared.clone(), api.context.reader().blocking());
+    let shared = api.shared.clone();
+    let reader = api.context.reader().blocking();
     let pool = api.context.pool(&exchange.call);
     let listing = pool.read(move |limit| {
         let limit = ReadLimit {
@@ -150,7 +153,8 @@ async fn replicate(api: &Api, exchange: &Exchange<'_>, write: &Write) -> Result<
     });
     loop {
         let number_min = next_number.as_ref().map_or(0, |next| next.get());
-        let (now_ns, planned) = (api.now_ns(), write.clone());
+        let now_ns = api.now_ns();
+        let planned = write.clone();
         let plan = move |tree: &Tree<'_>| tree.plan(now_ns, &planned, number_min);
         match api.read(exchange.call.origin(), plan).await {
             Ok((mut txn, plan)) => {

@@ -153,18 +153,16 @@ impl Route {
             let json = serde_json::json!({ "message": Status::SHADOW.message() }).to_string();
             return response::with_type(403, "application/json", HttpBody::full(json));
         }
-        let (api, exchange) = (
-            &self.0,
-            Exchange {
-                head,
-                body: request.body,
-                client: request.client,
-                call: request.call,
-                user,
-                body_permit: None,
-                lists_permit: None,
-            },
-        );
+        let api = &self.0;
+        let exchange = Exchange {
+            head,
+            body: request.body,
+            client: request.client,
+            call: request.call,
+            user,
+            body_permit: None,
+            lists_permit: None,
+        };
         let endpoint = PATHS.iter().find_map(|(prefix, endpoint)| {
             let rest = clean.strip_prefix(prefix.as_bytes())?;
             (rest.is_empty() || rest.starts_with(b"/")).then_some((endpoint, rest))
@@ -238,7 +236,9 @@ impl Api {
         txn: TxnRequest,
         is_limited: bool,
     ) -> Result<TxnResult, Status> {
-        let (context, call, identity) = (&self.context, &exchange.call, self.v3_identity());
+        let context = &self.context;
+        let call = &exchange.call;
+        let identity = self.v3_identity();
         let cost_bytes = txn_cost(&txn);
         if cost_bytes > 0 && exceeds_quota(context, cost_bytes) {
             reject_over_quota(context, call).wait().await?;
@@ -293,7 +293,8 @@ impl Exchange<'_> {
 
     /// Reads the whole body, or returns the reason why it cannot.
     async fn read_body(&mut self) -> Result<Bytes, &'static str> {
-        let (mut first, mut joined) = (Bytes::new(), Vec::new());
+        let mut first = Bytes::new();
+        let mut joined = Vec::new();
         let mut permit = self.client.requests().new_permit();
         loop {
             let received = first.len() + joined.len();

@@ -201,8 +201,10 @@ mod tests {
     #[test]
     fn cluster_version_decides_and_otherwise_the_members_that_have_started() {
         use OldMembers::{JustReplaced, None, Possible, Unknown};
-        let (new, old) = (("3.7.1", true), ("3.5.24", true));
-        let (unreached, never_started) = (("", true), ("", false));
+        let new = ("3.7.1", true);
+        let old = ("3.5.24", true);
+        let unreached = ("", true);
+        let never_started = ("", false);
         for (cluster, others, expected) in [
             ("3.7.0", &[unreached][..], None),
             ("3.6.0", &[new], None),

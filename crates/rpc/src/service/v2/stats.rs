@@ -107,10 +107,8 @@ impl Stats {
                     counts.each_ref().map(|count| count.load(Ordering::Relaxed));
                 format!(r#""{name}Success":{successes},"{name}Fail":{failures},"#)
             });
-        let (counters, expiries) = (
-            counters.collect::<String>(),
-            self.expiries.load(Ordering::Relaxed),
-        );
+        let counters = counters.collect::<String>();
+        let expiries = self.expiries.load(Ordering::Relaxed);
         format!(
             r#"{{{counters}"expireCount":{expiries},"watchers":{}}}"#,
             self.watchers()
@@ -170,7 +168,8 @@ pub(super) async fn sample(api: Rc<Api>) {
 
 /// Updates the current leader, the counts of sent and received entries, and the latencies of the followers.
 fn take_sample(api: &Api) {
-    let (view, measured) = (&api.context.handles.view, (api.shared.followers)());
+    let view = &api.context.handles.view;
+    let measured = (api.shared.followers)();
     let mut samples = api.shared.stats.samples.lock();
     let leader = view.leader();
     if std::mem::replace(&mut samples.leader, leader.0) != leader.0 {
@@ -215,9 +214,11 @@ pub(super) fn respond(api: &Api, exchange: &Exchange<'_>, path: &[u8]) -> Reply 
 
 /// Returns the JSON for `/v2/stats/self`.
 fn describe_self(api: &Api) -> Result<String, Error> {
-    let (stats, id) = (&api.shared.stats, api.context.handles.view.member_id().0);
+    let stats = &api.shared.stats;
+    let id = api.context.handles.view.member_id().0;
     let samples = stats.samples.lock();
-    let (leader, since_ns) = (samples.leader, samples.leader_since_ns);
+    let leader = samples.leader;
+    let since_ns = samples.leader_since_ns;
     let leader_info = format!(
         r#"{{"leader":"{}","uptime":"{}","startTime":"{}"}}"#,
         if leader == 0 {

@@ -169,7 +169,8 @@ async fn advance(api: &Api) -> bool {
 
 /// Reads an event from the file. Returns `None` if its change has no event.
 async fn read_event(api: Rc<Api>, origin: CallOrigin, event: UnreadEvent) -> Option<WatchOutput> {
-    let (now_ns, unread) = (api.now_ns(), event.clone());
+    let now_ns = api.now_ns();
+    let unread = event.clone();
     let read = api
         .read(origin, move |tree| unread.read(now_ns, tree))
         .await;
@@ -200,7 +201,8 @@ impl WatchBody {
                     return Poll::Ready(output);
                 }
             }
-            let (hub, reader) = (&mut api.watchers.borrow_mut().hub, api.context.reader());
+            let hub = &mut api.watchers.borrow_mut().hub;
+            let reader = api.context.reader();
             match hub.try_take(api.now_ns(), &api.shared.layout, &reader, self.id) {
                 Ok(output) => return Poll::Ready(output),
                 Err(event) => {

@@ -58,7 +58,8 @@ pub(super) fn all_requests() -> Vec<Request> {
 #[rustfmt::skip]
 fn lease_and_lock_requests() -> Vec<Request> {
     let new = Request::new;
-    let (name, key) = (json!({"name": bytes("c")}), bytes("c/8"));
+    let name = json!({"name": bytes("c")});
+    let key = bytes("c/8");
     let former = json!({"leader": {"name": bytes("c"), "key": key, "rev": 1, "lease": 8}});
     vec![
         new(Method::LeaseGrant, "lease/grant", json!({"ID": 9, "TTL": 1_000}), vec![AnyUser]),
@@ -81,7 +82,8 @@ fn lease_and_lock_requests() -> Vec<Request> {
 #[rustfmt::skip]
 fn member_requests() -> Vec<Request> {
     let new = Request::new;
-    let (none, other) = (|| json!({}), || json!({"ID": 1}));
+    let none = || json!({});
+    let other = || json!({"ID": 1});
     let urls = || json!({"ID": 1, "peerURLs": ["http://p:1"]});
     vec![
         new(Method::KvCompact, "kv/compaction", json!({"revision": 1_000_000}), vec![Admin]),
@@ -126,8 +128,10 @@ fn key_requests((key, end): (&'static str, &'static str)) -> Vec<Request> {
 #[rustfmt::skip]
 fn auth_requests() -> Vec<Request> {
     let new = Request::new;
-    let (none, name) = (|| json!({}), |name| json!({"name": name}));
-    let (role, perm) = (|role| json!({"role": role}), json!({"key": bytes("a")}));
+    let none = || json!({});
+    let name = |name| json!({"name": name});
+    let role = |role| json!({"role": role});
+    let perm = json!({"key": bytes("a")});
     vec![
         new(Method::AuthAuthenticate, "auth/authenticate", json!({"name": "alice", "password": "pw"}), vec![]),
         new(Method::AuthStatus, "auth/status", none(), vec![NoInvalidToken]),

@@ -123,10 +123,8 @@ impl Session<'_, '_> {
         let request = self.requests.plain_range(area);
         let name = self.name("KV/RangeStream", &request);
         let response = self.player.cluster.block_on(async {
-            let (path, codec) = (
-                "/etcdserverpb.KV/RangeStream",
-                ProstCodec::<_, pb::RangeStreamResponse>::default(),
-            );
+            let path = "/etcdserverpb.KV/RangeStream";
+            let codec = ProstCodec::<_, pb::RangeStreamResponse>::default();
             let mut parts = self
                 .client
                 .server_stream(path, request, codec, Default::default())
@@ -160,9 +158,11 @@ impl Session<'_, '_> {
             Ok(mut response) => {
                 let header = response.normalize().take().unwrap_or_default();
                 self.requests.revision = self.requests.revision.max(header.revision);
-                let (bytes, mut hasher) = (response.encode_to_vec(), DefaultHasher::new());
+                let bytes = response.encode_to_vec();
+                let mut hasher = DefaultHasher::new();
                 hasher.write(&bytes);
-                let (size, hash) = (bytes.len(), hasher.finish());
+                let size = bytes.len();
+                let hash = hasher.finish();
                 format!(
                     "{size} bytes with the hash {hash:x} at revision {}",
                     header.revision

@@ -138,15 +138,18 @@ impl Requests {
 
     /// Returns puts of a part of what fits in one request.
     pub(super) fn some_puts(&mut self, area: Area, parts: u64) -> Vec<pb::RequestOp> {
-        let (first, count) = (self.random.below(area.keys), self.random.pick(&SPANS));
+        let first = self.random.below(area.keys);
+        let count = self.random.pick(&SPANS);
         self.puts(area, first, count.min(area.keys_per_txn() / parts))
     }
 
     /// Returns a range in the order of the keys.
     pub(super) fn plain_range(&mut self, area: Area) -> pb::RangeRequest {
-        let ((key, range_end), kept) = (self.span(area), self.kept_revision());
+        let (key, range_end) = self.span(area);
+        let kept = self.kept_revision();
         let limit = self.random.pick(&SPANS).cast_signed();
-        let (gone, future) = (self.compacted - 1, self.revision + 1);
+        let gone = self.compacted - 1;
+        let future = self.revision + 1;
         let at_edge = self.random.pick(&[gone, self.compacted, future]);
         pb::RangeRequest {
             key,
@@ -162,7 +165,8 @@ impl Requests {
 
     pub(super) fn range(&mut self) -> pb::RangeRequest {
         let area = self.area();
-        let (mut range, bound) = (self.plain_range(area), self.kept_revision());
+        let mut range = self.plain_range(area);
+        let bound = self.kept_revision();
         match self.random.below(14) {
             0 => range.sort_order = SortOrder::Descend.into(),
             // etcd's order of equal values is arbitrary.
@@ -222,7 +226,8 @@ impl Requests {
     }
 
     fn compare(&mut self) -> pb::Compare {
-        let (area, small) = (self.area(), self.random.pick(&[0, 1, 2]));
+        let area = self.area();
+        let small = self.random.pick(&[0, 1, 2]);
         let (target, operand) = match self.random.below(4) {
             0 => (CompareTarget::Value, TargetUnion::Value(self.value(1))),
             1 => (CompareTarget::Version, TargetUnion::Version(small)),
@@ -245,10 +250,8 @@ impl Requests {
     /// Returns the watchers of one stream, whose ids count from 1. Only the first few have wide ranges. The last one watches
     /// [`LAST_WATCHED_KEY`].
     pub(super) fn watchers(&mut self) -> Vec<pb::WatchCreateRequest> {
-        let (count, shared) = (
-            self.random.pick(&[1, 1, 3, 6, 40, 300, 1_100, 5_000]),
-            self.kept_revision(),
-        );
+        let count = self.random.pick(&[1, 1, 3, 6, 40, 300, 1_100, 5_000]);
+        let shared = self.kept_revision();
         let watcher = |watch_id| {
             let area = self
                 .random
@@ -261,7 +264,8 @@ impl Requests {
                 }
                 _ => (format!("contents/quiet/{watch_id}").into(), Bytes::new()),
             };
-            let (own, filter) = (self.kept_revision(), self.random.pick(&[0, 1]));
+            let own = self.kept_revision();
+            let filter = self.random.pick(&[0, 1]);
             pb::WatchCreateRequest {
                 key,
                 range_end,

@@ -52,10 +52,8 @@ impl Stream {
             request(RequestUnion::CreateRequest(watcher.clone()))
         };
         let (requests, responses) = client.stream("Watch/Watch", create(&watchers[0])).await?;
-        let (sender, others) = (
-            requests.clone(),
-            Vec::from_iter(watchers[1..].iter().map(create)),
-        );
+        let sender = requests.clone();
+        let others = Vec::from_iter(watchers[1..].iter().map(create));
         let unread = UNREAD_PER_WATCHER.mul_f64(watchers.len() as f64);
         let unused = |request| Watcher {
             request,
@@ -116,7 +114,8 @@ impl Stream {
     /// Returns a name for each watcher, and a summary of its events.
     pub(super) fn summaries(&self) -> impl Iterator<Item = (String, String)> {
         self.watchers.iter().map(|watcher| {
-            let (events, hash) = (watcher.events, watcher.hasher.finish());
+            let events = watcher.events;
+            let hash = watcher.hasher.finish();
             let stall = if watcher.has_stalled {
                 " after a stall"
             } else {

@@ -155,7 +155,8 @@ fn fill(member: &ServerSetup, value: &str) {
 fn compact_meanwhile(member: &ServerSetup, flags: &str) -> String {
     let line = format!("rollback / --to-revision 3 --yes {flags}");
     let mut child = command(member, line.trim_end()).spawn().unwrap();
-    let (mut output, mut text) = (BufReader::new(child.stdout.take().unwrap()), String::new());
+    let mut output = BufReader::new(child.stdout.take().unwrap());
+    let mut text = String::new();
     while !text.contains("change /000") {
         assert!(output.read_line(&mut text).unwrap() > 0, "{text}");
     }
@@ -206,11 +207,14 @@ fn holding_proxy(member: &ServerSetup, value: &'static [u8]) -> (String, mpsc::R
     let (sender, held) = mpsc::channel();
     thread::spawn(move || {
         for mut client in listener.incoming().flatten() {
-            let (mut server, sender) = (TcpStream::connect(&target).unwrap(), sender.clone());
-            let (mut from, mut to) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            let mut server = TcpStream::connect(&target).unwrap();
+            let sender = sender.clone();
+            let mut from = server.try_clone().unwrap();
+            let mut to = client.try_clone().unwrap();
             thread::spawn(move || io::copy(&mut from, &mut to));
             thread::spawn(move || {
-                let (mut buffer, mut seen) = ([0; 4096], Vec::new());
+                let mut buffer = [0; 4096];
+                let mut seen = Vec::new();
                 while let Ok(count @ 1..) = client.read(&mut buffer) {
                     seen.extend_from_slice(&buffer[..count]);
                     if seen.windows(value.len()).any(|bytes| bytes == value) {

@@ -9,7 +9,8 @@ use crate::archive::Site;
 
 /// Saves `a.db`, which has the revisions 3 to 5, from a member that is then stopped.
 fn save(binary: &Binary) -> Site {
-    let (site, member) = (Site::in_directory(), ServerSetup::new(binary).unwrap());
+    let site = Site::in_directory();
+    let member = ServerSetup::new(binary).unwrap();
     let _server = member.start().unwrap();
     for line in [
         "put /app/a 1",
@@ -25,7 +26,8 @@ fn save(binary: &Binary) -> Site {
 }
 
 fn brings_a_prefix_back(from: &Binary, into: &Binary) {
-    let (site, member) = (save(from), ServerSetup::new(into).unwrap());
+    let site = save(from);
+    let member = ServerSetup::new(into).unwrap();
     let _server = member.start().unwrap();
     let ctl = |line: &str| site.ctl(&member.endpoint(), line);
     let all = || ctl("get --prefix /").unwrap().replace('\n', " ");
@@ -54,7 +56,8 @@ fn a_prefix_comes_back_from_a_snapshot_of_another_cluster() {
 #[test]
 #[ignore = "needs a real etcd"]
 fn a_prefix_comes_back_from_a_snapshot_of_etcd_and_into_etcd() {
-    let (quorate, etcd) = (Binary::quorate().unwrap(), Binary::etcd().unwrap());
+    let quorate = Binary::quorate().unwrap();
+    let etcd = Binary::etcd().unwrap();
     brings_a_prefix_back(&etcd, &quorate);
     brings_a_prefix_back(&quorate, &etcd);
 }
@@ -62,7 +65,8 @@ fn a_prefix_comes_back_from_a_snapshot_of_etcd_and_into_etcd() {
 #[test]
 fn damaged_files_and_contradicting_flags_are_refused() {
     let quorate = Binary::quorate().unwrap();
-    let (site, member) = (save(&quorate), ServerSetup::new(&quorate).unwrap());
+    let site = save(&quorate);
+    let member = ServerSetup::new(&quorate).unwrap();
     let _server = member.start().unwrap();
     let ctl = |line: &str| site.ctl(&member.endpoint(), line);
     ctl("put /app/c new").unwrap();

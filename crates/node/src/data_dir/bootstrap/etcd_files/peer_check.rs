@@ -87,7 +87,8 @@ fn check_connections(config: &Config, urls: Vec<String>) -> Result<(), String> {
         let client = PeerClient::with_tls(PROBE_TIMEOUT, config.links.local_address, Some(tls));
         let mut probes = JoinSet::new();
         for url in urls {
-            let (client, url) = (client.clone(), [url]);
+            let client = client.clone();
+            let url = [url];
             probes.spawn(async move { client.prefetch_addresses(&url).await; (client.versions(&url, PROBE_TIMEOUT).await, url) });
         }
         let mut failure = Ok(());

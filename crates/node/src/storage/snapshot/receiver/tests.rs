@@ -222,7 +222,8 @@ fn truncated_or_outdated_row_snapshot_is_rejected_before_ack() {
 #[test]
 fn new_row_snapshot_aborts_earlier_row_snapshot_but_no_image() {
     let fixture = Fixture::new();
-    let ((_, first), (_, second)) = (state(FIRST), state(SECOND));
+    let (_, first) = state(FIRST);
+    let (_, second) = state(SECOND);
     let mut older = fixture.receiver.create().unwrap();
     older.append(&first[..first.len() / 2]).unwrap();
     let mut image = fixture.receiver.create().unwrap();
@@ -243,7 +244,8 @@ fn new_row_snapshot_aborts_earlier_row_snapshot_but_no_image() {
 #[test]
 fn key_index_is_used_only_with_its_own_database() {
     let fixture = Fixture::new();
-    let ((_, first), (_, second)) = (state(FIRST), state(SECOND));
+    let (_, first) = state(FIRST);
+    let (_, second) = state(SECOND);
     let earlier = fixture.deliver(&first, FIRST).unwrap();
     // The existing database belongs to an earlier transfer.
     let refused = fixture.receive(&first, FIRST).unwrap_err().to_string();

@@ -18,7 +18,8 @@ fn header(revision: i64) -> ResponseHeader {
 
 /// Adds a watcher while the member is at `revision`.
 fn watch(hub: &mut Hub, token: &str, start: i64, revision: i64) -> Client {
-    let ((stream, _), watcher) = (hub.open_stream(), hub.new_id());
+    let (stream, _) = hub.open_stream();
+    let watcher = hub.new_id();
     let selector = Selector {
         token: Some(token.into()),
         ..Default::default()
@@ -84,7 +85,8 @@ fn only_watchers_with_the_same_token_share_a_feed() {
 #[test]
 fn feed_with_history_merges_after_it_has_caught_up() {
     let hub = &mut Hub::default();
-    let (live, late) = (watch(hub, "", 0, 5), watch(hub, "", 4, 5));
+    let live = watch(hub, "", 0, 5);
+    let late = watch(hub, "", 4, 5);
     send(hub, live, 6, 0);
     for revision in 4..=6 {
         assert!(hub.has_feed(late.feed));
@@ -98,7 +100,8 @@ fn feed_with_history_merges_after_it_has_caught_up() {
 #[test]
 fn watcher_on_a_lagging_feed_gets_nothing_from_before_its_creation() {
     let hub = &mut Hub::default();
-    let (old, new) = (watch(hub, "", 0, 5), watch(hub, "", 0, 8));
+    let old = watch(hub, "", 0, 5);
+    let new = watch(hub, "", 0, 8);
     send(hub, old, 6, 0);
     hub.handle_progress(old.feed, header(7), false);
     send(hub, old, 9, 0);
@@ -109,7 +112,8 @@ fn watcher_on_a_lagging_feed_gets_nothing_from_before_its_creation() {
 #[test]
 fn full_queue_detaches_its_watcher_and_blocks_nobody_else() {
     let hub = &mut Hub::default();
-    let (fast, slow) = (watch(hub, "", 0, 5), watch(hub, "", 0, 5));
+    let fast = watch(hub, "", 0, 5);
+    let slow = watch(hub, "", 0, 5);
     send(hub, fast, 6, QUEUE_BYTES_MAX);
     assert!(hub.check_backpressure(fast.feed));
     assert_eq!(read(hub, fast), ["6"]);
@@ -124,7 +128,8 @@ fn full_queue_detaches_its_watcher_and_blocks_nobody_else() {
 #[test]
 fn compaction_cancels_only_the_watchers_behind_it() {
     let hub = &mut Hub::default();
-    let (old, new) = (watch(hub, "", 0, 5), watch(hub, "", 0, 20));
+    let old = watch(hub, "", 0, 5);
+    let new = watch(hub, "", 0, 20);
     assert_eq!(hub.restart(old.feed), Some(6));
     hub.handle_canceled(
         old.feed,

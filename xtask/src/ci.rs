@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Manifest of the code generator. It is outside of the workspace.
-const PROTOGEN: &str = "tools/protogen/Cargo.toml";
+const PROTOGEN: &str = "xtask/protogen/Cargo.toml";
 
 /// Cargo's profile with some optimization.
 pub(crate) const PROFILE: &str = "ci";

@@ -8,7 +8,7 @@ use crate::optional::{LeftOut, require_cargo_command};
 use crate::workspace::{cargo, run_command};
 
 /// Manifests whose dependencies are checked: the workspace, and the code generator outside of it.
-const MANIFESTS: &[&str] = &["Cargo.toml", "tools/protogen/Cargo.toml"];
+const MANIFESTS: &[&str] = &["Cargo.toml", "xtask/protogen/Cargo.toml"];
 
 /// Runs the command. It needs `cargo-deny`, but passes without the advisories.
 pub(crate) fn run(_: &[String]) -> Outcome {

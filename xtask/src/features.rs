@@ -53,7 +53,7 @@ fn compare(command: &str, own: &BTreeSet<String>, shared: &BTreeSet<String>) -> 
         return Ok(());
     }
     let wanted = wanted.join("\n  ");
-    Err(format!("`{command}` lacks some of these features; enable them in workspace-hack/Cargo.toml\n  {wanted}").into())
+    Err(format!("`{command}` lacks some of these features; enable them in xtask/workspace-hack/Cargo.toml\n  {wanted}").into())
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Messages of the service `quorate.v1.Operator`, which `tools/protogen` generates from `proto/`.
+//! Messages of the service `quorate.v1.Operator`, which `xtask/protogen` generates from `proto/`.
 #![allow(
     missing_docs,
     unused_qualifications,

@@ -2,7 +2,7 @@
 //!
 //! **This crate is offered** for other programs: its documented items keep working in later releases.
 //!
-//! `tools/protogen` generates `src/generated` from the `.proto` files in `proto/`. The generated code is checked in, so that
+//! `xtask/protogen` generates `src/generated` from the `.proto` files in `proto/`. The generated code is checked in, so that
 //! nobody needs a Protobuf compiler. Bytes fields are [`bytes::Bytes`]. Enum fields are `i32`, with a matching Rust enum. Unknown
 //! fields are dropped when decoding. Packages keep their Protobuf names. To decode messages from clients or from etcd's log, use
 //! [`decode`], which accepts everything that Go's library accepts.

@@ -16,8 +16,8 @@ const PARTS: &[&str] = &[
     "integration-tests/src",
     "rust-toolchain.toml",
     "simulator",
-    "test-size",
-    "workspace-hack",
+    "xtask/test-size",
+    "xtask/workspace-hack",
 ];
 
 /// Creates or updates the copy, and returns its path. Does not write files that stay the same, so that little is built

@@ -112,7 +112,7 @@ pub(super) fn check_test_binaries(tree: &Tree) -> Vec<String> {
 /// Returns the packages of the workspace.
 fn own_packages(tree: &Tree) -> impl Iterator<Item = &str> {
     let is_foreign =
-        |package: &&str| package.starts_with("tools/") || package.starts_with("integration-tests/");
+        |package: &&str| *package == "xtask/protogen" || package.starts_with("integration-tests/");
     tree.packages()
         .filter(move |package| !is_foreign(package) && !package.contains("/fixtures/"))
 }

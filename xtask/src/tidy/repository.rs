@@ -99,7 +99,7 @@ pub(super) fn check_clippy_files(tree: &Tree) -> Vec<String> {
         let Some(package) = path.strip_suffix("/clippy.toml") else {
             continue;
         };
-        if package.starts_with("tools/") {
+        if package == "xtask/protogen" {
             continue;
         }
         if !OWN_CLIPPY.contains(&package) {

@@ -360,12 +360,12 @@ fn protogen() -> Outcome {
 /// Packages all crates together, as for publishing. Each must have the licence.
 fn package() -> Outcome {
     let mut names = Vec::new();
-    for entry in std::fs::read_dir(root().join("crates"))? {
-        let entry = entry?;
-        if !entry.path().join("LICENSE").is_file() {
-            return Err(format!("{} has no link to LICENSE", entry.path().display()).into());
+    for folder in test_programs::crate_folders()? {
+        let path = root().join("crates").join(&folder);
+        if !path.join("LICENSE").is_file() {
+            return Err(format!("{} has no link to LICENSE", path.display()).into());
         }
-        names.push(format!("--package=quorate-{}", entry.file_name().display()));
+        names.push(format!("--package=quorate-{folder}"));
     }
     let package = |offline: bool| {
         let mut command = cargo();

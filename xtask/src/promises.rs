@@ -53,10 +53,10 @@ mod tests {
 
     #[test]
     fn each_crate_whose_page_offers_it_is_checked() {
-        for entry in std::fs::read_dir(crate::workspace::root().join("crates")).unwrap() {
-            let entry = entry.unwrap();
-            let page = std::fs::read_to_string(entry.path().join("src/lib.rs")).unwrap_or_default();
-            let name = format!("quorate-{}", entry.file_name().display());
+        for folder in crate::test_programs::crate_folders().unwrap() {
+            let path = crate::workspace::root().join(format!("crates/{folder}/src/lib.rs"));
+            let page = std::fs::read_to_string(path).unwrap_or_default();
+            let name = format!("quorate-{folder}");
             let is_checked = OFFERED
                 .iter()
                 .chain(&REEXPORTED)

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::error::Error;
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{fmt, fs};
 
 use serde_json::Value as Json;
 
@@ -26,18 +26,24 @@ pub(crate) struct Test {
     pub(crate) is_ignored: bool,
 }
 
+/// Returns the names of the folders in `crates`, in order.
+pub(crate) fn crate_folders() -> std::io::Result<Vec<String>> {
+    let mut folders = Vec::new();
+    for entry in std::fs::read_dir(root().join("crates"))? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            folders.push(entry.file_name().display().to_string());
+        }
+    }
+    folders.sort();
+    Ok(folders)
+}
+
 /// Returns the folders of the product crates whose tests mostly wait. These take far longer to optimize than to run.
 pub(crate) fn waiting_crates() -> std::io::Result<Vec<String>> {
-    let mut folders = Vec::new();
-    for entry in fs::read_dir(root().join("crates"))? {
-        let folder = entry?.file_name().display().to_string();
-        if COMPUTING
-            .split(' ')
-            .chain(WITH_LONG_LOOPS)
-            .all(|name| folder != name)
-        {
-            folders.push(folder);
-        }
+    let mut folders = crate_folders()?;
+    for name in COMPUTING.split(' ').chain(WITH_LONG_LOOPS) {
+        folders.retain(|folder| folder != name);
     }
     Ok(folders)
 }

@@ -290,13 +290,11 @@ async fn call(
         "search" => keys::search(cluster, &prefix, parse_key(&fields.from)?, &fields.text).await?,
         "access" => lists::access(cluster, fields.name).await?,
         "day" => cluster::day(cluster).await?,
-        "history" => {
-            versions::history(cluster, &key, (fields.before, fields.count), extras).await?
-        }
+        "history" => versions::history(cluster, &key, fields.before, fields.count, extras).await?,
         "value" => json!({"base64": Binary(versions::value(cluster, &key, fields.version).await?)}),
         "compare" => {
-            let newer = (fields.version, fields.value);
-            versions::compare(cluster, &key, fields.before, newer, extras).await?
+            let draft = fields.value;
+            versions::compare(cluster, &key, fields.before, fields.version, draft, extras).await?
         }
         "deleted" => keys::deleted(cluster, prefix, parse_key(&fields.from)?).await?,
         "changes" if fields.after == 0 => json!(keys::begin_changes(cluster, &prefix).await?),

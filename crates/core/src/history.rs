@@ -177,7 +177,8 @@ impl History {
     pub fn recover(
         stored: Option<Self>,
         origin: Option<Origin>,
-        (mark, entries): (quorate_wal::SnapshotMark, &[quorate_wal::Entry]),
+        mark: quorate_wal::SnapshotMark,
+        entries: &[quorate_wal::Entry],
         committed: u64,
     ) -> Self {
         let origin = origin.filter(|_| mark.term <= INITIAL_TERM);

@@ -225,7 +225,8 @@ impl Database {
         &self,
         disk: &Arc<dyn Disk>,
         path: &Path,
-        (identity, applied): (Identity, Applied),
+        identity: Identity,
+        applied: Applied,
         membership: Option<&Membership>,
         progress: &mut dyn FnMut(u64),
     ) -> Result<(), Error> {

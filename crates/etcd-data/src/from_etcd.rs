@@ -168,7 +168,8 @@ pub fn take_over_if(
         plan.database.copy_to(
             disk,
             &staging.database(Format::Quorate),
-            (plan.state.identity, plan.applied),
+            plan.state.identity,
+            plan.applied,
             plan.membership.as_ref(),
             &mut |rows| progress(Progress::Copied { rows, rows_total }),
         )?;

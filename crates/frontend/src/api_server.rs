@@ -331,12 +331,7 @@ impl ConnectionThread {
                 let _permit = permit;
                 let remote = incoming.remote();
                 let task = pin!(serve_connection(
-                    incoming,
-                    traffic,
-                    thread,
-                    (service, http),
-                    stop,
-                    evicted
+                    incoming, traffic, thread, service, http, stop, evicted
                 ));
                 timer.time_connection(remote, task).await;
             });
@@ -368,7 +363,8 @@ async fn serve_connection<S: Service>(
     incoming: Incoming,
     traffic: Traffic,
     thread: Rc<ThreadState>,
-    (service, http): (Rc<S>, Rc<ClientHttp<S>>),
+    service: Rc<S>,
+    http: Rc<ClientHttp<S>>,
     mut stop: watch::Receiver<bool>,
     evicted: Arc<Notify>,
 ) {
@@ -407,7 +403,7 @@ async fn serve_connection<S: Service>(
             Box::pin(http1::serve_client(io, client, http, thread.clone(), stop)).await;
         }
         Protocol::Http2 => {
-            let open = Connection::open(io, client, (service, http), thread.clone());
+            let open = Connection::open(io, client, service, http, thread.clone());
             let open = Box::pin(tokio::time::timeout(HANDSHAKE_TIMEOUT, open));
             match open.await {
                 Ok(Some(connection)) => connection.serve().await,

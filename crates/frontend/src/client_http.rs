@@ -171,12 +171,7 @@ impl<S: Service> ClientHttp<S> {
             gateway::accept_websocket(&request.path, &head)
         } else if is_gateway {
             self.gateway
-                .respond(
-                    (&request.method, &request.path),
-                    &head.headers,
-                    body,
-                    client,
-                )
+                .respond(&request.method, &request.path, &head.headers, body, client)
                 .await
         } else {
             let may_compress = http1::may_compress(&head);

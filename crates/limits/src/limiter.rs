@@ -66,7 +66,8 @@ impl Limiter {
     /// The write must not be proposed. It is [`Denial::Undecided`] only if it `may_wait`.
     pub fn admit(
         &self,
-        (now_ms, stores): (u64, Stores<'_>),
+        now_ms: u64,
+        stores: Stores<'_>,
         request: &Request,
         may_wait: bool,
         is_permitted: impl FnOnce() -> bool,
@@ -79,9 +80,9 @@ impl Limiter {
             return Ok(ticket);
         }
         let mut state = self.state.lock();
-        let mut first = state.admit((now_ms, stores), request, true)?;
+        let mut first = state.admit(now_ms, stores, request, true)?;
         if matches!(request, Request::Txn(_)) {
-            ticket.merge(first.without(|| state.admit((now_ms, stores), request, false))?);
+            ticket.merge(first.without(|| state.admit(now_ms, stores, request, false))?);
         }
         first.merge(ticket);
         Ok(first)
@@ -158,7 +159,8 @@ impl State {
     /// Decides about one branch.
     fn admit(
         &mut self,
-        (now_ms, stores): (u64, Stores<'_>),
+        now_ms: u64,
+        stores: Stores<'_>,
         request: &Request,
         succeeds: bool,
     ) -> Result<Ticket, Denial> {

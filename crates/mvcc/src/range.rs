@@ -9,6 +9,7 @@ use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
 use crate::queue_range::read_queue_end;
+use crate::record::KeyParts;
 use crate::record::{KeyVersion, Record, encode_without_value};
 use crate::value_order::sort_by_value;
 use crate::view::{ReadError, View};
@@ -63,7 +64,7 @@ impl Fetched {
     }
 
     /// Adds a key, which must be above all earlier ones.
-    fn push(&mut self, key: (&[u8], &[u8]), version: KeyVersion) {
+    fn push(&mut self, key: KeyParts<'_>, version: KeyVersion) {
         let position = match &mut self.keys_only {
             None => 0..0,
             Some(out) => {
@@ -222,7 +223,7 @@ fn fetch(
     let mut last = None;
     let fetched = RefCell::new(fetched);
     let mut charged_bytes = 0;
-    let visitor = |key: (&[u8], &[u8]), version| {
+    let visitor = |key: KeyParts<'_>, version| {
         let mut fetched = fetched.borrow_mut();
         fetched.count += 1;
         if passes_filters(request, &version) {

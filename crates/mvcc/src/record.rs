@@ -7,6 +7,9 @@ use quorate_backend::Revision;
 
 use crate::Error;
 
+/// A key as the key index holds it: the prefix that it shares with its neighbors, and the rest.
+pub(crate) type KeyParts<'a> = (&'a [u8], &'a [u8]);
+
 /// Fields of a stored record, which is an encoded `mvccpb.KeyValue`. Key and value are ranges of its bytes.
 ///
 /// **Shape**: Protobuf fields in the order of their numbers; those with default values are left out: key (1, bytes), create
@@ -118,7 +121,7 @@ pub(crate) fn encode_put(key: &[u8], version: &KeyVersion, value: &[u8], lease: 
 }
 
 /// Appends the record of a deletion.
-pub(crate) fn encode_tombstone(out: &mut Vec<u8>, key: (&[u8], &[u8])) {
+pub(crate) fn encode_tombstone(out: &mut Vec<u8>, key: KeyParts<'_>) {
     out.reserve(key_parts_len(key));
     put_key_parts(out, key);
 }
@@ -126,7 +129,7 @@ pub(crate) fn encode_tombstone(out: &mut Vec<u8>, key: (&[u8], &[u8])) {
 /// Appends an encoded record without its value. The key is passed in two parts.
 pub(crate) fn encode_without_value(
     out: &mut Vec<u8>,
-    key: (&[u8], &[u8]),
+    key: KeyParts<'_>,
     version: &KeyVersion,
     lease: i64,
 ) {
@@ -162,14 +165,16 @@ fn bytes_len(bytes: &[u8]) -> usize {
 }
 
 /// Returns the encoded length of the key field for a key given as prefix and suffix.
-pub(crate) fn key_parts_len((prefix, rest): (&[u8], &[u8])) -> usize {
+pub(crate) fn key_parts_len(key: KeyParts<'_>) -> usize {
+    let (prefix, rest) = key;
     match prefix.len() + rest.len() {
         0 => 0,
         len => 1 + varint_len(len as u64) + len,
     }
 }
 
-fn put_key_parts(out: &mut Vec<u8>, (prefix, rest): (&[u8], &[u8])) {
+fn put_key_parts(out: &mut Vec<u8>, key: KeyParts<'_>) {
+    let (prefix, rest) = key;
     let len = prefix.len() + rest.len();
     if len > 0 {
         put_varint(out, u64::from(KEY) << 3 | WIRE_BYTES);

@@ -118,7 +118,7 @@ pub(crate) fn measure_response(
     compact: i64,
 ) -> Result<(), ReadError> {
     let mut path = TxnPath::from_compares(view, current, request)?;
-    measure_branch(view, request, &mut path, (current, compact))
+    measure_branch(view, request, &mut path, current, compact)
 }
 
 /// Does the work of `measure_response` for the branch that `path` has chosen, and for its nested transactions.
@@ -126,7 +126,8 @@ fn measure_branch(
     view: &View<'_>,
     request: &TxnRequest,
     path: &mut TxnPath,
-    (current, compact): (i64, i64),
+    current: i64,
+    compact: i64,
 ) -> Result<(), ReadError> {
     let measure =
         |range: &RangeRequest| read_range(view, range, current, compact, CountMode::All).map(drop);
@@ -146,7 +147,7 @@ fn measure_branch(
                 })?
             }
             Some(Request::RequestTxn(nested)) => {
-                measure_branch(view, nested, path, (current, compact))?;
+                measure_branch(view, nested, path, current, compact)?;
             }
             Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)) | None => {}
         }

@@ -47,15 +47,17 @@ pub(crate) fn run(config: Config, program: &mut Program<'_>) -> Result<ExitReaso
     let mut has_run = false;
     let stop = loop {
         let starting = span.enter();
-        let opened = match open(&mut starter, &mut ports, &resources, program)? {
+        let (dir, prepared) = match open(&mut starter, &mut ports, &resources, program)? {
             Ok(opened) => opened,
             Err(stop) => break stop,
         };
         let logger = program.logger;
         let events = program.events.clone();
         let mut member = match RunningMember::start(
-            opened,
-            (&mut ports, &resources),
+            dir,
+            prepared,
+            &mut ports,
+            &resources,
             logger,
             program.host,
             events,

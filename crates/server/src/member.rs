@@ -78,8 +78,10 @@ impl RunningMember {
     /// Starts all parts of a member, except for the threads that serve clients. The node reports to `events`. The calling
     /// thread needs a stack of `TXN_STACK_BYTES`, because it applies entries.
     pub(crate) fn start(
-        (dir, prepared): (OpenedDir, Prepared),
-        (ports, resources): (&mut Ports, &Resources),
+        dir: OpenedDir,
+        prepared: Prepared,
+        ports: &mut Ports,
+        resources: &Resources,
         logger: &Logger,
         host: Host,
         events: Sender<MainEvent>,

@@ -48,7 +48,8 @@ impl Accounts {
         let mut accounts = Self::default();
         for table in TABLES {
             for row in image.rows(table.name().as_bytes()) {
-                accounts.add(table, row?)?;
+                let (key, value) = row?;
+                accounts.add(table, key, value)?;
             }
         }
         accounts.state.revision = accounts.state.revision.max(1);
@@ -63,15 +64,15 @@ impl Accounts {
         let mut accounts = Self::default();
         let txn = backend.read()?;
         for table in TABLES {
-            for row in txn.scan(table, Bound::Unbounded, usize::MAX)? {
-                accounts.add(table, row)?;
+            for (key, value) in txn.scan(table, Bound::Unbounded, usize::MAX)? {
+                accounts.add(table, key, value)?;
             }
         }
         Ok(accounts)
     }
 
     /// Source: etcd v3.7.1 `server/storage/schema/{auth,auth_users,auth_roles}.go`.
-    fn add(&mut self, table: Table, (key, value): (Bytes, Bytes)) -> Result<(), Error> {
+    fn add(&mut self, table: Table, key: Bytes, value: Bytes) -> Result<(), Error> {
         let name = String::from_utf8_lossy(&key).into_owned();
         match (table, &key[..]) {
             (Table::AuthUsers, _) => drop(self.users.insert(name, User::decode(&*value)?)),

@@ -245,7 +245,8 @@ impl Tree<'_> {
 
     /// Decodes all JSON records in a key range, and skips invalid ones.
     fn all<T: GoStruct>(&self, range: (Bytes, Bytes)) -> Result<Vec<T>, Error> {
-        let records = self.records(range, false, &mut { LIST_LIMIT })?;
+        let (key, range_end) = range;
+        let records = self.records(key, range_end, false, &mut { LIST_LIMIT })?;
         Ok(records
             .iter()
             .filter_map(|record| from_go_json(&record.value))

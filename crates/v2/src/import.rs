@@ -42,7 +42,7 @@ impl Import {
         let clear = clear
             .into_iter()
             .chain([levels.clone()])
-            .map(txn::delete_range);
+            .map(|(key, range_end)| txn::delete_range(key, range_end));
         let start = |compare| TxnRequest {
             compare: vec![compare],
             success: clear.clone().chain([mark(&running)]).collect(),
@@ -63,11 +63,12 @@ impl Import {
         steps.push(step(Vec::new(), &dump.index.to_string().into()));
         // The value of a finished import is a number, and digits come before letters.
         let any_running = TargetUnion::Value(IMPORT_RUNNING.into());
-        let import_key = (layout.import.clone(), Bytes::new());
+
         Ok(Self {
             begin: start(txn::empty(levels)),
             restart: start(txn::compare(
-                import_key,
+                layout.import.clone(),
+                Bytes::new(),
                 CompareResult::Greater,
                 any_running,
             )),

@@ -209,7 +209,8 @@ impl Indexes {
     /// and `ttl` records are ignored.
     pub(crate) fn node(
         self,
-        (path, is_dir): (KeyPath, bool),
+        path: KeyPath,
+        is_dir: bool,
         node: &KeyValue,
         created: Option<&KeyValue>,
         ttl: Option<&KeyValue>,

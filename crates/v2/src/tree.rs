@@ -134,10 +134,14 @@ impl<'a> Tree<'a> {
             if let Some(record) = self.record(key)? {
                 let created = self.record(&self.layout.part(Part::Created, path))?;
                 let ttl = self.record(&self.layout.part(Part::Ttl, path))?;
-                let name = (path.clone(), is_dir);
-                let node = self
-                    .indexes
-                    .node(name, &record, created.as_ref(), ttl.as_ref());
+
+                let node = self.indexes.node(
+                    path.clone(),
+                    is_dir,
+                    &record,
+                    created.as_ref(),
+                    ttl.as_ref(),
+                );
                 return Ok(Some((node, record.mod_revision)));
             }
         }
@@ -171,7 +175,8 @@ impl<'a> Tree<'a> {
     /// exceed it.
     pub(crate) fn records(
         &self,
-        (key, range_end): (Bytes, Bytes),
+        key: Bytes,
+        range_end: Bytes,
         keys_only: bool,
         limit: &mut ReadLimit,
     ) -> Result<Vec<KeyValue>, Error> {
@@ -230,7 +235,10 @@ impl<'a> Tree<'a> {
         depth: usize,
         limit: &mut ReadLimit,
     ) -> Result<Vec<Node>, Error> {
-        let mut read = |part| self.records(self.layout.level(part, depth, dir), false, limit);
+        let mut read = |part| {
+            let (key, range_end) = self.layout.level(part, depth, dir);
+            self.records(key, range_end, false, limit)
+        };
         let nodes = read(Part::Node)?;
         let created = read(Part::Created)?;
         let ttls = read(Part::Ttl)?;
@@ -251,10 +259,10 @@ pub(crate) fn assemble(
     let created = by_path(layout, Part::Created, created);
     let ttls = by_path(layout, Part::Ttl, ttls);
     let node = |record: &KeyValue| {
-        let name = layout.parse(Part::Node, &record.key)?;
-        let created = created.get(&name.0).copied();
-        let ttl = ttls.get(&name.0).copied();
-        Some(indexes.node(name, record, created, ttl))
+        let (path, is_dir) = layout.parse(Part::Node, &record.key)?;
+        let created = created.get(&path).copied();
+        let ttl = ttls.get(&path).copied();
+        Some(indexes.node(path, is_dir, record, created, ttl))
     };
     let mut nodes: Vec<Node> = nodes.iter().filter_map(node).collect();
     nodes.sort_by(|a, b| (&a.path, b.is_dir).cmp(&(&b.path, a.is_dir)));

@@ -7,7 +7,8 @@ use quorate_proto::etcdserverpb::{
 };
 
 pub(crate) fn compare(
-    (key, range_end): (Bytes, Bytes),
+    key: Bytes,
+    range_end: Bytes,
     result: CompareResult,
     value: TargetUnion,
 ) -> Compare {
@@ -30,7 +31,7 @@ pub(crate) fn compare(
 /// Returns a comparison that holds if the key has this mod revision; 0 means that the key is absent.
 pub(crate) fn modified_at(key: Bytes, revision: i64) -> Compare {
     let revision = TargetUnion::ModRevision(revision);
-    compare((key, Bytes::new()), CompareResult::Equal, revision)
+    compare(key, Bytes::new(), CompareResult::Equal, revision)
 }
 
 pub(crate) fn absent(key: Bytes) -> Compare {
@@ -39,17 +40,24 @@ pub(crate) fn absent(key: Bytes) -> Compare {
 
 pub(crate) fn present(key: Bytes) -> Compare {
     let never = TargetUnion::ModRevision(0);
-    compare((key, Bytes::new()), CompareResult::Greater, never)
+    compare(key, Bytes::new(), CompareResult::Greater, never)
 }
 
 /// Returns a comparison that holds if the range has no keys.
 pub(crate) fn empty(range: (Bytes, Bytes)) -> Compare {
-    compare(range, CompareResult::Equal, TargetUnion::ModRevision(0))
+    let (key, range_end) = range;
+    compare(
+        key,
+        range_end,
+        CompareResult::Equal,
+        TargetUnion::ModRevision(0),
+    )
 }
 
 pub(crate) fn has_value(key: Bytes, value: Bytes) -> Compare {
     compare(
-        (key, Bytes::new()),
+        key,
+        Bytes::new(),
         CompareResult::Equal,
         TargetUnion::Value(value),
     )
@@ -100,7 +108,7 @@ pub(crate) fn take(key: Bytes) -> RequestOp {
     }))
 }
 
-pub(crate) fn delete_range((key, range_end): (Bytes, Bytes)) -> RequestOp {
+pub(crate) fn delete_range(key: Bytes, range_end: Bytes) -> RequestOp {
     op(Request::RequestDeleteRange(DeleteRangeRequest {
         key,
         range_end,

@@ -110,11 +110,12 @@ impl Plan {
         let Some(own) = record(0)?.filter(|_| self.action != Action::Create) else {
             return Ok(None);
         };
-        let name = (self.node.path.clone(), self.was_dir);
+
         let created = record(1)?;
         let ttl = record(2)?;
         Ok(Some(self.indexes.node(
-            name,
+            self.node.path.clone(),
+            self.was_dir,
             &own,
             created.as_ref(),
             ttl.as_ref(),
@@ -286,7 +287,7 @@ impl Tree<'_> {
         let name = Bytes::from(format!("{number:0NAME_DIGITS$}"));
         draft.compares.push(if last.is_some() {
             let name = TargetUnion::Value(name.clone());
-            txn::compare((key.clone(), Bytes::new()), CompareResult::Less, name)
+            txn::compare(key.clone(), Bytes::new(), CompareResult::Less, name)
         } else {
             txn::modified_at(key.clone(), record.map_or(0, |record| record.mod_revision))
         });
@@ -446,7 +447,7 @@ impl Tree<'_> {
         // A file that a v3 client has written, and that the directory has hidden, must not appear in its place.
         draft
             .ops
-            .push(txn::delete_range((layout.node(path, false), Bytes::new())));
+            .push(txn::delete_range(layout.node(path, false), Bytes::new()));
         let mut depth = path.depth() + 1;
         let mut has_nodes = self.has_level(path, depth)?;
         if has_nodes && !is_recursive {
@@ -455,9 +456,10 @@ impl Tree<'_> {
         // The first empty level is deleted too, so that new files at that level cause no conflict.
         while is_recursive && depth <= DEPTH_MAX {
             let parts = [Part::Node, Part::Created, Part::Ttl];
-            draft
-                .ops
-                .extend(parts.map(|part| txn::delete_range(layout.level(part, depth, path))));
+            for part in parts {
+                let (key, range_end) = layout.level(part, depth, path);
+                draft.ops.push(txn::delete_range(key, range_end));
+            }
             depth += 1;
             if !has_nodes {
                 break;

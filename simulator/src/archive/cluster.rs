@@ -124,12 +124,7 @@ impl Cluster {
         for member in self.members.iter_mut().filter(|member| runs(member)) {
             member.apply(&self.history, now_ms);
             member.report.leader = leader;
-            member.step(
-                &self.history,
-                (&reports, is_alone),
-                now_ms,
-                random.one_in(3),
-            );
+            member.step(&self.history, &reports, is_alone, now_ms, random.one_in(3));
         }
     }
 

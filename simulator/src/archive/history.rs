@@ -99,7 +99,7 @@ impl History {
     pub(super) fn identity(&self) -> quorate_core::History {
         let origin = Origin { id: 0, revision: 1 };
         let first = Vec::from_iter(self.steps.first().map(|step| step.entry.entry.clone()));
-        quorate_core::History::recover(None, Some(origin), (Default::default(), &first), 1)
+        quorate_core::History::recover(None, Some(origin), Default::default(), &first, 1)
     }
 
     pub(super) fn last_index(&self) -> u64 {

@@ -114,7 +114,8 @@ impl Member {
     pub(super) fn step(
         &mut self,
         history: &History,
-        (others, is_alone): (&[Report], bool),
+        others: &[Report],
+        is_alone: bool,
         now_ms: u64,
         ends_job: bool,
     ) {

@@ -140,8 +140,8 @@ impl LeaseTimes {
         };
         if let Some(r) = &request.lease_checkpoint {
             for checkpoint in &r.checkpoints {
-                let left = (checkpoint.id, checkpoint.remaining_ttl);
-                self.check_checkpoint(left, step, machine, origin)?;
+                let remaining_s = checkpoint.remaining_ttl;
+                self.check_checkpoint(checkpoint.id, remaining_s, step, machine, origin)?;
                 if let Some(running) = self.active.get_mut(&checkpoint.id) {
                     let is_overtaken = running
                         .renewals
@@ -233,7 +233,8 @@ impl LeaseTimes {
     /// lease, and not longer than the lease can have.
     fn check_checkpoint(
         &self,
-        (id, remaining_s): (i64, i64),
+        id: i64,
+        remaining_s: i64,
         step: &AppliedEntry,
         machine: Option<u64>,
         origin: &Origin,
@@ -246,7 +247,7 @@ impl LeaseTimes {
         if !is_its_own || running.grant_index > origin.applied {
             return Ok(());
         }
-        self.check_checkpoint_max((id, said_s), running, step)?;
+        self.check_checkpoint_max(id, said_s, running, step)?;
         let mut told = running.renewals.iter();
         let uncrossed = told.rfind(|(told_ms, _)| *told_ms < origin.at_ms);
         let passed = |since: &ClockReadings| {
@@ -275,7 +276,8 @@ impl LeaseTimes {
     /// earlier leader, plus the extension that a new leader gives.
     fn check_checkpoint_max(
         &self,
-        (id, said_s): (i64, u64),
+        id: i64,
+        said_s: u64,
         running: &ActiveLease,
         step: &AppliedEntry,
     ) -> CheckResult {
@@ -325,7 +327,8 @@ impl LeaseTimes {
         model: &Model,
         id: i64,
         ttl_s: i64,
-        (since, applied_index): (&ClockReadings, u64),
+        since: &ClockReadings,
+        applied_index: u64,
         now_ms: u64,
     ) -> Result<(), Violation> {
         let was_there = |ttl: i64| {
@@ -379,8 +382,10 @@ impl LeaseTimes {
     pub fn check_time_to_live(
         &self,
         model: &Model,
-        (id, applied_index): (i64, u64),
-        (left_s, granted_s): (i64, i64),
+        id: i64,
+        applied_index: u64,
+        left_s: i64,
+        granted_s: i64,
         keys: Option<&[bytes::Bytes]>,
     ) -> Result<(), Violation> {
         let extension_s = i64::try_from(self.extension_ms.div_ceil(1_000)).unwrap_or(i64::MAX);

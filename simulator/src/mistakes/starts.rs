@@ -354,7 +354,8 @@ impl Run {
         let opened = host.state.open(
             &mut host.data_dir(),
             &(Arc::new(disk.clone()) as Arc<dyn Disk>),
-            (start.clone(), plan),
+            start.clone(),
+            plan,
             recovery::restore_with_index,
         );
         self.crash_points.end(disk, plan, true);

@@ -74,7 +74,8 @@ impl Machine {
         let (opened, history) = (state.open(
             &mut dir,
             &disk,
-            (options.start.clone(), plan),
+            options.start.clone(),
+            plan,
             recovery::restore_with_index,
         ))
         .map_err(|error| {

@@ -114,7 +114,7 @@ impl World {
                 Submission::Propose(Proposal { token, request, .. }) => {
                     let admitted = limits
                         .limiter
-                        .admit((now_ms, stores), request, false, || true);
+                        .admit(now_ms, stores, request, false, || true);
                     let kept = admitted.map(|ticket| limits.tickets.insert(*token, ticket));
                     kept.inspect_err(|_| refused.push(*token)).is_ok()
                 }

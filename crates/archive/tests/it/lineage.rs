@@ -18,7 +18,7 @@ struct Line {
 impl Line {
     /// Founds a cluster in the first minute, which writes the revisions 2 to 4 in the next ones.
     fn production() -> Self {
-        let mut line = Self::begin(&Arc::new(MemoryStore::new(1)), (7, 1, 1), None);
+        let mut line = Self::begin(&Arc::new(MemoryStore::new(1)), 7, 1, 1, None);
         (2..=4).for_each(|minute| line.write(minute));
         line
     }
@@ -26,7 +26,9 @@ impl Line {
     /// Begins a timeline with a cluster id, in a minute and at a revision. `from` is the source of a restore.
     fn begin(
         store: &Arc<MemoryStore>,
-        (cluster_id, minute, revision): (u64, u64, i64),
+        cluster_id: u64,
+        minute: u64,
+        revision: i64,
         from: Option<(&Self, i64)>,
     ) -> Self {
         let id = TimelineId((minute * 60) << 32);
@@ -61,12 +63,15 @@ impl Line {
 
     /// Restores a revision into a cluster with another id.
     fn restore(&self, revision: i64, minute: u64) -> Self {
-        let begin = (
-            self.timeline.cluster_id + 1,
+        let cluster_id = self.timeline.cluster_id + 1;
+        let bumped = self.end.revision + BUMP;
+        Self::begin(
+            &self.store,
+            cluster_id,
             minute,
-            self.end.revision + BUMP,
-        );
-        Self::begin(&self.store, begin, Some((self, revision)))
+            bumped,
+            Some((self, revision)),
+        )
     }
 
     fn put(&self, name: Name) {
@@ -228,7 +233,7 @@ fn time_in_a_gap_is_not_taken_from_a_trial_with_writes() {
 fn cluster_that_was_founded_empty_replaces_nothing() {
     let production = Line::production();
     production.stop();
-    let mut empty = Line::begin(&production.store, (7, 5, 1), None);
+    let mut empty = Line::begin(&production.store, 7, 5, 1, None);
     production.expect_newest(Some(&production));
     (6..30).for_each(|minute| empty.write(minute));
     production.expect_newest(None);
@@ -250,7 +255,7 @@ fn lease_that_expires_makes_no_timeline_replace_another() {
 #[test]
 fn cluster_that_was_founded_again_does_not_get_the_revisions_of_the_earlier_one() {
     let production = Line::production();
-    Line::begin(&production.store, (7, 9, 10), None).write(10);
+    Line::begin(&production.store, 7, 9, 10, None).write(10);
     let archive = Archive::new(production.store.clone(), None);
     let scope = Scope {
         cluster_id: Some(7),
@@ -266,7 +271,7 @@ fn cluster_that_was_founded_again_does_not_get_the_revisions_of_the_earlier_one(
 #[test]
 fn revision_that_has_expired_is_not_taken_from_an_unrelated_cluster() {
     let mut production = Line::production();
-    let mut stray = Line::begin(&production.store, (7, 5, 1), None);
+    let mut stray = Line::begin(&production.store, 7, 5, 1, None);
     (6..9).for_each(|minute| stray.write(minute));
     production.expire_objects();
     production.write(10);
@@ -286,7 +291,7 @@ fn revision_that_has_expired_is_not_taken_from_an_unrelated_cluster() {
 fn revision_of_a_later_timeline_counts_unless_that_may_be_the_same_cluster() {
     for (cluster_id, writes, is_doubtful) in [(8, 5, true), (7, 2, true), (7, 5, false)] {
         let earlier = Line::production();
-        let mut later = Line::begin(&earlier.store, (cluster_id, 5, 1), None);
+        let mut later = Line::begin(&earlier.store, cluster_id, 5, 1, None);
         (6..6 + writes).for_each(|minute| later.write(minute));
         later.expire_objects();
         let archive = Archive::new(earlier.store.clone(), None);

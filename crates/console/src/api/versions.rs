@@ -15,7 +15,8 @@ const VERSIONS_MAX: usize = 20;
 pub(super) async fn history(
     cluster: &impl Cluster,
     key: &[u8],
-    (before, count): (i64, Option<usize>),
+    before: i64,
+    count: Option<usize>,
     extras: Extras,
 ) -> Result<Json, Failure> {
     let request = HistoryRequest {
@@ -69,7 +70,8 @@ pub(super) async fn compare(
     cluster: &impl Cluster,
     key: &[u8],
     before: i64,
-    (revision, draft): (i64, String),
+    revision: i64,
+    draft: String,
     extras: Extras,
 ) -> Result<Json, Failure> {
     let old = value(cluster, key, before).await?;

@@ -209,6 +209,7 @@ impl ApplyBatch {
         let is_checkpoint = matches!(*request, Request::LeaseCheckpoint(_));
         let ctx = ApplyContext {
             meter: local.meter,
+            quota: local.quota,
             index,
             now_ms: local.now_ms,
             persist_checkpoints: local.lease_checkpoint
@@ -217,14 +218,7 @@ impl ApplyBatch {
         };
         let txn = &mut self.txn;
         let effects = &mut self.effects;
-        let result = stores.apply(
-            txn,
-            ctx,
-            (&identity, &request),
-            &mut progress,
-            local.quota,
-            effects,
-        );
+        let result = stores.apply(txn, ctx, &identity, &request, &mut progress, effects);
         if is_interrupted(&result) {
             return Ok(EntryOutcome::LongWrite(Box::new(LongWrite {
                 identity,

@@ -11,9 +11,10 @@ use crate::quota::{self, Quota};
 use crate::{ApplyResult, Error, Request, StateCapture, Stores};
 
 /// Context in which an entry is applied.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(super) struct ApplyContext<'a> {
     pub(super) meter: &'a WorkMeter,
+    pub(super) quota: &'a Quota,
     pub(super) index: u64,
     pub(super) now_ms: u64,
     pub(super) persist_checkpoints: bool,
@@ -51,9 +52,9 @@ impl Stores {
         &mut self,
         txn: &mut ApplyTxn,
         ctx: ApplyContext<'_>,
-        (identity, request): (&Identity, &Request),
+        identity: &Identity,
+        request: &Request,
         progress: &mut Progress,
-        quota: &Quota,
         effects: &mut Effects,
     ) -> Result<ApplyResult, Error> {
         match request {
@@ -80,7 +81,7 @@ impl Stores {
             .ok_or(quorate_mvcc::Error::Interrupted)??;
         progress.permission = Some(Ok(()));
         let cost = quota::cost(request);
-        let fits = cost == 0 || quota.check_room(cost);
+        let fits = cost == 0 || ctx.quota.check_room(cost);
         let applied = match progress.written.take().map(|written| *written) {
             Some((fork, result)) => {
                 self.kv.join(fork);

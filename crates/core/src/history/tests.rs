@@ -57,7 +57,7 @@ fn recovered(
             index: last.index,
             term: last.term,
         });
-    History::recover(stored, origin, (mark, kept), u64::MAX)
+    History::recover(stored, origin, mark, kept, u64::MAX)
 }
 
 fn founded(text: &str) -> History {

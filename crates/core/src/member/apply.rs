@@ -158,7 +158,7 @@ impl Member {
         self.digests.push(entry.index, self.applied.digest);
         self.feeds.record(self.applied, entry.data.len());
         self.record_history(entry);
-        self.note_own_revision((id, entry), &outcome, revision_before);
+        self.note_own_revision(id, entry, &outcome, revision_before);
         if let Some((result, waiter)) = outcome.into_result().zip(waiter) {
             self.finish_own_request_timer(id, true);
             results.requests.push((waiter, result));

@@ -125,7 +125,8 @@ impl Member {
     /// Reports the revision of an applied entry with the request `id`, if it has made one after `revision_before` and is this member's.
     pub(super) fn note_own_revision(
         &mut self,
-        (id, entry): (u64, &Entry),
+        id: u64,
+        entry: &Entry,
         outcome: &EntryOutcome<'_>,
         revision_before: i64,
     ) {

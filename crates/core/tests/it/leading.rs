@@ -29,17 +29,19 @@ impl LeaderHarness {
     }
 
     pub(crate) fn elect(follower: (Member, Wal)) -> Self {
-        let mut leading = Self::of(follower);
+        let (member, wal) = follower;
+        let mut leading = Self::of(member, wal);
         leading.win_election();
         leading.commit();
         leading
     }
 
     fn new() -> Self {
-        Self::of(follower_with(config()))
+        let (member, wal) = follower_with(config());
+        Self::of(member, wal)
     }
 
-    fn of((member, wal): (Member, Wal)) -> Self {
+    fn of(member: Member, wal: Wal) -> Self {
         Self {
             member,
             wal,

@@ -72,7 +72,8 @@ impl<'a> Holder<'a> {
     /// key is the oldest one. Fails if a signal arrives first, or with the message `expired` if the lease ends first.
     pub(super) async fn acquire(
         s: &'a Connected,
-        (name, value): (&[u8], Bytes),
+        name: &[u8],
+        value: Bytes,
         ttl: i64,
         expired: &str,
         interrupt: &mut Interrupt,

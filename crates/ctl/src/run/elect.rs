@@ -35,7 +35,7 @@ pub(super) async fn elect(invocation: Invocation) -> Outcome {
     let s = invocation.connect().await?;
     let mut interrupt = Interrupt::new()?;
     if let Some(proposal) = proposal {
-        return campaign(&s, (&name, proposal), interrupt).await;
+        return campaign(&s, &name, proposal, interrupt).await;
     }
     let queue = KeyQueue::new(&name);
     tokio::select! {
@@ -44,11 +44,16 @@ pub(super) async fn elect(invocation: Invocation) -> Outcome {
     }
 }
 
-/// Joins the election given by `entry` (its name and the proposal), waits until elected, prints its key, and resigns
+/// Joins the election `name` with a proposal, waits until elected, prints its key, and resigns
 /// when a signal arrives. Fails if the key or its lease is lost first.
-async fn campaign(s: &Connected, entry: (&[u8], Bytes), mut interrupt: Interrupt) -> Outcome {
+async fn campaign(
+    s: &Connected,
+    name: &[u8],
+    proposal: Bytes,
+    mut interrupt: Interrupt,
+) -> Outcome {
     let expired = "elect: session expired";
-    let held = Holder::acquire(s, entry, TTL_DEFAULT_S, expired, &mut interrupt).await?;
+    let held = Holder::acquire(s, name, proposal, TTL_DEFAULT_S, expired, &mut interrupt).await?;
     held.hold_until_signal(expired, interrupt).await
 }
 

@@ -60,9 +60,9 @@ pub(super) async fn lock(invocation: Invocation) -> Outcome {
     let mut interrupt = Interrupt::new()?;
     let ttl = Some(s.flags.int("ttl")).filter(|ttl| *ttl > 0);
     let ttl = ttl.unwrap_or(TTL_DEFAULT_S);
-    let entry = (&name[..], Bytes::new());
+
     let expired = "mutex: session is expired";
-    let held = Holder::acquire(&s, entry, ttl, expired, &mut interrupt).await?;
+    let held = Holder::acquire(&s, &name[..], Bytes::new(), ttl, expired, &mut interrupt).await?;
     if command.is_empty() {
         return held.hold_until_signal("session expired", interrupt).await;
     }

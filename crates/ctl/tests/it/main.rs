@@ -95,7 +95,7 @@ fn make_backup(dir: &Path) -> PathBuf {
 }
 
 /// Restores a backup, and returns the log of the program.
-fn restore(program: &Path, backup: &Path, data_dir: &Path, (name, urls): (&str, &str)) -> String {
+fn restore(program: &Path, backup: &Path, data_dir: &Path, name: &str, urls: &str) -> String {
     let output = Command::new(program)
         .args(["snapshot", "restore"])
         .arg(backup)
@@ -163,9 +163,9 @@ fn restore_writes_new_member_list_into_each_data_dir() {
     let backup = make_backup(dir.path());
     let program = Path::new(env!("CARGO_BIN_EXE_quoratectl"));
     let mut all: Vec<Rows> = Vec::new();
-    for member in MEMBERS {
-        let data_dir = dir.path().join(member.0);
-        let log = restore(program, &backup, &data_dir, member);
+    for (name, urls) in MEMBERS {
+        let data_dir = dir.path().join(name);
+        let log = restore(program, &backup, &data_dir, name, urls);
         let rows = rows_of_quorate(&data_dir);
         assert_eq!(log.matches("added member").count(), 3, "{log}");
         for row in members(&rows) {
@@ -207,11 +207,11 @@ fn restore_writes_same_rows_as_etcdutl() {
     let program = Path::new(env!("CARGO_BIN_EXE_quoratectl"));
     let etcd = env::var_os("QUORATE_REFERENCE_ETCD").unwrap();
     let etcdutl = Path::new(&etcd).with_file_name("etcdutl");
-    for member in MEMBERS {
-        restore(program, backup, &dir.join(member.0), member);
-        let mut ours = rows_of_quorate(&dir.join(member.0));
-        let data_dir = dir.join(format!("etcd-{}", member.0));
-        restore(&etcdutl, backup, &data_dir, member);
+    for (name, urls) in MEMBERS {
+        restore(program, backup, &dir.join(name), name, urls);
+        let mut ours = rows_of_quorate(&dir.join(name));
+        let data_dir = dir.join(format!("etcd-{name}"));
+        restore(&etcdutl, backup, &data_dir, name, urls);
         let mut theirs = rows_of_etcd(&data_dir);
         // etcd keeps the old cluster's configuration here, and replaces it from the members when it starts.
         let conf_state = (Table::Meta, Bytes::from_static(b"confState"));

@@ -175,7 +175,7 @@ impl Member {
         places
     }
 
-    fn damaged(&self, (path, at): (&Path, usize), damage: Damage) -> SimDisk {
+    fn damaged(&self, path: &Path, at: usize, damage: Damage) -> SimDisk {
         let disk = new_disk();
         for (name, bytes) in &self.files {
             let mut bytes = bytes.clone();
@@ -228,7 +228,7 @@ impl Member {
             let is_free = damage == Damage::FlippedBit
                 || is_database && keeps_wal
                 || !is_database && (path, at + 16) <= (&self.flushed_end.0, self.flushed_end.1);
-            let disk = self.damaged((path, at), damage);
+            let disk = self.damaged(path, at, damage);
             let results = [
                 Some(to_snapshot(&disk)),
                 is_database.then(|| in_place(&disk)),
@@ -370,13 +370,13 @@ fn wal_that_ends_before_the_database_restores_the_keys_that_it_has() {
     let mut places = member.places();
     let mut repaired = 0;
     places.retain(|(path, _)| *path == database());
-    for place in places {
-        let (salvaged, found) = match to_snapshot(&member.damaged(place, Damage::Garbage)) {
+    for (path, at) in places {
+        let (salvaged, found) = match to_snapshot(&member.damaged(path, at, Damage::Garbage)) {
             // Without the position of the database, nothing shows that the WAL has lost its last segments.
             Ok((salvaged, _)) if salvaged.is_rebuilt && !salvaged.lacks_wal => continue,
             result => result.unwrap(),
         };
-        let place = format!("byte {}", place.1);
+        let place = format!("byte {at}");
         member.assert_reported(&salvaged, &found, &place);
         let is_kept = |(key, version)| found.0.get(key) == Some(version);
         assert!(expected.iter().all(is_kept), "{place}: {salvaged:?}");
@@ -389,7 +389,7 @@ fn wal_that_ends_before_the_database_restores_the_keys_that_it_has() {
 fn unreadable_header_costs_nothing_while_the_first_segment_exists() {
     let member = Member::crashed(true);
     for salvage in [to_snapshot, in_place] {
-        let disk = member.damaged((&database(), 0), Damage::FlippedBit);
+        let disk = member.damaged(&database(), 0, Damage::FlippedBit);
         disk.make_sector_unreadable(&database(), 0).unwrap();
         let (salvaged, found) = salvage(&disk).unwrap();
         assert!(salvaged.is_rebuilt);

@@ -60,7 +60,8 @@ impl<S: Service> Gateway<S> {
     /// Dropping it cancels the call, as does dropping the body of the response.
     pub(crate) async fn respond(
         &self,
-        (http_method, path): (&str, &str),
+        http_method: &str,
+        path: &str,
         headers: &HeaderMap,
         body: RequestBody,
         client: &ClientConnection,
@@ -113,7 +114,7 @@ impl<S: Service> Gateway<S> {
         let quota = thread.new_request_quota(client.info().remote);
         let socket = WebSocket::new(io, read_ahead, &thread.options, quota).await;
         let respond = async |body| {
-            let response = self.respond(("POST", &call.path), &call.headers, body, &client);
+            let response = self.respond("POST", &call.path, &call.headers, body, &client);
             response.await.into_body()
         };
         let mut stop = self.stop.clone();
@@ -207,7 +208,7 @@ impl<S: Service> Gateway<S> {
             let result = response.wait().await;
             if let Some(took) = record.end(&result) {
                 let metrics = &record.thread().metrics;
-                slow_calls::report(metrics, took, info.remote, (method, &kept), &result);
+                slow_calls::report(metrics, took, info.remote, method, &kept, &result);
             }
             let mut message = result?.check_size()?;
             let pieces = message.take_remainder().map(|remainder| remainder.start());

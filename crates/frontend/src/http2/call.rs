@@ -118,7 +118,8 @@ impl<S: Service> Unary<S> {
     pub(crate) fn new(
         context: CallContext,
         service: Rc<S>,
-        (method, call): (Method, Call),
+        method: Method,
+        call: Call,
         inbound: MessageStream,
         response: ResponseWriter,
     ) -> Self {
@@ -242,8 +243,14 @@ impl<S: Service> Unary<S> {
             thread, connection, ..
         } = &self.context;
         if let Some(took) = self.context.record_end(self.method, self.started) {
-            let call = (self.method, &self.request);
-            slow_calls::report(&thread.metrics, took, connection.info.remote, call, &result);
+            slow_calls::report(
+                &thread.metrics,
+                took,
+                connection.info.remote,
+                self.method,
+                &self.request,
+                &result,
+            );
         }
         let sent = result
             .and_then(Message::check_size)

@@ -108,7 +108,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     pub(crate) async fn open(
         mut io: T,
         client: Rc<ConnectionInfo>,
-        (service, http): (Rc<S>, Rc<ClientHttp<S>>),
+        service: Rc<S>,
+        http: Rc<ClientHttp<S>>,
         thread: Rc<ThreadState>,
     ) -> Option<Box<Self>> {
         let mut unfinished = BytesMut::new();
@@ -323,8 +324,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
                 }
             }
             let incoming = self.http2.http2().accept();
-            if let Some(incoming) = incoming {
-                self.start(cx, incoming);
+            if let Some((id, head)) = incoming {
+                self.start(cx, id, head);
                 continue;
             }
             if reads == limits.reads_max {
@@ -361,7 +362,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         let received = match self.service.load_shedder() {
             None => http2.receive(input),
             Some(shedder) => {
-                shedding::receive(&mut http2, input, shedder, (&self.client, &self.thread))
+                shedding::receive(&mut http2, input, shedder, &self.client, &self.thread)
             }
         };
         if let Err(error) = received {
@@ -493,8 +494,7 @@ mod tests {
         let service = Rc::new(Unused);
         let stop = tokio::sync::watch::channel(false).1;
         let http = ClientHttp::new(service.clone(), thread.clone(), Arc::default(), stop);
-        let opened =
-            Connection::open(server, client, (service, Rc::new(http)), thread.clone()).await;
+        let opened = Connection::open(server, client, service, Rc::new(http), thread.clone()).await;
         let connection = opened.expect("the preface is complete");
         assert!(connection.is_closing);
         let now_ms = thread.now_ms.get();

@@ -24,7 +24,8 @@ pub(super) fn receive(
     http2: &mut Connection<SendBuf>,
     input: &mut BytesMut,
     mut shedder: LoadShedder,
-    (connection, thread): (&Rc<CallConnection>, &ThreadState),
+    connection: &Rc<CallConnection>,
+    thread: &ThreadState,
 ) -> Result<(), Error> {
     let status = Status::REQUEST_TOO_MANY_REQUESTS;
     // Requests in a row mostly have the same header.

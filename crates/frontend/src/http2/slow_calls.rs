@@ -37,7 +37,8 @@ pub(crate) fn report(
     metrics: &ThreadMetrics,
     took: Duration,
     remote: SocketAddr,
-    (method, request): (Method, &Bytes),
+    method: Method,
+    request: &Bytes,
     result: &Result<Message, Status>,
 ) {
     // These calls are rejected before their request is read, so the report has no details.
@@ -170,8 +171,15 @@ mod tests {
         };
         let metrics = Registry::with_options(1, measuring).thread(0);
         for (method, request, answer) in calls {
-            let call = (method, &Bytes::from(request));
-            report(&metrics, Duration::from_secs(1), remote(), call, &answer);
+            let request = Bytes::from(request);
+            report(
+                &metrics,
+                Duration::from_secs(1),
+                remote(),
+                method,
+                &request,
+                &answer,
+            );
         }
         std::mem::take(&mut reports.lock().unwrap())
     }

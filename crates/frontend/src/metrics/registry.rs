@@ -389,17 +389,26 @@ mod tests {
     #[test]
     fn reads_and_requests_are_counted_by_type() {
         let registry = Registry::new(2);
-        let work = (2, true);
+        let ranges = 2;
+        let is_txn = true;
         for thread in 0..2 {
             let thread = registry.thread(thread);
             thread.record_range(true, Duration::from_micros(50));
-            assert!(!thread.record_read(ReadKind::Range, true, Duration::from_micros(50), work));
+            assert!(!thread.record_read(
+                ReadKind::Range,
+                true,
+                Duration::from_micros(50),
+                ranges,
+                is_txn
+            ));
         }
-        assert!(
-            registry
-                .thread(1)
-                .record_read(ReadKind::Txn, false, Duration::from_secs(1), work)
-        );
+        assert!(registry.thread(1).record_read(
+            ReadKind::Txn,
+            false,
+            Duration::from_secs(1),
+            ranges,
+            is_txn
+        ));
         registry
             .thread(0)
             .replicated(0, true, Duration::from_millis(3));

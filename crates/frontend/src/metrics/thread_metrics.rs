@@ -282,7 +282,8 @@ impl ThreadMetrics {
         read: ReadKind,
         is_ok: bool,
         took: Duration,
-        (ranges, is_txn): (u64, bool),
+        ranges: u64,
+        is_txn: bool,
     ) -> bool {
         self.requests[read.kind()][usize::from(is_ok)].record_duration(took);
         self.key_ranges.add(ranges);

@@ -101,7 +101,7 @@ impl Member {
 
     fn admit(&self, request: &Request) -> Result<Ticket, Denial> {
         self.limiter
-            .admit((self.now_ms, self.stores()), request, true, || true)
+            .admit(self.now_ms, self.stores(), request, true, || true)
     }
 
     /// Admits and applies a request. Returns the text of a refusal.

@@ -79,7 +79,8 @@ fn caller_without_the_permission_meets_no_limit() {
     member
         .limiter
         .admit(
-            (0, member.stores()),
+            0,
+            member.stores(),
             &Request::Put(put("/a/2", 1)),
             true,
             || false,

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use crate::KeyRange;
+use crate::record::KeyParts;
 
 /// The newest creations and deletions of keys. With them, the number of keys at a recent revision follows from the current
 /// number.
@@ -46,12 +47,12 @@ impl RecentKeyChanges {
     }
 
     /// Records that a key, given as prefix and suffix, was created at a main revision.
-    pub(super) fn created(&mut self, main: i64, key: (&[u8], &[u8])) {
+    pub(super) fn created(&mut self, main: i64, key: KeyParts<'_>) {
         self.push(main, key, 1);
     }
 
     /// Records that a key, given as prefix and suffix, was deleted at a main revision.
-    pub(super) fn deleted(&mut self, main: i64, key: (&[u8], &[u8])) {
+    pub(super) fn deleted(&mut self, main: i64, key: KeyParts<'_>) {
         self.push(main, key, -1);
     }
 
@@ -92,7 +93,8 @@ impl RecentKeyChanges {
 
     /// Records a creation (`delta` is 1) or a deletion (-1). If the active buffer is full, the older changes in the
     /// other buffer are dropped to make room.
-    fn push(&mut self, main: i64, (prefix, rest): (&[u8], &[u8]), delta: i64) {
+    fn push(&mut self, main: i64, key: KeyParts<'_>, delta: i64) {
+        let (prefix, rest) = key;
         let full = {
             let arena = &self.arenas[self.active];
             arena.changes.len() >= self.changes_max.div_ceil(2)

@@ -43,7 +43,8 @@ impl BatchEncoder {
         source: &impl History,
         event_at: impl Fn(u32) -> &'a EventRecord,
         wanted: &[u32],
-        (range, filter): (&PackedRange, WatchFilter),
+        range: &PackedRange,
+        filter: WatchFilter,
     ) -> Result<EventBatch, Error> {
         let span = event_at(wanted[0]).revision..revision_after(event_at(wanted[wanted.len() - 1]));
         let bytes = wanted
@@ -60,7 +61,7 @@ impl BatchEncoder {
                 return Ok(defer(source, range, filter, span));
             }
             self.prev_kvs
-                .push(source, filter, (at, event_at(at)), &mut builder)?;
+                .push(source, filter, at, event_at(at), &mut builder)?;
         }
         self.budget.spend(builder.len_bytes());
         Ok(builder.finish())
@@ -81,7 +82,8 @@ impl IndexedEncoder {
     pub(super) fn encode(
         &mut self,
         source: &impl History,
-        (range, filter): (&PackedRange, WatchFilter),
+        range: &PackedRange,
+        filter: WatchFilter,
         work: &mut usize,
     ) -> Result<Option<(EventBatch, i64)>, Error> {
         let events = &self.events;
@@ -102,7 +104,7 @@ impl IndexedEncoder {
             let wanted = events.positions(selection);
             let event_at = |at| events.event(at);
             self.encoder
-                .encode(source, event_at, &wanted, (range, filter))?
+                .encode(source, event_at, &wanted, range, filter)?
         };
         self.batches
             .insert((selection, filter.prev_kv), (batch.clone(), revision));

@@ -8,6 +8,7 @@ use super::history::{EventRange, History};
 use super::hub::WatchHub;
 use super::indexes::WatcherIndex;
 use super::interval_tree::Ranges as _;
+use super::range_changes::ChangeQuery;
 use crate::Error;
 use crate::event_log::LogRead;
 
@@ -133,11 +134,15 @@ impl<H: History> WatchHub<H> {
         let reader = reader.expect("only the watchers of a store use its key index");
         let revisions = self.revisions_for(position);
         let range = self.groups.range(self.watchers[position.watcher].group);
-        let watched = (position.subject, range);
+        let query = ChangeQuery {
+            subject: position.subject,
+            range,
+            revisions,
+        };
         // Responses are a little larger than their records.
-        let limits = (&self.options, room_bytes / 8 * 7);
+        let record_bytes = room_bytes / 8 * 7;
         let lists = &mut self.change_lists;
-        match lists.next_changes(reader, watched, revisions, limits, work) {
+        match lists.next_changes(reader, query, &self.options, record_bytes, work) {
             Some(changes) => self.read(position, HistoryRead::Changes(changes), work)?,
             None => self.fall_back_to_scan(position),
         }

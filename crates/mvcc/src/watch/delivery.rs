@@ -337,7 +337,7 @@ impl<'a, H: History> EventEncoder<'a, H> {
         let event_at = |at: u32| self.events[at as usize];
         let batch = self
             .encoder
-            .encode(self.source, event_at, &part.0, (range, filter))?;
+            .encode(self.source, event_at, &part.0, range, filter)?;
         if is_whole {
             self.whole[usize::from(filter.prev_kv)] = Some(batch.clone());
         } else {

@@ -186,7 +186,8 @@ impl PrevKvCache {
         &mut self,
         source: &impl History,
         filter: WatchFilter,
-        (at, event): (u32, &EventRecord),
+        at: u32,
+        event: &EventRecord,
         builder: &mut BatchBuilder,
     ) -> Result<(), Error> {
         let read = || self.cached_or_read(source, at, event);

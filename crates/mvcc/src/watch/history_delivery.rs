@@ -70,7 +70,7 @@ impl<H: History> WatchHub<H> {
         for &Position { next, watcher, .. } in watchers {
             if work < self.options.step_work_max() && self.accepts_events(watcher) {
                 let Need { range, filter, .. } = self.need_of(watcher, next);
-                let encoded = encoder.encode(&self.source, (range, filter), &mut work)?;
+                let encoded = encoder.encode(&self.source, range, filter, &mut work)?;
                 self.send_up_to(watcher, main, &encoded.unwrap_or_default().0);
             }
         }

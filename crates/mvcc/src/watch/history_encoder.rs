@@ -168,7 +168,7 @@ impl<'a> HistoryEncoder<'a> {
                 continue;
             }
             self.prev_kvs
-                .push(source, filter, (at, event), &mut builder)?;
+                .push(source, filter, at, event, &mut builder)?;
         }
         self.budget.spend(builder.len_bytes());
         let events = match span.filter(|_| is_deferred) {

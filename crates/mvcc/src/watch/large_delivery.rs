@@ -126,8 +126,8 @@ impl<H: History> WatchHub<H> {
             return Ok(batches);
         }
         for filter in self.groups.filters(&self.watchers, group) {
-            let watched = (self.groups.range(group), filter);
-            if let Some((events, revision)) = encoder.encode(&self.source, watched, work)? {
+            let range = self.groups.range(group);
+            if let Some((events, revision)) = encoder.encode(&self.source, range, filter, work)? {
                 batches.push(WatcherBatch {
                     group,
                     filter,

@@ -41,22 +41,30 @@ struct Change {
     bytes: usize,
 }
 
+/// The changes that a lagging watcher needs.
+pub(super) struct ChangeQuery<'a> {
+    pub(super) subject: Subject,
+    pub(super) range: &'a PackedRange,
+    pub(super) revisions: Range<i64>,
+}
+
 impl ChangeLists {
-    /// Returns the first changes of a subject in `revisions`, of up to `room_bytes`. Returns `None` if it needs a scan.
+    /// Returns the first changes that a query asks for, of up to `room_bytes`. Returns `None` if it needs a scan.
     pub(super) fn next_changes(
         &mut self,
         reader: &Reader,
-        watched @ (subject, _): (Subject, &PackedRange),
-        revisions: Range<i64>,
-        (options, room_bytes): (&WatchOptions, usize),
+        query: ChangeQuery<'_>,
+        options: &WatchOptions,
+        room_bytes: usize,
         work: &mut usize,
     ) -> Option<RangeChanges> {
-        let from = revisions.start;
+        let subject = query.subject;
+        let from = query.revisions.start;
         let mut kept = self.lists.range((subject, 0)..=(subject, from));
         if let Some((_, list)) = kept.find(|(_, list)| from < list.revisions.end) {
             return list.part(from, options, room_bytes);
         }
-        let list = RangeChanges::list(reader, watched, revisions, options.step_work_max(), work)?;
+        let list = RangeChanges::list(reader, query, options.step_work_max(), work)?;
         let part = list.part(from, options, room_bytes)?;
         if part.revisions.end < list.revisions.end {
             // With so many changes, one scan for all is cheaper than a new list for each turn.
@@ -84,15 +92,19 @@ impl ChangeLists {
 }
 
 impl RangeChanges {
-    /// Lists fewer than `changes_max` changes of a range in the first of these revisions, and adds its effort to `work`. Returns
+    /// Lists fewer than `changes_max` changes in the first revisions of a query, and adds its effort to `work`. Returns
     /// `None` if the range has more than half as many keys, including deleted ones. Compacted changes may be missing.
     fn list(
         reader: &Reader,
-        (subject, range): (Subject, &PackedRange),
-        mut revisions: Range<i64>,
+        query: ChangeQuery<'_>,
         changes_max: usize,
         work: &mut usize,
     ) -> Option<RangeChanges> {
+        let ChangeQuery {
+            subject,
+            range,
+            mut revisions,
+        } = query;
         let no_put = matches!(subject, Subject::Range { no_put: true, .. });
         let shared = reader.shared();
         let mut rest = range.unpack();

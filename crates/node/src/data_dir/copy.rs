@@ -262,7 +262,7 @@ impl DataDir {
         let mark = log.snapshot.unwrap_or_default();
         let committed = log.hard_state.commit.max(applied.index);
         let origin = origin_of(backend, mark);
-        let mut history = History::recover(stored, origin, (mark, &log.entries), committed);
+        let mut history = History::recover(stored, origin, mark, &log.entries, committed);
         history.owner = identity.member_id;
         let mut whole = history.clone();
         whole.extend(&log.entries, u64::MAX);
@@ -284,7 +284,8 @@ impl DataDir {
         let history = History::recover(
             stored.clone(),
             origin,
-            (log.snapshot, &log.entries),
+            log.snapshot,
+            &log.entries,
             committed,
         );
         let outline = |h: &History| (h.origin, h.term, h.branches.last().map(|newest| newest.id));

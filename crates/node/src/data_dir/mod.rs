@@ -230,7 +230,8 @@ impl DataDir {
     pub fn open(
         &mut self,
         disk: &Arc<dyn Disk>,
-        (start, alone): (Start, bool),
+        start: Start,
+        alone: bool,
         restore: Restore,
     ) -> Result<(Opened, History), Error> {
         if start.identity().is_some() {

@@ -258,8 +258,16 @@ impl StartMachine {
         decision: &Decision,
         fetch: impl FnOnce(Identity, Fault) -> Result<R, quorate_transport::Error>,
     ) -> (Step, Result<u64, RepairError>) {
-        let cause = (self.planner.fault(), &self.cause[..]);
-        let result = repair::run(dir, &self.facts, decision, cause, self.unix_ms, fetch);
+        let fault = self.planner.fault();
+        let result = repair::run(
+            dir,
+            &self.facts,
+            decision,
+            fault,
+            &self.cause,
+            self.unix_ms,
+            fetch,
+        );
         let step = match &result {
             Ok(_) => self.begin_again(),
             Err(error) if error.is_of_log() => {
@@ -406,12 +414,13 @@ impl StartMachine {
         &self,
         dir: &mut DataDir,
         disk: &Arc<dyn Disk>,
-        (start, plan): (Start, Plan),
+        start: Start,
+        plan: Plan,
         restore: recovery::Restore,
     ) -> Result<(Opened, History), bootstrap::Error> {
         let is_forced = plan == Plan::Force;
         let joins = matches!(start, Start::Join { .. });
-        let (mut opened, mut history) = dir.open(disk, (start, is_forced), restore)?;
+        let (mut opened, mut history) = dir.open(disk, start, is_forced, restore)?;
         // A restart needs no peer URL in its flags, so the default says nothing about the address.
         let urls = &self.flags.peer_urls;
         if is_forced && self.flags.is_survivor() && *urls != [PLACEHOLDER_PEER_URL] {

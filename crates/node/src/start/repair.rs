@@ -42,7 +42,8 @@ pub(crate) fn run<R: Read>(
     dir: &mut DataDir,
     facts: &Facts,
     decision: &Decision,
-    (fault, cause): (Fault, &str),
+    fault: Fault,
+    cause: &str,
     unix_ms: u64,
     fetch: impl FnOnce(Identity, Fault) -> Result<R, quorate_transport::Error>,
 ) -> Result<u64, RepairError> {

@@ -190,11 +190,12 @@ pub(super) fn put(
     validate::put(&request)?;
     let kept_bytes = kept_values::of_put(&context.reader(), &request);
     if kept_values::must_wait(kept_bytes) {
-        let bytes = (kept_bytes, put_cost(&request));
+        let cost_bytes = put_cost(&request);
         return Ok(kept_values::replicate_in_turn(
             context,
             call,
-            bytes,
+            kept_bytes,
+            cost_bytes,
             move |context, call| replicate_put(context, call, request),
         ));
     }
@@ -258,11 +259,12 @@ pub(super) fn txn(
     }
     let kept_bytes = kept_values::of_txn(&context.reader(), &request);
     if kept_values::must_wait(kept_bytes) {
-        let bytes = (kept_bytes, txn_cost(&request));
+        let cost_bytes = txn_cost(&request);
         return Ok(kept_values::replicate_in_turn(
             context,
             call,
-            bytes,
+            kept_bytes,
+            cost_bytes,
             move |context, call| guard_and_replicate_txn(context, call, request),
         ));
     }

@@ -46,7 +46,7 @@ pub(super) fn try_admit(
                 .is_ok()
     };
     match with_stores(context, |stores| {
-        limiter.admit((context.now_ms(), stores), request, may_wait, is_permitted)
+        limiter.admit(context.now_ms(), stores, request, may_wait, is_permitted)
     }) {
         Ok(ticket) => Some(Ok(ticket)),
         Err(Denial::Refused(text)) => Some(Err(Status::new(Code::ResourceExhausted, text))),

@@ -28,7 +28,8 @@ pub(super) fn record_range(
         ranges: 1,
         ..OpCounts::default()
     };
-    if !metrics.record_read(ReadKind::Range, result.is_ok(), took, counts_of(work)) {
+    let (ranges, is_txn) = counts_of(work);
+    if !metrics.record_read(ReadKind::Range, result.is_ok(), took, ranges, is_txn) {
         return result.map(|(answer, _)| answer);
     }
     let result = result.map(|(answer, kvs)| {
@@ -58,9 +59,10 @@ pub(super) fn record_txn(
     let work = result
         .as_ref()
         .map_or_else(|_| OpCounts::default(), |(_, (work, _))| *work);
+    let (ranges, is_txn) = counts_of(work);
     let is_slow = context
         .metrics
-        .record_read(ReadKind::Txn, result.is_ok(), took, counts_of(work));
+        .record_read(ReadKind::Txn, result.is_ok(), took, ranges, is_txn);
     if !is_slow {
         return result.map(|(answer, _)| answer);
     }

@@ -199,7 +199,8 @@ impl Stream {
             &self.call,
             self.id,
             part,
-            (counts.events, message.wire_len()),
+            counts.events,
+            message.wire_len(),
         );
         if message.wire_len() > 0 {
             outbound

@@ -51,7 +51,8 @@ async fn connect(addr: SocketAddr) -> SendRequest<Full<Bytes>> {
 
 async fn send(
     client: &mut SendRequest<Full<Bytes>>,
-    (method, path): (&str, &str),
+    method: &str,
+    path: &str,
     token: Option<&str>,
     body: &str,
 ) -> hyper::Response<Incoming> {
@@ -118,7 +119,7 @@ fn responses_are_those_of_etcd() {
             // The body of a watch does not end, so each call has its own connection.
             let mut client = connect(member.addr).await;
             let body = parts.next().unwrap_or("");
-            let response = send(&mut client, (method, path), user, body).await;
+            let response = send(&mut client, method, path, user, body).await;
             assert_eq!(response.status().as_str(), status, "{request}");
             let mut found = read_lines(response, expected.len().max(1)).await;
             found
@@ -140,13 +141,13 @@ fn long_responses_are_sent_in_parts_and_the_connection_stays_open() {
         let value = "YWJj".repeat(1 << 18);
         for key in ["YQ==", "Yg==", "Yw=="] {
             let put = format!("{{\"key\":\"{key}\",\"value\":\"{value}\"}}");
-            let response = send(&mut client, ("POST", "/v3/kv/put"), None, &put).await;
+            let response = send(&mut client, "POST", "/v3/kv/put", None, &put).await;
             assert_eq!(response.status(), 200);
             assert!(response.headers().contains_key("content-length"));
             response.into_body().collect().await.unwrap();
         }
         let range = r#"{"key":"YQ==","range_end":"AA=="}"#;
-        let response = send(&mut client, ("POST", "/v3/kv/range"), None, range).await;
+        let response = send(&mut client, "POST", "/v3/kv/range", None, range).await;
         assert_eq!(response.headers()["content-type"], "application/json");
         let body = response.into_body().collect().await.unwrap().to_bytes();
         let found: Value = serde_json::from_slice(&body).unwrap();
@@ -158,7 +159,7 @@ fn long_responses_are_sent_in_parts_and_the_connection_stays_open() {
             .collect();
         assert!(values == [&value, &value, &value]);
         let put = format!("{{\"key\":\"YQ==\",\"value\":\"{}\"}}", value.repeat(3));
-        let response = send(&mut client, ("POST", "/v3/kv/put"), None, &put).await;
+        let response = send(&mut client, "POST", "/v3/kv/put", None, &put).await;
         assert_eq!(response.status(), 429, "the request is too large");
     });
 }
@@ -294,7 +295,7 @@ pub(crate) async fn wait_for_watchers(addr: SocketAddr, expected: &str) {
     let line = format!("\netcd_debugging_mvcc_watcher_total {expected}\n");
     let mut client = connect(addr).await;
     loop {
-        let response = send(&mut client, ("GET", "/metrics"), None, "").await;
+        let response = send(&mut client, "GET", "/metrics", None, "").await;
         let metrics = response.into_body().collect().await.unwrap().to_bytes();
         if std::str::from_utf8(&metrics).unwrap().contains(&line) {
             return;
@@ -310,7 +311,7 @@ fn stopping_server_ends_watches_with_an_error() {
         let _leads = member.client().await;
         let mut client = connect(member.addr).await;
         let watch = r#"{"create_request":{"key":"YQ=="}}"#;
-        let response = send(&mut client, ("POST", "/v3/watch"), None, watch).await;
+        let response = send(&mut client, "POST", "/v3/watch", None, watch).await;
         member.begin_stop();
         let body = response.into_body().collect().await.unwrap().to_bytes();
         let error = r#"{"error":{"code":14,"message":"etcdserver: server stopped"}}"#;
@@ -363,7 +364,7 @@ fn gateway_calls_are_counted_as_grpc_calls() {
     let server = TestServer::start(Options::default());
     run(async {
         let mut client = connect(server.addr).await;
-        let response = send(&mut client, ("POST", "/v3/kv/put"), None, r#"{"key":1}"#).await;
+        let response = send(&mut client, "POST", "/v3/kv/put", None, r#"{"key":1}"#).await;
         assert_eq!(response.status(), 400);
         let metrics = server.registry.thread(0);
         let method = quorate_rpc::Method::KvPut;

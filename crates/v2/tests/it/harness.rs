@@ -116,7 +116,7 @@ impl Member {
         self.read(|tree| tree.plan(self.now_ns, write, 0))
     }
 
-    pub(crate) fn finish(&mut self, (request, plan): (TxnRequest, Plan)) -> Option<Event> {
+    pub(crate) fn finish(&mut self, request: TxnRequest, plan: Plan) -> Option<Event> {
         plan.finish(&self.apply(&request))
             .expect("the records are valid")
     }
@@ -128,9 +128,9 @@ impl Member {
             return self
                 .read(|tree| tree.get(self.now_ns, path, request.is_recursive, ReadLimit::NONE));
         }
-        let plan = self.plan(&write(text))?;
+        let (request, plan) = self.plan(&write(text))?;
         Ok(self
-            .finish(plan)
+            .finish(request, plan)
             .expect("nothing has changed since the plan"))
     }
 

@@ -15,7 +15,7 @@ fn removal_without_puts_is_one_event() {
     let (mut txn, plan) = member.plan(&write("DELETE /d?recursive=true")).unwrap();
     plan.omit_puts_of_removal(&mut txn);
     assert!(!format!("{txn:?}").contains("RequestPut"));
-    let event = member.finish((txn, plan)).unwrap();
+    let event = member.finish(txn, plan).unwrap();
     assert_eq!(member.events(watcher).0, [event.to_json()]);
 }
 
@@ -140,11 +140,11 @@ fn lagging_member_does_not_repeat_a_deleted_name() {
     // The first round has no last name yet.
     for _ in 0..2 {
         member.call("PUT /q?dir=true").unwrap();
-        let late = member.plan(&write("POST /q")).unwrap();
+        let (request, late) = member.plan(&write("POST /q")).unwrap();
         member.call("POST /q").unwrap();
         member.call("DELETE /q?recursive=true").unwrap();
         member.call("PUT /q?dir=true").unwrap();
-        assert_eq!(member.finish(late), None);
+        assert_eq!(member.finish(request, late), None);
         member.call("DELETE /q?dir=true").unwrap();
     }
 }

@@ -137,10 +137,12 @@ impl Run {
             .map(|write| self.member.plan(write).ok())
             .collect();
         for (mut write, plan) in writes.into_iter().zip(plans) {
-            let got = plan.and_then(|plan| self.member.finish(plan)).map(Ok);
+            let got = plan
+                .and_then(|(request, plan)| self.member.finish(request, plan))
+                .map(Ok);
             let got = got.unwrap_or_else(|| {
-                let plan = self.member.plan(&write)?;
-                Ok(self.member.finish(plan).expect("the plan is new"))
+                let (request, plan) = self.member.plan(&write)?;
+                Ok(self.member.finish(request, plan).expect("the plan is new"))
             });
             if let (Operation::CreateInOrder, Ok(event)) = (&write.operation, &got) {
                 // The name may be an earlier index, but must follow all other numbers in the directory.
@@ -180,8 +182,7 @@ impl Run {
                 .read(|tree| tree.plan_expiry(now_ns, &path))
                 .expect("the store works");
             let got = planned.and_then(|(request, plan)| {
-                self.member
-                    .finish((request, plan.expect("no key is stale")))
+                self.member.finish(request, plan.expect("no key is stale"))
             });
             assert_eq!(got, self.model.expire(now_ns, &path));
             self.events.extend(got.map(|event| (event, before)));

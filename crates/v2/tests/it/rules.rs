@@ -51,9 +51,9 @@ fn puts_of_v3_clients_are_nodes_and_events_and_end_a_ttl() {
 #[test]
 fn file_of_a_v3_client_stops_a_planned_write_below_it() {
     let mut member = Member::new();
-    let plan = member.plan(&write("PUT /a/b?value=1")).unwrap();
+    let (request, plan) = member.plan(&write("PUT /a/b?value=1")).unwrap();
     member.put_v3("/v2store/002/k//1/a", "file");
-    assert_eq!(member.finish(plan), None);
+    assert_eq!(member.finish(request, plan), None);
     assert_eq!(
         member.call("PUT /a/b").unwrap_err().code(),
         Some(ErrorCode::NotDirectory)
@@ -80,7 +80,9 @@ fn concurrent_writes_without_conditions_do_not_conflict() {
         number_min = number_min.max(plan.1.number() + 1);
         plans.push(plan);
     }
-    assert!(plans.into_iter().all(|plan| member.finish(plan).is_some()));
+    for (request, plan) in plans {
+        assert!(member.finish(request, plan).is_some());
+    }
 }
 
 #[test]

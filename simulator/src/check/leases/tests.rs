@@ -86,7 +86,7 @@ impl Case {
         let applied_index = self.model.index();
         let now_ms = since[&1];
         self.times
-            .check_renewal(&self.model, 7, ttl_s, (&since, applied_index), now_ms)
+            .check_renewal(&self.model, 7, ttl_s, &since, applied_index, now_ms)
     }
 }
 
@@ -295,7 +295,7 @@ fn wrong_lease_not_found_and_time_to_live_responses_are_detected() {
     assert_eq!(case.times.check_not_found(&case.model, 7, 0), Ok(()));
     let check = |left, granted, keys: &[Bytes]| {
         case.times
-            .check_time_to_live(&case.model, (7, applied_index), (left, granted), Some(keys))
+            .check_time_to_live(&case.model, 7, applied_index, left, granted, Some(keys))
     };
     assert_eq!(check(6, 5, &[]), Ok(()));
     assert!(check(7, 5, &[]).is_err());
@@ -310,7 +310,7 @@ fn time_to_live_may_be_unlimited() {
     case.grant(&[(1, 0)], 5);
     let check = |left_s| {
         case.times
-            .check_time_to_live(&case.model, (7, 1), (left_s, 5), None)
+            .check_time_to_live(&case.model, 7, 1, left_s, 5, None)
     };
     assert_eq!(check(FOREVER_S), Ok(()));
     assert!(check(FOREVER_S - 1).is_err());
@@ -324,7 +324,7 @@ fn checkpoint_for_earlier_lease_may_give_more_time_than_was_granted() {
     case.grant(&[(1, 60_000)], 5);
     let check = |case: &Case, left_s| {
         case.times
-            .check_time_to_live(&case.model, (7, 3), (left_s, 5), None)
+            .check_time_to_live(&case.model, 7, 3, left_s, 5, None)
     };
     assert!(check(&case, 50).is_err());
     let mut request = InternalRaftRequest::default();

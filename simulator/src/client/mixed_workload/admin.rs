@@ -149,8 +149,9 @@ impl MixedWorkload {
         let applied_index = pending.applied_index;
         let may_be = match &pending.request {
             AdminRequest::Members(change) => {
-                let change = (change, pending.committed_count);
-                return self.check_member_change_reply(world, machine, change, outcome, is_heard);
+                let since = pending.committed_count;
+                return self
+                    .check_member_change_reply(world, machine, change, since, outcome, is_heard);
             }
             AdminRequest::MoveLeader { target, term } => match outcome {
                 SubmitResult::LeaderMoved => {
@@ -199,7 +200,8 @@ impl MixedWorkload {
         &mut self,
         world: &mut World,
         machine: u64,
-        (change, since): (&MemberChange, u64),
+        change: &MemberChange,
+        since: u64,
         outcome: &SubmitResult,
         is_heard: bool,
     ) -> CheckResult {

@@ -379,10 +379,16 @@ impl MixedWorkload {
                 world.hit("lease renewed");
                 self.check_renewing_leader(world, machine, &pending)?;
                 self.maybe_move_leader(world, id)?;
-                let since = (&pending.clocks, pending.applied_index);
+
                 let now_ms = world.now_ms();
-                self.lease_times
-                    .check_renewal(&self.model, id, *ttl_s, since, now_ms)
+                self.lease_times.check_renewal(
+                    &self.model,
+                    id,
+                    *ttl_s,
+                    &pending.clocks,
+                    pending.applied_index,
+                    now_ms,
+                )
             }
             SubmitResult::LeaseTimeToLive {
                 remaining_s,
@@ -392,11 +398,13 @@ impl MixedWorkload {
                 let wanted = pending.op == LeaseOp::TimeToLive { keys: true };
                 let keys: Option<&[Bytes]> = wanted.then_some(keys);
                 world.hit("time to live told");
-                let times = (*remaining_s, *granted_s);
+
                 self.lease_times.check_time_to_live(
                     &self.model,
-                    (id, pending.applied_index),
-                    times,
+                    id,
+                    pending.applied_index,
+                    *remaining_s,
+                    *granted_s,
                     keys,
                 )
             }

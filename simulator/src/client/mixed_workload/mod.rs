@@ -391,7 +391,7 @@ impl Workload for MixedWorkload {
                 change,
                 since,
                 outcome,
-            } => self.check_member_change_reply(world, machine, (&change, since), &outcome, true),
+            } => self.check_member_change_reply(world, machine, &change, since, &outcome, true),
             WorkloadEvent::CutOff { machine } => {
                 self.handle_disconnect(world, machine);
                 Ok(())

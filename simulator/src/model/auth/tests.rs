@@ -45,7 +45,9 @@ fn grant_role(auth: &mut Auth, user: &str, role: &str) -> Result<AuthReply, Refu
 fn grant(
     auth: &mut Auth,
     role: &str,
-    (perm_type, key, end): (i32, &'static str, &'static str),
+    perm_type: i32,
+    key: &'static str,
+    end: &'static str,
 ) -> Result<AuthReply, Refusal> {
     apply(auth, &root(), |r| {
         r.auth_role_grant_permission = Some(pb::AuthRoleGrantPermissionRequest {
@@ -72,8 +74,8 @@ fn auth_with_root_and_alice() -> Auth {
     add_user(&mut auth, &Caller::default(), "alice").unwrap();
     grant_role(&mut auth, ROOT, ROOT).unwrap();
     add_role(&mut auth, "r").unwrap();
-    for permission in [(0, "a", "b"), (0, "b", "c"), (1, "c", ""), (2, "x", "\0")] {
-        grant(&mut auth, "r", permission).unwrap();
+    for (perm_type, key, end) in [(0, "a", "b"), (0, "b", "c"), (1, "c", ""), (2, "x", "\0")] {
+        grant(&mut auth, "r", perm_type, key, end).unwrap();
     }
     grant_role(&mut auth, "alice", "r").unwrap();
     enable(&mut auth).unwrap();
@@ -176,15 +178,15 @@ fn auth_revision_increases_per_change_but_not_for_repeated_grant() {
     });
     assert_eq!(alice, Ok(AuthReply::Names(vec![])));
     assert_eq!(
-        grant(&mut auth, "r", (0, "", "")),
+        grant(&mut auth, "r", 0, "", ""),
         Err(Refusal::InvalidAuthMgmt)
     );
     assert_eq!(
-        grant(&mut auth, "r", (0, "b", "a")),
+        grant(&mut auth, "r", 0, "b", "a"),
         Err(Refusal::InvalidAuthMgmt)
     );
     assert_eq!(
-        grant(&mut auth, "r", (0, "b", "")),
+        grant(&mut auth, "r", 0, "b", ""),
         Err(Refusal::RoleNotFound)
     );
 }

@@ -122,9 +122,7 @@ async fn show_traffic(
                 let height = lines().filter(|_| !help.is_empty());
                 match s.printer.format {
                     Format::Json => format!("{}\n", serde_json::json!(all)),
-                    _ => {
-                        traffic::render(&all, view, measure, (columns().unwrap_or(COLUMNS), height))
-                    }
+                    _ => traffic::render(&all, view, measure, columns().unwrap_or(COLUMNS), height),
                 }
             }
             Err(failure) if help.is_empty() => return Err(failure.into()),

@@ -30,7 +30,8 @@ pub(super) fn render(
     all: &OfCluster<Traffic>,
     view: View,
     measure: usize,
-    (width, height): (usize, Option<usize>),
+    width: usize,
+    height: Option<usize>,
 ) -> String {
     let traffic = &all.result;
     let total = all.result.total;
@@ -180,7 +181,7 @@ mod tests {
             result,
             missing: vec![long],
         };
-        for frame in [View::Keys, View::Clients].map(|view| render(&all, view, 2, (80, Some(24)))) {
+        for frame in [View::Keys, View::Clients].map(|view| render(&all, view, 2, 80, Some(24))) {
             assert!(
                 frame.lines().all(|line| line.chars().count() <= 80) && frame.lines().count() <= 22,
                 "{frame}"

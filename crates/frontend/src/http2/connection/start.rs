@@ -24,7 +24,7 @@ use crate::trace_headers::TraceHeaders;
 
 impl<S: Service, T> Connection<S, T> {
     /// Starts the gRPC call or the HTTP request of a new stream.
-    pub(super) fn start(&mut self, cx: &mut Context<'_>, (id, head): (StreamId, Arc<RequestHead>)) {
+    pub(super) fn start(&mut self, cx: &mut Context<'_>, id: StreamId, head: Arc<RequestHead>) {
         let stream = StreamHandle::new(self.http2.clone(), id);
         if !http_request::is_for_http(&self.client.info, &head) {
             return self.start_grpc(cx, stream, &head);
@@ -82,7 +82,7 @@ impl<S: Service, T> Connection<S, T> {
         let inbound = MessageStream::new(stream, accepted.is_gzip, method, permit, thread.clone());
         if is_unary {
             let service = self.service.clone();
-            let mut unary = Unary::new(context, service, (method, call), inbound, response);
+            let mut unary = Unary::new(context, service, method, call, inbound, response);
             // Most requests arrive in one piece, and many responses are available at once.
             if unary.poll_now(cx).is_pending() {
                 self.calls.push(RunningCall::Unary(Box::new(unary)));

@@ -224,7 +224,7 @@ impl Round<'_> {
             config.wal_dir(),
         ));
         let open =
-            |dir: &mut DataDir| machine.open(dir, &disk, (start.clone(), decision.plan), restore);
+            |dir: &mut DataDir| machine.open(dir, &disk, start.clone(), decision.plan, restore);
         let (opened, history) = when_unused(&mut self.dir, self.ctx.waits_for_data_dir, open)
             .map_err(StartError::Open)?;
         etcd_files::link_database(&*self.disk, self.dir.options()).map_err(StartError::Open)?;

@@ -88,7 +88,9 @@ pub(super) fn write_line(
     unix_ms: u64,
     observed: &ObservedCall,
     request: &Described,
-    (error, head, succeeded): (Option<&Status>, Option<ResponseHead>, Option<bool>),
+    error: Option<&Status>,
+    head: Option<ResponseHead>,
+    succeeded: Option<bool>,
 ) {
     let method = observed.method;
     let own = observed.call.insight.map(|own| format!("Insight{own:?}"));

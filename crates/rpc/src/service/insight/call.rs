@@ -234,7 +234,9 @@ impl ObservedCall {
                 (observer.insight.unix_time_ms)(),
                 self,
                 &request,
-                (result.err(), head, succeeded),
+                result.err(),
+                head,
+                succeeded,
             );
         }
         if is_slow {

@@ -246,7 +246,7 @@ fn versions(
             reader.changes_of_key(key.clone(), up_to, left, VERSIONS_BYTES_MAX)?;
         let described = changes
             .into_iter()
-            .map(|change| version(marks, change, oldest.is_some()));
+            .map(|(revision, record)| version(marks, revision, record, oldest.is_some()));
         history.versions.extend(described);
         history.has_more = has_more;
         if !has_more || !request.is_brief || history.versions.len() == limit {
@@ -255,11 +255,7 @@ fn versions(
     }
 }
 
-fn version(
-    marks: &[DatedMark],
-    (revision, record): (i64, Option<Bytes>),
-    is_omitted: bool,
-) -> Version {
+fn version(marks: &[DatedMark], revision: i64, record: Option<Bytes>, is_omitted: bool) -> Version {
     let kv = record
         .and_then(|record| KeyValue::decode(record).ok())
         .unwrap_or_default();

@@ -153,7 +153,8 @@ pub(in crate::service) fn count_events(
     call: &Call,
     stream: StreamId,
     part: &ResponsePart,
-    (events, bytes): (u64, usize),
+    events: u64,
+    bytes: usize,
 ) {
     let counts = Counts {
         events: amount(events),

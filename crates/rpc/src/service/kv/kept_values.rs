@@ -50,7 +50,8 @@ pub(super) fn must_wait(kept_bytes: usize) -> bool {
 pub(super) fn replicate_in_turn(
     context: &Rc<Context>,
     call: &Call,
-    (kept_bytes, cost_bytes): (usize, i64),
+    kept_bytes: usize,
+    cost_bytes: i64,
     replicate: impl FnOnce(&Rc<Context>, &Call) -> UnaryResponse + 'static,
 ) -> UnaryResponse {
     let share_bytes = PROPOSED_BYTES_MAX / context.registry.threads().max(1);

@@ -49,7 +49,9 @@ pub(super) fn bytes(text: &str) -> String {
 pub(super) fn all_requests() -> Vec<Request> {
     let mut all = lease_and_lock_requests();
     all.extend(member_requests());
-    all.extend(RANGES.into_iter().flat_map(key_requests));
+    for (key, end) in RANGES {
+        all.extend(key_requests(key, end));
+    }
     all.extend(auth_requests());
     all
 }
@@ -110,7 +112,7 @@ fn member_requests() -> Vec<Request> {
 }
 
 #[rustfmt::skip]
-fn key_requests((key, end): (&'static str, &'static str)) -> Vec<Request> {
+fn key_requests(key: &'static str, end: &'static str) -> Vec<Request> {
     let new = Request::new;
     let range = || json!({"key": bytes(key), "range_end": bytes(end)});
     let nested = json!({"failure": [{"request_txn": {"success": [{"request_delete_range": range()}]}}]});

@@ -56,19 +56,32 @@ pub(crate) fn is_exempt(put: &PutRequest) -> bool {
     put.key == COMPACTION_KEY && record_bytes(put) <= TINY_BYTES
 }
 
-/// Returns a guess of what a put adds, if its prefix then has at most half of each limit. That saves a search for its key.
-pub(crate) fn far_from(limits: Amounts, used: Amounts, put: &PutRequest) -> Option<Amounts> {
+/// Estimates what a put adds to its prefix, without a lookup of its key. Returns `None` if the estimate does not suffice: the put keeps
+/// a value of unknown size, or the prefix would exceed half of a limit.
+pub(crate) fn estimated_growth(
+    limits: Amounts,
+    used: Amounts,
+    put: &PutRequest,
+) -> Option<Amounts> {
+    if put.ignore_value {
+        return None;
+    }
+    // The key may be new, or may replace a record of the same size.
     let bytes = record_bytes(put);
-    let guess = Amounts {
+    let growth = Amounts {
         live_bytes: bytes,
         keys: 1,
         history_bytes: bytes,
     };
-    let is_far = |resource| {
-        limits.of(resource) == 0
-            || 2 * (used.of(resource) + guess.of(resource)) <= limits.of(resource)
-    };
-    (!put.ignore_value && Resource::ALL.into_iter().all(is_far)).then_some(guess)
+    for resource in Resource::ALL {
+        let limit = limits.of(resource);
+        let is_limited = limit != 0;
+        let used_after = used.of(resource) + growth.of(resource);
+        if is_limited && 2 * used_after > limit {
+            return None;
+        }
+    }
+    Some(growth)
 }
 
 impl<'a> Put<'a> {

@@ -13,7 +13,7 @@ use quorate_mvcc::{EventKind, KeyRange, Reader, RevisionEvents};
 use quorate_proto::etcdserverpb::PutRequest;
 
 use crate::Stores;
-use crate::decision::{KeyRates, Put, Rate, far_from};
+use crate::decision::{KeyRates, Put, Rate, estimated_growth};
 use crate::rules::{Rule, Rules};
 use crate::ticket::{Pending, Ticket};
 
@@ -219,7 +219,7 @@ impl Ledger {
         let mut used = account.used;
         used += pending;
         let activity = &mut account.activity;
-        if let Some(growth) = far_from(limits, used, put) {
+        if let Some(growth) = estimated_growth(limits, used, put) {
             ticket.add(&activity.pending, growth);
             return Ok(());
         }

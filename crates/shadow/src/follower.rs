@@ -96,7 +96,7 @@ pub struct Follower {
     scheduler: Scheduler,
     source: SourceStatus,
     /// Cluster version that was written since the copy was last settled.
-    version: Option<Version>,
+    written_version: Option<Version>,
     promotion: Option<Promoting>,
     actions: Vec<Action>,
 }
@@ -150,7 +150,7 @@ impl Follower {
             leases: Leases::default(),
             polls: Polls::default(),
             source: SourceStatus::default(),
-            version: None,
+            written_version: None,
             promotion: None,
             actions: Vec::new(),
         }

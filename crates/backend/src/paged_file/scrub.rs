@@ -9,6 +9,7 @@ use super::{
 use crate::superblock::{Decoded, SUPERBLOCK_BYTES, Superblock};
 use quorate_disk::{File, read_exact_at};
 use std::io;
+use std::ops::Range;
 
 /// Result of one step of a scrub.
 #[doc(hidden)]
@@ -23,38 +24,54 @@ pub struct ScrubStep {
 impl PagedFile {
     /// Checks the pages from the logical position `from` on. `direct` is this file, opened for direct I/O.
     pub(crate) fn scrub_step(&self, direct: &dyn File, from: u64) -> ScrubStep {
-        let first = from / PAGE_BYTES;
-        let end = first + self.thresholds().scrub_step_pages;
-        let pages = first..end.min(self.len() / PAGE_BYTES);
-        let mut step = ScrubStep {
-            next: Some(pages.end * PAGE_BYTES)
-                .filter(|next| *next < self.len() && !pages.is_empty()),
-            suspects: Vec::new(),
-        };
-        if first == 0 {
-            let _writer = self.write_lock.lock();
-            step.suspects.extend(
-                SUPERBLOCK_AT
-                    .into_iter()
-                    .filter(|at| !is_superblock(direct, *at)),
-            );
+        let first_page = from / PAGE_BYTES;
+        let page_count = self.len() / PAGE_BYTES;
+        let end_page = page_count.min(first_page + self.thresholds().scrub_step_pages);
+        let next = end_page * PAGE_BYTES;
+        let has_more = first_page < end_page && next < self.len();
+
+        let mut suspects = Vec::new();
+        if first_page == 0 {
+            suspects = self.damaged_superblocks(direct);
         }
-        let mut bytes = vec![0; pages.clone().count() * PAGE_LEN];
-        let stored = stored_checksums(direct, first);
-        let is_read = read_exact_at(direct, &mut bytes, page_offset(first)).is_ok();
-        for (page, content) in pages.zip(bytes.chunks(PAGE_LEN)) {
-            let expected = stored
-                .as_ref()
-                .ok()
-                .filter(|_| is_read)
-                .map(|sums| entry(sums, page));
-            let is_sound =
-                expected.is_some_and(|sum| sum == UNWRITTEN || sum == self.checksum(page, content));
-            if !is_sound && !self.is_sound_between_writes(direct, page).unwrap_or(false) {
-                step.suspects.push(page_offset(page));
+        for page in self.mismatching_pages(direct, first_page..end_page) {
+            // A write in progress also causes a mismatch.
+            let is_sound = self.is_sound_between_writes(direct, page).unwrap_or(false);
+            if !is_sound {
+                suspects.push(page_offset(page));
             }
         }
-        step
+        ScrubStep {
+            next: has_more.then_some(next),
+            suspects,
+        }
+    }
+
+    /// Returns the positions of the superblocks that are not valid.
+    fn damaged_superblocks(&self, direct: &dyn File) -> Vec<u64> {
+        let _writer = self.write_lock.lock();
+        SUPERBLOCK_AT
+            .into_iter()
+            .filter(|at| !is_superblock(direct, *at))
+            .collect()
+    }
+
+    /// Returns the pages of one group that differ from their stored checksums, or all `pages` if a read fails. Takes no lock.
+    fn mismatching_pages(&self, direct: &dyn File, pages: Range<u64>) -> Vec<u64> {
+        let mut bytes = vec![0; pages.clone().count() * PAGE_LEN];
+        let checksums = stored_checksums(direct, pages.start);
+        let read = read_exact_at(direct, &mut bytes, page_offset(pages.start));
+        let (Ok(checksums), Ok(())) = (checksums, read) else {
+            return pages.collect();
+        };
+        let mut mismatching = Vec::new();
+        for (page, content) in pages.zip(bytes.chunks(PAGE_LEN)) {
+            let expected = entry(&checksums, page);
+            if expected != UNWRITTEN && expected != self.checksum(page, content) {
+                mismatching.push(page);
+            }
+        }
+        mismatching
     }
 
     /// Checks a page again while nothing is written, against the checksum in memory.

@@ -80,47 +80,75 @@ pub(super) async fn access(cluster: &impl Cluster, name: String) -> Result<Json,
     Ok(json!({"is_root": is_root, "ranges": ranges}))
 }
 
+/// Returns whether authentication is enabled, and the first users and roles.
 pub(super) async fn users(cluster: &impl Cluster) -> Result<Json, Failure> {
     let status: pb::AuthStatusResponse = cluster
         .call("/etcdserverpb.Auth/AuthStatus", pb::AuthStatusRequest {})
         .await?;
-    let all_users: pb::AuthUserListResponse = cluster
+    let user_list: pb::AuthUserListResponse = cluster
         .call("/etcdserverpb.Auth/UserList", pb::AuthUserListRequest {})
         .await?;
-    let all_roles: pb::AuthRoleListResponse = cluster
+    let role_list: pb::AuthRoleListResponse = cluster
         .call("/etcdserverpb.Auth/RoleList", pb::AuthRoleListRequest {})
         .await?;
+    let users = describe_users(cluster, &user_list.users).await?;
+    let roles = describe_roles(cluster, &role_list.roles).await?;
+    Ok(json!({
+        "is_enabled": status.enabled,
+        "users": users,
+        "roles": roles,
+        "user_count": user_list.users.len(),
+        "role_count": role_list.roles.len(),
+    }))
+}
+
+/// Returns the first users with their roles, up to [`LIST_BYTES_MAX`].
+async fn describe_users(cluster: &impl Cluster, names: &[String]) -> Result<Vec<Json>, Failure> {
     let mut users = Vec::new();
-    let mut roles = Vec::new();
-    let mut names = all_users.users.iter().take(NAMES_MAX);
-    let mut left = LIST_BYTES_MAX;
-    while let Some(name) = names.next().filter(|_| left > 0) {
+    let mut left_bytes = LIST_BYTES_MAX;
+    for name in names.iter().take(NAMES_MAX) {
+        if left_bytes == 0 {
+            break;
+        }
         let request = pb::AuthUserGetRequest { name: name.clone() };
         let user: pb::AuthUserGetResponse =
             cluster.call("/etcdserverpb.Auth/UserGet", request).await?;
-        let shown = first_texts(user.roles.iter().map(name_text), &mut left);
-        users
-            .push(json!({"name": name_text(name), "roles": shown, "role_count": user.roles.len()}));
+        let roles = first_texts(user.roles.iter().map(name_text), &mut left_bytes);
+        users.push(json!({
+            "name": name_text(name),
+            "roles": roles,
+            "role_count": user.roles.len(),
+        }));
     }
-    let mut names = all_roles.roles.iter().take(NAMES_MAX);
-    let mut left = LIST_BYTES_MAX;
-    while let Some(name) = names.next().filter(|_| left > 0) {
+    Ok(users)
+}
+
+/// Returns the first roles with their permissions, up to [`LIST_BYTES_MAX`].
+async fn describe_roles(cluster: &impl Cluster, names: &[String]) -> Result<Vec<Json>, Failure> {
+    let mut roles = Vec::new();
+    let mut left_bytes = LIST_BYTES_MAX;
+    for name in names.iter().take(NAMES_MAX) {
+        if left_bytes == 0 {
+            break;
+        }
         let request = pb::AuthRoleGetRequest { role: name.clone() };
         let role: pb::AuthRoleGetResponse =
             cluster.call("/etcdserverpb.Auth/RoleGet", request).await?;
         let ranges = role
             .perm
             .iter()
-            .map(|one| range_text(&one.key, &one.range_end, KEY_BYTES_MAX));
-        let shown = role.perm.iter().zip(first_texts(ranges, &mut left));
-        let shown = shown.map(|(one, keys)| json!({"type": one.perm_type().as_str_name().to_lowercase(), "keys": keys}));
-        roles.push(json!({"name": name_text(name), "permissions": Vec::from_iter(shown), "permission_count": role.perm.len()}));
+            .map(|permission| range_text(&permission.key, &permission.range_end, KEY_BYTES_MAX));
+        let ranges = first_texts(ranges, &mut left_bytes);
+        let mut permissions = Vec::new();
+        for (permission, keys) in role.perm.iter().zip(ranges) {
+            let kind = permission.perm_type().as_str_name().to_lowercase();
+            permissions.push(json!({"type": kind, "keys": keys}));
+        }
+        roles.push(json!({
+            "name": name_text(name),
+            "permissions": permissions,
+            "permission_count": role.perm.len(),
+        }));
     }
-    Ok(json!({
-        "is_enabled": status.enabled,
-        "users": users,
-        "roles": roles,
-        "user_count": all_users.users.len(),
-        "role_count": all_roles.roles.len(),
-    }))
+    Ok(roles)
 }

@@ -92,8 +92,11 @@ fn former_names_compare_members_too() {
 }
 
 #[test]
-fn former_name_checks_the_quota_too() {
+fn has_room_checks_the_quota_as_check_room_does() {
     let harness = started();
-    assert!(harness.member.quota().has_room(1));
-    assert!(!harness.member.quota().has_room(i64::MAX));
+    let quota = harness.member.quota();
+    let small_write_bytes = 1;
+    let huge_write_bytes = i64::MAX;
+    assert!(quota.has_room(small_write_bytes));
+    assert!(!quota.has_room(huge_write_bytes));
 }

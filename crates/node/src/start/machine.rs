@@ -38,7 +38,10 @@ pub struct StartMachine {
 }
 
 impl StartMachine {
-    /// Returns the next decision, and its first step. `read` reads the directory when that is due; its argument allows it to skip the WAL.
+    /// Returns the next decision, and its first step.
+    ///
+    /// `read` returns the flags and the facts about the directory. It is called if the files may have changed. With the argument
+    /// true it may skip the WAL, which is faster, and suffices for an ordinary restart.
     ///
     /// # Errors
     /// Those of `read`.
@@ -48,23 +51,17 @@ impl StartMachine {
         mut read: impl FnMut(bool) -> Result<(Flags, Facts), E>,
     ) -> Result<(Decision, Step), E> {
         if !self.is_current {
-            let may_skip_wal = self.planner.last() == LastFailure::Nothing;
-            (self.flags, self.facts) = read(may_skip_wal)?;
-            let is_forced = self.flags.forces || self.flags.survivor.is_some();
-            let lacks_wal = self.facts.has_skipped_wal
-                || self.facts.content == Content::Data && self.facts.copy.is_none();
-            if is_forced && lacks_wal {
-                (self.flags, self.facts) = read(false)?;
-            }
+            (self.flags, self.facts) = read_for_start(self.planner.last(), &mut read)?;
+            self.is_current = true;
         }
         // The read may have waited for another process.
         let now = now();
-        self.is_current = true;
         self.unix_ms = now.unix_ms;
         let mut decision = self.planner.decide(&self.flags, &self.facts, now);
-        // Only an ordinary restart may rely on facts without the WAL.
-        if self.facts.has_skipped_wal && !matches!(decision.plan, Plan::Ask | Plan::Restart) {
-            (self.flags, self.facts) = read(false)?;
+        let needs_wal = !matches!(decision.plan, Plan::Ask | Plan::Restart);
+        if needs_wal && self.facts.has_skipped_wal {
+            let may_skip_wal = false;
+            (self.flags, self.facts) = read(may_skip_wal)?;
             self.planner.ask_again();
             decision = self.planner.decide(&self.flags, &self.facts, now);
         }
@@ -454,6 +451,23 @@ impl StartMachine {
         self.is_current = false;
         Step::Poll
     }
+}
+
+/// Reads the flags and the directory. Skips the WAL, unless the last start has failed or the flags may force a new cluster.
+fn read_for_start<E>(
+    last_failure: LastFailure,
+    mut read: impl FnMut(bool) -> Result<(Flags, Facts), E>,
+) -> Result<(Flags, Facts), E> {
+    let may_skip_wal = last_failure == LastFailure::Nothing;
+    let (flags, facts) = read(may_skip_wal)?;
+    let may_force = flags.forces || flags.survivor.is_some();
+    // For a single member, a read that skips the WAL returns no copy.
+    let lacks_copy = facts.content == Content::Data && facts.copy.is_none();
+    if may_force && (facts.has_skipped_wal || lacks_copy) {
+        let may_skip_wal = false;
+        return read(may_skip_wal);
+    }
+    Ok((flags, facts))
 }
 
 #[cfg(test)]

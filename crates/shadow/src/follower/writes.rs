@@ -69,7 +69,7 @@ impl Follower {
         });
         let revisions = self.take_revisions(copy);
         let others = self
-            .take_version()
+            .take_version_update()
             .into_iter()
             .chain(compaction)
             .chain(self.leases.take_grants());
@@ -82,14 +82,19 @@ impl Follower {
         }
     }
 
-    /// Returns the request that gives the copy the version of its source, unless it has that.
-    fn take_version(&mut self) -> Option<Request> {
-        let version = cluster_version(&self.source.status).filter(|_| self.link.is_verified())?;
-        (self.version.replace(version) != Some(version)).then(|| {
-            Request::ClusterVersionSet(ClusterVersionSetRequest {
-                ver: version.to_string(),
-            })
-        })
+    /// Returns the request that gives the copy the cluster version of its source, once for each version. The caller must write it.
+    fn take_version_update(&mut self) -> Option<Request> {
+        if !self.link.is_verified() {
+            return None;
+        }
+        let source_version = cluster_version(&self.source.status)?;
+        if self.written_version == Some(source_version) {
+            return None;
+        }
+        self.written_version = Some(source_version);
+        Some(Request::ClusterVersionSet(ClusterVersionSetRequest {
+            ver: source_version.to_string(),
+        }))
     }
 
     /// Takes the next revisions whose leases are known, each as its transaction.
@@ -151,7 +156,7 @@ impl Follower {
             Ok(held) => {
                 self.local = Local::Idle;
                 self.leases = Leases::of(held);
-                self.version = None;
+                self.written_version = None;
                 self.queue.restart_after(copy.current_revision());
             }
             Err(error) => self.fail_locally(&error),

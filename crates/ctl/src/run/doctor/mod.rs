@@ -1,6 +1,6 @@
 //! The command `doctor`: one report from the status and the metrics of all members. It changes nothing, and works with etcd too.
 
-mod glimpse;
+mod health_check;
 mod responses;
 mod survey;
 

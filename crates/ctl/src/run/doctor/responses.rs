@@ -6,7 +6,7 @@ use quorate_insight::doctor::Examined;
 use quorate_insight::service::MemberActivity;
 use quorate_proto::etcdserverpb as pb;
 
-use super::glimpse::OTHER_MEMBER;
+use super::health_check::OTHER_MEMBER;
 
 /// The response at each URL, or the reason why there was none.
 pub(super) type ByUrl<T> = BTreeMap<String, Result<T, NoResponse>>;
@@ -31,7 +31,7 @@ impl NoResponse {
 /// The status at some URLs, and what the same URLs show without a login.
 pub(super) struct Responses {
     pub(super) statuses: ByUrl<pb::StatusResponse>,
-    pub(super) glimpses: ByUrl<Examined>,
+    pub(super) health_checks: ByUrl<Examined>,
 }
 
 impl Responses {
@@ -55,7 +55,7 @@ impl Responses {
                 ..Examined::unseen(member, error.reason)
             };
         };
-        let seen = self.glimpse_of(member.id, &endpoint);
+        let seen = self.health_check_of(member.id, &endpoint);
         Examined {
             fails_reads: seen.is_some_and(|seen| seen.fails_reads),
             was_read: seen.is_some_and(|seen| seen.was_read),
@@ -85,7 +85,7 @@ impl Responses {
             (Some(activity), false) => Examined::through_peer(member, activity),
             (None, true) => direct,
             // A member without a leader takes no login.
-            (None, false) => match self.glimpse_of(member.id, &direct.endpoint) {
+            (None, false) => match self.health_check_of(member.id, &direct.endpoint) {
                 Some(seen) => Examined {
                     member,
                     ..seen.clone()
@@ -96,8 +96,8 @@ impl Responses {
     }
 
     /// Returns what a URL shows without a login, if that is the member with this id.
-    fn glimpse_of(&self, id: u64, url: &str) -> Option<&Examined> {
-        let seen = self.glimpses.get(url)?.as_ref().ok();
+    fn health_check_of(&self, id: u64, url: &str) -> Option<&Examined> {
+        let seen = self.health_checks.get(url)?.as_ref().ok();
         seen.filter(|seen| seen.member.id == id)
     }
 
@@ -119,6 +119,14 @@ impl Responses {
 
     fn status(&self, url: &str) -> Option<&pb::StatusResponse> {
         let told = self.statuses.get(url)?.as_ref().ok();
-        told.or_else(|| self.glimpses.get(url)?.as_ref().ok()?.status.as_ref().ok())
+        told.or_else(|| {
+            self.health_checks
+                .get(url)?
+                .as_ref()
+                .ok()?
+                .status
+                .as_ref()
+                .ok()
+        })
     }
 }

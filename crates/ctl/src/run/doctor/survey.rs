@@ -12,7 +12,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
 use tokio::time::Instant;
 
-use super::glimpse::{glimpse, ids};
+use super::health_check::{health_check, ids};
 use super::responses::{ByUrl, NoResponse, Responses};
 use crate::run::endpoint::client_for_endpoint;
 
@@ -125,12 +125,12 @@ impl Survey {
         let mut anonymous = self.brief();
         anonymous.settings.credentials = None;
         let mut responses = self.ask_with(&self.urls(&[]), &anonymous).await;
-        if responses.glimpses.values().all(Result::is_err) {
+        if responses.health_checks.values().all(Result::is_err) {
             responses
-                .glimpses
-                .extend(self.glimpses(&BTreeSet::from_iter(metrics_url)).await);
+                .health_checks
+                .extend(self.health_checks(&BTreeSet::from_iter(metrics_url)).await);
         }
-        let mut report = report_of_glimpses(&responses.glimpses);
+        let mut report = report_of_health_checks(&responses.health_checks);
         anonymous.check_leaders(&responses, &mut report).await;
         if report.has_quorum == Some(true) {
             let problem = format!("checks that require authentication were skipped: {error}");
@@ -162,7 +162,7 @@ impl Survey {
 
     /// Examines the members at the endpoints without a login.
     pub(in crate::run) async fn glance(&self) -> Report {
-        report_of_glimpses(&self.glimpses(&self.urls(&[])).await)
+        report_of_health_checks(&self.health_checks(&self.urls(&[])).await)
     }
 
     /// Asks each member at its client URLs, and at the given endpoints.
@@ -186,7 +186,7 @@ impl Survey {
     async fn ask_with(&self, urls: &BTreeSet<String>, caller: &Self) -> Responses {
         let ask = async |url: &String| {
             let seen = async {
-                match glimpse(&self.settings, url, self.timeout).await {
+                match health_check(&self.settings, url, self.timeout).await {
                     Err(error) if error.is_refused => Err(error),
                     seen => Ok(seen),
                 }
@@ -202,15 +202,21 @@ impl Survey {
                 both.unwrap_or_else(|refusal| (Err(refusal.clone()), Err(refusal)));
             ((url.clone(), status), (url.clone(), seen))
         };
-        let (statuses, glimpses) = join_all(urls.iter().map(ask)).await.into_iter().unzip();
-        Responses { statuses, glimpses }
+        let (statuses, health_checks) = join_all(urls.iter().map(ask)).await.into_iter().unzip();
+        Responses {
+            statuses,
+            health_checks,
+        }
     }
 
-    async fn glimpses(&self, urls: &BTreeSet<String>) -> ByUrl<Examined> {
-        let glimpses = urls
+    async fn health_checks(&self, urls: &BTreeSet<String>) -> ByUrl<Examined> {
+        let health_checks = urls
             .iter()
-            .map(|url| glimpse(&self.settings, url, self.timeout));
-        urls.iter().cloned().zip(join_all(glimpses).await).collect()
+            .map(|url| health_check(&self.settings, url, self.timeout));
+        urls.iter()
+            .cloned()
+            .zip(join_all(health_checks).await)
+            .collect()
     }
 
     /// Returns the members as the one at an endpoint knows them. That needs no quorum, but a login does.
@@ -243,56 +249,70 @@ impl Survey {
     }
 }
 
-/// Returns the report on the members that were seen without a login. Their peers are known only by their ids.
-fn report_of_glimpses(glimpses: &ByUrl<Examined>) -> Report {
+/// Returns the report on the members that have responded without a login.
+fn report_of_health_checks(health_checks: &ByUrl<Examined>) -> Report {
     let mut members = Vec::<Examined>::new();
-    let mut reasons = Vec::new();
-    for (url, found) in glimpses {
-        match found {
-            Ok(found)
-                if members
-                    .iter()
-                    .any(|known| known.member.id == found.member.id) => {}
-            Ok(found) => members.push(found.clone()),
-            Err(NoResponse { reason, .. }) => reasons.push(format!("{url}: {reason}")),
+    let mut errors = Vec::new();
+    let mut refused_count = 0;
+    for (url, response) in health_checks {
+        match response {
+            Ok(examined) => {
+                let is_known = members.iter().any(|m| m.member.id == examined.member.id);
+                if !is_known {
+                    members.push(examined.clone());
+                }
+            }
+            Err(error) => {
+                errors.push(format!("{url}: {}", error.reason));
+                refused_count += usize::from(error.is_refused);
+            }
         }
     }
     if members.is_empty() {
-        let mut report = Report::default();
-        let problem = format!(
-            "No member is available at these endpoints. {}",
-            reasons.join("; ")
-        );
-        let remedy = "check that the members are running; to see why one is still starting, use its --listen-metrics-urls as the endpoint";
-        report.add("member", None, problem, remedy).critical();
-        return report;
+        return report_of_no_member(&errors);
     }
-    let metrics = members
-        .iter()
-        .filter_map(|examined| examined.metrics.as_ref());
-    let mut peers = BTreeSet::from_iter(metrics.flat_map(|m| ids(m, "etcd_network_known_peers")));
-    peers.retain(|id| members.iter().all(|known| known.member.id != *id));
-    let refused = glimpses
-        .values()
-        .filter(|seen| seen.as_ref().is_err_and(|error| error.is_refused));
-    let is_refusing = refused.count() >= peers.len();
-    members.extend(peers.into_iter().map(|id| {
+    let silent_ids = silent_peer_ids(&members);
+    // No URL can be matched to an id, so the peers count as stopped only if there is a refused connection for each.
+    let is_refusing = refused_count >= silent_ids.len();
+    for id in silent_ids {
         let member = pb::Member {
             id,
             ..Default::default()
         };
-        Examined {
+        let reason = "no member in --endpoints confirms that it is running".to_owned();
+        members.push(Examined {
             is_refusing,
-            ..Examined::unseen(
-                member,
-                "no member in --endpoints confirms that it is running".to_owned(),
-            )
-        }
-    }));
+            ..Examined::unseen(member, reason)
+        });
+    }
     mark_connected(&mut members, |_| true);
     let mut report = Report::of(&members, now_s());
-    report.notes.extend(reasons);
+    report.notes.extend(errors);
     report
+}
+
+/// Returns the report for endpoints that have all failed with these errors.
+fn report_of_no_member(errors: &[String]) -> Report {
+    let problem = format!(
+        "No member is available at these endpoints. {}",
+        errors.join("; ")
+    );
+    let remedy = "check that the members are running; to see why one is still starting, use its --listen-metrics-urls as the endpoint";
+    let mut report = Report::default();
+    report.add("member", None, problem, remedy).critical();
+    report
+}
+
+/// Returns the ids of the peers that the metrics of `members` list, and that are not among them.
+fn silent_peer_ids(members: &[Examined]) -> BTreeSet<u64> {
+    let mut peer_ids = BTreeSet::new();
+    for metrics in members.iter().filter_map(|m| m.metrics.as_ref()) {
+        peer_ids.extend(ids(metrics, "etcd_network_known_peers"));
+    }
+    for examined in members {
+        peer_ids.remove(&examined.member.id);
+    }
+    peer_ids
 }
 
 /// Marks those members that have told nothing, that `may_be_silent`, and that a member of Quorate is connected to. etcd

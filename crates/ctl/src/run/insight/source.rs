@@ -56,6 +56,33 @@ impl<'a> Remote<'a> {
         }
     }
 
+    /// Calls a method that etcd lacks. If the endpoint runs etcd, finds a Quorate member, and keeps to it until a call fails.
+    async fn call_quorate<Q: Message + Clone + 'static, A: Message + Default + 'static>(
+        &self,
+        path: &str,
+        request: Q,
+    ) -> Result<A, Failure> {
+        let deadline = match self.s.flags.is_given("command-timeout") {
+            true => self.s.deadline(),
+            false => Instant::now().checked_add(INSIGHT_TIMEOUT),
+        };
+        let call = async |client: &Client| {
+            let response = client.call(path, &request, deadline, RetryPolicy::Repeatable);
+            response.await.map_err(failure)
+        };
+        let mut member = self.quorate.borrow().clone();
+        let mut result = call(member.as_deref().unwrap_or(&self.s.client)).await;
+        if matches!(&result, Err(error) if error.code == Failure::UNIMPLEMENTED) {
+            let Some(found) = self.find_quorate().await else {
+                return result;
+            };
+            result = call(&found).await;
+            member = Some(found);
+        }
+        self.quorate.replace(member.filter(|_| result.is_ok()));
+        result
+    }
+
     /// Returns a client of another member that has `quorate.Insight`.
     async fn find_quorate(&self) -> Option<Rc<Client>> {
         let members = member_list(self.s, false).await.ok()?.members;
@@ -103,40 +130,17 @@ impl Source for Remote<'_> {
         request: Q,
     ) -> Result<A, Failure> {
         let s = self.s;
-        let is_own = path.starts_with(PATH) || path.starts_with(OPERATOR_PATH);
-        let retry = if path.ends_with("/Txn") {
-            RetryPolicy::NonRepeatable
-        } else {
-            RetryPolicy::Repeatable
-        };
         // A cluster that is out of reach is reported as early as by any command.
         s.client.endpoint(s.deadline()).await.map_err(failure)?;
-        let deadline = match is_own && !s.flags.is_given("command-timeout") {
-            true => Instant::now().checked_add(INSIGHT_TIMEOUT),
-            false => s.deadline(),
-        };
-        let known = self.quorate.borrow().clone().filter(|_| is_own);
-        let result = known
-            .as_deref()
-            .unwrap_or(&s.client)
-            .call(path, &request, deadline, retry)
-            .await
-            .map_err(failure);
-        let (client, result) = match result {
-            Err(first) if is_own && first.code == Failure::UNIMPLEMENTED => {
-                let client = self.find_quorate().await.ok_or(first)?;
-                let result = client
-                    .call(path, &request, deadline, retry)
-                    .await
-                    .map_err(failure);
-                (Some(client), result)
-            }
-            result => (known, result),
-        };
-        if is_own {
-            self.quorate.replace(client.filter(|_| result.is_ok()));
+        if path.starts_with(PATH) || path.starts_with(OPERATOR_PATH) {
+            return self.call_quorate(path, request).await;
         }
-        result
+        let retry = match path.ends_with("/Txn") {
+            true => RetryPolicy::NonRepeatable,
+            false => RetryPolicy::Repeatable,
+        };
+        let response = s.client.call(path, &request, s.deadline(), retry).await;
+        response.map_err(failure)
     }
 
     async fn pause(&self, time: Duration) {

@@ -244,18 +244,25 @@ fn new_row_snapshot_aborts_earlier_row_snapshot_but_no_image() {
 #[test]
 fn key_index_is_used_only_with_its_own_database() {
     let fixture = Fixture::new();
-    let (_, first) = state(FIRST);
-    let (_, second) = state(SECOND);
-    let earlier = fixture.deliver(&first, FIRST).unwrap();
-    // The existing database belongs to an earlier transfer.
-    let refused = fixture.receive(&first, FIRST).unwrap_err().to_string();
-    assert!(refused.contains(&rows_file(FIRST)), "{refused}");
+    let (_, first_bytes) = state(FIRST);
+    let (_, second_bytes) = state(SECOND);
+    let first = fixture.deliver(&first_bytes, FIRST).unwrap();
+
+    // A second transfer of the same index must not replace the database, to which the first key index belongs.
+    let error = fixture
+        .receive(&first_bytes, FIRST)
+        .unwrap_err()
+        .to_string();
+    assert!(error.contains(&rows_file(FIRST)), "{error}");
     assert_eq!(fixture.received_databases(), [rows_file(FIRST)]);
 
-    let later = fixture.deliver(&second, SECOND).unwrap();
-    assert_eq!(later.message.snapshot_index(), SECOND);
-    assert!(fixture.receiver.if_newest(earlier.keys.unwrap()).is_none());
-    assert!(fixture.receiver.if_newest(later.keys.unwrap()).is_some());
+    // After a newer snapshot, only the key index of that one is valid.
+    let second = fixture.deliver(&second_bytes, SECOND).unwrap();
+    assert_eq!(second.message.snapshot_index(), SECOND);
+    assert!(fixture.receiver.if_newest(first.keys.unwrap()).is_none());
+    assert!(fixture.receiver.if_newest(second.keys.unwrap()).is_some());
+
+    // A discarded database loses its name at once. Another thread removes the file.
     fixture.receiver.discard_received(SECOND);
     assert!(!fixture.received_databases().contains(&rows_file(SECOND)));
     while fixture.received_databases() != [rows_file(FIRST)] {
@@ -263,7 +270,7 @@ fn key_index_is_used_only_with_its_own_database() {
     }
 
     // A message with a newer index than its snapshot is rejected, and the received file is removed.
-    assert!(fixture.deliver(&second, SECOND + 1).is_none());
+    assert!(fixture.deliver(&second_bytes, SECOND + 1).is_none());
     assert_eq!(fixture.received_databases(), [rows_file(FIRST)]);
 }
 

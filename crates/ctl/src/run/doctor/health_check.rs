@@ -17,7 +17,7 @@ const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 pub(super) const OTHER_MEMBER: u64 = u64::MAX;
 
 /// Returns the member at an endpoint, or the reason why there is none. That of a member which starts says what it waits for.
-pub(super) async fn glimpse(
+pub(super) async fn health_check(
     settings: &Settings,
     endpoint: &str,
     timeout: Duration,

@@ -91,8 +91,8 @@
 //! let stores = Stores {
 //!     kv,
 //!     lessor,
-//!     auth: auth::AuthStore::restore(&backend, Default::default())?,
 //!     alarms: Alarms::restore(&backend)?,
+//!     auth: auth::AuthStore::restore(&backend, Default::default())?,
 //!     cluster: Cluster::restore(&backend, 1)?,
 //!     backend,
 //! };

@@ -40,7 +40,7 @@ pub enum Error {
     Cluster(RestoreError),
 }
 
-/// Restores the state for the tests of this crate.
+/// Restores the state for the tests of this crate, in the order of `server/src/recovery.rs`.
 #[cfg(test)]
 pub(crate) fn restore(
     backend: &Backend,
@@ -57,8 +57,8 @@ pub(crate) fn restore(
         backend: backend.clone(),
         kv,
         lessor,
-        auth: quorate_auth::AuthStore::restore(backend, options.auth).map_err(Error::Auth)?,
         alarms: quorate_core::Alarms::restore(backend).map_err(Error::Alarms)?,
+        auth: quorate_auth::AuthStore::restore(backend, options.auth).map_err(Error::Auth)?,
         cluster: quorate_core::Cluster::restore(backend, options.max_learners)
             .map_err(Error::Cluster)?,
     })

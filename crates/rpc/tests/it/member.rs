@@ -203,8 +203,8 @@ fn restore(backend: &Backend, token_provider: TokenProvider) -> Stores {
         backend: backend.clone(),
         kv,
         lessor,
-        auth: quorate_auth::AuthStore::restore(backend, auth).unwrap(),
         alarms: Alarms::restore(backend).unwrap(),
+        auth: quorate_auth::AuthStore::restore(backend, auth).unwrap(),
         cluster: Cluster::restore(backend, 1).unwrap(),
     }
 }

@@ -32,7 +32,7 @@ pub(crate) fn check(input: &[u8]) -> Option<()> {
     };
     for timeline in &catalog.timelines {
         drop(verify(&archive, timeline, options("/verify")));
-        for end in timeline.histories.iter().map(|history| history.end()) {
+        for end in timeline.chains.iter().map(|chain| chain.end()) {
             let revision = Target::Revision(end.revision.saturating_sub(1));
             for target in [revision, Target::Time(end.time_ms.saturating_sub(1))] {
                 drop(catalog.plan(&archive, target, Scope::default()));

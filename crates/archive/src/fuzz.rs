@@ -8,7 +8,7 @@ use quorate_wal::Entry;
 
 use crate::format::segment::SegmentBuilder;
 use crate::{
-    Archive, Catalog, Checkpoint, History, Keys, MemoryStore, Name, Scope, Target, Timeline,
+    Archive, Catalog, Chain, Checkpoint, Keys, MemoryStore, Name, Scope, Target, Timeline,
     TimelineId,
 };
 
@@ -78,22 +78,22 @@ pub fn put_content(archive: &Archive, path: &str, metadata: &[u8], content: &[u8
     archive.put(path, metadata, content).expect("in memory");
 }
 
-/// Stores entries, each a type with any data, as a segment after the end of the last history.
+/// Stores entries, each a type with any data, as a segment after the end of the last chain.
 ///
 /// # Panics
 /// The store fails.
 pub fn append_segment(archive: &Archive, entries: Vec<(u8, Bytes)>) {
     let catalog = Catalog::load(archive).expect("in memory");
-    let histories = catalog.timelines.iter().flat_map(|t| &t.histories);
-    let has_room = |history: &&History| history.end().position.index < 1 << 62;
-    let Some(history) = histories
+    let chains = catalog.timelines.iter().flat_map(|t| &t.chains);
+    let has_room = |chain: &&Chain| chain.end().position.index < 1 << 62;
+    let Some(chain) = chains
         .last()
         .filter(has_room)
         .filter(|_| !entries.is_empty())
     else {
         return;
     };
-    let mut builder = SegmentBuilder::after(history.end());
+    let mut builder = SegmentBuilder::after(chain.end());
     for (kind, data) in entries {
         let entry = Entry {
             term: 9,
@@ -107,12 +107,7 @@ pub fn append_segment(archive: &Archive, entries: Vec<(u8, Bytes)>) {
         });
     }
     let name = Name::Segment(builder.name(archive.is_encrypted()));
-    put_content(
-        archive,
-        &history.timeline.path(name),
-        &[],
-        builder.content(),
-    );
+    put_content(archive, &chain.timeline.path(name), &[], builder.content());
 }
 
 fn draw_segment(random: &mut SplitMix64) -> (SegmentBuilder, Vec<CommittedEntry>) {

@@ -1,7 +1,7 @@
 //! Values as text, and the differences between versions.
 use std::fmt::Write as _;
 
-use quorate_insight::service::{Author, History, Version};
+use quorate_insight::service::{Author, HistoryResponse, Version};
 use quorate_insight::text::is_invisible;
 use quorate_kubernetes::{Secrets, View, decode_at};
 use serde::Serialize;
@@ -293,7 +293,12 @@ impl Shown {
 /// Describes versions, the newest first. If there are older ones, the last one is only compared with, so `history` should have one
 /// more than is wanted.
 #[must_use]
-pub fn describe(key: &[u8], history: &History, extras: Extras, limits: &Limits) -> Vec<Shown> {
+pub fn describe(
+    key: &[u8],
+    history: &HistoryResponse,
+    extras: Extras,
+    limits: &Limits,
+) -> Vec<Shown> {
     let versions = &history.versions;
     let decode = |at: usize| {
         let put = versions.get(at).filter(|version| version.version > 0)?;
@@ -388,10 +393,10 @@ mod tests {
             .to_vec();
         let shown = describe(
             b"k",
-            &History {
+            &HistoryResponse {
                 versions,
                 has_more: true,
-                ..History::default()
+                ..HistoryResponse::default()
             },
             Extras::default(),
             &Limits::NONE,

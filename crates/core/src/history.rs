@@ -31,7 +31,7 @@ mod summary;
 mod tests;
 
 pub use origin::Origin;
-pub use summary::HistorySummary;
+pub use summary::LineageSummary;
 
 /// Number of branches that are kept.
 const BRANCHES_MAX: usize = 256;
@@ -43,7 +43,7 @@ const WITNESSES_MAX: usize = 64;
 /// **Shape** on disk and on the wire: JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct History {
+pub struct Lineage {
     /// State before the first leader, if it is known.
     pub origin: Option<Origin>,
     /// Branches in the order of the log. **Invariant:** none is missing after the first.
@@ -90,7 +90,7 @@ pub struct Moment {
     pub unix_ms: u64,
 }
 
-/// A log entry, as a [`History`] reads it.
+/// A log entry, as a [`Lineage`] reads it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Step<'a> {
     pub(crate) index: u64,
@@ -168,7 +168,7 @@ impl Step<'_> {
     }
 }
 
-impl History {
+impl Lineage {
     /// Returns the history of a stopped member up to the entry `committed`, or further if `stored` knows of later ones.
     ///
     /// `stored` is the history that it has noted earlier, which counts only if it fits the log. `origin` is the state of its

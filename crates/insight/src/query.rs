@@ -7,8 +7,8 @@ use quorate_proto::etcdserverpb as pb;
 use serde::Serialize;
 
 use crate::service::{
-    ActivityRequest, Binary, History, HistoryRequest, MemberActivity, OPERATOR_PATH, PATH, Request,
-    SpaceRequest, Version,
+    ActivityRequest, Binary, HistoryRequest, HistoryResponse, MemberActivity, OPERATOR_PATH, PATH,
+    Request, SpaceRequest, Version,
 };
 use crate::slow::SlowCall;
 use crate::space::{Sizes, Space, TreeBuilder};
@@ -216,7 +216,10 @@ pub async fn scan_space(source: &impl Source, prefix: &[u8]) -> Result<Space, Fa
 ///
 /// # Errors
 /// Those of the calls.
-pub async fn history(source: &impl Source, request: &HistoryRequest) -> Result<History, Failure> {
+pub async fn history(
+    source: &impl Source,
+    request: &HistoryRequest,
+) -> Result<HistoryResponse, Failure> {
     match ask(source, request).await? {
         Some(history) => Ok(history),
         None => history_by_ranges(source, request).await,
@@ -226,8 +229,8 @@ pub async fn history(source: &impl Source, request: &HistoryRequest) -> Result<H
 async fn history_by_ranges(
     source: &impl Source,
     request: &HistoryRequest,
-) -> Result<History, Failure> {
-    let mut history = History::default();
+) -> Result<HistoryResponse, Failure> {
+    let mut history = HistoryResponse::default();
     let mut before = request.before;
     while history.versions.len() < request.limit {
         let key = unescape(&request.key).into();

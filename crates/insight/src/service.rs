@@ -163,13 +163,13 @@ pub struct HistoryRequest {
 
 impl Request for HistoryRequest {
     const METHOD: &str = "History";
-    type Response = History;
+    type Response = HistoryResponse;
 }
 
 /// Versions of a key.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct History {
+pub struct HistoryResponse {
     /// The versions, the newest first.
     pub versions: Vec<Version>,
     /// True if there are older ones.

@@ -289,8 +289,8 @@ impl Run {
         let one_in = std::mem::take(&mut self.store.faults().one_in);
         let timelines = Catalog::load(&self.archive).map(|catalog| catalog.timelines);
         self.store.faults().one_in = one_in;
-        let mut histories = timelines.iter().flatten().flat_map(|t| &t.histories);
-        histories.any(|h| {
+        let mut chains = timelines.iter().flatten().flat_map(|t| &t.chains);
+        chains.any(|h| {
             h.timeline.id == selector.timeline
                 && (h.start().time_ms..=h.end().time_ms).contains(&time_ms)
         })

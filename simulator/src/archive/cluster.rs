@@ -1,14 +1,14 @@
 //! A cluster whose members share one history, and its faults.
 use quorate_archive::{Archive, Archived, Report, WriterOptions};
 
-use super::history::History;
+use super::history::ClusterLog;
 use super::member::{Machine, Member};
 use crate::Random;
 
 const HOUR_MS: i64 = 3_600_000;
 
 pub(super) struct Cluster {
-    pub(super) history: History,
+    pub(super) history: ClusterLog,
     pub(super) members: Vec<Member>,
     leader: usize,
     /// Time until which the members do not hear each other's reports, so that several write.
@@ -36,7 +36,7 @@ pub(super) enum Fault {
 
 impl Cluster {
     pub(super) fn new(
-        history: History,
+        history: ClusterLog,
         members: u64,
         archive: &Archive,
         options: WriterOptions,

@@ -1,7 +1,7 @@
 //! Counts the rare layouts of an archive that its checks have met. Most need two writers in one timeline.
 use quorate_archive::{
-    BaseName, Catalog, History, Lineage, Name, Note, SegmentName, Selector, Standing,
-    TimelineCatalog, TimelineId,
+    BaseName, Catalog, Chain, Name, Note, SegmentName, Selector, Standing, TimelineCatalog,
+    TimelineId, TimelineRelations,
 };
 
 use super::Run;
@@ -16,7 +16,7 @@ impl Run {
         let Some(own) = timelines.iter().find(|t| t.timeline.id == id) else {
             return;
         };
-        if own.histories.iter().any(|h| looks_like_fork(h, own)) {
+        if own.chains.iter().any(|h| looks_like_fork(h, own)) {
             self.coverage
                 .hit("base without a position lay beside a longer history");
         }
@@ -31,10 +31,7 @@ impl Run {
             self.coverage.hit("path with a position joined one without");
         }
         let is_extended = |other: &TimelineCatalog| {
-            let notes = [
-                0,
-                other.histories.last().map_or(0, |h| h.end().position.index),
-            ];
+            let notes = [0, other.chains.last().map_or(0, |h| h.end().position.index)];
             notes[1] > 0
                 && (notes.iter())
                     .all(|at| own.notes.contains(&Note::Covers(other.timeline.id, *at)))
@@ -44,14 +41,14 @@ impl Run {
                 .hit("first base of a timeline came after it was covered");
         }
         let is_twin = |other: &TimelineCatalog| {
-            let end = |t: &TimelineCatalog| t.histories.last().map(|h| h.end().position);
+            let end = |t: &TimelineCatalog| t.chains.last().map(|h| h.end().position);
             other.timeline.id > id && end(other) == end(own)
         };
         if timelines.iter().any(is_twin) {
             self.coverage.hit("later timeline had the same end");
         }
-        let lineage = Lineage::of(&timelines);
-        let is_newest = |t: &TimelineCatalog| lineage.standing(t.timeline.id) == Standing::Newest;
+        let relations = TimelineRelations::of(&timelines);
+        let is_newest = |t: &TimelineCatalog| relations.standing(t.timeline.id) == Standing::Newest;
         if !timelines.iter().any(is_newest) {
             self.coverage.hit("no timeline was the newest");
         }
@@ -85,7 +82,7 @@ impl Run {
         let future_ms = self.now_ms + JUMP_MS_MIN;
         let misses_jump = |timeline: &TimelineCatalog| {
             let paths = timeline
-                .histories
+                .chains
                 .iter()
                 .filter(|h| h.start().time_ms <= time_ms);
             let mut nexts = paths.filter_map(|h| segments_of(h).find(|s| s.end.time_ms > time_ms));
@@ -112,7 +109,7 @@ impl Run {
         let is_twin = |timeline: &TimelineCatalog| {
             let mut names = timeline.segments.iter().map(|(name, _)| *name);
             let damaged = names.find(|name| timeline.timeline.path(Name::Segment(*name)) == path);
-            let mut replayed = timeline.histories.iter().flat_map(segments_of);
+            let mut replayed = timeline.chains.iter().flat_map(segments_of);
             damaged.is_some_and(|damaged| {
                 let span = |name: SegmentName| (name.from, name.end.position);
                 replayed.any(|name| name != damaged && span(name) == span(damaged))
@@ -141,15 +138,15 @@ impl Run {
     }
 }
 
-fn segments_of(history: &History) -> impl Iterator<Item = SegmentName> + '_ {
-    history.segments.iter().map(|(name, _)| *name)
+fn segments_of(chain: &Chain) -> impl Iterator<Item = SegmentName> + '_ {
+    chain.segments.iter().map(|(name, _)| *name)
 }
 
-/// Returns true if a history ends at a random position inside another one, and no third one begins after it.
-fn looks_like_fork(history: &History, timeline: &TimelineCatalog) -> bool {
-    let end = history.end();
-    let others = || timeline.histories.iter().filter(|other| *other != history);
-    let passes = |other: &History| other.end().position.index >= end.position.index;
+/// Returns true if a chain ends at a random position inside another one, and no third one begins after it.
+fn looks_like_fork(chain: &Chain, timeline: &TimelineCatalog) -> bool {
+    let end = chain.end();
+    let others = || timeline.chains.iter().filter(|other| *other != chain);
+    let passes = |other: &Chain| other.end().position.index >= end.position.index;
     end.anchor == 0
         && others().any(passes)
         && others().all(|other| other.start().position.index <= end.position.index)
@@ -174,8 +171,8 @@ fn has_join_without_position(timeline: &TimelineCatalog) -> bool {
 
 /// Returns true if a timeline has noted that it covers another one further than the path from that one's newest base leads.
 fn covers_beyond_tail(own: &TimelineCatalog, other: &TimelineCatalog) -> bool {
-    let has_newest_base = |h: &&History| h.bases.last() == other.bases.last();
-    let tail = other.histories.iter().rfind(has_newest_base);
+    let has_newest_base = |h: &&Chain| h.bases.last() == other.bases.last();
+    let tail = other.chains.iter().rfind(has_newest_base);
     tail.is_some_and(|tail| {
         own.notes.iter().any(|note| {
             matches!(note, Note::Covers(id, index) if *id == other.timeline.id && *index > tail.end().position.index)

@@ -36,7 +36,7 @@ pub(super) struct Step {
     pub(super) state: State,
 }
 
-pub(super) struct History {
+pub(super) struct ClusterLog {
     applier: Applier,
     /// The entry with the index `i` is at `i - 1`.
     pub(super) steps: Vec<Step>,
@@ -59,7 +59,7 @@ impl State {
     }
 }
 
-impl History {
+impl ClusterLog {
     /// Creates a history that begins with these steps of another one.
     pub(super) fn after(steps: &[Step]) -> Self {
         let backend = Backend::open(
@@ -96,10 +96,10 @@ impl History {
     }
 
     /// Returns the identity that its members know.
-    pub(super) fn identity(&self) -> quorate_core::History {
+    pub(super) fn identity(&self) -> quorate_core::Lineage {
         let origin = Origin { id: 0, revision: 1 };
         let first = Vec::from_iter(self.steps.first().map(|step| step.entry.entry.clone()));
-        quorate_core::History::recover(None, Some(origin), Default::default(), &first, 1)
+        quorate_core::Lineage::recover(None, Some(origin), Default::default(), &first, 1)
     }
 
     pub(super) fn last_index(&self) -> u64 {

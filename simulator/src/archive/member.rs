@@ -10,7 +10,7 @@ use quorate_core::{
     Timekeeper,
 };
 
-use super::history::History;
+use super::history::ClusterLog;
 
 /// Everything of a member that outlasts a restart.
 #[derive(Clone)]
@@ -45,7 +45,7 @@ pub(super) struct Member {
 }
 
 struct MemberSource<'a> {
-    history: &'a History,
+    history: &'a ClusterLog,
     machine: &'a Machine,
     times: &'a AppliedTimes,
     kept: &'a mut u64,
@@ -77,7 +77,7 @@ impl Member {
     }
 
     /// Applies all entries. After a stall, an old heartbeat comes before them.
-    pub(super) fn apply(&mut self, history: &History, now_ms: u64) {
+    pub(super) fn apply(&mut self, history: &ClusterLog, now_ms: u64) {
         let (error_ms, until_ms) = self.machine.clock_error;
         let time_ms = now_ms.saturating_add_signed(if now_ms < until_ms { error_ms } else { 0 });
         if std::mem::take(&mut self.is_reading) {
@@ -113,7 +113,7 @@ impl Member {
     /// Hears the reports of the `others`, and takes a step. Its job ends first if `ends_job`.
     pub(super) fn step(
         &mut self,
-        history: &History,
+        history: &ClusterLog,
         others: &[Report],
         is_alone: bool,
         now_ms: u64,
@@ -173,7 +173,7 @@ impl Source for MemberSource<'_> {
         self.times.dated_after(index).collect()
     }
 
-    fn history(&self) -> quorate_core::History {
+    fn history(&self) -> quorate_core::Lineage {
         self.history.identity()
     }
 
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     /// Lets the writer of a member take a step, and returns its notices.
-    fn write(member: &mut Member, history: &History, now_ms: u64) -> Vec<Notice> {
+    fn write(member: &mut Member, history: &ClusterLog, now_ms: u64) -> Vec<Notice> {
         member.apply(history, now_ms);
         let mut source = MemberSource {
             history,
@@ -225,7 +225,7 @@ mod tests {
     #[test]
     fn idle_writer_reports_the_end_once_its_first_check_succeeds() {
         let mut run = Run::new(1);
-        run.add_cluster(History::after(&[]));
+        run.add_cluster(ClusterLog::after(&[]));
         (0..60).try_for_each(|_| run.step(false, 0)).unwrap();
         let cluster = &run.clusters[0];
         let store = &run.store;

@@ -26,7 +26,7 @@ use quorate_disk::{Disk, SimDisk};
 
 use self::cluster::{Cluster, Fault};
 use self::faulty_store::FaultyStore;
-use self::history::{History, SETTINGS};
+use self::history::{ClusterLog, SETTINGS};
 use crate::check::Violation;
 use crate::coverage::Coverage;
 use crate::{Random, Report, RunResult, Trace};
@@ -156,7 +156,7 @@ impl Run {
     }
 
     fn run(&mut self) -> CheckResult {
-        self.add_cluster(History::after(&[]));
+        self.add_cluster(ClusterLog::after(&[]));
         let forks = self.random.one_in(3);
         let fault_one_in = self.random.choose(&[5, 20, 100]);
         if forks {
@@ -181,7 +181,7 @@ impl Run {
                 let shared = self
                     .random
                     .pick(&[0, steps.len() / 2, steps.len(), steps.len()]);
-                self.add_cluster(History::after(&steps[..shared.unwrap_or(0)]));
+                self.add_cluster(ClusterLog::after(&steps[..shared.unwrap_or(0)]));
             }
             self.step(true, fault_one_in)?;
             if self.random.one_in(20) {
@@ -219,7 +219,7 @@ impl Run {
         self.restored_ms == self.now_ms && self.clusters.iter().all(is_complete)
     }
 
-    fn add_cluster(&mut self, mut history: History) {
+    fn add_cluster(&mut self, mut history: ClusterLog) {
         if history.steps.is_empty() {
             history.commit_random(&mut self.random, self.now_ms);
         }

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use quorate_config::{InitialClusterConfig, Url};
-use quorate_core::{HistorySummary, Member, backend_path};
+use quorate_core::{LineageSummary, Member, backend_path};
 use quorate_disk::{Disk as _, OpenMode};
 use quorate_node::bootstrap::Start;
 use quorate_node::start::{Decision, FirstState, Flags, Initial, Inquiry, StartMachine};
@@ -160,8 +160,8 @@ impl Host {
     }
 
     /// Returns the history summary of its running member.
-    pub(super) fn history_summary(&self) -> Option<HistorySummary> {
-        Some(HistorySummary {
+    pub(super) fn history_summary(&self) -> Option<LineageSummary> {
+        Some(LineageSummary {
             token: Some(quorate_node::token_checksum(&self.flags.token)),
             ..self.member()?.history_summary()
         })

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_core::{HistorySummary, InitialMember, RestoreConfig, backend_path, restore_backup};
+use quorate_core::{InitialMember, LineageSummary, RestoreConfig, backend_path, restore_backup};
 use quorate_disk::{CrashPolicy, Disk, SimDisk};
 use quorate_node::data_dir::{Content, REPLACED_FILE};
 use quorate_node::start::{Plan, Refusal};
@@ -400,7 +400,7 @@ impl Run {
             }
             let host = &self.hosts[&number];
             let stopped = host.shown.as_ref().and_then(|shown| shown.summary.clone());
-            let is_apart = |summary: HistorySummary| match self.leader_of(number) {
+            let is_apart = |summary: LineageSummary| match self.leader_of(number) {
                 _ if ![0, cluster_id].contains(&summary.cluster_id) => true,
                 None => replaces,
                 Some(own) => own != leader,

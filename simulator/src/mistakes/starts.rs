@@ -2,7 +2,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_core::{HasStarted as _, HistorySummary, RowEncoder};
+use quorate_core::{HasStarted as _, LineageSummary, RowEncoder};
 use quorate_disk::Disk;
 use quorate_node::StartError;
 use quorate_node::bootstrap::{InstallError, Start};
@@ -161,7 +161,7 @@ impl Run {
             .member()
             .map(|m| m.status().members())
             .unwrap_or_default();
-        if let Some(HistorySummary { history, .. }) =
+        if let Some(LineageSummary { history, .. }) =
             host.history_summary().filter(|s| s.history.index > 0)
         {
             let _ = store_history(

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use quorate_core::{HistorySummary, Member};
+use quorate_core::{LineageSummary, Member};
 use quorate_disk::{CrashPolicy, Disk as _, SimDisk};
 use quorate_proto::{ClusterId, MemberId};
 use quorate_server::bootstrap::Start;
@@ -127,7 +127,7 @@ pub(crate) struct Shown {
     pub(crate) is_new: bool,
     /// True if it asks for the repair of a damaged database.
     pub(crate) is_damaged: bool,
-    pub(crate) summary: Option<HistorySummary>,
+    pub(crate) summary: Option<LineageSummary>,
 }
 
 /// Block sizes of direct I/O on the simulated disks. 1 means that the disk has no direct I/O.

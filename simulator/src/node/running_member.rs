@@ -233,7 +233,7 @@ impl RunningMember {
     }
 
     /// Returns the history if it must be stored.
-    pub(crate) fn take_unstored_history(&mut self) -> Option<quorate_core::History> {
+    pub(crate) fn take_unstored_history(&mut self) -> Option<quorate_core::Lineage> {
         std::mem::take(&mut self.is_history_unstored).then(|| self.member.history_summary().history)
     }
 

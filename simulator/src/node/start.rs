@@ -3,7 +3,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_core::{
-    Config, History, Member, MemberOptions, ROWS_SUFFIX, RecoveredLog, Stopwatch, Stores,
+    Config, Lineage, Member, MemberOptions, ROWS_SUFFIX, RecoveredLog, Stopwatch, Stores,
     has_new_history, rows_file,
 };
 use quorate_disk::{Disk, SimDisk};
@@ -145,7 +145,7 @@ impl Machine {
     pub(crate) fn run_opened(
         &mut self,
         opened: Opened,
-        history: Option<History>,
+        history: Option<Lineage>,
         remotes: Vec<pb::Member>,
         leader_within_ms: Option<u64>,
         now_ms: u64,
@@ -243,7 +243,7 @@ impl Machine {
     /// Returns the options of the member. The arguments are the results of its startup.
     pub(super) fn member_options(
         &self,
-        history: Option<History>,
+        history: Option<Lineage>,
         remotes: &[pb::Member],
         is_new_history: bool,
         leader_within_ms: Option<u64>,

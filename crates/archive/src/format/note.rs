@@ -37,7 +37,7 @@ pub struct Descent {
     pub parent: Option<(TimelineId, i64)>,
     /// Revision at which its cluster was founded or restored; 0 if that is unknown.
     pub origin_revision: i64,
-    /// Id of a branch of its cluster's [history](quorate_core::History); 0 if none is known.
+    /// Id of a branch of its cluster's [lineage](quorate_core::Lineage); 0 if none is known.
     pub branch: u64,
 }
 

@@ -1,8 +1,6 @@
 //! The content of an archive, as its listings show it.
 use crate::error::if_intact;
-use crate::{
-    Archive, BaseName, Error, Fault, History, Name, Note, Rehearsed, SegmentName, Timeline,
-};
+use crate::{Archive, BaseName, Chain, Error, Fault, Name, Note, Rehearsed, SegmentName, Timeline};
 
 /// All timelines of an archive.
 #[derive(Clone)]
@@ -16,8 +14,8 @@ pub struct Catalog {
 pub struct TimelineCatalog {
     /// The timeline.
     pub timeline: Timeline,
-    /// Its histories, ordered by their last index.
-    pub histories: Vec<History>,
+    /// Its chains, ordered by their last index.
+    pub chains: Vec<Chain>,
     /// Its bases, the oldest first.
     pub bases: Vec<BaseName>,
     /// Those of them that were read back after they were stored, and still have that size.
@@ -78,7 +76,7 @@ impl Catalog {
             let count = own.bases.len() + own.segments.len();
             own.bases.retain(|base| is_kept(Name::Base(*base)));
             own.segments.retain(|(s, _)| is_kept(Name::Segment(*s)));
-            own.histories = History::find(own.timeline, &own.bases, &own.segments);
+            own.chains = Chain::find(own.timeline, &own.bases, &own.segments);
             own.bases.len() + own.segments.len() < count
         })
     }
@@ -108,7 +106,7 @@ impl TimelineCatalog {
         });
         let mut catalog = Self {
             timeline,
-            histories: Vec::new(),
+            chains: Vec::new(),
             bases: Vec::new(),
             verified: Vec::new(),
             damaged: Vec::new(),
@@ -134,7 +132,7 @@ impl TimelineCatalog {
         (catalog.bases).sort_by_key(|base| (base.end.position.index, base.end.time_ms));
         (catalog.segments).sort_by_key(|(name, _)| (name.from, name.end.position));
         catalog.notes.sort_unstable();
-        catalog.histories = History::find(timeline, &catalog.bases, &catalog.segments);
+        catalog.chains = Chain::find(timeline, &catalog.bases, &catalog.segments);
         catalog
     }
 
@@ -211,18 +209,18 @@ impl TimelineCatalog {
         })
     }
 
-    /// Returns the histories without those that another one has as a whole, as after two members have written at once. It may read
+    /// Returns the chains without those that another one has as a whole, as after two members have written at once. It may read
     /// a segment for each.
     ///
     /// # Errors
     /// [`Error::Store`].
-    pub fn branches(&self, archive: &Archive) -> Result<Vec<&History>, Error> {
-        let mut kept: Vec<&History> = Vec::new();
-        for history in self.histories.iter().rev() {
+    pub fn branches(&self, archive: &Archive) -> Result<Vec<&Chain>, Error> {
+        let mut kept: Vec<&Chain> = Vec::new();
+        for chain in self.chains.iter().rev() {
             let mut wider = kept.clone();
-            wider.retain(|other| other.start().position.index <= history.start().position.index);
-            if if_intact(history.is_continued(archive, &wider))? != Some(true) {
-                kept.push(history);
+            wider.retain(|other| other.start().position.index <= chain.start().position.index);
+            if if_intact(chain.is_continued(archive, &wider))? != Some(true) {
+                kept.push(chain);
             }
         }
         kept.reverse();
@@ -274,7 +272,7 @@ impl TimelineCatalog {
         })
     }
 
-    /// Returns an error if objects reach further than any history, because one is missing or damaged.
+    /// Returns an error if objects reach further than any chain, because one is missing or damaged.
     pub(crate) fn check_end(&self) -> Result<(), Error> {
         let reached = self.end_index();
         let mut damage = self.damaged.iter().zip(self.damage());
@@ -297,9 +295,9 @@ impl TimelineCatalog {
         }
     }
 
-    /// Returns the index at which its last history ends.
+    /// Returns the index at which its last chain ends.
     pub(crate) fn end_index(&self) -> u64 {
-        self.histories.last().map_or(0, |h| h.end().position.index)
+        self.chains.last().map_or(0, |h| h.end().position.index)
     }
 
     pub(crate) fn oldest_index(&self) -> u64 {

@@ -1,11 +1,11 @@
-//! The readers: a [`Catalog`] finds the histories in the listings, a [`Plan`] names one moment, a search chooses the objects that
+//! The readers: a [`Catalog`] finds the chains in the listings, a [`Plan`] names one moment, a search chooses the objects that
 //! lead there, and a [`Replay`] applies them.
 
 pub(crate) mod catalog;
-mod history;
-mod lineage;
+mod chain;
 mod plan;
 mod rehearsal;
+mod relations;
 mod replay;
 mod restorable;
 pub(crate) mod search;
@@ -13,9 +13,9 @@ mod time;
 mod verify;
 
 pub use catalog::{Catalog, TimelineCatalog};
-pub use history::History;
-pub use lineage::{Lineage, Standing};
+pub use chain::Chain;
 pub use plan::{Plan, Scope, Selector, Target, selectors};
 pub use rehearsal::{Rehearsal, last_rehearsal, note_rehearsal};
+pub use relations::{Standing, TimelineRelations};
 pub use replay::{Replay, ReplayOptions, Stage};
 pub use verify::{Verified, verify};

@@ -46,9 +46,9 @@ impl Rehearsal {
     ) -> Result<Option<i64>, Error> {
         let catalog = TimelineCatalog::load(archive, timeline)?;
         catalog.check_end()?;
-        let history = catalog.histories.last().ok_or(Error::NotCovered)?;
+        let chain = catalog.chains.last().ok_or(Error::NotCovered)?;
         let plan = Plan {
-            history: history.clone(),
+            chain: chain.clone(),
             revision: self.expected.revision,
             time_ms: None,
             is_newest: true,
@@ -61,7 +61,7 @@ impl Rehearsal {
             family: catalog.family(),
         };
         // After a gap, the archive does not have the member's moment.
-        if history.start().position.index > self.index {
+        if chain.start().position.index > self.index {
             return Ok(None);
         }
         let mut replay = Replay::run(archive, &plan, options)?;

@@ -81,7 +81,7 @@ impl Replay {
         let follow = |route: &Route| Self::follow(archive, &mut unfinished, route, moment, options);
         let (mut replay, skipped) = plan.search(archive, options.checks_digests, follow)?;
         replay.skipped = skipped;
-        replay.source = Some((plan.family, plan.history.timeline.id));
+        replay.source = Some((plan.family, plan.chain.timeline.id));
         match moment {
             Moment::Revision(revision) if revision != replay.revision() => Err(Error::NotCovered),
             _ => Ok(replay),
@@ -120,7 +120,7 @@ impl Replay {
     }
 
     /// Writes the state as etcd's snapshot file, and returns the revision of the file. With `bump`, that is so much above
-    /// the given revision and the state's own, and all history is marked as compacted.
+    /// the given revision and the state's own, and all chain is marked as compacted.
     ///
     /// # Errors
     /// [`Error::Local`], [`Error::Image`].

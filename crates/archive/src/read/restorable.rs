@@ -49,7 +49,7 @@ impl Plan<'_> {
         refuses_suspects: bool,
         mut attempt: impl FnMut(&Route) -> Result<T, Error>,
     ) -> Result<(T, Vec<Error>), Error> {
-        let mut search = Search::new(self.timelines, self.history.timeline);
+        let mut search = Search::new(self.timelines, self.chain.timeline);
         let mut best = None;
         let found = search.run(&self.goal, |route| {
             let base = route.base;

@@ -1,9 +1,9 @@
-//! Turns a time into an entry of one history, by the marks in its segments.
+//! Turns a time into an entry of one chain, by the marks in its segments.
 use quorate_core::TimeMark;
 
-use crate::{Archive, Checkpoint, Error, History};
+use crate::{Archive, Chain, Checkpoint, Error};
 
-/// The last entry that a history shows at or before a time.
+/// The last entry that a chain shows at or before a time.
 #[derive(Clone, Copy)]
 pub(super) struct Found {
     pub(super) mark: TimeMark,
@@ -17,15 +17,15 @@ pub(super) struct Found {
 ///
 /// # Errors
 /// [`Error::TimeUnknown`] if the cluster may have had a higher revision than that entry's.
-pub(super) fn mark_at(archive: &Archive, history: &History, time_ms: u64) -> Result<Found, Error> {
-    let mut bases = history.bases.iter().map(|base| base.end);
+pub(super) fn mark_at(archive: &Archive, chain: &Chain, time_ms: u64) -> Result<Found, Error> {
+    let mut bases = chain.bases.iter().map(|base| base.end);
     let base = bases.rfind(|base| base.time_ms <= time_ms);
     let base = base.ok_or(Error::NotCovered)?;
-    let segments = history.segments_after(base.position.index);
+    let segments = chain.segments_after(base.position.index);
     let first_later = segments.iter().position(|(s, _)| s.end.time_ms > time_ms);
     let first_later = first_later.unwrap_or(segments.len());
     let marks_of =
-        |(name, _): &(_, u64)| Ok::<_, Error>(archive.read_segment(history.timeline, *name)?.marks);
+        |(name, _): &(_, u64)| Ok::<_, Error>(archive.read_segment(chain.timeline, *name)?.marks);
     let mut mark = mark_of(base);
     for segment in segments.iter().take(first_later + 1).rev() {
         if let Some(dated) = marks_of(segment)?
@@ -43,7 +43,7 @@ pub(super) fn mark_at(archive: &Archive, history: &History, time_ms: u64) -> Res
         // The mark of one writer does not date the entries that another one has left without a mark.
         if let Some(first) = later.first_mut()
             && at > 0
-            && history.junctions.contains(&name.from)
+            && chain.junctions.contains(&name.from)
             && marks_of(&segments[at - 1])?.last().map(|d| d.mark.index) != Some(name.from.index)
         {
             first.late_since_ms = Some(0);

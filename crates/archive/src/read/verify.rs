@@ -15,7 +15,7 @@ pub struct Verified {
     pub entries: u64,
     /// Number of the bases that equal the replay of the entries before them.
     pub matching_bases: usize,
-    /// Revision and `HashKV` at the end of the last history, if the replay has reached it.
+    /// Revision and `HashKV` at the end of the last chain, if the replay has reached it.
     pub hash: Option<(i64, u32)>,
     /// Objects that are missing or damaged.
     pub problems: Vec<Error>,
@@ -33,7 +33,7 @@ struct Verifier<'a> {
     replayed: BTreeSet<SegmentName>,
 }
 
-/// Replays all histories of a timeline, and reads the objects that belong to none. Like a restore, it replays from no suspect base.
+/// Replays all chains of a timeline, and reads the objects that belong to none. Like a restore, it replays from no suspect base.
 ///
 /// # Errors
 /// Those that say nothing about the archive: [`Error::Store`], [`Error::Local`], [`Error::Image`].
@@ -57,8 +57,8 @@ pub fn verify(
     for base in bases.into_iter().filter(|base| !base.is_suspect) {
         verifier.compare(base)?;
     }
-    for history in catalog.branches(archive)? {
-        let end = verifier.replay_to(history.end().position)?;
+    for chain in catalog.branches(archive)? {
+        let end = verifier.replay_to(chain.end().position)?;
         let hash = |end: Replay| Some((end.revision(), end.stores().kv.reader().hash_kv(0).ok()?));
         verifier.result.hash = end.and_then(hash).map(|(revision, kv)| (revision, kv.hash));
     }

@@ -14,7 +14,7 @@ use super::takeover::{TIMELINES_MAX, list_from};
 use crate::error::if_intact;
 use crate::read::search::{Edge, Goal, Route, Search};
 use crate::{
-    Archive, BaseName, Catalog, Checkpoint, Error, Fault, History, Name, Note, Report, Scope,
+    Archive, BaseName, Catalog, Chain, Checkpoint, Error, Fault, Name, Note, Report, Scope,
     SegmentName, Source, Target, Timeline, TimelineCatalog, WriterOptions,
 };
 
@@ -221,8 +221,8 @@ impl Check<'_> {
         }
         match Catalog::load_ends(self.archive)?.plan(self.archive, Target::Latest, Scope::default())
         {
-            Ok(plan) => Ok(plan.history.timeline != *timeline
-                && if_intact(plan.history.contains(self.archive, end.position))? != Some(true)),
+            Ok(plan) => Ok(plan.chain.timeline != *timeline
+                && if_intact(plan.chain.contains(self.archive, end.position))? != Some(true)),
             Err(error @ Error::Store(_)) => Err(error),
             Err(_) => Ok(true),
         }
@@ -397,7 +397,7 @@ impl Check<'_> {
             if let Some(error) = search.skipped.into_iter().next() {
                 return Err(error);
             }
-            let mut ends = tail.histories.iter().map(History::end);
+            let mut ends = tail.chains.iter().map(Chain::end);
             let reached = ends.rfind(|reached| reached.position.index < end.position.index);
             return Ok(Some(Finding::Missing(reached.unwrap_or(start.end))));
         };

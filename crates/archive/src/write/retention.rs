@@ -1,13 +1,13 @@
 //! Deletes the objects of a timeline that no moment in the retention window needs.
 use crate::error::if_intact;
 use crate::read::catalog::is_before;
-use crate::{Archive, BaseName, Error, History, Name, Timeline, TimelineCatalog};
+use crate::{Archive, BaseName, Chain, Error, Name, Timeline, TimelineCatalog};
 
 /// Result of a round of the retention.
 pub(super) enum Expiry {
     /// So many objects were deleted.
     Deleted(usize),
-    /// Another history is written into the timeline too. Nothing was deleted.
+    /// Another chain is written into the timeline too. Nothing was deleted.
     Forked,
 }
 
@@ -29,12 +29,12 @@ pub(super) fn expire(
     window: Window,
 ) -> Result<Expiry, Error> {
     let catalog = TimelineCatalog::load(archive, timeline)?;
-    let histories = History::without_continued(archive, catalog.histories.iter().collect());
-    let is_one_history = |all: &Vec<&History>| all.windows(2).all(|pair| pair[1].follows(pair[0]));
-    let Some(histories) = if_intact(histories)?.filter(is_one_history) else {
+    let chains = Chain::without_continued(archive, catalog.chains.iter().collect());
+    let is_one_history = |all: &Vec<&Chain>| all.windows(2).all(|pair| pair[1].follows(pair[0]));
+    let Some(chains) = if_intact(chains)?.filter(is_one_history) else {
         return Ok(Expiry::Forked);
     };
-    let bases = || histories.iter().flat_map(|history| &history.bases);
+    let bases = || chains.iter().flat_map(|chain| &chain.bases);
     let is_older = |base: &BaseName, than: &BaseName, by_ms: u64| {
         base.end.time_ms.saturating_add(by_ms) <= than.end.time_ms
     };
@@ -44,7 +44,7 @@ pub(super) fn expire(
     let kept = bases()
         .filter(has_expired)
         .rfind(|base| !catalog.is_suspect(base));
-    // Otherwise a second writer of this history is ahead, and deletes in its turn.
+    // Otherwise a second writer of this chain is ahead, and deletes in its turn.
     let Some(kept) = kept.filter(|_| bases().any(|base| *base == own)) else {
         return Ok(Expiry::Deleted(0));
     };

@@ -2,7 +2,7 @@
 use std::ops::{ControlFlow, RangeInclusive};
 
 use quorate_backend::{ReadTxn, Revision};
-use quorate_core::{CommittedEntry, DatedMark, History, StoreHandles};
+use quorate_core::{CommittedEntry, DatedMark, Lineage, StoreHandles};
 
 /// A member, as the writer sees it.
 pub trait Source {
@@ -22,7 +22,7 @@ pub trait Source {
     fn marks_after(&self, index: u64) -> Vec<DatedMark>;
 
     /// Returns the identity of its history.
-    fn history(&self) -> History;
+    fn history(&self) -> Lineage;
 
     /// Keeps the log from this entry on, as far as its limit allows.
     fn keep_from(&mut self, index: u64);

@@ -9,7 +9,7 @@
 use crate::error::if_intact;
 use crate::format::{is_distinctive, mix};
 use crate::{
-    Archive, BaseName, Checkpoint, Error, Fault, History, Name, Notice, Position, Source,
+    Archive, BaseName, Chain, Checkpoint, Error, Fault, Name, Notice, Position, Source,
     SourceError, Timeline, TimelineCatalog, TimelineId, WriterOptions,
 };
 
@@ -60,10 +60,10 @@ pub(super) fn find_start(
         if !is_known && catalog.source_id() != options.source_id {
             continue;
         }
-        let (tail, history) = match read_tail(archive, &catalog)? {
+        let (tail, chain) = match read_tail(archive, &catalog)? {
             None if is_known => return Ok(Start::Base(timeline, None)),
-            Some((tail, history)) if tail.base.is_encrypted == archive.is_encrypted() => {
-                (tail, history)
+            Some((tail, chain)) if tail.base.is_encrypted == archive.is_encrypted() => {
+                (tail, chain)
             }
             _ => continue,
         };
@@ -82,7 +82,7 @@ pub(super) fn find_start(
             read => read.ok().map(|metadata| metadata.salvage_mark),
         };
         match is_in_log(source, tail.end) {
-            Ok(true) if has_other_state(archive, source, &history, salvage_mark)? => {
+            Ok(true) if has_other_state(archive, source, &chain, salvage_mark)? => {
                 return Ok(Start::Base(timeline, Some(tail)));
             }
             Ok(true) => return Ok(Start::Append(timeline, tail)),
@@ -101,7 +101,7 @@ pub(super) fn find_start(
     Ok(Start::Base(Timeline { cluster_id, id }, None))
 }
 
-/// Returns true if this member has written a timeline as a shadow. Each later copy is proven to continue that history.
+/// Returns true if this member has written a timeline as a shadow. Each later copy is proven to continue that chain.
 fn is_of_earlier_copy(catalog: &TimelineCatalog, source: &dyn Source) -> bool {
     let branch = catalog
         .source_id()
@@ -110,20 +110,20 @@ fn is_of_earlier_copy(catalog: &TimelineCatalog, source: &dyn Source) -> bool {
     branch.is_some_and(|branch| branch != 0 && source.history().has_part(branch))
 }
 
-/// Returns true if the member had another state at the end of a history, whose base has `salvage_mark`. Digests alone would miss
+/// Returns true if the member had another state at the end of a chain, whose base has `salvage_mark`. Digests alone would miss
 /// that: they may be unknown, and begin anew in each epoch.
 fn has_other_state(
     archive: &Archive,
     source: &mut dyn Source,
-    history: &History,
+    chain: &Chain,
     salvage_mark: Option<u64>,
 ) -> Result<bool, Error> {
-    let index = history.end().position.index;
+    let index = chain.end().position.index;
     let own = source
         .read(index..=index)?
         .pop()
         .and_then(|entry| entry.digest);
-    let archived = if_intact(history.digest_at(archive, index))?.flatten();
+    let archived = if_intact(chain.digest_at(archive, index))?.flatten();
     let archived = archived.filter(|digest| *digest != 0);
     let pairs = [
         own.zip(archived),
@@ -136,21 +136,18 @@ fn has_other_state(
 }
 
 /// Lists the end of a timeline. Returns `None` if it has no base.
-fn read_tail(
-    archive: &Archive,
-    catalog: &TimelineCatalog,
-) -> Result<Option<(Tail, History)>, Error> {
+fn read_tail(archive: &Archive, catalog: &TimelineCatalog) -> Result<Option<(Tail, Chain)>, Error> {
     let Some(&base) = catalog.bases.last() else {
         return Ok(None);
     };
-    let history = list_from(archive, catalog.timeline, base)?.histories.pop();
-    Ok(history.map(|history| {
+    let chain = list_from(archive, catalog.timeline, base)?.chains.pop();
+    Ok(chain.map(|chain| {
         let tail = Tail {
             base,
-            end: history.end(),
-            log_bytes: history.segments.iter().map(|(_, bytes)| bytes).sum(),
+            end: chain.end(),
+            log_bytes: chain.segments.iter().map(|(_, bytes)| bytes).sum(),
         };
-        (tail, history)
+        (tail, chain)
     }))
 }
 

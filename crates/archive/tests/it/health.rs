@@ -248,7 +248,7 @@ fn entries_that_two_writers_have_stored_are_one_branch() {
     member.store.objects().extend(hidden);
     let catalog = Catalog::load(&member.archive).unwrap().timelines.remove(0);
     let branches = catalog.branches(&member.archive).unwrap();
-    assert_eq!((catalog.histories.len(), branches.len()), (2, 1));
+    assert_eq!((catalog.chains.len(), branches.len()), (2, 1));
 }
 
 #[test]

@@ -127,7 +127,7 @@ impl Line {
         let catalog = Catalog::load(&archive).unwrap();
         let found = match catalog.plan(&archive, Target::Latest, Scope::default()) {
             Err(Error::Ambiguous(_)) => None,
-            plan => Some(plan.unwrap().history.timeline),
+            plan => Some(plan.unwrap().chain.timeline),
         };
         assert_eq!(found, expected.map(|line| line.timeline));
     }
@@ -297,7 +297,7 @@ fn revision_of_a_later_timeline_counts_unless_that_may_be_the_same_cluster() {
         let archive = Archive::new(earlier.store.clone(), None);
         let catalog = Catalog::load(&archive).unwrap();
         match catalog.plan(&archive, Target::Revision(2), Scope::default()) {
-            Ok(plan) if !is_doubtful => assert!(plan.history.timeline == earlier.timeline),
+            Ok(plan) if !is_doubtful => assert!(plan.chain.timeline == earlier.timeline),
             Err(Error::Ambiguous(_)) if is_doubtful => {}
             other => panic!("cluster {cluster_id} with {writes} writes: {other:?}"),
         }

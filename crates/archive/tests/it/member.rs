@@ -10,7 +10,7 @@ use quorate_archive::{
 };
 use quorate_backend::Backend;
 use quorate_core::{
-    AppliedTimes, Applier, ApplySettings, CommittedEntry, Contact, DatedMark, History, Observation,
+    AppliedTimes, Applier, ApplySettings, CommittedEntry, Contact, DatedMark, Lineage, Observation,
     Quota, StoreHandles, TimeMark, Timekeeper,
 };
 use quorate_disk::{Disk, SimDisk};
@@ -243,8 +243,8 @@ impl Source for State {
         self.times.dated_after(index).collect()
     }
 
-    fn history(&self) -> History {
-        History::default()
+    fn history(&self) -> Lineage {
+        Lineage::default()
     }
 
     fn keep_from(&mut self, _: u64) {}

@@ -16,7 +16,7 @@ pub(crate) struct Subscriptions {
     opened: u64,
     /// Number of open feeds that have not ended.
     active: usize,
-    history: History,
+    history: FeedDigests,
     /// Index up to which the member wants to release the log, if a feed has prevented that.
     deferred_release: Option<u64>,
     /// Index up to which the log may be released, as of the last decision.
@@ -47,7 +47,7 @@ enum End {
 /// Digests and sizes of the entries that were applied while feeds were open, as far as these need them. The feeds' limits
 /// bound it to a quarter of their size.
 #[derive(Debug, Default)]
-struct History {
+struct FeedDigests {
     /// Index of the first of `entries`.
     first: u64,
     /// The digest after each entry, and `total_bytes` before it.
@@ -168,7 +168,7 @@ impl Subscriptions {
             let index = subscription.next;
             subscription.end.get_or_insert(End::Unavailable { index });
         }
-        self.history = History::default();
+        self.history = FeedDigests::default();
         self.forget_unneeded();
     }
 
@@ -205,7 +205,7 @@ impl Subscriptions {
         self.active = self.active().count();
         match self.active().map(Subscription::first_counted).min() {
             Some(first) => self.history.drop_before(first),
-            None => self.history = History::default(),
+            None => self.history = FeedDigests::default(),
         }
     }
 }
@@ -217,7 +217,7 @@ impl Subscription {
     }
 }
 
-impl History {
+impl FeedDigests {
     fn push(&mut self, applied: Applied, bytes: u64) {
         if self.entries.is_empty() {
             self.first = applied.index;

@@ -1,14 +1,14 @@
 //! The account that members give each other, and that a person reads.
 use serde::{Deserialize, Serialize};
 
-use super::{Branch, History, Step};
+use super::{Branch, Lineage, Step};
 
 /// A member's account of its copy, for another member.
 ///
 /// **Shape** on the wire: JSON. Unknown fields are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct HistorySummary {
+pub struct LineageSummary {
     /// Id of its cluster.
     pub cluster_id: u64,
     /// Its own id.
@@ -16,7 +16,7 @@ pub struct HistorySummary {
     /// Its first peer URL, for reports. It is empty if that is unknown.
     pub peer_url: String,
     /// Its history.
-    pub history: History,
+    pub history: Lineage,
     /// Its current revision; 0 if its database cannot be read.
     pub revision: i64,
     /// Number of clients' requests in its log that this revision does not include yet.
@@ -33,7 +33,7 @@ pub struct HistorySummary {
     pub token: Option<u32>,
 }
 
-impl HistorySummary {
+impl LineageSummary {
     /// Counts the requests of clients among the entries after the index `applied`.
     #[must_use]
     pub fn count_writes(entries: &[quorate_wal::Entry], applied: u64) -> usize {
@@ -43,7 +43,7 @@ impl HistorySummary {
 
     /// Describes the copy to a person who must choose between it and the `other` history.
     #[must_use]
-    pub fn describe(&self, other: &History) -> String {
+    pub fn describe(&self, other: &Lineage) -> String {
         let revision = self.revision;
         let index = self.history.index;
         let end = match self.later_writes {

@@ -44,11 +44,11 @@ fn log(text: &str) -> Vec<Entry> {
 
 /// Returns the history of a member whose log has lost its first `released` entries.
 fn recovered(
-    stored: Option<History>,
+    stored: Option<Lineage>,
     origin: Option<Origin>,
     text: &str,
     released: usize,
-) -> History {
+) -> Lineage {
     let entries = log(text);
     let (gone, kept) = entries.split_at(released);
     let mark = gone
@@ -57,10 +57,10 @@ fn recovered(
             index: last.index,
             term: last.term,
         });
-    History::recover(stored, origin, mark, kept, u64::MAX)
+    Lineage::recover(stored, origin, mark, kept, u64::MAX)
 }
 
-fn founded(text: &str) -> History {
+fn founded(text: &str) -> Lineage {
     recovered(None, Some(EMPTY), text, 0)
 }
 
@@ -173,7 +173,7 @@ fn very_old_copy_is_unknown() {
 
 #[test]
 fn history_without_a_beginning_knows_that_its_witnesses_have_begun_anew() {
-    let late = |owner| History {
+    let late = |owner| Lineage {
         branches: vec![Branch {
             id: 7,
             term: 9,
@@ -184,9 +184,9 @@ fn history_without_a_beginning_knows_that_its_witnesses_have_begun_anew() {
         index: 210,
         term: 9,
         owner,
-        ..History::default()
+        ..Lineage::default()
     };
-    let young = |owner| History {
+    let young = |owner| Lineage {
         branches: vec![Branch {
             id: 8,
             term: 2,
@@ -196,7 +196,7 @@ fn history_without_a_beginning_knows_that_its_witnesses_have_begun_anew() {
         }],
         is_blank: false,
         owner,
-        ..History::at_origin(Origin::default(), 9, 2)
+        ..Lineage::at_origin(Origin::default(), 9, 2)
     };
     let mut upgraded = late(1);
     assert!(upgraded.add_witness(&late(2)) && !upgraded.add_witness(&young(3)));

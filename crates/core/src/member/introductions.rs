@@ -1,4 +1,4 @@
-//! Members tell each other their [`HistorySummary`] before they exchange messages, so that raft never joins two histories.
+//! Members tell each other their [`LineageSummary`] before they exchange messages, so that raft never joins two histories.
 //!
 //! A process begins with no peer introduced, and one introduction serves both sides. Two histories can part only where one of them
 //! gets a branch. So a new branch ends the introductions of all peers but those that follow the same leader's log.
@@ -20,7 +20,7 @@ use raft::eraftpb::Entry;
 
 use super::Member;
 use crate::actions::{FailureKind, LogEvent};
-use crate::history::{History, HistorySummary, Moment, Step};
+use crate::history::{Lineage, LineageSummary, Moment, Step};
 
 mod outsiders;
 
@@ -35,7 +35,7 @@ const STRANGERS_MAX: usize = 64;
 #[derive(Clone, Debug)]
 pub enum Introduction {
     /// The peer has told it.
-    Told(HistorySummary),
+    Told(LineageSummary),
     /// The peer is etcd, or an earlier release.
     Untold,
     /// The peer has not responded.
@@ -45,7 +45,7 @@ pub enum Introduction {
 /// This member's history, and what it knows of those of its peers.
 #[derive(Debug)]
 pub(super) struct Introductions {
-    history: History,
+    history: Lineage,
     /// Index at which it ended when this member started.
     start_index: u64,
     /// True if the history has changed in a way that the log may not show any more at the next start.
@@ -126,7 +126,7 @@ impl Introductions {
 #[doc(hidden)]
 impl Member {
     /// Starts the exchange of history summaries. `remotes` are the members of a cluster that this one joins.
-    pub(super) fn expect_introductions(&mut self, mut history: History, remotes: &[pb::Member]) {
+    pub(super) fn expect_introductions(&mut self, mut history: Lineage, remotes: &[pb::Member]) {
         let others = remotes.iter().filter(|m| m.id != self.config.member_id.0);
         history.owner = self.config.member_id.0;
         history.skip_to(self.applied.index, self.applied.term);
@@ -147,16 +147,16 @@ impl Member {
     }
 
     /// Returns the history if the caller should store it for the next start. That need not be durable at once.
-    pub(super) fn take_unstored_history(&mut self) -> Option<History> {
+    pub(super) fn take_unstored_history(&mut self) -> Option<Lineage> {
         let state = self.introductions.as_mut()?;
         std::mem::take(&mut state.is_unstored).then(|| state.history.clone())
     }
 
     /// Returns what this member tells the others.
-    pub fn history_summary(&self) -> HistorySummary {
+    pub fn history_summary(&self) -> LineageSummary {
         let history = self.introductions.as_ref().map(|state| &state.history);
         let own = self.stores.cluster.member(self.config.member_id.0);
-        HistorySummary {
+        LineageSummary {
             peer_url: own
                 .and_then(|own| own.peer_urls.first().cloned())
                 .unwrap_or_default(),
@@ -195,7 +195,7 @@ impl Member {
     }
 
     /// Takes the history summary of a peer, from its request or its response.
-    pub fn handle_history_summary(&mut self, summary: &HistorySummary) {
+    pub fn handle_history_summary(&mut self, summary: &LineageSummary) {
         let id = summary.member_id;
         let now_ms = self.now_ms;
         let raft = &self.node.raft;
@@ -265,7 +265,7 @@ impl Member {
         raft.leader_id != 0 && (raft.promotable() || is_heard)
     }
 
-    fn meet_other_history(&mut self, summary: &HistorySummary, is_outvoted: bool, is_first: bool) {
+    fn meet_other_history(&mut self, summary: &LineageSummary, is_outvoted: bool, is_first: bool) {
         let id = MemberId(summary.member_id);
         if is_first {
             self.report_ignored_peers();

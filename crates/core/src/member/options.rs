@@ -2,15 +2,15 @@
 use quorate_proto::etcdserverpb as pb;
 
 use super::{Member, Stopwatch};
-use crate::{History, Thresholds};
+use crate::{Lineage, Thresholds};
 
 /// Optional features of a member. The default enables none that needs more than [`Member::take_actions`].
 ///
 /// The server and the simulator name every field, so that neither can miss a new one.
 #[derive(Debug)]
 pub struct MemberOptions {
-    /// History that covers at least the applied entries; `None` if the driver exchanges no history summaries.
-    pub history: Option<History>,
+    /// Lineage that covers at least the applied entries; `None` if the driver exchanges no history summaries.
+    pub history: Option<Lineage>,
     /// Members of the cluster that this one joins.
     pub remotes: Vec<pb::Member>,
     /// See [`Member::set_new_history`].

@@ -3,7 +3,7 @@ use quorate_mvcc::KeyIndexBuilder;
 use quorate_proto::MemberId;
 
 use super::{ListJob, Member, OwnRevision, SkippedRevisions};
-use crate::{Actions, FeedError, FeedId, FeedReply, History, LongWriteJob};
+use crate::{Actions, FeedError, FeedId, FeedReply, Lineage, LongWriteJob};
 
 /// Everything that a member hands to its driver after an input.
 ///
@@ -19,8 +19,8 @@ pub struct Output {
     pub list_job: Option<ListJob>,
     /// Peers to send [`Member::history_summary`] to. Report each result with [`Member::handle_introduction`].
     pub introductions: Vec<MemberId>,
-    /// History to store for the next start. It need not be durable at once.
-    pub unstored_history: Option<History>,
+    /// Lineage to store for the next start. It need not be durable at once.
+    pub unstored_history: Option<Lineage>,
     /// New revisions of this member's requests, in ascending order.
     pub own_revisions: Vec<OwnRevision>,
     /// Revisions that came in a snapshot, and so are missing from `own_revisions`.

@@ -1,7 +1,7 @@
 //! Tests of the history summaries that members exchange before their messages.
 use prost::Message as _;
 use quorate_core::{
-    Cluster, ClusterMember, FailureKind, History, HistorySummary, Introduction, Member,
+    Cluster, ClusterMember, FailureKind, Introduction, Lineage, LineageSummary, Member,
     MemberOptions,
 };
 use quorate_proto::MemberId;
@@ -13,13 +13,13 @@ use crate::harness::{Harness, config};
 use crate::leading::{LeaderHarness, OTHER};
 
 /// Returns a history with one branch.
-fn history(branch: u64, is_blank: bool) -> History {
+fn history(branch: u64, is_blank: bool) -> Lineage {
     let branches = format!(r#"[{{"id":{branch},"term":1,"first":1,"last":1}}]"#);
     let text = format!(r#"{{"branches":{branches},"is_blank":{is_blank},"index":1,"term":1}}"#);
     serde_json::from_str(&text).unwrap()
 }
 
-fn options_with(history: History) -> MemberOptions {
+fn options_with(history: Lineage) -> MemberOptions {
     MemberOptions {
         history: Some(history),
         ..MemberOptions::default()
@@ -27,7 +27,7 @@ fn options_with(history: History) -> MemberOptions {
 }
 
 /// Returns a follower that is connected to the leader, and has not heard its history summary.
-fn stranger(history: History) -> Member {
+fn stranger(history: Lineage) -> Member {
     stranger_with(options_with(history))
 }
 
@@ -39,7 +39,7 @@ fn stranger_with(options: MemberOptions) -> Member {
     member
 }
 
-fn follower_that_lists_the_leader(history: History) -> Member {
+fn follower_that_lists_the_leader(history: Lineage) -> Member {
     let leader = ClusterMember {
         id: LEADER,
         peer_urls: vec!["http://leader:1".to_owned()],
@@ -72,14 +72,14 @@ fn responds(member: &mut Member) -> bool {
     !member.take_actions().send.is_empty()
 }
 
-fn hear(member: &mut Member, history: History) {
-    let summary = HistorySummary {
+fn hear(member: &mut Member, history: Lineage) {
+    let summary = LineageSummary {
         cluster_id: config().cluster_id.0,
         member_id: LEADER,
         history,
         is_running: true,
         has_leader: true,
-        ..HistorySummary::default()
+        ..LineageSummary::default()
     };
     member.handle_introduction(MemberId(LEADER), Introduction::Told(summary));
 }
@@ -99,12 +99,12 @@ fn messages_pass_after_a_handshake_that_matches_or_is_unsupported() {
 fn leader_sends_a_heartbeat_to_a_peer_that_introduces_itself() {
     let options = options_with(history(1, false));
     let (mut member, wal) = follower_with_options(config(), options, Vec::new());
-    let mut summary = HistorySummary {
+    let mut summary = LineageSummary {
         cluster_id: config().cluster_id.0,
         member_id: OTHER,
         history: history(1, false),
         is_running: true,
-        ..HistorySummary::default()
+        ..LineageSummary::default()
     };
     summary.history.index = 0;
     member.handle_history_summary(&summary);
@@ -202,8 +202,8 @@ fn member_that_expects_a_leader_stops_unless_it_has_had_one() {
 }
 
 /// Returns a history whose beginning was not seen, like that of a directory of etcd with a snapshot.
-fn migrated() -> History {
-    let mut history = History::default();
+fn migrated() -> Lineage {
+    let mut history = Lineage::default();
     history.skip_to(1, 1);
     history
 }

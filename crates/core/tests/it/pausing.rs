@@ -2,7 +2,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_core::{
-    History, Introduction, MemberOptions, Proposal, Request, Submission, SubmitResult, Token,
+    Introduction, Lineage, MemberOptions, Proposal, Request, Submission, SubmitResult, Token,
 };
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
@@ -83,7 +83,7 @@ fn requests_to_leader_after_pause_are_forwarded_to_new_leader() {
 #[test]
 fn new_leader_takes_the_writes_of_a_member_that_was_paused() {
     let options = MemberOptions {
-        history: Some(History::default()),
+        history: Some(Lineage::default()),
         remotes: vec![pb::Member {
             id: OTHER,
             ..pb::Member::default()

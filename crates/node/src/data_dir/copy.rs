@@ -5,7 +5,7 @@ use std::sync::Arc;
 use prost::Message as _;
 use quorate_backend::Backend;
 use quorate_core::{
-    Applier, ApplySettings, Cluster, CommittedEntry, History, HistorySummary, Origin, backend_path,
+    Applier, ApplySettings, Cluster, CommittedEntry, Lineage, LineageSummary, Origin, backend_path,
 };
 use quorate_disk::{CopyOnWriteDisk, Disk, OpenMode};
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
@@ -18,9 +18,9 @@ use crate::data_dir::bootstrap::{CONF_CHANGE, Error, INITIAL_TERM, Opened, disk_
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DataCopy {
     /// Its ids, and the history that it knows as committed. The ids are 0 if no file can be read.
-    pub summary: HistorySummary,
+    pub summary: LineageSummary,
     /// The history with all entries of the log. It is missing if a file cannot be read, or if the files do not belong together.
-    pub whole: Option<History>,
+    pub whole: Option<Lineage>,
     /// The members of its cluster, by id.
     pub members: BTreeMap<u64, Peer>,
 }
@@ -38,13 +38,13 @@ pub struct Peer {
 
 impl DataCopy {
     /// Returns the longest history that the files show. A person who gives the copy up gives up all of it.
-    pub(crate) fn longest(&self) -> &History {
+    pub(crate) fn longest(&self) -> &Lineage {
         self.whole.as_ref().unwrap_or(&self.summary.history)
     }
 
     /// Returns the id by which a person gives this copy up for an `other` history: that of the first part which the other lacks, or
     /// else that of the newest branch.
-    pub(crate) fn id_against(&self, other: &History) -> u64 {
+    pub(crate) fn id_against(&self, other: &Lineage) -> u64 {
         let own = self.longest();
         let part = own.parting_from(other).or(own.branches.last().copied());
         part.map_or(0, |part| part.id)
@@ -196,8 +196,8 @@ impl DataDir {
         for entry in entries.iter().filter(|entry| entry.index > applied) {
             change(&mut members, entry, entry.index <= history.index);
         }
-        let summary = HistorySummary {
-            later_writes: HistorySummary::count_writes(entries, applied),
+        let summary = LineageSummary {
+            later_writes: LineageSummary::count_writes(entries, applied),
             ..summary_of(identity, history, backend)
         };
         DataCopy {
@@ -208,9 +208,9 @@ impl DataDir {
     }
 
     /// Returns the history summary of a member with data, if its stored history ends where its database does.
-    fn stored_summary(&self, owner: Identity, backend: &Backend) -> Option<HistorySummary> {
+    fn stored_summary(&self, owner: Identity, backend: &Backend) -> Option<LineageSummary> {
         let history = self.stored_history(owner)?;
-        (history.index == backend.durable().index && !history.is_blank).then(|| HistorySummary {
+        (history.index == backend.durable().index && !history.is_blank).then(|| LineageSummary {
             may_vote: true,
             ..summary_of(owner, history, Some(backend))
         })
@@ -251,7 +251,7 @@ impl DataDir {
         identity: Identity,
         backend: Option<&Backend>,
         log: Option<&Recovered>,
-    ) -> (History, Option<History>) {
+    ) -> (Lineage, Option<Lineage>) {
         let stored = self.stored_history(identity);
         let applied = backend.map(Backend::durable).unwrap_or_default();
         let Some(log) = log else {
@@ -262,33 +262,33 @@ impl DataDir {
         let mark = log.snapshot.unwrap_or_default();
         let committed = log.hard_state.commit.max(applied.index);
         let origin = origin_of(backend, mark);
-        let mut history = History::recover(stored, origin, mark, &log.entries, committed);
+        let mut history = Lineage::recover(stored, origin, mark, &log.entries, committed);
         history.owner = identity.member_id;
         let mut whole = history.clone();
         whole.extend(&log.entries, u64::MAX);
         (history, Some(whole))
     }
 
-    fn stored_history(&self, owner: Identity) -> Option<History> {
+    fn stored_history(&self, owner: Identity) -> Option<Lineage> {
         notes::read_history(&*self.disk, self.path(), owner)
     }
 
     /// Returns the history of an opened directory, and stores it if it has a new origin, branch or term.
-    pub(super) fn recover_history(&self, opened: &Opened) -> History {
+    pub(super) fn recover_history(&self, opened: &Opened) -> Lineage {
         let owner = opened.wal.identity();
         let log = &opened.log;
         let backend = &opened.stores.backend;
         let stored = self.stored_history(owner);
         let committed = log.hard_state.commit.max(backend.durable().index);
         let origin = origin_of(Some(backend), log.snapshot);
-        let history = History::recover(
+        let history = Lineage::recover(
             stored.clone(),
             origin,
             log.snapshot,
             &log.entries,
             committed,
         );
-        let outline = |h: &History| (h.origin, h.term, h.branches.last().map(|newest| newest.id));
+        let outline = |h: &Lineage| (h.origin, h.term, h.branches.last().map(|newest| newest.id));
         if stored.as_ref().map(outline) != Some(outline(&history))
             && let Err(error) = store_history(&*self.disk, self.path(), owner, &history)
         {
@@ -305,20 +305,20 @@ fn owner_of(backend: &Backend) -> Option<Identity> {
     })
 }
 
-fn summary_of(owner: Identity, history: History, backend: Option<&Backend>) -> HistorySummary {
-    HistorySummary {
+fn summary_of(owner: Identity, history: Lineage, backend: Option<&Backend>) -> LineageSummary {
+    LineageSummary {
         cluster_id: owner.cluster_id,
         member_id: owner.member_id,
         history,
         revision: backend.map_or(0, |b| b.flushed_revision().map_or(1, |newest| newest.main)),
-        ..HistorySummary::default()
+        ..LineageSummary::default()
     }
 }
 
 /// Returns false if a log is from another history than the database and the `stored` history, which share a volume. Equal ids do
 /// not prove that they belong together.
 pub(crate) fn is_one_history(
-    stored: Option<History>,
+    stored: Option<Lineage>,
     backend: Option<&Backend>,
     log: &Recovered,
 ) -> bool {

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_config::PeerUrlsByName;
-use quorate_core::{History, backend_path};
+use quorate_core::{Lineage, backend_path};
 use quorate_disk::{Disk, File, create_dir_durable};
 use quorate_shadow::Record;
 use quorate_wal::Wal;
@@ -233,7 +233,7 @@ impl DataDir {
         start: Start,
         alone: bool,
         restore: Restore,
-    ) -> Result<(Opened, History), Error> {
+    ) -> Result<(Opened, Lineage), Error> {
         if start.identity().is_some() {
             self.remove_unused_database()?;
         }

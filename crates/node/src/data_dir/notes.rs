@@ -5,7 +5,7 @@ use std::path::Path;
 
 use quorate_backend::crc32c_append;
 use quorate_config::PeerUrlsByName;
-use quorate_core::History;
+use quorate_core::Lineage;
 use quorate_disk::{Disk, OpenMode, read_exact_at, replace_atomic};
 use quorate_wal::Identity;
 use serde::de::DeserializeOwned;
@@ -17,7 +17,7 @@ use crate::data_dir::bootstrap::{Error, disk_error};
 pub(crate) const EVENTS: &str = "events.json";
 /// The [`Forced`] starts.
 pub(crate) const FORCED: &str = "forced.json";
-/// The member's [`History`], with its ids and a checksum.
+/// The member's [`Lineage`], with its ids and a checksum.
 pub(crate) const HISTORY: &str = "history";
 /// Evidence that the member has lost data, with its ids.
 pub(crate) const LOST: &str = "lost.json";
@@ -157,7 +157,7 @@ impl<T> Owned<T> {
 }
 
 /// Returns the stored history if it is that of `owner`.
-pub(crate) fn read_history(disk: &dyn Disk, data_dir: &Path, owner: Identity) -> Option<History> {
+pub(crate) fn read_history(disk: &dyn Disk, data_dir: &Path, owner: Identity) -> Option<Lineage> {
     read_checked::<Owned<_>>(disk, &data_dir.join("member").join(HISTORY))?.of(owner)
 }
 
@@ -187,7 +187,7 @@ pub fn store_history(
     disk: &dyn Disk,
     data_dir: &Path,
     owner: Identity,
-    history: &History,
+    history: &Lineage,
 ) -> Result<(), Error> {
     let path = data_dir.join("member").join(HISTORY);
     write_checked(disk, &path, &owned(owner, history)).map_err(disk_error("write", &path))

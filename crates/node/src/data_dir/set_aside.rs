@@ -10,7 +10,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quorate_core::{History, Relation, backend_path, unmark_new_history};
+use quorate_core::{Lineage, Relation, backend_path, unmark_new_history};
 use quorate_disk::{Disk, OpenMode, create_dir_durable};
 use quorate_proto::{ClusterId, MemberId};
 use quorate_wal::Wal;
@@ -229,7 +229,7 @@ impl DataDir {
         }
     }
 
-    fn make_way(&self, proof: Option<&History>) -> Result<(), Error> {
+    fn make_way(&self, proof: Option<&Lineage>) -> Result<(), Error> {
         let places = [
             self.options.wal_dir().join(REPLACED_DIR),
             self.member_dir().join(REPLACED_FILE),
@@ -264,22 +264,22 @@ impl DataDir {
 }
 
 /// Returns the history of the files if the cluster has all of it.
-fn proof(facts: &Facts, old_files: OldFiles) -> Option<&History> {
+fn proof(facts: &Facts, old_files: OldFiles) -> Option<&Lineage> {
     (facts.copy.as_ref()?.whole.as_ref()).filter(|_| old_files == OldFiles::Evidence)
 }
 
-fn mark(disk: &dyn Disk, place: &Path, proof: Option<&History>) -> io::Result<()> {
+fn mark(disk: &dyn Disk, place: &Path, proof: Option<&Lineage>) -> io::Result<()> {
     let path = place.with_added_extension(MARK);
     proof.map_or(Ok(()), |history| notes::write_checked(disk, &path, history))
 }
 
 /// Frees the places of the log and of the database. Files that were replaced together get the same number.
-fn make_way(disk: &dyn Disk, places: &[PathBuf], proof: Option<&History>) -> io::Result<()> {
+fn make_way(disk: &dyn Disk, places: &[PathBuf], proof: Option<&Lineage>) -> io::Result<()> {
     let mut kept = Vec::new();
     for place in places {
         let mark = place.with_added_extension(MARK);
         let parent = place.with_file_name("");
-        let marked: Option<History> = notes::read_checked(disk, &mark);
+        let marked: Option<Lineage> = notes::read_checked(disk, &mark);
         // No mark may be left for the files that come next.
         if disk.exists(&mark)? {
             disk.remove_file(&mark)?;
@@ -330,7 +330,7 @@ fn remove(disk: &dyn Disk, place: &Path) -> io::Result<()> {
     disk.remove_dir(place)
 }
 
-fn move_log(disk: &dyn Disk, wal_dir: &Path, proof: Option<&History>) -> io::Result<()> {
+fn move_log(disk: &dyn Disk, wal_dir: &Path, proof: Option<&Lineage>) -> io::Result<()> {
     let segments = files_of_kind(disk, wal_dir, "wal")?;
     if segments.is_empty() {
         return Ok(());

@@ -1,7 +1,7 @@
 //! Converts the configuration to that of the member.
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use quorate_core::{History, MemberOptions, Thresholds, has_new_history};
+use quorate_core::{Lineage, MemberOptions, Thresholds, has_new_history};
 use quorate_disk::Disk;
 use quorate_net::ms;
 use quorate_proto::etcdserverpb as pb;
@@ -92,7 +92,7 @@ pub(crate) fn member_config(
 pub(crate) fn member_options(
     disk: &dyn Disk,
     config: &Config,
-    history: History,
+    history: Lineage,
     remotes: &[pb::Member],
     leader_within_ms: Option<u64>,
 ) -> Result<MemberOptions, StartError> {

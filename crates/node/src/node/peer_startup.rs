@@ -56,7 +56,7 @@ pub(super) struct StartArgs<'a> {
     pub(super) remotes: &'a [pb::Member],
     /// True if this is the first start of the member.
     pub(super) is_new: bool,
-    pub(super) history: quorate_core::History,
+    pub(super) history: quorate_core::Lineage,
     pub(super) insight: &'a SharedInsight,
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_backend::crc32c_append;
-use quorate_core::{History, HistorySummary, Introduction, Member, MemberStatus};
+use quorate_core::{Introduction, Lineage, LineageSummary, Member, MemberStatus};
 use quorate_disk::Disk;
 use quorate_metrics::TextEncoder;
 use quorate_proto::MemberId;
@@ -20,7 +20,7 @@ use crate::data_dir::{store_history, store_loss};
 use crate::peers::ClusterClient;
 use crate::queue::{Event, HandshakeRequest};
 
-/// Topic of the request for a [`HistorySummary`]. Its body is the history summary of the sender, or is empty.
+/// Topic of the request for a [`LineageSummary`]. Its body is the history summary of the sender, or is empty.
 pub(crate) const HANDSHAKE_TOPIC: &str = "story";
 const SUMMARY_BYTES_MAX: usize = 256 << 10;
 /// Largest number of requests that wait for the raft loop.
@@ -36,21 +36,21 @@ pub(crate) struct Handshakes {
     data_dir: PathBuf,
     token: u32,
     permits: Arc<Semaphore>,
-    unstored: watch::Sender<History>,
+    unstored: watch::Sender<Lineage>,
     /// True once the last history is stored. The lock lets one thread write at a time.
     has_ended: Arc<Mutex<bool>>,
 }
 
-pub(crate) fn encode_summary(summary: &HistorySummary) -> Bytes {
+pub(crate) fn encode_summary(summary: &LineageSummary) -> Bytes {
     serde_json::to_vec(summary).unwrap_or_default().into()
 }
 
-pub(crate) fn decode_summary(body: &[u8]) -> Option<HistorySummary> {
+pub(crate) fn decode_summary(body: &[u8]) -> Option<LineageSummary> {
     (body.len() <= SUMMARY_BYTES_MAX).then(|| serde_json::from_slice(body).ok())?
 }
 
 impl Handshakes {
-    pub(crate) fn new(config: &Config, cluster: ClusterClient, history: History) -> Self {
+    pub(crate) fn new(config: &Config, cluster: ClusterClient, history: Lineage) -> Self {
         Self {
             disk: plain_disk(config, &cluster.disk),
             cluster,
@@ -63,7 +63,7 @@ impl Handshakes {
     }
 
     /// Stores a history, unless the last one of this run is stored already.
-    fn store(&self, history: &History, is_last: bool) {
+    fn store(&self, history: &Lineage, is_last: bool) {
         let mut has_ended = (self.has_ended.lock()).unwrap_or_else(PoisonError::into_inner);
         if *has_ended {
             return;
@@ -75,7 +75,7 @@ impl Handshakes {
     }
 
     fn encode(&self, member: &Member) -> Bytes {
-        encode_summary(&HistorySummary {
+        encode_summary(&LineageSummary {
             token: Some(self.token),
             ..member.history_summary()
         })
@@ -101,7 +101,7 @@ impl Handshakes {
     /// Waits until a new history has its first branch, which identifies it. That is when the first member publishes itself.
     pub(crate) async fn wait_for_first_branch(&self) {
         let has_begun =
-            |history: &History| history.origin.is_none() || !history.branches.is_empty();
+            |history: &Lineage| history.origin.is_none() || !history.branches.is_empty();
         // This value owns a sender, so the channel stays open.
         let _ = self.unstored.subscribe().wait_for(has_begun).await;
     }
@@ -142,12 +142,12 @@ impl Handshakes {
     }
 
     /// Passes a history to the task that stores it.
-    pub(crate) fn store_later(&self, history: History) {
+    pub(crate) fn store_later(&self, history: Lineage) {
         self.unstored.send_replace(history);
     }
 
     /// Returns the member's history, as of its newest branch.
-    pub(crate) fn history(&self) -> History {
+    pub(crate) fn history(&self) -> Lineage {
         self.unstored.borrow().clone()
     }
 

@@ -1,6 +1,6 @@
 //! The events that other threads send to the raft loop.
 use bytes::Bytes;
-use quorate_core::{Condition, HistorySummary, QuotaUsage, Stores, Token};
+use quorate_core::{Condition, LineageSummary, QuotaUsage, Stores, Token};
 use quorate_mvcc::KeyIndexBuilder;
 use quorate_proto::raftpb::Message;
 use quorate_proto::{MemberId, etcdserverpb as pb};
@@ -88,7 +88,7 @@ pub(crate) type Report = (QuotaUsage, Condition);
 
 /// Request of another member, on its way to the raft loop.
 pub(crate) struct HandshakeRequest {
-    pub(crate) summary: Option<HistorySummary>,
+    pub(crate) summary: Option<LineageSummary>,
     pub(crate) response: oneshot::Sender<Bytes>,
     pub(crate) _permit: OwnedSemaphorePermit,
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use quorate_core::HistorySummary;
+use quorate_core::LineageSummary;
 use quorate_net::{Dialer, Listener, RuntimeThread, unix_time_ms};
 use quorate_proto::{ClusterId, MemberId};
 use quorate_tls::ClientTls;
@@ -116,7 +116,7 @@ impl<'a> Asker<'a> {
     }
 
     /// Sets the responses.
-    pub(super) fn show(&mut self, is_empty: bool, summary: Option<&HistorySummary>) {
+    pub(super) fn show(&mut self, is_empty: bool, summary: Option<&LineageSummary>) {
         self.summary = summary.map(encode_summary).unwrap_or_default();
         let told = summary.map(|_| (HANDSHAKE_TOPIC, self.summary.clone()));
         self.newcomer.show(is_empty, told);
@@ -173,7 +173,7 @@ async fn ask(
     own_summary: Bytes,
     urls: &[String],
     timeout: Duration,
-) -> (Reply, Option<HistorySummary>) {
+) -> (Reply, Option<LineageSummary>) {
     let reply = match client.members(urls, timeout).await {
         Ok((cluster_id, members)) => {
             sender.cluster_id = cluster_id;

@@ -2,7 +2,7 @@
 use std::io::Read;
 use std::sync::Arc;
 
-use quorate_core::{ClusterMember, History, LOSS_ADVICE};
+use quorate_core::{ClusterMember, LOSS_ADVICE, Lineage};
 use quorate_disk::Disk;
 use quorate_shadow::Record;
 use quorate_wal::Identity;
@@ -414,7 +414,7 @@ impl StartMachine {
         start: Start,
         plan: Plan,
         restore: recovery::Restore,
-    ) -> Result<(Opened, History), bootstrap::Error> {
+    ) -> Result<(Opened, Lineage), bootstrap::Error> {
         let is_forced = plan == Plan::Force;
         let joins = matches!(start, Start::Join { .. });
         let (mut opened, mut history) = dir.open(disk, start, is_forced, restore)?;

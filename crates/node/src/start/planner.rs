@@ -1,7 +1,7 @@
 //! The state of a start between two decisions: the last failure, the answers, and what has been tried.
 use std::collections::BTreeSet;
 
-use quorate_core::HistorySummary;
+use quorate_core::LineageSummary;
 use quorate_proto::{ClusterId, MemberId};
 
 use super::applicant::Applicant;
@@ -268,7 +268,7 @@ impl Planner {
     }
 
     /// Returns the history summary that the member tells while it starts.
-    pub(super) fn summary(&self, facts: &Facts) -> Option<HistorySummary> {
+    pub(super) fn summary(&self, facts: &Facts) -> Option<LineageSummary> {
         let copy = facts.copy.as_ref()?;
         let mut summary = copy.summary.clone();
         let own = copy.members.get(&summary.member_id);

@@ -1,5 +1,5 @@
 //! The words with which a start is refused.
-use quorate_core::HistorySummary;
+use quorate_core::LineageSummary;
 
 use super::Refusal;
 use super::survey::Survey;
@@ -71,7 +71,7 @@ pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> 
 fn describe_both_histories(survey: Survey<'_>, is_first: bool) -> Option<String> {
     let copy = survey.facts.copy.as_ref()?;
     let (answer, rival) = survey.rival(is_first)?;
-    let own = &HistorySummary {
+    let own = &LineageSummary {
         history: copy.longest().clone(),
         ..copy.summary.clone()
     };

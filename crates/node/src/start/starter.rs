@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_core::{Handles, History};
+use quorate_core::{Handles, Lineage};
 use quorate_disk::{Disk, PinnedDisk};
 use quorate_net::{Listener, ms, unix_time_ms};
 use quorate_proto::etcdserverpb as pb;
@@ -64,7 +64,7 @@ pub struct OpenedDir {
     /// The only way to the member's files.
     pub(crate) disk: Arc<PinnedDisk>,
     pub(crate) opened: Opened,
-    pub(crate) history: History,
+    pub(crate) history: Lineage,
     pub(crate) recovery: recovery::Options,
     /// Members of the cluster that this one joins; empty for other starts.
     pub(crate) remotes: Vec<pb::Member>,

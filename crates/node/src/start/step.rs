@@ -1,7 +1,7 @@
 //! The requests of a [`StartMachine`](super::StartMachine) to its driver.
 use std::collections::BTreeSet;
 
-use quorate_core::HistorySummary;
+use quorate_core::LineageSummary;
 
 use crate::data_dir::bootstrap::Start;
 use crate::error::StartError;
@@ -55,5 +55,5 @@ pub struct Inquiry {
     /// True if it has never had data, as far as it knows.
     pub is_new: bool,
     /// Its history summary, if it has data.
-    pub summary: Option<HistorySummary>,
+    pub summary: Option<LineageSummary>,
 }

@@ -1,5 +1,5 @@
 //! Conclusions from the answers of the other members.
-use quorate_core::{HasStarted as _, History, HistorySummary, Relation};
+use quorate_core::{HasStarted as _, Lineage, LineageSummary, Relation};
 use quorate_proto::{ClusterId, MemberId, etcdserverpb as pb};
 
 use super::{Flags, HistoryMatch, Initial, Others};
@@ -19,7 +19,7 @@ pub struct Answer {
     /// Its list of members.
     pub reply: Reply,
     /// Its history summary, unless it is etcd, an earlier release, or has no copy.
-    pub summary: Option<HistorySummary>,
+    pub summary: Option<LineageSummary>,
 }
 
 /// The answers, beside the flags and the facts.
@@ -180,7 +180,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Returns the history summaries of all members with the cluster id of the copy, also of those that do not run.
-    fn summaries(self) -> impl Iterator<Item = (&'a Answer, &'a HistorySummary)> {
+    fn summaries(self) -> impl Iterator<Item = (&'a Answer, &'a LineageSummary)> {
         let told = self
             .answers
             .iter()
@@ -190,8 +190,8 @@ impl<'a> Survey<'a> {
     }
 
     /// Returns the history summaries of the members that have a leader. Leaves out those that will give way when this member calls them.
-    fn led(self) -> impl Iterator<Item = (&'a Answer, &'a HistorySummary)> {
-        let gives_way = move |answer: &Answer, summary: &HistorySummary| {
+    fn led(self) -> impl Iterator<Item = (&'a Answer, &'a LineageSummary)> {
+        let gives_way = move |answer: &Answer, summary: &LineageSummary| {
             let calls_apart = |DataCopy { summary: own, .. }: &DataCopy| {
                 answer.member(own.member_id).is_some()
                     && own.history.is_in_line_with(&summary.history) == Some(false)
@@ -241,7 +241,7 @@ impl<'a> Survey<'a> {
                 && copy.summary.history.origin.is_some_and(|o| o.is_empty())
                 && copy.summary.history.index > 0
         };
-        let has_other_data = |(_, summary): (_, &HistorySummary)| {
+        let has_other_data = |(_, summary): (_, &LineageSummary)| {
             !summary.history.is_blank && !summary.history.is_restored()
         };
         if !self.is_blank() || !self.copy().is_none_or(is_founder) || self.facts.note.is_some() {
@@ -251,7 +251,7 @@ impl<'a> Survey<'a> {
             return None;
         }
         let restored = Vec::from_iter(self.summaries().filter(|(_, s)| s.history.is_restored()));
-        let awaits = |(answer, summary): &(&Answer, &HistorySummary)| match answer.list() {
+        let awaits = |(answer, summary): &(&Answer, &LineageSummary)| match answer.list() {
             Some(list) => list
                 .members
                 .iter()
@@ -277,14 +277,14 @@ impl<'a> Survey<'a> {
     ///
     /// At the `first` start this leaves out a sole member that has bootstrapped again without its data. This member may still find
     /// a quorum of its own.
-    pub(super) fn rival(self, is_first: bool) -> Option<(&'a Answer, &'a HistorySummary)> {
+    pub(super) fn rival(self, is_first: bool) -> Option<(&'a Answer, &'a LineageSummary)> {
         let (own, history) = self.copy().map(|copy| (&copy.summary, copy.longest()))?;
         // The first write of a history may not be known as committed yet.
-        let is_another = |other: &History| {
+        let is_another = |other: &Lineage| {
             own.history.is_in_line_with(other) == Some(false)
                 && history.relation_to(other) == Relation::Another
         };
-        let has_begun_alone = |answer: &Answer, other: &History| {
+        let has_begun_alone = |answer: &Answer, other: &Lineage| {
             other.origin.is_some_and(|origin| origin.is_empty())
                 && !other.shares_a_branch(&own.history)
                 && answer.list().is_some_and(|list| list.members.len() == 1)
@@ -302,7 +302,7 @@ impl<'a> Survey<'a> {
         let Some((copy, summary)) = self.copy().zip(answer.summary.as_ref()) else {
             return Relation::Unknown;
         };
-        let relation = |history: &History| history.relation_to(&summary.history);
+        let relation = |history: &Lineage| history.relation_to(&summary.history);
         match (
             relation(&copy.summary.history),
             copy.whole.as_ref().map(relation),
@@ -367,7 +367,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Returns a member that has committed all that this one has in its log, and more.
-    pub(super) fn ahead(self) -> Option<(&'a Answer, &'a HistorySummary)> {
+    pub(super) fn ahead(self) -> Option<(&'a Answer, &'a LineageSummary)> {
         let own = self.copy()?.longest();
         (self.summaries()).find(|(_, summary)| summary.history.relation_to(own) == Relation::Ahead)
     }
@@ -406,16 +406,16 @@ mod tests {
     use crate::config::InitialClusterConfig;
 
     /// Returns the history summary of a member with one entry, in a branch with this id.
-    fn summary(member_id: u64, branch: u64) -> HistorySummary {
+    fn summary(member_id: u64, branch: u64) -> LineageSummary {
         let branches = format!(r#"[{{"id":{branch},"term":1,"first":1,"last":1}}]"#);
         let text = format!(r#"{{"branches":{branches},"is_blank":false,"index":1,"term":1}}"#);
         let history = serde_json::from_str(&text).unwrap();
-        HistorySummary {
+        LineageSummary {
             cluster_id: 7,
             member_id,
             history,
             has_leader: true,
-            ..HistorySummary::default()
+            ..LineageSummary::default()
         }
     }
 

@@ -4,11 +4,11 @@ use quorate_proto::MemberId;
 use super::{Acquaintance, HistoryCheck, Member};
 use crate::actions::LogEvent;
 use crate::condition::IgnoredPeer;
-use crate::history::HistorySummary;
+use crate::history::LineageSummary;
 
 impl Member {
     /// Records that a peer which is starting has another history, so that the reason of its exit can be reported.
-    pub(super) fn note_starting_peer(&mut self, summary: &HistorySummary) {
+    pub(super) fn note_starting_peer(&mut self, summary: &LineageSummary) {
         let members = self.stores.cluster.members().count();
         if let Some(state) = &mut self.introductions
             && !summary.history.is_blank
@@ -39,7 +39,7 @@ impl Member {
 
     /// Returns true if this member must yield to a peer that has another history and a leader. The first member of a grown
     /// cluster bootstraps alone when it loses its disk, and must not stop the voters that can still form a quorum.
-    pub(super) fn may_be_outvoted_by(&self, summary: &HistorySummary) -> bool {
+    pub(super) fn may_be_outvoted_by(&self, summary: &LineageSummary) -> bool {
         let own = self.introductions.as_ref().map(|state| &state.history);
         let has_begun_alone = summary.is_sole_voter
             && summary

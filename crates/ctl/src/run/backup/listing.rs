@@ -3,7 +3,9 @@
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_archive::{Checkpoint, History, Lineage, Name, Standing, TimelineCatalog, selectors};
+use quorate_archive::{
+    Chain, Checkpoint, Name, Standing, TimelineCatalog, TimelineRelations, selectors,
+};
 use quorate_core::humanized;
 use serde_json::{Value, json};
 
@@ -27,7 +29,7 @@ const HEADS: [&str; 7] = [
 pub(super) struct Described<'a> {
     pub(super) catalog: &'a TimelineCatalog,
     standing: Standing,
-    ranges: Vec<&'a History>,
+    ranges: Vec<&'a Chain>,
     /// Ids of the keys that it needs, each with its number in the key file. Only [`Self::examine`] finds them.
     keys: Vec<(u64, Option<usize>)>,
     pub(super) problems: Vec<String>,
@@ -35,12 +37,12 @@ pub(super) struct Described<'a> {
 
 /// Describes all timelines.
 pub(super) fn describe(opened: &Opened) -> Outcome<Vec<Described<'_>>> {
-    let lineage = Lineage::of(&opened.catalog.timelines);
+    let relations = TimelineRelations::of(&opened.catalog.timelines);
     let mut all = Vec::new();
     for catalog in &opened.catalog.timelines {
         all.push(Described {
             catalog,
-            standing: lineage.standing(catalog.timeline.id),
+            standing: relations.standing(catalog.timeline.id),
             ranges: catalog.branches(&opened.archive).map_err(failure)?,
             keys: Vec::new(),
             problems: catalog.missing().iter().map(ToString::to_string).collect(),
@@ -71,10 +73,7 @@ impl Described<'_> {
     pub(super) fn examine(&mut self, opened: &Opened) -> Outcome {
         let archive = &opened.archive;
         let known = opened.archive.key_ids();
-        let last = self
-            .ranges
-            .iter()
-            .filter_map(|history| history.segments.last());
+        let last = self.ranges.iter().filter_map(|chain| chain.segments.last());
         let bases = self.catalog.bases.iter().copied().map(Name::Base);
         for name in bases.chain(last.map(|(name, _)| Name::Segment(*name))) {
             let id = match archive.key_of(self.catalog.timeline, name) {
@@ -96,29 +95,29 @@ impl Described<'_> {
 
     fn rows(&self) -> Vec<Vec<String>> {
         let overlaps =
-            |pair: &[&History]| pair[1].start().position.index <= pair[0].end().position.index;
+            |pair: &[&Chain]| pair[1].start().position.index <= pair[0].end().position.index;
         let is_forked = self.ranges.windows(2).any(overlaps);
-        let row = |(history, selector): (&&History, String)| {
-            let (start, end) = (history.start(), history.end());
+        let row = |(chain, selector): (&&Chain, String)| {
+            let (start, end) = (chain.start(), chain.end());
             let standing = self.standing.to_string();
             let source = self
                 .catalog
                 .source_id()
                 .map(|id| format!("shadow of {id:x}"));
-            let has_suspect = (history.bases.iter()).any(|base| self.catalog.is_suspect(base));
+            let has_suspect = (chain.bases.iter()).any(|base| self.catalog.is_suspect(base));
             let notes = [
                 (source.is_some(), source.as_deref().unwrap_or_default()),
                 (!standing.is_empty(), &standing[..]),
-                (history.bases[0].closes_gap(), "after a gap"),
+                (chain.bases[0].closes_gap(), "after a gap"),
                 (is_forked, "one of several branches"),
                 (has_suspect, "has a suspect base"),
             ];
             vec![
-                format!("{:x}", history.timeline.cluster_id),
+                format!("{:x}", chain.timeline.cluster_id),
                 if is_forked {
                     selector
                 } else {
-                    history.timeline.id.to_string()
+                    chain.timeline.id.to_string()
                 },
                 start.revision.to_string(),
                 end.revision.to_string(),
@@ -141,9 +140,9 @@ impl Described<'_> {
 
     fn json(&self) -> Value {
         let moment = |at: Checkpoint| json!({"revision": at.revision, "unix_ms": at.time_ms});
-        let range = |history: &&History| {
-            let after_gap = history.bases[0].closes_gap();
-            json!({"from": moment(history.start()), "to": moment(history.end()), "after_gap": after_gap})
+        let range = |chain: &&Chain| {
+            let after_gap = chain.bases[0].closes_gap();
+            json!({"from": moment(chain.start()), "to": moment(chain.end()), "after_gap": after_gap})
         };
         let catalog = self.catalog;
         let rehearsed = catalog.rehearsed().map(|done| json!({"unix_ms": done.time_ms, "took_ms": done.took_ms, "revision": done.revision}));
@@ -169,9 +168,9 @@ impl Described<'_> {
 
     fn describe_ranges(&self, line: &mut impl FnMut(&str, String)) {
         let catalog = self.catalog;
-        for history in &self.ranges {
-            let (start, end) = (history.start(), history.end());
-            if history.bases[0].closes_gap() {
+        for chain in &self.ranges {
+            let (start, end) = (chain.start(), chain.end());
+            if chain.bases[0].closes_gap() {
                 line(
                     "gap:",
                     format!("closed by a base at revision {}", start.revision),
@@ -215,7 +214,7 @@ impl Described<'_> {
             line("not newest:", self.standing.to_string());
         }
         self.describe_ranges(&mut line);
-        if let Some(end) = catalog.histories.last().map(History::end) {
+        if let Some(end) = catalog.chains.last().map(Chain::end) {
             line(
                 "newest entry:",
                 format!("revision {}, {} ago", end.revision, age(end.time_ms)),

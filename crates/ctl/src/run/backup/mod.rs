@@ -161,8 +161,8 @@ fn write_snapshot(
             .map_err(|error| Failure::error(error.to_string()))?;
     }
     let revision = replay.revision();
-    let timeline = plan.history.timeline.id;
-    let end = plan.history.end();
+    let timeline = plan.chain.timeline.id;
+    let end = plan.chain.end();
     let failed = |error: io::Error| Failure::error(format!("cannot write the snapshot: {error}"));
     let file = OpenOptions::new()
         .write(true)

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use quorate_console::{Limits, Shown, ValueChange, describe};
 use quorate_insight::query;
-use quorate_insight::service::{History, HistoryRequest};
+use quorate_insight::service::{HistoryRequest, HistoryResponse};
 use quorate_insight::text::escape;
 use serde_json::json;
 
@@ -111,7 +111,7 @@ fn version_text(shown: &Shown) -> String {
     text
 }
 
-fn footer(history: &History, versions: &[Shown]) -> Option<String> {
+fn footer(history: &HistoryResponse, versions: &[Shown]) -> Option<String> {
     let is_hidden = versions
         .iter()
         .filter_map(|shown| shown.value.as_ref())

@@ -71,8 +71,8 @@ pub(super) async fn replay(
             let applied_ms = plan.time_ms.unwrap_or(time_ms);
             text.line(understood(time_ms, plan.revision, applied_ms).trim_end());
         }
-        let id = plan.history.timeline.id;
-        let cluster_id = plan.history.timeline.cluster_id;
+        let id = plan.chain.timeline.id;
+        let cluster_id = plan.chain.timeline.cluster_id;
         text.line(&format!("Reading timeline {id} of cluster {cluster_id:x}"));
         let is_of_shadow = !is_named && cluster_id != now.cluster_id;
         if is_of_shadow && plan.revision > now.revision {
@@ -91,8 +91,8 @@ pub(super) fn other_history() -> Failure {
 
 /// Fails if a time lies after the end of the archive, unless the cluster has not changed since.
 fn check_reached(opened: &Opened, plan: &Plan<'_>, now: ResponseHeader) -> Outcome {
-    let is_live = plan.is_newest && opened.catalog.is_of(&plan.history, now.cluster_id);
-    let end = plan.history.end();
+    let is_live = plan.is_newest && opened.catalog.is_of(&plan.chain, now.cluster_id);
+    let end = plan.chain.end();
     let current = now.revision;
     if plan.is_past_end && !(is_live && current == end.revision) {
         let last = end.revision;

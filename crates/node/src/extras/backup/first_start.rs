@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_archive::{
-    Catalog, Error, Lineage, Plan, Replay, ReplayOptions, Scope, Standing, Target,
+    Catalog, Error, Plan, Replay, ReplayOptions, Scope, Standing, Target, TimelineRelations,
 };
 use quorate_core::{cluster_id, member_id};
 use quorate_disk::{Disk, NoSyncDisk, OpenMode, PinnedDisk};
@@ -98,9 +98,11 @@ fn plan<'a>(opened: &OpenArchive, catalog: &'a Catalog) -> Result<Plan<'a>, Star
         now_ms: Some(quorate_net::unix_time_ms()),
     };
     let plan = catalog.plan(&opened.archive, target.unwrap_or(Target::Latest), scope)?;
-    let timeline = plan.history.timeline.id;
+    let timeline = plan.chain.timeline.id;
     tracing::info!(url = options.url, %timeline, revision = plan.revision, "restoring from the archive");
-    if target.is_some() || Lineage::of(&catalog.timelines).standing(timeline) != Standing::Newest {
+    if target.is_some()
+        || TimelineRelations::of(&catalog.timelines).standing(timeline) != Standing::Newest
+    {
         tracing::warn!(
             "restoring an earlier point in time; remove the restore flags once this member is serving, or it will roll back again \
              if it loses its data directory"
@@ -138,10 +140,10 @@ fn write_snapshot(
             .members()
             .map(|m| m.peer_urls.clone()),
     );
-    if plan.history.timeline.cluster_id == own_cluster && members.len() > 1 {
+    if plan.chain.timeline.cluster_id == own_cluster && members.len() > 1 {
         let has_ended = peers.has_listened
             || opened.options.names_a_moment()
-            || catalog.of(&plan.history).is_stopped();
+            || catalog.of(&plan.chain).is_stopped();
         if !has_ended || (peers.is_running)(own_cluster, members) {
             return Err(StartError::RestoreWithPeers);
         }

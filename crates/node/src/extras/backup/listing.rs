@@ -1,5 +1,5 @@
 //! The list of what an archive can restore, for the console.
-use quorate_archive::{Archive, Catalog, Lineage, Scope, Target};
+use quorate_archive::{Archive, Catalog, Scope, Target, TimelineRelations};
 use quorate_insight::service::{Backups, Restorable};
 
 /// Lists what an archive can restore. It waits for the store.
@@ -9,7 +9,7 @@ pub(super) fn list_backups(url: &str, archive: &Archive) -> Result<Backups, Stri
         ..Backups::default()
     };
     let all = Catalog::load(archive).map_err(|error| error.to_string())?;
-    let lineage = Lineage::of(&all.timelines);
+    let lineage = TimelineRelations::of(&all.timelines);
     for catalog in &all.timelines {
         let standing = lineage.standing(catalog.timeline.id);
         backups.bytes += catalog.size_bytes;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_archive::{Snapshot, Source, SourceError};
 use quorate_core::{
-    CommittedEntry, DatedMark, FeedError, Handles, History, Submission, SubmitResult,
+    CommittedEntry, DatedMark, FeedError, Handles, Lineage, Submission, SubmitResult,
 };
 use quorate_etcd_data::salvage_mark;
 
@@ -106,7 +106,7 @@ impl Source for MemberSource {
             .collect()
     }
 
-    fn history(&self) -> History {
+    fn history(&self) -> Lineage {
         self.handshakes.history()
     }
 

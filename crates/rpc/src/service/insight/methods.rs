@@ -12,8 +12,8 @@ use quorate_core::{DatedMark, MemberStatus, TimeMark};
 use quorate_frontend::{Call, Code, InsightMethod, Message, Status, UnaryResponse};
 use quorate_insight::query::prefix_request;
 use quorate_insight::service::{
-    ACTIVITY_TOPIC, ActivityRequest, Backups, Binary, History, HistoryRequest, MemberActivity,
-    RecordsRequest, SpaceRequest, Version,
+    ACTIVITY_TOPIC, ActivityRequest, Backups, Binary, HistoryRequest, HistoryResponse,
+    MemberActivity, RecordsRequest, SpaceRequest, Version,
 };
 use quorate_insight::space::{Node, ROOT_BYTES_MAX, Sizes, Space, TreeBuilder};
 use quorate_insight::status_error::StatusError;
@@ -230,11 +230,11 @@ fn versions(
     marks: &[DatedMark],
     key: &Bytes,
     request: &HistoryRequest,
-) -> Result<History, Error> {
-    let mut history = History {
+) -> Result<HistoryResponse, Error> {
+    let mut history = HistoryResponse {
         compact_revision: reader.compact_revision().max(0),
         has_deletions: true,
-        ..History::default()
+        ..HistoryResponse::default()
     };
     let before = Some(request.before).filter(|before| *before > 0);
     let limit = request.limit.min(VERSIONS_MAX);

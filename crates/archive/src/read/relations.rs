@@ -9,7 +9,7 @@
 //! | was followed by one without notes, in cluster id, time and revision | replaced |
 use std::fmt;
 
-use crate::{Descent, History, Note, TimelineCatalog, TimelineId};
+use crate::{Chain, Descent, Note, TimelineCatalog, TimelineId};
 
 /// Time within which a running cluster notes a later timeline for certain, in milliseconds.
 const SILENCE_MS: u64 = 15 * 60_000;
@@ -37,7 +37,7 @@ impl fmt::Display for Standing {
 }
 
 /// Timelines that have something to restore.
-pub struct Lineage<'a> {
+pub struct TimelineRelations<'a> {
     lines: Vec<Line<'a>>,
 }
 
@@ -46,8 +46,8 @@ struct Line<'a> {
     catalog: &'a TimelineCatalog,
     id: TimelineId,
     descent: Option<Descent>,
-    first: &'a History,
-    last: &'a History,
+    first: &'a Chain,
+    last: &'a Chain,
     is_trial: bool,
 }
 
@@ -94,7 +94,7 @@ impl TimelineCatalog {
     }
 }
 
-impl<'a> Lineage<'a> {
+impl<'a> TimelineRelations<'a> {
     /// Relates these timelines to each other.
     pub fn of(timelines: impl IntoIterator<Item = &'a TimelineCatalog>) -> Self {
         let line = |catalog: &'a TimelineCatalog| {
@@ -102,8 +102,8 @@ impl<'a> Lineage<'a> {
                 catalog,
                 id: catalog.timeline.id,
                 descent: catalog.descent(),
-                first: catalog.histories.first()?,
-                last: catalog.histories.last()?,
+                first: catalog.chains.first()?,
+                last: catalog.chains.last()?,
                 is_trial: false,
             })
         };
@@ -188,7 +188,7 @@ impl Line<'_> {
         if other.catalog.has_seen(self.id) {
             return false;
         }
-        if self.descent.is_none() && self.catalog.histories.iter().any(|h| h.follows(other.last)) {
+        if self.descent.is_none() && self.catalog.chains.iter().any(|h| h.follows(other.last)) {
             return true;
         }
         // A revision also grows when a lease expires.

@@ -1,4 +1,4 @@
-//! Histories: the paths from a base along segments that fit together.
+//! Chains: the paths from a base along segments that fit together.
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use crate::{Archive, BaseName, Checkpoint, Error, Position, SegmentName, Timelin
 
 /// Objects from which every moment between the first base and the end can be restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct History {
+pub struct Chain {
     /// Timeline that has the objects.
     pub timeline: Timeline,
     /// Bases on the path, the oldest first. **Invariant:** not empty.
@@ -18,9 +18,9 @@ pub struct History {
     pub(crate) junctions: BTreeSet<Position>,
 }
 
-impl History {
+impl Chain {
     /// Returns a path to each position from which no segment leads on, ordered by their ends. A fork leaves two paths, and so may two
-    /// writers of one history. The segments are sorted by their first index.
+    /// writers of one chain. The segments are sorted by their first index.
     pub(crate) fn find(
         timeline: Timeline,
         bases: &[BaseName],
@@ -48,7 +48,7 @@ impl History {
             .map(|pair| [pair[0].0.from, pair[1].0.from]);
         let junctions = BTreeSet::from_iter(pairs.filter(|[a, b]| a == b).map(|[at, _]| at));
         let walk_back = |mut at: Position| {
-            let mut history = Self {
+            let mut chain = Self {
                 timeline,
                 bases: Vec::from_iter(bases.get(&at).copied()),
                 segments: Vec::new(),
@@ -56,27 +56,27 @@ impl History {
             };
             while let Some(segment) = leads_to.get(&at) {
                 at = segment.0.from;
-                history.segments.push(**segment);
-                history.bases.extend(bases.get(&at));
+                chain.segments.push(**segment);
+                chain.bases.extend(bases.get(&at));
             }
-            history.bases.reverse();
-            history.segments.reverse();
-            history
+            chain.bases.reverse();
+            chain.segments.reverse();
+            chain
         };
-        let mut histories = Vec::new();
+        let mut chains = Vec::new();
         let mut ends = BTreeSet::from_iter(starts.keys().copied());
         for segment @ (name, _) in segments {
             ends.remove(&name.from);
             // A path that joins one with a later start still has the moments before that start.
             if (starts.get(&name.from)).is_some_and(|start| *start < starts[&name.end.position]) {
-                let mut history = walk_back(name.from);
-                history.segments.push(*segment);
-                histories.push(history);
+                let mut chain = walk_back(name.from);
+                chain.segments.push(*segment);
+                chains.push(chain);
             }
         }
-        histories.extend(ends.into_iter().map(walk_back));
-        histories.sort_by_key(|history| (history.end().position.index, history.end().time_ms));
-        histories
+        chains.extend(ends.into_iter().map(walk_back));
+        chains.sort_by_key(|chain| (chain.end().position.index, chain.end().time_ms));
+        chains
     }
 
     /// Returns the first moment. Its time is the earliest of all bases, because a writer that was paused dates its base late.
@@ -108,7 +108,7 @@ impl History {
         &self.segments[self.segments.partition_point(is_before)..]
     }
 
-    /// Returns true if the history passes through a position. May read one segment.
+    /// Returns true if the chain passes through a position. May read one segment.
     pub(crate) fn contains(&self, archive: &Archive, position: Position) -> Result<bool, Error> {
         if position.index <= self.start().position.index {
             return Ok(position == self.start().position);
@@ -124,7 +124,7 @@ impl History {
         Ok(before.fold(name.from, |at, e| at.after(&e.entry)) == position)
     }
 
-    /// Returns true if this history begins after another one has ended, as it does after a gap.
+    /// Returns true if this chain begins after another one has ended, as it does after a gap.
     pub(crate) fn follows(&self, earlier: &Self) -> bool {
         let (start, end) = (self.start(), earlier.end());
         self.timeline.cluster_id == earlier.timeline.cluster_id
@@ -134,22 +134,22 @@ impl History {
                 > (earlier.timeline, end.position.index, end.time_ms)
     }
 
-    /// Leaves out the histories that another one continues.
+    /// Leaves out the chains that another one continues.
     pub(crate) fn without_continued<'a>(
         archive: &Archive,
-        mut histories: Vec<&'a Self>,
+        mut chains: Vec<&'a Self>,
     ) -> Result<Vec<&'a Self>, Error> {
-        histories.sort_by_key(|history| {
+        chains.sort_by_key(|chain| {
             (
-                history.end().position.index,
-                history.timeline,
-                history.end().time_ms,
+                chain.end().position.index,
+                chain.timeline,
+                chain.end().time_ms,
             )
         });
         let mut kept = Vec::new();
-        for (at, history) in histories.iter().enumerate() {
-            if !history.is_continued(archive, &histories[at + 1..])? {
-                kept.push(*history);
+        for (at, chain) in chains.iter().enumerate() {
+            if !chain.is_continued(archive, &chains[at + 1..])? {
+                kept.push(*chain);
             }
         }
         Ok(kept)
@@ -170,7 +170,7 @@ impl History {
         Ok(false)
     }
 
-    /// Returns true if it reaches as far as another history, and has the digest of that one's last base. That relates a base whose
+    /// Returns true if it reaches as far as another chain, and has the digest of that one's last base. That relates a base whose
     /// writer had no log, and so has given it a random position.
     fn has_last_base_of(&self, archive: &Archive, other: &Self) -> Result<bool, Error> {
         let base = other.bases[other.bases.len() - 1];
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn first_base_with_a_late_time_hides_no_moment_of_the_next() {
-        let history = History {
+        let chain = Chain {
             timeline: Timeline {
                 cluster_id: 1,
                 id: TimelineId(1),
@@ -227,7 +227,7 @@ mod tests {
             segments: Vec::new(),
             junctions: BTreeSet::new(),
         };
-        assert_eq!(history.start().position.index, 1);
-        assert_eq!(history.start().time_ms, 50_000);
+        assert_eq!(chain.start().position.index, 1);
+        assert_eq!(chain.start().time_ms, 50_000);
     }
 }

@@ -127,7 +127,7 @@ pub struct SnapshotSource {
     pub state: ReadTxn,
 }
 
-/// A snapshot of the log: its position and the members.
+/// A WAL snapshot: its position and the members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotToSave {
     /// Index of the last entry that it covers.
@@ -230,7 +230,7 @@ pub enum LogEvent {
     },
     /// The downgrade is complete: every member runs this version.
     Downgraded(String),
-    /// The member starts to save a snapshot of the log.
+    /// The member starts to save a WAL snapshot.
     SnapshotTriggered {
         /// Index of the last entry that it covers.
         index: u64,
@@ -239,7 +239,7 @@ pub enum LogEvent {
         /// True if a lower cluster version triggered it.
         is_forced: bool,
     },
-    /// A snapshot of the log is on disk.
+    /// A WAL snapshot is on disk.
     SnapshotSaved {
         /// Index of the last entry that it covers.
         index: u64,

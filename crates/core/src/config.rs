@@ -25,7 +25,7 @@ pub struct Config {
     pub initial_election_tick_advance: bool,
     /// Maximum size of a replicated request, in bytes.
     pub max_request_bytes: usize,
-    /// Number of applied entries between snapshots of the log.
+    /// Number of applied entries between WAL snapshots.
     pub snapshot_count: u64,
     /// Number of applied entries that stay in memory for followers that lag behind.
     pub catchup_entries: u64,
@@ -102,7 +102,7 @@ pub struct Bounds {
     pub catchup_bytes: usize,
     /// The same limit for a cluster with one member, where no follower needs the entries.
     pub alone_bytes: usize,
-    /// Size of the entries since the last snapshot of the log that triggers the next one, in bytes, however few they are.
+    /// Size of the entries since the last WAL snapshot that triggers the next one, in bytes, however few they are.
     pub snapshot_log_bytes: u64,
 }
 
@@ -159,7 +159,7 @@ impl Config {
     /// | `name`, `client_urls` | `default`, none: the other members see no client URL of this one |
     /// | `tick_ms`, `election_ticks` | a heartbeat every 100 ms; an election after 1 s without one, with a pre-vote |
     /// | `max_request_bytes`, `batch_bytes` | 1.5 MiB, 1 MiB |
-    /// | `snapshot_count`, `catchup_entries` | a snapshot of the log every 10,000 entries, of which 5,000 stay in memory |
+    /// | `snapshot_count`, `catchup_entries` | a WAL snapshot every 10,000 entries, of which 5,000 stay in memory |
     /// | `flush_interval_ms`, `flush_bytes` | at most one flush of the backend every 100 ms, but one at once from 8 MiB on |
     /// | `quota_bytes`, `auto_compaction`, `lease_checkpoint` | [`DEFAULT_QUOTA_BYTES`](crate::DEFAULT_QUOTA_BYTES), off, off |
     /// | `strict_reconfig_check`, `downgrade_check_ms` | on, every 5 s |

@@ -18,7 +18,7 @@ pub struct Limits {
     pub advance: bool,
     /// Maximum size of a request, in bytes.
     pub max_request_bytes: usize,
-    /// Number of entries between two snapshots of the log.
+    /// Number of entries between two WAL snapshots.
     pub snapshot_count: u64,
     /// Number of applied entries that stay in memory for slow followers.
     pub catchup_entries: u64,

@@ -277,7 +277,7 @@ impl Member {
         self.actions.notices.push(notice);
     }
 
-    /// Handles a new cluster version: logs it, forces a snapshot of the log if it is lower than `before`, and stops the
+    /// Handles a new cluster version: logs it, forces a WAL snapshot if it is lower than `before`, and stops the
     /// member if it is higher than the member supports.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/apply/backend.go ClusterVersionSet.

@@ -1,4 +1,4 @@
-//! Snapshots of the log: small files after which older log segments are removed. And compaction of the log in memory.
+//! WAL snapshots: small files after which older log segments are removed. And compaction of the log in memory.
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_proto::raftpb;
@@ -88,7 +88,7 @@ impl LogSnapshots {
 }
 
 impl Member {
-    /// Starts a snapshot of the log at the backend's durable index, if it is forced or the log since the last one has
+    /// Starts a WAL snapshot at the backend's durable index, if it is forced or the log since the last one has
     /// enough entries or bytes. Waits while a snapshot is saved or installed, or a configuration change is unflushed.
     pub(super) fn snapshot_when_due(&mut self) {
         let durable = self.stores.backend.durable();
@@ -174,7 +174,7 @@ impl Member {
         });
     }
 
-    /// Records and logs that the snapshot of the log at `index` is on disk.
+    /// Records and logs that the WAL snapshot at `index` is on disk.
     fn note_saved_snapshot(&mut self, index: u64) {
         self.log_snapshots.last_index = index;
         self.log_snapshots.last_mark = index;

@@ -147,7 +147,7 @@ pub enum Failure {
     /// A step of a compaction has failed.
     #[error("cannot compact: {0}")]
     Compaction(#[source] quorate_mvcc::Error),
-    /// A snapshot of the log cannot be saved.
+    /// A WAL snapshot cannot be saved.
     #[error("cannot save a snapshot: {0}")]
     SaveSnapshot(#[source] quorate_snap::Error),
     /// A received snapshot cannot replace the database.

@@ -24,11 +24,7 @@ impl fmt::Display for ScalarError {
 
 /// Parses a boolean. Source: Go `strconv.ParseBool`.
 pub(crate) fn parse_bool(text: &str) -> Result<bool, ScalarError> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err(ScalarError::Syntax),
-    }
+    quorate_go_std::parse_bool(text.as_bytes()).ok_or(ScalarError::Syntax)
 }
 
 /// Parses an unsigned integer with an optional base prefix. Source: Go `strconv.ParseUint(s, 0, 64)`.

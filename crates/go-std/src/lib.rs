@@ -9,6 +9,7 @@
 //! assert_eq!(Url::parse_for_member("HTTP://h:2380").unwrap().as_str(), "http://h:2380");
 //! ```
 
+mod boolean;
 mod duration;
 pub mod json;
 #[doc(hidden)]
@@ -21,6 +22,8 @@ pub mod time;
 mod url;
 mod url_escape;
 
+#[doc(hidden)]
+pub use boolean::parse_bool;
 pub use duration::{GoDuration, parse_duration};
 pub use quote::quote;
 pub use url::{Url, split_host_port};

@@ -109,11 +109,8 @@ impl Flags {
 
     /// Parses the value of a boolean flag, in the spellings that Go accepts.
     pub(crate) fn switch(&self, name: &str) -> Result<bool, String> {
-        match self.text(name) {
-            "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-            "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-            _ => Err(self.invalid(name, "expected true or false")),
-        }
+        let value = quorate_go_std::parse_bool(self.text(name).as_bytes());
+        value.ok_or_else(|| self.invalid(name, "expected true or false"))
     }
 
     pub(crate) fn number<T: TryFrom<i64>>(&self, name: &str) -> Result<T, String> {

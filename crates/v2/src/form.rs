@@ -65,15 +65,14 @@ impl<'a> Form<'a> {
 
     /// Parses a boolean parameter; `None` if it is absent. The error text puts `quote` on both sides of the name.
     pub(crate) fn boolean(&self, name: &str, quote: &str) -> Result<Option<bool>, Error> {
-        match self.text(name) {
-            None => Ok(None),
-            Some(b"1" | b"t" | b"T" | b"TRUE" | b"true" | b"True") => Ok(Some(true)),
-            Some(b"0" | b"f" | b"F" | b"FALSE" | b"false" | b"False") => Ok(Some(false)),
-            Some(_) => {
-                let cause = format!("invalid value for {quote}{name}{quote}");
-                Err(Error::key(ErrorCode::InvalidField, cause))
-            }
-        }
+        let Some(text) = self.text(name) else {
+            return Ok(None);
+        };
+        let Some(value) = quorate_go_std::parse_bool(text) else {
+            let cause = format!("invalid value for {quote}{name}{quote}");
+            return Err(Error::key(ErrorCode::InvalidField, cause));
+        };
+        Ok(Some(value))
     }
 }
 

@@ -29,11 +29,7 @@ pub(crate) fn parse_uint(text: &[u8], base: u32) -> Result<u64, String> {
 
 /// Parses a boolean like `strconv.ParseBool(text)`.
 pub(crate) fn parse_bool(text: &[u8]) -> Result<bool, String> {
-    match text {
-        b"1" | b"t" | b"T" | b"true" | b"TRUE" | b"True" => Ok(true),
-        b"0" | b"f" | b"F" | b"false" | b"FALSE" | b"False" => Ok(false),
-        _ => Err(error("ParseBool", text, INVALID)),
-    }
+    quorate_go_std::parse_bool(text).ok_or_else(|| error("ParseBool", text, INVALID))
 }
 
 const INVALID: &str = "invalid syntax";

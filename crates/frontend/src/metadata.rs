@@ -128,38 +128,7 @@ pub(crate) fn encode_grpc_message(message: &str) -> std::borrow::Cow<'_, str> {
 
 /// Decodes a `grpc-message` trailer. Invalid escapes are kept, and bytes that are not UTF-8 are replaced.
 pub fn decode_grpc_message(encoded: &[u8]) -> String {
-    let mut out = Vec::with_capacity(encoded.len());
-    let mut rest = encoded;
-    while let Some((&byte, after)) = rest.split_first() {
-        let escape = (byte == b'%')
-            .then(|| after.get(..2))
-            .flatten()
-            .and_then(hex_byte);
-        match escape {
-            Some(value) => {
-                out.push(value);
-                rest = &after[2..];
-            }
-            None => {
-                out.push(byte);
-                rest = after;
-            }
-        }
-    }
-    String::from_utf8_lossy(&out).into_owned()
-}
-
-/// Parses exactly two hexadecimal digits; `None` for any other input.
-fn hex_byte(digits: &[u8]) -> Option<u8> {
-    let nibble = |b: &u8| {
-        char::from(*b)
-            .to_digit(16)
-            .and_then(|d| u8::try_from(d).ok())
-    };
-    match digits {
-        [high, low] => Some(nibble(high)? << 4 | nibble(low)?),
-        _ => None,
-    }
+    quorate_go_std::url_escape::unescape_lossy(encoded)
 }
 
 #[cfg(test)]

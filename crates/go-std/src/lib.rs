@@ -20,7 +20,8 @@ pub mod pem;
 mod quote;
 pub mod time;
 mod url;
-mod url_escape;
+#[doc(hidden)]
+pub mod url_escape;
 
 #[doc(hidden)]
 pub use boolean::parse_bool;

@@ -4,13 +4,19 @@ use crate::quote;
 
 /// Part of a URL. Each part has its own set of bytes that stay unescaped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
+pub enum Part {
+    /// Name or address of a host.
     Host,
     /// Zone of an IPv6 address.
     Zone,
+    /// Name or password of a user.
     User,
+    /// The path.
     Path,
+    /// The part after `#`.
     Fragment,
+    /// A name or a value in a query or a form, in which `+` is a space.
+    Query,
 }
 
 impl Part {
@@ -24,6 +30,7 @@ impl Part {
             Part::User => b"$&+,;=".contains(&byte),
             Part::Path => b"$&+,/:;=@".contains(&byte),
             Part::Fragment => b"$&+,/:;=?@!()*".contains(&byte),
+            Part::Query => false,
         }
     }
 }
@@ -45,17 +52,18 @@ pub(crate) fn escape(bytes: &[u8], part: Part) -> String {
 ///
 /// # Errors
 /// Go's text for an invalid escape, or for a character that a host must not contain.
-pub(crate) fn unescape(text: &str, part: Part) -> Result<Vec<u8>, String> {
+pub fn unescape(text: impl AsRef<[u8]>, part: Part) -> Result<Vec<u8>, String> {
+    let mut rest = text.as_ref();
     let is_host = matches!(part, Part::Host | Part::Zone);
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
+    let mut bytes = Vec::with_capacity(rest.len());
     while let [byte, after @ ..] = rest {
         if *byte != b'%' {
             if is_host && byte.is_ascii() && !part.is_plain(*byte) {
                 let found = quote(&[*byte]);
                 return Err(format!("invalid character {found} in host name"));
             }
-            bytes.push(*byte);
+            let is_space = part == Part::Query && *byte == b'+';
+            bytes.push(if is_space { b' ' } else { *byte });
             rest = after;
             continue;
         }
@@ -75,6 +83,25 @@ pub(crate) fn unescape(text: &str, part: Part) -> Result<Vec<u8>, String> {
         rest = &after[2..];
     }
     Ok(bytes)
+}
+
+/// Decodes escapes, as gRPC does in its messages. Invalid escapes are kept, and bytes that are not UTF-8 are replaced.
+#[must_use]
+pub fn unescape_lossy(text: &[u8]) -> String {
+    let mut bytes = Vec::with_capacity(text.len());
+    let mut rest = text;
+    while let [byte, after @ ..] = rest {
+        if *byte == b'%'
+            && let Some(decoded) = decode_hex(after)
+        {
+            bytes.push(decoded);
+            rest = &after[2..];
+        } else {
+            bytes.push(*byte);
+            rest = after;
+        }
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 fn decode_hex(digits: &[u8]) -> Option<u8> {

@@ -8,12 +8,12 @@ use bytes::{BufMut as _, Bytes};
 use h2::client::SendRequest;
 use http::HeaderMap;
 use prost::Message as _;
+use quorate_go_std::url_escape::unescape_lossy;
 use quorate_net::Dialer;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::task::JoinHandle;
 
-use crate::options::percent_decode;
 use crate::otlp::{self, ExportTracePartialSuccess, ExportTraceServiceRequest};
 
 /// Longest time of a call, with connecting. Source: opentelemetry-go v1.43.0 otlpconfig `DefaultTimeout`.
@@ -221,7 +221,7 @@ fn check_status(fields: &HeaderMap) -> Result<(), Failure> {
         Some(code) => Err(Failure {
             message: format!(
                 "gRPC status {code}: {}",
-                percent_decode(text("grpc-message").unwrap_or(""))
+                unescape_lossy(text("grpc-message").unwrap_or("").as_bytes())
             ),
             is_retryable: RETRYABLE_CODES.contains(&code),
         }),

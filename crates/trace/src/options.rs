@@ -1,4 +1,5 @@
 //! Options of the exporter.
+use quorate_go_std::url_escape::unescape_lossy;
 use std::collections::BTreeMap;
 
 use crate::otlp::{KeyValue, Resource, Value};
@@ -40,7 +41,7 @@ impl Options {
             .split(',')
             .filter_map(|pair| pair.split_once('='));
         let mut attributes: BTreeMap<&str, String> = pairs
-            .map(|(key, value)| (key.trim(), percent_decode(value.trim())))
+            .map(|(key, value)| (key.trim(), unescape_lossy(value.trim().as_bytes())))
             .collect();
         attributes.remove("");
         attributes.insert("service.name", self.service_name.clone());
@@ -52,22 +53,6 @@ impl Options {
             attributes: attributes.into_iter().map(attribute).collect(),
         }
     }
-}
-
-/// Replaces each `%XX` by its byte. Invalid escapes are kept.
-pub(crate) fn percent_decode(text: &str) -> String {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next().unwrap_or("").as_bytes().to_vec();
-    for part in parts {
-        let digits = part.get(..2).filter(|digits| !digits.starts_with('+'));
-        let (byte, rest) = match digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(byte) => (byte, &part[2..]),
-            None => (b'%', part),
-        };
-        bytes.push(byte);
-        bytes.extend(rest.as_bytes());
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! Source: Go 1.12 net/url/url.go `parseQuery`, `unescape`.
 use std::borrow::Cow;
 
-use quorate_go_std::quote;
+use quorate_go_std::url_escape::{self, Part};
 
 use crate::{Error, ErrorCode};
 
@@ -36,8 +36,8 @@ impl<'a> Form<'a> {
         let pairs = |text: &'a [u8]| text.split(|byte| matches!(byte, b'&' | b';'));
         for pair in pairs(body).chain(pairs(query)) {
             let mut parts = pair.splitn(2, |byte| *byte == b'=');
-            let name = unescape(parts.next().unwrap_or_default(), b' ')?;
-            let value = unescape(parts.next().unwrap_or_default(), b' ')?;
+            let name = unescape(parts.next().unwrap_or_default(), Part::Query)?;
+            let value = unescape(parts.next().unwrap_or_default(), Part::Query)?;
             if let Some(at) = NAMES.iter().position(|known| known.as_bytes() == &*name) {
                 form.0[at].get_or_insert(value);
             }
@@ -115,31 +115,18 @@ pub(crate) fn decimal(text: &[u8]) -> Option<u64> {
 
 /// Decodes the escapes in the path of a URL. Returns `None` if one is invalid.
 pub fn unescape_path(path: &str) -> Option<Cow<'_, [u8]>> {
-    unescape(path.as_bytes(), b'+').ok()
+    unescape(path.as_bytes(), Part::Path).ok()
 }
 
-/// Decodes escapes, and replaces each `+` by `plus`.
-fn unescape(text: &[u8], plus: u8) -> Result<Cow<'_, [u8]>, Error> {
+/// Decodes the escapes in a part of a URL.
+fn unescape(text: &[u8], part: Part) -> Result<Cow<'_, [u8]>, Error> {
     if !text.contains(&b'%') && !text.contains(&b'+') {
         return Ok(Cow::Borrowed(text));
     }
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let [byte, after @ ..] = rest {
-        if *byte != b'%' {
-            bytes.push(if *byte == b'+' { plus } else { *byte });
-            rest = after;
-            continue;
-        }
-        let digit = |at: usize| u8::try_from(char::from(*after.get(at)?).to_digit(16)?).ok();
-        let Some((high, low)) = digit(0).zip(digit(1)) else {
-            let cause = format!("invalid URL escape {}", quote(&rest[..rest.len().min(3)]));
-            return Err(Error::key(ErrorCode::InvalidForm, cause));
-        };
-        bytes.push(high << 4 | low);
-        rest = &after[2..];
+    match url_escape::unescape(text, part) {
+        Ok(bytes) => Ok(Cow::Owned(bytes)),
+        Err(cause) => Err(Error::key(ErrorCode::InvalidForm, cause)),
     }
-    Ok(Cow::Owned(bytes))
 }
 
 #[cfg(test)]

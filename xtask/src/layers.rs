@@ -35,7 +35,7 @@ const LAYERS: &[Layer] = &[
     Layer { name: "quorate-proto", uses: &[], tokio: Tokio::Never },
     Layer { name: "quorate-random", uses: &[], tokio: Tokio::Never },
     Layer { name: "quorate-go-std", uses: &[], tokio: Tokio::Never },
-    Layer { name: "quorate-kubernetes", uses: &[], tokio: Tokio::Never },
+    Layer { name: "quorate-kubernetes", uses: &["quorate-go-std"], tokio: Tokio::Never },
     Layer { name: "quorate-metrics", uses: &[], tokio: Tokio::Never },
     Layer { name: "quorate-disk", uses: &["quorate-random"], tokio: Tokio::Never },
     Layer { name: "quorate-http2", uses: &[], tokio: Tokio::Never },

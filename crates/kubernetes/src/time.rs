@@ -1,47 +1,26 @@
 //! Times and durations as Kubernetes prints them.
 
+use quorate_go_std::GoDuration;
+use quorate_go_std::time::format_rfc3339_seconds;
+
 /// Seconds since the Unix epoch of the years 1 to 9999.
 const SECONDS: std::ops::Range<i64> = -62_135_596_800..253_402_300_800;
 
 /// Returns a time in UTC, or `None` if it is out of range.
-///
-/// Source: Howard Hinnant's algorithm `civil_from_days`. Its years begin in March, and its eras have 400 years.
 pub(crate) fn rfc3339(seconds: i64, micros: Option<i64>) -> Option<String> {
     if !SECONDS.contains(&seconds) || !(0..1_000_000).contains(&micros.unwrap_or(0)) {
         return None;
     }
-    let days = seconds.div_euclid(86_400) + 719_468;
-    let of_day = seconds.rem_euclid(86_400);
-    let era = days / 146_097;
-    let of_era = days % 146_097;
-    let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month + 2) / 5 + 1;
-    let year = era * 400 + year + month / 10;
-    let month = (month + 2) % 12 + 1;
-    let hour = of_day / 3_600;
-    let minute = of_day / 60 % 60;
-    let second = of_day % 60;
-    let fraction = micros.map_or(String::new(), |micros| format!(".{micros:06}"));
-    Some(format!(
-        "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}{fraction}Z"
-    ))
+    let whole = format_rfc3339_seconds(seconds);
+    match micros {
+        Some(micros) => Some(format!("{}.{micros:06}Z", whole.trim_end_matches('Z'))),
+        None => Some(whole),
+    }
 }
 
 /// Returns a duration in the format of Go.
 pub(crate) fn duration(nanos: i64) -> String {
-    let sign = if nanos < 0 { "-" } else { "" };
-    let length = std::time::Duration::from_nanos(nanos.unsigned_abs());
-    let minutes = length.as_secs() / 60;
-    let rest = length - std::time::Duration::from_secs(minutes * 60);
-    let seconds = rest.as_secs_f64();
-    match minutes {
-        0 if nanos == 0 => "0s".to_owned(),
-        0 => format!("{sign}{rest:?}"),
-        1..60 => format!("{sign}{minutes}m{seconds}s"),
-        _ => format!("{sign}{}h{}m{seconds}s", minutes / 60, minutes % 60),
-    }
+    GoDuration::from_nanos(nanos).to_string()
 }
 
 #[cfg(test)]

@@ -10,6 +10,8 @@
 //! ```
 
 mod boolean;
+#[doc(hidden)]
+pub mod der;
 mod duration;
 pub mod json;
 #[doc(hidden)]

@@ -22,7 +22,7 @@ pub(crate) use public_key::{KEY_REMEDY, PublicKey, RSA_BITS};
 pub(crate) use signature::SignatureError;
 pub(crate) use time::date_text;
 
-use crate::der::{INTEGER, Reader, SEQUENCE, constructed, primitive};
+use quorate_go_std::der::{INTEGER, Reader, SEQUENCE, constructed, primitive};
 use signature::Signature;
 
 /// Value of the field `version` in X.509 version 3.

@@ -8,11 +8,11 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::{CertifiedKey, SigningKey};
 
 use crate::certificate::{Certificate, KEY_REMEDY, PublicKey, RSA_BITS};
-use crate::der::{INTEGER, OCTET_STRING, Reader, SEQUENCE, bit_len};
 use crate::error::Error;
 use crate::files::{Files, malformed, no_certificate, warn_unused};
 use crate::reloading::Watched;
 use crate::validity::Validity;
+use quorate_go_std::der::{INTEGER, OCTET_STRING, Reader, SEQUENCE, bit_len};
 
 /// The certificate of this side with its private key.
 #[derive(Debug)]

@@ -24,7 +24,6 @@ mod cipher_suites;
 mod client;
 mod client_address;
 mod client_hello;
-mod der;
 mod error;
 mod files;
 pub mod fuzz;

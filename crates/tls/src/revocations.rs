@@ -4,10 +4,10 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use crate::certificate::Certificate;
-use crate::der::{GENERALIZED_TIME, INTEGER, Reader, SEQUENCE, UTC_TIME};
 use crate::error::Error;
 use crate::files::{Files, is_key_material, unreadable, warn_unused};
 use crate::reloading::Watched;
+use quorate_go_std::der::{GENERALIZED_TIME, INTEGER, Reader, SEQUENCE, UTC_TIME};
 
 /// Serial numbers of revoked certificates, without leading zeros. As in etcd, the issuer, the signature and the dates of a list do
 /// not count.

@@ -7,9 +7,8 @@ use aws_lc_rs::signature::{
     ParsedPublicKey, RsaEncoding, RsaKeyPair, RsaParameters, VerificationAlgorithm,
 };
 use aws_lc_rs::{hmac, rsa};
+use quorate_go_std::der::{Reader, SEQUENCE};
 use quorate_go_std::pem::{self, Block};
-use x509_cert::der::asn1::AnyRef;
-use x509_cert::der::{Decode as _, Reader as _, SliceReader, Tag, Tagged as _};
 
 use super::JwtOptions;
 use crate::Error;
@@ -157,13 +156,15 @@ fn read_key(file: &[u8], kind: &str, is_other_half: fn(&Block) -> bool) -> Resul
 ///
 /// Source: RFC 5280, section 4.1.
 fn key_of_certificate(der: &[u8]) -> Option<&[u8]> {
-    let mut parts = SliceReader::new(AnyRef::from_der(der).ok()?.value()).ok()?;
-    let mut fields = SliceReader::new(AnyRef::decode(&mut parts).ok()?.value()).ok()?;
-    let fields = std::iter::from_fn(|| fields.tlv_bytes().ok());
-    let is_sequence =
-        |field: &&[u8]| AnyRef::from_der(field).is_ok_and(|any| any.tag() == Tag::Sequence);
+    let mut file = Reader(der);
+    let mut certificate = file.enter(SEQUENCE)?;
+    if !file.is_empty() {
+        return None;
+    }
+    let mut signed_part = certificate.enter(SEQUENCE)?;
+    let fields = std::iter::from_fn(|| signed_part.whole());
     // The algorithm, the issuer, the validity and the subject come before the key.
-    fields.filter(is_sequence).nth(4)
+    fields.filter(|field| Reader(field).is_at(SEQUENCE)).nth(4)
 }
 
 /// Returns true for the name of any supported signing method, configured or not, and for `none`.

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use quorate_go_std::Url;
 
 use super::Malformed;
-use crate::der::{Reader, SEQUENCE, primitive};
+use quorate_go_std::der::{Reader, SEQUENCE, primitive};
 
 /// Tags of the kinds of names that Go knows.
 pub(super) const EMAIL: u8 = primitive(1);

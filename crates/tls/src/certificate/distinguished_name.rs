@@ -2,7 +2,7 @@
 //!
 //! Source: Go 1.26 crypto/x509/parser.go `parseName`, `parseASN1String`.
 use super::Malformed;
-use crate::der::{Reader, SEQUENCE, SET};
+use quorate_go_std::der::{Reader, SEQUENCE, SET};
 
 /// 2.5.4.3
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];

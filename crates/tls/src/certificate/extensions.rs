@@ -7,7 +7,7 @@ use super::Malformed;
 use super::alternative_names::{AlternativeNames, URI};
 use super::name_constraints::NameConstraints;
 use super::policies::Policies;
-use crate::der::{INTEGER, OCTET_STRING, Reader, SEQUENCE, constructed, primitive};
+use quorate_go_std::der::{INTEGER, OCTET_STRING, Reader, SEQUENCE, constructed, primitive};
 
 /// 2.5.29, which the number of a standard extension follows.
 const STANDARD: &[u8] = &[0x55, 29];

@@ -14,7 +14,7 @@ use super::alternative_names::{
     ADDRESS, AlternativeNames, DNS, EMAIL, URI, address_of, ascii, is_domain,
 };
 use super::mailbox::Mailbox;
-use crate::der::{Reader, SEQUENCE, constructed};
+use quorate_go_std::der::{Reader, SEQUENCE, constructed};
 
 const INVALID: &str = "invalid NameConstraints extension";
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::Certificate;
-use crate::der::{INTEGER, OID, Reader, SEQUENCE, primitive};
+use quorate_go_std::der::{INTEGER, OID, Reader, SEQUENCE, primitive};
 
 /// 2.5.29.32.0
 const ANY_POLICY: &[u8] = &[0x55, 29, 32, 0];

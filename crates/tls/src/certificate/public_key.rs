@@ -9,7 +9,7 @@ use aws_lc_rs::signature::{
 };
 
 use super::Malformed;
-use crate::der::{INTEGER, NULL, Reader, SEQUENCE, bit_len};
+use quorate_go_std::der::{INTEGER, NULL, Reader, SEQUENCE, bit_len};
 
 /// 1.2.840.113549.1.1.1
 const RSA: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01";

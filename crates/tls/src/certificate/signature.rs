@@ -5,7 +5,7 @@ use aws_lc_rs::signature::{self as lc, UnparsedPublicKey, VerificationAlgorithm}
 
 use super::Malformed;
 use super::public_key::{ED25519, KEY_REMEDY, KeyKind, PublicKey};
-use crate::der::{Algorithm, INTEGER, NULL, Reader, SEQUENCE, constructed};
+use quorate_go_std::der::{Algorithm, INTEGER, NULL, Reader, SEQUENCE, constructed};
 
 /// 1.2.840.113549.1.1, which one more number follows.
 const PKCS1: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x01\x01";

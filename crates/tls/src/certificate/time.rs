@@ -4,7 +4,7 @@ use std::time::Duration;
 use quorate_go_std::time::{format_rfc3339_seconds, seconds_of_date};
 
 use super::Malformed;
-use crate::der::{GENERALIZED_TIME, Reader, UTC_TIME};
+use quorate_go_std::der::{GENERALIZED_TIME, Reader, UTC_TIME};
 
 /// Reads a time, and returns it in seconds since the Unix epoch. Unlike RFC 5280, Go accepts a time zone, and a `UTCTime` without
 /// seconds.

@@ -5,52 +5,52 @@
 //!
 //! Source: X.690; golang.org/x/crypto/cryptobyte, as in Go 1.26.
 
-pub(crate) const BOOLEAN: u8 = 0x01;
-pub(crate) const INTEGER: u8 = 0x02;
-pub(crate) const BIT_STRING: u8 = 0x03;
-pub(crate) const OCTET_STRING: u8 = 0x04;
-pub(crate) const OID: u8 = 0x06;
-pub(crate) const UTC_TIME: u8 = 0x17;
-pub(crate) const GENERALIZED_TIME: u8 = 0x18;
-pub(crate) const SEQUENCE: u8 = 0x30;
-pub(crate) const SET: u8 = 0x31;
+pub const BOOLEAN: u8 = 0x01;
+pub const INTEGER: u8 = 0x02;
+pub const BIT_STRING: u8 = 0x03;
+pub const OCTET_STRING: u8 = 0x04;
+pub const OID: u8 = 0x06;
+pub const UTC_TIME: u8 = 0x17;
+pub const GENERALIZED_TIME: u8 = 0x18;
+pub const SEQUENCE: u8 = 0x30;
+pub const SET: u8 = 0x31;
 /// The whole element `NULL`.
-pub(crate) const NULL: &[u8] = &[0x05, 0];
+pub const NULL: &[u8] = &[0x05, 0];
 
 /// Returns the tag `[number]` of a primitive value.
-pub(crate) const fn primitive(number: u8) -> u8 {
+pub const fn primitive(number: u8) -> u8 {
     0x80 | number
 }
 
 /// Returns the tag `[number]` of a value that consists of elements.
-pub(crate) const fn constructed(number: u8) -> u8 {
+pub const fn constructed(number: u8) -> u8 {
     0xa0 | number
 }
 
 /// Elements that are not read yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
+pub struct Reader<'a>(pub &'a [u8]);
 
 /// An algorithm identifier.
 #[derive(Clone, Copy)]
-pub(crate) struct Algorithm<'a> {
-    pub(crate) oid: &'a [u8],
+pub struct Algorithm<'a> {
+    pub oid: &'a [u8],
     /// The whole element; empty if there is none.
-    pub(crate) parameters: &'a [u8],
+    pub parameters: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
-    pub(crate) fn is_empty(self) -> bool {
+    pub fn is_empty(self) -> bool {
         self.0.is_empty()
     }
 
     /// Returns true if the next element has this tag.
-    pub(crate) fn is_at(self, tag: u8) -> bool {
+    pub fn is_at(self, tag: u8) -> bool {
         self.0.first() == Some(&tag)
     }
 
     /// Reads an element, and returns its tag and its contents.
-    pub(crate) fn any(&mut self) -> Option<(u8, &'a [u8])> {
+    pub fn any(&mut self) -> Option<(u8, &'a [u8])> {
         let (&[tag, first], rest) = self.0.split_first_chunk()?;
         let (len, rest) = match first {
             0..=0x7f => (usize::from(first), rest),
@@ -68,25 +68,25 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads an element, and returns it with its tag and its length.
-    pub(crate) fn whole(&mut self) -> Option<&'a [u8]> {
+    pub fn whole(&mut self) -> Option<&'a [u8]> {
         let before = self.0;
         self.any()?;
         before.get(..before.len() - self.0.len())
     }
 
     /// Reads an element with this tag, and returns its contents.
-    pub(crate) fn read(&mut self, tag: u8) -> Option<&'a [u8]> {
+    pub fn read(&mut self, tag: u8) -> Option<&'a [u8]> {
         let (found, contents) = self.any()?;
         (found == tag).then_some(contents)
     }
 
     /// Reads an element with this tag, and returns a reader of its contents.
-    pub(crate) fn enter(&mut self, tag: u8) -> Option<Self> {
+    pub fn enter(&mut self, tag: u8) -> Option<Self> {
         self.read(tag).map(Self)
     }
 
     /// Calls `read` if the next element has this tag. Otherwise returns `default`.
-    pub(crate) fn optional<T>(
+    pub fn optional<T>(
         &mut self,
         tag: u8,
         default: T,
@@ -100,12 +100,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Calls `read` until no element is left. It must read at least one each time.
-    pub(crate) fn all<T>(mut self, mut read: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+    pub fn all<T>(mut self, mut read: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         std::iter::from_fn(|| (!self.is_empty()).then(|| read(&mut self))).collect()
     }
 
     /// Reads a boolean that is false if it is missing.
-    pub(crate) fn flag(&mut self) -> Option<bool> {
+    pub fn flag(&mut self) -> Option<bool> {
         match self.optional(BOOLEAN, &[0][..], Self::read)? {
             [0] => Some(false),
             [0xff] => Some(true),
@@ -114,7 +114,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads an integer of any size, and returns it in two's complement.
-    pub(crate) fn integer(&mut self, tag: u8) -> Option<&'a [u8]> {
+    pub fn integer(&mut self, tag: u8) -> Option<&'a [u8]> {
         match self.read(tag)? {
             [] | [0, 0..0x80, ..] | [0xff, 0x80..=0xff, ..] => None,
             bytes => Some(bytes),
@@ -122,14 +122,14 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads an integer that is greater than zero, and returns it without a leading zero.
-    pub(crate) fn positive(&mut self) -> Option<&'a [u8]> {
+    pub fn positive(&mut self) -> Option<&'a [u8]> {
         match self.integer(INTEGER)? {
             [0] | [0x80..=0xff, ..] => None,
             [0, bytes @ ..] | bytes => Some(bytes),
         }
     }
 
-    pub(crate) fn i64(&mut self, tag: u8) -> Option<i64> {
+    pub fn i64(&mut self, tag: u8) -> Option<i64> {
         let bytes = self.integer(tag).filter(|bytes| bytes.len() <= 8)?;
         let (first, rest) = bytes.split_first()?;
         let first = i64::from(first.cast_signed());
@@ -137,34 +137,34 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads an object identifier whose numbers have at most 31 bits each.
-    pub(crate) fn oid(&mut self) -> Option<&'a [u8]> {
+    pub fn oid(&mut self) -> Option<&'a [u8]> {
         let oid = self.long_oid()?;
         let is_small = |arc: &[u8]| matches!(arc, [..=0x87, _, _, _, _]) || arc.len() < 5;
         arcs(oid).all(is_small).then_some(oid)
     }
 
     /// Reads an object identifier with numbers of any size.
-    pub(crate) fn long_oid(&mut self) -> Option<&'a [u8]> {
+    pub fn long_oid(&mut self) -> Option<&'a [u8]> {
         let oid = self.read(OID)?;
         (*oid.last()? < 0x80 && arcs(oid).all(|arc| !arc.starts_with(&[0x80]))).then_some(oid)
     }
 
     /// Reads a bit string. Returns its bytes, and the number of unused bits in the last one, which are zero.
-    pub(crate) fn bits(&mut self) -> Option<(&'a [u8], u8)> {
+    pub fn bits(&mut self) -> Option<(&'a [u8], u8)> {
         let (&unused, bytes) = self.read(BIT_STRING)?.split_first()?;
         let zeros = bytes.last().map_or(0, |last| last.trailing_zeros().min(7));
         (u32::from(unused) <= zeros).then_some((bytes, unused))
     }
 
     /// Reads a bit string as a number: its unused bits move to the front.
-    pub(crate) fn aligned_bits(&mut self) -> Option<Vec<u8>> {
+    pub fn aligned_bits(&mut self) -> Option<Vec<u8>> {
         let (bytes, unused) = self.bits()?;
         let pairs = std::iter::once(&0).chain(bytes).zip(bytes);
         let shifted = pairs.map(|(high, low)| u16::from_be_bytes([*high, *low]) >> unused);
         Some(shifted.map(|pair| pair.to_be_bytes()[1]).collect())
     }
 
-    pub(crate) fn algorithm(&mut self) -> Option<Algorithm<'a>> {
+    pub fn algorithm(&mut self) -> Option<Algorithm<'a>> {
         let mut fields = self.enter(SEQUENCE)?;
         let oid = fields.oid()?;
         let parameters = match fields.0 {
@@ -176,7 +176,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Returns the number of bits of a number that [`Reader::positive`] has returned.
-pub(crate) fn bit_len(number: &[u8]) -> usize {
+pub fn bit_len(number: &[u8]) -> usize {
     number.len() * 8
         - number
             .first()

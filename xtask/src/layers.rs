@@ -29,7 +29,7 @@ enum Tokio {
 }
 
 /// Allowed dependencies, lowest crate first. Crates that do not name each other are siblings.
-/// Source: ARCHITECTURE.md.
+/// Source: crates/README.md.
 #[rustfmt::skip]
 const LAYERS: &[Layer] = &[
     Layer { name: "quorate-proto", uses: &[], tokio: Tokio::Never },
@@ -290,11 +290,10 @@ mod tests {
     }
 
     #[test]
-    fn architecture_lists_the_crates_of_the_layers() {
-        let rows = include_str!("../../ARCHITECTURE.md").lines();
-        let rows = rows.filter(|line| line.starts_with("| [`") || line.starts_with("| **[`"));
-        let names = rows.filter_map(|row| row.split_once("](crates/")?.1.split(')').next());
-        let names = names.filter(|name| !name.contains('/'));
+    fn readme_lists_the_crates_of_the_layers() {
+        let rows = include_str!("../../crates/README.md").lines();
+        let rows = rows.filter(|line| line.starts_with("| [`"));
+        let names = rows.filter_map(|row| row.split_once("`](")?.1.split(')').next());
         let mut listed = Vec::from_iter(names.map(|name| format!("quorate-{name}")));
         let mut layers = Vec::from_iter(LAYERS.iter().map(|layer| layer.name));
         listed.sort_unstable();

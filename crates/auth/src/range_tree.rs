@@ -1,4 +1,7 @@
 //! Interval tree of a user's permissions, which gives etcd's result also for invalid ranges.
+//!
+//! It has the shape of etcd's tree, because the shape occasionally affects a request's result, on which Quorate and etcd members must
+//! agree.
 
 use std::cmp::Ordering;
 

@@ -86,7 +86,17 @@
 //! [`Backend::value`] reads only the pages that hold a large value, and leaves it to the system to cache them. The backend itself
 //! caches the way to a value, small rows, and the large values that are read repeatedly.
 //!
-//! Files of format version 1 have no chunks. They are read and written in that format until a defragmentation copies them.
+//! # Format versions
+//!
+//! | format | since commit | change |
+//! |---|---|---|
+//! | 1 | 4e0be71 | the first format, without chunks |
+//! | 2 | a8dd2f7 | adds heads and chunks |
+//!
+//! All releases from 0.1.0 on create files in format 2. Only development builds from before 0.1.0 create format 1, and they cannot open
+//! format 2. A file in format 1 is read and written in that format until a defragmentation copies it.
+//!
+//! The running digest has its own row. Releases that do not read this row treat the digest as unknown until its next epoch.
 //!
 //! # Bulk load of a new file
 //!

@@ -23,6 +23,8 @@
 //! | a checksum page | entries of pages in the last commit keep their value, and a sector is kept or lost as a whole |
 //! | a superblock | it overwrites the copy that is not the newest synced one; both are equal after each sync |
 //! | a shorter length | the superblock that allows it is synced before |
+//!
+//! Pages are written separately, because Linux caches a large write as one folio, and treats all of it as dirty when one page is reused.
 
 use crate::checksum::crc32c_append;
 use crate::damage::{Damage, REMEDY};

@@ -1,4 +1,7 @@
 //! Heads: rows of table `key` whose values are stored apart, in chunks.
+//!
+//! This applies to values of 512 bytes or more, so startup never reads large values. A chunk has 16 KiB, and is deleted with its last
+//! value.
 
 use std::ops::Range;
 

@@ -14,6 +14,9 @@
 //! A checksum is the XXH3-128 of a node up to its last key or value. Child `i` has the keys after key `i - 1`, up to key `i`.
 //!
 //! Source: redb 4.4.0 `src/tree_store/btree_base.rs`, `table_tree_base.rs`, `page_store/header.rs`, `page_store/base.rs`.
+//!
+//! This file must be reviewed with each redb version. Salvage and `data inspect` also read the trees without redb (`scan.rs`), and
+//! `etcd-data/src/salvage.rs` lists the possible results.
 
 use std::ops::Range;
 use twox_hash::XxHash3_128;

@@ -1,4 +1,6 @@
 //! Measures the memory that the process may use now. Its limit can change at any time, and a container may not see it.
+//!
+//! Every second, a `MemoryGauge` sets the capacity of the value cache from the present limit and memory pressure.
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,7 @@
 //! Admission of writes: which call goes to the raft loop next, and which is refused.
+//!
+//! Long queueing delays alone do not indicate overload. 16,000 clients that each await a response also cause them, and rejecting those
+//! clients would gain nothing.
 use std::collections::VecDeque;
 
 use self::backlog::{Backlog, Waiting};

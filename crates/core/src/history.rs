@@ -14,6 +14,10 @@
 //!
 //! A history that came from etcd or an earlier release, or has very many terms, does not know its beginning. It knows instead which
 //! members have reached its known part. If one of these shows a short history that begins at an origin, that has begun anew.
+//!
+//! A lineage is stored as a fingerprint of the state before the first leader, followed by the last 256 branches. Each member derives it
+//! from its own Raft log, so the log remains etcd-compatible, and existing clusters need no migration. Comparing two lineages has four
+//! outcomes: contained, ahead, different or unknown. Members exchange them at `/quorate/story` (`member/introductions.rs`).
 use std::collections::BTreeSet;
 
 use prost::Message as _;

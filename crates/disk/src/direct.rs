@@ -1,4 +1,6 @@
 //! Files written with direct I/O (`O_DIRECT`), without the page cache.
+//!
+//! The WAL uses it, because writing through the page cache costs extra memory and a writeback.
 
 use crate::error_hints::explain_write;
 use crate::real::RealFile;

@@ -1,4 +1,8 @@
 //! Lookups that outlive their callers, so that a retry profits from the attempt before it.
+//!
+//! Otherwise each retry would discard the same slow work. Lookups run on the `lookup` pool, one per name. Each dialer or listener can look
+//! up 1,024 names at once (`NAMES_MAX`), and further lookups fail. For the same reason, transfers time out only when they stall
+//! (`docs/reference/timeouts.md`).
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};

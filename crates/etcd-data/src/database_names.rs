@@ -13,6 +13,8 @@
 //! | link | etcd's | a snapshot was copied over it | converts it, unless Quorate's WAL is there |
 //!
 //! Commands that only read use the file that a start would use, and change no name.
+//!
+//! Code that replaces or moves the database must call `Disk::resolve` first.
 use std::path::{Path, PathBuf};
 
 use quorate_disk::{Disk, OpenMode, read_exact_at};

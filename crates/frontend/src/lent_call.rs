@@ -3,6 +3,9 @@
 //! These methods take only the metadata. If such a service wraps another one, that one must still get the certificate of the
 //! caller, and must count the work towards its connection. So the rest of the call is lent to the thread while the service runs.
 //! No service that implements [`Service::unary_call`] and [`Service::stream_call`] passes through here.
+//!
+//! All of Quorate's own services take the `Call` as an argument. It carries the metadata, certificate, trace context, origin and memory
+//! usage.
 use std::cell::RefCell;
 use std::future::poll_fn;
 

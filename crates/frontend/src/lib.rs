@@ -6,6 +6,7 @@
 //!
 //! The feature `member` adds the parts that name types of a member: conversions of its errors to a [`Status`], the check of
 //! certificates at the gateway, and the text of requests in reports of slow calls. Only `quorate-rpc` turns it on.
+//! The feature exists because conversions to `Status` must live in the crate that defines `Status`.
 
 mod api_server;
 mod close_log;

@@ -1,4 +1,6 @@
 //! Reader of gRPC's length-prefixed messages: one flag byte, four bytes of length, the message.
+//!
+//! Requests are copied out of the read buffer, because a small key would otherwise pin 64 KiB.
 use bytes::{Buf, Bytes, BytesMut};
 
 use crate::gzip;

@@ -4,7 +4,7 @@
 //!
 //! The thread that logs a line builds it and puts it into a bounded queue. A writer thread writes the queued lines,
 //! with one call per output. Logging never waits. If the queue is full, lines are dropped, and the writer reports how
-//! many. Equal messages are sampled as in zap.
+//! many. Equal messages are sampled as in zap. The queue holds up to 8,192 lines and 8 MiB.
 //!
 //! There are two interfaces: the macros of `tracing`, and [`Record`] for lines with lists or with more fields than a
 //! macro accepts.

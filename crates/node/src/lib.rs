@@ -5,7 +5,7 @@
 //! A [`start::Starter`] decides how the member starts, and opens its data directory. [`Node::start`] starts the threads. [`Node::stop`] ends them, and the node can then be
 //! started again. A node handles no signal, ends no process, and changes no setting of the process.
 //!
-//! ARCHITECTURE.md has the order of the modules. `tasks/mod.rs` lists all threads and background tasks.
+//! The crate's README.md lists the modules and queues. `tasks/mod.rs` lists all threads and background tasks.
 #![cfg_attr(
     not(feature = "backup"),
     expect(dead_code, reason = "some parts serve only the backup")

@@ -1,4 +1,6 @@
 //! Fields that Quorate adds to the messages of `Maintenance/Status`, for `quoratectl scrub`. etcd ignores them.
+//!
+//! They are part of that method because it is authenticated.
 
 /// Request for the state of the scrubber.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]

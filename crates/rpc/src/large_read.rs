@@ -2,6 +2,9 @@
 //!
 //! gRPC sends the length of a message first, so the response is measured at a pinned revision. Its key-values are kept
 //! meanwhile if there is spare memory. Otherwise they are read again, a piece at a time, as the client takes them.
+//!
+//! These reads run incrementally on the blocking pool, and their pinned revision delays compaction. The size comes from the record lengths
+//! in the index, without I/O. The spare memory is 64 MiB, and a piece is 512 KiB.
 mod body;
 
 use std::collections::VecDeque;

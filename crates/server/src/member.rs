@@ -1,4 +1,8 @@
 //! Starts and stops a member: its listeners, its node and its API server, in order.
+//!
+//! The node starts in `node/src/node/startup.rs`. If a root password is configured, `node/src/extras/root_user.rs` enables authentication
+//! before clients are served. `run.rs` adds process-wide setup, and `embed.rs` provides a handle instead. Threads, budgets and locks belong
+//! to the member, not to the process.
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;

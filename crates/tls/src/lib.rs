@@ -2,6 +2,10 @@
 //!
 //! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
 //!
+//! This crate parses and verifies certificates itself (`certificate`, `path_search.rs`), because `webpki` and `x509-cert` reject some
+//! chains that Go accepts, and vice versa. `aws-lc-rs` verifies signatures. A test compares the results with Go's for the chains in
+//! `tests/data/chains`.
+//!
 //! [`TlsOptions`] has the settings of etcd's flags. From it, [`ServerTls`] accepts connections, and [`ClientTls`] secures outgoing
 //! ones. Both read their files again when these change, so that certificates can be rotated while a member runs.
 //!

@@ -2,6 +2,8 @@
 //!
 //! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
 //!
+//! Up to 8,192 spans wait for the `traces` thread (`QUEUED_SPANS_MAX`). Further spans are dropped.
+//!
 //! ```text
 //! Tracer: decides whether a request is traced -> Span: collects attributes, ends when dropped
 //!     -> bounded queue -> thread of the Exporter: batches, retries -> collector (OTLP over gRPC)

@@ -1,4 +1,7 @@
 //! Segment files: their names and their creation.
+//!
+//! Segments are zero-filled in advance unless appends are large. Small writes to unwritten blocks take twice as long, but for large writes,
+//! zero-filling only doubles the disk traffic.
 
 use crate::Error;
 use crate::fields::{file_len, memory_len};

@@ -94,9 +94,9 @@ mod tests {
     }
 
     #[test]
-    fn architecture_lists_the_modules_in_their_order() {
-        let links = include_str!("../../../ARCHITECTURE.md")
-            .split("/`](crates/node/src/")
+    fn readme_lists_the_modules_in_their_order() {
+        let links = include_str!("../../../crates/node/README.md")
+            .split("/`](src/")
             .skip(1);
         assert_eq!(
             Vec::from_iter(links.filter_map(|link| link.split(')').next())),

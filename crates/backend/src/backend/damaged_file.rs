@@ -9,6 +9,9 @@
 //! | opening the file again | the file is unreadable |
 //!
 //! A [`ReadTxn`](crate::ReadTxn) from before the failure gets only errors after it.
+//!
+//! The file is reopened because redb fails every operation after one failed read. All chunks then stay unchanged until a defragmentation
+//! has copied the file. The member stops if an entry or a flush needs the damaged page, or if reopening fails.
 
 use super::file_writer::FileWriter;
 use super::{Backend, Shared};

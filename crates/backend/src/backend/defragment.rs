@@ -1,4 +1,7 @@
 //! Defragmentation: a copy replaces the file while reads and writes continue.
+//!
+//! The copy is incremental, and ends with a rename. `Backend::release_path` prevents that rename when a Raft snapshot is about to replace
+//! the database. Without free space for a copy, a closed file can be shrunk in place (`redb_file/shrink.rs`).
 
 use super::file_writer::{ChangedRows, FileWriter, PoisonGuard};
 use super::replaced_file::ReplacedFile;

@@ -1,4 +1,7 @@
 //! Reads the records of revisions from the memtables and the file.
+//!
+//! The file is ordered by revision, so the keys of a range are scattered. A list therefore first hints all pages of a batch, so that the
+//! disk works on them together. Single records are read without redb (`redb_file/records.rs`), and history scans use redb.
 
 use super::{Backend, FileAccess, Shared};
 use crate::error::Error;

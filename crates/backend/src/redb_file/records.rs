@@ -7,6 +7,9 @@
 //! | the pages of one value in a cached leaf of chunks | their page checksums, which the whole read has proved to be this node's | the record, from its second read on |
 //!
 //! This reader has no errors, and records no damage. If it returns `None`, for whatever reason, the caller asks redb.
+//!
+//! The file is not memory-mapped, because I/O errors would become signals, and the kernel could reread a page after its checksum was
+//! verified.
 
 use super::{CHUNKS_TABLE, RedbFile};
 use crate::node_cache::RowSpan;

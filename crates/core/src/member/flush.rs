@@ -1,4 +1,8 @@
 //! Flushes of the backend's memtable to the database file.
+//!
+//! The database lags behind the WAL, because each flush needs several syncs, which would slow the WAL. A flush starts immediately at 8 MiB
+//! of unflushed data, after 100 ms at 4 MiB, and otherwise after five seconds. Until then, a write is durable only in the WAL, so segments
+//! are removed only up to the database's durable index.
 use super::Member;
 
 /// Milliseconds between flushes that store only a new applied index.

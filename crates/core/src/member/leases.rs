@@ -1,4 +1,15 @@
 //! Leases on the leader: renewals, remaining TTLs, revocations and checkpoints.
+//!
+//! Leases expire only by the leader's clock. Other members find out through the Raft log:
+//!
+//! 1. Pass a tick to `Member` (`tick_when_due` in `node/src/raft_loop/mod.rs`; on `engine`).
+//! 2. Collect a batch of expired leases (`expired` in `lease/src/lessor.rs`; on `engine`).
+//! 3. Propose a `LeaseRevoke` for each, unless this leader may have been replaced (`revoke_expired_leases` in `core/src/member/leases.rs`;
+//!    on `engine`).
+//! 4. On each member, delete the lease's keys in one revision, then the lease itself (`revoke` in `core/src/applier/request.rs`; on
+//!    `engine`).
+//!
+//! Watchers receive the deletions as ordinary events. The lessor returns an expired lease again if its revocation is not applied in time.
 use std::collections::BTreeMap;
 
 use quorate_proto::{LeaseId, etcdserverpb as pb};

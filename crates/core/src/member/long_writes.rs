@@ -9,6 +9,10 @@
 //!
 //! The entry of a long write waits at the front of the backlog, and all later ones behind it. So no store changes during its job.
 //! The deleted keys are then detached from their leases in steps, and the entry is applied as a batch of its own.
+//!
+//! The budget is a few milliseconds, or about 1,000 small puts. The work consists of the keys that are visited, changed or checked for
+//! permissions, and the values that are read (`mvcc/src/store/work.rs`). A long write is interrupted between two operations, and continues
+//! on the `long-write` thread. If it needed the file, that thread also caches the values for the next entries.
 use quorate_mvcc::WorkMeter;
 
 use super::Member;

@@ -1,4 +1,6 @@
 //! Messages to other members: which ones go at once, and which ones wait for the log.
+//!
+//! Followers do not acknowledge a new commit index, because under light load each message wakes a thread, which costs more than the work.
 use quorate_proto::raftpb;
 use raft::eraftpb::{Message, MessageType};
 

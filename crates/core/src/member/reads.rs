@@ -1,4 +1,8 @@
 //! Linearizable reads of this member, and ReadIndex requests of its followers.
+//!
+//! A leader that is the only voter already knows the read index (`MemberStatus::reads_are_linearizable`). Other members send one Raft
+//! request per batch of reads (`read_index.rs`), and then wait until that index is applied. With up to three voters, the leader answers a
+//! follower without a heartbeat round, because the two form a quorum.
 use raft::eraftpb::Message;
 use raft::{ReadOnlyOption, StateRole};
 

@@ -3,6 +3,8 @@
 //! etcd sends each line of a stream as one chunk, and clients such as etcd3gw parse each chunk as a response. hyper would make a
 //! chunk of each frame.
 //!
+//! Long lines bypass hyper, because it would need a whole line in memory to send it as one chunk.
+//!
 //! Source: RFC 9112, section 7.1.
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! Escapes the characters of a request's target that Go's server takes and hyper does not.
+//! Escapes the characters of a request's target that Go's server takes and hyper does not, such as JSON quotes in a v2 query.
 //!
 //! hyper responds to such a request by itself, so the bytes must change before it reads them. A read therefore ends with
 //! the header of a request, and hyper's own verdict on that header says how long the body is.

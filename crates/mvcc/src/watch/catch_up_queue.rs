@@ -2,6 +2,9 @@
 //!
 //! Each of them waits in one *line*. The lines take turns, and a turn serves the watcher that has waited longest in its line. A line
 //! that cannot use its turn sleeps until its stream is read, or until a file read ends.
+//!
+//! The turn also serves other watchers that need the same events. If the hub is idle and its streams are drained, every watcher is current.
+//! As in etcd, revisions share a response only if they predate the watcher, or if its stream is more than 128 responses behind.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;

@@ -1,4 +1,6 @@
 //! The past changes of a range of keys, as the key index lists them. With them, a watcher of few keys reads only its own events.
+//!
+//! This applies to watchers that cover up to 16,384 keys. Wider watchers share scans of the backend.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

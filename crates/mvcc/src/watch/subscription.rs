@@ -3,6 +3,9 @@
 //! A subscriber is *idle* once it has read the whole log. It stays idle while no new event is in one of its ranges, and can then
 //! skip all new revisions without reading them. So it needs no wake-up for them, and a compaction of them does not concern it. The
 //! first event in one of its ranges raises its [`EventSignal`]. From there on, it must read every revision until it is idle again.
+//!
+//! A progress request needs no read of an idle subscriber. A batch of more than 4,096 events and matches signals all threads that have
+//! watchers.
 
 use std::hash::BuildHasher as _;
 use std::ops::ControlFlow;

@@ -1,4 +1,20 @@
 //! The data directory of a stopped member: its lock, the [`Facts`] that a start decides by, and all changes that a start makes.
+//!
+//! A path does not identify a directory. `DataDir` therefore pins the data, `member`, snapshot and WAL directories in a `PinnedDisk`, which
+//! resolves all later paths from their handles. The lints of this crate forbid other ways to open a file.
+//!
+//! Startup uses these files in `member`, which earlier releases ignore:
+//!
+//! - `history` has the part of the lineage that is no longer in the WAL, as JSON plus a CRC-32C line. It is ignored unless it matches the
+//!   WAL.
+//! - `lost.json` is evidence that this member ID has lost data. A peer's claim counts only if the peer provably shares the lineage, or if
+//!   no client has written here.
+//! - `forced.json` lists the flags that have already taken effect.
+//! - `moved.json` has the old and new peer URLs of a move with `--update-peer-urls`, and whether they are recorded.
+//! - `quorate.db.replaced.history`, and `replaced.history` next to the WAL, have the lineage of replaced files whose data the cluster
+//!   provably contains.
+//!
+//! Only `set_aside.rs` discards a member's copy of the data.
 pub mod bootstrap;
 mod copy;
 pub(crate) mod force_new_cluster;

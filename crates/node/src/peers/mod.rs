@@ -1,4 +1,27 @@
 //! Connects the raft loop with the other members.
+//!
+//! A Raft message takes these steps:
+//!
+//! 1. Send messages; entry acknowledgments and votes wait for the WAL (`core/src/member/outgoing_messages.rs`; on `engine`).
+//! 2. Write small messages directly to the stream's socket if nothing is queued (`transport/src/stream_writer.rs`,
+//!    `transport/src/timeout_stream.rs`; on `engine`).
+//! 3. Otherwise queue them for the stream, or for POST requests if no stream is open (`transport/src/outbound`; on `peers`, or on
+//!    `peer-streams` for entries with 8 CPUs or more).
+//! 4. Receive messages up to a size limit, and queue them for the Raft loop (`transport/src/inbound`, `node/src/peers/message_handler.rs`;
+//!    on `peers`).
+//! 5. Reject messages that would crash Raft or violate a guarantee (`core/src/message_validation.rs`, `core/src/member/peer_messages.rs`;
+//!    on `engine`).
+//!
+//! A follower forwards writes to the leader as Raft messages, and responds after it has applied the entry locally. While there is no
+//! leader, or during a leadership transfer, writes wait for the next leader (`core/src/member/pending_proposals.rs`). Between Quorate
+//! members, a write is bound to the leader's term (`core/src/member/bound_writes.rs`).
+//!
+//! Lease renewals, TTL queries and learner promotions go to the leader as HTTP requests rather than log entries
+//! (`rpc/src/leader_client.rs`, `server/src/leader_client.rs`, `node/peer_service.rs`). Quorate members batch lease requests, with up to 32
+//! batches in flight.
+//!
+//! Quorate members exchange their release and capabilities once per connection (`capabilities.rs`). Like all extensions to etcd's protocol,
+//! this uses `/quorate/` paths, never the Raft log.
 mod addresses;
 mod backup_report;
 pub(crate) mod capabilities;

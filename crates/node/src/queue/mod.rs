@@ -8,6 +8,8 @@
 //! | the raft thread | in all other cases: large or rare input, writes of a sole voter, ticks, and reads whose interval is over |
 //!
 //! So a thread that submits something waits neither for a sync nor for a read of the database file.
+//!
+//! A submitting thread runs the loop itself because waking another thread takes longer than the work.
 mod event;
 mod local_client;
 

@@ -14,6 +14,10 @@
 //! | give it the network and the time | `starter.rs` and `starter/steps.rs`; `check.rs` for `--check` |
 //!
 //! The machine uses no clock and no socket, and runs in the simulator too.
+//!
+//! `StartMachine` replans until the directory is open. When it needs the network or the clock, it returns a `Step` to its driver: the
+//! server's `Starter`, `--check`, or a simulator world. While it waits for help, it retries files that did not open. If the running member
+//! fails, `server/src/lifetime.rs` reruns the machine.
 pub(crate) mod applicant;
 mod ask;
 mod check;

@@ -1,5 +1,20 @@
 //! Feeds of committed entries, for readers on other threads. The member decides everything (`core/src/feed.rs`). This
 //! module carries the requests to the raft loop, and the replies back.
+//!
+//! A feed provides applied entries with their term and digest:
+//!
+//! 1. Request entries starting at an index, releasing earlier ones (`read` in `node/src/storage/feed.rs`; on the reader's thread).
+//! 2. Reply with up to 1,024 entries from memory, or with their indexes and digests (`take_feed_reply` in `core/src/member/feeds.rs`; on
+//!    `engine`).
+//! 3. In the latter case, read the entries from the WAL, without locking or repairing it (`LogReader` in `wal/src/reader.rs`; on the
+//!    reader's thread).
+//! 4. Apply them to standalone stores, and compare digests (`Applier` in `core/src/applier.rs`; on the reader's thread).
+//!
+//! The WAL retains segments for an open feed, up to the feed's limit and a quarter of the free space (`core/src/feed/subscriptions.rs`).
+//! Beyond that, or after the member receives a Raft snapshot, the reader gets an error and takes a new image.
+//!
+//! The WAL stores no digests. An entry has none if it was applied before startup, or if it both predates the feed and is more than 65,536
+//! entries old. A member supports up to 64 feeds, which close when it stops.
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -2,6 +2,8 @@
 //!
 //! `Wal::append` writes the batches of `Actions::persist` and syncs them. Its `Synced` goes back to the raft loop, and
 //! `Member::handle_synced` tells raft that these entries are durable. Raft commits an entry once a majority has it.
+//!
+//! A single-member cluster writes small entries on the Raft loop's thread, because two context switches take as long as a sync.
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};

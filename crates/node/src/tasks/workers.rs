@@ -1,4 +1,6 @@
 //! Threads of a node, whose panic stops it.
+//!
+//! In an embedded member, a panic of the Raft loop or of a disk thread stops only that member. The program `quorate` aborts instead.
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

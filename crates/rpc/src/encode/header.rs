@@ -1,4 +1,6 @@
 //! The header of a response, with the field `leader_id` of etcd 3.8, which the public `ResponseHeader` lacks.
+//!
+//! The field is added during encoding, because applications construct `ResponseHeader` field by field, and a new field would break them.
 use quorate_core::MemberStatus;
 use quorate_frontend::Message;
 use quorate_frontend::message::MessageBuilder;

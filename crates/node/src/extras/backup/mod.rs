@@ -1,6 +1,19 @@
 //! The continuous backup of a node. `quorate_archive` decides, and this module gives it threads, the log and the other members.
 //!
 //! Nothing waits for it: the raft loop only keeps its log, up to a limit.
+//!
+//! The backup has these parts:
+//!
+//! - Record when entries were applied, and whether they were late (`core/src/applied_times`, `node/src/raft_loop/times.rs`; on `engine`).
+//! - Exchange reports every second, and elect a writer that has the next entries (`node/src/extras/backup/rounds.rs`,
+//!   `archive/src/write/election.rs`; on `peers`).
+//! - On takeover, verify that the archive's last entry is in the local Raft log (`archive/src/write/takeover.rs`; on `backup`).
+//! - Read entries from a feed, and store them as a segment (`archive/src/write/writer.rs`, `session.rs`; on `backup`).
+//! - Check the stored objects, and record relationships to other timelines (`archive/src/write/check.rs`, `descent.rs`; on `backup`).
+//! - Upload a base snapshot, and delete expired objects (`archive/src/write/base_job.rs`, `retention.rs`; on `backup-base`).
+//! - Restore: choose the moment by the names, search for intact objects that reach it, and replay them (`archive/src/read`: `plan.rs`,
+//!   `search.rs`, `replay.rs`; on the command's thread).
+//! - Rehearse a restore (`node/src/extras/backup/rehearsals.rs`, `archive/src/read/rehearsal.rs`; on `backup-rehearsal`).
 mod first_start;
 mod listing;
 mod metrics;

@@ -1,4 +1,16 @@
 //! The node's part in the statistics: their creation, its events, the audit lines of its own actions, and the requests of other members.
+//!
+//! Statistics are neither replicated nor included in the digest. Only events are persisted, in `member/events.json`. The parts are:
+//!
+//! - Time each request; record details if it is sampled, slow or audited (`rpc/src/service/insight/call.rs`; on `conn`).
+//! - Record long syncs and Raft loop iterations, to break slow writes down by stage (`insight/src/stalls.rs`; on `wal` and `engine`).
+//! - Time each turn of the event loops, and log those above 100 ms (`insight/src/stalls/turns.rs`, `node/src/report/turns.rs`,
+//!   `frontend/src/api_server/turns.rs`; on `conn` and `engine`).
+//! - Sum the version sizes in the key index (`mvcc/src/inspect.rs`, `insight/src/space.rs`; on the blocking pool).
+//! - Track each proposal's author, and report it with the resulting revision (`core/src/member/own_revisions.rs`; on `engine`).
+//! - Write that revision's audit line, and remember its author (`node/src/extras/insight/revisions.rs`; on `engine`).
+//! - Turn the member's notices into events (`node/src/extras/insight/events.rs`; on `engine`).
+//! - Serve `quorate.Insight` and `quorate.v1.Operator`, and query peers (`rpc/src/service/insight/methods.rs`, `operator.rs`; on `conn`).
 pub(crate) mod audit_writer;
 mod deletions;
 mod events;

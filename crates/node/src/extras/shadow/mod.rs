@@ -12,6 +12,17 @@
 //! | `copy.rs` | writes and reads this member |
 //! | `files.rs` | changes the directory between two runs |
 //! | `report.rs` | makes the status and the metrics |
+//!
+//! A shadow's Raft log contains ordinary entries, so backups and all tools work on it. Following the source has these parts:
+//!
+//! - Fetch the first snapshot, and install it (`node/src/extras/shadow/download.rs`, `files.rs`; on the starter's thread).
+//! - On each connection, verify that the source and the copy share a lineage (`shadow/src/proof.rs`; on `shadow`).
+//! - Collect whole revisions from a watch, and turn each into one transaction (`shadow/src/queue.rs`, `transaction.rs`; on `shadow`).
+//! - Propose the transactions, bypassing API limits (`node/src/extras/shadow/copy.rs`; on `shadow` and `engine`).
+//! - Poll the source's revision, leases, users and compactions, and compare hashes (`shadow/src/follower/maintenance.rs`, `auth.rs`; on
+//!   `shadow`).
+//! - Choose and pace replays, snapshots and hashes (`shadow/src/cost.rs`, `scheduler.rs`; on `shadow`).
+//! - Reject writes, and make linearizable reads wait for a poll (`rpc/src/service/shadow.rs`; on `conn`).
 mod accounts;
 mod copy;
 mod download;

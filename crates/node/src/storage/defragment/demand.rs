@@ -1,6 +1,9 @@
 //! The space that a database will need again.
 //!
 //! The size in use rises until each compaction, and then falls. Only space above those peaks is worth a copy.
+//!
+//! The `defragment` thread therefore copies the database only after its data has shrunk for good. Like all background work, it pauses while
+//! WAL appends are slower than usual (`background/src/throttle.rs`).
 use std::time::Duration;
 
 /// Time between compactions that is assumed before the first one: that of etcd's periodic compactor.

@@ -11,6 +11,10 @@
 //! | `table.rs` | has the permission, memory and audit line of each method of both services |
 //! | `operator.rs` | serves `quorate.v1.Operator`, and samples the day |
 //! | `console.rs` | serves the console |
+//!
+//! Add new methods to `quorate.v1.Operator` (`insight/proto`), never to the JSON-based `quorate.Insight`.
+//! `integration-tests/tests/it/insight/routes.txt` specifies authentication, budget and auditing for every method and route, and a test
+//! fails if one is missing.
 mod audit;
 mod call;
 #[cfg(feature = "console")]

@@ -1,4 +1,8 @@
 //! Ranges and read-only transactions, after their caller is known.
+//!
+//! `SmallRead` names the routes of a read. The handles of a connection thread are memory-only: they use the shared index, the memtable, the
+//! value cache and the page cache, and otherwise fail with `WouldBlock`. The read is then repeated on a `file-read` thread
+//! (`file_reads.rs`). A debug assertion enforces that a connection thread never waits for the disk. Large reads go to `large_read.rs`.
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;

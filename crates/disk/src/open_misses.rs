@@ -3,7 +3,7 @@
 //! Such a read does not wait for its data. But most versions of Linux begin to fetch what it has missed, and that waits while the
 //! queue of the device is full. A burst of misses would fill the queue, and then stall the thread at the pace of the disk.
 //!
-//! This happens even with `RWF_NOWAIT`, so only a few misses may be open at a time.
+//! Linux fetches the missing pages even with `RWF_NOWAIT`, so only a few misses may be open at a time.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 

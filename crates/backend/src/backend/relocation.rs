@@ -9,9 +9,9 @@
 //! a waiting compaction ends it. An open reader prevents the reuse of pages, so a relocation ends early if the file has grown by a quarter
 //! of the free space.
 //!
-//! The file is therefore bounded by `1.25 × U + 2 × R + 16 MiB`. `U` is the largest size in use, and `R` is the part of it outside chunks,
-//! whose pages redb keeps at least a third full. In addition, an open reader keeps the pages that were freed since it began, and each flush
-//! since the last compaction may leave half a chunk unused. `tests/it/relocation.rs` asserts the bound.
+//! The file is therefore bounded by `1.25 × U + 2 × R + 16 MiB`. `U` is the largest size in use, and `R` is the part of it outside
+//! chunks, whose pages redb keeps at least a third full. In addition, an open reader keeps the pages that were freed since it began, and
+//! each flush since the last compaction may leave half a chunk unused. `tests/it/relocation.rs` asserts the bound.
 
 use super::{Backend, Shared};
 use crate::chunk_usage::ChunkUsage;

@@ -1,6 +1,6 @@
 //! Responses that are too large to queue. They name their events, which are read from the backend when the client has room.
 //!
-//! A response is deferred if it exceeds 4 MiB.
+//! For example, a response is deferred if it exceeds 4 MiB.
 use std::ops::Range;
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@ use crate::family::{Family, etcd, own};
 // Reasons for the constant value of a placeholder.
 const ALLOCATOR: &str = "The allocator does not count allocations.";
 const BBOLT: &str = "This bbolt commit phase does not exist in redb.";
-const ENCODED: &str = "Raft snapshots are passed along already encoded.";
+const ENCODED: &str = "WAL snapshots are passed along already encoded.";
 const NO_GC: &str = "There is no garbage collector.";
 const NO_READ_TXN: &str = "Reads do not hold a database transaction open between steps.";
 const PROXY: &str = "Only `grpc-proxy` reports a real value.";

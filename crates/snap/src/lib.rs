@@ -1,4 +1,4 @@
-//! Raft snapshot files, and etcd's database image.
+//! WAL snapshot files, and etcd's database image.
 //!
 //! **This crate is offered** for other programs: its documented items keep working in later releases.
 //!

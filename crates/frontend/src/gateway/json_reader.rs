@@ -171,7 +171,7 @@ impl<'de> Visitor<'de> for MessageSeed {
         {
             fields.push((field.number, encoded.map_err(A::Error::custom)?));
         }
-        // Requests are stored in the log as they are, so they get the form in which etcd encodes them.
+        // The fields get the order in which etcd encodes them.
         fields.sort_by_key(|(number, _)| *number);
         Ok(fields
             .into_iter()

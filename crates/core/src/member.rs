@@ -142,7 +142,7 @@ pub struct Member {
     resent_probes: probes::ResentProbes,
     data_loss: DataLossDetector,
     suspension: Option<suspension::Suspension>,
-    /// `None` if the driver exchanges no history summaries.
+    /// `None` if the driver exchanges no lineage summaries.
     introductions: Option<Introductions>,
     /// Time at which the member stops unless it has had a leader.
     leader_due_ms: Option<u64>,

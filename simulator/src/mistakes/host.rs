@@ -159,7 +159,7 @@ impl Host {
         Some(&mut self.machine.running.as_mut()?.member)
     }
 
-    /// Returns the history summary of its running member.
+    /// Returns the lineage summary of its running member.
     pub(super) fn history_summary(&self) -> Option<LineageSummary> {
         Some(LineageSummary {
             token: Some(quorate_node::token_checksum(&self.flags.token)),

@@ -48,7 +48,7 @@ struct Run {
     /// Hosts that reach no other one.
     isolated: BTreeSet<u64>,
     shelf: Shelf,
-    /// False if all members are like those of an earlier release, which tell no history summary.
+    /// False if all members are like those of an earlier release, which tell no lineage summary.
     has_handshakes: bool,
     /// True if the cluster gets its identity only while it runs.
     is_upgraded: bool,
@@ -211,7 +211,7 @@ mod tests {
         }
     }
 
-    /// Without history summaries, only the state of a source shows that it has another history. Asking for it again cannot help.
+    /// Without lineage summaries, only the state of a source shows that it has another history. Asking for it again cannot help.
     #[test]
     fn member_whose_log_fits_no_state_of_the_cluster_rejoins() {
         let mut run = Run::new(MISTAKE_SEEDS_FROM, Trace::Off);

@@ -405,7 +405,7 @@ impl Run {
                 None => replaces,
                 Some(own) => own != leader,
             };
-            // A member that has only the note of a rejoin sends no history summary.
+            // A member that has only the note of a rejoin sends no lineage summary.
             let awaits_rejoin = host.shown.is_some() && host.state.facts().note.is_some();
             if (host.history_summary().or(stopped)).map_or(awaits_rejoin && replaces, is_apart) {
                 self.note(&format!("the operator empties m{number}"));

@@ -1,4 +1,4 @@
-//! The exchange of history summaries between running members, and the notes that they store, as in `node/src/peers/handshakes.rs`.
+//! The exchange of lineage summaries between running members, and the notes that they store, as in `node/src/peers/handshakes.rs`.
 use std::path::Path;
 
 use quorate_core::{FailureKind, Introduction};
@@ -20,7 +20,7 @@ impl World {
         }
     }
 
-    /// Exchanges the history summaries of the member on machine `number` and of its peer `id`.
+    /// Exchanges the lineage summaries of the member on machine `number` and of its peer `id`.
     pub(super) fn introduce(&mut self, number: u64, id: MemberId) {
         let Some((own, to)) = self
             .running(number)

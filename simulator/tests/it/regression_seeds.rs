@@ -60,7 +60,7 @@ fn time_before_a_mark_from_a_wrong_clock_is_refused() {
     );
 }
 
-/// Its history summary agrees with that of its source, and only its WAL has an acknowledged write.
+/// Its lineage summary agrees with that of its source, and only its WAL has an acknowledged write.
 #[test]
 fn diverged_member_keeps_a_copy_of_its_wal() {
     assert_reaches(4_000_000_002_873, "member was repaired after a mistake");

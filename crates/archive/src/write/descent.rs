@@ -1,4 +1,4 @@
-//! Records how a timeline is related to the others. `read/lineage.rs` draws the conclusions.
+//! Records how a timeline is related to the others. `read/relations.rs` draws the conclusions.
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 

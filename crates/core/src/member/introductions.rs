@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | is not introduced | are dropped, except writes for this leader's term | asks it, connected or not |
 //! | is in line, or too little is known | pass | takes no votes while its own log ends before the commit index of such a voter |
-//! | sends no history summary, or cannot be asked for [`PATIENCE_MS`] although it is connected | pass | |
+//! | sends no lineage summary, or cannot be asked for [`PATIENCE_MS`] although it is connected | pass | |
 //! | has another history, and this member has no client's data, and lists the peer or is the only voter | are dropped | stops |
 //! | has another history and a leader for [`OUTVOTED_MS`], and this member has none | are dropped | stops, unless the peer has bootstrapped alone |
 //! | has another history otherwise | are dropped | reports it, and asks again |
@@ -31,7 +31,7 @@ const OUTVOTED_MS: u64 = 10_000;
 /// Largest number of peers beside the members. They may have been added while this member was away.
 const STRANGERS_MAX: usize = 64;
 
-/// Result of a request for a peer's history summary.
+/// Result of a request for a peer's lineage summary.
 #[derive(Clone, Debug)]
 pub enum Introduction {
     /// The peer has told it.
@@ -57,7 +57,7 @@ pub(super) struct Introductions {
 #[derive(Debug, Default)]
 struct Peer {
     acquaintance: Acquaintance,
-    /// Commit index in its last history summary, or 0 after its connection has ended.
+    /// Commit index in its last lineage summary, or 0 after its connection has ended.
     commit_index: u64,
     /// True if it must be asked although its messages may pass.
     is_stale: bool,
@@ -73,9 +73,9 @@ struct Peer {
     url: String,
     /// True if it was not running at the last exchange.
     is_down: bool,
-    /// True if its last history summary had a leader.
+    /// True if its last lineage summary had a leader.
     has_leader: bool,
-    /// Its last history summary in words, if the two histories could not be compared.
+    /// Its last lineage summary in words, if the two histories could not be compared.
     description: String,
 }
 
@@ -125,7 +125,7 @@ impl Introductions {
 
 #[doc(hidden)]
 impl Member {
-    /// Starts the exchange of history summaries. `remotes` are the members of a cluster that this one joins.
+    /// Starts the exchange of lineage summaries. `remotes` are the members of a cluster that this one joins.
     pub(super) fn expect_introductions(&mut self, mut history: Lineage, remotes: &[pb::Member]) {
         let others = remotes.iter().filter(|m| m.id != self.config.member_id.0);
         history.owner = self.config.member_id.0;
@@ -194,7 +194,7 @@ impl Member {
         }
     }
 
-    /// Takes the history summary of a peer, from its request or its response.
+    /// Takes the lineage summary of a peer, from its request or its response.
     pub fn handle_history_summary(&mut self, summary: &LineageSummary) {
         let id = summary.member_id;
         let now_ms = self.now_ms;

@@ -9,7 +9,7 @@ use crate::{Lineage, Thresholds};
 /// The server and the simulator name every field, so that neither can miss a new one.
 #[derive(Debug)]
 pub struct MemberOptions {
-    /// Lineage that covers at least the applied entries; `None` if the driver exchanges no history summaries.
+    /// Lineage that covers at least the applied entries; `None` if the driver exchanges no lineage summaries.
     pub history: Option<Lineage>,
     /// Members of the cluster that this one joins.
     pub remotes: Vec<pb::Member>,

@@ -1,4 +1,4 @@
-//! Tests of the history summaries that members exchange before their messages.
+//! Tests of the lineage summaries that members exchange before their messages.
 use prost::Message as _;
 use quorate_core::{
     Cluster, ClusterMember, FailureKind, Introduction, Lineage, LineageSummary, Member,
@@ -26,7 +26,7 @@ fn options_with(history: Lineage) -> MemberOptions {
     }
 }
 
-/// Returns a follower that is connected to the leader, and has not heard its history summary.
+/// Returns a follower that is connected to the leader, and has not heard its lineage summary.
 fn stranger(history: Lineage) -> Member {
     stranger_with(options_with(history))
 }

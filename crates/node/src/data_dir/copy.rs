@@ -207,7 +207,7 @@ impl DataDir {
         }
     }
 
-    /// Returns the history summary of a member with data, if its stored history ends where its database does.
+    /// Returns the lineage summary of a member with data, if its stored history ends where its database does.
     fn stored_summary(&self, owner: Identity, backend: &Backend) -> Option<LineageSummary> {
         let history = self.stored_history(owner)?;
         (history.index == backend.durable().index && !history.is_blank).then(|| LineageSummary {

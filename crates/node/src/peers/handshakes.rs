@@ -1,4 +1,4 @@
-//! Members tell each other their history summaries, and each stores its own history. `core/src/member/introductions.rs` has the rules.
+//! Members tell each other their lineage summaries, and each stores its own history. `core/src/member/introductions.rs` has the rules.
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::data_dir::{store_history, store_loss};
 use crate::peers::ClusterClient;
 use crate::queue::{Event, HandshakeRequest};
 
-/// Topic of the request for a [`LineageSummary`]. Its body is the history summary of the sender, or is empty.
+/// Topic of the request for a [`LineageSummary`]. Its body is the lineage summary of the sender, or is empty.
 pub(crate) const HANDSHAKE_TOPIC: &str = "story";
 const SUMMARY_BYTES_MAX: usize = 256 << 10;
 /// Largest number of requests that wait for the raft loop.
@@ -28,7 +28,7 @@ const REQUESTS_MAX: usize = 64;
 /// Time for which a member of another cluster is reported after its last contact.
 const REPORTED_FOR: Duration = Duration::from_secs(10);
 
-/// Exchanges history summaries with the other members, and stores the own history. Cheap to clone.
+/// Exchanges lineage summaries with the other members, and stores the own history. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Handshakes {
     cluster: ClusterClient,
@@ -115,7 +115,7 @@ impl Handshakes {
         let _ = request.response.send(self.encode(member));
     }
 
-    /// Sends the member's history summary to these peers.
+    /// Sends the member's lineage summary to these peers.
     pub(crate) fn send(&self, member: &Member, peers: Vec<MemberId>) {
         for id in peers {
             let this = self.clone();

@@ -59,9 +59,9 @@ pub(crate) enum Event {
         /// True if a linearizable read of this member has succeeded since.
         is_read_since: bool,
     },
-    /// Another member asks for the history summary of this one.
+    /// Another member asks for the lineage summary of this one.
     HandshakeRequest(Box<HandshakeRequest>),
-    /// The request for the history summary of another member has ended.
+    /// The request for the lineage summary of another member has ended.
     Introduced(MemberId, Box<quorate_core::Introduction>),
     /// The database of a received snapshot is installed and restored.
     SnapshotInstalled(Box<Stores>),

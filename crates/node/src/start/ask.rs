@@ -33,7 +33,7 @@ pub(crate) struct Asker<'a> {
     pub(crate) token: u64,
     dialer: Dialer,
     newcomer: Arc<Newcomer>,
-    /// Encoded history summary for the requests, from which the others learn why this member may exit.
+    /// Encoded lineage summary for the requests, from which the others learn why this member may exit.
     summary: Bytes,
     /// Thread that responds on the listeners, also while this one works on files.
     responder: Option<RuntimeThread>,
@@ -166,7 +166,7 @@ impl<'a> Asker<'a> {
     }
 }
 
-/// Asks for the list, which has the cluster id that a running member demands, and then for the history summary.
+/// Asks for the list, which has the cluster id that a running member demands, and then for the lineage summary.
 async fn ask(
     client: &PeerClient,
     mut sender: quorate_transport::Config,
@@ -190,7 +190,7 @@ async fn ask(
     match told.await {
         Ok(body) => (reply, decode_summary(&body)),
         Err(error) if error.is_unknown_topic() => (reply, None),
-        // It must not count as a member that sends no history summary.
+        // It must not count as a member that sends no lineage summary.
         Err(_) => (Reply::Silent, None),
     }
 }

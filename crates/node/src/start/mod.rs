@@ -7,7 +7,7 @@
 //! | step | code |
 //! |---|---|
 //! | lock the directory, and read it | `data_dir/mod.rs` |
-//! | ask the other members for their lists and history summaries | `ask.rs` |
+//! | ask the other members for their lists and lineage summaries | `ask.rs` |
 //! | sum that up | `survey.rs`, with `start/applicant.rs` |
 //! | decide | `table.rs`; `planner.rs` keeps the state between two decisions |
 //! | carry the plan out, and decide again | `machine.rs` |

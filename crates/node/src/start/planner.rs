@@ -267,7 +267,7 @@ impl Planner {
             && !Self::has_new_survivor(flags, facts)
     }
 
-    /// Returns the history summary that the member tells while it starts.
+    /// Returns the lineage summary that the member tells while it starts.
     pub(super) fn summary(&self, facts: &Facts) -> Option<LineageSummary> {
         let copy = facts.copy.as_ref()?;
         let mut summary = copy.summary.clone();

@@ -145,7 +145,7 @@ pub enum Others {
     Unasked,
     /// None has a leader.
     Leaderless,
-    /// One has a leader, or runs and sends no history summary.
+    /// One has a leader, or runs and sends no lineage summary.
     Led,
     /// One was restored from a backup, and awaits this member, which has no client's data.
     Restored,

@@ -15,7 +15,7 @@ pub enum Step {
     Poll,
     /// Pause for this reason, which may be empty; then `handle_pause`.
     Wait(String),
-    /// Ask the other members for their lists and history summaries; then `handle_answers`.
+    /// Ask the other members for their lists and lineage summaries; then `handle_answers`.
     AskPeers(Box<Inquiry>),
     /// Run the [`FirstStart`](super::initial_cluster::FirstStart), and continue with [`Step::Open`].
     AskInitialCluster,
@@ -54,6 +54,6 @@ pub struct Inquiry {
     pub is_plain_restart: bool,
     /// True if it has never had data, as far as it knows.
     pub is_new: bool,
-    /// Its history summary, if it has data.
+    /// Its lineage summary, if it has data.
     pub summary: Option<LineageSummary>,
 }

@@ -18,7 +18,7 @@ pub struct Answer {
     pub is_caller: bool,
     /// Its list of members.
     pub reply: Reply,
-    /// Its history summary, unless it is etcd, an earlier release, or has no copy.
+    /// Its lineage summary, unless it is etcd, an earlier release, or has no copy.
     pub summary: Option<LineageSummary>,
 }
 
@@ -179,7 +179,7 @@ impl<'a> Survey<'a> {
             && self.running().next().is_none()
     }
 
-    /// Returns the history summaries of all members with the cluster id of the copy, also of those that do not run.
+    /// Returns the lineage summaries of all members with the cluster id of the copy, also of those that do not run.
     fn summaries(self) -> impl Iterator<Item = (&'a Answer, &'a LineageSummary)> {
         let told = self
             .answers
@@ -189,7 +189,7 @@ impl<'a> Survey<'a> {
         told.filter(move |(_, summary)| Some(summary.cluster_id) == cluster)
     }
 
-    /// Returns the history summaries of the members that have a leader. Leaves out those that will give way when this member calls them.
+    /// Returns the lineage summaries of the members that have a leader. Leaves out those that will give way when this member calls them.
     fn led(self) -> impl Iterator<Item = (&'a Answer, &'a LineageSummary)> {
         let gives_way = move |answer: &Answer, summary: &LineageSummary| {
             let calls_apart = |DataCopy { summary: own, .. }: &DataCopy| {
@@ -405,7 +405,7 @@ mod tests {
     use super::*;
     use crate::config::InitialClusterConfig;
 
-    /// Returns the history summary of a member with one entry, in a branch with this id.
+    /// Returns the lineage summary of a member with one entry, in a branch with this id.
     fn summary(member_id: u64, branch: u64) -> LineageSummary {
         let branches = format!(r#"[{{"id":{branch},"term":1,"first":1,"last":1}}]"#);
         let text = format!(r#"{{"branches":{branches},"is_blank":false,"index":1,"term":1}}"#);

@@ -19,7 +19,7 @@ pub enum Plan {
     Leave,
     /// End with an error of its own, and change nothing.
     Refuse(Refusal),
-    /// Ask the other members for their lists and history summaries.
+    /// Ask the other members for their lists and lineage summaries.
     Ask,
     /// Ask again after a pause.
     Wait,

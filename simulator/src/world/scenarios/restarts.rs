@@ -113,7 +113,7 @@ fn member_whose_first_start_on_an_empty_disk_fails_is_not_repaired() {
 fn member_with_a_failed_read_and_a_full_disk_may_be_refused_and_starts_again() {
     let (mut world, leader) = Scenario::serving(3, uncached_limits());
     let number = 1 + leader % 3;
-    // Without history summaries, a repair must keep the old database.
+    // Without lineage summaries, a repair must keep the old database.
     world.world.plan.has_repairs = true;
     world.world.plan.has_handshakes = false;
     world.run_ms(2_000);

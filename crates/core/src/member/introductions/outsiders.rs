@@ -90,7 +90,7 @@ impl Member {
         peer.is_some_and(|peer| peer.has_leader || peer.acquaintance == Acquaintance::Untold)
     }
 
-    /// Asks a peer that has made contact for its history summary, even if it is not listed and sends no messages, like a learner.
+    /// Asks a peer that has made contact for its lineage summary, even if it is not listed and sends no messages, like a learner.
     pub(in crate::member) fn introduce(&mut self, id: u64, url: &str) {
         let members = self.stores.cluster.members().count();
         if let Some(state) = &mut self.introductions

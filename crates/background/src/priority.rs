@@ -69,6 +69,14 @@ mod tests {
     }
 
     #[test]
+    fn usual_time_slice_returns_after_the_work() {
+        let usual = time_slice_nanos();
+        let during = with_long_time_slice(time_slice_nanos);
+        assert!(during == TIME_SLICE_NANOS || usual == 0, "{during}");
+        assert_eq!(time_slice_nanos(), usual);
+    }
+
+    #[test]
     fn background_thread_has_longer_time_slice_than_other_threads() {
         let usual = time_slice_nanos();
         let lowered = thread::scope(|scope| {

@@ -48,10 +48,13 @@ pub(crate) fn check(input: &[u8]) -> Option<()> {
 /// Gives a certificate with Ed25519 the fixed key and its signature, so that a changed one still reaches the checks of its chain.
 fn sign_again(der: &mut [u8]) -> Option<()> {
     let key_at = memchr::memmem::find(der, BEFORE_KEY)? + BEFORE_KEY.len();
-    (der.get_mut(key_at..key_at + 32)?).copy_from_slice(KEY.public_key().as_ref());
+    der.get_mut(key_at..key_at + 32)?
+        .copy_from_slice(KEY.public_key().as_ref());
     let mut reader = SliceReader::new(der).ok()?;
     Header::decode(&mut reader).ok()?;
     let signature = KEY.sign(reader.tlv_bytes().ok()?);
     let (before, place) = der.split_last_chunk_mut::<64>()?;
-    (before.ends_with(BEFORE_SIGNATURE)).then(|| place.copy_from_slice(signature.as_ref()))
+    before
+        .ends_with(BEFORE_SIGNATURE)
+        .then(|| place.copy_from_slice(signature.as_ref()))
 }

@@ -187,7 +187,8 @@ impl Server {
                 }
             }
             let status = [(":status", &b"200"[..])];
-            let sent = (connection.send_header(id, status.into_iter(), false))
+            let sent = connection
+                .send_header(id, status.into_iter(), false)
                 .and_then(|()| connection.send_data(id, Bytes::from(&RESPONSE[..response_bytes])))
                 .and_then(|()| connection.end_data(id));
             sent.expect("its request has just ended");

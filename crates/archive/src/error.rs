@@ -139,7 +139,9 @@ impl Error {
             Ok(StoreError::NotFound) => Fault::Missing,
             Ok(error) => return error.into(),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Fault::Cut,
-            Err(error) => (error.downcast()).unwrap_or_else(|e| Fault::Changed(e.to_string())),
+            Err(error) => error
+                .downcast()
+                .unwrap_or_else(|e| Fault::Changed(e.to_string())),
         };
         fault.of(name)
     }

@@ -63,7 +63,11 @@ impl PermissionList {
         let mut starts = Vec::with_capacity(self.len() - positions.len() + new.len());
         starts.extend_from_slice(&self.starts[..positions.start]);
         starts.extend(new.starts.iter().map(|start| from + start));
-        starts.extend((self.starts[positions.end..].iter()).map(|start| start - to + rest));
+        starts.extend(
+            self.starts[positions.end..]
+                .iter()
+                .map(|start| start - to + rest),
+        );
         let parts = [&self.encoded[..from], &new.encoded, &self.encoded[to..]];
         let encoded = parts.concat().into();
         Self { encoded, starts }

@@ -180,7 +180,9 @@ mod tests {
         let mut store = AuthStore::restore(&backend, Options::default()).unwrap();
         let mut txn = backend.begin_apply(1, 1);
         let name = || "r".to_owned();
-        (store.role_add(&mut txn, &pb::AuthRoleAddRequest { name: name() })).unwrap();
+        store
+            .role_add(&mut txn, &pb::AuthRoleAddRequest { name: name() })
+            .unwrap();
         let mut expected: Vec<Permission> = Vec::new();
         for n in 0..900 {
             let granted = Permission {

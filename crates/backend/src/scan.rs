@@ -86,7 +86,9 @@ impl Scanner {
         let commit = scanner.trees.commit;
         for (name, table) in scanner.rows(commit.tables)? {
             let name = String::from_utf8_lossy(&name).into_owned();
-            (scanner.roots).extend(commit.table_root(&table).map(|root| (name, root)));
+            scanner
+                .roots
+                .extend(commit.table_root(&table).map(|root| (name, root)));
         }
         scanner.values = ValueReader::new(scanner.root(CHUNKS_TABLE));
         let rows = BTreeMap::from_iter(scanner.rows(scanner.root(STATE_TABLE))?);
@@ -179,7 +181,11 @@ impl Scanner {
             (key == wanted.as_bytes()).then(|| Bytes::copy_from_slice(row))
         })?;
         match Head::decode(&row).filter(|_| self.trees.file.has_chunks()) {
-            Some(head) => (self.values.read(&mut self.trees, &head).record).map(Bytes::from),
+            Some(head) => self
+                .values
+                .read(&mut self.trees, &head)
+                .record
+                .map(Bytes::from),
             None => Some(row),
         }
     }
@@ -193,7 +199,9 @@ impl Scanner {
         let mut walk = Walk::new(root);
         let mut rows = Vec::new();
         while let Some(leaf) = self.trees.next_leaf(&mut walk) {
-            let node = (leaf.node()).map_err(|damage| self.error(Some(damage.offset), &damage))?;
+            let node = leaf
+                .node()
+                .map_err(|damage| self.error(Some(damage.offset), &damage))?;
             let copy = Bytes::copy_from_slice;
             rows.extend(node.rows().map(|(key, value)| (copy(key), copy(value))));
         }

@@ -133,7 +133,9 @@ impl Commit {
     pub(crate) fn table_root(&self, definition: &[u8]) -> Option<Link> {
         let width = |at: usize| match definition.get(at)? {
             0 => Some(None),
-            _ => (u8::try_from(u32::from_le_bytes(field(definition, at + 1)?)).ok()).map(Some),
+            _ => u8::try_from(u32::from_le_bytes(field(definition, at + 1)?))
+                .ok()
+                .map(Some),
         };
         if *definition.first()? != NORMAL_TABLE || *definition.get(9)? == 0 {
             return None;

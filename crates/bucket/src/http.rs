@@ -118,7 +118,9 @@ impl Http {
         if let Some((_, Some(authorization))) = self.connector.proxy_for(request.uri())
             && !is_tls(request.uri())
         {
-            (request.headers_mut()).insert(PROXY_AUTHORIZATION, authorization.clone());
+            request
+                .headers_mut()
+                .insert(PROXY_AUTHORIZATION, authorization.clone());
         }
         let timeout = silence + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
         self.send_unless_stalled(request, timeout).await
@@ -191,7 +193,9 @@ pub(crate) async fn next_piece(
     let frame = tokio::time::timeout(silence, body.frame()).await;
     let frame =
         frame.map_err(|_| Failure::Transient("the server stopped sending data".to_owned()))?;
-    let frame = (frame.transpose()).map_err(|error| Failure::of(&error, Failure::Transient))?;
+    let frame = frame
+        .transpose()
+        .map_err(|error| Failure::of(&error, Failure::Transient))?;
     Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
 }
 

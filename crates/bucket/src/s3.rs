@@ -144,7 +144,10 @@ impl S3 {
         let after = Path::from(after);
         let mut listing = Listing::new(self.client()?, &prefix, after.as_ref(), groups);
         let failed = |failure| self.failed("list", &prefix, &failure);
-        while let Some(page) = (self.run(CALL_TIMEOUT, listing.next_page())).map_err(failed)? {
+        while let Some(page) = self
+            .run(CALL_TIMEOUT, listing.next_page())
+            .map_err(failed)?
+        {
             for (name, size) in page {
                 visit(&name, size);
             }

@@ -56,7 +56,9 @@ pub(crate) fn parse(text: &str) -> Result<(AuthToken, Option<JwtConfig>), Error>
     }
     let mut take = |name| options.remove(name).filter(|value| !value.is_empty());
     let ttl = take("ttl").map(|text| parse_duration(text.as_bytes()));
-    let ttl = (ttl.transpose()).map_err(|why| Error::Invalid(format!("{}: {why}", invalid())))?;
+    let ttl = ttl
+        .transpose()
+        .map_err(|why| Error::Invalid(format!("{}: {why}", invalid())))?;
     let jwt = JwtConfig {
         sign_method: take("sign-method").unwrap_or("").to_owned(),
         public_key_file: take("pub-key").map(PathBuf::from),

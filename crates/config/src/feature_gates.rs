@@ -178,7 +178,9 @@ impl FeatureGates {
         } else {
             ALL_ALPHA
         };
-        (self.set.get(name)).is_some_and(|state| self.set.get(all) != Some(state))
+        self.set
+            .get(name)
+            .is_some_and(|state| self.set.get(all) != Some(state))
     }
 
     /// Returns true if the gate is on: its set value, or else its default.

@@ -127,12 +127,13 @@ impl HealingOptions {
             join,
             follows_initial_cluster: rejoins && flags.bool("follow-initial-cluster"),
             follow_limit: Some(flags.uint("follow-limit")).filter(|limit| *limit > 0),
-            initial_snapshot: (Some(flags.text("initial-snapshot"))
-                .filter(|path| !path.is_empty()))
-            .map(PathBuf::from),
+            initial_snapshot: Some(flags.text("initial-snapshot"))
+                .filter(|path| !path.is_empty())
+                .map(PathBuf::from),
             survivor,
             set_aside,
-            new_peer_urls: (flags.bool("update-peer-urls"))
+            new_peer_urls: flags
+                .bool("update-peer-urls")
                 .then(|| peer_urls_by_name(flags.text("initial-cluster"))),
             is_read_replica,
             leader_priority: flags.int("leader-priority"),

@@ -104,7 +104,9 @@ impl AppliedTimes {
     /// Does the same, unless the cluster may have had a higher revision at that time.
     pub fn revision_at(&self, time_ms: u64) -> Option<TimeMark> {
         let found = self.at(time_ms)?;
-        let mut doubtful = (self.dated_after(found.index)).take_while(|d| d.may_precede(time_ms));
+        let mut doubtful = self
+            .dated_after(found.index)
+            .take_while(|d| d.may_precede(time_ms));
         let is_sure = doubtful.all(|d| d.mark.revision == found.revision);
         (is_sure && time_ms <= self.complete_until_ms).then_some(found)
     }

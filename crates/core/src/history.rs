@@ -148,7 +148,9 @@ impl Step<'_> {
 
     /// Returns the change of members if no leader has written it: an initial member has, or a forced one.
     fn unrequested_change(&self) -> Option<ConfChangeType> {
-        let change = (self.is_change).then(|| ConfChange::decode(self.data.clone()).ok())??;
+        let change = self
+            .is_change
+            .then(|| ConfChange::decode(self.data.clone()).ok())??;
         (change.id() == 0).then(|| change.r#type())
     }
 
@@ -376,7 +378,10 @@ impl Lineage {
 
     /// Returns the branches that begin from `from` to `to`, cut off after `to`.
     fn between(&self, from: u64, to: u64) -> impl Iterator<Item = Branch> {
-        let inside = (self.branches.iter()).filter(move |b| (from..=to).contains(&b.first));
+        let inside = self
+            .branches
+            .iter()
+            .filter(move |b| (from..=to).contains(&b.first));
         inside.map(move |branch| Branch {
             last: branch.last.min(to),
             ..*branch
@@ -437,8 +442,12 @@ impl Lineage {
     pub fn parting_from(&self, other: &Self) -> Option<Branch> {
         let origin = self.origin.filter(|origin| !origin.is_empty());
         let origin = origin.filter(|_| self.has_other_origin(other));
-        let has =
-            |own: &Branch| (other.branches.iter()).any(|b| b.id == own.id && b.last >= own.last);
+        let has = |own: &Branch| {
+            other
+                .branches
+                .iter()
+                .any(|b| b.id == own.id && b.last >= own.last)
+        };
         let from = match other.known_from() {
             from if from > self.index || self.has_other_origin(other) => 0,
             from => from,
@@ -457,7 +466,9 @@ impl Lineage {
     /// Returns true if both have a branch in common.
     #[must_use]
     pub fn shares_a_branch(&self, other: &Self) -> bool {
-        (self.branches.iter()).any(|own| other.branches.iter().any(|b| b.id == own.id))
+        self.branches
+            .iter()
+            .any(|own| other.branches.iter().any(|b| b.id == own.id))
     }
 
     /// Returns true if the history began with a backup.

@@ -321,7 +321,8 @@ impl Member {
         self.update_cluster_status();
         self.shared_status.set_alarms(self.stores.alarm_list());
         self.shared_status.set_applied(self.applied.index);
-        (self.shared_status).set_log_beginning(self.node.store().first_kept(), false);
+        self.shared_status
+            .set_log_beginning(self.node.store().first_kept(), false);
         self.add_peers();
         self.check_cluster_version();
         self.compact_log();

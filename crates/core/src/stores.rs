@@ -85,7 +85,8 @@ impl Stores {
             self.lessor.iter_keys(id).take_while(move |_| fits)
         };
         let result =
-            (self.auth).authorize_borrowed(identity, Stage::Apply, &request.operation(), keys_of);
+            self.auth
+                .authorize_borrowed(identity, Stage::Apply, &request.operation(), keys_of);
         is_complete.get().then_some(result)
     }
 

@@ -15,11 +15,11 @@ const HTTP1: &[u8] = b"http/1.1";
 
 /// Returns true if the configuration asks for self-signed certificates.
 pub fn wants_self_signed(config: &Config) -> bool {
-    (config
+    config
         .peer_tls
         .self_signed_years
-        .or(config.client_tls.self_signed_years))
-    .is_some()
+        .or(config.client_tls.self_signed_years)
+        .is_some()
 }
 
 /// Creates the self-signed certificates that the configuration asks for, and puts their files into it.

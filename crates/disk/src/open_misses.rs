@@ -29,7 +29,9 @@ impl OpenMisses {
 
     /// Notes the end of a read that may have waited for the disk.
     pub(crate) fn count_ordinary_read(&self) {
-        let _ = (self.0).fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1));
+        let _ = self
+            .0
+            .fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1));
     }
 }
 

@@ -87,7 +87,10 @@ pub(crate) fn find_damage(disk: &Arc<dyn Disk>, path: &Path) -> Findings {
         }
     };
     match Scanner::open(&**disk, path) {
-        Ok(scanner) => (scanner.findings().into_iter()).for_each(|f| add(f.error, f.is_fatal)),
+        Ok(scanner) => scanner
+            .findings()
+            .into_iter()
+            .for_each(|f| add(f.error, f.is_fatal)),
         Err(error) => add(error, true),
     }
     findings
@@ -243,7 +246,10 @@ fn recover(
     let has_loss = !salvaged.lost_keys.is_empty() || !salvaged.lost_revisions.is_empty();
     salvaged.may_reuse_revisions = salvaged.lacks_wal
         || has_loss && log.last_index > applied.index
-        || (salvaged.lost_revisions.iter()).any(|(_, last)| last.is_none());
+        || salvaged
+            .lost_revisions
+            .iter()
+            .any(|(_, last)| last.is_none());
     let last = match continues(&log, applied) {
         true => last(&log),
         false => applied.index,
@@ -322,7 +328,8 @@ pub fn salvage_to_snapshot(
             }
             output.write_all(&hash.finish())
         });
-    (written.and_then(|()| disk.remove_file(temporary)))
+    written
+        .and_then(|()| disk.remove_file(temporary))
         .map_err(io_error("write a snapshot from", temporary))?;
     Ok(Salvaged { kept, ..salvaged })
 }

@@ -231,10 +231,14 @@ fn route_request<'a>(
     client: &'a ClientConnection,
 ) -> RouteRequest<'a> {
     let mut call = client.new_call(Metadata::default());
-    call.certificate = (client.info().common_name.clone()).map(|common_name| ClientCertificate {
-        common_name,
-        is_of_gateway: false,
-    });
+    call.certificate = client
+        .info()
+        .common_name
+        .clone()
+        .map(|common_name| ClientCertificate {
+            common_name,
+            is_of_gateway: false,
+        });
     RouteRequest {
         head,
         body,

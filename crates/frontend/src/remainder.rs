@@ -67,7 +67,10 @@ impl Pieces {
             return Poll::Pending;
         }
         let piece = ready!(self.receiver.poll_recv(cx)).ok_or(WRONG_LENGTH)??;
-        self.left = (self.left.checked_sub(piece.wire_len())).ok_or(WRONG_LENGTH)?;
+        self.left = self
+            .left
+            .checked_sub(piece.wire_len())
+            .ok_or(WRONG_LENGTH)?;
         Poll::Ready(Ok(Some(piece)))
     }
 }

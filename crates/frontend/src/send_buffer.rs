@@ -411,7 +411,9 @@ pub struct ExpectedResponse {
 impl Drop for ExpectedResponse {
     fn drop(&mut self) {
         if let Some(connection) = &self.connection {
-            (connection.expected).set(connection.expected.get() - self.bytes);
+            connection
+                .expected
+                .set(connection.expected.get() - self.bytes);
         }
     }
 }

@@ -56,7 +56,9 @@ impl<'a> Reader<'a> {
             0..=0x7f => (usize::from(first), rest),
             0x81..=0x84 => {
                 let (digits, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-                let len = (digits.iter()).fold(0, |len, digit| len << 8 | usize::from(*digit));
+                let len = digits
+                    .iter()
+                    .fold(0, |len, digit| len << 8 | usize::from(*digit));
                 (len >= 0x80 && !digits.starts_with(&[0])).then_some((len, rest))?
             }
             _ => return None,
@@ -133,7 +135,10 @@ impl<'a> Reader<'a> {
         let bytes = self.integer(tag).filter(|bytes| bytes.len() <= 8)?;
         let (first, rest) = bytes.split_first()?;
         let first = i64::from(first.cast_signed());
-        Some((rest.iter()).fold(first, |number, byte| number << 8 | i64::from(*byte)))
+        Some(
+            rest.iter()
+                .fold(first, |number, byte| number << 8 | i64::from(*byte)),
+        )
     }
 
     /// Reads an object identifier whose numbers have at most 31 bits each.

@@ -154,7 +154,9 @@ impl Reader {
             if label != block.label {
                 return Err(Damage::Labels.at(line));
             }
-            block.der = (BASE64.decode(&block.der)).map_err(|_| Damage::Base64.at(block.line))?;
+            block.der = BASE64
+                .decode(&block.der)
+                .map_err(|_| Damage::Base64.at(block.line))?;
             self.file.blocks.push(block);
             return Ok(rest);
         }

@@ -169,7 +169,7 @@ impl Report {
             let address = url.split_once("://").map_or(&url[..], |(_, rest)| rest);
             urls.entry(*leader).or_default().insert(address);
         }
-        let named = (urls.into_iter()).map(|(id, urls)| {
+        let named = urls.into_iter().map(|(id, urls)| {
             format!(
                 "{id:x} is the leader at {}",
                 Vec::from_iter(urls).join(", ")

@@ -119,7 +119,7 @@ impl EventLog {
 pub fn merge(members: impl IntoIterator<Item = (String, Vec<Event>)>) -> Vec<Event> {
     let named = members
         .into_iter()
-        .flat_map(|(name, events)| (events.into_iter()).map(move |event| (name.clone(), event)));
+        .flat_map(|(name, events)| events.into_iter().map(move |event| (name.clone(), event)));
     let mut named = Vec::from_iter(named);
     named.sort_by_key(|(_, event)| event.unix_ms);
     let mut all = Vec::<Event>::new();

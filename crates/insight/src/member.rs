@@ -107,7 +107,10 @@ mod tests {
                     events,
                 };
                 let client = Client::new(&long, host, &long);
-                (insight.traffic.lock()).record(unix_ms, client, &[], &counts, 1);
+                insight
+                    .traffic
+                    .lock()
+                    .record(unix_ms, client, &[], &counts, 1);
             }
         }
         let len = |request| {

@@ -314,7 +314,9 @@ impl TrafficLog {
         window.clients.add(&client, counts, weight);
         for Share { key, end, counts } in shares {
             let prefix = group_of(key, end);
-            (window.keys).add(&range_text(key, end, NAME_BYTES_MAX), counts, weight);
+            window
+                .keys
+                .add(&range_text(key, end, NAME_BYTES_MAX), counts, weight);
             self.heat.record(now_ms, &prefix, counts, weight);
             window.prefixes.add(&prefix, counts, weight);
         }

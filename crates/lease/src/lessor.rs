@@ -241,7 +241,9 @@ impl Lessor {
     /// Iterates over the keys attached to a lease in no particular order, without copying them.
     #[doc(hidden)]
     pub fn iter_keys(&self, id: LeaseId) -> impl Iterator<Item = &[u8]> {
-        (self.slot(id).into_iter()).flat_map(|slot| self.attachments.iter(slot))
+        self.slot(id)
+            .into_iter()
+            .flat_map(|slot| self.attachments.iter(slot))
     }
 
     /// Returns the number of keys attached to a lease.

@@ -99,7 +99,7 @@ impl Ledger {
 
     /// Takes the writes under way and the rates of the ledger that this one replaces.
     pub(crate) fn inherit(&mut self, old: &Self) {
-        let patterns = BTreeMap::from_iter((self.rules.all().iter().map(Rule::pattern)).zip(0..));
+        let patterns = BTreeMap::from_iter(self.rules.all().iter().map(Rule::pattern).zip(0..));
         for account in &old.accounts {
             let place = match &account.child {
                 Some(child) if account.activity.pending.get() != Amounts::default() => {

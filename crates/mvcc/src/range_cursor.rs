@@ -260,7 +260,9 @@ pub(crate) fn sort_bytes(range: &PinnedRange, options: &Options) -> usize {
         _ if range.request.count_only => 0,
         None => 0,
         Some(SortTarget::Value) => fetched,
-        Some(_) => (sorted_batch_len(range, options).min(fetched)).min(limit(&range.request)),
+        Some(_) => sorted_batch_len(range, options)
+            .min(fetched)
+            .min(limit(&range.request)),
     };
     let KeyBytes { longest, total } = range.key_bytes;
     let key_bytes = keys.saturating_mul(longest).min(total);

@@ -52,7 +52,9 @@ impl Listener {
     pub fn bind_tcp(host: &str, port: u16, options: SocketOptions) -> io::Result<Self> {
         let ip: IpAddr = match host {
             "localhost" => Ipv4Addr::LOCALHOST.into(),
-            _ => (host.parse()).map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?,
+            _ => host
+                .parse()
+                .map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?,
         };
         if ip.is_unspecified() {
             match bind((Ipv6Addr::UNSPECIFIED, port).into(), options) {

@@ -165,7 +165,11 @@ impl Shared {
                 "rejected connection on {endpoint} endpoint"
             );
         }
-        let addresses: Vec<_> = (rejection.ip_addresses.iter().map(ToString::to_string)).collect();
+        let addresses: Vec<_> = rejection
+            .ip_addresses
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         let joined = |list: &[String]| (!list.is_empty()).then(|| list.join(","));
         tracing::warn!(
             "remote-addr" = remote,

@@ -55,7 +55,8 @@ impl Work {
         let after_name = stat.rsplit(')').next().unwrap_or_default();
         let times = after_name.split_whitespace().skip(11).take(2);
         let bytes = io.lines().filter_map(|line| {
-            (line.strip_prefix("read_bytes: ")).or(line.strip_prefix("write_bytes: "))
+            line.strip_prefix("read_bytes: ")
+                .or(line.strip_prefix("write_bytes: "))
         });
         Self {
             processor_ticks: times.flat_map(str::parse::<u64>).sum(),

@@ -149,7 +149,11 @@ impl LargeRead {
         let result = TxnResult {
             revision: self.revision(),
             succeeded: self.read.succeeded(),
-            responses: (self.take_results().into_iter().map(OpResult::Range)).collect(),
+            responses: self
+                .take_results()
+                .into_iter()
+                .map(OpResult::Range)
+                .collect(),
             changes: LeaseChanges::default(),
         };
         let message = if is_kept {

@@ -354,7 +354,7 @@ impl RaftClient {
         self.share_waiting_cost();
         let mut outgoing = std::mem::take(&mut *self.outgoing.borrow_mut());
         if !outgoing.is_empty() {
-            (self.queue)
+            self.queue
                 .submit_with_authors(&mut outgoing, &mut self.outgoing_authors.borrow_mut());
             for rejected in outgoing.drain(..) {
                 if let Some(token) = token_of(&rejected) {

@@ -28,7 +28,12 @@ pub(crate) fn run(config: &Config, logger: &Logger) -> ExitCode {
         );
     }
     lines.push(format!("Not checked: {}.", check.unchecked.join("; ")));
-    lines.extend((check.failure.iter()).map(|why| format!("The member would not start: {why}")));
+    lines.extend(
+        check
+            .failure
+            .iter()
+            .map(|why| format!("The member would not start: {why}")),
+    );
     // There is nowhere to report an error of this write.
     let _ = writeln!(std::io::stdout(), "{}", lines.join("\n"));
     ExitCode::from(u8::from(check.failure.is_some()))

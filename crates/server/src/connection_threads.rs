@@ -157,7 +157,11 @@ pub(crate) fn start_connection_threads(
         let instrumentation = bound_server.instrumentation.clone();
         let serve = move |on_started: &dyn Fn()| {
             quorate_backend::forbid_file_reads();
-            let insight = (parts.extras.insight.as_ref()).map(|options| options.insight.clone());
+            let insight = parts
+                .extras
+                .insight
+                .as_ref()
+                .map(|options| options.insight.clone());
             let mut log = TurnLog::for_this_thread();
             let services = || {
                 let v2 = parts.v2.clone();

@@ -265,7 +265,8 @@ impl MemberThread {
             (Ok(ExitReason::Removed), _) => Some(Cause::Removed),
             (Ok(ExitReason::Fatal(failure)), _) => Some(Cause::Failed(failure)),
         };
-        (self.progress).set(Phase::Ended(cause.map(Error::new).map_or(Ok(()), Err)));
+        self.progress
+            .set(Phase::Ended(cause.map(Error::new).map_or(Ok(()), Err)));
     }
 }
 

@@ -99,7 +99,8 @@ impl Listeners {
             ("http", http_urls, Traffic::Http),
         ] {
             let listeners = self.listen(config, kind, urls, acceptors.clients.as_ref())?;
-            (self.clients).extend(listeners.into_iter().map(|listener| (listener, traffic)));
+            self.clients
+                .extend(listeners.into_iter().map(|listener| (listener, traffic)));
         }
         Ok(())
     }
@@ -158,12 +159,20 @@ pub(crate) fn check_urls(config: &Config) -> Result<(), String> {
             address(url)
         ));
     }
-    if let Some(url) = (grpc_urls.iter().chain(http_urls)).find(|url| lacks(client, url)) {
+    if let Some(url) = grpc_urls
+        .iter()
+        .chain(http_urls)
+        .find(|url| lacks(client, url))
+    {
         return Err(format!(
             "TLS key/cert (--cert-file, --key-file) must be provided for client url {url} with HTTPS scheme"
         ));
     }
-    if (config.listen_metrics_urls.iter()).any(|url| lacks(client, &url)) {
+    if config
+        .listen_metrics_urls
+        .iter()
+        .any(|url| lacks(client, &url))
+    {
         let text =
             "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url";
         return Err(text.to_owned());
@@ -219,8 +228,9 @@ fn bind(
         files.0.insert(url.host().into());
         return Ok(listener);
     }
-    let port =
-        (url.usable_port()).map_err(|error| StartError::Setup(format!("listen tcp: {error}")))?;
+    let port = url
+        .usable_port()
+        .map_err(|error| StartError::Setup(format!("listen tcp: {error}")))?;
     Listener::bind_tcp(url.host(), chosen.unwrap_or(port), options)
         .map_err(|error| failed("tcp", &address(url), error))
 }

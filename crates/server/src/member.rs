@@ -133,7 +133,10 @@ impl RunningMember {
             extras: quorate_rpc::Extras {
                 insight: Some(insight::options(&config, &mut node)),
                 limiter: node.extras().limiter(),
-                shadow: (node.extras().shadow()).map(|shadow| Arc::new(shadow::Link(shadow)) as _),
+                shadow: node
+                    .extras()
+                    .shadow()
+                    .map(|shadow| Arc::new(shadow::Link(shadow)) as _),
             },
             threads,
             budgets,

@@ -92,7 +92,9 @@ impl Accounts {
     /// Returns the requests after which these accounts are those of `source`. They grant nothing before they have revoked all.
     pub(crate) fn changes_to(mut self, source: &Self) -> Vec<Request> {
         let is_kept = |name: &String, user: &User| {
-            (source.users.get(name))
+            source
+                .users
+                .get(name)
                 .is_some_and(|new| has_no_password(new) == has_no_password(user))
         };
         let users = Vec::from_iter(

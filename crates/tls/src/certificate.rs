@@ -68,7 +68,9 @@ impl Certificate {
         let mut input = Reader(der);
         let mut parts = input.enter(SEQUENCE).ok_or("malformed certificate")?;
         let signed = parts.whole().ok_or("malformed tbs certificate")?;
-        let mut fields = (Reader(signed).enter(SEQUENCE)).ok_or("malformed tbs certificate")?;
+        let mut fields = Reader(signed)
+            .enter(SEQUENCE)
+            .ok_or("malformed tbs certificate")?;
         let version = fields.optional(constructed(0), 0, |fields, tag| {
             fields.enter(tag)?.i64(INTEGER)
         });
@@ -78,7 +80,9 @@ impl Certificate {
         if serial_number.first() >= Some(&0x80) {
             return Err("negative serial number".into());
         }
-        let algorithm = (fields.whole()).ok_or("malformed signature algorithm identifier")?;
+        let algorithm = fields
+            .whole()
+            .ok_or("malformed signature algorithm identifier")?;
         let signature = Signature::parse(signed, algorithm, parts)?;
         let issuer = fields.whole().ok_or("malformed issuer")?;
         distinguished_name::common_name(issuer)?;

@@ -66,7 +66,9 @@ pub(crate) fn provider(names: &[String]) -> Result<Arc<CryptoProvider>, Error> {
     let mut provider = default_provider();
     provider.kx_groups.extend(further_groups());
     // As in Go, AES-128 comes first. Its handshakes use SHA-256, for which processors have instructions.
-    (provider.cipher_suites).sort_by_key(|suite| !AES_128_GCM.contains(&number_of(suite)));
+    provider
+        .cipher_suites
+        .sort_by_key(|suite| !AES_128_GCM.contains(&number_of(suite)));
     if !names.is_empty() {
         let numbers = numbers(names)?;
         if !numbers.iter().any(|number| has_suite(*number)) {

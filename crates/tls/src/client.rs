@@ -91,7 +91,9 @@ impl Config {
             return (Arc::clone(&self.rustls), name);
         }
         let mut config = ClientConfig::clone(&self.rustls);
-        (config.dangerous()).set_certificate_verifier(Arc::new(self.verifier.for_host(host)));
+        config
+            .dangerous()
+            .set_certificate_verifier(Arc::new(self.verifier.for_host(host)));
         (Arc::new(config), Ipv4Addr::UNSPECIFIED.into())
     }
 }

@@ -56,7 +56,9 @@ pub(crate) async fn read_hello<IO: AsyncRead + AsyncWrite + Unpin>(
 pub(crate) fn find_server_name(bytes: &[u8]) -> Option<&[u8]> {
     // Type and version of the record come before its length.
     let (len, record) = bytes.get(3..)?.split_first_chunk()?;
-    let record = (record.get(..u16::from_be_bytes(*len).into())).unwrap_or(record);
+    let record = record
+        .get(..u16::from_be_bytes(*len).into())
+        .unwrap_or(record);
     // Type, length, version and random number of the message come before the session id, the suites and the compressions.
     let mut rest = record.get(4 + 2 + 32..)?;
     for len_bytes in [1, 2, 1] {
@@ -77,7 +79,10 @@ pub(crate) fn find_server_name(bytes: &[u8]) -> Option<&[u8]> {
 /// Splits off a vector that begins with its length, and returns its contents and the rest.
 fn split_vector(bytes: &[u8], len_bytes: usize) -> Option<(&[u8], &[u8])> {
     let (len, rest) = bytes.split_at_checked(len_bytes)?;
-    rest.split_at_checked((len.iter()).fold(0, |len, byte| len << 8 | usize::from(*byte)))
+    rest.split_at_checked(
+        len.iter()
+            .fold(0, |len, byte| len << 8 | usize::from(*byte)),
+    )
 }
 
 /// A connection that keeps a copy of the first bytes that are read.

@@ -21,7 +21,7 @@ pub(crate) fn verify_host(certificate: &Certificate, host: &str) -> Result<(), S
         return Ok(());
     }
     let names: Vec<String> = match address {
-        Some(_) => (names.addresses().iter().map(IpAddr::to_string)).collect(),
+        Some(_) => names.addresses().iter().map(IpAddr::to_string).collect(),
         None => names.dns_names.clone(),
     };
     let is_legacy = !has_extension && matches(&certificate.common_name, host);
@@ -54,9 +54,9 @@ fn matches(pattern: &str, host: &str) -> bool {
         return !matches!(host, "" | ".") && pattern.eq_ignore_ascii_case(host);
     }
     match domain {
-        Some(domain) => {
-            (name.split_once('.')).is_some_and(|(_, rest)| domain.eq_ignore_ascii_case(rest))
-        }
+        Some(domain) => name
+            .split_once('.')
+            .is_some_and(|(_, rest)| domain.eq_ignore_ascii_case(rest)),
         None => pattern.eq_ignore_ascii_case(name),
     }
 }

@@ -47,8 +47,9 @@ impl Identity {
         })?;
         let leaf = rest.iter().position(|one| one.key.bits == public.bits);
         // As in Go, an issuer that only Go's rules reject is sent all the same, since other clients may accept it.
-        if let Some((error, _)) =
-            (rejected.iter()).find(|(_, der)| leaf.is_none() || !is_whole(der))
+        if let Some((error, _)) = rejected
+            .iter()
+            .find(|(_, der)| leaf.is_none() || !is_whole(der))
         {
             return Err(error.clone());
         }
@@ -59,7 +60,9 @@ impl Identity {
             );
             return Err(Error::of_file(cert_file, reason));
         };
-        (rest[leaf].key.check_for_handshake())
+        rest[leaf]
+            .key
+            .check_for_handshake()
             .map_err(|reason| Error::of_file(cert_file, reason))?;
         let chain = sorted_chain(rest, leaf);
         let validity = Validity::of(cert_file, &chain);

@@ -125,13 +125,19 @@ impl<'a> PathSearch<'a> {
         issuer: &'a Certificate,
         is_trusted: bool,
     ) -> Result<(), ChainError> {
-        (child.check_signature(issuer)).map_err(|error| ChainError::of_signature(error, issuer))?;
+        child
+            .check_signature(issuer)
+            .map_err(|error| ChainError::of_signature(error, issuer))?;
         check_certificate(issuer, self.chain.now)?;
         if !issuer.may_issue(is_trusted) {
             return invalid("certificate is not authorized to sign other certificates");
         }
         let intermediates = self.path.len() as u64 - 1;
-        if (issuer.extensions.intermediates_max).is_some_and(|limit| intermediates > limit) {
+        if issuer
+            .extensions
+            .intermediates_max
+            .is_some_and(|limit| intermediates > limit)
+        {
             return invalid("too many intermediates for path length constraint");
         }
         self.path.push(issuer);
@@ -150,7 +156,11 @@ impl<'a> PathSearch<'a> {
         if !has_valid_policies(&self.path) {
             return invalid("no valid chains built: candidate chains with invalid policies");
         }
-        if !(self.path.iter()).all(|one| one.extensions.allows(self.chain.usage)) {
+        if !self
+            .path
+            .iter()
+            .all(|one| one.extensions.allows(self.chain.usage))
+        {
             return invalid("certificate specifies an incompatible key usage");
         }
         for (index, issuer) in self.path.iter().enumerate().skip(self.name_verdicts.len()) {
@@ -198,5 +208,7 @@ fn check_certificate(certificate: &Certificate, now: Duration) -> Result<(), Cha
     if certificate.extensions.has_unhandled_critical {
         return invalid("unhandled critical extension");
     }
-    (certificate.invalidity(now)).map_or(Ok(()), |dates| Err(ChainError::Expired(dates)))
+    certificate
+        .invalidity(now)
+        .map_or(Ok(()), |dates| Err(ChainError::Expired(dates)))
 }

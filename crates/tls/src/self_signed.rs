@@ -80,7 +80,9 @@ fn generate(
     params.not_before = epoch + not_before;
     params.not_after = epoch + not_after;
     params.distinguished_name = DistinguishedName::new();
-    (params.distinguished_name).push(DnType::OrganizationName, "etcd");
+    params
+        .distinguished_name
+        .push(DnType::OrganizationName, "etcd");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::CrlSign];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -93,7 +95,11 @@ fn write_whole(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     fs::remove_file(&temporary).or_else(ignore_not_found)?;
     let mut options = OpenOptions::new();
-    let mut file = (options.write(true).create_new(true).mode(mode)).open(&temporary)?;
+    let mut file = options
+        .write(true)
+        .create_new(true)
+        .mode(mode)
+        .open(&temporary)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(temporary, path)

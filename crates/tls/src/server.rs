@@ -90,8 +90,11 @@ impl ServerTls {
         cache.identity = Some(Identity::watch(cert_file, key_file)?);
         if options.demands_client_certificate() {
             cache.authorities = Some(AuthoritySource::new(options.trusted_ca_file.as_deref())?);
-            cache.revocations =
-                (options.crl_file.as_deref().map(Revocations::watch)).transpose()?;
+            cache.revocations = options
+                .crl_file
+                .as_deref()
+                .map(Revocations::watch)
+                .transpose()?;
         }
         cache.config()?;
         Ok(Self {

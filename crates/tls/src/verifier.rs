@@ -215,7 +215,8 @@ impl Verifier {
         let schemes = self.algorithms.mapping.iter();
         let schemes = schemes.filter(|(scheme, _)| *scheme == signed.scheme);
         let is_valid = schemes.flat_map(|(_, all)| *all).any(|algorithm| {
-            (key.verify_signature(*algorithm, message, signed.signature())).is_ok()
+            key.verify_signature(*algorithm, message, signed.signature())
+                .is_ok()
         });
         let valid = is_valid.then(HandshakeSignatureValid::assertion);
         valid.ok_or_else(|| CertificateError::BadSignature.into())

@@ -60,7 +60,8 @@ impl LogExtent {
     /// Returns the index up to which entries may be removed from the disk. An entry that a mark has contradicted stays, because a
     /// reader would otherwise take the discarded entries after it for valid.
     pub(crate) fn releasable(&self) -> u64 {
-        (self.discarded).map_or(self.mark.index, |(contradicted, _)| contradicted - 1)
+        self.discarded
+            .map_or(self.mark.index, |(contradicted, _)| contradicted - 1)
     }
 
     /// Returns the index of the first entry, or of the next one if there are no entries.

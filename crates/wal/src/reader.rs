@@ -140,7 +140,10 @@ impl LogReader {
             }
         };
         let nexts = paths.iter().skip(1).map(Some).chain([None]);
-        let errors = (paths.iter().zip(nexts)).filter_map(|(path, next)| check(path, next).err());
+        let errors = paths
+            .iter()
+            .zip(nexts)
+            .filter_map(|(path, next)| check(path, next).err());
         Ok(errors.filter(|error| !self.is_released(error)).collect())
     }
 

@@ -79,7 +79,10 @@ impl SalvagedLog {
     pub fn entries_after(&self, index: u64) -> &[Entry] {
         let first = self.entries.partition_point(|entry| entry.index <= index);
         let later = self.entries.get(first..).unwrap_or_default();
-        let run = (later.iter().zip(index..)).take_while(|(entry, last)| entry.index - 1 == *last);
+        let run = later
+            .iter()
+            .zip(index..)
+            .take_while(|(entry, last)| entry.index - 1 == *last);
         later.get(..run.count()).unwrap_or_default()
     }
 

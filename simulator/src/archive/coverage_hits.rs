@@ -33,7 +33,8 @@ impl Run {
         let is_extended = |other: &TimelineCatalog| {
             let notes = [0, other.chains.last().map_or(0, |h| h.end().position.index)];
             notes[1] > 0
-                && (notes.iter())
+                && notes
+                    .iter()
                     .all(|at| own.notes.contains(&Note::Covers(other.timeline.id, *at)))
         };
         if timelines.iter().any(is_extended) {
@@ -70,7 +71,9 @@ impl Run {
     /// Counts the layout from which the clusters were restored after the faults.
     pub(super) fn count_caught_up(&mut self) {
         let has_twins = |t: &TimelineCatalog| {
-            (t.bases.windows(2)).any(|pair| pair[0].end.position == pair[1].end.position)
+            t.bases
+                .windows(2)
+                .any(|pair| pair[0].end.position == pair[1].end.position)
         };
         if self.timelines().iter().any(has_twins) {
             self.coverage.hit("two bases had one position");

@@ -174,7 +174,9 @@ impl ClusterLog {
             entry,
             digest: None,
         };
-        (self.applier.apply(0, std::slice::from_ref(&entry))).expect("the entry is sound");
+        self.applier
+            .apply(0, std::slice::from_ref(&entry))
+            .expect("the entry is sound");
         entry.digest = Some(self.applier.applied().digest);
         entry
     }

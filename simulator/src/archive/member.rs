@@ -128,7 +128,9 @@ impl Member {
             is_received: false,
         };
         let applied = history.last_index();
-        let duty = (self.election).decide(now_ms, own, LogSpan { start, applied }, is_alone);
+        let duty = self
+            .election
+            .decide(now_ms, own, LogSpan { start, applied }, is_alone);
         let reports = self.election.peers(own).chain([&*own]);
         reports.for_each(|report| self.writer.hear(report));
         if let Some(job) = self.job.take_if(|_| ends_job) {

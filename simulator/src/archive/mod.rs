@@ -224,7 +224,7 @@ impl Run {
             history.commit_random(&mut self.random, self.now_ms);
         }
         let members = self.random.choose(&[1, 3]);
-        (self.clusters).push(Cluster::new(
+        self.clusters.push(Cluster::new(
             history,
             members,
             &self.archives[0],

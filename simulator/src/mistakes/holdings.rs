@@ -85,7 +85,9 @@ fn holdings(machine: &Machine, entries: Entries) -> Holdings {
     logs.retain(|path| is_named(path, "replaced"));
     logs.push(Machine::wal_dir());
     let in_files = files.iter().map(|path| (path, writes_in_file(disk, path)));
-    let in_logs = (logs.iter()).map(|dir| (dir, writes_in_log(machine, dir, entries)));
+    let in_logs = logs
+        .iter()
+        .map(|dir| (dir, writes_in_log(machine, dir, entries)));
     let mut holdings = Holdings::default();
     for (place, writes) in in_files.chain(in_logs) {
         // A received state is a copy of another member's, and any start may remove it.

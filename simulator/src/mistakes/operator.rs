@@ -407,7 +407,11 @@ impl Run {
             };
             // A member that has only the note of a rejoin sends no lineage summary.
             let awaits_rejoin = host.shown.is_some() && host.state.facts().note.is_some();
-            if (host.history_summary().or(stopped)).map_or(awaits_rejoin && replaces, is_apart) {
+            if host
+                .history_summary()
+                .or(stopped)
+                .map_or(awaits_rejoin && replaces, is_apart)
+            {
                 self.note(&format!("the operator empties m{number}"));
                 self.stop(number, None);
                 self.swap_volume(number, SimDisk::new(self.now_ms));

@@ -228,7 +228,10 @@ impl Run {
         let is_busy = run_jobs(&mut running.member, long_write, list_job)
             || !(actions.send.is_empty() && actions.persist.is_empty() && introductions.is_empty());
         let removed = actions.take_removed_peers();
-        (actions.peers.drain(..)).for_each(|change| running.change_peer(change));
+        actions
+            .peers
+            .drain(..)
+            .for_each(|change| running.change_peer(change));
         running.is_ready |= actions.ready;
         if actions.ask_versions {
             let ids = running
@@ -271,7 +274,10 @@ impl Run {
         let is_checked = (has_mark || actions.install.is_some()) && !self.may_mix;
         let held = is_checked.then(|| self.held_by(number, Entries::KnownAsCommitted));
         let machine = &mut self.host(number).machine;
-        (actions.unused_images.iter()).for_each(|index| machine.discard_image(*index));
+        actions
+            .unused_images
+            .iter()
+            .for_each(|index| machine.discard_image(*index));
         let Some(running) = machine.running.as_mut() else {
             return Ok(Ok(()));
         };

@@ -201,7 +201,9 @@ impl Run {
         let callers = callers
             .map(|host| vec![peer_url(host.address)])
             .filter(|urls| !targets.contains(urls));
-        let asked = (targets.iter().map(|urls| (urls.clone(), false)))
+        let asked = targets
+            .iter()
+            .map(|urls| (urls.clone(), false))
             .chain(callers.map(|urls| (urls, true)));
         let answers: Vec<_> = asked
             .map(|(urls, is_caller)| self.answer(number, urls, is_caller))
@@ -384,7 +386,10 @@ impl Run {
         };
         let history = has_handshakes.then_some(history);
         let within_ms = decision.leader_within_ms;
-        if let Err(why) = (host.machine).run_opened(opened, history, remotes, within_ms, now_ms) {
+        if let Err(why) = host
+            .machine
+            .run_opened(opened, history, remotes, within_ms, now_ms)
+        {
             return self.fail(number, LastFailure::Fatal, &why);
         }
         host.state.handle_run();

@@ -71,19 +71,20 @@ impl Machine {
         let options = self.bootstrap_options(&disk);
         let (names, _) = self.files();
         let mut dir = DataDir::new(disk.clone(), options.clone());
-        let (opened, history) = (state.open(
-            &mut dir,
-            &disk,
-            options.start.clone(),
-            plan,
-            recovery::restore_with_index,
-        ))
-        .map_err(|error| {
-            (
-                LastFailure::of_opening(&error, &state.facts().repairs),
-                error.to_string(),
+        let (opened, history) = state
+            .open(
+                &mut dir,
+                &disk,
+                options.start.clone(),
+                plan,
+                recovery::restore_with_index,
             )
-        })?;
+            .map_err(|error| {
+                (
+                    LastFailure::of_opening(&error, &state.facts().repairs),
+                    error.to_string(),
+                )
+            })?;
         let received = find_leftover_snapshots(&names, &opened);
         if self.damage == Some(STATE_DIVERGED) && !corrupt_digest(&opened.stores) {
             self.damage = None;
@@ -96,7 +97,8 @@ impl Machine {
             Start::Restart | Start::Found { .. } => Vec::new(),
         };
         let history = has_handshakes.then_some(history);
-        let mut report = (self.run_opened(opened, history, remotes, None, now_ms))
+        let mut report = self
+            .run_opened(opened, history, remotes, None, now_ms)
             .map_err(|why| (LastFailure::Fatal, why))?;
         report.received = received;
         Ok(report)

@@ -60,7 +60,7 @@ impl Run {
     pub(super) fn install(&mut self, image: &ImageReader) {
         let origin = Origin::of(image);
         let accounts = Accounts::of_image(image);
-        (self.stored).note_copy(
+        self.stored.note_copy(
             origin.expect("it is sound"),
             accounts.expect("it is sound").state,
             self.now_ms,

@@ -176,7 +176,9 @@ impl World {
             self.deliver_reply(number, token, SubmitResult::Failed(Error::from(refusal)));
         }
         if let Some(running) = self.running(number) {
-            (running.member).announce_authors(&mut authors_of(&verdicts.passed));
+            running
+                .member
+                .announce_authors(&mut authors_of(&verdicts.passed));
             running.member.handle_submissions(verdicts.passed);
         }
     }

@@ -64,7 +64,9 @@ impl World {
         }
         match repaired {
             Ok(_) => {
-                (machine.damage).take_if(|damage| OF_THE_DATABASE.contains(damage));
+                machine
+                    .damage
+                    .take_if(|damage| OF_THE_DATABASE.contains(damage));
                 self.hit("member was repaired");
             }
             Err(error) => {

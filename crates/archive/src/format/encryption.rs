@@ -116,7 +116,11 @@ impl<R: Read> Decryptor<R> {
             return Err(Fault::Cut.into());
         }
         let nonce = nonce(self.pieces, len < whole);
-        if (self.key.open_in_place(nonce, Aad::empty(), &mut piece)).is_err() {
+        if self
+            .key
+            .open_in_place(nonce, Aad::empty(), &mut piece)
+            .is_err()
+        {
             return Err(Fault::changed("it was modified, truncated or swapped").into());
         }
         piece.truncate(len - TAG_BYTES);

@@ -78,7 +78,9 @@ pub(crate) fn read<R: Read>(input: R, name: &str) -> io::Result<(Vec<u8>, Conten
         version => return Err(Fault::Newer(version).into()),
     }
     let name_bytes = fields.try_get_u16_le().map_err(|_| malformed())?;
-    let (found, metadata) = (fields.split_at_checked(name_bytes.into())).ok_or_else(malformed)?;
+    let (found, metadata) = fields
+        .split_at_checked(name_bytes.into())
+        .ok_or_else(malformed)?;
     if found != name.as_bytes() {
         return Err(Fault::Swapped(String::from_utf8_lossy(found).into_owned()).into());
     }

@@ -113,7 +113,8 @@ impl Segment {
         let mut segment = Self::default();
         let mut position = name.from;
         while content.has_remaining() {
-            (segment.read_record(&mut content, &mut position))
+            segment
+                .read_record(&mut content, &mut position)
                 .ok_or_else(|| Fault::changed("a record is malformed"))?;
         }
         if position != name.end.position {

@@ -129,8 +129,12 @@ impl TimelineCatalog {
             }
         }
         catalog.add_bases(&bases);
-        (catalog.bases).sort_by_key(|base| (base.end.position.index, base.end.time_ms));
-        (catalog.segments).sort_by_key(|(name, _)| (name.from, name.end.position));
+        catalog
+            .bases
+            .sort_by_key(|base| (base.end.position.index, base.end.time_ms));
+        catalog
+            .segments
+            .sort_by_key(|(name, _)| (name.from, name.end.position));
         catalog.notes.sort_unstable();
         catalog.chains = Chain::find(timeline, &catalog.bases, &catalog.segments);
         catalog
@@ -168,7 +172,8 @@ impl TimelineCatalog {
 
     /// Returns true if the writer of a base was later found to differ from the other members.
     pub fn is_suspect(&self, base: &BaseName) -> bool {
-        (self.notes).contains(&Note::Suspect(base.end.position.index, base.end.time_ms))
+        self.notes
+            .contains(&Note::Suspect(base.end.position.index, base.end.time_ms))
     }
 
     /// Returns true if a base was read back after it was stored. Releases up to 0.1.2 did not do that.
@@ -189,7 +194,8 @@ impl TimelineCatalog {
 
     /// Returns an error for each base whose size has changed.
     pub(crate) fn damage(&self) -> impl Iterator<Item = Error> {
-        (self.damaged.iter())
+        self.damaged
+            .iter()
             .map(|(base, fault)| fault.clone().of(&self.timeline.path(Name::Base(*base))))
     }
 

@@ -68,7 +68,10 @@ impl Chain {
         for segment @ (name, _) in segments {
             ends.remove(&name.from);
             // A path that joins one with a later start still has the moments before that start.
-            if (starts.get(&name.from)).is_some_and(|start| *start < starts[&name.end.position]) {
+            if starts
+                .get(&name.from)
+                .is_some_and(|start| *start < starts[&name.end.position])
+            {
                 let mut chain = walk_back(name.from);
                 chain.segments.push(*segment);
                 chains.push(chain);
@@ -99,7 +102,9 @@ impl Chain {
 
     /// Returns the time of its last mark. A later base proves nothing about the time between, because its clock may have jumped.
     pub(crate) fn last_mark_ms(&self) -> u64 {
-        (self.segments.last()).map_or(self.start().time_ms, |(name, _)| name.end.time_ms)
+        self.segments
+            .last()
+            .map_or(self.start().time_ms, |(name, _)| name.end.time_ms)
     }
 
     /// Returns the segments after an index.

@@ -234,7 +234,9 @@ impl Catalog {
         };
         let children = self.timelines.iter().filter(is_child);
         let starts = children.filter_map(|child| Some(child.chains.first()?.start().time_ms));
-        (starts.chain(scope.now_ms)).any(|ms| time_ms > ms.saturating_add(FUTURE_MS_MAX))
+        starts
+            .chain(scope.now_ms)
+            .any(|ms| time_ms > ms.saturating_add(FUTURE_MS_MAX))
     }
 
     /// Returns the chains in a scope, at least one.
@@ -268,9 +270,12 @@ impl Catalog {
         Err(match scope.selector {
             _ if has_any => Error::NotCovered,
             Some(selector) => Error::NoTimeline(selector.timeline),
-            None => {
-                (self.timelines.iter().flat_map(|t| t.missing()).next()).unwrap_or(Error::Empty)
-            }
+            None => self
+                .timelines
+                .iter()
+                .flat_map(|t| t.missing())
+                .next()
+                .unwrap_or(Error::Empty),
         })
     }
 

@@ -90,7 +90,9 @@ impl TimelineCatalog {
     /// Returns true if its last writer was stopped at its end.
     pub fn is_stopped(&self) -> bool {
         let end = self.end_index();
-        (self.notes.iter()).any(|note| matches!(note, Note::Stopped(index) if *index >= end))
+        self.notes
+            .iter()
+            .any(|note| matches!(note, Note::Stopped(index) if *index >= end))
     }
 }
 
@@ -153,7 +155,8 @@ impl<'a> TimelineRelations<'a> {
 
 impl Line<'_> {
     fn has_changed(&self) -> bool {
-        (self.descent).is_none_or(|descent| self.last.end().revision > descent.origin_revision)
+        self.descent
+            .is_none_or(|descent| self.last.end().revision > descent.origin_revision)
     }
 
     fn has_all_of(&self, other: &Self) -> bool {

@@ -326,7 +326,8 @@ fn download(
             let malformed = || Fault::changed("its metadata is malformed").of(&path);
             return Metadata::decode(&metadata).ok_or_else(malformed);
         }
-        (file.write_all_at(&buffer[..count], offset)).map_err(Error::Local)?;
+        file.write_all_at(&buffer[..count], offset)
+            .map_err(Error::Local)?;
         offset += count as u64;
         options.step(Stage::Download(offset))?;
     }

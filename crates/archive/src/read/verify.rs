@@ -100,7 +100,10 @@ impl Verifier<'_> {
         self.search.bases.push(base);
         match replayed.map(|replayed| difference(replayed.stores(), loaded.stores())) {
             Some(None) => self.result.matching_bases += 1,
-            Some(Some(part)) => (self.result.problems).push(Fault::Differs(part).of(&base.path())),
+            Some(Some(part)) => self
+                .result
+                .problems
+                .push(Fault::Differs(part).of(&base.path())),
             None => {}
         }
         Ok(())
@@ -114,7 +117,8 @@ impl Verifier<'_> {
             let replay =
                 Replay::follow(self.archive, &mut state, route, goal.moment, self.options)?;
             self.result.entries += position.index - route.base.name.end.position.index;
-            (self.replayed).extend(route.segments.iter().map(|edge| edge.name));
+            self.replayed
+                .extend(route.segments.iter().map(|edge| edge.name));
             Ok(replay)
         });
         self.result.problems.append(&mut self.search.skipped);

@@ -67,7 +67,9 @@ impl BaseJob {
                 .ok_or_else(|| io::Error::other(given_up()))
         };
         let mut fill = |output: &mut dyn io::Write| write_snapshot(&mut image, output, &mut step);
-        let stored_bytes = (self.archive).write(&path, &metadata.encode(), size, &mut fill)?;
+        let stored_bytes = self
+            .archive
+            .write(&path, &metadata.encode(), size, &mut fill)?;
         self.archive
             .check_in_steps(self.timeline, Name::Base(self.name), pause)?;
         let note = Note::Verified(

@@ -104,7 +104,9 @@ impl Checks {
         for edge in &read {
             self.add_size(edge.name, edge.size_bytes);
         }
-        let next = (segments.iter()).find(|edge| edge.name.end.position.index > self.read_index);
+        let next = segments
+            .iter()
+            .find(|edge| edge.name.end.position.index > self.read_index);
         if let Some(edge) = next.or(segments.first()) {
             archive.check(edge.timeline, Name::Segment(edge.name))?;
             self.read_index = edge.name.end.position.index;

@@ -94,7 +94,8 @@ impl Election {
 
     /// Returns the duty of the member with the report `own`. `is_alone` is true if its cluster has no other member.
     pub fn decide(&mut self, now_ms: u64, own: &Report, log: LogSpan, is_alone: bool) -> Duty {
-        (self.others).retain(|_, (at_ms, _)| now_ms.saturating_sub(*at_ms) < SILENCE_MS);
+        self.others
+            .retain(|_, (at_ms, _)| now_ms.saturating_sub(*at_ms) < SILENCE_MS);
         self.defers = self.must_defer(own, log);
         let others = self.others.values().map(|(_, report)| report);
         let others: Vec<_> = others
@@ -136,7 +137,9 @@ impl Election {
     /// The last in rank never defers, so the archive always has a writer.
     fn must_defer(&self, own: &Report, log: LogSpan) -> bool {
         let same_history = self.peers(own).filter(|other| other.leader == own.leader);
-        let ends = (same_history.chain([own])).filter_map(|report| Some(report.archived?.end));
+        let ends = same_history
+            .chain([own])
+            .filter_map(|report| Some(report.archived?.end));
         let end = ends.max_by_key(|end| end.position.index);
         let has_entries = match end.filter(|end| end.position.index > 0) {
             Some(end) => log.start.index <= first_needed(end) && end.position.index <= log.applied,

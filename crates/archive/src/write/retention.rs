@@ -50,7 +50,9 @@ pub(super) fn expire(
     };
     let index = kept.end.position.index;
     let segments = catalog.segments.iter().map(|(s, _)| Name::Segment(*s));
-    let mark = (catalog.oldest).map(|(index, is_encrypted)| Name::Oldest(index, is_encrypted));
+    let mark = catalog
+        .oldest
+        .map(|(index, is_encrypted)| Name::Oldest(index, is_encrypted));
     let names = segments.chain(catalog.bases.iter().copied().map(Name::Base));
     let names = names.chain(mark).chain(catalog.expired.iter().copied());
     let names = names.chain(catalog.notes.iter().copied().map(Name::Note));

@@ -53,7 +53,11 @@ impl Session {
             dated.mark.index <= end.position.index && dated.mark.revision > end.revision
         };
         Self {
-            undated_since_ms: (source.marks_after(0).iter().any(is_missing)).then_some(end.time_ms),
+            undated_since_ms: source
+                .marks_after(0)
+                .iter()
+                .any(is_missing)
+                .then_some(end.time_ms),
             ..Self::new(timeline, end, Some(tail))
         }
     }

@@ -85,13 +85,15 @@ impl Snapshot {
     pub(crate) fn has_put_after(&self, revision: i64) -> bool {
         let first = Revision::new(revision.saturating_add(1), 0);
         let mut has_put = false;
-        let visited = (self.txn).visit_heads(first, Revision::MAX, |_, is_tombstone, _, _| {
-            has_put = !is_tombstone;
-            match has_put {
-                true => ControlFlow::Break(()),
-                false => ControlFlow::Continue(()),
-            }
-        });
+        let visited = self
+            .txn
+            .visit_heads(first, Revision::MAX, |_, is_tombstone, _, _| {
+                has_put = !is_tombstone;
+                match has_put {
+                    true => ControlFlow::Break(()),
+                    false => ControlFlow::Continue(()),
+                }
+            });
         visited.is_ok() && has_put
     }
 

@@ -207,7 +207,10 @@ pub(super) fn checkpoint_at(
         }
         if entries.last().is_some_and(|e| is_distinctive(&e.entry)) {
             let mut checkpoint = Checkpoint::default();
-            (entries.iter().rev()).for_each(|e| checkpoint.advance(&e.entry));
+            entries
+                .iter()
+                .rev()
+                .for_each(|e| checkpoint.advance(&e.entry));
             return Ok(checkpoint);
         }
     }

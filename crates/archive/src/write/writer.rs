@@ -168,7 +168,10 @@ impl Writer {
         session.base = Some(name);
         self.base_failures = 0;
         self.finding.take_if(|(_, has_begun)| *has_begun);
-        self.cannot_delete = (outcome.expiry.as_ref()).map_or(self.cannot_delete, Result::is_err);
+        self.cannot_delete = outcome
+            .expiry
+            .as_ref()
+            .map_or(self.cannot_delete, Result::is_err);
         self.notices.push(Notice::Base(timeline, name));
         self.update_archived();
         match outcome.expiry {
@@ -325,7 +328,9 @@ impl Writer {
         let session = self.session.as_mut()?;
         let timeline = session.timeline;
         let end = session.end;
-        let snapshot = (self.next_base).take_if(|next| next.index() == end.position.index)?;
+        let snapshot = self
+            .next_base
+            .take_if(|next| next.index() == end.position.index)?;
         let tail = Tail {
             base: session.base?,
             end,

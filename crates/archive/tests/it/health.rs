@@ -48,7 +48,11 @@ fn revision_of_the_base_after_a_damaged_segment_is_restored() {
     let mut member = Member::start("", "a");
     let revisions = [(); 3].map(|()| member.put());
     let name = member.names("/log/").remove(1);
-    (member.store.objects().entry(name.clone())).and_modify(|bytes| bytes.truncate(9));
+    member
+        .store
+        .objects()
+        .entry(name.clone())
+        .and_modify(|bytes| bytes.truncate(9));
     member.run(IDLE_CHECK_MS);
     assert_eq!(member.archived().end.revision, revisions[2]);
 

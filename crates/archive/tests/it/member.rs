@@ -231,7 +231,9 @@ impl Source for State {
     }
 
     fn read(&mut self, indexes: RangeInclusive<u64>) -> Result<Vec<CommittedEntry>, SourceError> {
-        let first = (self.log).partition_point(|e| e.entry.index < *indexes.start());
+        let first = self
+            .log
+            .partition_point(|e| e.entry.index < *indexes.start());
         let later = self.log[first..].iter();
         Ok(later
             .take_while(|e| e.entry.index <= *indexes.end())

@@ -86,7 +86,10 @@ fn archive_of(objects: &[Object], states: &[State]) -> Archive {
 /// Returns true if intact objects lead from a base at or before a position to it, or past it.
 fn is_reached(objects: &[Object], states: &[State], position: usize) -> bool {
     let mut reached = [false; LAST + 1];
-    let intact = (objects.iter().zip(states)).filter(|(_, state)| **state == State::Intact);
+    let intact = objects
+        .iter()
+        .zip(states)
+        .filter(|(_, state)| **state == State::Intact);
     for (object, _) in intact {
         reached[object.to] |= match object.from == object.to {
             true => object.from <= position,
@@ -183,7 +186,10 @@ fn further_object_never_breaks_the_restore_of_a_time() {
 fn newest_moment_is_restored_whenever_intact_objects_reach_it() {
     let objects = objects();
     for (states, result) in results(&objects, Target::Latest) {
-        let listed = (objects.iter().zip(&states)).filter(|(_, state)| **state != State::Missing);
+        let listed = objects
+            .iter()
+            .zip(&states)
+            .filter(|(_, state)| **state != State::Missing);
         let last = listed.map(|(object, _)| object.to).max().unwrap_or(0);
         if is_reached(&objects, &states, last) {
             assert_eq!(result, Some(revision_at(last)), "{states:?}");

@@ -113,10 +113,12 @@ fn keys_are_found_in_files_as_people_have_them() {
     let pair = key_pair(&rcgen::PKCS_ECDSA_P256_SHA256);
     let mut params = CertificateParams::default();
     let long_oid = [[2, 999].as_slice(), &[12_345_678; 12]].concat();
-    (params.custom_extensions).push(rcgen::CustomExtension::from_oid_content(
-        &long_oid,
-        vec![5, 0],
-    ));
+    params
+        .custom_extensions
+        .push(rcgen::CustomExtension::from_oid_content(
+            &long_oid,
+            vec![5, 0],
+        ));
     let certificate = params.self_signed(&pair).unwrap().pem();
     let key = pair.serialize_pem();
     let parameters = String::from_utf8(pem("EC PARAMETERS", b"\x06\x01\x2a")).unwrap();
@@ -132,7 +134,11 @@ fn keys_are_found_in_files_as_people_have_them() {
 
 #[test]
 fn encrypted_and_cut_keys_are_called_so() {
-    let text = |file: &[u8]| (JwtKeys::new(options("RS256", file, b"")).unwrap_err()).to_string();
+    let text = |file: &[u8]| {
+        JwtKeys::new(options("RS256", file, b""))
+            .unwrap_err()
+            .to_string()
+    };
     let encrypted = pem("ENCRYPTED PRIVATE KEY", b"abc");
     assert!(text(&encrypted).contains("the private key is encrypted; decrypt it"));
     assert!(text(&encrypted[..42]).contains("a PEM block has no end (line 1)"));

@@ -611,7 +611,8 @@ fn drop_txn(fixture: &mut Fixture, role: Option<&str>) {
     let auth = &mut fixture.auth;
     let later = [
         auth.role_add(&mut txn, &add("later")).err(),
-        (auth.authorize(&root, Stage::Apply, &Operation::Compact, keys_of_lease)).err(),
+        auth.authorize(&root, Stage::Apply, &Operation::Compact, keys_of_lease)
+            .err(),
         auth.authenticate("root", "letters", 1, 0).err(),
     ];
     txn.commit(0);

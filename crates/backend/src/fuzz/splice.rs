@@ -32,7 +32,8 @@ pub fn spliced_file(seed: u64) {
         let pair = [&ages[first], &ages[second]];
         let disk = SimDisk::new(seed);
         let spliced = splice(pair.map(|age| &age.bytes[..]), &mut random);
-        (disk.poke(Path::new(PATH), spliced)).expect("the directory exists");
+        disk.poke(Path::new(PATH), spliced)
+            .expect("the directory exists");
         if let Ok(mut scanner) = Scanner::open(&disk, Path::new(PATH)) {
             let is_of_one_age = match scan(&mut scanner) {
                 Some(scan) => pair.iter().any(|age| scan.is_part_of(&age.contents)),

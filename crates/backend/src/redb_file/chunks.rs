@@ -91,7 +91,9 @@ impl<'txn> ChunkWriter<'txn> {
         let Some(field) = part_to_move(record, self.large_value_bytes) else {
             return Ok(record);
         };
-        let position = (self.number.checked_mul(CHUNK_BYTES as u64))
+        let position = self
+            .number
+            .checked_mul(CHUNK_BYTES as u64)
             .and_then(|start| start.checked_add(self.chunk.len() as u64))
             .ok_or_else(|| bad_chunk(self.number))?;
         Head::encode(record, field.clone(), position, &mut self.head);

@@ -136,7 +136,9 @@ impl Survey {
     fn add_values(&mut self, scanner: &mut Scanner) {
         if !self.may_mix_commits {
             let live_bytes = scanner.root(LIVE_BYTES_TABLE);
-            (scanner.values).use_intact_pages(&mut scanner.trees, live_bytes);
+            scanner
+                .values
+                .use_intact_pages(&mut scanner.trees, live_bytes);
         }
         let mut walk = Walk::new(scanner.root(Table::Key.name()));
         while let Some(leaf) = scanner.trees.next_leaf(&mut walk) {

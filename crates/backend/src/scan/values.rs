@@ -56,7 +56,9 @@ impl ValueReader {
             let leaf = trees.find(root, |key| chunk_number(key) < number);
             damage = damage.or(leaf.path().find_map(|node| node.damage));
             let bytes = match leaf.node() {
-                Ok(node) => (node.rows().find(|(key, _)| chunk_number(key) == number))
+                Ok(node) => node
+                    .rows()
+                    .find(|(key, _)| chunk_number(key) == number)
                     .and_then(|(_, chunk)| chunk.get(part)),
                 Err(_) => self.intact_part(&leaf, number, part),
             };

@@ -193,7 +193,10 @@ impl LongWriteJob {
 impl LongWriteResult {
     /// Detaches deleted keys from their leases, for at most `work_max` or one key. Returns true if more are left.
     pub(crate) fn detach_some(&mut self, lessor: &mut Lessor, work_max: usize) -> bool {
-        let written = (self.progress.as_mut()).and_then(|progress| progress.written.as_mut());
+        let written = self
+            .progress
+            .as_mut()
+            .and_then(|progress| progress.written.as_mut());
         let deleted = match written.map(|written| &mut written.1) {
             Some(Ok(KeysWritten::Delete(written))) => &mut written.result.changes.deleted,
             Some(Ok(KeysWritten::Txn(written))) => &mut written.result.changes.deleted,

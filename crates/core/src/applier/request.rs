@@ -76,7 +76,9 @@ impl Stores {
             _ => {}
         }
         self.check_alarms(request)?;
-        (progress.permission.take())
+        progress
+            .permission
+            .take()
             .or_else(|| self.check_auth(ctx.meter, identity, request))
             .ok_or(quorate_mvcc::Error::Interrupted)??;
         progress.permission = Some(Ok(()));

@@ -121,8 +121,9 @@ impl Member {
         let header = is_normal.then(|| internal_raft_request::header(&entry.data));
         let header = header.flatten();
         let id = header.as_ref().map_or(0, |header| header.id);
-        let waiter =
-            (header.as_ref()).and_then(|_| self.callers.waiters.take_for_entry(id, &entry.data));
+        let waiter = header
+            .as_ref()
+            .and_then(|_| self.callers.waiters.take_for_entry(id, &entry.data));
         let revision_before = self.stores.kv.current_revision();
         // The request was decoded when it was proposed.
         let request = waiter.as_ref().and_then(Waiter::request);

@@ -357,7 +357,9 @@ impl Member {
             return;
         };
         let voters = members.iter().filter(|m| !m.is_learner);
-        let unlisted = (voters.clone()).filter(|m| self.stores.cluster.member(m.id).is_none());
+        let unlisted = voters
+            .clone()
+            .filter(|m| self.stores.cluster.member(m.id).is_none());
         let evidence = ListEvidence {
             description: description.clone(),
             has_own_quorum: unlisted.count() > voters.count() / 2,

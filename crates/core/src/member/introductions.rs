@@ -454,7 +454,10 @@ impl Peer {
         if is_new_link || self.waiting_since_ms.is_none() {
             self.waiting_since_ms = self.link_ms.map(|_| now_ms);
         }
-        if (self.waiting_since_ms).is_some_and(|ms| now_ms >= ms + PATIENCE_MS) {
+        if self
+            .waiting_since_ms
+            .is_some_and(|ms| now_ms >= ms + PATIENCE_MS)
+        {
             self.acquaintance = Acquaintance::Untold;
             self.is_stale = true;
             self.waiting_since_ms = None;

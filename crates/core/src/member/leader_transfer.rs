@@ -110,8 +110,9 @@ impl Member {
         };
         let fit = others().filter(|id| self.is_fit_to_lead(*id));
         let peers = &self.active_peers;
-        let target =
-            (peers.longest_connected(fit)).or_else(|| peers.longest_connected(others()))?;
+        let target = peers
+            .longest_connected(fit)
+            .or_else(|| peers.longest_connected(others()))?;
         self.node.transfer_leader(target.0);
         self.process_ready();
         Some(target)

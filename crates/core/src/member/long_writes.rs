@@ -109,7 +109,9 @@ impl Member {
             writes.read_ahead_index = writes.read_ahead_index.max(result.read_ahead_index);
             let entry = &self.backlog[0];
             let backend = &self.stores.backend;
-            let txn = (result.txn).unwrap_or_else(|| backend.begin_apply(entry.index, entry.term));
+            let txn = result
+                .txn
+                .unwrap_or_else(|| backend.begin_apply(entry.index, entry.term));
             self.apply_batch(ApplyBatch::resume(txn, self.applied, progress), 1);
         }
         self.process_ready();
@@ -119,7 +121,8 @@ impl Member {
     pub(super) fn start_long_write(&mut self, write: LongWrite, needed_file: bool) {
         let entry = &self.backlog[0];
         let writes = &mut self.long_writes;
-        let read_ahead = (writes.turn_work)
+        let read_ahead = writes
+            .turn_work
             .filter(|_| needed_file && entry.index > writes.read_ahead_index)
             .map(|work| ReadAhead::new(self.backlog.range(1..), self.config.member_id, work));
         writes.job = Some(write.into_job(&self.stores, entry, read_ahead));

@@ -40,7 +40,9 @@ impl Member {
         let actions = self.take_actions();
         let (own_revisions, skipped_revisions) = self.take_own_revisions();
         Output {
-            key_index: (actions.install).and_then(|install| self.take_key_index(install)),
+            key_index: actions
+                .install
+                .and_then(|install| self.take_key_index(install)),
             actions,
             long_write: self.take_long_write(),
             list_job: self.callers.list_jobs.start_next(&self.stores.lessor),

@@ -253,7 +253,10 @@ impl Member {
         if is_active {
             let seen_bytes = if is_nearly_full { in_use_bytes } else { 0 };
             let alarm = &mut monitor.alarm;
-            alarm.full_bytes = (alarm.full_bytes.max(seen_bytes)).max(self.quota.take_full_bytes());
+            alarm.full_bytes = alarm
+                .full_bytes
+                .max(seen_bytes)
+                .max(self.quota.take_full_bytes());
         }
         let space = match monitor.alarm.full_bytes {
             0 if monitor.alarm.is_from_before_start => Space::Freed,

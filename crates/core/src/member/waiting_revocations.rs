@@ -29,8 +29,9 @@ impl Member {
         if waiting.proposers.len() > 2 * self.backlog.len() {
             waiting.proposers.retain(|(_, index), _| *index >= first);
         }
-        let searched =
-            (self.backlog).partition_point(|entry| entry.index <= waiting.searched_index);
+        let searched = self
+            .backlog
+            .partition_point(|entry| entry.index <= waiting.searched_index);
         if !self
             .backlog
             .range(searched..)

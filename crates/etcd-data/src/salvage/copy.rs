@@ -87,7 +87,9 @@ pub(super) fn copy_keys(
     let mut current = current_versions(scanner, earlier.as_ref(), end, &mut salvaged);
     let rows = current.keys().map(|revision| (*revision, false));
     let lost = append(backend, rows, |revision| {
-        (scanner.record(revision)).or_else(|| earlier.as_mut()?.scanner.record(revision))
+        scanner
+            .record(revision)
+            .or_else(|| earlier.as_mut()?.scanner.record(revision))
     })?;
     salvaged.lost_keys =
         Vec::from_iter(lost.iter().filter_map(|revision| current.remove(revision)));

@@ -35,7 +35,9 @@ impl EarlierState {
     ) -> Result<Option<EarlierState>, AnyError> {
         let end = log.entries_after(0).last().map_or(0, |entry| entry.index);
         let last = end.min(log.hard_state.commit);
-        let was_salvaged = (other_rows.iter()).any(|row| row.0 == Table::Meta && row.1 == MARK_KEY);
+        let was_salvaged = other_rows
+            .iter()
+            .any(|row| row.0 == Table::Meta && row.1 == MARK_KEY);
         if was_salvaged || last >= damaged.applied().index {
             return Ok(None);
         }

@@ -86,7 +86,9 @@ pub(super) fn replay(
 
 /// Returns the last run of consecutive entries up to an index.
 pub(super) fn entries_up_to(log: &SalvagedLog, last: u64) -> &[Entry] {
-    let (entries, _) = (log.entries).split_at(log.entries.partition_point(|e| e.index <= last));
+    let (entries, _) = log
+        .entries
+        .split_at(log.entries.partition_point(|e| e.index <= last));
     let mut runs = entries.chunk_by(|a, b| a.index + 1 == b.index);
     runs.next_back().unwrap_or_default()
 }
@@ -130,7 +132,8 @@ fn changes_rules(all: &InternalRaftRequest) -> bool {
 
 /// Returns the request if it can change keys or leases.
 fn request_of(all: InternalRaftRequest) -> Option<Request> {
-    (all.put.map(Request::Put))
+    all.put
+        .map(Request::Put)
         .or(all.delete_range.map(Request::DeleteRange))
         .or(all.txn.map(Request::Txn))
         .or(all.lease_grant.map(Request::LeaseGrant))

@@ -27,7 +27,9 @@ pub(crate) fn has_credentials(path: &str, headers: &HeaderMap) -> bool {
     let has_token = if handshake::is_websocket(headers) {
         handshake::token(headers).is_some_and(|token| !token.is_empty())
     } else {
-        (collect_metadata(headers).token).is_some_and(|token| !token.is_empty())
+        collect_metadata(headers)
+            .token
+            .is_some_and(|token| !token.is_empty())
     };
     has_token || matches!(routes::find("POST", path), Ok(Method::AuthAuthenticate))
 }

@@ -206,11 +206,19 @@ impl<T: AsyncWrite + Unpin> Body for ObservedResponse<T> {
     }
 
     fn is_end_stream(&self) -> bool {
-        (self.progress.body.borrow().as_ref()).is_some_and(Body::is_end_stream)
+        self.progress
+            .body
+            .borrow()
+            .as_ref()
+            .is_some_and(Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        (self.progress.body.borrow().as_ref()).map_or_else(SizeHint::default, Body::size_hint)
+        self.progress
+            .body
+            .borrow()
+            .as_ref()
+            .map_or_else(SizeHint::default, Body::size_hint)
     }
 }
 

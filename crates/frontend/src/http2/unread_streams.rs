@@ -28,7 +28,10 @@ impl UnreadStreams {
     ) -> usize {
         let is_memory_awaited = is_memory_awaited || unsent.connection_usage().has_waiters();
         let has_waiting_sender = unsent.has_waiting_sender();
-        let is_probing = (self.probe.get()).is_some_and(|probe| !http2.is_acknowledged(probe));
+        let is_probing = self
+            .probe
+            .get()
+            .is_some_and(|probe| !http2.is_acknowledged(probe));
         if is_probing || unsent.bytes() == 0 || !(is_memory_awaited || has_waiting_sender) {
             return 0;
         }

@@ -53,7 +53,9 @@ impl Report {
     /// Finds followers that both hear the leader, and not each other. Neither could replace it.
     pub(super) fn check_links_of_followers(&mut self, members: &[Examined]) {
         let follows = |m: &&Examined| {
-            (m.status.as_ref()).is_ok_and(|s| ![0, m.member.id].contains(&s.leader))
+            m.status
+                .as_ref()
+                .is_ok_and(|s| ![0, m.member.id].contains(&s.leader))
         };
         let followers = Vec::from_iter(members.iter().filter(follows));
         for (at, one) in followers.iter().enumerate() {

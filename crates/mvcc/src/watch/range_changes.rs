@@ -188,8 +188,10 @@ impl RangeChanges {
         let reader = source.as_reader().expect("it has listed the changes");
         let wanted = Vec::from_iter(self.changes.iter().map(|change| change.revision));
         let records = reader.backend.values(&wanted, usize::MAX)?;
-        let events = (self.changes.iter().zip(records))
-            .map(|(change, record)| event_of(change.revision, change.is_deletion, record?).ok());
+        let events =
+            self.changes.iter().zip(records).map(|(change, record)| {
+                event_of(change.revision, change.is_deletion, record?).ok()
+            });
         let Range { start, end } = self.revisions;
         Ok(events.collect::<Option<_>>().map(|events| EventRange {
             to: end,

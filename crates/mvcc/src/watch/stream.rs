@@ -176,8 +176,12 @@ impl Streams {
     /// Returns the free bytes of a stream's queue, if so many are reserved in it and in all queues.
     fn room_bytes(&self, at: StreamIndex, reserved: (usize, usize)) -> usize {
         let stream = &self.streams[at];
-        let own = (stream.limit_bytes).saturating_sub(stream.outbox_bytes + reserved.0);
-        let shared = (self.backlog_bytes_max).saturating_sub(self.pending_bytes + reserved.1);
+        let own = stream
+            .limit_bytes
+            .saturating_sub(stream.outbox_bytes + reserved.0);
+        let shared = self
+            .backlog_bytes_max
+            .saturating_sub(self.pending_bytes + reserved.1);
         match stream.outbox.len() < self.options.backlog_responses_max() {
             true => own.max(shared),
             false => own,
@@ -348,7 +352,8 @@ impl Streams {
         let mut out = Vec::new();
         let mut bytes = 0;
         while !stream.awaits_values()
-            && let Some(mut response) = (stream.outbox)
+            && let Some(mut response) = stream
+                .outbox
                 .pop_front_if(|next| bytes == 0 || bytes + next.queued_bytes() <= bytes_max)
         {
             bytes += response.queued_bytes();
@@ -386,7 +391,9 @@ impl Streams {
 
 /// Returns the most bytes that a stream with this many watchers may queue.
 fn limit_bytes(options: &WatchOptions, watchers: usize) -> usize {
-    let bytes = (options.outbox_bytes_per_watcher).saturating_mul(watchers.max(1));
+    let bytes = options
+        .outbox_bytes_per_watcher
+        .saturating_mul(watchers.max(1));
     bytes.min(options.outbox_bytes_max)
 }
 
@@ -397,7 +404,10 @@ impl Stream {
 
     /// Returns true if the next response is not complete yet.
     fn awaits_values(&self) -> bool {
-        let batch = (self.outbox.front()).and_then(|next| next.events.as_incomplete());
+        let batch = self
+            .outbox
+            .front()
+            .and_then(|next| next.events.as_incomplete());
         batch.is_some_and(|batch| batch.completed.get().is_none())
     }
 

@@ -59,7 +59,9 @@ fn transaction_with_only_a_rejected_request_may_be_dropped() {
         lease: LEASES + 1,
         ..put("a", "rejected")
     };
-    let rejected = (db.store).put(&mut db.backend.begin_apply(2, 1), &request, lease_exists);
+    let rejected = db
+        .store
+        .put(&mut db.backend.begin_apply(2, 1), &request, lease_exists);
     assert!(matches!(rejected, Err(Error::LeaseNotFound)));
     assert_eq!(db.put("b", "1").revision, 3);
 }
@@ -69,7 +71,10 @@ fn compaction_waits_for_its_flush_although_its_log_index_is_durable() {
     let mut db = with_durable_key();
     let mut txn = db.backend.begin_apply(db.index, 1);
     let written = db.store.put(&mut txn, &put("a", "newer"), lease_exists);
-    let mut job = (db.store.compact(&mut txn, written.unwrap().revision)).unwrap();
+    let mut job = db
+        .store
+        .compact(&mut txn, written.unwrap().revision)
+        .unwrap();
     txn.commit(0);
     db.store.publish();
     assert_eq!(job.run().unwrap(), CompactionProgress::Blocked);

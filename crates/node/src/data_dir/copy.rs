@@ -75,7 +75,10 @@ impl DataDir {
         // Opening may repair a file, which must not reach the disk.
         let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(self.disk.clone()));
         let path = backend_path(self.path());
-        let opened = (self.disk.exists(&path).unwrap_or(true))
+        let opened = self
+            .disk
+            .exists(&path)
+            .unwrap_or(true)
             .then(|| Backend::open(view.clone(), &path, Default::default()));
         let backend = opened.as_ref().and_then(|opened| opened.as_ref().ok());
         match (wal, backend) {
@@ -323,7 +326,8 @@ pub(crate) fn is_one_history(
     log: &Recovered,
 ) -> bool {
     let applied = backend.map(Backend::durable).unwrap_or_default();
-    let count = (log.entries)
+    let count = log
+        .entries
         .partition_point(|entry| entry.index <= log.hard_state.commit.max(applied.index));
     let contradicts_history = stored.is_some_and(|h| h.is_contradicted_by(&log.entries[..count]));
     let has_other_term = |entry: &Entry| entry.index == applied.index && entry.term != applied.term;

@@ -143,9 +143,9 @@ pub(crate) fn remove(disk: &dyn Disk, data_dir: &Path, name: &str) -> Result<(),
     let path = dir.join(name);
     match disk.remove_file(&path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        removed => {
-            (removed.and_then(|()| disk.sync_dir(&dir))).map_err(disk_error("remove", &path))
-        }
+        removed => removed
+            .and_then(|()| disk.sync_dir(&dir))
+            .map_err(disk_error("remove", &path)),
     }
 }
 

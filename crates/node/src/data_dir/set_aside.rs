@@ -265,7 +265,12 @@ impl DataDir {
 
 /// Returns the history of the files if the cluster has all of it.
 fn proof(facts: &Facts, old_files: OldFiles) -> Option<&Lineage> {
-    (facts.copy.as_ref()?.whole.as_ref()).filter(|_| old_files == OldFiles::Evidence)
+    facts
+        .copy
+        .as_ref()?
+        .whole
+        .as_ref()
+        .filter(|_| old_files == OldFiles::Evidence)
 }
 
 fn mark(disk: &dyn Disk, place: &Path, proof: Option<&Lineage>) -> io::Result<()> {

@@ -46,7 +46,7 @@ pub(crate) async fn handle_join_request(
     let peer_urls = serde_json::from_slice(body).ok().filter(is_valid);
     let peer_urls = peer_urls.ok_or(RejectReason::Other("malformed peer URLs".to_owned()))?;
     // A learner at the address of a member would get that member's messages.
-    let found = (cluster.transport).member_at_unless_silent(
+    let found = cluster.transport.member_at_unless_silent(
         peer_urls.clone(),
         cluster.addresses.connected_ids(),
         LAG_MAX,
@@ -79,7 +79,9 @@ pub(crate) async fn handle_promote_request(
     let urls = cluster.addresses.urls_of(id);
     // Entries reach it over its own connections, but a snapshot would not.
     let found =
-        (cluster.transport).member_at(urls, cluster.addresses.connected_ids(), cluster.timeout / 2);
+        cluster
+            .transport
+            .member_at(urls, cluster.addresses.connected_ids(), cluster.timeout / 2);
     if found.await.ok().flatten() != Some(id) {
         return Err(RejectReason::Other(
             "the leader cannot reach this learner at its peer URLs; correct them with `quoratectl member update`".to_owned(),
@@ -120,7 +122,9 @@ async fn ask_for_promotion(cluster: &ClusterClient, api: &ClientApi) -> Result<(
     let own = cluster.view.member_id();
     let leader = cluster.view.leader();
     let body = Bytes::copy_from_slice(&own.0.to_be_bytes());
-    let asked = (cluster.transport).exchange(leader, PROMOTE_TOPIC, body, cluster.timeout);
+    let asked = cluster
+        .transport
+        .exchange(leader, PROMOTE_TOPIC, body, cluster.timeout);
     let result = match asked.await {
         Err(error) if !cluster.transport.is_quorate(leader) || error.is_unknown_topic() => {
             ask_etcd_for_promotion(cluster, api, leader).await

@@ -105,7 +105,9 @@ pub(crate) fn advise(config: &Config, cluster: ClusterClient) -> impl Future<Out
 async fn current_members(cluster: &ClusterClient) -> Arc<Vec<Member>> {
     loop {
         sleep(tasks::MOVE.period).await;
-        let read = (cluster.local_client).request(|token| Submission::ReadIndex { token });
+        let read = cluster
+            .local_client
+            .request(|token| Submission::ReadIndex { token });
         if let Ok(SubmitResult::ReadReady) = timeout(cluster.timeout, read).await {
             return cluster.view.members();
         }
@@ -118,8 +120,11 @@ async fn update_until_recorded(cluster: &ClusterClient, moved: &Moved) -> Arc<Ve
     let mut rounds = 0;
     loop {
         let members = current_members(cluster).await;
-        let is_old =
-            |id: MemberId| (members.iter()).any(|m| m.id == id.0 && has_old_urls(moved, m));
+        let is_old = |id: MemberId| {
+            members
+                .iter()
+                .any(|m| m.id == id.0 && has_old_urls(moved, m))
+        };
         let mut outdated = outdated(&moved.listed, &members);
         outdated.retain(|(id, _)| *id == own || is_old(*id));
         if outdated.is_empty() {
@@ -143,7 +148,10 @@ async fn update_until_recorded(cluster: &ClusterClient, moved: &Moved) -> Arc<Ve
 
 fn warn_about_unlisted(cluster: &ClusterClient, listed: &PeerUrlsByName) {
     let members = cluster.view.members();
-    for member in (members.iter()).filter(|m| listed_urls(listed, &members, m).is_none()) {
+    for member in members
+        .iter()
+        .filter(|m| listed_urls(listed, &members, m).is_none())
+    {
         tracing::warn!(
             name = member.name,
             "member-id" = %MemberId(member.id),

@@ -94,7 +94,8 @@ impl PeerService {
                 && leader != self.view.member_id()
             {
                 let urls = cluster.addresses.urls_of(leader);
-                match (cluster.transport)
+                match cluster
+                    .transport
                     .promote_on(urls, id, token.clone(), remaining)
                     .await
                 {

@@ -155,7 +155,10 @@ pub(crate) fn listed_urls(
     member: &Member,
 ) -> Option<Vec<String>> {
     if member.name.is_empty() {
-        return (listed.values().find(|urls| **urls == member.peer_ur_ls)).cloned();
+        return listed
+            .values()
+            .find(|urls| **urls == member.peer_ur_ls)
+            .cloned();
     }
     let namesakes = members.iter().filter(|other| other.name == member.name);
     let urls = listed.get(&member.name).cloned();

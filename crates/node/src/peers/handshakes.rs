@@ -64,7 +64,10 @@ impl Handshakes {
 
     /// Stores a history, unless the last one of this run is stored already.
     fn store(&self, history: &Lineage, is_last: bool) {
-        let mut has_ended = (self.has_ended.lock()).unwrap_or_else(PoisonError::into_inner);
+        let mut has_ended = self
+            .has_ended
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if *has_ended {
             return;
         }

@@ -45,12 +45,8 @@ impl<O: ReplySink> RaftLoop<O> {
                 self.peers.handshakes.store_later(history);
             }
             let begins_flush = actions.flush.is_some();
-            (self.revision_log).record(
-                &self.member,
-                own_revisions,
-                skipped_revisions,
-                begins_flush,
-            );
+            self.revision_log
+                .record(&self.member, own_revisions, skipped_revisions, begins_flush);
             self.times.note_missed(missed_since_ms);
             undelivered.extend(feed_replies);
             if let Some(why) = actions.fatal.take() {
@@ -64,7 +60,8 @@ impl<O: ReplySink> RaftLoop<O> {
                 Ok(None) => {
                     // Until it is ready, the member applies entries from before its start.
                     if self.on_ready.is_none() {
-                        (self.times).record(&self.member, &self.peers.cluster, &self.clock);
+                        self.times
+                            .record(&self.member, &self.peers.cluster, &self.clock);
                     }
                     self.feeds.deliver_replies(undelivered);
                     return None;

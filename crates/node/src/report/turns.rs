@@ -44,7 +44,10 @@ impl TurnLog {
             *self = Self::for_this_thread();
         }
         if turns.record(ended, took) {
-            let cpu = (self.cpu.zip(cpu_before)).map(|(now, before)| now.saturating_sub(before));
+            let cpu = self
+                .cpu
+                .zip(cpu_before)
+                .map(|(now, before)| now.saturating_sub(before));
             tracing::warn!(
                 thread = std::thread::current().name(),
                 took = %GoDuration::from(took),

@@ -53,7 +53,9 @@ impl<'a> Rows<'a> {
             _ => OPEN_TIMEOUT,
         };
         let body = request.encode();
-        let call = (self.client).exchange(self.urls, &self.sender, REPAIR_TOPIC, body, timeout);
+        let call = self
+            .client
+            .exchange(self.urls, &self.sender, REPAIR_TOPIC, body, timeout);
         self.asker.block_on(call)
     }
 }

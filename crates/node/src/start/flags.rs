@@ -135,10 +135,14 @@ impl Flags {
                 Some(initial) if initial.members.len() == 1 => Initial::Alone,
                 Some(_) => Initial::New,
             },
-            founding: (initial.filter(|i| !i.joins)).map(|i| new_cluster(&config.name, i)),
+            founding: initial
+                .filter(|i| !i.joins)
+                .map(|i| new_cluster(&config.name, i)),
             named: named.chain(healing.join.chunks(1).map(url_texts)).collect(),
             new_peer_urls: healing.new_peer_urls.clone(),
-            own_urls_difference: (healing.new_peer_urls.as_ref())
+            own_urls_difference: healing
+                .new_peer_urls
+                .as_ref()
                 .and_then(|_| config.check_listed_as_advertised(until).err()),
             token: config.initial_cluster_token.clone(),
             forces: config.force_new_cluster,
@@ -168,7 +172,11 @@ impl Flags {
     /// Returns the stored move, if it is the one that the flags ask for, and is recorded.
     fn finished_move<'a>(&self, facts: &'a Facts) -> Option<&'a Moved> {
         let is_same = |moved: &&Moved| Some(&moved.listed) == self.new_peer_urls.as_ref();
-        (facts.moved.as_ref().filter(is_same)).filter(|moved| moved.is_recorded)
+        facts
+            .moved
+            .as_ref()
+            .filter(is_same)
+            .filter(|moved| moved.is_recorded)
     }
 
     /// Returns the new peer URLs of each other member, while a move is unfinished.
@@ -236,7 +244,9 @@ impl Flags {
     pub(super) fn may_dial(&self, facts: &Facts, urls: &Vec<String>) -> bool {
         match self.finished_move(facts) {
             Some(moved) => moved.old.values().all(|old| old != urls),
-            None => (self.moving_peers(facts)).is_none_or(|peers| peers.contains(urls)),
+            None => self
+                .moving_peers(facts)
+                .is_none_or(|peers| peers.contains(urls)),
         }
     }
 
@@ -254,7 +264,10 @@ impl Flags {
 
     /// Returns true if `--survivor` has this name, with or without a tag.
     pub(super) fn names_survivor(&self, name: &str) -> bool {
-        let rest = (self.survivor.as_ref()).and_then(|value| value.strip_prefix(name));
+        let rest = self
+            .survivor
+            .as_ref()
+            .and_then(|value| value.strip_prefix(name));
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
     }
 }

@@ -388,11 +388,11 @@ impl Planner {
             enrols: self.attempt.voter_reply == Some(VoterReply::Unsupported),
             source: source.map(|answer| answer.urls.clone()).unwrap_or_default(),
             keeps_log: source.is_some_and(|source| self.may_differ_from(survey, source)),
-            start: (survey
+            start: survey
                 .restored_start()
-                .filter(|_| row.plan == Plan::TakeState))
-            .or_else(|| flags.founding.clone())
-            .unwrap_or(Start::Restart),
+                .filter(|_| row.plan == Plan::TakeState)
+                .or_else(|| flags.founding.clone())
+                .unwrap_or(Start::Restart),
             leader_within_ms: (is_named && row.plan == Plan::Restart && !survey.has_leader())
                 .then_some(SURVIVOR_ELECTIONS * flags.election_ms),
         };
@@ -409,7 +409,10 @@ impl Planner {
 
     /// Returns true if `--survivor` has not had its effect on this member yet.
     fn has_new_survivor(flags: &Flags, facts: &Facts) -> bool {
-        (flags.survivor.as_ref()).is_some_and(|survivor| !facts.forced.has_used(survivor))
+        flags
+            .survivor
+            .as_ref()
+            .is_some_and(|survivor| !facts.forced.has_used(survivor))
     }
 
     /// Returns true if `--survivor` names this member, and may still make it go on alone.
@@ -457,7 +460,9 @@ impl Planner {
         let is_of_use = |urls: &Vec<String>| {
             known_sources.contains(urls)
                 && !attempt.useless_sources.contains(urls)
-                && !(survey.running()).any(|a| a.urls == *urls && survey.is_apart_from(a))
+                && !survey
+                    .running()
+                    .any(|a| a.urls == *urls && survey.is_apart_from(a))
         };
         let has_source = known_sources.iter().any(is_of_use);
         // Without a rejoin to turn to, a repair whose sources have all failed must be reported.

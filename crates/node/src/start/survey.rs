@@ -54,7 +54,9 @@ impl Answer {
 
     /// Returns true if it is known to have nothing that a client has written.
     pub(super) fn is_blank(&self) -> bool {
-        (self.summary.as_ref()).is_some_and(|summary| summary.history.is_blank)
+        self.summary
+            .as_ref()
+            .is_some_and(|summary| summary.history.is_blank)
     }
 }
 
@@ -171,7 +173,10 @@ impl<'a> Survey<'a> {
     /// Returns true if `--survivor` names another member, and neither a flag nor a running member leads to it.
     pub(super) fn lacks_survivor_address(self) -> bool {
         let flags = self.flags;
-        let mut names = (flags.initial_cluster().into_iter()).flat_map(|i| i.members.keys());
+        let mut names = flags
+            .initial_cluster()
+            .into_iter()
+            .flat_map(|i| i.members.keys());
         flags.survivor.is_some()
             && !flags.is_survivor()
             && flags.initial != Initial::Join
@@ -369,7 +374,8 @@ impl<'a> Survey<'a> {
     /// Returns a member that has committed all that this one has in its log, and more.
     pub(super) fn ahead(self) -> Option<(&'a Answer, &'a LineageSummary)> {
         let own = self.copy()?.longest();
-        (self.summaries()).find(|(_, summary)| summary.history.relation_to(own) == Relation::Ahead)
+        self.summaries()
+            .find(|(_, summary)| summary.history.relation_to(own) == Relation::Ahead)
     }
 
     /// Returns true if the voters that respond with this member's history are a majority with it.
@@ -394,7 +400,10 @@ impl<'a> Survey<'a> {
             .iter()
             .filter(|(id, peer)| match **id == own.member_id {
                 true => own.may_vote,
-                false => (self.answers.iter()).any(|a| a.urls == peer.urls && votes(a, **id)),
+                false => self
+                    .answers
+                    .iter()
+                    .any(|a| a.urls == peer.urls && votes(a, **id)),
             });
         present.count() > voters.len() / 2
     }

@@ -131,8 +131,10 @@ impl Context {
         options: ServiceOptions,
         extras: &Extras,
     ) -> Rc<Self> {
-        let observer =
-            (extras.insight.as_ref()).map(|insight| Observer::new(thread, options.seed, insight));
+        let observer = extras
+            .insight
+            .as_ref()
+            .map(|insight| Observer::new(thread, options.seed, insight));
         let watch_options = WatchOptions {
             fragment_bytes: options.max_request_bytes + quorate_frontend::GRPC_OVERHEAD_BYTES,
             progress_interval_ms: options
@@ -268,7 +270,9 @@ impl Context {
 
     /// Returns the certificate of a call, or `None` without `client-cert-auth`.
     pub(crate) fn certificate<'a>(&self, call: &'a Call) -> Option<&'a ClientCertificate> {
-        (call.certificate.as_ref()).filter(|_| self.has_client_cert_auth.get())
+        call.certificate
+            .as_ref()
+            .filter(|_| self.has_client_cert_auth.get())
     }
 
     /// Identifies the caller without waiting.
@@ -347,7 +351,9 @@ impl Context {
             return self.own_read_index().await;
         };
         let _wait = TimedWait::begin(self, |notes| &mut notes.read_index);
-        (link.catch_up().await).map_err(|reason| Status::new(Code::Unavailable, reason))
+        link.catch_up()
+            .await
+            .map_err(|reason| Status::new(Code::Unavailable, reason))
     }
 
     /// Waits until this member has applied all that its own cluster had committed at this call.

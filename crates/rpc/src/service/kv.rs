@@ -142,7 +142,9 @@ fn replicate(
         };
         // The request is submitted before anything is awaited, so that it belongs to the current batch.
         let author = author_of(context, call, &identity.username);
-        let wait = (context.raft_client).propose_by(author, call.origin(), request, identity);
+        let wait = context
+            .raft_client
+            .propose_by(author, call.origin(), request, identity);
         if wait.is_refused() {
             return UnaryResponse::Now(Err(Status::REQUEST_TOO_MANY_REQUESTS));
         }

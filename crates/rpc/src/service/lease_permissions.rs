@@ -49,7 +49,8 @@ impl Context {
         const PART_KEYS: usize = 4_096;
         loop {
             let part = Vec::from_iter(keys.by_ref().take(PART_KEYS));
-            (self.auth()).authorize_borrowed(identity, Stage::Door, operation, |_| &part)?;
+            self.auth()
+                .authorize_borrowed(identity, Stage::Door, operation, |_| &part)?;
             if keys.len() == 0 {
                 return Ok(());
             }

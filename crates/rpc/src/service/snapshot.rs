@@ -47,7 +47,9 @@ pub(super) async fn serve(
     let background = &context.resources.background;
     let mut throttle = Throttle::new(context.handles.view.clone());
     // The image has at least the revision of this header.
-    let header = (context.header_since_3_8()).map(|header| context.whole_header(header.revision));
+    let header = context
+        .header_since_3_8()
+        .map(|header| context.whole_header(header.revision));
     let txn = context.handles.live.backend().read();
     let mut sizer = BboltSizer::new(txn.map_err(|e| image_error_status(e.into()))?);
     loop {

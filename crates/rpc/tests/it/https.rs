@@ -339,7 +339,9 @@ fn token_or_password_wins_over_common_name_at_the_gateway() {
         let login: Value = serde_json::from_slice(&login.data).unwrap();
         let status = async |method, path, token: &str| {
             let mut request = request(method, path);
-            (request.headers_mut()).insert("authorization", token.parse().unwrap());
+            request
+                .headers_mut()
+                .insert("authorization", token.parse().unwrap());
             let body = Some(Bytes::from_static(br#"{"key":"YQ=="}"#)).filter(|_| method == "POST");
             call(&client, request, body).await.unwrap().head.status()
         };

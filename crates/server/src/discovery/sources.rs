@@ -33,7 +33,10 @@ pub(super) fn register(config: &mut Config, service: DiscoveryService) -> Result
     let urls = config.initial_advertise_peer_urls.iter();
     let urls: Vec<String> = urls.map(Url::to_string).collect();
     let member_id = quorate_core::member_id(&urls, &service.token, None);
-    let own: Vec<String> = (urls.iter().map(|url| format!("{}={url}", config.name))).collect();
+    let own: Vec<String> = urls
+        .iter()
+        .map(|url| format!("{}={url}", config.name))
+        .collect();
     config.initial_cluster_token.clone_from(&service.token);
     tracing::info!("Bootstrapping cluster using v3 discovery.");
     let options = service_options(service);

@@ -54,7 +54,9 @@ impl Store {
     fn accounts(&self) -> Accounts {
         let mut accounts = Accounts::of_backend(&self.0).unwrap();
         accounts.state.revision = 0;
-        (accounts.roles.values_mut())
+        accounts
+            .roles
+            .values_mut()
             .for_each(|all| all.sort_by_key(|permission| permission.key.clone()));
         accounts
     }

@@ -68,10 +68,10 @@ impl Follower {
                 .begin(self.now, self.queue.received())
                 .then_some(Call::Revision),
             maintenance.status.begin(now_ms).then_some(Call::Status),
-            (maintenance
+            maintenance
                 .compactions
-                .begin(now_ms, copy.compact_revision(), self.source.revision))
-            .map(Call::IsCompacted),
+                .begin(now_ms, copy.compact_revision(), self.source.revision)
+                .map(Call::IsCompacted),
             (self.leases.is_reconciled() && maintenance.leases.begin(now_ms))
                 .then_some(Call::Leases),
         ];

@@ -41,7 +41,9 @@ impl AlternativeNames {
             match tag {
                 EMAIL => names.emails.push(text("rfc822Name")?),
                 DNS => names.dns_names.push(text("dNSName")?),
-                URI => (names.uris).push(parse_uri(&text("uniformResourceIdentifier")?)?),
+                URI => names
+                    .uris
+                    .push(parse_uri(&text("uniformResourceIdentifier")?)?),
                 ADDRESS => names.raw_addresses.push(address_of(bytes).ok_or_else(|| {
                     Malformed(format!("cannot parse IP address of length {}", bytes.len()))
                 })?),

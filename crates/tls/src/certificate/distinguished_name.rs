@@ -56,7 +56,7 @@ fn decode(tag: u8, value: &[u8]) -> Option<String> {
         NUMERIC_STRING => value.iter().all(|byte| matches!(byte, b'0'..=b'9' | b' ')),
         _ => false,
     };
-    (String::from_utf8(value.to_vec()).ok()).filter(|_| is_valid)
+    String::from_utf8(value.to_vec()).ok().filter(|_| is_valid)
 }
 
 /// Decodes UCS-2, which may end with a zero, and has neither surrogates nor noncharacters.

@@ -131,7 +131,9 @@ impl Extensions {
     }
 
     fn read_usages(&mut self, mut value: Reader<'_>) -> Option<()> {
-        self.extended_usages = (value.enter(SEQUENCE)?).all(|list| Some(list.oid()?.to_vec()))?;
+        self.extended_usages = value
+            .enter(SEQUENCE)?
+            .all(|list| Some(list.oid()?.to_vec()))?;
         Some(())
     }
 
@@ -150,7 +152,9 @@ impl Extensions {
     }
 
     fn read_issuer_key_id(&mut self, mut value: Reader<'_>) -> Option<()> {
-        let id = (value.enter(SEQUENCE)?).optional(primitive(0), &[][..], Reader::read)?;
+        let id = value
+            .enter(SEQUENCE)?
+            .optional(primitive(0), &[][..], Reader::read)?;
         self.authority_key_id = id.to_vec();
         Some(())
     }

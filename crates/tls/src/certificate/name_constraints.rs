@@ -93,10 +93,11 @@ fn host_of(uri: &Url) -> Result<&str, String> {
     let host = host.or_else(|| Some(split_host_port(uri.host())?.0));
     let is_name = |host: &&str| is_domain(host) && host.parse::<IpAddr>().is_err();
     let may_be_name = !uri.host().is_empty() && !uri.host().starts_with('[');
-    (host.filter(|host| may_be_name && is_name(host))).ok_or_else(|| {
-        let uri = uri.as_str();
-        format!("URI without a host name ({uri:?}) cannot be matched against constraints")
-    })
+    host.filter(|host| may_be_name && is_name(host))
+        .ok_or_else(|| {
+            let uri = uri.as_str();
+            format!("URI without a host name ({uri:?}) cannot be matched against constraints")
+        })
 }
 
 /// Tag and contents of the name at the base of a subtree.
@@ -223,7 +224,7 @@ fn parent_of(key: &[u8]) -> Option<&[u8]> {
 /// Returns true if the key `name` lies in the key `domain`.
 fn covers(domain: &[u8], name: &[u8]) -> bool {
     let is_boundary = |byte: Option<&u8>| byte.is_none_or(|byte| *byte == DOT);
-    (name.strip_prefix(domain))
+    name.strip_prefix(domain)
         .is_some_and(|rest| is_boundary(domain.last()) || is_boundary(rest.first()))
 }
 
@@ -244,7 +245,9 @@ impl Networks {
 
     /// Searches for an address. An IPv4-mapped address counts as IPv6.
     fn contain(&self, address: IpAddr) -> Found {
-        let (v4, v6) = (self.0).split_at(self.0.partition_point(|one| one.address.is_ipv4()));
+        let (v4, v6) = self
+            .0
+            .split_at(self.0.partition_point(|one| one.address.is_ipv4()));
         let networks = if address.is_ipv4() { v4 } else { v6 };
         let after = networks.partition_point(|one| one.address <= address);
         let nearest = networks.get(after.saturating_sub(1));

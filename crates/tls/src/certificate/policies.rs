@@ -31,7 +31,9 @@ struct Limits {
 
 impl Policies {
     pub(super) fn read_list(&mut self, mut value: Reader<'_>) -> Option<()> {
-        let list = (value.enter(SEQUENCE)?).all(|list| list.enter(SEQUENCE)?.long_oid())?;
+        let list = value
+            .enter(SEQUENCE)?
+            .all(|list| list.enter(SEQUENCE)?.long_oid())?;
         self.list = list.iter().map(|oid| oid.to_vec()).collect();
         (self.list.len() == list.len()).then_some(())
     }

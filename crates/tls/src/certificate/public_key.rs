@@ -62,7 +62,9 @@ impl PublicKey {
     /// Parses a `SubjectPublicKeyInfo`.
     pub(crate) fn parse(der: &[u8]) -> Result<Self, Malformed> {
         let mut fields = Reader(der).enter(SEQUENCE).ok_or("malformed spki")?;
-        let algorithm = (fields.algorithm()).ok_or("malformed public key algorithm identifier")?;
+        let algorithm = fields
+            .algorithm()
+            .ok_or("malformed public key algorithm identifier")?;
         let bits = fields.aligned_bits().ok_or("malformed subjectPublicKey")?;
         let kind = match (algorithm.oid, algorithm.parameters) {
             (RSA, NULL) => rsa_kind(&bits).ok_or("invalid RSA public key"),
@@ -135,7 +137,9 @@ fn ecdsa_kind(parameters: &[u8], point: &[u8]) -> Result<KeyKind, &'static str> 
     let is_valid = point.len() == len
         && point.starts_with(&[4])
         && algorithm.is_none_or(|algorithm| ParsedPublicKey::new(algorithm, point).is_ok());
-    (is_valid.then_some(kind)).ok_or("the ECDSA public key is compressed or not on its curve")
+    is_valid
+        .then_some(kind)
+        .ok_or("the ECDSA public key is compressed or not on its curve")
 }
 
 fn dsa_kind(parameters: &[u8], key: &[u8]) -> Option<KeyKind> {

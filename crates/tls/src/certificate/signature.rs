@@ -83,7 +83,7 @@ impl Signature {
 
     pub(super) fn verify(&self, key: &PublicKey) -> Result<(), SignatureError> {
         let verifier = UnparsedPublicKey::new(self.scheme.algorithm(key.kind)?, &key.bits);
-        (verifier.verify(&self.signed, &self.value)).map_err(|_| {
+        verifier.verify(&self.signed, &self.value).map_err(|_| {
             SignatureError::Wrong(match self.scheme {
                 Scheme::Ecdsa(_) => "x509: ECDSA verification failure",
                 Scheme::Ed25519 => "x509: Ed25519 verification failure",

@@ -84,7 +84,10 @@ pub(crate) async fn connect_from(
 ) -> Result<String, (String, String)> {
     let (here, there) = tokio::io::duplex(1 << 16);
     let serve = async {
-        let mut stream = (server.accept_from(there, address).await).map_err(|r| r.error)?;
+        let mut stream = server
+            .accept_from(there, address)
+            .await
+            .map_err(|r| r.error)?;
         stream.write_all(b"x").await?;
         Ok((common_name(stream.get_ref().1).unwrap_or_default(), stream))
     };

@@ -166,8 +166,9 @@ async fn sessions_are_resumed_until_a_file_changes() {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = rustls::ClientConfig::builder_with_provider(provider);
     let builder = builder.with_safe_default_protocol_versions().unwrap();
-    let config =
-        (builder.with_root_certificates(roots)).with_client_auth_cert(vec![own.der().clone()], key);
+    let config = builder
+        .with_root_certificates(roots)
+        .with_client_auth_cert(vec![own.der().clone()], key);
     let client = tokio_rustls::TlsConnector::from(Arc::new(config.unwrap()));
     let handshake = async || {
         let (here, there) = tokio::io::duplex(1 << 16);

@@ -146,7 +146,8 @@ async fn chain_of_a_company_serves_both_sides() {
     middle.custom_extensions = vec![critical(54, b"\x02\x01\0"), critical(30, only_uris_of_a_b)];
     let name = DnValue::BmpString("jürgen".try_into().unwrap());
     own.distinguished_name.push(DnType::CommonName, name);
-    (own.subject_alt_names).push(SanType::URI("spiffe://a.b/c".try_into().unwrap()));
+    own.subject_alt_names
+        .push(SanType::URI("spiffe://a.b/c".try_into().unwrap()));
     let middle = issue(middle, &fixture.root);
     let options = fixture.options_with(&pem(&[&issue(own, &middle), &middle]));
     assert_eq!(connect(&options, &options).await.as_deref(), Ok("jürgen"));

@@ -88,7 +88,12 @@ impl Newcomer {
             callers.insert(urls.split(',').map(str::to_owned).collect());
         }
         let topic = request.uri.path().strip_prefix(EXTENSION_PREFIX);
-        if let Some((_, body)) = (self.told.lock().as_ref()).filter(|(own, _)| topic == Some(own)) {
+        if let Some((_, body)) = self
+            .told
+            .lock()
+            .as_ref()
+            .filter(|(own, _)| topic == Some(own))
+        {
             let mut response = Response::new(body.clone());
             response.headers_mut().insert(CHECKSUM, checksum_of(body));
             return response;

@@ -27,7 +27,10 @@ impl Wal {
 
     fn take_prepare_job_within(&mut self, segment_bytes: u64) -> Option<PrepareJob> {
         let is_early = self.active.position < self.active.capacity / PREPARE_AT_PART;
-        let is_running = (self.job.as_ref()).is_some_and(|(_, job)| job.strong_count() > 0);
+        let is_running = self
+            .job
+            .as_ref()
+            .is_some_and(|(_, job)| job.strong_count() > 0);
         let has_next = self.is_job_pending || is_running || self.prepared.is_some();
         if self.poisoned || has_next || is_early {
             return None;

@@ -104,7 +104,7 @@ impl Described<'_> {
                 .catalog
                 .source_id()
                 .map(|id| format!("shadow of {id:x}"));
-            let has_suspect = (chain.bases.iter()).any(|base| self.catalog.is_suspect(base));
+            let has_suspect = chain.bases.iter().any(|base| self.catalog.is_suspect(base));
             let notes = [
                 (source.is_some(), source.as_deref().unwrap_or_default()),
                 (!standing.is_empty(), &standing[..]),

@@ -74,7 +74,10 @@ impl Variables {
     /// Returns the value of a variable, or else its default.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         let default = DEFAULTS.iter().find(|(own, _)| *own == name);
-        (self.0.get(name).map(String::as_str)).or(default.map(|(_, value)| *value))
+        self.0
+            .get(name)
+            .map(String::as_str)
+            .or(default.map(|(_, value)| *value))
     }
 
     pub(super) fn is_yes(&self, name: &str) -> bool {

@@ -64,7 +64,9 @@ impl<S: Service, T> Connection<S, T> {
         if thread.is_draining() && method.kind() == MethodKind::BidiStream {
             return response.finish(Err(Status::STOPPED));
         }
-        let deadline_ms = (accepted.timeout_ms).map(|ms| thread.clock.now_ms().saturating_add(ms));
+        let deadline_ms = accepted
+            .timeout_ms
+            .map(|ms| thread.clock.now_ms().saturating_add(ms));
         let context = CallContext {
             deadline: deadline_ms.map(|ms| thread.deadlines.add(ms)),
             connection: self.client.clone(),

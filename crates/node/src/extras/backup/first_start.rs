@@ -90,7 +90,9 @@ fn plan<'a>(opened: &OpenArchive, catalog: &'a Catalog) -> Result<Plan<'a>, Star
             "--backup-restore-timeline must be an ID from `quoratectl backup list`".to_owned(),
         )
     })?;
-    let target = (options.restore_revision.map(Target::Revision))
+    let target = options
+        .restore_revision
+        .map(Target::Revision)
         .or(options.restore_time_ms.map(Target::Time));
     let scope = Scope {
         selector,
@@ -120,7 +122,10 @@ fn write_snapshot(
 ) -> Result<PathBuf, StartError> {
     let archive = &opened.archive;
     let Restore { temp, member, .. } = restore;
-    let ids = (member.members.iter()).map(|m| member_id(&m.peer_urls, &member.token, None));
+    let ids = member
+        .members
+        .iter()
+        .map(|m| member_id(&m.peer_urls, &member.token, None));
     let own_cluster = cluster_id(&Vec::from_iter(ids)).0;
     let catalog = Catalog::load(archive)?;
     let plan = plan(opened, &catalog)?;

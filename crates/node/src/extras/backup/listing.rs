@@ -13,7 +13,9 @@ pub(super) fn list_backups(url: &str, archive: &Archive) -> Result<Backups, Stri
     for catalog in &all.timelines {
         let standing = lineage.standing(catalog.timeline.id);
         backups.bytes += catalog.size_bytes;
-        (backups.problems).extend(catalog.missing().iter().map(ToString::to_string));
+        backups
+            .problems
+            .extend(catalog.missing().iter().map(ToString::to_string));
         let rehearsed = catalog.rehearsed().map(|done| (done.time_ms, done.took_ms));
         backups.rehearsed_ms = backups.rehearsed_ms.max(rehearsed);
         for history in catalog

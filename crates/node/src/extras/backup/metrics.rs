@@ -32,7 +32,8 @@ pub(super) fn render(shared: &Shared, text: &mut TextEncoder) {
         text.own_metric(name).sample(&[], value);
     }
     if let Some(id) = state.timeline_to_name {
-        (text.own_metric("quorate_backup_needs_timeline")).labelled_sample(&[&id.to_string()], 1);
+        text.own_metric("quorate_backup_needs_timeline")
+            .labelled_sample(&[&id.to_string()], 1);
     }
     let age = |time_ms| Duration::from_millis(shared.clock.now_ms().saturating_sub(time_ms));
     let entry_age = archived.map(|archived| age(archived.end.time_ms));
@@ -52,11 +53,11 @@ pub(super) fn render(shared: &Shared, text: &mut TextEncoder) {
     }
     if shared.options.rehearsal_interval.is_some() {
         let last = state.rehearsals.last.unwrap_or_default();
-        (text.own_metric("quorate_backup_rehearsal_duration_seconds"))
+        text.own_metric("quorate_backup_rehearsal_duration_seconds")
             .float_sample(&[], Duration::from_millis(last.took_ms).as_secs_f64());
-        (text.own_metric("quorate_backup_rehearsal_failing"))
+        text.own_metric("quorate_backup_rehearsal_failing")
             .sample(&[], state.rehearsals.warning.is_some().into());
-        (text.own_metric("quorate_backup_rehearsal_last_time_seconds"))
+        text.own_metric("quorate_backup_rehearsal_last_time_seconds")
             .sample(&[], last.time_ms / 1_000);
     }
 }

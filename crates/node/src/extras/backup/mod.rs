@@ -247,10 +247,14 @@ impl Backup {
             state.duty = Duty::Write;
             shared.changed.notify_all();
             let is_stopping = |state: &mut State| state.phase == Phase::Stopping;
-            (shared.changed).wait_while_for(&mut state, is_stopping, STOP_TIMEOUT);
+            shared
+                .changed
+                .wait_while_for(&mut state, is_stopping, STOP_TIMEOUT);
             if is_alone && shared.options.restores && is_stopping(&mut state) {
                 tracing::warn!("delaying shutdown until all writes are archived");
-                (shared.changed).wait_while_for(&mut state, is_stopping, DISKLESS_STOP_TIMEOUT);
+                shared
+                    .changed
+                    .wait_while_for(&mut state, is_stopping, DISKLESS_STOP_TIMEOUT);
             }
         }
         let archived = state.archived.map_or(0, |archived| archived.end.revision);

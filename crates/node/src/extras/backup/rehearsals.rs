@@ -89,11 +89,9 @@ impl Rehearser {
     fn sleep(&self) -> bool {
         let mut state = self.shared.state.lock();
         let is_running = |state: &mut super::State| state.phase == Phase::Running;
-        (self.shared.changed).wait_while_for(
-            &mut state,
-            is_running,
-            tasks::BACKUP_REHEARSAL.period,
-        );
+        self.shared
+            .changed
+            .wait_while_for(&mut state, is_running, tasks::BACKUP_REHEARSAL.period);
         is_running(&mut state)
     }
 
@@ -189,8 +187,9 @@ impl Rehearser {
                 .take()
                 .unwrap_or(Failure::Archive(error, archived.base_time_ms))
         };
-        let Some(revision) =
-            (rehearsal.run(&self.archive, timeline, archived, options)).map_err(failed)?
+        let Some(revision) = rehearsal
+            .run(&self.archive, timeline, archived, options)
+            .map_err(failed)?
         else {
             return Ok(false);
         };

@@ -48,7 +48,9 @@ impl LargeDeletions {
         let who = if user.is_empty() { "a client" } else { &user };
         let text =
             format!("{who} at {remote} deleted {count} keys in revision {revision}: {range}");
-        (insight.recorder).add(Kind::Deletion, String::new(), text, undo.clone());
+        insight
+            .recorder
+            .add(Kind::Deletion, String::new(), text, undo.clone());
         tracing::warn!(
             user,
             remote,

@@ -71,7 +71,9 @@ impl RevisionLog {
 
 pub(super) fn deleted_keys(own: &OwnRevision) -> impl Iterator<Item = &[u8]> {
     let events = own.events.events.iter();
-    (events.filter(|event| event.kind == EventKind::Delete)).map(|event| &event.key[..])
+    events
+        .filter(|event| event.kind == EventKind::Delete)
+        .map(|event| &event.key[..])
 }
 
 fn write_line(log: &AuditLog, unix_ms: u64, own: &OwnRevision) {
@@ -112,7 +114,8 @@ fn last_in(path: &Path) -> Option<i64> {
     let file = File::open(path).ok()?;
     TAIL_BYTES.into_iter().find_map(|bytes_max| {
         let mut tail = vec![0; usize::try_from(len.min(bytes_max)).ok()?];
-        (file.read_exact_at(&mut tail, len.saturating_sub(bytes_max))).ok()?;
+        file.read_exact_at(&mut tail, len.saturating_sub(bytes_max))
+            .ok()?;
         last_revision(&String::from_utf8_lossy(&tail))
     })
 }

@@ -260,7 +260,9 @@ impl Driver {
                 .follower
                 .handle(now(parts.clock), event, &parts.copy.handles.live.reader());
         let progress = parts.follower.progress();
-        (parts.shared.progress)
+        parts
+            .shared
+            .progress
             .send_if_modified(|old| std::mem::replace(old, progress) != progress);
         actions.into_iter().for_each(|action| self.perform(action));
         if !is_frequent {
@@ -474,7 +476,7 @@ impl Driver {
     }
 
     fn record_event(&self, text: &str) {
-        (self.parts.insight.recorder).add(
+        self.parts.insight.recorder.add(
             Kind::Shadow,
             String::new(),
             escape(text.as_bytes()),

@@ -97,11 +97,11 @@ impl Shadow {
         ] {
             text.own_metric(name).sample(&[], value);
         }
-        (text.own_metric("quorate_shadow_lag_seconds"))
+        text.own_metric("quorate_shadow_lag_seconds")
             .float_sample(&[], age(status.complete_unix_ms).as_secs_f64());
         #[expect(clippy::cast_precision_loss, reason = "a ratio")]
         let ratio = Some(status.database_bytes as f64 / status.quota_bytes as f64);
-        (text.own_metric("quorate_shadow_quota_usage_ratio"))
+        text.own_metric("quorate_shadow_quota_usage_ratio")
             .float_sample(&[], ratio.filter(|ratio| ratio.is_finite()).unwrap_or(0.0));
         let source = [
             &format!("{:x}", status.source_cluster_id)[..],

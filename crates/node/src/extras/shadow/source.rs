@@ -55,7 +55,8 @@ pub(super) fn settings(options: &ShadowOptions) -> Result<Settings, String> {
     security.cacert.clone_from(&options.cacert);
     security.cert.clone_from(&options.cert);
     security.key.clone_from(&options.key);
-    settings.tls = (security.load())
+    settings.tls = security
+        .load()
         .map_err(|error| format!("cannot use the certificates for --shadow-of: {error}"))?;
     if let Some((name, password)) = options.user.clone() {
         let password = match password {

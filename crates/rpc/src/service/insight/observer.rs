@@ -81,7 +81,10 @@ impl Observer {
     ) {
         let now_ms = (self.insight.unix_time_ms)();
         let shares = self.sampler.borrow_mut().thin_out(now_ms, shares);
-        (self.insight.traffic.lock()).record(now_ms, client, &shares, counts, weight);
+        self.insight
+            .traffic
+            .lock()
+            .record(now_ms, client, &shares, counts, weight);
     }
 
     /// Tells the member which of this thread's watchers are behind, if any are or were. Returns the longest time for which one of

@@ -208,7 +208,9 @@ impl Described {
     /// Adds the operations to the bytes and scanned keys of the call, and divides these among its ranges by their own sizes.
     pub(super) fn shares(&self, call: &mut Counts) -> Vec<Share<'_>> {
         let mut known = Counts::default();
-        (self.ranges.iter()).for_each(|range| known.add(&range.counts, 1.0));
+        self.ranges
+            .iter()
+            .for_each(|range| known.add(&range.counts, 1.0));
         (call.reads, call.writes) = match self.level {
             _ if !self.ranges.is_empty() => (known.reads, known.writes),
             Level::All => (1.0, 0.0),

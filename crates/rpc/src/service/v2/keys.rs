@@ -38,7 +38,10 @@ async fn serve(api: &Rc<Api>, exchange: &mut Exchange<'_>, path: &[u8]) -> Resul
     };
     api.authorize(exchange, need).await?;
     // Admission limits the writes that wait from here on. Small ones must not keep other requests from being read.
-    let _large_body = (exchange.body_permit.as_mut()).and_then(RequestPermit::finish);
+    let _large_body = exchange
+        .body_permit
+        .as_mut()
+        .and_then(RequestPermit::finish);
     let client = exchange.client;
     let stats = &api.shared.stats;
     let counters = &api.context.registry.v2_store;

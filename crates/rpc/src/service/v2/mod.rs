@@ -249,7 +249,9 @@ impl Api {
             false => None,
         };
         let author = author_of(context, call, &exchange.user.borrow());
-        let proposal = (context.raft_client).propose_by(author, call.origin(), request, identity);
+        let proposal = context
+            .raft_client
+            .propose_by(author, call.origin(), request, identity);
         match proposal.await? {
             ApplyResult::Txn(result) => Ok(result),
             other => panic_on_unexpected_result(&other),

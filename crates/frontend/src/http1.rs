@@ -260,17 +260,20 @@ where
     Ok((connection.into_parts().read_buf, wait))
 }
 
-/// Sends the rest of a response in the chunked encoding.
+/// Sends the rest of a response in the chunked encoding. A line of a JSON stream becomes one chunk, even if it spans several frames,
+/// because some clients parse each chunk as a response. Any other frame is a chunk of its own.
 ///
 /// Source: RFC 9112, section 7.1.
 async fn write_chunks(mut io: impl AsyncWrite + Unpin, mut body: HttpBody) -> io::Result<()> {
     while let Some(frame) = body.frame().await {
         let data = frame.map_err(io::Error::other)?.into_data();
-        if let Some(data) = data.ok().filter(|data| !data.is_empty()) {
-            let len = body.take_line_len().unwrap_or(data.len());
-            let mut chunk = ChunkWriter::new(len, data).map_err(io::Error::other)?;
-            poll_fn(|cx| chunk.poll_write(cx, &mut io, &mut body)).await?;
-        }
+        let Some(data) = data.ok().filter(|data| !data.is_empty()) else {
+            continue;
+        };
+        let chunk_len = body.take_line_len().unwrap_or(data.len());
+        let mut chunk = ChunkWriter::new(chunk_len, data).map_err(io::Error::other)?;
+        // The writer takes the remaining frames of the chunk from the body.
+        poll_fn(|cx| chunk.poll_write(cx, &mut io, &mut body)).await?;
     }
     io.write_all(b"0\r\n\r\n").await?;
     io.flush().await

@@ -187,28 +187,39 @@ impl Line<'_> {
             && (self.catalog.has_seen(later.id) || has_written && !later.has_all_of(self))
     }
 
+    /// Returns true if this timeline has taken the place of another one, by the table in the header of this module.
     fn replaces(&self, other: &Self) -> bool {
         if other.catalog.has_seen(self.id) {
             return false;
         }
-        if self.descent.is_none() && self.catalog.chains.iter().any(|h| h.follows(other.last)) {
+        // A timeline from an earlier release has no notes.
+        if self.descent.is_none() && self.catalog.chains.iter().any(|c| c.follows(other.last)) {
             return true;
         }
-        // A revision also grows when a lease expires.
-        let written_ms = self.catalog.written_ms();
-        let ended_ms = other.last.end().time_ms;
-        let has_ended = match self.id > other.id {
-            true => {
-                let begun_ms = self.first.start().time_ms.min((self.id.0 >> 32) * 1_000);
-                let ran_ms = self.last.end().time_ms.saturating_sub(begun_ms);
-                !other.has_outlived(self) && (other.catalog.is_stopped() || ran_ms >= SILENCE_MS)
-            }
-            false => {
-                self.catalog.has_seen(other.id)
-                    && other.catalog.is_stopped()
-                    && written_ms >= Some(ended_ms)
-            }
+        if self.has_all_of(other) {
+            return true;
+        }
+        if !self.is_kin(other) {
+            return false;
+        }
+        // Only a put shows that clients use this timeline. Its revision also grows when a lease expires.
+        let Some(put_ms) = self.catalog.written_ms() else {
+            return false;
         };
-        self.has_all_of(other) || self.is_kin(other) && written_ms.is_some() && has_ended
+        let is_other_stopped = other.catalog.is_stopped();
+        let is_younger = self.id > other.id;
+        if is_younger {
+            let has_other_ended = is_other_stopped || self.running_time_ms() >= SILENCE_MS;
+            return has_other_ended && !other.has_outlived(self);
+        }
+        self.catalog.has_seen(other.id) && is_other_stopped && put_ms >= other.last.end().time_ms
+    }
+
+    /// Returns the time from the beginning of this timeline to its end.
+    fn running_time_ms(&self) -> u64 {
+        // The upper half of an id is the second in which the timeline was created.
+        let created_ms = (self.id.0 >> 32) * 1_000;
+        let begun_ms = self.first.start().time_ms.min(created_ms);
+        self.last.end().time_ms.saturating_sub(begun_ms)
     }
 }

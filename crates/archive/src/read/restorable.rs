@@ -20,24 +20,27 @@ impl Catalog {
 }
 
 impl Plan<'_> {
-    /// Checks the base that a restore would use, and the newest segments. It reads a base whole only if its writer has not.
-    /// Returns the errors of the objects that the restore would go around.
+    /// Predicts whether the restore succeeds, without a replay. Returns the errors of the damaged objects that it would avoid.
+    ///
+    /// It reads a limited number of segments, the newest first. It reads the base only if the writer has not verified its upload.
     ///
     /// # Errors
     /// The error with which the restore would fail.
     pub fn check(&self, archive: &Archive) -> Result<Vec<Error>, Error> {
-        let check = |Route { base, segments }: &Route| {
-            let mut own = self
+        let read_samples = |route: &Route| {
+            let base = route.base;
+            let is_verified = self
                 .timelines
                 .iter()
-                .filter(|t| t.timeline == base.timeline);
-            if !own.any(|catalog| catalog.is_verified(base.name)) {
+                .any(|catalog| catalog.timeline == base.timeline && catalog.is_verified(base.name));
+            if !is_verified {
                 archive.check(base.timeline, Name::Base(base.name))?;
             }
-            archive.check_segments(segments.iter().rev())
+            archive.check_segments(route.segments.iter().rev())
         };
-        self.search(archive, true, check)
-            .map(|(_, skipped)| skipped)
+        let refuses_suspects = true;
+        let (_, skipped) = self.search(archive, refuses_suspects, read_samples)?;
+        Ok(skipped)
     }
 
     /// Returns the result of `attempt` for the best route that works, and the errors of the better ones.

@@ -104,29 +104,36 @@ impl<'a> Holder<'a> {
         Err(failure)
     }
 
-    /// Adds a key with a new lease to the queue. The second value is true if the key is the oldest one.
+    /// Adds a key with a new lease to the queue. The second value is true if the key is the oldest one. Fails with
+    /// `expired_message` if the lease ends first.
     async fn join(
         s: &'a Connected,
         queue: KeyQueue,
         value: Bytes,
         ttl: i64,
-        expired: &str,
+        expired_message: &str,
     ) -> Outcome<(Holder<'a>, bool)> {
         // A lease whose response is lost has no key, and expires.
         let request = LeaseGrantRequest { ttl, id: 0 };
         let granted = retry::call(&s.client, "Lease/LeaseGrant", &request).await;
         let LeaseGrantResponse { id, .. } = granted.map_err(to_failure)?;
         let lease = Rc::new(Lease::new(&s.client, id));
-        let ended = |end| Loss::Lease(end).into_failure(expired);
-        let first = lease.begin().await.map_err(ended)?;
-        let renewed = Rc::clone(&lease);
-        let mut lease_ended = Box::pin(async move {
-            let limit = |validity: Validity| validity.end() - validity.margin();
-            renewed.keep_alive(first, limit, drop).await
+        let expiry_failure = |end| Loss::Lease(end).into_failure(expired_message);
+        let first_renewal = lease.begin().await.map_err(expiry_failure)?;
+        // This future renews the lease for as long as it is polled.
+        let mut lease_ended = Box::pin({
+            let lease = Rc::clone(&lease);
+            let give_up_time = |validity: Validity| validity.end() - validity.margin();
+            let ignore_response = drop;
+            async move {
+                lease
+                    .keep_alive(first_renewal, give_up_time, ignore_response)
+                    .await
+            }
         });
         let added = tokio::select! {
             biased;
-            end = &mut lease_ended => return Err(ended(end)),
+            end = &mut lease_ended => return Err(expiry_failure(end)),
             response = txn(s, queue.add(id, value)) => queue.added(id, &response?),
         };
         let holder = Holder {

@@ -72,22 +72,30 @@ pub(super) async fn prune(invocation: Invocation) -> Outcome {
     Ok(())
 }
 
-/// Returns true if nobody has to leave, or if the cluster is down and no pod that it needs would be deleted. The states of the
-/// members that stay come first.
+/// Returns true if no member has to be removed, or if the cluster is down and the upgrade cannot make that worse.
+///
+/// `states` has the `staying` members first, and then those whose pods the upgrade deletes.
 fn may_skip(states: &[State], staying: usize) -> bool {
-    let sizes = states.iter().filter_map(|state| match state {
+    let sizes_with_leader = states.iter().filter_map(|state| match state {
         State::Led(size) => Some(*size),
         _ => None,
     });
-    if let Some(size) = sizes.max() {
+    if let Some(size) = sizes_with_leader.max() {
         return size <= staying;
     }
-    let surplus = states.get(staying..).unwrap_or_default();
-    let needs_surplus =
-        |state: &State| matches!(state, State::Leaderless(size) if size / 2 >= staying);
-    let deletes_pods = surplus.iter().any(|state| *state != State::Gone);
-    let prevents_quorum = deletes_pods && states.iter().any(needs_surplus);
-    !surplus.is_empty() && !surplus.contains(&State::Unknown) && !prevents_quorum
+    // Only the leaving members can show that their pods are not needed.
+    let leaving = states.get(staying..).unwrap_or_default();
+    if leaving.is_empty() || leaving.contains(&State::Unknown) {
+        return false;
+    }
+    if leaving.iter().all(|state| *state == State::Gone) {
+        return true;
+    }
+    let keeps_quorum = |state: &State| match state {
+        State::Leaderless(size) => staying > size / 2,
+        _ => true,
+    };
+    states.iter().all(keeps_quorum)
 }
 
 /// The peer URL reveals a member that runs without this metrics URL.

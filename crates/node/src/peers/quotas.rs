@@ -1,5 +1,8 @@
-//! Collects the quotas and the conditions of the other members. The leader reports differences and ends NOSPACE alarms with the
-//! former, and finds the room of the majority and its successors with the latter.
+//! Collects a report from each other member for the leader. A report has two parts:
+//!
+//! - The quota usage. With it, the leader warns about different quotas, and clears NOSPACE alarms.
+//! - The [`Condition`], which describes the member's health and resources. With it, the leader finds out how much free space a quorum
+//!   has, and which members could take over the leadership.
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
@@ -69,13 +72,15 @@ pub(crate) async fn reports_of(
     requests.join_all().await
 }
 
-/// Passes the reports of the other members to this one.
+/// Passes the quota usages and the conditions of the other members to this one. A member that has not responded has neither.
 pub(crate) fn pass_reports(member: &mut Member, reports: Vec<(MemberId, Option<Report>)>) {
-    let split = |(id, report): (MemberId, Option<Report>)| {
+    let mut usages = Vec::new();
+    let mut conditions = Vec::new();
+    for (id, report) in reports {
         let (usage, condition) = report.unzip();
-        ((id, usage), (id, condition))
-    };
-    let (usages, conditions): (Vec<_>, _) = reports.into_iter().map(split).unzip();
+        usages.push((id, usage));
+        conditions.push((id, condition));
+    }
     member.handle_member_quotas(&usages);
     member.handle_member_conditions(conditions);
 }

@@ -29,7 +29,7 @@ fn grant(count: i64) -> (Lessor, Backend) {
     (lessor, backend)
 }
 
-fn expire_all((lessor, backend): &mut (Lessor, Backend)) {
+fn expire_all(lessor: &mut Lessor, backend: &Backend) {
     let mut txn = backend.begin_apply(2, 1);
     while lessor.lease_count() > 0 {
         for id in lessor.expired(2_000 * TTL_S.cast_unsigned(), 1_000) {
@@ -58,7 +58,11 @@ fn leases(c: &mut Criterion) {
             });
         });
         group.bench_function(BenchmarkId::new("expire and revoke", count), |b| {
-            b.iter_batched_ref(|| grant(count), expire_all, BatchSize::PerIteration);
+            b.iter_batched_ref(
+                || grant(count),
+                |(lessor, backend)| expire_all(lessor, backend),
+                BatchSize::PerIteration,
+            );
         });
     }
     group.finish();

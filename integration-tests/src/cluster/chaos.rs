@@ -338,14 +338,14 @@ impl Run {
                 let check = |report: &str| {
                     named(report, other_end).or_else(|_| named(report, self.last_target))
                 };
-                wait_for_report((&quoratectl, &self.cluster), NAMED_TIMEOUT, check)
+                wait_for_report(&quoratectl, &self.cluster, NAMED_TIMEOUT, check)
                     .map_err(during)?;
             }
             self.check_members_running()?;
         }
         self.end_faults()?;
         let check = |report: &str| check_clear(report, self.scenario.disk);
-        wait_for_report((&quoratectl, &self.cluster), CLEAR_TIMEOUT, check)
+        wait_for_report(&quoratectl, &self.cluster, CLEAR_TIMEOUT, check)
     }
 
     /// Checks that no member has stopped by itself, unless the scenario allows it.

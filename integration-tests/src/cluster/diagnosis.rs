@@ -99,7 +99,8 @@ fn findings(output: &str) -> Outcome<Vec<Value>> {
 
 /// Asks `doctor` at all members, without a login, until its report passes a check or the time is over.
 pub(super) fn wait_for_report(
-    (quoratectl, cluster): (&Binary, &Cluster),
+    quoratectl: &Binary,
+    cluster: &Cluster,
     limit: Duration,
     check: impl Fn(&str) -> Outcome,
 ) -> Outcome {

@@ -12,8 +12,23 @@ const BOTTOM: f64 = 246.0;
 pub(crate) const TEXT_COLOUR: &str = "#768390";
 pub(crate) const QUORATE_COLOUR: &str = "#2f81f7";
 pub(crate) const ETCD_COLOUR: &str = "#d9730d";
-/// Colour and dashes of each line. The dashes tell them apart without colour.
-const STYLES: [(&str, &str); 2] = [(QUORATE_COLOUR, "none"), (ETCD_COLOUR, "5 3")];
+const STYLES: [Style; 2] = [
+    Style {
+        colour: QUORATE_COLOUR,
+        dashes: "none",
+    },
+    Style {
+        colour: ETCD_COLOUR,
+        dashes: "5 3",
+    },
+];
+
+/// Appearance of a line. The dashes tell lines apart without colour.
+#[derive(Clone, Copy)]
+struct Style {
+    colour: &'static str,
+    dashes: &'static str,
+}
 
 /// Scale of an axis.
 #[derive(Clone, Copy, PartialEq)]
@@ -119,7 +134,7 @@ fn plot(panel: &Panel, horizontal: Horizontal<'_>, ticks: &[f64]) -> Vec<String>
         let dot = |(x, y): &(f64, f64)| {
             format!(
                 r#"<circle cx="{x:.1}" cy="{y:.1}" r="2.5" fill="{}"/>"#,
-                style.0
+                style.colour
             )
         };
         elements.extend(points.iter().map(dot));
@@ -176,7 +191,8 @@ fn text(x: f64, y: f64, anchor: &str, text: &str) -> String {
     format!(r#"<text x="{x:.1}" y="{y:.1}" text-anchor="{anchor}">{text}</text>"#)
 }
 
-fn line(points: &[(f64, f64)], (colour, dashes): (&str, &str)) -> String {
+fn line(points: &[(f64, f64)], style: Style) -> String {
+    let Style { colour, dashes } = style;
     let points: Vec<String> = points
         .iter()
         .map(|(x, y)| format!("{x:.1},{y:.1}"))

@@ -54,7 +54,7 @@ fn ctl(settings: &Settings, endpoint: &str, line: &str) -> Outcome<Value> {
         .map_err(|_| String::from_utf8_lossy(&output.stderr).into())
 }
 
-fn run(endpoint: &str, (requests, count): (Requests, u64), clients: u64) -> Outcome<Report> {
+fn run(endpoint: &str, requests: Requests, count: u64, clients: u64) -> Outcome<Report> {
     Load {
         count,
         retries: true,
@@ -89,7 +89,7 @@ fn cost(settings: &Settings) -> Outcome<()> {
                 let (cluster, endpoint) = &servers[side];
                 let count = settings.scaled(200_000);
                 let cpu = cluster.cpu()?;
-                run(endpoint, (requests(), count), 200)?;
+                run(endpoint, requests(), count, 200)?;
                 times[side] = (cluster.cpu()? - cpu).as_secs_f64();
             }
             ratios.push(times[0] / times[1]);
@@ -106,22 +106,16 @@ fn cost(settings: &Settings) -> Outcome<()> {
 fn du(settings: &Settings) -> Outcome<()> {
     let (_cluster, endpoint) = start_one(&settings.servers[0].1, &[QUOTA])?;
     for prefix in ["/app/orders/", "/app/sessions/", "/app/users/", "/jobs/"] {
-        run(
-            &endpoint,
-            Requests::fill(prefix, 0..settings.scaled(KEYS / 4), 16, None),
-            16,
-        )?;
+        let (requests, count) = Requests::fill(prefix, 0..settings.scaled(KEYS / 4), 16, None);
+        run(&endpoint, requests, count, 16)?;
     }
-    run(
-        &endpoint,
-        Requests::fill(
-            "/app/users/7/uploads/",
-            0..settings.scaled(20_000),
-            16 << 10,
-            None,
-        ),
-        16,
-    )?;
+    let (requests, count) = Requests::fill(
+        "/app/users/7/uploads/",
+        0..settings.scaled(20_000),
+        16 << 10,
+        None,
+    );
+    run(&endpoint, requests, count, 16)?;
     let begun = Instant::now();
     let found = ctl(settings, &endpoint, "du")?;
     let took = begun.elapsed();
@@ -185,7 +179,8 @@ fn slow(settings: &Settings) -> Outcome<()> {
     })?;
     let leader = cluster.wait_leader()?;
     let endpoint = cluster.member(leader).endpoint();
-    run(&endpoint, Requests::fill("key", 0..300_000, 256, None), 1)?;
+    let (requests, count) = Requests::fill("key", 0..300_000, 256, None);
+    run(&endpoint, requests, count, 1)?;
     let name_stage = |case: &str, line: &str| -> Outcome<()> {
         // The calls before are then older than the ones that are asked for.
         sleep(Duration::from_secs(31));
@@ -228,7 +223,7 @@ fn audit(settings: &Settings) -> Outcome<()> {
         for side in [round % 2, 1 - round % 2] {
             let args = [QUOTA, "--audit-log=audit.log", "--audit-log-max-size=10000"];
             let (mut cluster, endpoint) = start_one(&settings.servers[0].1, &args[..[3, 1][side]])?;
-            let report = run(&endpoint, (puts(), settings.scaled(400_000)), 1_000)?;
+            let report = run(&endpoint, puts(), settings.scaled(400_000), 1_000)?;
             rates[side] = report.rate();
             cluster.begin_stop(0)?;
             cluster.end_stop(0)?;

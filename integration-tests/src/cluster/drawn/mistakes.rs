@@ -73,7 +73,7 @@ pub(super) fn run(site: &mut Site, mistake: Mistake) -> Outcome {
         Mistake::MissingVolume => take_volumes(site, &shelves)?,
         Mistake::OldCopy => shelves
             .iter()
-            .try_for_each(|shelf| return_volume(site, shelf))?,
+            .try_for_each(|(place, shelf)| return_volume(site, *place, shelf))?,
         Mistake::Force => force(site, chosen)?,
         Mistake::Restore => keeper = restore(site, chosen, others)?,
     }
@@ -149,22 +149,22 @@ fn take_volumes(site: &mut Site, shelves: &[(Place, PathBuf)]) -> Outcome {
 /// Returns volumes by a rollout. If a member does not become ready, the operator returns the other volumes at once.
 fn return_volumes(site: &mut Site, shelves: Vec<(Place, PathBuf)>) -> Outcome {
     let mut is_rolling = !site.random.one_in(3);
-    for shelf in site.random.shuffled(shelves) {
-        return_volume(site, &shelf)?;
+    for (place, shelf) in site.random.shuffled(shelves) {
+        return_volume(site, place, &shelf)?;
         is_rolling = is_rolling
             && site
-                .retry(ROLLOUT_TIMEOUT, |site| write(site, shelf.0))
+                .retry(ROLLOUT_TIMEOUT, |site| write(site, place))
                 .is_ok();
     }
     Ok(())
 }
 
-fn return_volume(site: &mut Site, (place, shelf): &(Place, PathBuf)) -> Outcome {
+fn return_volume(site: &mut Site, place: Place, shelf: &Path) -> Outcome {
     wait_for_room(site)?;
-    membership::discard(site, *place)?;
+    membership::discard(site, place)?;
     site.note(format_args!("give m{place} the volume from the shelf"));
-    transfer("mv", "-T", shelf, &site.cluster.member(*place).data_dir())?;
-    site.start_members(&[*place])
+    transfer("mv", "-T", shelf, &site.cluster.member(place).data_dir())?;
+    site.start_members(&[place])
 }
 
 /// Waits until no fault fills a disk, so that the operator can put files on it.

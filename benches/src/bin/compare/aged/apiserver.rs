@@ -39,7 +39,8 @@ impl Drop for ApiServer {
 /// Writes the objects, half of them twice, and measures the start of the API server.
 pub(super) async fn run(
     settings: &Settings,
-    (server, store): &(Server, Store),
+    server: &Server,
+    store: &Store,
     program: &Path,
 ) -> Outcome<Cost> {
     let objects = store.scaled(OBJECTS);

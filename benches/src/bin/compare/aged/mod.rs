@@ -54,14 +54,14 @@ pub(crate) fn main() -> Outcome<()> {
             .given("--apiserver")
             .filter(|_| settings.wants(apiserver::NAME))
         {
-            for (store, name) in start_stores(&settings).await?.into_iter().zip(names()) {
-                let cost = apiserver::run(&settings, &store, program).await?;
+            for ((server, store), name) in start_stores(&settings).await?.into_iter().zip(names()) {
+                let cost = apiserver::run(&settings, &server, &store, program).await?;
                 cost.add_to(&mut results, apiserver::NAME, name);
             }
         }
         if settings.wants(resume::NAME) {
-            for (store, name) in start_stores(&settings).await?.into_iter().zip(names()) {
-                let (cost, [before, during]) = resume::run(&settings, &store).await?;
+            for ((server, store), name) in start_stores(&settings).await?.into_iter().zip(names()) {
+                let (cost, [before, during]) = resume::run(&settings, &server, &store).await?;
                 cost.add_to(&mut results, resume::NAME, name);
                 let figures = [("p99 before ms", before), ("p99 meanwhile ms", during)];
                 results.add("Other puts", resume::NAME, name, &figures);

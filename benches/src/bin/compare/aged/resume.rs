@@ -20,7 +20,8 @@ const OTHER_PUTS_PER_SECOND: u64 = 500;
 /// Returns the cost, and the p99 of the other client's puts before and during it, in milliseconds.
 pub(super) async fn run(
     settings: &Settings,
-    (server, store): &(Server, Store),
+    server: &Server,
+    store: &Store,
 ) -> Outcome<(Cost, [f64; 2])> {
     let connections = store.scaled(CONNECTIONS);
     let endpoint = server.endpoint();

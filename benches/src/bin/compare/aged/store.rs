@@ -126,7 +126,8 @@ pub(super) async fn watch(
 /// Makes writes while some watchers of a prefix each wait for a number of events, which is scaled.
 pub(super) async fn watched(
     store: &Store,
-    (count, watcher): (u64, pb::WatchCreateRequest),
+    count: u64,
+    watcher: pb::WatchCreateRequest,
     events: u64,
     writes: impl Future<Output = Outcome<()>>,
 ) -> Outcome<()> {

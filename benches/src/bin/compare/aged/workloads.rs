@@ -83,11 +83,11 @@ pub(crate) const ON_DATA: &[(&str, Workload)] = &[
         let writes = s.calls("KV/Put", 10_000, 32, |n| {
             put(&pod(s, n * 31), value(n, s.data.pod_bytes))
         });
-        Box::pin(watched(s, (3, with_previous(POD_PREFIX)), 10_000, writes))
+        Box::pin(watched(s, 3, with_previous(POD_PREFIX), 10_000, writes))
     }),
     ("500 watchers of one key", |s| {
         let writes = s.calls("KV/Put", 600, 10, |_| put("/fan", b"v"));
-        Box::pin(watched(s, (500, watcher(get("/fan"), 0)), 600, writes))
+        Box::pin(watched(s, 500, watcher(get("/fan"), 0), 600, writes))
     }),
     ("puts to one key", |s| {
         Box::pin(s.calls("KV/Put", 30_000, 64, |_| put("/hot", b"v")))
@@ -113,7 +113,7 @@ pub(crate) const ON_DATA: &[(&str, Workload)] = &[
     ("snapshot", |s| Box::pin(s.call("Maintenance/Snapshot", ()))),
     ("delete the small keys, watched with `prev_kv`", |s| {
         let deletion = delete_items(s);
-        Box::pin(watched(s, (1, with_previous(ITEM_PREFIX)), ITEMS, deletion))
+        Box::pin(watched(s, 1, with_previous(ITEM_PREFIX), ITEMS, deletion))
     }),
     ("first key among deleted ones", |s| {
         Box::pin(s.calls("KV/Range", 60, 2, |_| pb::RangeRequest {

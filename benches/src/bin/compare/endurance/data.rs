@@ -15,8 +15,29 @@ const PAGE_KEYS: i64 = 10_000;
 /// A prime above the number of keys. Its multiples visit them in a scattered order.
 const STRIDE: u64 = 2_654_435_761;
 
-/// Keys of one kind: prefix, number, sizes of the values, and percentage of the updates.
-type Kind = (&'static str, u64, Range<u64>, u64);
+/// Keys of one kind.
+struct Kind {
+    prefix: &'static str,
+    keys: u64,
+    value_bytes: Range<u64>,
+    update_percent: u64,
+}
+
+impl Kind {
+    const fn new(
+        prefix: &'static str,
+        keys: u64,
+        value_bytes: Range<u64>,
+        update_percent: u64,
+    ) -> Kind {
+        Kind {
+            prefix,
+            keys,
+            value_bytes,
+            update_percent,
+        }
+    }
+}
 
 pub(crate) struct Case {
     pub(super) name: &'static str,
@@ -30,12 +51,12 @@ pub(crate) struct Case {
 pub(crate) static KUBERNETES: Case = Case {
     name: "kubernetes",
     kinds: &[
-        ("pods/", 30_000, 3_000..7_000, 20),
-        ("events/", 60_000, 400..900, 20),
-        ("leases/", 600, 450..500, 50),
-        ("nodes/", 600, 8_000..12_000, 10),
-        ("secrets/", 4_800, 5_000..15_000, 0),
-        ("replicasets/", 18_000, 1_000..4_000, 0),
+        Kind::new("pods/", 30_000, 3_000..7_000, 20),
+        Kind::new("events/", 60_000, 400..900, 20),
+        Kind::new("leases/", 600, 450..500, 50),
+        Kind::new("nodes/", 600, 8_000..12_000, 10),
+        Kind::new("secrets/", 4_800, 5_000..15_000, 0),
+        Kind::new("replicasets/", 18_000, 1_000..4_000, 0),
     ],
     updates: 10_000,
     puts_per_txn: 2,
@@ -47,9 +68,9 @@ pub(super) static CASES: [&Case; 3] = [
     &Case {
         name: "single-writer",
         kinds: &[
-            ("objects/", 2_000, 2_000..13_000, 35),
-            ("leases/", 100, 300..400, 45),
-            ("events/", 2_000, 400..900, 20),
+            Kind::new("objects/", 2_000, 2_000..13_000, 35),
+            Kind::new("leases/", 100, 300..400, 45),
+            Kind::new("events/", 2_000, 400..900, 20),
         ],
         updates: 2_000,
         puts_per_txn: 1,
@@ -57,7 +78,7 @@ pub(super) static CASES: [&Case; 3] = [
     },
     &Case {
         name: "small-values",
-        kinds: &[("items/", 200_000, 100..400, 100)],
+        kinds: &[Kind::new("items/", 200_000, 100..400, 100)],
         updates: 10_000,
         puts_per_txn: 20,
         clients: 16,
@@ -66,13 +87,13 @@ pub(super) static CASES: [&Case; 3] = [
 
 impl Case {
     fn keys(&self, scale: f64) -> u64 {
-        self.kinds.iter().map(|kind| scaled(kind.1, scale)).sum()
+        self.kinds.iter().map(|kind| scaled(kind.keys, scale)).sum()
     }
 
     /// Returns the kind and the number of a key. Consecutive numbers give keys that lie far apart.
     fn scattered(&self, number: u64, scale: f64) -> (&Kind, u64) {
         self.kind_at(number * STRIDE % self.keys(scale), |kind| {
-            scaled(kind.1, scale)
+            scaled(kind.keys, scale)
         })
     }
 
@@ -106,9 +127,9 @@ impl Case {
     pub(crate) fn gets(&'static self, scale: f64) -> Requests {
         Requests::new("KV/Range", move |number| {
             let any = Random::new(number).below(self.keys(scale));
-            let ((prefix, ..), key) = self.scattered(any, scale);
+            let (kind, key) = self.scattered(any, scale);
             RangeRequest {
-                key: requests::key(prefix, key).into(),
+                key: requests::key(kind.prefix, key).into(),
                 ..RangeRequest::default()
             }
         })
@@ -146,8 +167,8 @@ impl Case {
     fn round(&'static self, round: u64, scale: f64) -> (Requests, u64) {
         self.transactions(scaled(self.updates, scale), move |number| {
             let random = &mut Random::new(round << 32 | number);
-            let (kind, _) = self.kind_at(random.below(100), |kind| kind.3);
-            put(kind, random.below(scaled(kind.1, scale)), random)
+            let (kind, _) = self.kind_at(random.below(100), |kind| kind.update_percent);
+            put(kind, random.below(scaled(kind.keys, scale)), random)
         })
     }
 
@@ -183,10 +204,11 @@ impl Case {
     }
 }
 
-fn put((prefix, _, sizes, _): &Kind, key: u64, random: &mut Random) -> PutRequest {
+fn put(kind: &Kind, key: u64, random: &mut Random) -> PutRequest {
+    let sizes = &kind.value_bytes;
     let bytes = sizes.start + random.below(sizes.end - sizes.start);
     PutRequest {
-        key: requests::key(prefix, key).into(),
+        key: requests::key(kind.prefix, key).into(),
         value: requests::value(random.below(1 << 20), usize::try_from(bytes).unwrap_or(0)).into(),
         ..PutRequest::default()
     }

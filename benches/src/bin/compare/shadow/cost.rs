@@ -25,7 +25,7 @@ pub(super) fn measure(settings: &Settings) -> Outcome<()> {
         ServerSetup::new(&settings.servers[1].1)?.with_args(&["--quota-backend-bytes=8000000000"]);
     let server = source.start()?;
     let endpoint = source.endpoint();
-    let write = |(requests, count), clients| {
+    let write = |requests, count, clients| {
         Load {
             count,
             retries: true,
@@ -34,7 +34,8 @@ pub(super) fn measure(settings: &Settings) -> Outcome<()> {
         .start(&endpoint)
         .finish()
     };
-    write(Requests::fill("key", 0..keys, VALUE_BYTES, None), 4)?;
+    let (requests, count) = Requests::fill("key", 0..keys, VALUE_BYTES, None);
+    write(requests, count, 4)?;
     let dir = tempfile::tempdir()?;
     let ctl = settings.servers[0].1.quoratectl()?;
     let ctl = |endpoint: &str, args: &[&str]| {
@@ -51,9 +52,9 @@ pub(super) fn measure(settings: &Settings) -> Outcome<()> {
         runtime()?.block_on(wait_for_keys(&shadow, keys))?;
         Ok(running)
     };
-    let observed = (&server, &endpoint[..]);
-    during("nothing", observed, || Ok(()))?;
-    let saved = during("snapshot save", observed, || {
+
+    during("nothing", &server, &endpoint, || Ok(()))?;
+    let saved = during("snapshot save", &server, &endpoint, || {
         Ok(ctl(&endpoint, &["snapshot", "save", "db"])?)
     })?;
     saved
@@ -65,10 +66,10 @@ pub(super) fn measure(settings: &Settings) -> Outcome<()> {
         "the snapshot has {} MB",
         dir.path().join("db").metadata()?.len() / 1_000_000
     );
-    during("the first copy", observed, || follow(&[]))?.terminate()?;
-    write((Requests::puts("missed", 5_000, VALUE_BYTES), missed), 200)?;
-    during("the catch-up", observed, || follow(&[]))?.terminate()?;
-    during("a comparison", observed, || {
+    during("the first copy", &server, &endpoint, || follow(&[]))?.terminate()?;
+    write(Requests::puts("missed", 5_000, VALUE_BYTES), missed, 200)?;
+    during("the catch-up", &server, &endpoint, || follow(&[]))?.terminate()?;
+    during("a comparison", &server, &endpoint, || {
         let _running = follow(&["--shadow-compare-interval=1s"])?;
         let begun = Instant::now();
         while begun.elapsed() < FOLLOW_TIMEOUT {
@@ -86,7 +87,8 @@ pub(super) fn measure(settings: &Settings) -> Outcome<()> {
 /// Runs a step while the source takes puts, and prints the figures.
 fn during<T>(
     name: &str,
-    (server, endpoint): (&Server, &str),
+    server: &Server,
+    endpoint: &str,
     step: impl FnOnce() -> Outcome<T>,
 ) -> Outcome<T> {
     reset_peak_memory(server.pid());

@@ -4,6 +4,7 @@ use std::env;
 use std::path::{Path, PathBuf};
 
 use crate::certificates::TlsFiles;
+use crate::ctl::Ctl;
 use crate::failure::{Failure, Outcome};
 use crate::skip::skip;
 
@@ -110,13 +111,9 @@ impl Binary {
             })
             && self.predates_database_link()?
         {
-            let output = std::process::Command::new(Binary::quorate()?.quoratectl()?.path)
-                .args(["data", "downgrade"])
-                .arg(data_dir)
-                .output()?;
-            if !output.status.success() {
-                return Err(Failure::new(String::from_utf8_lossy(&output.stderr)));
-            }
+            let mut downgrade = Ctl::of(Binary::quorate()?.quoratectl()?.path());
+            let output = downgrade.line("data downgrade").arg(data_dir).try_run()?;
+            output.into_result().map_err(Failure::new)?;
         }
         Ok(())
     }

@@ -1,6 +1,5 @@
 //! Checks of the report of `doctor`: it names a fault that was planted, and nothing once that is over.
 
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -9,6 +8,7 @@ use super::disk::Stall;
 use super::harness::Cluster;
 use super::member::DiskKind;
 use super::proxy::{LinkMode, LinkRules, Place};
+use crate::Ctl;
 use crate::binary::Binary;
 use crate::failure::{Failure, Outcome};
 use crate::polling::retry;
@@ -111,13 +111,9 @@ pub(super) fn wait_for_report(
             .map(|at| cluster.member(at).client_url()),
     );
     retry(limit, || {
-        let mut command = Command::new(quoratectl.path());
-        command
-            .args(DOCTOR.split(' '))
-            .env_clear()
-            .stdin(Stdio::null());
-        let output = command.env("ETCDCTL_ENDPOINTS", urls.join(",")).output()?;
-        check(&String::from_utf8_lossy(&output.stdout))
+        let mut doctor = Ctl::of(quoratectl.path());
+        doctor.line(DOCTOR).env("ETCDCTL_ENDPOINTS", urls.join(","));
+        check(&doctor.try_run()?.stdout)
     })
 }
 

@@ -4,21 +4,15 @@
 //! directory are used. Rows of the fault catalogue: D4 (damaged
 //! backups) and C7 (a restore leaves the old or the new state).
 
-use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 
-use quorate_integration_tests::{Binary, ServerSetup, free_port};
+use quorate_integration_tests::{Binary, Ctl, ServerSetup, ctl_ok, free_port, quoratectl};
 
 /// Number of attempts for a write that may fail because of a stopped leader.
 const PUT_TRIES: usize = 20;
-
-pub(crate) fn quoratectl() -> PathBuf {
-    let program = Binary::quorate().unwrap().quoratectl().unwrap();
-    program.path().to_owned()
-}
 
 /// Returns the path of the etcdutl that belongs to `etcd`.
 fn etcdutl_of(etcd: &Binary) -> PathBuf {
@@ -27,49 +21,26 @@ fn etcdutl_of(etcd: &Binary) -> PathBuf {
     etcdutl
 }
 
-/// Runs a command and returns its exit status, standard output and standard error.
-pub(crate) fn run(program: &Path, args: &[&str]) -> (i32, String, String) {
-    let output = Command::new(program)
-        .env_clear()
-        .env("PATH", env::var_os("PATH").unwrap_or_default())
-        .args(args)
-        .output()
-        .unwrap();
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let status = output.status.code().unwrap();
-    (status, text(&output.stdout), text(&output.stderr))
-}
-
-fn run_ok(program: &Path, args: &[&str]) -> String {
-    let (status, out, errors) = run(program, args);
-    assert_eq!(status, 0, "{args:?}: {errors}");
-    out
-}
-
-/// Command line client of a server.
-struct Ctl {
+/// A running server, as the command line sees it.
+struct Member {
     endpoint: String,
 }
 
-impl Ctl {
-    fn of(setup: &ServerSetup) -> Ctl {
-        Ctl {
+impl Member {
+    fn of(setup: &ServerSetup) -> Member {
+        Member {
             endpoint: setup.endpoint(),
         }
     }
 
     fn run_ok(&self, line: &str) -> String {
-        let mut args = vec!["--endpoints", &self.endpoint];
-        args.extend(line.split(' '));
-        run_ok(&quoratectl(), &args)
+        ctl_ok(&self.endpoint, line)
     }
 
     fn run_rejected(&self, line: &str) -> String {
-        let mut args = vec!["--endpoints", &self.endpoint];
-        args.extend(line.split(' '));
-        let (status, out, errors) = run(&quoratectl(), &args);
-        assert_ne!(status, 0, "{line}: {out}");
-        errors
+        let output = Ctl::at(&self.endpoint).line(line).run();
+        assert_ne!(output.code, 0, "{line}: {}", output.stdout);
+        output.stderr
     }
 
     /// Creates keys with several versions, deletions, a value of many pages, a lease, a user and a role, and compacts. Revisions
@@ -148,15 +119,7 @@ fn text(path: &Path) -> &str {
 }
 
 fn restore(program: &Path, backup: &Path, data_dir: &Path, more: &[&str]) {
-    let mut args = vec![
-        "snapshot",
-        "restore",
-        text(backup),
-        "--data-dir",
-        text(data_dir),
-    ];
-    args.extend(more);
-    run_ok(program, &args);
+    Ctl::of(program).restore(backup, data_dir).args(more).ok();
 }
 
 #[test]
@@ -164,11 +127,11 @@ fn restored_backup_has_same_keys_leases_users_and_hashes() {
     let dir = tempfile::tempdir().unwrap();
     let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
     let mut server = setup.start().unwrap();
-    let ctl = Ctl::of(&setup);
-    ctl.fill();
-    let state = ctl.state();
+    let member = Member::of(&setup);
+    member.fill();
+    let state = member.state();
     let backup = dir.path().join("backup");
-    ctl.save(&backup);
+    member.save(&backup);
     assert!(!dir.path().join("backup.part").exists());
     server.terminate().unwrap();
 
@@ -176,19 +139,19 @@ fn restored_backup_has_same_keys_leases_users_and_hashes() {
     let copy = copy.with_data_dir(&dir.path().join("copy"));
     restore(&quoratectl(), &backup, &copy.data_dir(), &[]);
     let mut server = copy.start().unwrap();
-    let ctl = Ctl::of(&copy);
-    assert_eq!(ctl.state(), state);
-    let members = ctl.run_ok("member list");
+    let member = Member::of(&copy);
+    assert_eq!(member.state(), state);
+    let members = member.run_ok("member list");
     assert!(
         members.starts_with("8e9e05c52164694d, started, default, http://localhost:2380, "),
         "{members}"
     );
     // The server continues from this state, also after a restart.
-    let revision = ctl.revision();
-    ctl.run_ok("put more value");
+    let revision = member.revision();
+    member.run_ok("put more value");
     server.kill().unwrap();
     let _server = copy.start().unwrap();
-    assert_eq!(ctl.revision(), revision + 1);
+    assert_eq!(member.revision(), revision + 1);
 }
 
 /// `snapshot save` writes the backup, and nothing else, to a pipe or with `-` to standard output.
@@ -197,31 +160,42 @@ fn backup_can_be_saved_to_pipe_or_stdout() {
     let dir = tempfile::tempdir().unwrap();
     let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
     let _server = setup.start().unwrap();
-    Ctl::of(&setup).run_ok("put key value");
+    Member::of(&setup).run_ok("put key value");
     let pipe = dir.path().join("pipe");
     let backup = dir.path().join("backup");
-    run_ok(Path::new("mkfifo"), &[text(&pipe)]);
-    let save = |target: &str| {
-        let mut command = Command::new(quoratectl());
-        command.args(["--endpoints", &setup.endpoint(), "snapshot", "save", target]);
-        command
-    };
-    let output = save("-").output().unwrap();
+    assert!(
+        Command::new("mkfifo")
+            .arg(&pipe)
+            .status()
+            .unwrap()
+            .success()
+    );
+    let output = Ctl::at(&setup.endpoint())
+        .line("snapshot save -")
+        .command()
+        .output()
+        .unwrap();
     let messages = String::from_utf8(output.stderr).unwrap();
     assert!(messages.contains("Snapshot saved at -\n"), "{messages}");
     let reader = {
         let pipe = pipe.clone();
         thread::spawn(move || fs::read(pipe).unwrap())
     };
-    assert!(save(text(&pipe)).status().unwrap().success());
+    Ctl::at(&setup.endpoint())
+        .line("snapshot save")
+        .arg(&pipe)
+        .ok();
     assert!(!fs::metadata(&pipe).unwrap().is_file());
     for bytes in [output.stdout, reader.join().unwrap()] {
         fs::write(&backup, bytes).unwrap();
-        run_ok(&quoratectl(), &["snapshot", "status", text(&backup)]);
+        Ctl::offline().line("snapshot status").arg(&backup).ok();
     }
-    let (status, _, errors) = run(&quoratectl(), &["snapshot", "status", "/dev/null"]);
-    assert_eq!(status, 1);
-    assert!(errors.contains("is not a regular file"), "{errors}");
+    let output = Ctl::offline().line("snapshot status /dev/null").run();
+    assert_eq!(output.code, 1);
+    assert!(
+        output.stderr.contains("is not a regular file"),
+        "{output:?}"
+    );
 }
 
 #[test]
@@ -229,28 +203,20 @@ fn restore_rejects_invalid_backups_and_flags_and_creates_no_files() {
     let dir = tempfile::tempdir().unwrap();
     let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
     let _server = setup.start().unwrap();
-    let ctl = Ctl::of(&setup);
+    let member = Member::of(&setup);
     for n in 0..50 {
-        ctl.run_ok(&format!("put key{n} {}", "v".repeat(500)));
+        member.run_ok(&format!("put key{n} {}", "v".repeat(500)));
     }
     let backup = dir.path().join("backup");
-    ctl.save(&backup);
+    member.save(&backup);
     let whole = fs::read(&backup).unwrap();
     let bad = dir.path().join("bad");
     let target = dir.path().join("target");
     let refused = |bytes: &[u8], more: &[&str], says: &str| {
         fs::write(&bad, bytes).unwrap();
-        let mut args = vec![
-            "snapshot",
-            "restore",
-            text(&bad),
-            "--data-dir",
-            text(&target),
-        ];
-        args.extend(more);
-        let (status, _, errors) = run(&quoratectl(), &args);
-        assert_eq!(status, 1, "{says}: {errors}");
-        assert!(errors.contains(says), "{says}: {errors}");
+        let output = Ctl::offline().restore(&bad, &target).args(more).run();
+        assert_eq!(output.code, 1, "{says}: {output:?}");
+        assert!(output.stderr.contains(says), "{says}: {output:?}");
         assert!(!target.exists(), "{says}");
     };
     let mut flipped = whole.clone();
@@ -286,7 +252,7 @@ fn restore_rejects_invalid_backups_and_flags_and_creates_no_files() {
         "missing from --initial-advertise-peer-urls",
     );
     let args = ["snapshot", "restore", text(&backup), "--mark-compacted"];
-    assert_eq!(run(&quoratectl(), &args).0, 128);
+    assert_eq!(Ctl::offline().args(args).run().code, 128);
 }
 
 #[test]
@@ -294,30 +260,23 @@ fn restore_rejects_non_empty_directory_and_keeps_its_database() {
     let dir = tempfile::tempdir().unwrap();
     let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
     let _server = setup.start().unwrap();
-    let ctl = Ctl::of(&setup);
-    ctl.run_ok("put key value");
+    let member = Member::of(&setup);
+    member.run_ok("put key value");
     let backup = dir.path().join("backup");
-    ctl.save(&backup);
+    member.save(&backup);
     let target = dir.path().join("target");
     restore(&quoratectl(), &backup, &target, &[]);
     let before = fs::read(target.join("member/snap/quorate.db")).unwrap();
-    let args = [
-        "snapshot",
-        "restore",
-        text(&backup),
-        "--data-dir",
-        text(&target),
-    ];
-    let (status, _, errors) = run(&quoratectl(), &args);
-    assert_eq!(status, 1);
-    assert!(errors.contains("not empty"), "{errors}");
+    let output = Ctl::offline().restore(&backup, &target).run();
+    assert_eq!(output.code, 1);
+    assert!(output.stderr.contains("not empty"), "{output:?}");
     assert_eq!(
         fs::read(target.join("member/snap/quorate.db")).unwrap(),
         before
     );
     // A missing target directory is reported.
     let missing = dir.path().join("none/backup");
-    let errors = ctl.run_rejected(&format!("snapshot save {}", missing.display()));
+    let errors = member.run_rejected(&format!("snapshot save {}", missing.display()));
     assert!(errors.contains("could not open"), "{errors}");
 }
 
@@ -326,26 +285,26 @@ fn restore_with_bumped_revision_compacts_all_older_revisions() {
     let dir = tempfile::tempdir().unwrap();
     let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
     let _server = setup.start().unwrap();
-    Ctl::of(&setup).fill();
-    let old = Ctl::of(&setup).revision();
+    Member::of(&setup).fill();
+    let old = Member::of(&setup).revision();
     let backup = dir.path().join("backup");
-    Ctl::of(&setup).save(&backup);
+    Member::of(&setup).save(&backup);
     let raise = ["--bump-revision", "1000000", "--mark-compacted"];
     let copy = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
     let copy = copy.with_data_dir(&dir.path().join("copy"));
     restore(&quoratectl(), &backup, &copy.data_dir(), &raise);
     let mut server = copy.start().unwrap();
-    let ctl = Ctl::of(&copy);
-    let check = |ctl: &Ctl| {
-        assert_eq!(ctl.revision(), old + 1_000_000);
-        assert_eq!(ctl.run_ok("get key4"), "key4\nagain\n");
-        let errors = ctl.run_rejected(&format!("get key4 --rev {old}"));
+    let member = Member::of(&copy);
+    let check = |member: &Member| {
+        assert_eq!(member.revision(), old + 1_000_000);
+        assert_eq!(member.run_ok("get key4"), "key4\nagain\n");
+        let errors = member.run_rejected(&format!("get key4 --rev {old}"));
         assert!(errors.contains("has been compacted"), "{errors}");
-        let errors = ctl.run_rejected("watch key4 --rev 15");
+        let errors = member.run_rejected("watch key4 --rev 15");
         assert!(errors.contains("compacted"), "{errors}");
         let newest = format!("endpoint hashkv --rev {}", old + 1_000_000);
-        let hash = ctl.run_ok(&newest);
-        let count = ctl.run_ok("get  --prefix --count-only --write-out fields");
+        let hash = member.run_ok(&newest);
+        let count = member.run_ok("get  --prefix --count-only --write-out fields");
         let count = count
             .lines()
             .find(|line| line.starts_with("\"Count\""))
@@ -353,10 +312,10 @@ fn restore_with_bumped_revision_compacts_all_older_revisions() {
             .to_owned();
         (hash.split_once(", ").unwrap().1.to_owned(), count)
     };
-    let found = check(&ctl);
+    let found = check(&member);
     server.terminate().unwrap();
     let _server = copy.start().unwrap();
-    assert_eq!(check(&ctl), found);
+    assert_eq!(check(&member), found);
     let Some(etcd) = Binary::reference().unwrap() else {
         return;
     };
@@ -366,7 +325,7 @@ fn restore_with_bumped_revision_compacts_all_older_revisions() {
         .with_data_dir(&dir.path().join("etcd"));
     restore(&etcdutl, &backup, &other.data_dir(), &raise);
     let _server = other.start().unwrap();
-    assert_eq!(check(&Ctl::of(&other)), found);
+    assert_eq!(check(&Member::of(&other)), found);
 }
 
 #[test]
@@ -377,10 +336,10 @@ fn backup_moves_from_etcd_to_quorate_and_back() {
     let dir = tempfile::tempdir().unwrap();
     let first = ServerSetup::new(&etcd).unwrap();
     let mut server = first.start().unwrap();
-    Ctl::of(&first).fill();
-    let state = Ctl::of(&first).state();
+    Member::of(&first).fill();
+    let state = Member::of(&first).state();
     let backup = dir.path().join("first");
-    Ctl::of(&first).save(&backup);
+    Member::of(&first).save(&backup);
     server.terminate().unwrap();
     assert_same_status(&etcdutl, &backup);
 
@@ -388,9 +347,9 @@ fn backup_moves_from_etcd_to_quorate_and_back() {
     let second = second.with_data_dir(&dir.path().join("second-data"));
     restore(&quoratectl(), &backup, &second.data_dir(), &[]);
     let mut server = second.start().unwrap();
-    assert_eq!(Ctl::of(&second).state(), state);
+    assert_eq!(Member::of(&second).state(), state);
     let backup = dir.path().join("second");
-    Ctl::of(&second).save(&backup);
+    Member::of(&second).save(&backup);
     server.terminate().unwrap();
     assert_same_status(&etcdutl, &backup);
 
@@ -399,19 +358,19 @@ fn backup_moves_from_etcd_to_quorate_and_back() {
         .with_data_dir(&dir.path().join("third-data"));
     restore(&etcdutl, &backup, &third.data_dir(), &[]);
     let mut server = third.start().unwrap();
-    let ctl = Ctl::of(&third);
-    assert_eq!(ctl.state(), state);
+    let member = Member::of(&third);
+    assert_eq!(member.state(), state);
     // etcd writes to a file that Quorate created. These requests change all of its pages.
     for n in 0..40 {
-        ctl.run_ok(&format!("put key{} {}", n % 25, "w".repeat(3_000)));
+        member.run_ok(&format!("put key{} {}", n % 25, "w".repeat(3_000)));
     }
-    ctl.run_ok("compaction 30 --physical");
-    ctl.run_ok("defrag");
-    ctl.run_ok("compaction 60 --physical");
-    let kept = ctl.run_ok("endpoint hashkv");
+    member.run_ok("compaction 30 --physical");
+    member.run_ok("defrag");
+    member.run_ok("compaction 60 --physical");
+    let kept = member.run_ok("endpoint hashkv");
     server.terminate().unwrap();
     let _server = third.start().unwrap();
-    assert_eq!(ctl.run_ok("endpoint hashkv"), kept);
+    assert_eq!(member.run_ok("endpoint hashkv"), kept);
 
     // The database file of a stopped member has no hash.
     let fourth = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
@@ -424,15 +383,15 @@ fn backup_moves_from_etcd_to_quorate_and_back() {
         &["--skip-hash-check"],
     );
     let _server = fourth.start().unwrap();
-    assert_eq!(Ctl::of(&fourth).state(), state);
+    assert_eq!(Member::of(&fourth).state(), state);
 }
 
 fn assert_same_status(etcdutl: &Path, backup: &Path) {
     for format in ["simple", "json", "fields", "table"] {
         let args = ["snapshot", "status", text(backup), "-w", format];
         assert_eq!(
-            run_ok(&quoratectl(), &args),
-            run_ok(etcdutl, &args),
+            Ctl::offline().args(args).ok(),
+            Ctl::of(etcdutl).args(args).ok(),
             "{format}"
         );
     }
@@ -444,10 +403,10 @@ fn cluster_of_three_is_restored_from_one_backup() {
     let dir = tempfile::tempdir().unwrap();
     let site = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
     let mut server = site.start().unwrap();
-    Ctl::of(&site).fill();
-    let state = Ctl::of(&site).state();
+    Member::of(&site).fill();
+    let state = Member::of(&site).state();
     let backup = dir.path().join("backup");
-    Ctl::of(&site).save(&backup);
+    Member::of(&site).save(&backup);
     server.terminate().unwrap();
 
     let names = ["a", "b", "c"];
@@ -478,19 +437,19 @@ fn cluster_of_three_is_restored_from_one_backup() {
         server.wait_ready().unwrap();
     }
     for site in &setups {
-        let members = Ctl::of(site).run_ok("member list");
+        let members = Member::of(site).run_ok("member list");
         assert_eq!(members.lines().count(), 3, "{members}");
-        assert_eq!(Ctl::of(site).state(), state);
+        assert_eq!(Member::of(site).state(), state);
     }
     servers[0].kill().unwrap();
     // The killed member may have been the leader. Then a write may fail first.
     let endpoint = setups[1].endpoint();
-    let put = ["--endpoints", &endpoint, "put", "after", "loss"];
-    let written = (0..PUT_TRIES).any(|_| run(&quoratectl(), &put).0 == 0);
+    let put = || Ctl::at(&endpoint).line("put after loss").run();
+    let written = (0..PUT_TRIES).any(|_| put().code == 0);
     assert!(
         written,
         "nothing can be written after the loss of one of three"
     );
-    let read = Ctl::of(&setups[2]).run_ok("get after --command-timeout 20s");
+    let read = Member::of(&setups[2]).run_ok("get after --command-timeout 20s");
     assert_eq!(read, "after\nloss\n");
 }

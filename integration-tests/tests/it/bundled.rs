@@ -6,11 +6,10 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::{Binary, ServerSetup};
+use quorate_integration_tests::{Binary, ServerSetup, ctl, quoratectl};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::backups::quoratectl;
-use crate::healing::{assert_has, ctl};
+use crate::healing::assert_has;
 use crate::machine::share_machine;
 
 /// The variables of a container. Its setup only lends the ports and the directory.

@@ -15,7 +15,7 @@ use quorate_core::{BACKEND_FILE, BboltEncoder, Import, import_image};
 use quorate_disk::RealDisk;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
 use quorate_integration_tests::polling::{eventually, wait_for};
-use quorate_integration_tests::{Binary, Failure, Outcome, ServerSetup, free_port};
+use quorate_integration_tests::{Binary, Failure, Outcome, ServerSetup, free_port, try_ctl};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::{
@@ -31,7 +31,6 @@ use crate::machine::share_machine;
 use crate::membership::leader_and_follower;
 use crate::metrics::http_get;
 use crate::raw_requests::{connect, send};
-use crate::tls::ctl;
 
 /// Time limit for everything that happens without a request, and the interval between two checks.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -278,7 +277,7 @@ fn diverged_follower_is_repaired_once_and_then_stops() {
     let (leader, damaged) = damage_follower(&mut cluster);
     start_damaged(&mut cluster, damaged);
     // A scrub of the leader compares all keys, so no entry has to show the difference.
-    ctl(&cluster.member(leader).endpoint(), None, "scrub").unwrap();
+    try_ctl(&cluster.member(leader).endpoint(), None, "scrub").unwrap();
     eventually("the repair", || match value(&cluster, damaged, true)? {
         value if value == RIGHT => Ok(()),
         value => Err(Failure::new(value)),
@@ -378,13 +377,13 @@ fn new_member_without_state_does_not_report_an_unknown_digest() {
     let leader = ServerSetup::new(&binary).unwrap().with_args(&short_log);
     let _leader_process = leader.start().unwrap();
     for _ in 0..10 {
-        ctl(&leader.endpoint(), None, "put key value").unwrap();
+        try_ctl(&leader.endpoint(), None, "put key value").unwrap();
     }
     wait_for("saved snapshot to disk", || leader.log());
     // No snapshot arrives at this URL.
     let closed_url = format!("http://127.0.0.1:{}", free_port());
     let add = format!("member add new --learner --peer-urls={closed_url} -w json");
-    let added = ctl(&leader.endpoint(), None, &add).unwrap();
+    let added = try_ctl(&leader.endpoint(), None, &add).unwrap();
     let added: serde_json::Value = serde_json::from_str(&added).unwrap();
     let id = added["header"]["cluster_id"].as_u64().unwrap();
 

@@ -19,11 +19,11 @@ use std::env;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Child;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate_integration_tests::{Binary, ServerSetup};
+use quorate_integration_tests::{Binary, Ctl, ServerSetup, ctl_ok};
 
 /// Time limit for commands that do not end by themselves.
 const ENDLESS: Duration = Duration::from_secs(3);
@@ -86,18 +86,10 @@ impl Session {
         for (text, mask) in self.masks.iter().rev() {
             line = line.replace(&format!("${mask}"), text);
         }
-        let mut command = Command::new(&self.program);
-        command
-            .env_clear()
-            .env("PATH", env::var_os("PATH").unwrap_or_default())
-            .arg("--endpoints")
-            .arg(&self.endpoint)
-            .args(split(&line));
-        command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
-        let mut child = command.spawn().unwrap();
+        let mut child = Ctl::of(&self.program)
+            .flag("--endpoints", &self.endpoint)
+            .args(split(&line))
+            .spawn();
         // A command that reads no input may have ended already.
         let _ = child.stdin.take().unwrap().write_all(stdin.as_bytes());
         let is_endless = line.starts_with("watch ") || line.starts_with("lease keep-alive");
@@ -261,15 +253,12 @@ fn lease_is_reported_as_expired_while_no_server_is_reachable() {
     let mut server = setup.start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let program = program(dir.path());
-    let command = |args: &[&str]| {
-        let mut command = Command::new(&program);
-        command.args(["--endpoints", &setup.endpoint(), "lease"]);
-        command.args(args).stdout(Stdio::piped());
-        command
-    };
-    let granted = String::from_utf8(command(&["grant", "5"]).output().unwrap().stdout).unwrap();
+    let granted = ctl_ok(&setup.endpoint(), "lease grant 5");
     let id = granted.split(' ').nth(1).unwrap();
-    let mut child = command(&["keep-alive", id]).spawn().unwrap();
+    let mut child = Ctl::of(&program)
+        .flag("--endpoints", setup.endpoint())
+        .args(["lease", "keep-alive", id])
+        .spawn();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     assert!(lines.next().unwrap().unwrap().contains("keepalived"));
     server.kill().unwrap();

@@ -1,8 +1,8 @@
 //! Clusters whose members find each other through a discovery service.
 
-use quorate_integration_tests::{Binary, ServerSetup};
+use quorate_integration_tests::{Binary, ServerSetup, try_ctl};
 
-use crate::tls::{Secured, ctl, start_all, with_args};
+use crate::tls::{Secured, start_all, with_args};
 
 /// Returns a member that registers at the service.
 fn member(binary: &Binary, name: &str, service: &ServerSetup, secured: &Secured) -> ServerSetup {
@@ -26,12 +26,12 @@ fn members_form_a_cluster_of_the_registered_size_and_restart_without_the_service
     let service = ServerSetup::new(&secured.quorate()).unwrap();
     let mut running_service = service.start().unwrap();
     let size = "put /_etcd/registry/token/_config/size 2";
-    ctl(&service.endpoint(), Some(&secured.server), size).unwrap();
+    try_ctl(&service.endpoint(), Some(&secured.server), size).unwrap();
     let second = Binary::reference().unwrap().unwrap_or(quorate.clone());
     let setups = [("a", &quorate), ("b", &second)];
     let setups = setups.map(|(name, binary)| member(binary, name, &service, &secured));
     let mut servers = start_all(&setups);
-    ctl(&setups[0].endpoint(), None, "put a 1").unwrap();
+    try_ctl(&setups[0].endpoint(), None, "put a 1").unwrap();
 
     let late = member(&quorate, "c", &service, &secured);
     let (_, log) = late.start_refused().unwrap();
@@ -40,5 +40,8 @@ fn members_form_a_cluster_of_the_registered_size_and_restart_without_the_service
     running_service.kill().unwrap();
     servers[0].kill().unwrap();
     servers[0] = setups[0].start().unwrap();
-    assert_eq!(ctl(&setups[1].endpoint(), None, "get a").unwrap(), "a\n1\n");
+    assert_eq!(
+        try_ctl(&setups[1].endpoint(), None, "get a").unwrap(),
+        "a\n1\n"
+    );
 }

@@ -4,11 +4,11 @@ use std::fs;
 
 use prost::Message as _;
 use prost::encoding::encode_varint;
-use quorate_integration_tests::{Binary, Client, Random, ServerSetup};
+use quorate_integration_tests::{Binary, Client, Random, ServerSetup, ctl};
 use quorate_proto::etcdserverpb::RangeResponse;
 
 use crate::bad_input::call_raw;
-use crate::healing::{assert_has, ctl, direct_cluster, quorate};
+use crate::healing::{assert_has, direct_cluster, quorate};
 use crate::machine::share_machine;
 
 const REQUESTS: usize = 300;

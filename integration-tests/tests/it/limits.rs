@@ -6,12 +6,12 @@ use std::path::Path;
 use quorate_integration_tests::cluster::Cluster;
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::v2::Request;
-use quorate_integration_tests::{Binary, Client, ServerSetup};
+use quorate_integration_tests::{Binary, Client, ServerSetup, ctl, ctl_ok};
 use quorate_proto::etcdserverpb as pb;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
-use crate::healing::{among_etcd, assert_has, ctl, direct_cluster, quorate};
+use crate::healing::{among_etcd, assert_has, direct_cluster, quorate};
 use crate::insight::console::post;
 
 fn setup(args: &[&str]) -> ServerSetup {
@@ -87,12 +87,9 @@ fn compare_counts(endpoint: &str, prefix: &str) -> String {
 fn compact(endpoint: &str) {
     let text = ctl(endpoint, "get x -w json");
     let read: Value = text.lines().next().unwrap().parse().unwrap();
-    assert_has(
-        &ctl(
-            endpoint,
-            &format!("compact --physical {}", read["header"]["revision"]),
-        ),
-        &["exit 0"],
+    ctl_ok(
+        endpoint,
+        &format!("compact --physical {}", read["header"]["revision"]),
     );
 }
 
@@ -114,7 +111,7 @@ fn guard_blocks_a_runaway_writer_alone_and_releases_it() {
             format!("/wild/{}", (count + 9_999) % keys)
         });
         for line in ["put /calm/b 2", "lease grant 60", "endpoint health"] {
-            assert_has(&ctl(&endpoint, line), &["exit 0"]);
+            ctl_ok(&endpoint, line);
         }
         assert_eq!(ctl(&endpoint, "alarm list"), "exit 0");
         assert!(get(&endpoint, "/readyz").starts_with("ok"));
@@ -127,13 +124,10 @@ fn guard_blocks_a_runaway_writer_alone_and_releases_it() {
         );
         assert!(!get(&endpoint, "/metrics").contains("wild"));
 
-        assert_has(&ctl(&endpoint, "del /wild/ --prefix"), &["exit 0"]);
+        ctl_ok(&endpoint, "del /wild/ --prefix");
         compact(&endpoint);
         wait_for("no longer near its quota", || setup.log());
-        assert_has(
-            &ctl(&endpoint, &format!("put /wild/0 {}", "x".repeat(99_999))),
-            &["exit 0"],
-        );
+        ctl_ok(&endpoint, &format!("put /wild/0 {}", "x".repeat(99_999)));
     }
 }
 
@@ -284,7 +278,7 @@ fn write_with_rules_on_one_member(mut cluster: Cluster) -> String {
         "put /a/x 1",
         &format!("put /a/y 1 --lease {}", lease.split(' ').nth(1).unwrap()),
     ] {
-        assert_has(&ctl(&other, line), &["exit 0"]);
+        ctl_ok(&other, line);
     }
     wait_for("already expired", || {
         ctl(

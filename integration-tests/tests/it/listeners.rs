@@ -4,10 +4,10 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use quorate_integration_tests::{Binary, ServerSetup, free_port};
+use quorate_integration_tests::{Binary, ServerSetup, free_port, try_ctl};
 use tempfile::TempDir;
 
-use crate::tls::{Secured, ctl, members, start_all, with_args};
+use crate::tls::{Secured, members, start_all, with_args};
 
 /// Returns the response to a request of HTTP/1.1 without TLS; empty if there is none.
 fn get(endpoint: &str, path: &str) -> String {
@@ -36,12 +36,15 @@ fn members_make_their_own_certificates_and_keep_them() {
     let mut servers = start_all(&setups);
     let fixtures = setups[0].data_dir().join("fixtures");
     let trusting = format!("--cacert={}", fixtures.join("client/cert.pem").display());
-    ctl(&secure, None, &format!("{trusting} put a 1")).unwrap();
+    try_ctl(&secure, None, &format!("{trusting} put a 1")).unwrap();
     let before = fs::read(fixtures.join("peer/key.pem")).unwrap();
     servers[0].terminate().unwrap();
     servers[0] = setups[0].start().unwrap();
     assert_eq!(fs::read(fixtures.join("peer/key.pem")).unwrap(), before);
-    assert_eq!(ctl(&setups[1].endpoint(), None, "get a").unwrap(), "a\n1\n");
+    assert_eq!(
+        try_ctl(&setups[1].endpoint(), None, "get a").unwrap(),
+        "a\n1\n"
+    );
 }
 
 #[test]
@@ -65,14 +68,14 @@ fn members_and_clients_use_unix_sockets_with_and_without_tls() {
     // The files that a killed member leaves are in nobody's way.
     servers[1].kill().unwrap();
     servers[1] = setups[1].start().unwrap();
-    ctl(&clients[1], None, "put a 1").unwrap();
+    try_ctl(&clients[1], None, "put a 1").unwrap();
     let named = secured.authority.issue_with("server", "server", |params| {
         params
             .subject_alt_names
             .push(rcgen::SanType::DnsName("client0".try_into().unwrap()));
     });
     assert_eq!(
-        ctl(&clients[0], named.ok().as_ref(), "get a").unwrap(),
+        try_ctl(&clients[0], named.ok().as_ref(), "get a").unwrap(),
         "a\n1\n"
     );
     for server in &mut servers {
@@ -87,7 +90,7 @@ fn http_urls_take_http_away_from_the_client_urls() {
     let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
     let setup = with_args(setup, &[format!("--listen-client-http-urls=http://{http}")]);
     let mut server = setup.start().unwrap();
-    ctl(&setup.endpoint(), None, "put a 1").unwrap();
+    try_ctl(&setup.endpoint(), None, "put a 1").unwrap();
     assert!(get(&http, "/version").contains("etcdserver"));
     assert_eq!(get(&setup.endpoint(), "/version"), "");
     server.terminate().unwrap();
@@ -112,8 +115,8 @@ fn one_address_serves_http_and_https_and_can_be_shared() {
     ];
     let setups = [(); 2].map(|()| with_args(ServerSetup::new(&secured.quorate()).unwrap(), &args));
     let _servers = start_all(&setups);
-    ctl(&format!("http://{address}"), None, "put a 1").unwrap();
-    ctl(
+    try_ctl(&format!("http://{address}"), None, "put a 1").unwrap();
+    try_ctl(
         &format!("https://{address}"),
         Some(&secured.server),
         "put a 1",

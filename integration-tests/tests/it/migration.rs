@@ -18,10 +18,9 @@ use quorate_integration_tests::cluster::{
     Cluster, ClusterSetup, DiskKind, Load, LoadOptions, Place,
 };
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::{Binary, ServerSetup};
+use quorate_integration_tests::{Binary, Ctl, ServerSetup};
 use tempfile::TempDir;
 
-use crate::backups::quoratectl;
 use crate::machine::lock_machine;
 
 const MEMBERS: usize = 3;
@@ -32,34 +31,19 @@ const WRITES_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time in which the leader compares the running digests at least twice.
 const DIGEST_COMPARE_TIME: Duration = Duration::from_millis(2_500);
 
-/// Runs `quoratectl`, and returns whether it succeeded, with its standard output followed by its standard error.
-fn try_ctl(args: &[&str]) -> (bool, String) {
-    let output = Command::new(quoratectl())
-        .env_clear()
-        .args(args)
-        .output()
-        .unwrap();
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    (output.status.success(), text)
-}
-
-fn ctl(args: &[&str]) -> String {
-    let (is_success, text) = try_ctl(args);
-    assert!(is_success, "{args:?}: {text}");
-    text
+/// Runs a command that must succeed, and returns its standard output followed by its standard error.
+fn all_output(ctl: &mut Ctl) -> String {
+    let output = ctl.run();
+    assert_eq!(output.code, 0, "{ctl:?}: {output:?}");
+    output.text()
 }
 
 fn ctl_at(setup: &ServerSetup, line: &str) -> String {
-    let endpoint = setup.endpoint();
-    let args: Vec<&str> = ["--endpoints", &endpoint]
-        .into_iter()
-        .chain(line.split(' '))
-        .collect();
-    ctl(&args)
+    all_output(Ctl::at(&setup.endpoint()).line(line))
 }
 
 fn data(command: &str, dir: &Path) -> String {
-    ctl(&["data", command, dir.to_str().unwrap()])
+    all_output(Ctl::offline().args(["data", command]).arg(dir))
 }
 
 fn quorate() -> Binary {
@@ -164,34 +148,22 @@ fn data_commands_describe_convert_and_clean_up() {
     ] {
         assert!(described.contains(line), "{described}");
     }
-    assert!(
-        try_ctl(&["data", "to-etcd", path])
-            .1
-            .contains("contains no Quorate member")
-    );
-    assert!(
-        !try_ctl(&[
-            "data",
-            "inspect",
-            path,
-            "--wal-dir",
-            &format!("{path}/none")
-        ])
-        .0
-    );
+    let to_etcd = || Ctl::offline().line("data to-etcd").arg(path).run().text();
+    assert!(to_etcd().contains("contains no Quorate member"));
+    let without_wal = Ctl::offline()
+        .args(["data", "inspect", path])
+        .flag("--wal-dir", format!("{path}/none"))
+        .run();
+    assert_ne!(without_wal.code, 0);
 
     let setup = setup_on(&quorate(), dir);
     let mut server = setup.start().unwrap();
     assert!(data("inspect", dir).contains("is locked by another process"));
-    assert!(
-        try_ctl(&["data", "to-etcd", path])
-            .1
-            .contains("stop the member first")
-    );
+    assert!(to_etcd().contains("stop the member first"));
     assert!(data("drop-etcd", dir).contains("member/wal/etcd.1"));
     assert_eq!(data("drop-etcd", dir), "No etcd files to remove\n");
     server.kill().unwrap();
-    let json = ctl(&["data", "inspect", path, "-w", "json"]);
+    let json = all_output(Ctl::offline().args(["data", "inspect", path, "-w", "json"]));
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!(
         (&json["format"], &json["start"]),
@@ -317,12 +289,11 @@ fn etcd_3_6_and_etcdutl_read_the_directory_after_a_downgrade() {
     });
     server.terminate().unwrap();
     assert!(data("to-etcd", dir.path()).contains("It needs etcd 3.6 or later"));
-    let mut etcdutl = Command::new(etcd.path().with_file_name("etcdutl"));
-    let defragmented = etcdutl
-        .args(["defrag", "--data-dir"])
+    let etcdutl = etcd.path().with_file_name("etcdutl");
+    Ctl::of(&etcdutl)
+        .line("defrag --data-dir")
         .arg(dir.path())
-        .output();
-    assert!(defragmented.unwrap().status.success());
+        .ok();
     assert_answers(&setup_on(&etcd_3_6, dir.path()), &expected);
 }
 
@@ -440,9 +411,10 @@ impl Rolling {
                 "--rev",
                 &revision,
             ];
-            let (is_success, text) = try_ctl(&args);
+            let output = Ctl::offline().args(args).run();
+            let text = output.text();
             // The load may compact at any time.
-            if is_success {
+            if output.code == 0 {
                 let hashes: Vec<serde_json::Value> = serde_json::from_str(&text).unwrap();
                 let is_equal = |field| {
                     hashes

@@ -3,9 +3,9 @@
 use std::fs;
 
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::{Binary, ServerSetup};
+use quorate_integration_tests::{Binary, ServerSetup, ctl, ctl_ok};
 
-use crate::healing::{assert_has, ctl};
+use crate::healing::assert_has;
 use crate::machine::share_machine;
 
 fn setup() -> ServerSetup {
@@ -24,10 +24,7 @@ fn root_password_closes_a_new_cluster_and_is_not_changed_later() {
         let setup = with_password(&base, password);
         let _server = setup.start().unwrap();
         assert_has(&ctl(&setup.endpoint(), "get k"), &["user name is empty"]);
-        assert_has(
-            &ctl(&setup.endpoint(), "--user=root:first-secret put k v"),
-            &["exit 0"],
-        );
+        ctl_ok(&setup.endpoint(), "--user=root:first-secret put k v");
         assert!(!setup.log().contains(password));
     }
 }
@@ -36,7 +33,7 @@ fn root_password_closes_a_new_cluster_and_is_not_changed_later() {
 fn root_password_closes_a_cluster_with_writes_only_on_request() {
     let base = setup();
     let server = base.start().unwrap();
-    assert_has(&ctl(&base.endpoint(), "put k kept"), &["exit 0"]);
+    ctl_ok(&base.endpoint(), "put k kept");
     drop(server);
     let open = with_password(&base, "secret");
     let server = open.start().unwrap();
@@ -109,7 +106,7 @@ fn member_follows_its_initial_cluster_into_the_running_one_also_after_a_removal(
         wait_for("exit 0", || ctl(&first.endpoint(), &prune));
         wait_for("Some", || format!("{:?}", server.poll().unwrap()));
         assert!(!ctl(&first.endpoint(), "member list").contains(&second_url));
-        assert_has(&ctl(&first.endpoint(), &prune), &["exit 0"]);
+        ctl_ok(&first.endpoint(), &prune);
     }
     assert_ne!(ids[0], ids[1]);
     let mut excluded = second.spawn_with(&["--follow-limit=1"]).unwrap();
@@ -207,7 +204,7 @@ fn exported_log_of_a_running_member_has_the_entries_before_its_snapshots() {
     let setup = setup().with_args(&["--snapshot-count=1"]);
     let _server = setup.start().unwrap();
     for line in ["put k FIRST", "put k SECOND"] {
-        assert_has(&ctl(&setup.endpoint(), line), &["exit 0"]);
+        ctl_ok(&setup.endpoint(), line);
     }
     wait_for("saved snapshot", || setup.log());
     let dir = tempfile::tempdir().unwrap();

@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::{Binary, Client, ServerSetup, free_port};
+use quorate_integration_tests::{Binary, Client, ServerSetup, free_port, try_ctl};
 use quorate_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
 use crate::embedded::Embedded;
-use crate::tls::{Secured, ctl};
+use crate::tls::Secured;
 
 /// Time limit of everything that a test waits for.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -119,7 +119,7 @@ pub(crate) async fn enable_auth(proxy: &Proxy) -> [MetadataMap; 2] {
         "user add guest:secret",
         "auth enable",
     ] {
-        ctl(&proxy.endpoint, None, line).unwrap();
+        try_ctl(&proxy.endpoint, None, line).unwrap();
     }
     let mut all = [MetadataMap::new(), MetadataMap::new()];
     for (name, metadata) in ["root", "guest"].into_iter().zip(&mut all) {
@@ -210,7 +210,7 @@ async fn namespace_holds_keys_and_leases() {
     let server = Embedded::start(&[]);
     let proxy = Proxy::grpc(&server.endpoint(), "--namespace=app/");
     let client = proxy.client().await;
-    ctl(&server.endpoint(), None, "put other hidden").unwrap();
+    try_ctl(&server.endpoint(), None, "put other hidden").unwrap();
     let lease = grant(&client).await;
     let all = pb::RangeRequest {
         key: "\0".into(),
@@ -267,10 +267,10 @@ async fn namespace_holds_keys_and_leases() {
         range.kvs
     );
     let line = format!("lease timetolive {:x} --keys", lease.id);
-    let time = ctl(&proxy.endpoint, None, &line).unwrap();
+    let time = try_ctl(&proxy.endpoint, None, &line).unwrap();
     assert!(time.contains("attached keys([key])"), "{time}");
     assert!(
-        ctl(&server.endpoint(), None, "get app/key")
+        try_ctl(&server.endpoint(), None, "get app/key")
             .unwrap()
             .starts_with("app/key")
     );
@@ -300,7 +300,7 @@ async fn namespace_holds_locks_and_elections() {
     let won: election::CampaignResponse =
         call(&client, "/v3electionpb.Election/Campaign", campaign).await;
     let keys = || {
-        ctl(&server.endpoint(), None, "get a --from-key --keys-only")
+        try_ctl(&server.endpoint(), None, "get a --from-key --keys-only")
             .unwrap()
             .split_whitespace()
             .collect::<Vec<_>>()
@@ -411,12 +411,12 @@ async fn proxies_list_each_other_and_report_health() {
     first.wait_for_log("registered session with lease");
     second.wait_for_log("registered session with lease");
     second.wait_for_log(&format!("\"endpoints\":[\"http://{}\"]", setup.endpoint()));
-    let list = ctl(&first.endpoint, None, "member list").unwrap();
+    let list = try_ctl(&first.endpoint, None, "member list").unwrap();
     assert!(
         list.contains(&first.endpoint) && list.contains(&second.endpoint),
         "{list}"
     );
-    let error = ctl(
+    let error = try_ctl(
         &first.endpoint,
         None,
         &format!("put key {}", "x".repeat(1000)),
@@ -465,7 +465,7 @@ fn both_sides_use_tls_and_the_proxy_has_no_user() {
 
     let proxy = Proxy::grpc(&setup.endpoint(), &flags(""));
     assert_eq!(
-        ctl(
+        try_ctl(
             &proxy.endpoint,
             Some(&secured.user("alice")),
             "put key value"
@@ -473,7 +473,7 @@ fn both_sides_use_tls_and_the_proxy_has_no_user() {
         .unwrap(),
         "OK\n"
     );
-    assert!(ctl(&proxy.endpoint, None, "get key --command-timeout=200ms").is_err());
+    assert!(try_ctl(&proxy.endpoint, None, "get key --command-timeout=200ms").is_err());
 }
 
 #[tokio::test]
@@ -481,7 +481,7 @@ async fn write_waits_until_leasing_client_has_dropped_its_key() {
     let server = Embedded::start(&[]);
     let flags = "--namespace=app/ --experimental-leasing-prefix=owners/";
     let proxy = Proxy::grpc(&server.endpoint(), flags);
-    let direct = |line: &str| ctl(&server.endpoint(), None, line).unwrap();
+    let direct = |line: &str| try_ctl(&server.endpoint(), None, line).unwrap();
     let value = |key: &str| direct(&format!("get {key} --print-value-only"));
     assert_eq!(put(&proxy.client().await, "key", "old").await, 2);
     let writes = [
@@ -491,7 +491,7 @@ async fn write_waits_until_leasing_client_has_dropped_its_key() {
     for (line, output, before, after) in writes {
         direct("put app/owners/key owned");
         let endpoint = proxy.endpoint.clone();
-        let write = std::thread::spawn(move || ctl(&endpoint, None, line));
+        let write = std::thread::spawn(move || try_ctl(&endpoint, None, line));
         until(async || value("app/owners/key").trim() == "REVOKE").await;
         assert_eq!(value("app/key").trim(), before);
         direct("del app/owners/key");

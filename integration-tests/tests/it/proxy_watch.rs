@@ -1,6 +1,6 @@
 //! Watches through the gRPC proxy.
 
-use quorate_integration_tests::{Binary, Client, Sender};
+use quorate_integration_tests::{Binary, Client, Sender, try_ctl};
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{self as pb, WatchCreateRequest, WatchRequest, WatchResponse};
 use tokio::sync::mpsc;
@@ -10,7 +10,7 @@ use tonic_prost::ProstCodec;
 
 use crate::embedded::Embedded;
 use crate::proxy::{Proxy, TIMEOUT, enable_auth, put, until};
-use crate::tls::{ctl, members, start_all};
+use crate::tls::{members, start_all};
 
 const UPSTREAM_WATCHERS: &str = "quorate_grpc_proxy_upstream_watchers";
 
@@ -134,7 +134,7 @@ async fn stream_has_the_ids_progress_and_errors_of_a_member() {
         .await;
     assert_eq!((canceled.watch_id, canceled.canceled), (7, true));
 
-    ctl(&proxy.endpoint, None, &format!("compaction {revision}")).unwrap();
+    try_ctl(&proxy.endpoint, None, &format!("compaction {revision}")).unwrap();
     let old = RequestUnion::CreateRequest(WatchCreateRequest {
         start_revision: 1,
         ..create("key")
@@ -244,9 +244,10 @@ async fn watch_misses_no_event_when_members_fail() {
     for failed in 0..3 {
         servers[failed].kill().unwrap();
         let other = setups[(failed + 1) % 3].endpoint();
-        until(async || ctl(&other, None, "put key direct --command-timeout=500ms").is_ok()).await;
+        until(async || try_ctl(&other, None, "put key direct --command-timeout=500ms").is_ok())
+            .await;
         until(async || {
-            ctl(
+            try_ctl(
                 &proxy.endpoint,
                 None,
                 "put key proxied --command-timeout=2s",

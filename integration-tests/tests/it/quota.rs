@@ -4,7 +4,7 @@ use std::process::Command;
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Binary, Failure, Outcome};
+use quorate_integration_tests::{Binary, Failure, Outcome, quoratectl};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse,
@@ -14,7 +14,6 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
 use tonic::{Code, Status};
 
-use crate::backups::quoratectl;
 use crate::machine::share_machine;
 use crate::membership::{leader_and_follower, on_clusters};
 use crate::metrics::http_get;

@@ -5,14 +5,13 @@ use std::time::{Duration, Instant};
 
 use quorate_integration_tests::cluster::{Cgroup, Cluster, ClusterSetup, DiskKind};
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Binary, Client, Failure, ServerSetup, skip};
+use quorate_integration_tests::{Binary, Client, Failure, ServerSetup, skip, try_ctl};
 use quorate_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 
 use crate::machine::share_machine;
 use crate::overload::memory_mib;
 use crate::proxy::Proxy;
-use crate::tls::ctl;
 
 /// More callers wait than fit into their deadline, and each tries again at once.
 #[tokio::test]
@@ -21,7 +20,7 @@ async fn some_logins_of_a_crowd_succeed() {
     let setup = setup.with_variables(&[("GOMAXPROCS".into(), "2".into())]);
     let _server = setup.start().unwrap();
     for line in ["user add root:secret", "auth enable"] {
-        ctl(&setup.endpoint(), None, line).unwrap();
+        try_ctl(&setup.endpoint(), None, line).unwrap();
     }
     let begun = Instant::now();
     let mut callers = JoinSet::new();
@@ -102,7 +101,7 @@ fn single_member_starts_and_takes_writes_on_a_full_disk() {
     .unwrap();
     let place = cluster.places()[0];
     let endpoint = cluster.member(place).endpoint();
-    ctl(&endpoint, None, "put a 1").unwrap();
+    try_ctl(&endpoint, None, "put a 1").unwrap();
     crate::healing::wait_for_reserve(&cluster, place);
     cluster.kill(place).unwrap();
     cluster.fill_disk(place, true).unwrap();
@@ -110,16 +109,16 @@ fn single_member_starts_and_takes_writes_on_a_full_disk() {
 
     let put = format!("put b {}", "x".repeat(100_000));
     for _ in 0..100 {
-        ctl(&endpoint, None, &put).unwrap();
+        try_ctl(&endpoint, None, &put).unwrap();
     }
     let log = fs::read_to_string(cluster.member(place).log_path()).unwrap();
     assert!(log.contains("free some space"), "{log}");
-    ctl(&endpoint, None, "del a").unwrap();
-    ctl(&endpoint, None, "compaction 3").unwrap();
+    try_ctl(&endpoint, None, "del a").unwrap();
+    try_ctl(&endpoint, None, "compaction 3").unwrap();
 
     cluster.fill_disk(place, false).unwrap();
     eventually("a put", || {
-        ctl(&endpoint, None, "put b 2").map_err(|text| cluster.failure(&text))
+        try_ctl(&endpoint, None, "put b 2").map_err(|text| cluster.failure(&text))
     });
 }
 

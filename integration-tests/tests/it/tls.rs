@@ -1,11 +1,10 @@
 //! Servers with TLS, and the users of certificates and signed tokens.
 
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use quorate_integration_tests::{
-    Authority, Binary, Client, Server, ServerSetup, TlsFiles, free_port,
+    Authority, Binary, Client, Server, ServerSetup, TlsFiles, free_port, try_ctl,
 };
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse};
 use rcgen::date_time_ymd;
@@ -78,31 +77,6 @@ pub(crate) fn start_all(setups: &[ServerSetup]) -> Vec<Server> {
     servers
 }
 
-/// Runs `quoratectl` with the words of a line. Returns its output, or its error.
-pub(crate) fn ctl(endpoint: &str, tls: Option<&TlsFiles>, line: &str) -> Result<String, String> {
-    let mut command = Command::new(crate::backups::quoratectl());
-    command.args([
-        "--endpoints",
-        endpoint,
-        "--command-timeout=20s",
-        "--dial-timeout=5s",
-    ]);
-    if let Some(tls) = tls {
-        command.arg("--cacert").arg(&tls.authority);
-        command
-            .arg("--cert")
-            .arg(&tls.own.cert)
-            .arg("--key")
-            .arg(&tls.own.key);
-    }
-    let output = command.args(line.split(' ')).output().unwrap();
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    match output.status.success() {
-        true => Ok(text(output.stdout)),
-        false => Err(text(output.stderr)),
-    }
-}
-
 /// Turns authentication on, with the user `root`, and `alice` who may use the keys below `a`. Each name is its password.
 pub(crate) fn enable_auth(endpoint: &str, tls: &TlsFiles) {
     for line in [
@@ -113,7 +87,7 @@ pub(crate) fn enable_auth(endpoint: &str, tls: &TlsFiles) {
         "role grant-permission a --prefix readwrite a",
         "auth enable",
     ] {
-        ctl(endpoint, Some(tls), line).unwrap();
+        try_ctl(endpoint, Some(tls), line).unwrap();
     }
 }
 
@@ -162,11 +136,11 @@ async fn common_name_is_the_user_of_grpc_calls_and_not_of_the_gateway() {
     let endpoint = setup.endpoint();
     let alice = secured.user("alice");
     enable_auth(&endpoint, &secured.user("root"));
-    assert_eq!(ctl(&endpoint, Some(&alice), "put a 1").unwrap(), "OK\n");
-    let denied = ctl(&endpoint, Some(&alice), "put b 1").unwrap_err();
+    assert_eq!(try_ctl(&endpoint, Some(&alice), "put a 1").unwrap(), "OK\n");
+    let denied = try_ctl(&endpoint, Some(&alice), "put b 1").unwrap_err();
     assert!(denied.contains("permission denied"), "{denied}");
-    ctl(&endpoint, Some(&alice), "--user=root:root put b 1").unwrap();
-    ctl(&endpoint, Some(&secured.user("root")), "put b 2").unwrap();
+    try_ctl(&endpoint, Some(&alice), "--user=root:root put b 1").unwrap();
+    try_ctl(&endpoint, Some(&secured.user("root")), "put b 2").unwrap();
     let response = https(&endpoint, &alice, "POST /v3/kv/range").await.unwrap();
     assert!(response.contains("CommonName of client sending a request against gateway"));
     let response = https(&endpoint, &alice, "GET /health").await.unwrap();

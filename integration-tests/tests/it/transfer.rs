@@ -5,21 +5,17 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::Command;
 
-use quorate_integration_tests::{Binary, ServerSetup};
+use quorate_integration_tests::{Binary, Ctl, ServerSetup, ctl, quoratectl};
 
-use crate::backups::quoratectl;
-use crate::healing::{assert_has, ctl};
+use crate::healing::assert_has;
 
 fn move_a_prefix(binary: &Binary) {
     let setup = ServerSetup::new(binary).unwrap();
     let _server = setup.start().unwrap();
     let endpoint = setup.endpoint();
     let run = |args: &[&[u8]]| {
-        let mut command = Command::new(quoratectl());
-        command
-            .args(["--endpoints", &endpoint])
-            .args(args.iter().map(|arg| OsStr::from_bytes(arg)));
-        let output = command.output().unwrap();
+        let args = args.iter().map(|arg| OsStr::from_bytes(arg));
+        let output = Ctl::at(&endpoint).args(args).command().output().unwrap();
         assert!(output.status.success(), "{output:?}");
         output.stdout
     };

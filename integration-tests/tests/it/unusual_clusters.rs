@@ -6,11 +6,11 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Binary, Failure, Server, ServerSetup, free_port};
+use quorate_integration_tests::{Binary, Failure, Server, ServerSetup, free_port, try_ctl};
 use tempfile::TempDir;
 
 use crate::machine::share_machine;
-use crate::tls::{ctl, start_all, with_args};
+use crate::tls::{start_all, with_args};
 
 /// Time in which the leader compares the digests several times, and acts on a difference.
 const COMPARISONS_TIME: Duration = Duration::from_secs(5);
@@ -77,7 +77,7 @@ impl Members {
     /// Runs `quoratectl` against member `n` until it succeeds, and returns its output.
     pub(crate) fn ctl(&self, n: usize, line: &str) -> String {
         eventually(line, || {
-            ctl(&self.setups[n].endpoint(), None, line).map_err(Failure::new)
+            try_ctl(&self.setups[n].endpoint(), None, line).map_err(Failure::new)
         })
     }
 
@@ -96,7 +96,7 @@ impl Members {
         let (id, _) = line.unwrap().split_once(',').unwrap();
         let all: Vec<_> = self.setups.iter().map(ServerSetup::endpoint).collect();
         eventually("a change of the leader", || {
-            ctl(&all.join(","), None, &format!("move-leader {id}")).map_err(Failure::new)
+            try_ctl(&all.join(","), None, &format!("move-leader {id}")).map_err(Failure::new)
         });
     }
 
@@ -106,7 +106,7 @@ impl Members {
             let granted = self.ctl(n, &format!("lease grant {ttl_s}"));
             let id = granted.split(' ').nth(1).unwrap();
             let put = format!("put {key} v --lease {id}");
-            ctl(&self.setups[n].endpoint(), None, &put).map_err(Failure::new)
+            try_ctl(&self.setups[n].endpoint(), None, &put).map_err(Failure::new)
         });
     }
 
@@ -221,7 +221,7 @@ fn members_of_etcd_refuse_the_same_learners() {
     members.ctl(0, &add("first"));
     for setup in &members.setups {
         eventually("a refusal", || {
-            match ctl(&setup.endpoint(), None, &add("second")) {
+            match try_ctl(&setup.endpoint(), None, &add("second")) {
                 Err(error) if error.contains("too many learner") => Ok(()),
                 other => Err(Failure::new(format!("{other:?}"))),
             }

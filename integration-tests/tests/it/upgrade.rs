@@ -5,10 +5,9 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::thread;
 
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Binary, Failure};
+use quorate_integration_tests::{Binary, Failure, try_ctl};
 
 use crate::machine::lock_machine;
-use crate::tls::ctl;
 use crate::unusual_clusters::{Difference, Members};
 
 /// Parts of the log lines with which a member raises an alarm or stops.
@@ -30,7 +29,7 @@ fn current() -> Binary {
 fn write_keys(endpoint: &str, running: &Receiver<()>) -> Vec<String> {
     let keys = (0..).map(|n| format!("load/{endpoint}/{n}"));
     let keys = keys.take_while(|_| running.try_recv() == Err(TryRecvError::Empty));
-    keys.filter(|key| ctl(endpoint, None, &format!("put {key} x")).is_ok())
+    keys.filter(|key| try_ctl(endpoint, None, &format!("put {key} x")).is_ok())
         .collect()
 }
 

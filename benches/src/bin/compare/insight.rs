@@ -3,14 +3,13 @@
 //! ```text
 //! compare insight --server quorate --quorate PATH --quoratectl PATH [--only cost|du|top|slow|audit] [--scale 1.0]
 //! ```
-use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use quorate_benches::requests::{Requests, key};
 use quorate_benches::{Load, Outcome, Pace, Report, Settings, median};
-use quorate_integration_tests::Binary;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, LinkRules, Stall};
+use quorate_integration_tests::{Binary, Ctl};
 use quorate_proto::etcdserverpb::RangeRequest;
 use serde_json::Value;
 
@@ -45,13 +44,10 @@ fn start_one(binary: &Binary, args: &[&str]) -> Outcome<(Cluster, String)> {
 }
 
 fn ctl(settings: &Settings, endpoint: &str, line: &str) -> Outcome<Value> {
-    let mut command = Command::new(settings.path("--quoratectl")?);
-    let output = command
-        .args(["--endpoints", endpoint, "-w", "json"])
-        .args(line.split(' '))
-        .output()?;
-    serde_json::from_slice(&output.stdout)
-        .map_err(|_| String::from_utf8_lossy(&output.stderr).into())
+    let mut ctl = Ctl::of(settings.path("--quoratectl")?);
+    ctl.args(["--endpoints", endpoint, "-w", "json"]);
+    let output = ctl.line(line).try_run()?;
+    serde_json::from_str(&output.stdout).map_err(|_| output.stderr.into())
 }
 
 fn run(endpoint: &str, requests: Requests, count: u64, clients: u64) -> Outcome<Report> {

@@ -9,13 +9,10 @@ mod upgrade;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::{Binary, Server, ServerSetup};
+use quorate_integration_tests::{Binary, Ctl, Server, ServerSetup, quoratectl};
 use tempfile::TempDir;
-
-use crate::backups::quoratectl;
 
 pub(crate) use self::outages::put_mebibytes;
 
@@ -56,20 +53,14 @@ impl Site {
 
     /// Runs `quoratectl` with the words of `line`, in which `~` stands for a space. Returns its output, or all its text if it fails.
     fn ctl(&self, endpoint: &str, line: &str) -> Result<String, String> {
-        let mut command = Command::new(quoratectl());
-        command.env_clear().envs(self.variables.iter().cloned());
-        command
-            .env("ETCD_BACKUP_URL", &self.url)
-            .current_dir(self.dir.path());
-        command.args(["--endpoints", endpoint]).stdin(Stdio::null());
-        let output = command
-            .args(line.split(' ').map(|word| word.replace('~', " ")))
-            .output()
-            .unwrap();
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        match output.status.success() {
-            true => Ok(text(&output.stdout)),
-            false => Err(text(&output.stdout) + &text(&output.stderr)),
+        let mut ctl = Ctl::at(endpoint);
+        ctl.command().envs(self.variables.iter().cloned());
+        ctl.command().current_dir(self.dir.path());
+        ctl.args(line.split(' ').map(|word| word.replace('~', " ")));
+        let output = ctl.env("ETCD_BACKUP_URL", &self.url).run();
+        match output.code {
+            0 => Ok(output.stdout),
+            _ => Err(output.text()),
         }
     }
 
@@ -89,23 +80,17 @@ impl Site {
         self.backup(format!("restore out.db {flags}").trim_end())
             .unwrap();
         let setup = ServerSetup::new(binary).unwrap();
-        let dir = setup.data_dir();
         let peer = format!("http://{}", setup.peer_endpoint());
         let etcdutl = binary.path().with_file_name("etcdutl");
-        let mut command = Command::new(if etcdutl.exists() {
-            etcdutl
-        } else {
-            quoratectl()
-        });
-        command
-            .args(["snapshot", "restore", &self.path("out.db"), "--data-dir"])
-            .arg(dir);
-        command.args([
-            format!("--initial-cluster=default={peer}"),
-            format!("--initial-advertise-peer-urls={peer}"),
-        ]);
-        let output = command.output().unwrap();
-        assert!(output.status.success(), "{output:?}");
+        let program = match etcdutl.exists() {
+            true => etcdutl,
+            false => quoratectl(),
+        };
+        Ctl::of(&program)
+            .restore(self.path("out.db"), &setup.data_dir())
+            .arg(format!("--initial-cluster=default={peer}"))
+            .arg(format!("--initial-advertise-peer-urls={peer}"))
+            .ok();
         let server = setup.start().unwrap();
         (setup, server)
     }

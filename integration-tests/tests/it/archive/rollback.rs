@@ -5,33 +5,21 @@ mod snapshot;
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::mpsc;
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-use quorate_integration_tests::{Binary, ServerSetup};
+use quorate_integration_tests::{Binary, Ctl, ServerSetup, quoratectl};
 use serde_json::{Value, json};
 
 use super::{Site, wait_for};
-use crate::backups::quoratectl;
-
-/// Returns `quoratectl` with the words of `line`, without variables, and with pipes for its three streams.
-fn command(member: &ServerSetup, line: &str) -> Command {
-    let mut command = Command::new(quoratectl());
-    command
-        .env_clear()
-        .args(["--endpoints", &member.endpoint()]);
-    command.args(line.split(' ')).stdin(Stdio::piped());
-    command.stdout(Stdio::piped()).stderr(Stdio::piped());
-    command
-}
 
 /// Runs a command with `-w json`. Returns its exit code, and its whole standard output as one value.
 fn run_json(member: &ServerSetup, line: &str) -> (i32, Value) {
-    let output = command(member, line).args(["-w", "json"]).output().unwrap();
-    let json = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
-    (output.status.code().unwrap(), json)
+    let output = Ctl::at(&member.endpoint()).line(line).line("-w json").run();
+    let json = serde_json::from_str(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+    (output.code, json)
 }
 
 /// Runs the printed undo in a shell.
@@ -184,9 +172,9 @@ fn leaves_a_key_that_is_changed_meanwhile(binary: &Binary) {
     for line in ["put /a 1", "put /b 2", "put /c 3", "del --prefix /"] {
         ctl(line);
     }
-    let mut child = command(&member, "rollback / --to-revision=4")
-        .spawn()
-        .unwrap();
+    let mut child = Ctl::at(&member.endpoint())
+        .line("rollback / --to-revision=4")
+        .spawn();
     let mut output = BufReader::new(child.stdout.take().unwrap());
     let mut text = String::new();
     while !text.contains("3 to create") {
@@ -220,7 +208,7 @@ fn the_printed_undo_works_in_a_shell_for_any_prefix() {
         ("-x", "2d78"),
         ("it's", "69742773"),
     ] {
-        let mut txn = command(&member, "txn").spawn().unwrap();
+        let mut txn = Ctl::at(&member.endpoint()).line("txn").spawn();
         write!(txn.stdin.take().unwrap(), "\nput -- \"{key}\" 1\n\n\n").unwrap();
         assert!(txn.wait().unwrap().success());
         let line = format!("rollback --prefix-hex {hex} --to-revision 1 --yes");

@@ -8,42 +8,32 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::{Server, ServerSetup};
+use quorate_integration_tests::{Ctl, CtlOutput, Server, ServerSetup, quoratectl};
 use quorate_wal::quorate_disk::RealDisk;
 use quorate_wal::{Batch, Wal};
 
 use super::{assert_refused, new_setup, read_files};
-use crate::backups::{quoratectl, run};
-use crate::healing::{destroy_marks, flip_marks};
+use crate::healing::{assert_has, destroy_marks, flip_marks};
 
-/// Runs `quoratectl` against a member, and returns its exit code and all its output.
-fn ctl(setup: &ServerSetup, line: &str) -> (i32, String) {
-    let line = format!(
-        "--endpoints {} --command-timeout 60s {line}",
-        setup.endpoint()
-    );
-    let (code, out, errors) = run(&quoratectl(), &line.split(' ').collect::<Vec<_>>());
-    (code, out + &errors)
+/// Runs `quoratectl` against a member, with a long timeout.
+fn run(setup: &ServerSetup, line: &str) -> CtlOutput {
+    Ctl::at(&setup.endpoint())
+        .line("--command-timeout 60s")
+        .line(line)
+        .run()
 }
 
 pub(super) fn ok(setup: &ServerSetup, line: &str) -> String {
-    let (code, output) = ctl(setup, line);
-    assert_eq!(code, 0, "{line}: {output}");
-    output
+    let output = run(setup, line);
+    assert_eq!(output.code, 0, "{line}: {output:?}");
+    output.text()
 }
 
 /// Checks that a command fails, and that its output has all these parts.
 pub(super) fn fails(setup: &ServerSetup, line: &str, parts: &[&str]) {
-    let (code, output) = ctl(setup, line);
-    assert_eq!(code, 1, "{line}: {output}");
-    assert_has(&output, parts);
-}
-
-fn assert_has(text: &str, parts: &[&str]) {
-    assert!(
-        parts.iter().all(|part| text.contains(part)),
-        "{parts:?}: {text}"
-    );
+    let output = run(setup, line);
+    assert_eq!(output.code, 1, "{line}: {output:?}");
+    assert_has(&output.text(), parts);
 }
 
 fn wait_for_log(server: &Server, text: &str) {
@@ -131,7 +121,7 @@ fn damaged_value_is_named_and_remembered_until_its_key_is_overwritten() {
     ok(&setup, "get k00");
     // Clients of a sole voter have no other member to turn to.
     assert_has(&readiness(&setup.endpoint()), &[" 200 "]);
-    assert_ne!(ctl(&setup, &save).0, 0);
+    assert_ne!(run(&setup, &save).code, 0);
     ok(&setup, "put marked new");
     assert_has(&readiness(&setup.endpoint()), &[" 200 "]);
     ok(&setup, "compaction 23 --physical");
@@ -174,7 +164,7 @@ fn salvage_keeps_a_transaction_that_depended_on_the_lost_key() {
             quoratectl().display(),
             setup.endpoint()
         );
-        run(Path::new("sh"), &["-c", &script]).1
+        Ctl::of(Path::new("sh")).flag("-c", &script).run().stdout
     };
     assert_has(&txn("mod(\"marked\") = \"12\"", "kept"), &["SUCCESS"]);
     txn("value(\"marked\") = \"x\"", "never");
@@ -442,7 +432,10 @@ fn salvage_reports_a_transaction_that_needs_the_lost_history() {
         quoratectl().display(),
         setup.endpoint()
     );
-    assert_has(&run(Path::new("sh"), &["-c", &script]).1, &["SUCCESS"]);
+    assert_has(
+        &Ctl::of(Path::new("sh")).flag("-c", &script).run().stdout,
+        &["SUCCESS"],
+    );
     server.kill().unwrap();
     fs::write(database(&setup), older).unwrap();
     destroy_marks(&database(&setup));

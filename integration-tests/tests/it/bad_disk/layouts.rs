@@ -6,12 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use quorate_integration_tests::inspect::flip_bits;
-use quorate_integration_tests::{Binary, ServerSetup, skip};
+use quorate_integration_tests::{Binary, ServerSetup, quoratectl, skip};
 
 use super::damage::{fails, ok};
 use super::mounts::Mount;
 use super::{assert_refused, new_setup, read_files};
-use crate::backups::quoratectl;
 use crate::healing::assert_has;
 use crate::healing::site::{ALL, Site};
 

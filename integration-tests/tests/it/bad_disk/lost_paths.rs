@@ -5,13 +5,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_integration_tests::polling::{wait_for, wait_until};
-use quorate_integration_tests::{Client, Server, ServerSetup};
+use quorate_integration_tests::{Client, Server, ServerSetup, ctl};
 
 use super::damage::{fails, ok, readiness};
 use super::mounts::Mount;
 use super::{new_setup, put, read_files};
+use crate::healing::assert_has;
 use crate::healing::site::{ALL, Site};
-use crate::healing::{assert_has, ctl};
 
 const LOST: &str = "no longer leads to";
 const REFUSED: &str = "files were deleted, moved or hidden by a mount";
@@ -292,7 +292,7 @@ fn copy_up_of_an_overlay_is_no_loss() {
 fn doctor_reports_lost_files_although_nobody_can_log_in() {
     let mut site = Site::with_data(&["--bcrypt-cost=4"]);
     for line in ["user add root:secret", "auth enable"] {
-        assert_has(&site.ctl(0, line), &["exit 0"]);
+        site.ctl_ok(0, line);
     }
     for n in ALL {
         wait_until("the deletion", || {

@@ -2,14 +2,15 @@
 
 use std::fs;
 use std::net::TcpListener;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use quorate_integration_tests::polling::{eventually, wait_for, wait_until};
-use quorate_integration_tests::{Binary, Failure, Server, ServerSetup, free_port, skip};
+use quorate_integration_tests::{
+    Binary, Ctl, Failure, Server, ServerSetup, ctl_ok, free_port, quoratectl, skip,
+};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::program::server;
-use crate::backups::quoratectl;
 
 const UNSHARE: [&str; 5] = ["--map-root-user", "--pid", "--fork", "--kill-child", "--"];
 
@@ -30,9 +31,7 @@ fn commands_end_on_a_signal_as_the_first_process() {
     }
     let (setup, _server) = server(&[]);
     let dir = tempfile::tempdir().unwrap();
-    let mut put = Command::new(quoratectl());
-    put.args(["--endpoints", &setup.endpoint(), "put", "a", "started"]);
-    assert!(put.output().unwrap().status.success());
+    ctl_ok(&setup.endpoint(), "put a started");
     // `lock` handles the signals itself, and releases its lock.
     for (line, started, code) in [("watch a --rev 1", "started", 2), ("lock l", "l/", 0)] {
         for signal in [Signal::TERM, Signal::INT] {
@@ -60,15 +59,11 @@ fn member_that_waits_for_its_peers_is_live_but_not_healthy() {
         let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
         let peer_url = format!("http://{}", setup.peer_endpoint());
         let passes = |flags: &[&str]| {
-            let mut check = Command::new(quoratectl());
-            check.args(["endpoint", "health", "--command-timeout=300ms"]);
-            check
-                .args(flags)
-                .stdout(Stdio::null())
-                .stderr(Stdio::null());
+            let mut check = Ctl::offline();
+            check.line("endpoint health --command-timeout=300ms");
             check.env("ETCDCTL_ENDPOINTS", setup.endpoint());
             check.env("ETCD_LISTEN_PEER_URLS", &peer_url);
-            check.status().unwrap().success()
+            check.args(flags).run().code == 0
         };
         assert!(!passes(&["--liveness"]));
         let other = silent_peer.local_addr().unwrap();
@@ -85,18 +80,11 @@ fn endpoints_flag_overrides_its_variable_in_a_liveness_check() {
     let open = listener.local_addr().unwrap().to_string();
     let closed = format!("127.0.0.1:{}", free_port());
     let passes = |flag: &str, variable: &str| {
-        let output = Command::new(quoratectl())
-            .args([
-                "endpoint",
-                "health",
-                "--liveness",
-                "--command-timeout=300ms",
-            ])
-            .args(["--endpoints", flag])
-            .env("ETCDCTL_ENDPOINTS", variable)
-            .env("ETCD_LISTEN_PEER_URLS", format!("http://{closed}"))
-            .output();
-        output.unwrap().status.success()
+        let mut check = Ctl::at(flag);
+        check.line("endpoint health --liveness --command-timeout=300ms");
+        check.env("ETCDCTL_ENDPOINTS", variable);
+        check.env("ETCD_LISTEN_PEER_URLS", format!("http://{closed}"));
+        check.run().code == 0
     };
     assert!(passes(&open, &closed));
     assert!(!passes(&closed, &open));

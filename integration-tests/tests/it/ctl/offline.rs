@@ -1,6 +1,6 @@
 //! Commands of etcdutl, on backups and on the data directory of a stopped member.
 
-use quorate_integration_tests::Binary;
+use quorate_integration_tests::{Binary, Ctl};
 
 use super::program::{Program, assert_ends, server};
 
@@ -185,13 +185,10 @@ fn etcds_files_are_measured_defragmented_and_hashed_without_a_temporary_director
     let dir = setup.data_dir().display().to_string();
     let file = setup.data_dir().join("member/snap/db");
     let offline = |line: String| {
-        let mut command = std::process::Command::new(crate::backups::quoratectl());
-        let command = command
-            .args(line.split(' '))
-            .env("TMPDIR", file.join("none"));
-        let output = command.output().unwrap();
-        assert!(output.status.success(), "{line}: {output:?}");
-        String::from_utf8(output.stdout).unwrap()
+        Ctl::offline()
+            .line(&line)
+            .env("TMPDIR", file.join("none"))
+            .ok()
     };
     let hash = offline(format!("hashkv {dir}"));
     let outputs = ["inspect", "to-etcd"].map(|command| offline(format!("data {command} {dir}")));

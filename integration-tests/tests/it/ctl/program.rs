@@ -3,12 +3,12 @@
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::thread;
 use std::time::Duration;
 
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Binary, Failure, Server, ServerSetup};
+use quorate_integration_tests::{Binary, Ctl, Failure, Server, ServerSetup, quoratectl};
 use tempfile::TempDir;
 
 use super::{read, split, wait};
@@ -18,7 +18,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 /// Returns a link with this name to the command line under test.
 pub(super) fn link(dir: &Path, name: &str) -> PathBuf {
     let link = dir.join(name);
-    std::os::unix::fs::symlink(crate::backups::quoratectl(), &link).unwrap();
+    std::os::unix::fs::symlink(quoratectl(), &link).unwrap();
     link
 }
 
@@ -65,20 +65,11 @@ impl Program {
 
     /// Starts a command with this standard output.
     pub(super) fn spawn_into(&self, line: &str, output: impl Into<Stdio>) -> Running {
-        let mut command = Command::new(&self.path);
-        command
-            .env_clear()
-            .envs(self.variables.clone())
-            .current_dir(self.dir.path())
-            .args(split(line));
-        Running(
-            command
-                .stdin(Stdio::null())
-                .stdout(output)
-                .stderr(Stdio::piped())
-                .spawn()
-                .unwrap(),
-        )
+        let mut ctl = Ctl::of(&self.path);
+        let command = ctl.args(split(line)).command();
+        command.envs(self.variables.clone()).current_dir(&self.dir);
+        command.stdout(output).stderr(Stdio::piped());
+        Running(command.spawn().unwrap())
     }
 
     /// Starts a command whose output goes to a file in the working directory.

@@ -38,10 +38,7 @@ fn base_of_a_member_that_is_repaired_for_its_state_is_replaced() {
         (has_second && status.contains("exit 0")).to_string()
     });
     let file = site.shelf("out.db");
-    assert_has(
-        &site.ctl(0, &format!("backup restore {url} {}", file.display())),
-        &["exit 0"],
-    );
+    site.ctl_ok(0, &format!("backup restore {url} {}", file.display()));
     let has = |part: &[u8]| {
         fs::read(&file)
             .unwrap()

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, Stall};
-use quorate_integration_tests::{Client, skip};
+use quorate_integration_tests::{Client, ctl, skip};
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
     PutRequest, PutResponse, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 
-use super::{ctl, lead, log, quorate, wait_for};
+use super::{lead, log, quorate, wait_for};
 use crate::machine::share_machine;
 
 const BEHIND: &str = "does not keep up with its leader";

@@ -3,10 +3,10 @@
 use std::fs;
 use std::time::Duration;
 
-use quorate_integration_tests::{Binary, ServerSetup};
+use quorate_integration_tests::{Binary, ServerSetup, ctl, ctl_ok};
 
+use super::assert_has;
 use super::site::{ALL, Site, files};
-use super::{assert_has, ctl};
 use crate::machine::share_machine;
 
 #[test]
@@ -64,7 +64,7 @@ fn check_prints_the_plan_and_changes_nothing() {
 fn check_makes_the_checks_of_a_take_over_while_etcd_runs() {
     let etcd = ServerSetup::new(&Binary::etcd().unwrap()).unwrap();
     let _running = etcd.start().unwrap();
-    assert_has(&ctl(&etcd.endpoint(), "put a 1"), &["exit 0"]);
+    ctl_ok(&etcd.endpoint(), "put a 1");
     let setup = ServerSetup::new(&Binary::quorate().unwrap())
         .unwrap()
         .with_data_dir(&etcd.data_dir());
@@ -82,7 +82,7 @@ fn check_makes_the_checks_of_a_take_over_while_etcd_runs() {
     );
     assert!(status.success());
     assert_eq!(names(), before);
-    assert_has(&ctl(&etcd.endpoint(), "put a 2"), &["exit 0"]);
+    ctl_ok(&etcd.endpoint(), "put a 2");
 }
 
 #[test]

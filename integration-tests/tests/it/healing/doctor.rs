@@ -1,9 +1,9 @@
 //! Tests of what `doctor` says first in an outage.
 
-use quorate_integration_tests::{Binary, ServerSetup};
+use quorate_integration_tests::{Binary, ServerSetup, ctl};
 
 use super::site::{ALL, Site};
-use super::{assert_has, ctl, wait_for};
+use super::{assert_has, wait_for};
 use crate::machine::share_machine;
 
 const DOCTOR: &str = "doctor --command-timeout=2s";

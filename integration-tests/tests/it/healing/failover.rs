@@ -4,9 +4,9 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, Stall};
-use quorate_integration_tests::{Binary, skip};
+use quorate_integration_tests::{Binary, ctl, ctl_ok, skip};
 
-use super::{among_etcd, assert_has, ctl, direct_cluster, lead, log, quorate, wait_for};
+use super::{among_etcd, assert_has, direct_cluster, lead, log, quorate, wait_for};
 use crate::machine::share_machine;
 use crate::membership::leader_and_follower;
 
@@ -122,7 +122,7 @@ fn member_whose_write_fails_on_a_full_disk_starts_again() {
     };
     let mut cluster = Cluster::start(&setup).unwrap();
     let endpoint = cluster.member(0).endpoint();
-    assert_has(&ctl(&endpoint, "put a 1"), &["exit 0"]);
+    ctl_ok(&endpoint, "put a 1");
     let no_space = Stall {
         error: 28,
         ..Stall::default()

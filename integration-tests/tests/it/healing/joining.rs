@@ -6,9 +6,9 @@ use std::thread;
 use std::time::Duration;
 
 use quorate_integration_tests::cluster::Cluster;
-use quorate_integration_tests::{Binary, ServerSetup};
+use quorate_integration_tests::{Binary, ServerSetup, ctl, ctl_ok};
 
-use super::{among_etcd, assert_has, ctl, direct_cluster, lead, quorate, wait_for};
+use super::{among_etcd, assert_has, direct_cluster, lead, quorate, wait_for};
 use crate::machine::share_machine;
 use crate::metrics::http_get;
 
@@ -36,7 +36,7 @@ fn join_and_be_promoted(binaries: Vec<Binary>) {
     server.kill().unwrap();
     let mut server = setup.start().unwrap();
     wait_for("4 voters", || voters(&cluster.member(2).endpoint()));
-    assert_has(&ctl(&setup.endpoint(), "put a 1"), &["exit 0"]);
+    ctl_ok(&setup.endpoint(), "put a 1");
 
     server.kill().unwrap();
     std::fs::remove_dir_all(setup.data_dir()).unwrap();
@@ -81,7 +81,7 @@ fn read_replica_waits_for_its_cluster_and_serves_as_a_learner() {
     assert!(!setup.data_dir().join("member/snap/quorate.db").exists());
     let _first = first.start().unwrap();
     replica.wait_ready().unwrap();
-    assert_has(&ctl(&setup.endpoint(), "put a 1"), &["exit 0"]);
+    ctl_ok(&setup.endpoint(), "put a 1");
     assert_eq!(ctl(&setup.endpoint(), "get a"), "a\n1\nexit 0");
     assert_has(&http_get(&setup.endpoint(), "/readyz"), &["ok"]);
     assert_eq!(voters(&setup.endpoint()), "1 voters");

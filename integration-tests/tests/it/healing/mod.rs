@@ -23,8 +23,6 @@ use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
 use quorate_integration_tests::polling::{eventually, wait_for};
 use quorate_integration_tests::{Binary, Failure};
 
-use crate::backups::quoratectl;
-
 /// Starts three members without proxies between them, so that the port of an ended one refuses connections.
 pub(crate) fn direct_cluster(binaries: Vec<Binary>, args: &[&str]) -> Cluster {
     let setup = ClusterSetup {
@@ -80,21 +78,6 @@ pub(crate) fn flip_marks(path: &Path) {
 /// Damages each marked value so that a salvage cannot correct it.
 pub(crate) fn destroy_marks(path: &Path) {
     quorate_integration_tests::inspect::invert_bytes(path, b"MARK").unwrap();
-}
-
-/// Returns all output of `quoratectl`, and its exit code after the word `exit`.
-pub(crate) fn ctl(endpoint: &str, line: &str) -> String {
-    let mut command = std::process::Command::new(quoratectl());
-    command
-        .args(["--endpoints", endpoint])
-        .args(line.split(' '));
-    let output = command.stdin(std::process::Stdio::null()).output().unwrap();
-    let text = [output.stdout, output.stderr].concat();
-    format!(
-        "{}exit {}",
-        String::from_utf8_lossy(&text),
-        output.status.code().unwrap()
-    )
 }
 
 #[track_caller]

@@ -2,10 +2,10 @@
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Binary, Failure, Server, ServerSetup};
+use quorate_integration_tests::{Binary, Failure, Server, ServerSetup, ctl};
 
 use super::site::{ALL, Site};
-use super::{assert_has, ctl, wait_for};
+use super::{assert_has, wait_for};
 use crate::machine::share_machine;
 
 /// Adds a fourth member, and waits until it has the key `late`.

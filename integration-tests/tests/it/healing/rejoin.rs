@@ -3,11 +3,9 @@
 use std::fs;
 
 use quorate_integration_tests::cluster::{Cluster, Place};
-use quorate_integration_tests::{Binary, ServerSetup};
+use quorate_integration_tests::{Binary, ServerSetup, ctl, ctl_ok};
 
-use super::{
-    among_etcd, assert_has, ctl, direct_cluster, flip_marks, lead, log, quorate, wait_for,
-};
+use super::{among_etcd, assert_has, direct_cluster, flip_marks, lead, log, quorate, wait_for};
 use crate::machine::share_machine;
 
 /// Starts a cluster that has the key `marked`, and stops the first member, as a follower of the last.
@@ -22,7 +20,7 @@ fn cluster_without_first(binaries: Vec<Binary>) -> Cluster {
     );
     lead(&cluster, 2);
     for line in ["put marked MARK", "put a 1", "put b 2"] {
-        assert_has(&ctl(&cluster.member(2).endpoint(), line), &["exit 0"]);
+        ctl_ok(&cluster.member(2).endpoint(), line);
         cluster.converge().unwrap();
     }
     cluster.kill(0).unwrap();

@@ -5,11 +5,9 @@ use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
 use quorate_integration_tests::cluster::{Cluster, Place};
-use quorate_integration_tests::{Binary, ServerSetup};
+use quorate_integration_tests::{Binary, ServerSetup, ctl, ctl_ok};
 
-use super::{
-    among_etcd, assert_has, ctl, direct_cluster, flip_marks, lead, log, quorate, wait_for,
-};
+use super::{among_etcd, assert_has, direct_cluster, flip_marks, lead, log, quorate, wait_for};
 use crate::archive::put_mebibytes;
 use crate::machine::share_machine;
 
@@ -29,7 +27,7 @@ fn cluster_with_mark(binaries: Vec<Binary>, padding: usize) -> Cluster {
     let endpoint = cluster.member(2).endpoint();
     let marked = format!("put marked {0}MARK{0}", "x".repeat(padding));
     for line in ["put a 1", &marked, &format!("put z {}", "y".repeat(40_000))] {
-        assert_has(&ctl(&endpoint, line), &["exit 0"]);
+        ctl_ok(&endpoint, line);
     }
     cluster.converge().unwrap();
     let peers = cluster.member(0).data_dir().join("member/peers.json");
@@ -44,7 +42,7 @@ fn assert_repaired(cluster: &mut Cluster, pid: u32) {
     let endpoint = cluster.member(0).endpoint();
     wait_for(REPAIRED, || log(cluster, 0));
     wait_for("MARK", || ctl(&endpoint, "get marked"));
-    assert_has(&ctl(&endpoint, "put after 1"), &["exit 0"]);
+    ctl_ok(&endpoint, "put after 1");
     cluster.converge().unwrap();
     assert!(!cluster.has_ended(0).unwrap() && cluster.member(0).pid() == pid);
     assert!(
@@ -71,15 +69,9 @@ fn repair_at_the_start(binaries: Vec<Binary>) {
     let _turn = share_machine();
     let mut cluster = cluster_with_mark(binaries, 10);
     flip_marks(&database(&cluster, 0));
-    assert_has(
-        &ctl(&cluster.member(2).endpoint(), "put missed 1"),
-        &["exit 0"],
-    );
+    ctl_ok(&cluster.member(2).endpoint(), "put missed 1");
     // At the current revision.
-    assert_has(
-        &ctl(&cluster.member(2).endpoint(), "compaction 5 --physical"),
-        &["exit 0"],
-    );
+    ctl_ok(&cluster.member(2).endpoint(), "compaction 5 --physical");
     cluster.begin_start(0).unwrap();
     let pid = cluster.member(0).pid();
     assert_repaired(&mut cluster, pid);
@@ -143,7 +135,7 @@ fn member_with_a_damaged_value_stays_while_the_quorum_needs_it() {
     let endpoint = cluster.member(0).endpoint();
     wait_for("is corrupt", || ctl(&endpoint, "get marked"));
     assert_has(&ctl(&endpoint, "scrub"), &["A file is corrupt"]);
-    assert_has(&ctl(&endpoint, "put b 2"), &["exit 0"]);
+    ctl_ok(&endpoint, "put b 2");
     let report = ctl(&endpoint, "doctor --command-timeout=1s -w json");
     assert_has(&report, &[r#""tolerated_failures":0"#, "member replace"]);
     assert!(!log(&cluster, 0).contains("repairing"));
@@ -175,7 +167,7 @@ fn scrub_finds_nothing_under_writes_and_has_a_damaged_segment_released() {
     let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
     let mut server = setup.start().unwrap();
     let endpoint = setup.endpoint();
-    assert_has(&ctl(&endpoint, "put marked MARK"), &["exit 0"]);
+    ctl_ok(&endpoint, "put marked MARK");
     let segments = || {
         let files = fs::read_dir(setup.data_dir().join("member/wal")).unwrap();
         let paths = files.map(|file| file.unwrap().path());
@@ -236,7 +228,7 @@ fn salvaged_snapshot_lacks_a_damaged_key_only_without_the_wal() {
         file.display(),
         setup.data_dir().display()
     );
-    assert_has(&ctl("none", &line), &["exit 0"]);
+    ctl_ok("none", &line);
     let _server = setup.start().unwrap();
     assert_eq!(
         ctl(&setup.endpoint(), "get --from-key a --keys-only"),

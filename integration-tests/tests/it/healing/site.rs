@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Binary, Failure, Server, ServerSetup};
+use quorate_integration_tests::{Binary, Ctl, Failure, Server, ServerSetup, ctl, ctl_ok};
 use tempfile::TempDir;
 
-use super::{assert_has, ctl, wait_for};
-use crate::backups::quoratectl;
+use super::wait_for;
 
 pub(crate) const ALL: [usize; 3] = [0, 1, 2];
 
@@ -112,6 +111,11 @@ impl Site {
     }
 
     #[track_caller]
+    pub(crate) fn ctl_ok(&self, n: usize, line: &str) -> String {
+        ctl_ok(&self.setups[n].endpoint(), line)
+    }
+
+    #[track_caller]
     pub(crate) fn put(&self, n: usize, key: &str) {
         wait_for("exit 0", || {
             self.ctl(n, &format!("put {key} value-of-{key}"))
@@ -161,24 +165,18 @@ impl Site {
     /// Restores a backup into the empty directory of a member.
     pub(crate) fn restore(&self, n: usize, backup: &Path) {
         let named = ALL.map(|n| format!("m{n}={}", self.peer_url(n))).join(",");
-        let mut restore = Command::new(quoratectl());
-        restore
-            .args(["snapshot", "restore"])
-            .arg(backup)
-            .arg("--data-dir")
-            .arg(self.data_dir(n));
-        restore.args(["--name", &format!("m{n}"), "--initial-cluster", &named]);
-        restore.args(["--initial-advertise-peer-urls", &self.peer_url(n)]);
-        assert!(restore.output().unwrap().status.success());
+        Ctl::offline()
+            .restore(backup, &self.data_dir(n))
+            .flag("--name", format!("m{n}"))
+            .flag("--initial-cluster", named)
+            .flag("--initial-advertise-peer-urls", self.peer_url(n))
+            .ok();
     }
 
     /// Saves a backup through a member.
     pub(crate) fn save_backup(&self, n: usize) -> PathBuf {
         let path = self.shelf("backup.db");
-        assert_has(
-            &self.ctl(n, &format!("snapshot save {}", path.display())),
-            &["exit 0"],
-        );
+        self.ctl_ok(n, &format!("snapshot save {}", path.display()));
         path
     }
 }

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::{assert_has, ctl, direct_cluster, lead, log, quorate, wait_for};
+use quorate_integration_tests::{ctl, ctl_ok};
+
+use super::{assert_has, direct_cluster, lead, log, quorate, wait_for};
 use crate::machine::share_machine;
 
 /// Returns the flags in the last column of the manual's table.
@@ -26,11 +28,11 @@ fn cluster_with_all_flags_of_the_manual_does_nothing_by_itself() {
     let endpoint = cluster.member(0).endpoint();
     let put = format!("put big {}", "x".repeat(100_000));
     wait_for("database space exceeded", || ctl(&endpoint, &put));
-    assert_has(&ctl(&endpoint, "del big"), &["exit 0"]);
+    ctl_ok(&endpoint, "del big");
     // A leader would compact after 1.5 s.
     std::thread::sleep(Duration::from_secs(3));
     assert_has(&ctl(&endpoint, "alarm list"), &["NOSPACE"]);
-    assert_has(&ctl(&endpoint, "get big --rev 2 --keys-only"), &["exit 0"]);
+    ctl_ok(&endpoint, "get big --rev 2 --keys-only");
     assert!(!ctl(&endpoint, "top keys --once").contains("big"));
     assert!(!cluster.member(0).data_dir().join("member/reserve").exists());
     cluster.kill(0).unwrap();

@@ -4,11 +4,12 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 
 use quorate_integration_tests::cluster::{Cluster, Place};
+use quorate_integration_tests::{ctl, ctl_ok};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, TxnResponse};
 
 use super::repair::{REPAIRED, database};
-use super::{assert_has, ctl, direct_cluster, lead, log, quorate, wait_for};
+use super::{assert_has, direct_cluster, lead, log, quorate, wait_for};
 use crate::bad_disk::damage::readiness;
 use crate::machine::share_machine;
 
@@ -39,7 +40,7 @@ fn cluster_with_cold_marks(args: &[&str]) -> Cluster {
     for place in [1, 2] {
         fill(&cluster, &format!("a{place}"), 2);
         let put = format!("put cold{place} {}", MARKS[place]);
-        assert_has(&ctl(&cluster.member(0).endpoint(), &put), &["exit 0"]);
+        ctl_ok(&cluster.member(0).endpoint(), &put);
     }
     fill(&cluster, "c", 120);
     cluster.converge().unwrap();
@@ -126,7 +127,7 @@ fn comparison_and_compaction_do_not_stop_a_damaged_member_that_the_quorum_needs(
     assert_has(&ctl(&leader, "scrub"), &["found no damage"]);
     wait_for("is corrupt at byte", || log(&cluster, 1));
     for line in ["compaction 100 --physical", "put after 1", "get c00000"] {
-        assert_has(&ctl(&damaged, line), &["exit 0"]);
+        ctl_ok(&damaged, line);
     }
     assert!(!log(&cluster, 1).contains("cannot continue"));
     assert_has(&readiness(&damaged), &[" 200 "]);
@@ -148,10 +149,7 @@ fn member_that_can_neither_compact_nor_be_repaired_leaves_before_it_fills_the_qu
     wait_for("true", || {
         fill(&cluster, "c", 10);
         let revision = cluster.status(0).unwrap().header.unwrap().revision;
-        assert_has(
-            &ctl(&leader, &format!("compaction {revision} --physical")),
-            &["exit 0"],
-        );
+        ctl_ok(&leader, &format!("compaction {revision} --physical"));
         std::thread::sleep(std::time::Duration::from_millis(400));
         cluster.has_ended(1).unwrap().to_string()
     });

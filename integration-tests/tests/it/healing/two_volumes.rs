@@ -55,7 +55,7 @@ fn old_log_is_not_applied_to_a_restored_database() {
         flags[0],
         site.peer_url(0)
     );
-    assert_has(&site.ctl(0, &restore), &["exit 0"]);
+    site.ctl_ok(0, &restore);
     site.start(&[0], &flags.each_ref().map(String::as_str));
     assert_has(
         &site.wait_exit(0).1,

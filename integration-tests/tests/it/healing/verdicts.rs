@@ -67,7 +67,7 @@ fn killed_member_reports_the_revision_of_its_last_write() {
     let _turn = share_machine();
     let mut site = Site::with_data(&[]);
     for line in ["put a 1", "del missing", "lease grant 600", "put b 1"] {
-        assert_has(&site.ctl(1, line), &["exit 0"]);
+        site.ctl_ok(1, line);
     }
     site.kill(&ALL);
     site.start(&[1], &["--check"]);

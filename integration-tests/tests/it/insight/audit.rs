@@ -5,11 +5,11 @@ use std::path::Path;
 
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::v2::Request;
-use quorate_integration_tests::{Binary, ServerSetup};
+use quorate_integration_tests::{Binary, ServerSetup, ctl};
 use serde_json::{Value, json};
 
 use super::{base64, enable_auth, gateway, json, run, start, token};
-use crate::healing::{assert_has, ctl, direct_cluster, quorate};
+use crate::healing::{assert_has, direct_cluster, quorate};
 use crate::metrics::http_get;
 
 /// Number of calls of each kind that callers without rights make.

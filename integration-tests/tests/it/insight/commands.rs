@@ -5,12 +5,12 @@ use std::net::TcpStream;
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, LinkRules, Stall};
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::{Binary, ServerSetup, skip};
+use quorate_integration_tests::{Binary, ServerSetup, ctl, skip};
 use serde_json::Value;
 
 use super::{enable_auth, json, run, start};
 use crate::archive::put_mebibytes;
-use crate::healing::{among_etcd, assert_has, ctl, direct_cluster, lead, quorate};
+use crate::healing::{among_etcd, assert_has, direct_cluster, lead, quorate};
 use crate::machine::share_machine;
 
 #[test]

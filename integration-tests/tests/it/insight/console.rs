@@ -6,12 +6,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use quorate_integration_tests::v2::Request;
-use quorate_integration_tests::{Binary, ServerSetup};
+use quorate_integration_tests::{Binary, ServerSetup, quoratectl};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::{base64, enable_auth, gateway, run, start};
-use crate::backups::quoratectl;
 use crate::healing::assert_has;
 use crate::machine::lock_machine;
 use crate::tls::Secured;

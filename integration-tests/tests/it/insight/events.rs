@@ -2,12 +2,13 @@
 
 use std::fs;
 
+use quorate_integration_tests::ctl;
 use quorate_integration_tests::polling::wait_for;
 use serde_json::json;
 
 use super::{base64, enable_auth, gateway, run, start};
+use crate::healing::assert_has;
 use crate::healing::site::{ALL, Site};
-use crate::healing::{assert_has, ctl};
 use crate::machine::share_machine;
 
 #[test]

@@ -11,10 +11,8 @@ mod undo;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_integration_tests::v2::Request;
-use quorate_integration_tests::{Binary, Server, ServerSetup};
+use quorate_integration_tests::{Binary, Server, ServerSetup, ctl, ctl_ok};
 use serde_json::Value;
-
-use crate::healing::{assert_has, ctl};
 
 fn start(args: &[&str]) -> (ServerSetup, Server) {
     let setup = ServerSetup::new(&Binary::quorate().unwrap())
@@ -28,7 +26,7 @@ fn start(args: &[&str]) -> (ServerSetup, Server) {
 #[track_caller]
 fn run(endpoint: &str, lines: &[&str]) {
     for line in lines {
-        assert_has(&ctl(endpoint, line), &["exit 0"]);
+        ctl_ok(endpoint, line);
     }
 }
 

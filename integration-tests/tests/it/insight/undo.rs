@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use quorate_integration_tests::ServerSetup;
 use quorate_integration_tests::polling::wait_for;
+use quorate_integration_tests::{ServerSetup, quoratectl};
 use serde_json::{Value, json};
 
 use super::{base64, gateway, start};
-use crate::backups::quoratectl;
 use crate::healing::assert_has;
 
 /// Runs a printed command in a shell, and returns its output.

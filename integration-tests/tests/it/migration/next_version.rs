@@ -4,12 +4,12 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use quorate_integration_tests::Binary;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
 use quorate_integration_tests::polling::wait_for;
+use quorate_integration_tests::{Binary, ctl, ctl_ok};
 
 use super::{MEMBERS, Rolling, ctl_at, data, quorate, setup_on};
-use crate::healing::{assert_has, ctl};
+use crate::healing::assert_has;
 use crate::machine::lock_machine;
 
 const NEXT: &str = "--reported-version=3.8";
@@ -86,7 +86,7 @@ fn members_join_a_cluster_of_3_8_and_get_snapshots_both_ways() {
             ctl(&endpoint, "endpoint status -w fields")
         });
         for number in 0..120 {
-            assert_has(&ctl(&endpoint, &format!("put k v{number}")), &["exit 0"]);
+            ctl_ok(&endpoint, &format!("put k v{number}"));
         }
         let place = cluster.spare().unwrap();
         cluster.add(place, Some(new), true).unwrap();

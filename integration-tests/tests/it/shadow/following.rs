@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::v2::Request;
-use quorate_integration_tests::{Binary, Client, ServerSetup};
+use quorate_integration_tests::{Binary, Client, Ctl, ServerSetup, ctl};
 use quorate_proto::etcdserverpb as pb;
 
 use super::{Pair, json, run, runtime, shadow_of, wait_archived};
-use crate::backups::quoratectl;
-use crate::healing::{assert_has, ctl};
+use crate::healing::assert_has;
 
 pub(super) fn grant(setup: &ServerSetup, ttl_s: u32) -> String {
     let text = run(setup, &format!("lease grant {ttl_s}"));
@@ -413,13 +412,11 @@ pub(super) fn archive_of_a_shadow_undoes_a_compacted_deletion_in_its_source(bina
     run(&pair.source, "put /late 2");
     pair.shadow_server = pair.shadow.start().unwrap();
     wait_archived(&pair.shadow, &url, pair.revision());
-    let mut restore = Command::new(quoratectl());
     let time = format!("{}ms ago", between.elapsed().as_millis());
-    restore.args(["backup", "restore", "--url", &url, "--to-time", &time]);
-    let refused = restore.arg(dir.path().join("late.db")).output().unwrap();
-    assert!(!refused.status.success(), "{refused:?}");
-    assert_has(
-        &String::from_utf8_lossy(&refused.stderr),
-        &["--to-revision"],
-    );
+    let refused = Ctl::offline()
+        .args(["backup", "restore", "--url", &url, "--to-time", &time])
+        .arg(dir.path().join("late.db"))
+        .run();
+    assert_ne!(refused.code, 0, "{refused:?}");
+    assert_has(&refused.stderr, &["--to-revision"]);
 }

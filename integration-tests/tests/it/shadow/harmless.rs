@@ -6,11 +6,11 @@ use std::{fs, thread};
 use futures_util::{StreamExt as _, stream};
 use quorate_integration_tests::cluster::{DiskKind, SmallDisk};
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::{Binary, Client, ServerSetup, skip};
+use quorate_integration_tests::{Binary, Client, ServerSetup, ctl, skip};
 use quorate_proto::etcdserverpb as pb;
 
 use super::{Pair, json, run, runtime, shadow_of, wait_archived};
-use crate::healing::{assert_has, ctl};
+use crate::healing::assert_has;
 
 fn write_revisions(setup: &ServerSetup, count: usize) {
     runtime().block_on(async {

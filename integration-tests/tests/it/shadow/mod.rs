@@ -7,11 +7,11 @@ mod users;
 mod versions;
 
 use quorate_integration_tests::polling::{eventually, wait_for};
-use quorate_integration_tests::{Binary, Failure, Server, ServerSetup};
+use quorate_integration_tests::{Binary, Failure, Server, ServerSetup, ctl};
 use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::healing::{assert_has, ctl};
+use crate::healing::assert_has;
 
 /// A source and its shadow.
 struct Pair {

@@ -3,13 +3,13 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::{Binary, Client, ServerSetup};
+use quorate_integration_tests::{Binary, Client, ServerSetup, ctl};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 
 use super::following::grant;
 use super::{Pair, json, run, runtime, shadow_of, wait_archived};
-use crate::healing::{assert_has, ctl};
+use crate::healing::assert_has;
 
 /// Returns the first response of a watch of all keys that is no confirmation.
 fn watch(setup: &ServerSetup, start_revision: i64) -> pb::WatchResponse {

@@ -1,14 +1,16 @@
 //! A shadow of a source with TLS and users.
 
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::{Authority, Binary, Client, Server, ServerSetup, TlsFiles};
+use quorate_integration_tests::{
+    Authority, Binary, Client, Server, ServerSetup, TlsFiles, ctl, ctl_ok,
+};
 use quorate_proto::etcdserverpb as pb;
 use tempfile::TempDir;
 use tonic::metadata::MetadataMap;
 use tonic_prost::ProstCodec;
 
 use super::{run, runtime, shadow_of};
-use crate::healing::{assert_has, ctl};
+use crate::healing::assert_has;
 
 /// A source that demands client certificates.
 struct TlsSource {
@@ -55,7 +57,7 @@ impl TlsSource {
     fn run(&self, line: &str) {
         let timeouts = "--dial-timeout=30s --command-timeout=30s";
         let line = format!("{} {timeouts} {line}", self.flags("").join(" "));
-        assert_has(&ctl(&self.url(), &line), &["exit 0"]);
+        ctl_ok(&self.url(), &line);
     }
 
     fn shadow(&self) -> ServerSetup {

@@ -1,10 +1,10 @@
 //! The two kinds of authentication, and how they meet.
 
-use quorate_integration_tests::ServerSetup;
 use quorate_integration_tests::v2::{Connection, Request};
+use quorate_integration_tests::{ServerSetup, try_ctl};
 
 use super::{Member, wait_until};
-use crate::tls::{Secured, ctl, https};
+use crate::tls::{Secured, https};
 
 fn put(member: &Member, target: &str, body: &str) {
     let response = member.send(
@@ -62,13 +62,13 @@ fn roles_decide_about_keys() {
 
     assert!(
         !member
-            .ctl(&["get", "--prefix", "/v2store/"])
+            .ctl("get --prefix /v2store/")
             .unwrap()
             .contains("$2a$")
     );
     assert!(
         member
-            .ctl(&["get", "/v2store-passwords/ann"])
+            .ctl("get /v2store-passwords/ann")
             .unwrap()
             .contains("$2a$")
     );
@@ -83,18 +83,14 @@ fn roles_decide_about_keys() {
 #[test]
 fn v3_authentication_limits_the_v2_api_to_the_permissions_of_its_v3_user() {
     let member = Member::start(&[]);
-    let root = |line: &str| {
-        member
-            .ctl(&[&["--user=root:r"], &line.split(' ').collect::<Vec<_>>()[..]].concat())
-            .unwrap()
-    };
+    let root = |line: &str| member.ctl(&format!("--user=root:r {line}")).unwrap();
     member.call("PUT /v2/keys/a?value=1");
     let mut stream = Connection::open(&member.setup.endpoint()).unwrap();
     stream
         .begin(&Request::new("GET /v2/keys/a?wait=true&stream=true"))
         .unwrap();
-    member.ctl(&["user", "add", "root:r"]).unwrap();
-    member.ctl(&["auth", "enable"]).unwrap();
+    member.ctl("user add root:r").unwrap();
+    member.ctl("auth enable").unwrap();
     root("put /v2store/002/k//1/a secret");
     assert_eq!(stream.next_chunk().unwrap(), None);
     for line in [
@@ -146,7 +142,7 @@ async fn common_name_is_the_user_under_client_cert_auth() {
             r#"put /v2store/003/k//2/users/ann {"user":"ann","roles":["root"]}"#,
             "put /v2store/002/k//2/enabled true",
         ] {
-            ctl(&endpoint, Some(&ann), line).unwrap();
+            try_ctl(&endpoint, Some(&ann), line).unwrap();
         }
         for (user, status) in [(&ann, anns_status), (&bob, " 401 ")] {
             let response = https(&endpoint, user, "PUT /v2/keys/a").await.unwrap();

@@ -2,8 +2,8 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
+use quorate_integration_tests::Ctl;
 use quorate_integration_tests::v2::Request;
 use serde_json::Value;
 
@@ -33,7 +33,7 @@ fn without_ttls(mut value: Value) -> Value {
 }
 
 fn export(member: &Member) -> Value {
-    without_ttls(serde_json::from_str(&member.ctl(&["v2", "export"]).unwrap()).unwrap())
+    without_ttls(serde_json::from_str(&member.ctl("v2 export").unwrap()).unwrap())
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn tree_moves_from_a_data_directory_and_on_through_a_file_and_over_http() {
         without_ttls(serde_json::from_slice(&fs::read(golden("data-dir.json")).unwrap()).unwrap());
     let first = Member::start(&[]);
     let source = golden("data-dir").display().to_string();
-    first.ctl(&["v2", "import", &source]).unwrap();
+    first.ctl(&format!("v2 import {source}")).unwrap();
     let listing =
         first.send(&Request::new("GET /v2/keys/?recursive=true&sorted=true").user("root:secret"));
     assert_eq!(without_ttls(listing.json())["node"], recorded["node"]);
@@ -57,17 +57,17 @@ fn tree_moves_from_a_data_directory_and_on_through_a_file_and_over_http() {
     assert_eq!(first.call("GET /v2/auth/users").status, 401);
     assert!(
         first
-            .ctl(&["v2", "import", &source])
+            .ctl(&format!("v2 import {source}"))
             .unwrap_err()
             .contains("requires an empty v2 store")
     );
 
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("tree.json");
-    fs::write(&file, first.ctl(&["v2", "export"]).unwrap()).unwrap();
+    fs::write(&file, first.ctl("v2 export").unwrap()).unwrap();
     let second = Member::start(&[]);
     second
-        .ctl(&["v2", "import", file.to_str().unwrap()])
+        .ctl(&format!("v2 import {}", file.display()))
         .unwrap();
     assert_eq!(export(&second), export(&first));
 
@@ -75,18 +75,14 @@ fn tree_moves_from_a_data_directory_and_on_through_a_file_and_over_http() {
     let url = format!("http://{}", first.setup.endpoint());
     assert!(
         third
-            .ctl(&["v2", "import", &url, "--from-user=root:wrong"])
+            .ctl(&format!("v2 import {url} --from-user=root:wrong"))
             .unwrap_err()
             .contains("status 401")
     );
     third
-        .ctl(&[
-            "v2",
-            "import",
-            &url,
-            "--from-user=root:secret",
-            "--hidden=/_hidden",
-        ])
+        .ctl(&format!(
+            "v2 import {url} --from-user=root:secret --hidden=/_hidden"
+        ))
         .unwrap();
     assert_eq!(export(&third)["nodes"], export(&first)["nodes"]);
 }
@@ -99,12 +95,9 @@ fn export_that_powershell_has_saved_is_imported_from_standard_input() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, utf16).unwrap();
     let member = Member::start(&[]);
-    let output = Command::new(crate::backups::quoratectl())
-        .args(["v2", "import", "-", "--endpoints", &member.setup.endpoint()])
-        .stdin(file.reopen().unwrap())
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{output:?}");
+    let mut import = Ctl::at(&member.setup.endpoint());
+    import.command().stdin(file.reopen().unwrap());
+    import.line("v2 import -").ok();
     assert_eq!(member.call("GET /v2/keys/a").json()["node"]["value"], "é");
 }
 
@@ -126,7 +119,7 @@ fn damaged_data_directory_is_rejected() {
             }
         }
         let error = member
-            .ctl(&["v2", "import", dir.path().to_str().unwrap()])
+            .ctl(&format!("v2 import {}", dir.path().display()))
             .unwrap_err();
         assert!(error.contains(&format!(".{damaged} is corrupt")), "{error}");
     }

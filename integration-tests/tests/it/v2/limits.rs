@@ -37,9 +37,7 @@ fn large_listing_is_complete_and_uses_the_given_prefix() {
     let nodes = listing["node"]["nodes"].as_array().unwrap();
     assert!(nodes.len() == 5 && nodes.iter().all(|node| node["value"] == value));
     assert_eq!(
-        member
-            .ctl(&["get", "--print-value-only", "/old/act"])
-            .unwrap(),
+        member.ctl("get --print-value-only /old/act").unwrap(),
         "create\n"
     );
 }
@@ -84,7 +82,7 @@ fn nodes_expire_and_are_deleted_without_space() {
     let large = Request::new("PUT /v2/keys/large").form(format!("value={}", "x".repeat(1 << 20)));
     assert_eq!(member.send(&large).json()["errorCode"], 300);
     wait_until("the alarm is active", || {
-        member.ctl(&["alarm", "list"]).unwrap().contains("NOSPACE")
+        member.ctl("alarm list").unwrap().contains("NOSPACE")
     });
     assert_eq!(member.call("PUT /v2/keys/b").json()["errorCode"], 300);
     assert_eq!(member.call("DELETE /v2/keys/d?recursive=true").status, 200);

@@ -7,11 +7,9 @@ mod limits;
 mod old_members;
 mod recordings;
 
-use std::process::Command;
-
 use quorate_integration_tests::polling::wait_until;
 use quorate_integration_tests::v2::{Request, Response};
-use quorate_integration_tests::{Binary, Server, ServerSetup};
+use quorate_integration_tests::{Binary, Ctl, Server, ServerSetup};
 
 /// A server with the v2 API.
 struct Member {
@@ -38,18 +36,10 @@ impl Member {
     }
 
     /// Runs `quoratectl`, and returns its output or its errors.
-    fn ctl(&self, args: &[&str]) -> Result<String, String> {
-        let mut command = Command::new(crate::backups::quoratectl());
-        let output = command
-            .arg(format!("--endpoints={}", self.setup.endpoint()))
-            .args(args)
-            .output()
-            .unwrap();
-        let text = |bytes| String::from_utf8(bytes).unwrap();
-        if output.status.success() {
-            Ok(text(output.stdout))
-        } else {
-            Err(text(output.stderr))
-        }
+    fn ctl(&self, line: &str) -> Result<String, String> {
+        Ctl::at(&self.setup.endpoint())
+            .line(line)
+            .run()
+            .into_result()
     }
 }

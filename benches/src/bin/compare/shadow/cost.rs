@@ -1,12 +1,11 @@
 //! The slowest put and the peak memory of a large source during the costly reads of its shadow.
-use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use quorate_benches::requests::Requests;
 use quorate_benches::{Load, Outcome, Pace, Settings, runtime};
 use quorate_integration_tests::inspect::{memory_mib, reset_peak_memory};
-use quorate_integration_tests::{Server, ServerSetup};
+use quorate_integration_tests::{Ctl, Server, ServerSetup};
 
 use super::{FOLLOW_TIMEOUT, wait_for_keys};
 
@@ -37,13 +36,11 @@ pub(super) fn measure(settings: &Settings) -> Outcome<()> {
     let (requests, count) = Requests::fill("key", 0..keys, VALUE_BYTES, None);
     write(requests, count, 4)?;
     let dir = tempfile::tempdir()?;
-    let ctl = settings.servers[0].1.quoratectl()?;
-    let ctl = |endpoint: &str, args: &[&str]| {
-        Command::new(ctl.path())
-            .args(["--endpoints", endpoint])
-            .args(args)
-            .current_dir(dir.path())
-            .output()
+    let program = settings.servers[0].1.quoratectl()?;
+    let ctl = |endpoint: &str, line: &str| {
+        let mut ctl = Ctl::of(program.path());
+        ctl.command().current_dir(dir.path());
+        ctl.flag("--endpoints", endpoint).line(line).try_run()
     };
     let shadow =
         ServerSetup::new(&settings.servers[0].1)?.with_args(&[&format!("--shadow-of={endpoint}")]);
@@ -55,13 +52,9 @@ pub(super) fn measure(settings: &Settings) -> Outcome<()> {
 
     during("nothing", &server, &endpoint, || Ok(()))?;
     let saved = during("snapshot save", &server, &endpoint, || {
-        Ok(ctl(&endpoint, &["snapshot", "save", "db"])?)
+        Ok(ctl(&endpoint, "snapshot save db")?)
     })?;
-    saved
-        .status
-        .success()
-        .then_some(())
-        .ok_or("the snapshot has failed")?;
+    saved.into_result()?;
     println!(
         "the snapshot has {} MB",
         dir.path().join("db").metadata()?.len() / 1_000_000
@@ -73,9 +66,8 @@ pub(super) fn measure(settings: &Settings) -> Outcome<()> {
         let _running = follow(&["--shadow-compare-interval=1s"])?;
         let begun = Instant::now();
         while begun.elapsed() < FOLLOW_TIMEOUT {
-            if String::from_utf8(ctl(&shadow.endpoint(), &["shadow", "status"])?.stdout)?
-                .contains("equal at")
-            {
+            let status = ctl(&shadow.endpoint(), "shadow status")?;
+            if status.stdout.contains("equal at") {
                 return Ok(());
             }
             sleep(Duration::from_secs(1));

@@ -2,22 +2,20 @@
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use quorate_integration_tests::{Binary, ServerSetup};
+use quorate_integration_tests::{Binary, Ctl, ServerSetup};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use super::{command, run_json};
+use super::run_json;
 use crate::archive::Site;
-use crate::backups::quoratectl;
 
 /// Runs a command with this standard input.
 fn feed(member: &ServerSetup, line: &str, input: &str) {
-    let mut child = command(member, line).spawn().unwrap();
+    let mut child = Ctl::at(&member.endpoint()).line(line).spawn();
     let stdin = child.stdin.take();
     stdin.unwrap().write_all(input.as_bytes()).unwrap();
     let output = child.wait_with_output().unwrap();
@@ -113,7 +111,7 @@ fn a_refusal_that_concerns_all_keys_ends_the_command() {
         feed(&member, line, "");
     }
     let fits = |_: &u32| {
-        let mut put = command(&member, "put filler").spawn().unwrap();
+        let mut put = Ctl::at(&member.endpoint()).line("put filler").spawn();
         put.stdin
             .take()
             .unwrap()
@@ -122,11 +120,11 @@ fn a_refusal_that_concerns_all_keys_ends_the_command() {
         put.wait().unwrap().success()
     };
     assert!((0..20).take_while(fits).count() < 20);
-    let output = command(&member, "rollback / --to-revision 3 --yes")
-        .output()
-        .unwrap();
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert_eq!(output.status.code(), Some(1));
+    let output = Ctl::at(&member.endpoint())
+        .line("rollback / --to-revision 3 --yes")
+        .run();
+    let text = output.text();
+    assert_eq!(output.code, 1);
     assert!(text.contains("To finish it, rerun the command\n"), "{text}");
     assert!(
         text.ends_with("database space exceeded\n") && !text.contains("left"),
@@ -154,7 +152,7 @@ fn fill(member: &ServerSetup, value: &str) {
 /// Runs a rollback to revision 3, and compacts at revision 6 while that lists the changes of its first page. Returns all its text.
 fn compact_meanwhile(member: &ServerSetup, flags: &str) -> String {
     let line = format!("rollback / --to-revision 3 --yes {flags}");
-    let mut child = command(member, line.trim_end()).spawn().unwrap();
+    let mut child = Ctl::at(&member.endpoint()).line(line.trim_end()).spawn();
     let mut output = BufReader::new(child.stdout.take().unwrap());
     let mut text = String::new();
     while !text.contains("change /000") {
@@ -243,24 +241,10 @@ fn a_signal_during_the_writes_says_how_to_finish() {
         feed(&member, line, "");
     }
     let (proxy, held) = holding_proxy(&member, b"old-value");
-    let mut rollback = Command::new(quoratectl());
-    rollback
-        .env_clear()
-        .args(["--endpoints", &proxy, "--command-timeout=60s"]);
-    rollback.args([
-        "rollback",
-        "/",
-        "--yes",
-        "-w",
-        "json",
-        "--from-snapshot",
-        &file,
-    ]);
-    let child = rollback
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let child = Ctl::at(&proxy)
+        .line("--command-timeout=60s rollback / --yes -w json")
+        .flag("--from-snapshot", &file)
+        .spawn();
     held.recv_timeout(Duration::from_secs(40)).unwrap();
     kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
     let output = child.wait_with_output().unwrap();

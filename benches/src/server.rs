@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use quorate_integration_tests::cluster::{Cgroup, DeviceCounts};
+use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::{Launch, TlsFiles, free_port};
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -159,7 +160,7 @@ impl Server {
 
     fn wait_until_healthy(&self) -> Outcome<()> {
         let begun = Instant::now();
-        while !self.is_healthy().unwrap_or(false) {
+        while !self.is_healthy() {
             if begun.elapsed() > START_TIMEOUT {
                 return Err(format!("the server is not healthy after {START_TIMEOUT:?}").into());
             }
@@ -373,21 +374,18 @@ impl Server {
     }
 
     /// Returns true if the server answers its health check, which makes a linearizable read.
-    fn is_healthy(&self) -> io::Result<bool> {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.health_port))?;
-        stream.set_read_timeout(Some(Duration::from_secs(1)))?;
-        stream
-            .write_all(b"GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        Ok(answer.contains("\"health\":\"true\""))
+    fn is_healthy(&self) -> bool {
+        let endpoint = format!("127.0.0.1:{}", self.health_port);
+        let limit = Some(Duration::from_secs(1));
+        let response = Request::new("GET /health").fetch_within(&endpoint, limit);
+        response.is_ok_and(|text| text.contains(r#""health":"true""#))
     }
 
     /// Waits until the client port responds or, with TLS, rejects a plain request. The health port can be earlier by a tick.
     fn wait_for_client_port(&self) -> io::Result<()> {
         let mut stream = TcpStream::connect(self.endpoint())?;
         stream.set_read_timeout(Some(START_TIMEOUT))?;
-        stream.write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n")?;
+        stream.write_all(Request::new("GET /version").encode().as_bytes())?;
         match stream.read(&mut [0]) {
             Err(error) if error.kind() != io::ErrorKind::ConnectionReset => Err(error),
             _ => Ok(()),

@@ -14,6 +14,7 @@ mod ctl;
 mod dynamic_api;
 mod failure;
 mod history;
+pub mod http1;
 pub mod inspect;
 mod interrupt;
 mod launcher;

@@ -1,24 +1,22 @@
 //! Operations on a running cluster that drawn runs and twin runs share.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb::{self as pb, MoveLeaderRequest, MoveLeaderResponse};
 
 use super::{Cluster, LinkRules, Place};
 use crate::failure::Outcome;
+use crate::http1::Request;
 
 const HTTP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the response to a request without TLS, if its status is 200.
 pub(super) fn http_get(port: u16, path: &str) -> Option<String> {
-    let mut socket = TcpStream::connect(("127.0.0.1", port)).ok()?;
-    socket.set_read_timeout(Some(HTTP_TIMEOUT)).ok()?;
-    write!(socket, "GET {path} HTTP/1.0\r\n\r\n").ok()?;
-    let mut response = String::new();
-    socket.read_to_string(&mut response).ok()?;
-    (response.split(' ').nth(1) == Some("200")).then_some(response)
+    let request = Request::new(format!("GET {path}"));
+    let response = request.fetch_within(&format!("127.0.0.1:{port}"), Some(HTTP_TIMEOUT));
+    response
+        .ok()
+        .filter(|text| text.split(' ').nth(1) == Some("200"))
 }
 
 pub(super) fn enable_auth(cluster: &Cluster, password: &str) -> Outcome {

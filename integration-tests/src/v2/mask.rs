@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::Response;
+use crate::http1::Response;
 
 /// Fields with an index. A recording has `iN`, counted from the index at its start.
 pub(super) const INDEXES: [&str; 3] = ["modifiedIndex", "createdIndex", "index"];

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::mask::Mask;
 use super::pattern::Pattern;
-use super::{Connection, Request};
 use crate::failure::{Failure, Outcome};
+use crate::http1::{Connection, Request};
 
 /// Time without data after which a watch has sent everything that it should not have sent.
 const QUIET: Duration = Duration::from_millis(100);

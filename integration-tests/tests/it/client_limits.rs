@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::{Binary, Client, Server, ServerSetup};
 use quorate_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
@@ -68,14 +69,14 @@ async fn closed_connections_get_their_reason_in_goaway_and_in_the_log() {
 async fn few_descriptors_serve_as_many_clients_as_with_etcd_and_the_limit_is_logged() {
     let setup = setup(&["--max-procs=2"]).with_open_files(256);
     let server = setup.start().unwrap();
-    let request = b"GET /version HTTP/1.1\r\nhost: x\r\n\r\n";
+    let request = Request::new("GET /version").encode();
     let mut sockets = Vec::new();
     for _ in 0..106 {
-        let mut socket = connect(&setup, request);
+        let mut socket = connect(&setup, request.as_bytes());
         socket.read_exact(&mut [0]).unwrap();
         sockets.push(socket);
     }
-    let _waiting = connect(&setup, request);
+    let _waiting = connect(&setup, request.as_bytes());
     wait_for_line(&server, &["client connections wait", "open file limit"]).await;
 }
 

@@ -14,6 +14,7 @@ use quorate_backend::{Backend, Options, Revision, Table};
 use quorate_core::{BACKEND_FILE, BboltEncoder, Import, import_image};
 use quorate_disk::RealDisk;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::polling::{eventually, wait_for};
 use quorate_integration_tests::{Binary, Failure, Outcome, ServerSetup, free_port, try_ctl};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
@@ -29,7 +30,6 @@ use tonic::{Code, Status};
 
 use crate::machine::share_machine;
 use crate::membership::leader_and_follower;
-use crate::metrics::http_get;
 use crate::raw_requests::{connect, send};
 
 /// Time limit for everything that happens without a request, and the interval between two checks.
@@ -335,6 +335,20 @@ fn member_with_another_digest_and_the_same_state_continues() {
     assert!(!cluster.has_ended(other).unwrap() && alarms(&cluster, other).unwrap().is_empty());
 }
 
+/// Sends an empty request of a peer, and returns the whole response. The checksum must be that of the path.
+fn post_as_peer(endpoint: &str, cluster_id: u64, path: &str, checksum: &str) -> String {
+    let request = Request::new(format!("POST {path}"))
+        .header("X-Etcd-Cluster-ID", &format!("{cluster_id:x}"))
+        .header("X-Quorate-Checksum", checksum)
+        .header("X-Server-Version", "3.7.1")
+        .header("X-Min-Cluster-Version", "3.0.0")
+        .header("Connection", "close");
+    let mut socket = connect(endpoint);
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let response = send(&mut socket, request.encode().as_bytes());
+    String::from_utf8_lossy(&response).into_owned()
+}
+
 /// Anybody who can reach the peer port can send this notification, so a member must check its own state before it stops.
 #[test]
 fn false_divergence_notification_stops_no_member() {
@@ -351,15 +365,7 @@ fn false_divergence_notification_stops_no_member() {
     for place in cluster.places() {
         let url = cluster.member(place).peer_url();
         let address = url.strip_prefix("http://").unwrap();
-        // The checksum belongs to the path of the request.
-        let request = format!(
-            "POST /quorate/diverged HTTP/1.1\r\nHost: x\r\nX-Etcd-Cluster-ID: {id:x}\r\nX-Quorate-Checksum: 7dffe1ee\r\n\
-             X-Server-Version: 3.7.1\r\nX-Min-Cluster-Version: 3.0.0\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
-        );
-        let mut socket = connect(address);
-        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-        let answer = send(&mut socket, request.as_bytes());
-        let answer = String::from_utf8_lossy(&answer);
+        let answer = post_as_peer(address, id, "/quorate/diverged", "7dffe1ee");
         assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
     }
     fill(&cluster, leader, 10);
@@ -398,14 +404,8 @@ fn new_member_without_state_does_not_report_an_unknown_digest() {
         ])
         .unwrap();
     wait_for("peer became active", || learner.log());
-    let request = format!(
-        "POST /quorate/running-digest HTTP/1.1\r\nHost: x\r\nX-Etcd-Cluster-ID: {id:x}\r\nX-Quorate-Checksum: cf6746f3\r\n\
-         X-Server-Version: 3.7.1\r\nX-Min-Cluster-Version: 3.0.0\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
-    );
-    let mut socket = connect(&learner.peer_endpoint());
-    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let response = send(&mut socket, request.as_bytes());
-    let response = String::from_utf8_lossy(&response);
+    let endpoint = learner.peer_endpoint();
+    let response = post_as_peer(&endpoint, id, "/quorate/running-digest", "cf6746f3");
     assert!(response.contains("no entry is applied yet"), "{response}");
 }
 

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use quorate_integration_tests::cluster::Cluster;
+use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::v2::Request;
 use quorate_integration_tests::{Binary, Client, ServerSetup, ctl, ctl_ok};
 use quorate_proto::etcdserverpb as pb;
 use serde_json::{Value, json};

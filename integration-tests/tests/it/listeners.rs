@@ -1,24 +1,14 @@
 //! Kinds of listeners: self-signed certificates, Unix sockets, separate ports for HTTP, shared ports.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
+use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::{Binary, ServerSetup, free_port, try_ctl};
 use tempfile::TempDir;
 
+use crate::raw_requests::send;
 use crate::tls::{Secured, members, start_all, with_args};
-
-/// Returns the response to a request of HTTP/1.1 without TLS; empty if there is none.
-fn get(endpoint: &str, path: &str) -> String {
-    let mut socket = TcpStream::connect(endpoint).unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
-    socket.write_all(request.as_bytes()).unwrap();
-    let mut response = String::new();
-    // The connection may be reset.
-    let _ = socket.read_to_string(&mut response);
-    response
-}
 
 #[test]
 fn members_make_their_own_certificates_and_keep_them() {
@@ -91,8 +81,11 @@ fn http_urls_take_http_away_from_the_client_urls() {
     let setup = with_args(setup, &[format!("--listen-client-http-urls=http://{http}")]);
     let mut server = setup.start().unwrap();
     try_ctl(&setup.endpoint(), None, "put a 1").unwrap();
-    assert!(get(&http, "/version").contains("etcdserver"));
-    assert_eq!(get(&setup.endpoint(), "/version"), "");
+    assert!(http_get(&http, "/version").contains("etcdserver"));
+    // The port closes or resets the connection without a response.
+    let mut socket = TcpStream::connect(setup.endpoint()).unwrap();
+    let request = Request::new("GET /version").header("Connection", "close");
+    assert_eq!(send(&mut socket, request.encode().as_bytes()), b"");
     server.terminate().unwrap();
     assert!(
         setup

@@ -4,10 +4,9 @@
 //! **Shape**: one metric per line, with fields separated by tabs: name, type, names of labels, bounds of buckets, help text.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use quorate_integration_tests::http1::http_get;
 use quorate_integration_tests::{Binary, Client, ServerSetup};
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::{
@@ -30,16 +29,6 @@ pub(crate) struct Family {
     bounds: Vec<String>,
     /// Samples: the text before the value, and the value.
     pub(crate) samples: Vec<(String, f64)>,
-}
-
-/// Requests a page with HTTP/1.0, which has no chunks.
-pub(crate) fn http_get(endpoint: &str, path: &str) -> String {
-    let mut socket = TcpStream::connect(endpoint).unwrap();
-    let request = format!("GET {path} HTTP/1.0\r\nhost: x\r\n\r\n");
-    socket.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).unwrap();
-    answer
 }
 
 /// Parses the Prometheus text format.

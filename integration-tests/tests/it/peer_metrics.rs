@@ -1,19 +1,18 @@
 //! Compares the metrics of the members of a cluster with those of etcd 3.7.1.
 //!
 //! `peer_metrics.txt` contains the additional metrics of a member that has peers, in the same **Shape** as `metrics.txt`.
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::{Binary, Client};
 use quorate_proto::etcdserverpb::{MemberPromoteRequest, MemberPromoteResponse};
 use tonic::Status;
 
 use crate::machine::share_machine;
 use crate::membership::leader_and_follower;
-use crate::metrics::{Families, GOLDEN, differences, http_get, merged, run_sample_load, scrape};
+use crate::metrics::{Families, GOLDEN, differences, merged, run_sample_load, scrape};
 use crate::operators::{SMALL_LOG, fill};
 
 const PEERS: &str = include_str!("peer_metrics.txt");
@@ -132,15 +131,12 @@ fn post_invalid_message(cluster: &Cluster) {
     let place = cluster.wait_leader().unwrap();
     let id = cluster.status(place).unwrap().header.unwrap().cluster_id;
     let url = cluster.member(place).peer_url();
-    let address = url.strip_prefix("http://").unwrap();
-    let mut socket = TcpStream::connect(address).unwrap();
-    let request = format!(
-        "POST /raft HTTP/1.0\r\nhost: x\r\nx-server-from: 1\r\nx-server-version: 3.7.1\r\n\
-         x-min-cluster-version: 3.0.0\r\nx-etcd-cluster-id: {id:x}\r\ncontent-length: 3\r\n\r\nxxx"
-    );
-    socket.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).unwrap();
+    let request = Request::new("POST /raft")
+        .header("X-Server-From", "1")
+        .header("X-Server-Version", "3.7.1")
+        .header("X-Min-Cluster-Version", "3.0.0")
+        .header("X-Etcd-Cluster-ID", &format!("{id:x}"));
+    let answer = request.body("xxx").fetch(&url).unwrap();
     assert!(answer.contains(" 400 Bad Request\r\n"), "{answer}");
 }
 

@@ -4,10 +4,9 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
 
+use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::{Binary, Client, Server, ServerSetup};
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse};
-
-use crate::metrics::http_get;
 
 /// Number of one-second profiles after which a busy server must have been seen.
 const ATTEMPTS_MAX: usize = 30;
@@ -22,7 +21,8 @@ fn start(args: &[&str]) -> (ServerSetup, Server) {
 
 fn request(setup: &ServerSetup, name: &str) -> TcpStream {
     let mut socket = TcpStream::connect(setup.endpoint()).unwrap();
-    write!(socket, "GET /debug/pprof{name} HTTP/1.0\r\n\r\n").unwrap();
+    let request = Request::new(format!("GET /debug/pprof{name}")).encode_as("HTTP/1.0");
+    socket.write_all(request.as_bytes()).unwrap();
     socket
 }
 

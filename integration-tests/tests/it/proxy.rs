@@ -4,12 +4,11 @@ use std::fs::{self, File};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Binary, Client, ServerSetup, free_port, try_ctl};
 use quorate_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
@@ -77,7 +76,7 @@ impl Proxy {
     }
 
     pub(crate) async fn metric(&self, name: &str) -> f64 {
-        let text = get(&self.endpoint, "/proxy/metrics").await;
+        let text = http_get(&self.endpoint, "/proxy/metrics");
         let value = text
             .lines()
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
@@ -136,15 +135,6 @@ pub(crate) async fn enable_auth(proxy: &Proxy) -> [MetadataMap; 2] {
         metadata.insert("token", response.token.parse().unwrap());
     }
     all
-}
-
-async fn get(endpoint: &str, path: &str) -> String {
-    let mut socket = TcpStream::connect(endpoint).await.unwrap();
-    let mut response = String::new();
-    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-    socket.write_all(request.as_bytes()).await.unwrap();
-    socket.read_to_string(&mut response).await.unwrap();
-    response
 }
 
 async fn call<Q, A>(client: &Client, path: &str, request: Q) -> A
@@ -385,12 +375,7 @@ async fn cache_follows_writes_and_permissions() {
             .message(),
         "etcdserver: user name is empty"
     );
-    until(async || {
-        get(&proxy.endpoint, "/proxy/health")
-            .await
-            .contains(r#""health":"true""#)
-    })
-    .await;
+    until(async || http_get(&proxy.endpoint, "/proxy/health").contains(r#""health":"true""#)).await;
 }
 
 #[tokio::test]
@@ -427,19 +412,11 @@ async fn proxies_list_each_other_and_report_health() {
         "{error}"
     );
 
-    assert!(
-        get(&metrics, "/metrics")
-            .await
-            .contains("etcd_server_has_leader 1")
-    );
-    until(async || {
-        get(&metrics, "/health")
-            .await
-            .contains(r#""health":"true""#)
-    })
-    .await;
+    assert!(http_get(&metrics, "/metrics").contains("etcd_server_has_leader 1"));
+    until(async || http_get(&metrics, "/health").contains(r#""health":"true""#)).await;
     server.kill().unwrap();
-    assert!(get(&metrics, "/health").await.starts_with("HTTP/1.1 503"));
+    let health = Request::new("GET /health").send(&metrics).unwrap();
+    assert_eq!(health.status, 503);
 }
 
 #[test]

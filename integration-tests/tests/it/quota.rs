@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::http1::http_get;
 use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Failure, Outcome, quoratectl};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
@@ -16,7 +17,6 @@ use tonic::{Code, Status};
 
 use crate::machine::share_machine;
 use crate::membership::{leader_and_follower, on_clusters};
-use crate::metrics::http_get;
 use crate::operators::wait_for_line;
 
 /// Quota that a few large values exceed.

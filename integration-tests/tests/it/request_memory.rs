@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint};
-use quorate_integration_tests::{Binary, Client, RawCodec, Server, ServerSetup};
+use quorate_integration_tests::{Binary, Client, RawCodec, Server, ServerSetup, http1};
 use quorate_proto::etcdserverpb::{self as pb, request_op::Request};
 use quorate_proto::{FieldDescriptor, FieldType, MessageDescriptor, MethodDescriptor};
 use quorate_rpc::{InsightMethod, Method, ROUTES};
@@ -84,12 +84,11 @@ impl Member {
         stream
             .set_read_timeout(Some(Duration::from_secs(60)))
             .unwrap();
-        let head = format!(
-            "{route} HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n",
-            body.len()
-        );
+        let request = http1::Request::new(route)
+            .header("Content-Type", "application/json")
+            .body(body);
         // A member may answer before it has read the body.
-        let _ = stream.write_all((head + body).as_bytes());
+        let _ = stream.write_all(request.encode().as_bytes());
         let mut line = [0; 12];
         let is_answered = stream.read_exact(&mut line).is_ok();
         self.check_peak(route, body.as_bytes());

@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 
+use quorate_integration_tests::http1::http_get;
 use quorate_integration_tests::polling::{eventually, wait_for};
 use quorate_integration_tests::{Binary, Client, Failure, ServerSetup};
 use quorate_proto::etcdserverpb::{
@@ -114,13 +115,13 @@ async fn metrics_listeners_serve_only_metrics_and_health() {
         .with_args(&[&url]);
     let _server = setup.start().unwrap();
     let endpoint = format!("127.0.0.1:{port}");
-    let metrics = crate::metrics::http_get(&endpoint, "/metrics");
+    let metrics = http_get(&endpoint, "/metrics");
     assert!(
         metrics.contains("\netcd_server_has_leader 1\n"),
         "{metrics}"
     );
-    assert!(crate::metrics::http_get(&endpoint, "/health").contains("\"health\":\"true\""));
-    assert!(crate::metrics::http_get(&endpoint, "/version").contains(" 404 "));
+    assert!(http_get(&endpoint, "/health").contains("\"health\":\"true\""));
+    assert!(http_get(&endpoint, "/version").contains(" 404 "));
 }
 
 #[test]

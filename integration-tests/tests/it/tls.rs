@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::{
     Authority, Binary, Client, Server, ServerSetup, TlsFiles, free_port, try_ctl,
 };
@@ -97,7 +98,7 @@ pub(crate) async fn https(endpoint: &str, tls: &TlsFiles, line: &str) -> Result<
         let socket = TcpStream::connect(endpoint).await?;
         let tls = tls.client("http/1.1").unwrap();
         let mut stream = tls.connect("localhost", socket).await?;
-        let request = format!("{line} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
+        let request = Request::new(line).header("Connection", "close").encode();
         // A rejection may close the connection first. Its alert can still be read.
         let _ = stream.write_all(request.as_bytes()).await;
         let mut response = String::new();

@@ -4,8 +4,6 @@
 //! ```text
 //! compare archive --server quorate --quorate PATH --quoratectl PATH [--only cost|takeover|restore|memory] [--rounds 3] [--scale 1.0]
 //! ```
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::thread::sleep;
@@ -14,6 +12,7 @@ use std::time::{Duration, Instant};
 use quorate_benches::requests::Requests;
 use quorate_benches::{Load, Outcome, Pace, Settings, measure, median};
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
+use quorate_integration_tests::http1::Request;
 use quorate_proto::etcdserverpb::{CompactionRequest, CompactionResponse};
 
 const PUTS_PER_SECOND: u64 = 2_000;
@@ -125,10 +124,7 @@ fn takeover(settings: &Settings) -> Outcome<()> {
 
 /// Returns the value of `quorate_backup_NAME`.
 fn metric(cluster: &Cluster, place: usize, name: &str) -> Outcome<f64> {
-    let mut stream = TcpStream::connect(cluster.member(place).endpoint())?;
-    let mut text = String::new();
-    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
-    stream.read_to_string(&mut text)?;
+    let text = Request::new("GET /metrics").fetch(&cluster.member(place).endpoint())?;
     let prefix = format!("quorate_backup_{name} ");
     let value = text.lines().find_map(|line| line.strip_prefix(&prefix));
     Ok(value.ok_or("the metric is missing")?.parse()?)

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use quorate_benches::{Outcome, Settings};
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind};
-use quorate_integration_tests::v2::{Connection, Request};
+use quorate_integration_tests::http1::{Connection, Request};
 use quorate_integration_tests::{Binary, Failure};
 
 const CLIENTS: u64 = 100;

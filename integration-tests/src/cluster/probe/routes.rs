@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 use crate::client::Client;
 use crate::cluster::{MemberEndpoint, Place};
 use crate::failure::{Failure, Outcome};
+use crate::http1;
 
 pub(super) const KEY: &str = "probe";
 /// A request for that key in JSON.
@@ -166,10 +167,11 @@ impl Target {
 }
 
 async fn post(endpoint: &str, method: &str) -> Outcome {
-    let request = format!(
-        "POST /v3/kv/{method} HTTP/1.1\r\nHost: {endpoint}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{JSON_BODY}",
-        JSON_BODY.len()
-    );
+    let request = http1::Request::new(format!("POST /v3/kv/{method}"))
+        .host(endpoint)
+        .header("Connection", "close")
+        .body(JSON_BODY)
+        .encode();
     let mut socket = TcpStream::connect(endpoint).await?;
     let mut response = String::new();
     socket.write_all(request.as_bytes()).await?;

@@ -1,12 +1,11 @@
 //! Tests of the ways out of damage and of a lost log, with the commands that the messages name.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, thread};
 
+use quorate_integration_tests::http1::http_get;
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Ctl, CtlOutput, Server, ServerSetup, quoratectl};
 use quorate_wal::quorate_disk::RealDisk;
@@ -38,14 +37,6 @@ pub(super) fn fails(setup: &ServerSetup, line: &str, parts: &[&str]) {
 
 fn wait_for_log(server: &Server, text: &str) {
     wait_for(text, || server.log_since_start());
-}
-
-pub(crate) fn readiness(endpoint: &str) -> String {
-    let mut socket = TcpStream::connect(endpoint.trim_start_matches("http://")).unwrap();
-    socket.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").unwrap();
-    let mut response = String::new();
-    socket.read_to_string(&mut response).unwrap();
-    response
 }
 
 fn database(setup: &ServerSetup) -> PathBuf {
@@ -120,10 +111,10 @@ fn damaged_value_is_named_and_remembered_until_its_key_is_overwritten() {
     assert_has(&server.log_since_start(), &REPORT);
     ok(&setup, "get k00");
     // Clients of a sole voter have no other member to turn to.
-    assert_has(&readiness(&setup.endpoint()), &[" 200 "]);
+    assert_has(&http_get(&setup.endpoint(), "/readyz"), &[" 200 "]);
     assert_ne!(run(&setup, &save).code, 0);
     ok(&setup, "put marked new");
-    assert_has(&readiness(&setup.endpoint()), &[" 200 "]);
+    assert_has(&http_get(&setup.endpoint(), "/readyz"), &[" 200 "]);
     ok(&setup, "compaction 23 --physical");
     ok(&setup, &save);
     wait_for_log(&server, "finished defragmenting directory");

@@ -4,10 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_integration_tests::http1::http_get;
 use quorate_integration_tests::polling::{wait_for, wait_until};
 use quorate_integration_tests::{Client, Server, ServerSetup, ctl};
 
-use super::damage::{fails, ok, readiness};
+use super::damage::{fails, ok};
 use super::mounts::Mount;
 use super::{new_setup, put, read_files};
 use crate::healing::assert_has;
@@ -40,7 +41,7 @@ fn fill_segments(setup: &ServerSetup) -> bool {
 /// Waits until a member has noticed a loss, and checks that it refuses writes and says why.
 fn expect_suspended(setup: &ServerSetup, server: &Server) {
     wait_for(LOST, || server.log_since_start());
-    wait_for(LOST, || readiness(&setup.endpoint()));
+    wait_for(LOST, || http_get(&setup.endpoint(), "/readyz"));
     fails(setup, "put late 1", &[REFUSED]);
 }
 
@@ -161,7 +162,7 @@ fn member_resumes_when_its_directory_is_back() {
     fs::rename(setup.data_dir(), &aside).unwrap();
     expect_suspended(&setup, &server);
     fs::rename(&aside, setup.data_dir()).unwrap();
-    wait_for("200 OK", || readiness(&setup.endpoint()));
+    wait_for("200 OK", || http_get(&setup.endpoint(), "/readyz"));
     ok(&setup, "put k v");
     server.kill().unwrap();
     let _server = setup.start().unwrap();

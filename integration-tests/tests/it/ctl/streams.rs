@@ -7,11 +7,11 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
+use quorate_integration_tests::http1::http_get;
 use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Failure, free_port};
 
 use super::program::{Program, assert_ends, server};
-use crate::metrics::http_get;
 
 #[test]
 fn failed_write_to_the_output_fails_the_command_unless_a_pipe_is_closed() {

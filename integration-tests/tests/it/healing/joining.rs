@@ -6,11 +6,11 @@ use std::thread;
 use std::time::Duration;
 
 use quorate_integration_tests::cluster::Cluster;
+use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::{Binary, ServerSetup, ctl, ctl_ok};
 
 use super::{among_etcd, assert_has, direct_cluster, lead, quorate, wait_for};
 use crate::machine::share_machine;
-use crate::metrics::http_get;
 
 fn joiner(url: &str, args: &[&str]) -> ServerSetup {
     let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
@@ -99,13 +99,10 @@ fn read_replica_without_its_leader_ends_the_watches_that_require_one() {
         .set_read_timeout(Some(Duration::from_secs(30)))
         .unwrap();
     let body = r#"{"create_request":{"key":"YQ=="}}"#;
-    let head = "POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nGrpc-Metadata-Hasleader: true";
-    write!(
-        stream,
-        "{head}\r\nContent-Length: {}\r\n\r\n{body}",
-        body.len()
-    )
-    .unwrap();
+    let request = Request::new("POST /v3/watch")
+        .header("Grpc-Metadata-Hasleader", "true")
+        .body(body);
+    stream.write_all(request.encode().as_bytes()).unwrap();
     let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
     assert!(lines.any(|line| line.contains(r#""created":true"#)));
     leader.kill().unwrap();

@@ -1,11 +1,10 @@
 //! Tests of starts after a mistake of the operator, or after a second fault.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::PathBuf;
 
 use quorate_integration_tests::free_port;
+use quorate_integration_tests::http1::http_get;
 
 use super::site::{ALL, Site, files};
 use super::{assert_has, flip_marks, wait_for};
@@ -347,15 +346,9 @@ fn second_rejoin_within_minutes_waits_for_consent_and_stays_alive() {
         ],
     );
     site.wait_logged(1, "within --rejoin-interval");
-    let get = |path: &str| {
-        let mut stream = TcpStream::connect(&metrics).unwrap();
-        let mut text = String::new();
-        write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
-        stream.read_to_string(&mut text).unwrap();
-        text
-    };
-    assert_has(&get("/livez"), &[" 200 "]);
-    assert_has(&get("/readyz"), &[" 503 "]);
+
+    assert_has(&http_get(&metrics, "/livez"), &[" 200 "]);
+    assert_has(&http_get(&metrics, "/readyz"), &[" 503 "]);
 
     let log = site.server(1).log_since_start();
     let consent = printed_flags(&log, "skip the wait with")[1..].join(" ");

@@ -4,13 +4,13 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 
 use quorate_integration_tests::cluster::{Cluster, Place};
+use quorate_integration_tests::http1::http_get;
 use quorate_integration_tests::{ctl, ctl_ok};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, TxnResponse};
 
 use super::repair::{REPAIRED, database};
 use super::{assert_has, direct_cluster, lead, log, quorate, wait_for};
-use crate::bad_disk::damage::readiness;
 use crate::machine::share_machine;
 
 /// Mark in the value that is damaged on the member at each place.
@@ -130,7 +130,7 @@ fn comparison_and_compaction_do_not_stop_a_damaged_member_that_the_quorum_needs(
         ctl_ok(&damaged, line);
     }
     assert!(!log(&cluster, 1).contains("cannot continue"));
-    assert_has(&readiness(&damaged), &[" 200 "]);
+    assert_has(&http_get(&damaged, "/readyz"), &[" 200 "]);
     cluster.start_with(2, &[]).unwrap();
     assert_repaired(&mut cluster, 1);
 }

@@ -3,14 +3,13 @@
 use std::fs;
 use std::path::Path;
 
+use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::v2::Request;
 use quorate_integration_tests::{Binary, ServerSetup, ctl};
 use serde_json::{Value, json};
 
 use super::{base64, enable_auth, gateway, json, run, start, token};
 use crate::healing::{assert_has, direct_cluster, quorate};
-use crate::metrics::http_get;
 
 /// Number of calls of each kind that callers without rights make.
 const ROUNDS: u64 = 120;

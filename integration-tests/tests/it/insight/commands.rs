@@ -4,6 +4,7 @@ use std::io::Write as _;
 use std::net::TcpStream;
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, LinkRules, Stall};
+use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Binary, ServerSetup, ctl, skip};
 use serde_json::Value;
@@ -142,7 +143,7 @@ fn top_adds_up_all_members_and_names_those_that_are_missing() {
             && client["library"] != "")
             .to_string()
     });
-    assert!(!crate::metrics::http_get(&endpoints[1], "/metrics").contains("/app/"));
+    assert!(!http_get(&endpoints[1], "/metrics").contains("/app/"));
     cluster.kill(2).unwrap();
     assert_has(
         &ctl(&endpoints[0], "top clients --once"),
@@ -156,8 +157,10 @@ fn top_names_a_watcher_whose_client_does_not_read() {
     let endpoint = setup.endpoint();
     let body = r#"{"create_request":{"key":"AA==","range_end":"AA=="}}"#;
     let mut socket = TcpStream::connect(&endpoint).unwrap();
-    let head = "POST /v3/watch HTTP/1.1\r\nhost: x\r\nuser-agent: sleepy\r\ncontent-length";
-    write!(socket, "{head}: {}\r\n\r\n{body}", body.len()).unwrap();
+    let request = Request::new("POST /v3/watch").header("User-Agent", "sleepy");
+    socket
+        .write_all(request.body(body).encode().as_bytes())
+        .unwrap();
     wait_for("sleepy", || {
         put_mebibytes(&endpoint, 8);
         json(&endpoint, "top clients --once")["lagging_watchers"].to_string()

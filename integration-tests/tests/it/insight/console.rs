@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
-use quorate_integration_tests::v2::Request;
+use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::{Binary, ServerSetup, quoratectl};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -17,15 +17,14 @@ use crate::tls::Secured;
 
 /// Returns the whole response to a call of the API, with further header `fields`.
 pub(crate) fn post(endpoint: &str, name: &str, fields: &str, body: &Value) -> String {
-    let mut socket = TcpStream::connect(endpoint).unwrap();
-    let body = body.to_string();
-    let mut response = String::new();
-    let head = format!(
-        "POST /console/api/{name} HTTP/1.0\r\nhost: {endpoint}\r\ncontent-type: application/json\r\n{fields}"
-    );
-    write!(socket, "{head}content-length: {}\r\n\r\n{body}", body.len()).unwrap();
-    socket.read_to_string(&mut response).unwrap();
-    response
+    let mut request = Request::new(format!("POST /console/api/{name}"))
+        .host(endpoint)
+        .header("Content-Type", "application/json");
+    for field in fields.lines() {
+        let (name, value) = field.split_once(": ").unwrap();
+        request = request.header(name, value);
+    }
+    request.body(body.to_string()).fetch(endpoint).unwrap()
 }
 
 fn body_of(response: &str) -> Value {

@@ -10,7 +10,7 @@ mod undo;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use quorate_integration_tests::v2::Request;
+use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::{Binary, Server, ServerSetup, ctl, ctl_ok};
 use serde_json::Value;
 

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::v2::Request;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use prost_reflect::{DescriptorPool, DynamicMessage};
-use quorate_integration_tests::v2::{Connection, Request};
+use quorate_integration_tests::http1::{Connection, Request};
 use quorate_integration_tests::{Client, Server, ServerSetup};
 use quorate_rpc::Services;
 use serde_json::{Value, json};

@@ -5,8 +5,8 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::v2::Request;
 use quorate_integration_tests::{Binary, Client, Ctl, ServerSetup, ctl};
 use quorate_proto::etcdserverpb as pb;
 

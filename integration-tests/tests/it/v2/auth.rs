@@ -1,6 +1,6 @@
 //! The two kinds of authentication, and how they meet.
 
-use quorate_integration_tests::v2::{Connection, Request};
+use quorate_integration_tests::http1::{Connection, Request};
 use quorate_integration_tests::{ServerSetup, try_ctl};
 
 use super::{Member, wait_until};

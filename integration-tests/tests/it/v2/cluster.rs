@@ -4,7 +4,7 @@ use std::thread;
 
 use quorate_integration_tests::Binary;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
-use quorate_integration_tests::v2::{Connection, Request, Response};
+use quorate_integration_tests::http1::{Connection, Request, Response};
 
 use super::wait_until;
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate_integration_tests::Ctl;
-use quorate_integration_tests::v2::Request;
+use quorate_integration_tests::http1::Request;
 use serde_json::Value;
 
 use super::Member;

@@ -1,6 +1,6 @@
 //! Large requests and responses, and the end of watches.
 
-use quorate_integration_tests::v2::{Connection, Request};
+use quorate_integration_tests::http1::{Connection, Request};
 
 use super::{Member, wait_until};
 

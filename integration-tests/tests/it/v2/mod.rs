@@ -7,8 +7,8 @@ mod limits;
 mod old_members;
 mod recordings;
 
+use quorate_integration_tests::http1::{Request, Response};
 use quorate_integration_tests::polling::wait_until;
-use quorate_integration_tests::v2::{Request, Response};
 use quorate_integration_tests::{Binary, Ctl, Server, ServerSetup};
 
 /// A server with the v2 API.

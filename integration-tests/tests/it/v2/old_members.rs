@@ -1,7 +1,7 @@
 //! The v2 API beside members of etcd 3.5, and in a cluster whose version is not decided.
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
-use quorate_integration_tests::v2::Request;
+use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::{Binary, ServerSetup};
 
 const CREATE: &str = "PUT /v2/keys/leader?prevExist=false";

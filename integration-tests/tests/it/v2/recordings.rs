@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::{fs, thread};
 
-use quorate_integration_tests::v2::{Request, replay};
+use quorate_integration_tests::http1::Request;
+use quorate_integration_tests::v2::replay;
 use quorate_integration_tests::{Binary, ServerSetup};
 
 use super::Member;

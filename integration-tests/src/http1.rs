@@ -1,4 +1,4 @@
-//! A blocking HTTP/1.1 client that shows exactly what the server sends.
+//! A blocking HTTP/1 client that shows exactly what the server sends.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -13,11 +13,23 @@ use crate::failure::{Failure, Outcome};
 /// Time limit of each read.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Returns the whole response to a `GET`, as [`Request::fetch`] does.
+///
+/// # Panics
+/// The connection breaks.
+#[track_caller]
+pub fn http_get(endpoint: &str, path: &str) -> String {
+    let response = Request::new(format!("GET {path}")).fetch(endpoint);
+    response.expect("the server responds")
+}
+
 /// HTTP request.
 #[derive(Clone, Debug, Default)]
 pub struct Request {
     /// Method and target, with a blank between them.
     line: String,
+    /// Value of the field `Host`, unless it is `localhost`.
+    host: Option<String>,
     headers: Vec<(String, String)>,
     body: String,
 }
@@ -55,6 +67,13 @@ impl Request {
         self
     }
 
+    /// Sets the field `Host`.
+    #[must_use]
+    pub fn host(mut self, host: &str) -> Self {
+        self.host = Some(host.to_owned());
+        self
+    }
+
     /// Adds the credentials `name:password`.
     #[must_use]
     pub fn user(self, credentials: &str) -> Self {
@@ -86,8 +105,35 @@ impl Request {
         Connection::open(endpoint)?.call(self)
     }
 
-    /// Returns the request as it is sent.
+    /// Sends the request with HTTP/1.0, which has no chunks. Returns the status line, the header and the body as one text.
+    ///
+    /// # Errors
+    /// The connection breaks.
+    pub fn fetch(&self, endpoint: &str) -> Outcome<String> {
+        self.fetch_within(endpoint, None)
+    }
+
+    /// Does the same as [`Request::fetch`] with a time limit for each read.
+    ///
+    /// # Errors
+    /// The connection breaks, or the response is late.
+    pub fn fetch_within(&self, endpoint: &str, limit: Option<Duration>) -> Outcome<String> {
+        let mut socket = TcpStream::connect(endpoint.trim_start_matches("http://"))?;
+        socket.set_read_timeout(limit)?;
+        socket.write_all(self.encode_as("HTTP/1.0").as_bytes())?;
+        let mut response = String::new();
+        socket.read_to_string(&mut response)?;
+        Ok(response)
+    }
+
+    /// Returns the request as it is sent with HTTP/1.1.
     pub fn encode(&self) -> String {
+        self.encode_as("HTTP/1.1")
+    }
+
+    /// Returns the request as it is sent with a version such as `HTTP/1.0`.
+    pub fn encode_as(&self, version: &str) -> String {
+        let host = self.host.as_deref().unwrap_or("localhost");
         let headers = self
             .headers
             .iter()
@@ -95,7 +141,7 @@ impl Request {
         let headers = headers.collect::<String>();
         let length = self.body.len();
         format!(
-            "{} HTTP/1.1\r\nHost: localhost\r\n{headers}Content-Length: {length}\r\n\r\n{}",
+            "{} {version}\r\nHost: {host}\r\n{headers}Content-Length: {length}\r\n\r\n{}",
             self.line, self.body
         )
     }

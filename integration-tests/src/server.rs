@@ -95,6 +95,12 @@ impl ServerSetup {
         format!("127.0.0.1:{}", self.peer_port)
     }
 
+    /// Returns the URL for members.
+    #[must_use]
+    pub fn peer_url(&self) -> String {
+        format!("http://{}", self.peer_endpoint())
+    }
+
     /// Returns the data directory.
     #[must_use]
     pub fn data_dir(&self) -> PathBuf {
@@ -149,7 +155,7 @@ impl ServerSetup {
     /// The process cannot be started.
     pub fn spawn_with(&self, args: &[&str]) -> Outcome<Server> {
         self.binary.prepare(&self.data_dir())?;
-        let peer_url = &format!("http://{}", self.peer_endpoint());
+        let peer_url = &self.peer_url();
         let launch = Launch {
             dir: self.dir.path(),
             name: "default",

@@ -10,6 +10,14 @@ use crate::http1::Request;
 
 const HTTP_TIMEOUT: Duration = Duration::from_secs(1);
 
+impl Cluster {
+    /// Returns the output of all starts of a member.
+    #[must_use]
+    pub fn log(&self, place: Place) -> String {
+        self.member(place).log()
+    }
+}
+
 /// Returns the response to a request without TLS, if its status is 200.
 pub(super) fn http_get(port: u16, path: &str) -> Option<String> {
     let request = Request::new(format!("GET {path}"));

@@ -11,6 +11,8 @@ use std::thread;
 
 use quorate_integration_tests::{Binary, Ctl, ServerSetup, ctl_ok, free_port, quoratectl};
 
+use crate::launch::{new_member, start_member};
+
 /// Number of attempts for a write that may fail because of a stopped leader.
 const PUT_TRIES: usize = 20;
 
@@ -125,8 +127,7 @@ fn restore(program: &Path, backup: &Path, data_dir: &Path, more: &[&str]) {
 #[test]
 fn restored_backup_has_same_keys_leases_users_and_hashes() {
     let dir = tempfile::tempdir().unwrap();
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let mut server = setup.start().unwrap();
+    let (setup, mut server) = start_member(&[]);
     let member = Member::of(&setup);
     member.fill();
     let state = member.state();
@@ -135,7 +136,7 @@ fn restored_backup_has_same_keys_leases_users_and_hashes() {
     assert!(!dir.path().join("backup.part").exists());
     server.terminate().unwrap();
 
-    let copy = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let copy = new_member(&[]);
     let copy = copy.with_data_dir(&dir.path().join("copy"));
     restore(&quoratectl(), &backup, &copy.data_dir(), &[]);
     let mut server = copy.start().unwrap();
@@ -158,8 +159,7 @@ fn restored_backup_has_same_keys_leases_users_and_hashes() {
 #[test]
 fn backup_can_be_saved_to_pipe_or_stdout() {
     let dir = tempfile::tempdir().unwrap();
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let _server = setup.start().unwrap();
+    let (setup, _server) = start_member(&[]);
     Member::of(&setup).run_ok("put key value");
     let pipe = dir.path().join("pipe");
     let backup = dir.path().join("backup");
@@ -201,8 +201,7 @@ fn backup_can_be_saved_to_pipe_or_stdout() {
 #[test]
 fn restore_rejects_invalid_backups_and_flags_and_creates_no_files() {
     let dir = tempfile::tempdir().unwrap();
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let _server = setup.start().unwrap();
+    let (setup, _server) = start_member(&[]);
     let member = Member::of(&setup);
     for n in 0..50 {
         member.run_ok(&format!("put key{n} {}", "v".repeat(500)));
@@ -258,8 +257,7 @@ fn restore_rejects_invalid_backups_and_flags_and_creates_no_files() {
 #[test]
 fn restore_rejects_non_empty_directory_and_keeps_its_database() {
     let dir = tempfile::tempdir().unwrap();
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let _server = setup.start().unwrap();
+    let (setup, _server) = start_member(&[]);
     let member = Member::of(&setup);
     member.run_ok("put key value");
     let backup = dir.path().join("backup");
@@ -283,14 +281,13 @@ fn restore_rejects_non_empty_directory_and_keeps_its_database() {
 #[test]
 fn restore_with_bumped_revision_compacts_all_older_revisions() {
     let dir = tempfile::tempdir().unwrap();
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let _server = setup.start().unwrap();
+    let (setup, _server) = start_member(&[]);
     Member::of(&setup).fill();
     let old = Member::of(&setup).revision();
     let backup = dir.path().join("backup");
     Member::of(&setup).save(&backup);
     let raise = ["--bump-revision", "1000000", "--mark-compacted"];
-    let copy = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let copy = new_member(&[]);
     let copy = copy.with_data_dir(&dir.path().join("copy"));
     restore(&quoratectl(), &backup, &copy.data_dir(), &raise);
     let mut server = copy.start().unwrap();
@@ -343,7 +340,7 @@ fn backup_moves_from_etcd_to_quorate_and_back() {
     server.terminate().unwrap();
     assert_same_status(&etcdutl, &backup);
 
-    let second = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let second = new_member(&[]);
     let second = second.with_data_dir(&dir.path().join("second-data"));
     restore(&quoratectl(), &backup, &second.data_dir(), &[]);
     let mut server = second.start().unwrap();
@@ -373,7 +370,7 @@ fn backup_moves_from_etcd_to_quorate_and_back() {
     assert_eq!(member.run_ok("endpoint hashkv"), kept);
 
     // The database file of a stopped member has no hash.
-    let fourth = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let fourth = new_member(&[]);
     let fourth = fourth.with_data_dir(&dir.path().join("fourth-data"));
     let file = first.data_dir().join("member/snap/db");
     restore(
@@ -401,8 +398,7 @@ fn assert_same_status(etcdutl: &Path, backup: &Path) {
 #[test]
 fn cluster_of_three_is_restored_from_one_backup() {
     let dir = tempfile::tempdir().unwrap();
-    let site = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let mut server = site.start().unwrap();
+    let (site, mut server) = start_member(&[]);
     Member::of(&site).fill();
     let state = Member::of(&site).state();
     let backup = dir.path().join("backup");
@@ -426,7 +422,7 @@ fn cluster_of_three_is_restored_from_one_backup() {
             ];
             let own: Vec<&str> = own.iter().map(String::as_str).collect();
             restore(&quoratectl(), &backup, &data_dir, &own);
-            let site = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+            let site = new_member(&[]);
             let listen = format!("--listen-peer-urls={url}");
             let site = site.with_data_dir(&data_dir);
             site.with_args(&own).with_args(&[listen.as_str()])

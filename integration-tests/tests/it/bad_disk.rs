@@ -7,18 +7,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_integration_tests::{Binary, Client, Random, ServerSetup};
+use quorate_integration_tests::{Client, Random, ServerSetup};
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
+
+use crate::launch::{new_member, start_member};
 
 pub(crate) mod damage;
 mod database_names;
 mod layouts;
 mod lost_paths;
 mod mounts;
-
-fn new_setup() -> ServerSetup {
-    ServerSetup::new(&Binary::quorate().unwrap()).unwrap()
-}
 
 /// Returns all files below `dir` with their contents, except for the reserve and links.
 fn read_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -104,8 +102,7 @@ fn assert_refused(setup: &ServerSetup, words: &[&str]) {
 
 #[tokio::test]
 async fn second_process_on_same_data_directory_waits_until_first_exits() {
-    let site = new_setup();
-    let mut first = site.start().unwrap();
+    let (site, mut first) = start_member(&[]);
     let client = Client::connect(&site.endpoint()).await.unwrap();
     put(&client, 0, 100).await.unwrap();
     let twin = site.with_same_data().unwrap();
@@ -125,7 +122,7 @@ async fn second_process_on_same_data_directory_waits_until_first_exits() {
 
 #[test]
 fn data_directory_with_etcd_files_is_rejected_unchanged() {
-    let site = new_setup();
+    let site = new_member(&[]);
     let member = site.data_dir().join("member");
     fs::create_dir_all(member.join("snap")).unwrap();
     fs::create_dir_all(member.join("wal")).unwrap();
@@ -150,17 +147,17 @@ fn data_directory_with_etcd_files_is_rejected_unchanged() {
 #[test]
 fn unwritable_data_directory_is_rejected() {
     let words = ["cannot", "denied", "directory", "Read-only"];
-    let site = new_setup();
+    let site = new_member(&[]);
     fs::write(site.data_dir(), "a file").unwrap();
     assert_refused(&site, &words);
     assert_eq!(fs::read_to_string(site.data_dir()).unwrap(), "a file");
     assert_refused(
-        &new_setup().with_data_dir(Path::new("/dev/null/data")),
+        &new_member(&[]).with_data_dir(Path::new("/dev/null/data")),
         &words,
     );
     // Nobody can create a directory here, not even root.
     assert_refused(
-        &new_setup().with_data_dir(Path::new("/proc/quorate")),
+        &new_member(&[]).with_data_dir(Path::new("/proc/quorate")),
         &words,
     );
 }
@@ -171,8 +168,7 @@ async fn flipped_bit_in_data_file_is_detected_or_harmless() {
     const KEYS: usize = 40;
     const LEN: usize = 3_000;
     const FLIPS: u64 = 6;
-    let site = new_setup();
-    let mut server = site.start().unwrap();
+    let (site, mut server) = start_member(&[]);
     let client = Client::connect(&site.endpoint()).await.unwrap();
     for n in 0..KEYS {
         put(&client, n, LEN).await.unwrap();
@@ -211,8 +207,7 @@ async fn flipped_bit_in_data_file_is_detected_or_harmless() {
 async fn missing_or_truncated_data_file_is_detected_or_harmless() {
     const KEYS: usize = 40;
     const LEN: usize = 3_000;
-    let site = new_setup();
-    let mut server = site.start().unwrap();
+    let (site, mut server) = start_member(&[]);
     let client = Client::connect(&site.endpoint()).await.unwrap();
     for n in 0..KEYS {
         put(&client, n, LEN).await.unwrap();
@@ -245,8 +240,7 @@ async fn missing_or_truncated_data_file_is_detected_or_harmless() {
 #[tokio::test]
 async fn torn_wal_tail_is_truncated_and_logged() {
     const LEN: usize = 100;
-    let site = new_setup();
-    let mut server = site.start().unwrap();
+    let (site, mut server) = start_member(&[]);
     assert!(!server.log_since_start().contains("repaired WAL"));
     let client = Client::connect(&site.endpoint()).await.unwrap();
     put(&client, 0, LEN).await.unwrap();
@@ -304,7 +298,7 @@ async fn full_disk_loses_no_acknowledged_write() {
     const LEN: usize = 1_000_000;
     const PUTS_MAX: usize = 300;
     const LIMIT_BYTES: u64 = 96 << 20;
-    let site = new_setup().with_file_limit(Some(LIMIT_BYTES));
+    let site = new_member(&[]).with_file_limit(Some(LIMIT_BYTES));
     let mut server = site.start().unwrap();
     let client = Client::connect(&site.endpoint()).await.unwrap();
     let mut acknowledged = 0;

@@ -18,6 +18,7 @@ use quorate_proto::etcdserverpb::{
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status, Streaming};
 
+use crate::launch::quorate;
 use crate::raw_requests::{
     RawCodec, assert_serves, call_headers, connect, frame, nonstandard_requests, preface, send,
 };
@@ -30,7 +31,7 @@ macro_rules! against_servers {
     ($($test:ident)*) => {$(
         #[tokio::test]
         async fn $test() {
-            let mut binaries = vec![Binary::quorate().unwrap()];
+            let mut binaries = vec![quorate()];
             binaries.extend(Binary::reference().unwrap());
             for binary in binaries {
                 let site = ServerSetup::new(&binary).unwrap();

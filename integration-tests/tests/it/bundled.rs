@@ -6,10 +6,11 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::{Binary, ServerSetup, ctl, quoratectl};
+use quorate_integration_tests::{ServerSetup, ctl, quoratectl};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::healing::assert_has;
+use crate::launch::new_member;
 use crate::machine::share_machine;
 
 /// The variables of a container. Its setup only lends the ports and the directory.
@@ -23,14 +24,14 @@ struct Running(Child);
 
 impl Container {
     fn cluster<const N: usize>(variable: &'static str, value: &str) -> [Self; N] {
-        let setups = [(); N].map(|()| ServerSetup::new(&Binary::quorate().unwrap()).unwrap());
+        let setups = [(); N].map(|()| new_member(&[]));
         let named = setups.iter().enumerate();
         let initial =
             Vec::from_iter(named.map(|(n, s)| format!("m{n}=http://{}", s.peer_endpoint())));
         let mut names = (0..).map(|n| format!("m{n}"));
         setups.map(|setup| {
             let client = format!("http://{}", setup.endpoint());
-            let peer = format!("http://{}", setup.peer_endpoint());
+            let peer = setup.peer_url();
             let variables = vec![
                 (variable, value.to_owned()),
                 ("ETCD_NAME", names.next().unwrap()),

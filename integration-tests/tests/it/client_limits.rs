@@ -5,11 +5,12 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use quorate_integration_tests::http1::Request;
-use quorate_integration_tests::{Binary, Client, Server, ServerSetup};
+use quorate_integration_tests::{Client, Server, ServerSetup};
 use quorate_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::launch::{new_member, start_member};
 use crate::metrics::scrape;
 use crate::overload::memory_mib;
 
@@ -17,11 +18,6 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The preface of HTTP/2, and an empty SETTINGS frame.
 const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-
-fn setup(args: &[&str]) -> ServerSetup {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    setup.with_args(args)
-}
 
 fn connect(setup: &ServerSetup, first: &[u8]) -> TcpStream {
     let mut socket = TcpStream::connect(setup.endpoint()).unwrap();
@@ -44,11 +40,10 @@ async fn wait_for_line(server: &Server, parts: &[&str]) {
 
 #[tokio::test]
 async fn closed_connections_get_their_reason_in_goaway_and_in_the_log() {
-    let setup = setup(&[
+    let (setup, server) = start_member(&[
         "--grpc-keepalive-interval=1s",
         "--grpc-keepalive-timeout=1s",
     ]);
-    let server = setup.start().unwrap();
     let ping = b"\0\0\x08\x06\0\0\0\0\0anything";
     let settings_of_a_stream = b"\0\0\0\x04\0\0\0\0\x01";
     for (frames, reason) in [
@@ -67,7 +62,7 @@ async fn closed_connections_get_their_reason_in_goaway_and_in_the_log() {
 
 #[tokio::test]
 async fn few_descriptors_serve_as_many_clients_as_with_etcd_and_the_limit_is_logged() {
-    let setup = setup(&["--max-procs=2"]).with_open_files(256);
+    let setup = new_member(&["--max-procs=2"]).with_open_files(256);
     let server = setup.start().unwrap();
     let request = Request::new("GET /version").encode();
     let mut sockets = Vec::new();
@@ -82,8 +77,8 @@ async fn few_descriptors_serve_as_many_clients_as_with_etcd_and_the_limit_is_log
 
 #[tokio::test]
 async fn tiny_memory_limit_gets_a_warning() {
-    let by_variable = setup(&[]).with_variables(&[("GOMEMLIMIT".into(), "512".into())]);
-    for setup in [setup(&["--memory-limit=512"]), by_variable] {
+    let by_variable = new_member(&[]).with_variables(&[("GOMEMLIMIT".into(), "512".into())]);
+    for setup in [new_member(&["--memory-limit=512"]), by_variable] {
         let server = setup.start().unwrap();
         wait_for_line(&server, &["warn", "memory limit is below 64 MiB"]).await;
     }
@@ -91,8 +86,7 @@ async fn tiny_memory_limit_gets_a_warning() {
 
 #[tokio::test]
 async fn memory_of_ended_streams_goes_back_while_the_member_is_idle() {
-    let setup = setup(&["--memory-limit=2GiB"]);
-    let server = setup.start().unwrap();
+    let (setup, server) = start_member(&["--memory-limit=2GiB"]);
     let mib = || memory_mib(server.pid(), "RssAnon:");
     let client = Client::connect(&setup.endpoint()).await.unwrap();
     let before = mib();
@@ -138,8 +132,7 @@ fn range_frames(count: u32) -> Vec<u8> {
 
 #[tokio::test]
 async fn unread_gets_neither_exceed_the_memory_limit_nor_block_a_small_one() {
-    let setup = setup(&["--memory-limit=128MiB", "--max-procs=4"]);
-    let mut server = setup.start().unwrap();
+    let (setup, mut server) = start_member(&["--memory-limit=128MiB", "--max-procs=4"]);
     let client = Client::connect(&setup.endpoint()).await.unwrap();
     for (key, bytes) in [("small", 1_000), ("k", 1_000_000)] {
         let put = pb::PutRequest {

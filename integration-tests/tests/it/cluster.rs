@@ -13,6 +13,7 @@ use quorate_integration_tests::cluster::{
 };
 use quorate_integration_tests::{Binary, skip};
 
+use crate::launch::quorate;
 use crate::machine::lock_machine;
 use crate::tls::Secured;
 
@@ -79,17 +80,13 @@ fn run_each(options: &ChaosOptions, scenarios: impl Iterator<Item = &'static Sce
 fn doctor_names_each_planted_fault_and_none_afterwards() {
     let options = ChaosOptions {
         asks_doctor: true,
-        ..options(vec![Binary::quorate().unwrap()], 3, Duration::ZERO)
+        ..options(vec![quorate()], 3, Duration::ZERO)
     };
     run_each(&options, scenarios_named(&["kill", "cut-one-link"]));
 }
 
 fn scenarios_named(names: &[&str]) -> impl Iterator<Item = &'static Scenario> {
     names.iter().map(|name| Scenario::named(name).unwrap())
-}
-
-fn quorate() -> Binary {
-    Binary::quorate().unwrap()
 }
 
 #[test]

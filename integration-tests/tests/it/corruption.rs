@@ -13,7 +13,7 @@ use prost::Message as _;
 use quorate_backend::{Backend, Options, Revision, Table};
 use quorate_core::{BACKEND_FILE, BboltEncoder, Import, import_image};
 use quorate_disk::RealDisk;
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::polling::{eventually, wait_for};
 use quorate_integration_tests::{Binary, Failure, Outcome, ServerSetup, free_port, try_ctl};
@@ -28,6 +28,7 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_snap::ImageReader;
 use tonic::{Code, Status};
 
+use crate::launch::{cluster_of, direct_cluster, quorate, start_cluster};
 use crate::machine::share_machine;
 use crate::membership::leader_and_follower;
 use crate::raw_requests::{connect, send};
@@ -41,15 +42,6 @@ const KEY: &str = "damaged";
 const RIGHT: &str = "right";
 const WRONG: &str = "wrong";
 const WORSE: &str = "worse";
-
-fn start(binaries: Vec<Binary>, args: &[&str]) -> Cluster {
-    let setup = ClusterSetup::three_members(binaries, args);
-    Cluster::start(&setup).unwrap()
-}
-
-fn start_three_members(args: &[&str]) -> Cluster {
-    start(vec![Binary::quorate().unwrap()], args)
-}
 
 fn put(cluster: &Cluster, place: Place, key: &str, value: &str) -> Result<PutResponse, Status> {
     let request = PutRequest {
@@ -75,10 +67,6 @@ fn value(cluster: &Cluster, place: Place, serializable: bool) -> Result<String, 
     };
     let answer: RangeResponse = cluster.call(place, "KV/Range", request)?;
     Ok(String::from_utf8(answer.kvs[0].value.to_vec()).unwrap())
-}
-
-fn log(cluster: &Cluster, place: Place) -> String {
-    std::fs::read_to_string(cluster.member(place).log_path()).unwrap()
 }
 
 /// Changes a value in the database of a stopped member. The index, the digest and all checksums remain valid, as if the member
@@ -273,7 +261,7 @@ fn assert_replaced(cluster: &mut Cluster, leader: Place, damaged: Place) {
 #[test]
 fn diverged_follower_is_repaired_once_and_then_stops() {
     let _machine_share = share_machine();
-    let mut cluster = start_three_members(&[]);
+    let mut cluster = start_cluster(&[]);
     let (leader, damaged) = damage_follower(&mut cluster);
     start_damaged(&mut cluster, damaged);
     // A scrub of the leader compares all keys, so no entry has to show the difference.
@@ -282,7 +270,11 @@ fn diverged_follower_is_repaired_once_and_then_stops() {
         value if value == RIGHT => Ok(()),
         value => Err(Failure::new(value)),
     });
-    assert!(log(&cluster, damaged).contains("differs in keys (21 on both, but not the same)"));
+    assert!(
+        cluster
+            .log(damaged)
+            .contains("differs in keys (21 on both, but not the same)")
+    );
 
     cluster.begin_stop(damaged).unwrap();
     cluster.end_stop(damaged).unwrap();
@@ -293,11 +285,11 @@ fn diverged_follower_is_repaired_once_and_then_stops() {
     });
     assert!(decided.succeeded);
     wait_until_stopped(&mut cluster, damaged);
-    assert!(log(&cluster, damaged).contains("too often within a day"));
+    assert!(cluster.log(damaged).contains("too often within a day"));
     fill(&cluster, leader, 50);
     assert!(cluster.running().len() == 2 && alarms(&cluster, leader).unwrap().is_empty());
     // It stops again after a restart.
-    let words = |cluster: &Cluster| log(cluster, damaged).matches(DIVERGED).count();
+    let words = |cluster: &Cluster| cluster.log(damaged).matches(DIVERGED).count();
     let before = words(&cluster);
     cluster.begin_start(damaged).unwrap();
     wait_until_stopped(&mut cluster, damaged);
@@ -311,7 +303,7 @@ fn diverged_follower_is_repaired_once_and_then_stops() {
 #[test]
 fn member_with_another_digest_and_the_same_state_continues() {
     let _machine_share = share_machine();
-    let mut cluster = start_three_members(&[]);
+    let mut cluster = start_cluster(&[]);
     let (leader, other) = leader_and_follower(&cluster);
     fill(&cluster, leader, 20);
     cluster.begin_stop(other).unwrap();
@@ -327,7 +319,11 @@ fn member_with_another_digest_and_the_same_state_continues() {
     cluster.start_with(other, &[]).unwrap();
     eventually("a comparison", || {
         fill(&cluster, leader, 5);
-        let has_compared = |place| log(&cluster, place).contains("compared states; they are equal");
+        let has_compared = |place| {
+            cluster
+                .log(place)
+                .contains("compared states; they are equal")
+        };
         let is_done = cluster.places().into_iter().any(has_compared);
         is_done.then_some(()).ok_or(Failure::new("not yet"))
     });
@@ -354,11 +350,7 @@ fn post_as_peer(endpoint: &str, cluster_id: u64, path: &str, checksum: &str) -> 
 fn false_divergence_notification_stops_no_member() {
     let _machine_share = share_machine();
     // The proxies of the test harness accept only connections from members.
-    let setup = ClusterSetup {
-        is_direct: true,
-        ..ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[])
-    };
-    let mut cluster = Cluster::start(&setup).unwrap();
+    let mut cluster = direct_cluster(vec![quorate()], &[]);
     let leader = cluster.wait_leader().unwrap();
     fill(&cluster, leader, 10);
     let id = cluster.status(leader).unwrap().header.unwrap().cluster_id;
@@ -378,7 +370,7 @@ fn false_divergence_notification_stops_no_member() {
 #[test]
 fn new_member_without_state_does_not_report_an_unknown_digest() {
     let _machine_share = share_machine();
-    let binary = Binary::quorate().unwrap();
+    let binary = quorate();
     let short_log = ["--snapshot-count=2", "--snapshot-catchup-entries=1"];
     let leader = ServerSetup::new(&binary).unwrap().with_args(&short_log);
     let _leader_process = leader.start().unwrap();
@@ -413,7 +405,7 @@ fn new_member_without_state_does_not_report_an_unknown_digest() {
 #[test]
 fn diverged_leader_stops_and_others_continue() {
     let _machine_share = share_machine();
-    let mut cluster = start_three_members(&["--repair=false"]);
+    let mut cluster = start_cluster(&["--repair=false"]);
     let (_, damaged) = damage_follower(&mut cluster);
     start_damaged(&mut cluster, damaged);
     eventually("the damaged member leads", || {
@@ -428,7 +420,7 @@ fn diverged_leader_stops_and_others_continue() {
         Ok(write_conditionally(&cluster, damaged)?)
     });
     wait_until_stopped(&mut cluster, damaged);
-    assert!(log(&cluster, damaged).contains(DIVERGED));
+    assert!(cluster.log(damaged).contains(DIVERGED));
     let leader = cluster.wait_leader().unwrap();
     assert_ne!(leader, damaged);
     fill(&cluster, leader, 50);
@@ -442,7 +434,7 @@ fn diverged_leader_stops_and_others_continue() {
 #[test]
 fn corrupt_alarm_names_no_member_without_agreeing_majority() {
     let _machine_share = share_machine();
-    let mut cluster = start_three_members(&[]);
+    let mut cluster = start_cluster(&[]);
     let (leader, damaged) = damage_follower(&mut cluster);
     start_damaged(&mut cluster, damaged);
     let third = cluster
@@ -471,7 +463,7 @@ fn corrupt_alarm_names_no_member_without_agreeing_majority() {
 #[test]
 fn corrupt_alarm_names_no_member_and_none_stops_if_all_differ() {
     let _machine_share = share_machine();
-    let mut cluster = start_three_members(&[]);
+    let mut cluster = start_cluster(&[]);
     let (leader, damaged) = damage_follower(&mut cluster);
     start_damaged(&mut cluster, damaged);
     let places = cluster.places();
@@ -488,7 +480,7 @@ fn corrupt_alarm_names_no_member_and_none_stops_if_all_differ() {
     assert_corrupt_alarm(&cluster, right, 0);
     assert_eq!(cluster.running().len(), 3, "nobody stops");
     for place in places {
-        assert!(!log(&cluster, place).contains(DIVERGED));
+        assert!(!cluster.log(place).contains(DIVERGED));
     }
 }
 
@@ -496,7 +488,7 @@ fn corrupt_alarm_names_no_member_and_none_stops_if_all_differ() {
 #[test]
 fn initial_corruption_check_stops_diverged_member() {
     let _machine_share = share_machine();
-    let mut cluster = start_three_members(&[]);
+    let mut cluster = start_cluster(&[]);
     let (leader, damaged) = damage_follower(&mut cluster);
     let checked = ["--feature-gates=InitialCorruptCheck=true"];
     let refused = cluster.start_with(damaged, &checked).unwrap_err();
@@ -505,7 +497,7 @@ fn initial_corruption_check_stops_diverged_member() {
         "it ends by itself: {refused}"
     );
     let words = "found data inconsistency with peers";
-    assert!(log(&cluster, damaged).contains(words), "{refused}");
+    assert!(cluster.log(damaged).contains(words), "{refused}");
     fill(&cluster, leader, 30);
     // A member with the right state passes the check.
     let sound = cluster
@@ -519,14 +511,18 @@ fn initial_corruption_check_stops_diverged_member() {
     cluster.begin_stop(damaged).unwrap();
     cluster.end_stop(damaged).unwrap();
     cluster.start_with(sound, &checked).unwrap();
-    assert!(log(&cluster, sound).contains("initial corruption checking passed; no corruption"));
+    assert!(
+        cluster
+            .log(sound)
+            .contains("initial corruption checking passed; no corruption")
+    );
 }
 
 /// D3: checks that the periodic check or the check of compaction hashes finds a damaged member.
 fn assert_check_finds_damage(binaries: Vec<Binary>, args: &[&str], disturb: fn(&Cluster, Place)) {
     let _machine_share = share_machine();
     let foreign = binaries.len() - 1;
-    let mut cluster = start(binaries, args);
+    let mut cluster = cluster_of(binaries, args);
     // In a mixed cluster, the first member is the leader and must find that the last one differs.
     let (leader, damaged) = if foreign > 0 {
         eventually("the first member leads", || {
@@ -570,13 +566,13 @@ fn compact(cluster: &Cluster, leader: Place) {
 
 #[test]
 fn periodic_corruption_check_raises_alarm_for_diverged_member() {
-    let quorate = Binary::quorate().unwrap();
+    let quorate = quorate();
     assert_check_finds_damage(vec![quorate], PERIODIC_CHECK, do_nothing);
 }
 
 #[test]
 fn compact_hash_check_raises_alarm_for_diverged_member() {
-    let quorate = Binary::quorate().unwrap();
+    let quorate = quorate();
     assert_check_finds_damage(vec![quorate], COMPACT_HASH_CHECK, compact);
 }
 
@@ -585,7 +581,7 @@ fn compact_hash_check_raises_alarm_for_diverged_member() {
 #[ignore = "needs a real etcd"]
 fn etcd_leader_detects_diverged_quorate_member() {
     let etcd = Binary::etcd().unwrap();
-    let binaries = vec![etcd.clone(), etcd, Binary::quorate().unwrap()];
+    let binaries = vec![etcd.clone(), etcd, quorate()];
     assert_check_finds_damage(binaries.clone(), PERIODIC_CHECK, do_nothing);
     assert_check_finds_damage(binaries, COMPACT_HASH_CHECK, compact);
 }
@@ -595,7 +591,7 @@ fn etcd_leader_detects_diverged_quorate_member() {
 #[ignore = "needs a real etcd"]
 fn quorate_leader_detects_diverged_etcd_member() {
     let etcd = Binary::etcd().unwrap();
-    let binaries = vec![Binary::quorate().unwrap(), etcd.clone(), etcd];
+    let binaries = vec![quorate(), etcd.clone(), etcd];
     assert_check_finds_damage(binaries.clone(), PERIODIC_CHECK, do_nothing);
     assert_check_finds_damage(binaries, COMPACT_HASH_CHECK, compact);
 }

@@ -2,9 +2,11 @@
 
 use quorate_integration_tests::{Binary, CrashOptions, crash_loop};
 
+use crate::launch::quorate;
+
 #[test]
 fn acknowledged_writes_survive_thirty_kills() {
-    let options = CrashOptions::new(Binary::quorate().unwrap(), 30, 1);
+    let options = CrashOptions::new(quorate(), 30, 1);
     let report = crash_loop(&options).unwrap();
     assert_eq!(report.loops, 30);
     assert!(

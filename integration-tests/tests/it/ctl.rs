@@ -23,7 +23,9 @@ use std::process::Child;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate_integration_tests::{Binary, Ctl, ServerSetup, ctl_ok};
+use quorate_integration_tests::{Ctl, ctl_ok};
+
+use crate::launch::start_member;
 
 /// Time limit for commands that do not end by themselves.
 const ENDLESS: Duration = Duration::from_secs(3);
@@ -195,8 +197,7 @@ fn output_of_cluster_commands_matches_etcdctl() {
 fn run_script(path: &str) {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
     let text = fs::read_to_string(&script).unwrap();
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let _server = setup.start().unwrap();
+    let (setup, _server) = start_member(&[]);
     let dir = tempfile::tempdir().unwrap();
     let mut session = Session::new(program(dir.path()), setup.endpoint());
     // Peer address of a member that never starts.
@@ -237,8 +238,7 @@ fn run_script(path: &str) {
 
 #[test]
 fn unresponsive_endpoint_does_not_block_quoratectl() {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let _server = setup.start().unwrap();
+    let (setup, _server) = start_member(&[]);
     // The kernel accepts connections for this listener although no process does.
     let still = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoints = format!("{},{}", still.local_addr().unwrap(), setup.endpoint());
@@ -249,8 +249,7 @@ fn unresponsive_endpoint_does_not_block_quoratectl() {
 
 #[test]
 fn lease_is_reported_as_expired_while_no_server_is_reachable() {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let mut server = setup.start().unwrap();
+    let (setup, mut server) = start_member(&[]);
     let dir = tempfile::tempdir().unwrap();
     let program = program(dir.path());
     let granted = ctl_ok(&setup.endpoint(), "lease grant 5");

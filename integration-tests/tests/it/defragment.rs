@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use quorate_integration_tests::{Binary, Client, ServerSetup};
+use quorate_integration_tests::{Client, ServerSetup};
 use quorate_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse,
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
@@ -15,6 +15,8 @@ use quorate_proto::grpc::health::v1::{HealthCheckRequest, HealthCheckResponse};
 use tokio::runtime::Builder;
 use tonic::metadata::MetadataMap;
 use tonic_prost::ProstCodec;
+
+use crate::launch::{quorate, start_member};
 
 /// Number and size of values that are written and deleted again: 20 MB.
 const VALUES: u64 = 200;
@@ -63,8 +65,7 @@ async fn fill_and_delete(client: &Client) {
 
 #[test]
 fn defragmentation_shrinks_database_while_writes_continue() {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let mut server = setup.start().unwrap();
+    let (setup, mut server) = start_member(&[]);
     let endpoint = setup.endpoint();
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     let file = setup.data_dir().join("member/snap/quorate.db");
@@ -124,9 +125,7 @@ fn defragmentation_shrinks_database_while_writes_continue() {
 
 #[tokio::test]
 async fn reported_size_leaves_the_quota_with_the_size_in_use() {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let setup = setup.with_args(&["--quota-backend-bytes", "21200000"]);
-    let _server = setup.start().unwrap();
+    let (setup, _server) = start_member(&["--quota-backend-bytes", "21200000"]);
     let client = Client::connect(&setup.endpoint()).await.unwrap();
     fill_and_delete(&client).await;
     for _ in 0..600 {
@@ -140,7 +139,7 @@ async fn reported_size_leaves_the_quota_with_the_size_in_use() {
 
 #[test]
 fn bootstrap_defragmentation_runs_only_above_threshold() {
-    let binary = Binary::quorate().unwrap();
+    let binary = quorate();
     let site = ServerSetup::new(&binary).unwrap();
     let site = site.with_args(&["--bootstrap-defrag-threshold-megabytes=5"]);
     let mut server = site.start().unwrap();
@@ -168,9 +167,7 @@ fn bootstrap_defragmentation_runs_only_above_threshold() {
 
 /// Defragments the database up to `times` times. Returns true if the health service reported NOT_SERVING during one of them.
 fn defragment_and_check_health(args: &[&str], times: usize) -> bool {
-    let site = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let site = site.with_args(args);
-    let _server = site.start().unwrap();
+    let (site, _server) = start_member(args);
     let endpoint = site.endpoint();
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {

@@ -2,7 +2,8 @@
 
 use quorate_integration_tests::{Binary, ServerSetup, try_ctl};
 
-use crate::tls::{Secured, start_all, with_args};
+use crate::launch::{quorate, start_all, with_args};
+use crate::tls::Secured;
 
 /// Returns a member that registers at the service.
 fn member(binary: &Binary, name: &str, service: &ServerSetup, secured: &Secured) -> ServerSetup {
@@ -22,7 +23,7 @@ fn member(binary: &Binary, name: &str, service: &ServerSetup, secured: &Secured)
 #[test]
 fn members_form_a_cluster_of_the_registered_size_and_restart_without_the_service() {
     let secured = Secured::new();
-    let quorate = Binary::quorate().unwrap();
+    let quorate = quorate();
     let service = ServerSetup::new(&secured.quorate()).unwrap();
     let mut running_service = service.start().unwrap();
     let size = "put /_etcd/registry/token/_config/size 2";

@@ -4,11 +4,12 @@ use std::fs;
 
 use prost::Message as _;
 use prost::encoding::encode_varint;
-use quorate_integration_tests::{Binary, Client, Random, ServerSetup, ctl};
+use quorate_integration_tests::{Binary, Client, Random, ctl};
 use quorate_proto::etcdserverpb::RangeResponse;
 
 use crate::bad_input::call_raw;
-use crate::healing::{assert_has, direct_cluster, quorate};
+use crate::healing::assert_has;
+use crate::launch::{direct_cluster, quorate, start_member};
 use crate::machine::share_machine;
 
 const REQUESTS: usize = 300;
@@ -220,7 +221,7 @@ fn check(binaries: Vec<Binary>, seed: u64) {
 
 #[test]
 fn wal_has_the_canonical_bytes_of_each_encoding() {
-    check(quorate(), 0);
+    check(vec![quorate()], 0);
 }
 
 #[test]
@@ -239,10 +240,7 @@ fn etcd_members_get_the_same_result_from_each_encoding() {
 #[tokio::test]
 async fn header_has_a_field_beyond_those_of_3_7_only_with_3_8() {
     for (version, has_more) in [("3.7", false), ("3.8", true)] {
-        let setup = ServerSetup::new(&Binary::quorate().unwrap())
-            .unwrap()
-            .with_args(&[&format!("--reported-version={version}")]);
-        let _server = setup.start().unwrap();
+        let (setup, _server) = start_member(&[&format!("--reported-version={version}")]);
         let client = Client::connect(&setup.endpoint()).await.unwrap();
         let bytes = call_raw(
             &client,

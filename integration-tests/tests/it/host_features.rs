@@ -7,8 +7,10 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use quorate_integration_tests::polling::{eventually, wait_for, wait_until};
-use quorate_integration_tests::{Binary, Failure, free_port, skip};
+use quorate_integration_tests::{Failure, free_port, skip};
 use rustix::process::{Resource, getrlimit};
+
+use crate::launch::quorate;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of the capability to lock any amount of memory.
@@ -29,7 +31,7 @@ fn server(dir: &Path, prefix: &str, flag: &str) -> Command {
     let mut command = Command::new("sh");
     command
         .args(["-c", &format!("{prefix} \"$0\" \"$@\"")])
-        .arg(Binary::quorate().unwrap().path())
+        .arg(quorate().path())
         .args([
             "--listen-client-urls",
             &client,

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_integration_tests::{
-    Binary, Client, ReverseProxy, ReverseProxyKind, Server, ServerSetup,
-};
+use quorate_integration_tests::{Client, ReverseProxy, ReverseProxyKind, Server, ServerSetup};
 use quorate_proto::etcdserverpb as pb;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -14,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Code, Status};
 
+use crate::launch::start_member;
 use crate::overload::memory_mib;
 
 const LIMIT_MIB: u64 = 256;
@@ -24,12 +23,9 @@ const STUCK: Duration = Duration::from_secs(25);
 /// Delay of the link in each direction.
 const DELAY: Duration = Duration::from_millis(150);
 
-fn start_member() -> (ServerSetup, Server) {
+fn start_limited_member() -> (ServerSetup, Server) {
     let limit = format!("--memory-limit={LIMIT_MIB}MiB");
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let setup = setup.with_args(&[&limit, "--unsafe-no-fsync"]);
-    let server = setup.start().unwrap();
-    (setup, server)
+    start_member(&[&limit, "--unsafe-no-fsync"])
 }
 
 fn assert_within_limit(server: &Server) {
@@ -142,7 +138,7 @@ async fn copy_late(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
 
 #[tokio::test]
 async fn distant_client_writes_in_bulk() {
-    let (setup, server) = start_member();
+    let (setup, server) = start_limited_member();
     let relay = start_relay(setup.endpoint()).await;
     let client = Client::connect(&relay).await.unwrap();
     assert_eq!(put_at_once(&client, 2_000, 4_000).await, []);
@@ -153,7 +149,7 @@ async fn distant_client_writes_in_bulk() {
 #[tokio::test]
 #[cfg_attr(not(feature = "optimized"), ignore = "needs the profile ci")]
 async fn distant_client_gets_the_values_of_all_its_deletions() {
-    let (setup, server) = start_member();
+    let (setup, server) = start_limited_member();
     let near = Client::connect(&setup.endpoint()).await.unwrap();
     assert_eq!(put_at_once(&near, 400, 200_000).await, []);
     let relay = start_relay(setup.endpoint()).await;
@@ -164,7 +160,7 @@ async fn distant_client_gets_the_values_of_all_its_deletions() {
 
 /// The second burst has large responses too, and more of them than a connection may leave unread.
 async fn serves_bursts_of_large_writes(kind: ReverseProxyKind) {
-    let (setup, server) = start_member();
+    let (setup, server) = start_limited_member();
     let proxy = ReverseProxy::start(kind, &setup.endpoint(), None).unwrap();
     let client = Client::connect(&proxy.endpoint).await.unwrap();
     let work = async {
@@ -192,7 +188,7 @@ async fn reverse_proxy_nginx_passes_bursts_of_large_writes() {
 #[tokio::test]
 #[ignore = "needs HAProxy"]
 async fn reverse_proxy_haproxy_gets_refusals_only_beyond_the_memory() {
-    let (setup, server) = start_member();
+    let (setup, server) = start_limited_member();
     let proxy = ReverseProxy::start(ReverseProxyKind::Haproxy, &setup.endpoint(), None).unwrap();
     let client = Client::connect(&proxy.endpoint).await.unwrap();
     let work = async {

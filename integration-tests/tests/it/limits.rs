@@ -6,19 +6,14 @@ use std::path::Path;
 use quorate_integration_tests::cluster::Cluster;
 use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::{Binary, Client, ServerSetup, ctl, ctl_ok};
+use quorate_integration_tests::{Client, ctl, ctl_ok};
 use quorate_proto::etcdserverpb as pb;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
-use crate::healing::{among_etcd, assert_has, direct_cluster, quorate};
+use crate::healing::{among_etcd, assert_has};
 use crate::insight::console::post;
-
-fn setup(args: &[&str]) -> ServerSetup {
-    ServerSetup::new(&Binary::quorate().unwrap())
-        .unwrap()
-        .with_args(args)
-}
+use crate::launch::{direct_cluster, new_member, quorate, start_member};
 
 /// Writes a file with rules, and returns its flag.
 fn write_rules(path: &Path, rules: &str) -> String {
@@ -97,8 +92,8 @@ fn compact(endpoint: &str) {
 #[cfg_attr(not(feature = "optimized"), ignore = "needs the profile ci")]
 fn guard_blocks_a_runaway_writer_alone_and_releases_it() {
     for (clients, bytes, keys) in [(8, 900_000, 1), (32, 20_000, usize::MAX)] {
-        let setup = setup(&["--quota-backend-bytes=16000000", "--quota-guard=enforce"]);
-        let _server = setup.start().unwrap();
+        let (setup, _server) =
+            start_member(&["--quota-backend-bytes=16000000", "--quota-guard=enforce"]);
         let endpoint = setup.endpoint();
         ctl(&endpoint, "put /calm/a 1");
         let (_, refusal) = run_away(&endpoint, clients, bytes, |client, count| {
@@ -133,8 +128,8 @@ fn guard_blocks_a_runaway_writer_alone_and_releases_it() {
 
 #[test]
 fn du_predicts_the_blocked_prefix_and_only_others_raise_the_alarm() {
-    let setup = setup(&["--quota-backend-bytes=2000000", "--quota-guard=enforce"]);
-    let mut server = setup.start().unwrap();
+    let (setup, mut server) =
+        start_member(&["--quota-backend-bytes=2000000", "--quota-guard=enforce"]);
     let endpoint = setup.endpoint();
     for key in ["a", "b", "c", "d"] {
         ctl(
@@ -162,8 +157,8 @@ fn du_predicts_the_blocked_prefix_and_only_others_raise_the_alarm() {
 
 #[test]
 fn by_default_the_guard_only_names_the_prefix() {
-    let setup = setup(&["--quota-backend-bytes=8000000", "--metrics-with-prefixes"]);
-    let _server = setup.start().unwrap();
+    let (setup, _server) =
+        start_member(&["--quota-backend-bytes=8000000", "--metrics-with-prefixes"]);
     let endpoint = setup.endpoint();
     let (_, refusal) = run_away(&endpoint, 1, 100_000, |_, count| format!("/wild/{count}"));
     assert_has(refusal.message(), &["database space exceeded"]);
@@ -183,7 +178,7 @@ fn file_limits_each_route_and_is_read_again() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("limits.yaml");
     let flag = write_rules(&path, "- prefix: /*/\n  keys: 1,5\n");
-    let setup = setup(&[&flag, "--enable-v2", "--console-edits", "--bcrypt-cost=4"]);
+    let setup = new_member(&[&flag, "--enable-v2", "--console-edits", "--bcrypt-cost=4"]);
     assert_has(
         &setup.start_refused().unwrap().1,
         &["limits.yaml: line 3: keys"],
@@ -305,7 +300,7 @@ fn write_with_rules_on_one_member(mut cluster: Cluster) -> String {
 
 #[test]
 fn members_with_other_rules_keep_equal_data_and_are_named() {
-    let report = write_with_rules_on_one_member(direct_cluster(quorate(), &[]));
+    let report = write_with_rules_on_one_member(direct_cluster(vec![quorate()], &[]));
     assert_has(&report, &["the limits differ", "\"/a/\" has 5 keys"]);
 }
 

@@ -4,16 +4,17 @@ use std::fs;
 use std::net::TcpStream;
 
 use quorate_integration_tests::http1::{Request, http_get};
-use quorate_integration_tests::{Binary, ServerSetup, free_port, try_ctl};
+use quorate_integration_tests::{ServerSetup, free_port, try_ctl};
 use tempfile::TempDir;
 
+use crate::launch::{members, new_member, quorate, start_all, with_args};
 use crate::raw_requests::send;
-use crate::tls::{Secured, members, start_all, with_args};
+use crate::tls::Secured;
 
 #[test]
 fn members_make_their_own_certificates_and_keep_them() {
     let secure = format!("https://127.0.0.1:{}", free_port());
-    let setups: [_; 2] = members(&Binary::quorate().unwrap(), "https", |number| {
+    let setups: [_; 2] = members(&quorate(), "https", |number| {
         let mut args = vec!["--peer-auto-tls".to_owned()];
         if number == 0 {
             args.extend([
@@ -77,7 +78,7 @@ fn members_and_clients_use_unix_sockets_with_and_without_tls() {
 #[test]
 fn http_urls_take_http_away_from_the_client_urls() {
     let http = format!("127.0.0.1:{}", free_port());
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let setup = new_member(&[]);
     let setup = with_args(setup, &[format!("--listen-client-http-urls=http://{http}")]);
     let mut server = setup.start().unwrap();
     try_ctl(&setup.endpoint(), None, "put a 1").unwrap();

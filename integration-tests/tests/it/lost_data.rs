@@ -9,6 +9,7 @@ use quorate_integration_tests::polling::eventually;
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
 use tonic::Status;
 
+use crate::launch::quorate;
 use crate::machine::{lock_machine, share_machine};
 use crate::operators::wait_for_line;
 
@@ -18,7 +19,7 @@ const LOST: &str = "data was lost; remove this member and add it again";
 /// Runs a test on a cluster of Quorate members. If etcd is available, runs it again on a cluster in which every second member is
 /// etcd.
 fn on_clusters_of(members: usize, test: fn(&mut Cluster)) {
-    let quorate = Binary::quorate().unwrap();
+    let quorate = quorate();
     let mut kinds = vec![vec![quorate.clone()]];
     kinds.extend(Binary::reference().unwrap().map(|etcd| vec![quorate, etcd]));
     for binaries in kinds {

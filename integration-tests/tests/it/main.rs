@@ -20,6 +20,7 @@ mod healing;
 mod host_features;
 mod insight;
 mod intermediaries;
+mod launch;
 mod limits;
 mod listeners;
 mod lost_data;

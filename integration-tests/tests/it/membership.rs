@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use quorate_integration_tests::checker::Hash;
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Client, Failure, Outcome};
 use quorate_proto::authpb::{Permission, permission};
@@ -27,6 +27,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
+use crate::launch::{cluster_of, quorate, start_cluster};
 use crate::machine::share_machine;
 use crate::operators::wait_for_line;
 use crate::raw_requests::{RawCodec, nonstandard_requests};
@@ -39,7 +40,7 @@ const SMALL_LOG: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entrie
 /// Returns the programs of each cluster that is tested.
 fn clusters_to_test() -> Vec<Vec<Binary>> {
     let etcd = Binary::reference().unwrap();
-    let quorate = Binary::quorate().unwrap();
+    let quorate = quorate();
     let mut subjects = vec![vec![quorate.clone()]];
     subjects.extend(etcd.map(|etcd| vec![quorate, etcd]));
     subjects
@@ -49,8 +50,7 @@ fn clusters_to_test() -> Vec<Vec<Binary>> {
 pub(crate) fn on_clusters(args: &[&str], test: fn(&mut Cluster)) {
     let _machine_share = share_machine();
     for binaries in clusters_to_test() {
-        let setup = ClusterSetup::three_members(binaries, args);
-        let mut cluster = Cluster::start(&setup).unwrap();
+        let mut cluster = cluster_of(binaries, args);
         println!("{}", cluster.describe());
         test(&mut cluster);
     }
@@ -163,8 +163,7 @@ fn removed_member_stops_and_cannot_rejoin() {
 #[test]
 fn removed_member_applies_its_own_removal() {
     let _machine_share = share_machine();
-    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[]);
-    let mut cluster = Cluster::start(&setup).unwrap();
+    let mut cluster = start_cluster(&[]);
     let (_, gone) = leader_and_follower(&cluster);
     let id = format!("\"{:x}\"", cluster.id(gone));
     cluster.remove(gone).unwrap();
@@ -212,8 +211,7 @@ fn member_continues_alone_with_force_new_cluster_and_others_join() {
 #[test]
 fn learner_continues_alone_with_force_new_cluster() {
     let _machine_share = share_machine();
-    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[]);
-    let mut cluster = Cluster::start(&setup).unwrap();
+    let mut cluster = start_cluster(&[]);
     let leader = cluster.wait_leader().unwrap();
     fill(&cluster, leader, 10);
     let learner = cluster.spare().unwrap();
@@ -408,8 +406,7 @@ fn membership_changes_are_rejected_while_one_member_is_down() {
 #[test]
 fn member_with_old_copy_of_its_data_causes_no_data_loss() {
     let _machine_share = share_machine();
-    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[]);
-    let mut cluster = Cluster::start(&setup).unwrap();
+    let mut cluster = start_cluster(&[]);
     let (leader, old) = leader_and_follower(&cluster);
     fill(&cluster, leader, 20);
     cluster.converge().unwrap();
@@ -435,7 +432,7 @@ fn member_with_old_copy_of_its_data_causes_no_data_loss() {
             other => Err(Failure::new(format!("{other:?}"))),
         }
     });
-    let log = std::fs::read_to_string(cluster.member(old).log_path()).unwrap();
+    let log = cluster.log(old);
     assert!(
         quorate_integration_tests::find_panic(&log).is_none(),
         "{log}"

@@ -16,6 +16,8 @@ use quorate_proto::etcdserverpb::{
     RequestOp, TxnRequest, TxnResponse,
 };
 
+use crate::launch::quorate;
+
 pub(crate) const GOLDEN: &str = include_str!("metrics.txt");
 /// Time limit for metrics that are updated once a second.
 const SETTLE: Duration = Duration::from_secs(30);
@@ -316,7 +318,7 @@ async fn check_scrape(binary: &Binary) {
 
 #[tokio::test]
 async fn metrics_match_recorded_list() {
-    check_scrape(&Binary::quorate().unwrap()).await;
+    check_scrape(&quorate()).await;
 }
 
 #[tokio::test]

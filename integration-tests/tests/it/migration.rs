@@ -21,6 +21,7 @@ use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Binary, Ctl, ServerSetup};
 use tempfile::TempDir;
 
+use crate::launch::{new_member, quorate};
 use crate::machine::lock_machine;
 
 const MEMBERS: usize = 3;
@@ -44,10 +45,6 @@ fn ctl_at(setup: &ServerSetup, line: &str) -> String {
 
 fn data(command: &str, dir: &Path) -> String {
     all_output(Ctl::offline().args(["data", command]).arg(dir))
-}
-
-fn quorate() -> Binary {
-    Binary::quorate().unwrap()
 }
 
 fn setup_on(binary: &Binary, dir: &Path) -> ServerSetup {
@@ -209,7 +206,7 @@ fn sole_member_keeps_keys_of_the_v2_api_if_it_serves_that_api() {
 #[test]
 fn v2_discovery_is_needed_only_by_a_member_without_data() {
     let args = ["--initial-cluster=", "--discovery=http://127.0.0.1:1/token"];
-    let setup = ServerSetup::new(&quorate()).unwrap().with_args(&args);
+    let setup = new_member(&args);
     let (_, log) = setup.start_refused().unwrap();
     assert!(log.contains("uses v2 discovery"), "{log}");
     let (dir, expected) = recorded("killed-3.5");
@@ -439,7 +436,7 @@ impl Rolling {
         let verdict = check(&recording);
         assert_eq!(verdict.violation_count, 0, "{:?}", verdict.violations);
         for place in 0..MEMBERS {
-            let log = fs::read_to_string(self.cluster.member(place).log_path()).unwrap();
+            let log = self.cluster.log(place);
             assert!(!log.contains("holds another state") && !log.contains("hold different states"));
         }
     }
@@ -451,7 +448,7 @@ fn members_converted_at_different_indexes_under_load_agree() {
     let mut rolling = Rolling::start(&quorate());
     for place in 0..MEMBERS {
         rolling.restart(place, &quorate(), true, place == 1);
-        let log = fs::read_to_string(rolling.cluster.member(place).log_path()).unwrap();
+        let log = rolling.cluster.log(place);
         assert!(log.contains("converted the etcd data directory"));
     }
     rolling.finish();

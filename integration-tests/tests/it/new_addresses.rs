@@ -1,24 +1,23 @@
 //! Tests of the check whether a member listens at the peer URL of a new member.
 
-use std::fs;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::Failure;
+use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Binary, Failure};
 use quorate_proto::etcdserverpb::{
     MemberAddRequest, MemberAddResponse, MemberUpdateRequest, MemberUpdateResponse,
 };
 use tonic::Status;
 
+use crate::launch::{cluster_of, quorate};
 use crate::machine::share_machine;
 use crate::membership::leader_and_follower;
 
 fn three_members() -> Cluster {
-    let binaries = vec![Binary::quorate().unwrap()];
-    let setup = ClusterSetup::three_members(binaries, &["--strict-reconfig-check=false"]);
-    Cluster::start(&setup).unwrap()
+    let binaries = vec![quorate()];
+    cluster_of(binaries, &["--strict-reconfig-check=false"])
 }
 
 fn listen() -> (TcpListener, String) {
@@ -37,7 +36,7 @@ fn add_learner(cluster: &Cluster, place: Place, url: &str) -> Result<MemberAddRe
 
 /// Returns the URL at which a member listens. The cluster lists that of a proxy before it.
 fn listen_url(cluster: &Cluster, place: Place) -> String {
-    let log = fs::read_to_string(cluster.member(place).log_path()).unwrap();
+    let log = cluster.log(place);
     let (_, rest) = log.split_once(r#""listen-peer-urls":[""#).unwrap();
     rest.split('"').next().unwrap().to_owned()
 }

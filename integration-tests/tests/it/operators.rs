@@ -5,9 +5,9 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, Place};
+use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::polling::{eventually, wait_until};
-use quorate_integration_tests::{Binary, Client, ServerSetup};
+use quorate_integration_tests::{Binary, Client};
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::{
     DowngradeRequest, DowngradeResponse, MemberAddRequest, MemberAddResponse, MemberRemoveRequest,
@@ -15,6 +15,7 @@ use quorate_proto::etcdserverpb::{
 };
 use tonic::Status;
 
+use crate::launch::{cluster_of, new_member, quorate, start_cluster};
 use crate::machine::share_machine;
 use crate::membership::leader_and_follower;
 
@@ -24,36 +25,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Arguments for a snapshot of the log after a few entries.
 pub(crate) const SMALL_LOG: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entries=50"];
 
-fn start(binary: Binary, args: &[&str]) -> Cluster {
-    let setup = ClusterSetup {
-        binaries: vec![binary],
-        members: 3,
-        disk: DiskKind::Plain,
-        args: args.iter().map(|&arg| arg.to_owned()).collect(),
-        seed: 1,
-        is_direct: false,
-    };
-    Cluster::start(&setup).unwrap()
-}
-
 /// Runs a test on a cluster of three members for each program.
 fn on_clusters(args: &[&str], test: fn(&mut Cluster)) {
     let _machine_share = share_machine();
     let etcd = Binary::reference().unwrap();
-    for binary in std::iter::once(Binary::quorate().unwrap()).chain(etcd) {
-        test(&mut start(binary, args));
+    for binary in std::iter::once(quorate()).chain(etcd) {
+        test(&mut cluster_of(vec![binary], args));
     }
-}
-
-fn log(cluster: &Cluster, place: Place) -> String {
-    fs::read_to_string(cluster.member(place).log_path()).unwrap()
 }
 
 /// Waits until the log of a member has a line that contains all these texts.
 #[track_caller]
 pub(crate) fn wait_for_line(cluster: &Cluster, place: Place, parts: &[&str]) {
     let has_line = || {
-        let log = log(cluster, place);
+        let log = cluster.log(place);
         log.lines()
             .any(|line| parts.iter().all(|part| line.contains(part)))
     };
@@ -139,7 +124,7 @@ fn add_and_remove_member(cluster: &mut Cluster, other: Place) {
     cluster.remove(learner).unwrap();
     wait_for_line(cluster, other, &["\"removed member\"", &learner_id]);
     let applied = "\"applied a configuration change through raft\"";
-    let tells = |place: &Place| log(cluster, *place).contains(applied);
+    let tells = |place: &Place| cluster.log(*place).contains(applied);
     wait_until("nobody tells that a change was applied", || {
         cluster.places().iter().any(tells)
     });
@@ -283,9 +268,8 @@ fn wait_rejected_by_all(cluster: &Cluster, action: DowngradeAction, version: &st
 fn downgrade_of_mixed_cluster_works_with_any_leader_and_endpoint() {
     let _machine_share = share_machine();
     let etcd = Binary::etcd().unwrap();
-    let quorate = Binary::quorate().unwrap();
-    let setup = ClusterSetup::three_members(vec![etcd.clone(), quorate, etcd], &[]);
-    let cluster = Cluster::start(&setup).unwrap();
+    let quorate = quorate();
+    let cluster = cluster_of(vec![etcd.clone(), quorate, etcd], &[]);
     wait_for_storage_version(&cluster, "3.7.0");
     for (leader, asked) in [(1, 0), (0, 1), (1, 1), (0, 2)] {
         wait_until("leadership does not move", || {
@@ -335,7 +319,7 @@ fn downgrade_of_mixed_cluster_works_with_any_leader_and_endpoint() {
 #[test]
 fn membership_change_survives_removal_of_leader() {
     let _machine_share = share_machine();
-    let cluster = start(Binary::quorate().unwrap(), &[]);
+    let cluster = start_cluster(&[]);
     let (leader, other) = leader_and_follower(&cluster);
     let endpoint = cluster.endpoints()[other].endpoint.clone();
     let remove = MemberRemoveRequest {
@@ -381,8 +365,7 @@ fn membership_change_survives_removal_of_leader() {
 
 #[test]
 fn settings_of_older_versions_of_etcd_work_with_a_warning() {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap())
-        .unwrap()
+    let setup = new_member(&[])
         .with_variables(&[("ETCD_EXPERIMENTAL_CORRUPT_CHECK_TIME".into(), "3m".into())])
         // kubeadm writes the first two.
         .with_args(&[

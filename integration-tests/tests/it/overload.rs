@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, Place};
-use quorate_integration_tests::{Binary, Client};
+use quorate_integration_tests::Client;
+use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, PutRequest, PutResponse, RangeRequest,
@@ -15,6 +15,7 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::launch::{cluster_of, quorate, start_cluster};
 use crate::machine::lock_machine;
 use crate::pauses::background_runtime;
 
@@ -111,15 +112,7 @@ pub(crate) fn memory_mib(pid: u32, name: &str) -> u64 {
 #[test]
 fn overload_causes_no_leader_change_and_no_lease_expiry() {
     let _machine_lock = lock_machine();
-    let setup = ClusterSetup {
-        binaries: vec![Binary::quorate().unwrap()],
-        members: 3,
-        disk: DiskKind::Plain,
-        args: ARGS.iter().map(|&arg| arg.to_owned()).collect(),
-        seed: 1,
-        is_direct: false,
-    };
-    let cluster = Cluster::start(&setup).unwrap();
+    let cluster = start_cluster(&ARGS);
     let runtime = background_runtime();
     let leader = cluster.wait_leader().unwrap();
     let end = Arc::new(AtomicBool::new(false));
@@ -183,9 +176,8 @@ fn members_stay_within_their_memory_limit_under_large_writes() {
     const LIMIT_MIB: u64 = 256;
     let _machine_lock = lock_machine();
     let limit = format!("--memory-limit={LIMIT_MIB}MiB");
-    let binaries = vec![Binary::quorate().unwrap()];
-    let setup = ClusterSetup::three_members(binaries, &[ARGS[0], ARGS[1], &limit]);
-    let cluster = Cluster::start(&setup).unwrap();
+    let binaries = vec![quorate()];
+    let cluster = cluster_of(binaries, &[ARGS[0], ARGS[1], &limit]);
     let runtime = background_runtime();
     let client = client(&runtime, &cluster, cluster.wait_leader().unwrap());
     let value = bytes::Bytes::from(vec![b'x'; 500_000]);
@@ -221,9 +213,8 @@ fn members_stay_within_their_memory_limit_under_large_writes() {
 #[test]
 fn concurrent_large_reads_of_one_connection_are_served_with_little_memory() {
     let _machine_lock = lock_machine();
-    let binaries = vec![Binary::quorate().unwrap()];
-    let setup = ClusterSetup::three_members(binaries, &[ARGS[0], ARGS[1], "--memory-limit=256MiB"]);
-    let cluster = Cluster::start(&setup).unwrap();
+    let binaries = vec![quorate()];
+    let cluster = cluster_of(binaries, &[ARGS[0], ARGS[1], "--memory-limit=256MiB"]);
     let runtime = background_runtime();
     let client = client(&runtime, &cluster, cluster.wait_leader().unwrap());
     let put = PutRequest {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Binary, Client, Failure};
+use quorate_integration_tests::{Client, Failure};
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     PutRequest, PutResponse, RangeRequest, RangeResponse,
@@ -16,6 +16,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 use tonic::Status;
 
+use crate::launch::quorate;
 use crate::machine::lock_machine;
 use crate::membership::leader_and_follower;
 
@@ -184,7 +185,7 @@ impl PausedCluster {
 #[test]
 fn resumed_member_returns_no_stale_read_and_ends_no_lease_early() {
     let _machine_lock = lock_machine();
-    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[]);
+    let setup = ClusterSetup::three_members(vec![quorate()], &[]);
     let mut paused_cluster = PausedCluster {
         cluster: Cluster::start(&setup).unwrap(),
         runtime: background_runtime(),
@@ -206,7 +207,7 @@ fn resumed_member_returns_no_stale_read_and_ends_no_lease_early() {
 fn writes_sent_during_pause_succeed_after_resume() {
     const SLEEP: Duration = Duration::from_secs(3);
     let _machine_lock = lock_machine();
-    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[]);
+    let setup = ClusterSetup::three_members(vec![quorate()], &[]);
     let mut paused_cluster = PausedCluster {
         cluster: Cluster::start(&setup).unwrap(),
         runtime: background_runtime(),

@@ -4,12 +4,13 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::{Binary, Client};
 use quorate_proto::etcdserverpb::{MemberPromoteRequest, MemberPromoteResponse};
 use tonic::Status;
 
+use crate::launch::{direct_cluster, quorate};
 use crate::machine::share_machine;
 use crate::membership::leader_and_follower;
 use crate::metrics::{Families, GOLDEN, differences, merged, run_sample_load, scrape};
@@ -143,11 +144,7 @@ fn post_invalid_message(cluster: &Cluster) {
 fn check_scrapes(binary: Binary, at_times: &[&str]) {
     let _machine_share = share_machine();
     let args = [SMALL_LOG[0], SMALL_LOG[1], "--metrics=extensive"];
-    let mut cluster = Cluster::start(&ClusterSetup {
-        is_direct: true,
-        ..ClusterSetup::three_members(vec![binary], &args)
-    })
-    .unwrap();
+    let mut cluster = direct_cluster(vec![binary], &args);
     post_invalid_message(&cluster);
     let behind = [
         restart_after_missed_entries(&mut cluster),
@@ -184,7 +181,7 @@ fn check_scrapes(binary: Binary, at_times: &[&str]) {
 
 #[test]
 fn cluster_metrics_match_recorded_list() {
-    check_scrapes(Binary::quorate().unwrap(), &[]);
+    check_scrapes(quorate(), &[]);
 }
 
 #[test]

@@ -16,6 +16,8 @@ use quorate_proto::etcdserverpb::{
 use tonic::metadata::MetadataMap;
 use tonic_prost::ProstCodec;
 
+use crate::launch::quorate;
+
 /// Roles and their numbers of permissions. Between 13 and 49 permissions, etcd changes the order of those with the same key.
 const ROLES: [(&str, u64); 4] = [("few", 4), ("some", 9), ("many", 40), ("most", 60)];
 /// Users and their roles, which are not sorted.
@@ -152,7 +154,7 @@ fn random_range(random: &mut Random) -> (String, String) {
 #[ignore = "needs a real etcd"]
 async fn permission_checks_match_real_etcd() {
     let etcd = Binary::etcd().unwrap();
-    let mut pair = Pair::start([Binary::quorate().unwrap(), etcd]).await;
+    let mut pair = Pair::start([quorate(), etcd]).await;
     let mut random = Random::new(1);
     for (role, grants) in ROLES {
         let name = role.to_owned();

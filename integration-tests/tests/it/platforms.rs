@@ -6,11 +6,8 @@ use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Binary, ServerSetup, ctl, ctl_ok};
 
 use crate::healing::assert_has;
+use crate::launch::{new_member, start_member};
 use crate::machine::share_machine;
-
-fn setup() -> ServerSetup {
-    ServerSetup::new(&Binary::quorate().unwrap()).unwrap()
-}
 
 fn with_password(setup: &ServerSetup, password: &str) -> ServerSetup {
     let variable = ("ETCD_ROOT_PASSWORD".to_owned(), password.to_owned());
@@ -19,7 +16,7 @@ fn with_password(setup: &ServerSetup, password: &str) -> ServerSetup {
 
 #[test]
 fn root_password_closes_a_new_cluster_and_is_not_changed_later() {
-    let base = setup();
+    let base = new_member(&[]);
     for password in ["first-secret", "second-secret"] {
         let setup = with_password(&base, password);
         let _server = setup.start().unwrap();
@@ -31,8 +28,7 @@ fn root_password_closes_a_new_cluster_and_is_not_changed_later() {
 
 #[test]
 fn root_password_closes_a_cluster_with_writes_only_on_request() {
-    let base = setup();
-    let server = base.start().unwrap();
+    let (base, server) = start_member(&[]);
     ctl_ok(&base.endpoint(), "put k kept");
     drop(server);
     let open = with_password(&base, "secret");
@@ -63,7 +59,7 @@ fn root_password_closes_a_cluster_with_writes_only_on_request() {
 #[test]
 fn directory_of_rke2_needs_its_flag_once() {
     let dir = tempfile::tempdir().unwrap();
-    let setup = || setup().with_data_dir(&dir.path().join("rke2/server/db/etcd"));
+    let setup = || new_member(&[]).with_data_dir(&dir.path().join("rke2/server/db/etcd"));
     assert_has(&setup().start_refused().unwrap().1, &["--allow-rke2"]);
     drop(setup().with_args(&["--allow-rke2"]).start().unwrap());
     setup().start().unwrap();
@@ -72,10 +68,9 @@ fn directory_of_rke2_needs_its_flag_once() {
 #[test]
 fn member_follows_its_initial_cluster_into_the_running_one_also_after_a_removal() {
     let _turn = share_machine();
-    let first = setup();
-    let second = setup();
-    let [first_url, second_url] =
-        [&first, &second].map(|one| format!("http://{}", one.peer_endpoint()));
+    let first = new_member(&[]);
+    let second = new_member(&[]);
+    let [first_url, second_url] = [&first, &second].map(ServerSetup::peer_url);
     let flags = [
         "--rejoin",
         "--follow-initial-cluster",
@@ -122,7 +117,7 @@ fn member_follows_its_initial_cluster_into_the_running_one_also_after_a_removal(
 #[ignore = "needs a real etcd"]
 fn initial_member_founds_no_second_cluster_while_etcd_runs_without_it() {
     let etcd = ServerSetup::new(&Binary::etcd().unwrap()).unwrap();
-    let second = setup();
+    let second = new_member(&[]);
     let _etcd = etcd.start().unwrap();
     let both = format!(
         "--initial-cluster=a=http://{},b=http://{}",
@@ -141,7 +136,7 @@ fn initial_member_founds_no_second_cluster_while_etcd_runs_without_it() {
 fn removed_member_of_etcd_adds_and_promotes_itself_with_the_root_password() {
     let _turn = share_machine();
     let old = [(); 3].map(|()| ServerSetup::new(&Binary::etcd().unwrap()).unwrap());
-    let url = |n: usize| format!("http://{}", old[n].peer_endpoint());
+    let url = |n: usize| old[n].peer_url();
     let initial = [0, 1, 2].map(|n| format!("m{n}={}", url(n))).join(",");
     let flags = |n: usize| {
         [
@@ -177,9 +172,11 @@ fn removed_member_of_etcd_adds_and_promotes_itself_with_the_root_password() {
         let urls = ["listen-peer-urls", "initial-advertise-peer-urls"];
         let mut args = Vec::from(urls.map(|flag| format!("--{flag}={}", url(n))));
         args.extend(flags(n));
-        let new = setup()
-            .with_args(&Vec::from_iter(args.iter().map(String::as_str)))
-            .with_args(&["--rejoin", "--follow-initial-cluster", &tokens]);
+        let new = new_member(&Vec::from_iter(args.iter().map(String::as_str))).with_args(&[
+            "--rejoin",
+            "--follow-initial-cluster",
+            &tokens,
+        ]);
         let new = if has_files {
             new.with_data_dir(&old[n].data_dir())
         } else {
@@ -201,8 +198,7 @@ fn removed_member_of_etcd_adds_and_promotes_itself_with_the_root_password() {
 
 #[test]
 fn exported_log_of_a_running_member_has_the_entries_before_its_snapshots() {
-    let setup = setup().with_args(&["--snapshot-count=1"]);
-    let _server = setup.start().unwrap();
+    let (setup, _server) = start_member(&["--snapshot-count=1"]);
     for line in ["put k FIRST", "put k SECOND"] {
         ctl_ok(&setup.endpoint(), line);
     }
@@ -233,8 +229,7 @@ fn password_file_loses_its_byte_order_mark_and_blanks_get_a_warning() {
     let file = format!("--root-password-file={}", path.display());
     for (text, has_blanks) in [("\u{feff}secret\r\n", false), ("secret\n \n", true)] {
         fs::write(&path, text).unwrap();
-        let member = setup().with_args(&[&file, "--bcrypt-cost=4"]);
-        let _server = member.start().unwrap();
+        let (member, _server) = start_member(&[&file, "--bcrypt-cost=4"]);
         wait_for("enabling authentication because", || member.log());
         assert_eq!(member.log().contains("part of the password"), has_blanks);
         let login = ctl(&member.endpoint(), "--user=root:secret get k");

@@ -3,8 +3,9 @@
 use std::sync::atomic::AtomicBool;
 
 use quorate_integration_tests::cluster::{FileSystem, PowerOptions, PowerReport, cut_power};
-use quorate_integration_tests::{Binary, skip};
+use quorate_integration_tests::skip;
 
+use crate::launch::quorate;
 use crate::machine::lock_machine;
 
 /// Returns the options of one member, or `None` if this machine cannot cut the power of the file system.
@@ -14,7 +15,7 @@ fn one_member(file_system: FileSystem, cuts: u64) -> Option<PowerOptions> {
         return None;
     }
     Some(PowerOptions {
-        binary: Binary::quorate().unwrap(),
+        binary: quorate(),
         cuts,
         file_system,
         members: 1,

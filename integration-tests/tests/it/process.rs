@@ -4,10 +4,11 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
+use quorate_integration_tests::cluster::Cluster;
 use quorate_integration_tests::{Binary, Client, ServerSetup};
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
 
+use crate::launch::{quorate, start_cluster};
 use crate::machine::lock_machine;
 use crate::raw_requests::preface;
 
@@ -58,7 +59,7 @@ async fn check_restarts(binary: &Binary) {
 
 #[tokio::test]
 async fn data_survives_restart_after_sigterm_and_sigkill() {
-    check_restarts(&Binary::quorate().unwrap()).await;
+    check_restarts(&quorate()).await;
 }
 
 #[tokio::test]
@@ -94,8 +95,7 @@ fn stop_and_check_transfer(cluster: &mut Cluster) -> bool {
 #[test]
 fn stopping_leader_transfers_leadership_before_clients_disconnect() {
     let _machine_lock = lock_machine();
-    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[]);
-    let mut cluster = Cluster::start(&setup).unwrap();
+    let mut cluster = start_cluster(&[]);
     // A busy machine may need more than one attempt.
     assert!((0..3).any(|_| stop_and_check_transfer(&mut cluster)));
 }

@@ -5,19 +5,13 @@ use std::net::TcpStream;
 use std::process::Command;
 
 use quorate_integration_tests::http1::{Request, http_get};
-use quorate_integration_tests::{Binary, Client, Server, ServerSetup};
+use quorate_integration_tests::{Client, ServerSetup};
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse};
+
+use crate::launch::start_member;
 
 /// Number of one-second profiles after which a busy server must have been seen.
 const ATTEMPTS_MAX: usize = 30;
-
-fn start(args: &[&str]) -> (ServerSetup, Server) {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap())
-        .unwrap()
-        .with_args(args);
-    let server = setup.start().unwrap();
-    (setup, server)
-}
 
 fn request(setup: &ServerSetup, name: &str) -> TcpStream {
     let mut socket = TcpStream::connect(setup.endpoint()).unwrap();
@@ -72,7 +66,7 @@ async fn fetch_under_load(
 
 #[tokio::test]
 async fn profiles_of_busy_server_name_its_threads_and_functions() {
-    let (setup, _server) = start(&["--enable-pprof", "--unsafe-no-fsync"]);
+    let (setup, _server) = start_member(&["--enable-pprof", "--unsafe-no-fsync"]);
     for (name, parts) in [
         (
             "profile?seconds=1&debug=1",
@@ -91,7 +85,7 @@ async fn profiles_of_busy_server_name_its_threads_and_functions() {
 #[tokio::test]
 #[ignore = "needs Go"]
 async fn go_tool_opens_profiles() {
-    let (setup, _server) = start(&["--enable-pprof", "--unsafe-no-fsync"]);
+    let (setup, _server) = start_member(&["--enable-pprof", "--unsafe-no-fsync"]);
     for (name, parts) in [
         ("profile?seconds=1", &["Type: cpu", "raft_loop::"][..]),
         ("heap", &["Type: inuse_space", "raft_loop::"]),
@@ -116,7 +110,7 @@ async fn go_tool_opens_profiles() {
 
 #[test]
 fn profiles_are_served_only_when_enabled() {
-    let (setup, _server) = start(&[]);
+    let (setup, _server) = start_member(&[]);
     for name in ["", "/", "/heap", "/cmdline", "/profile?seconds=1"] {
         assert!(
             text(&setup, name).ends_with("404 page not found\n"),
@@ -129,7 +123,7 @@ fn profiles_are_served_only_when_enabled() {
 fn debug_level_enables_endpoints_and_bad_requests_get_reasons() {
     // Tracing is off, so the address only puts a password into the command line.
     let secret = "--distributed-tracing-address=http://root:opensesame@127.0.0.1:1";
-    let (setup, _server) = start(&["--log-level=debug", secret]);
+    let (setup, _server) = start_member(&["--log-level=debug", secret]);
     for (name, status, part) in [
         ("", 307, "location: /debug/pprof/"),
         ("/", 200, "href=\"heap?debug=1\""),
@@ -155,7 +149,7 @@ fn debug_level_enables_endpoints_and_bad_requests_get_reasons() {
 
 #[test]
 fn second_cpu_profile_is_rejected_and_first_does_not_delay_shutdown() {
-    let (setup, mut server) = start(&["--enable-pprof"]);
+    let (setup, mut server) = start_member(&["--enable-pprof"]);
     let (sender, responses) = std::sync::mpsc::channel();
     for _ in 0..2 {
         let socket = request(&setup, "/profile?seconds=600");
@@ -171,7 +165,7 @@ fn second_cpu_profile_is_rejected_and_first_does_not_delay_shutdown() {
 #[test]
 fn memory_of_the_symbols_is_returned_after_a_profile() {
     const KEPT_BYTES_MAX: u64 = 20 << 20;
-    let (setup, server) = start(&["--enable-pprof"]);
+    let (setup, server) = start_member(&["--enable-pprof"]);
     let before = server.resident_bytes().unwrap();
     assert!(text(&setup, "/heap?debug=1").starts_with("HTTP/1.0 200 "));
     let after = server.resident_bytes().unwrap();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::{Binary, Client, ServerSetup, free_port, try_ctl};
+use quorate_integration_tests::{Client, ServerSetup, free_port, try_ctl};
 use quorate_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use tempfile::TempDir;
 use tonic::metadata::MetadataMap;
@@ -14,6 +14,7 @@ use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
 use crate::embedded::Embedded;
+use crate::launch::{quorate, start_member};
 use crate::tls::Secured;
 
 /// Time limit of everything that a test waits for.
@@ -31,7 +32,7 @@ impl Proxy {
     fn spawn(command: &str, endpoints: &str, flags: &str) -> Self {
         let dir = TempDir::new().unwrap();
         let endpoint = format!("127.0.0.1:{}", free_port());
-        let child = Command::new(Binary::quorate().unwrap().path())
+        let child = Command::new(quorate().path())
             .args([
                 command,
                 "start",
@@ -380,9 +381,7 @@ async fn cache_follows_writes_and_permissions() {
 
 #[tokio::test]
 async fn proxies_list_each_other_and_report_health() {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let setup = setup.with_args(&["--heartbeat-interval=20", "--election-timeout=200"]);
-    let mut server = setup.start().unwrap();
+    let (setup, mut server) = start_member(&["--heartbeat-interval=20", "--election-timeout=200"]);
     let metrics = format!("127.0.0.1:{}", free_port());
     let flags = "--advertise-client-url=SELF --resolver-prefix=proxies --resolver-ttl=30";
     let first = Proxy::grpc(

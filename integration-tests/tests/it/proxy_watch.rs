@@ -1,6 +1,6 @@
 //! Watches through the gRPC proxy.
 
-use quorate_integration_tests::{Binary, Client, Sender, try_ctl};
+use quorate_integration_tests::{Client, Sender, try_ctl};
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{self as pb, WatchCreateRequest, WatchRequest, WatchResponse};
 use tokio::sync::mpsc;
@@ -9,8 +9,8 @@ use tonic::metadata::MetadataMap;
 use tonic_prost::ProstCodec;
 
 use crate::embedded::Embedded;
+use crate::launch::{members, quorate, start_all};
 use crate::proxy::{Proxy, TIMEOUT, enable_auth, put, until};
-use crate::tls::{members, start_all};
 
 const UPSTREAM_WATCHERS: &str = "quorate_grpc_proxy_upstream_watchers";
 
@@ -230,7 +230,7 @@ async fn watch_misses_no_event_when_members_fail() {
             .map(String::from)
             .to_vec()
     };
-    let setups = members::<3>(&Binary::quorate().unwrap(), "http", fast_election);
+    let setups = members::<3>(&quorate(), "http", fast_election);
     let mut servers = start_all(&setups);
     let proxy = Proxy::grpc(
         &setups.each_ref().map(|setup| setup.endpoint()).join(","),

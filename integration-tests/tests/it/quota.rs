@@ -5,7 +5,7 @@ use std::process::Command;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
 use quorate_integration_tests::http1::http_get;
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Binary, Failure, Outcome, quoratectl};
+use quorate_integration_tests::{Failure, Outcome, quoratectl};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse,
@@ -15,6 +15,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
 use tonic::{Code, Status};
 
+use crate::launch::{quorate, start_cluster};
 use crate::machine::share_machine;
 use crate::membership::{leader_and_follower, on_clusters};
 use crate::operators::wait_for_line;
@@ -167,8 +168,7 @@ fn writes_fail_above_quota_until_space_is_freed_and_alarm_disarmed() {
 #[test]
 fn follower_with_smaller_quota_warns_and_its_alarm_ends_without_an_operator() {
     let _machine_share = share_machine();
-    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[]);
-    let mut cluster = Cluster::start(&setup).unwrap();
+    let mut cluster = start_cluster(&[]);
     let (leader, small) = leader_and_follower(&cluster);
     cluster.kill(small).unwrap();
     let quota = "--quota-backend-bytes=8388608";
@@ -201,10 +201,7 @@ fn follower_with_smaller_quota_warns_and_its_alarm_ends_without_an_operator() {
 fn alarm_ends_after_many_long_keys_are_deleted_at_once() {
     let setup = ClusterSetup {
         members: 1,
-        ..ClusterSetup::three_members(
-            vec![Binary::quorate().unwrap()],
-            &["--quota-backend-bytes=2097152"],
-        )
+        ..ClusterSetup::three_members(vec![quorate()], &["--quota-backend-bytes=2097152"])
     };
     let cluster = Cluster::start(&setup).unwrap();
     let key = |number: usize| format!("big-{number:020000}");
@@ -227,10 +224,7 @@ fn alarm_ends_after_many_long_keys_are_deleted_at_once() {
 fn compaction_pauses_only_after_a_batch_of_revisions() {
     let setup = ClusterSetup {
         members: 1,
-        ..ClusterSetup::three_members(
-            vec![Binary::quorate().unwrap()],
-            &["--compaction-sleep-interval=1h"],
-        )
+        ..ClusterSetup::three_members(vec![quorate()], &["--compaction-sleep-interval=1h"])
     };
     let cluster = Cluster::start(&setup).unwrap();
     let mut revision = 0;

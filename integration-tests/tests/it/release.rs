@@ -2,14 +2,14 @@
 
 use std::process::Command;
 
-use quorate_integration_tests::Binary;
+use crate::launch::quorate;
 
 #[test]
 fn both_programs_print_the_newest_release_of_the_changelog() {
     let headings = include_str!("../../../CHANGELOG.md").lines();
     let mut releases = headings.filter_map(|line| line.strip_prefix("## "));
     let release = releases.find(|name| *name != "Unreleased").unwrap();
-    let server = Binary::quorate().unwrap();
+    let server = quorate();
     for (name, binary) in [
         ("quoratectl", server.quoratectl().unwrap()),
         ("quorate", server),

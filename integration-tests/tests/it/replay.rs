@@ -2,8 +2,10 @@
 
 use quorate_integration_tests::{Binary, replay_group};
 
+use crate::launch::quorate;
+
 fn check_group(group: &str) {
-    let checked = replay_group(&Binary::quorate().unwrap(), group).unwrap();
+    let checked = replay_group(&quorate(), group).unwrap();
     assert!(checked > 0, "nothing was compared");
 }
 

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint};
-use quorate_integration_tests::{Binary, Client, RawCodec, Server, ServerSetup, http1};
+use quorate_integration_tests::{Client, RawCodec, Server, ServerSetup, http1};
 use quorate_proto::etcdserverpb::{self as pb, request_op::Request};
 use quorate_proto::{FieldDescriptor, FieldType, MessageDescriptor, MethodDescriptor};
 use quorate_rpc::{InsightMethod, Method, ROUTES};
 use tonic::metadata::MetadataMap;
 
+use crate::launch::start_member;
 use crate::overload::memory_mib;
 
 /// Size of a wide body. As an untyped tree it would take a hundred times as much.
@@ -58,9 +59,7 @@ struct Member {
 
 impl Member {
     fn start() -> Self {
-        let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-        let setup = setup.with_args(&["--memory-limit=64MiB", "--enable-v2"]);
-        let server = setup.start().unwrap();
+        let (setup, server) = start_member(&["--memory-limit=64MiB", "--enable-v2"]);
         let peak_mib = memory_mib(server.pid(), "VmHWM:");
         Self {
             setup,

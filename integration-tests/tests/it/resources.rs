@@ -1,14 +1,14 @@
 //! Tests of a server or proxy that is short of processors, memory or disk space.
 
-use std::fs;
 use std::time::{Duration, Instant};
 
 use quorate_integration_tests::cluster::{Cgroup, Cluster, ClusterSetup, DiskKind};
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Binary, Client, Failure, ServerSetup, skip, try_ctl};
+use quorate_integration_tests::{Client, Failure, skip, try_ctl};
 use quorate_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 
+use crate::launch::{new_member, quorate, start_member};
 use crate::machine::share_machine;
 use crate::overload::memory_mib;
 use crate::proxy::Proxy;
@@ -16,7 +16,7 @@ use crate::proxy::Proxy;
 /// More callers wait than fit into their deadline, and each tries again at once.
 #[tokio::test]
 async fn some_logins_of_a_crowd_succeed() {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let setup = new_member(&[]);
     let setup = setup.with_variables(&[("GOMAXPROCS".into(), "2".into())]);
     let _server = setup.start().unwrap();
     for line in ["user add root:secret", "auth enable"] {
@@ -55,8 +55,7 @@ async fn some_logins_of_a_crowd_succeed() {
 
 #[tokio::test]
 async fn proxy_holds_only_some_of_many_large_responses() {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let _server = setup.start().unwrap();
+    let (setup, _server) = start_member(&[]);
     let proxy = Proxy::grpc(&setup.endpoint(), "");
     let direct = Client::connect(&setup.endpoint()).await.unwrap();
     for number in 0..70 {
@@ -96,7 +95,7 @@ fn single_member_starts_and_takes_writes_on_a_full_disk() {
     let mut cluster = Cluster::start(&ClusterSetup {
         members: 1,
         disk: DiskKind::Small,
-        ..ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[])
+        ..ClusterSetup::three_members(vec![quorate()], &[])
     })
     .unwrap();
     let place = cluster.places()[0];
@@ -111,7 +110,7 @@ fn single_member_starts_and_takes_writes_on_a_full_disk() {
     for _ in 0..100 {
         try_ctl(&endpoint, None, &put).unwrap();
     }
-    let log = fs::read_to_string(cluster.member(place).log_path()).unwrap();
+    let log = cluster.log(place);
     assert!(log.contains("free some space"), "{log}");
     try_ctl(&endpoint, None, "del a").unwrap();
     try_ctl(&endpoint, None, "compaction 3").unwrap();
@@ -128,9 +127,7 @@ async fn member_serves_lists_after_its_memory_limit_was_lowered() {
     let Ok(cgroup) = Cgroup::create("memory") else {
         return skip("all: needs the memory controller of cgroup v1").unwrap();
     };
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let setup = setup.with_args(&["--max-procs=2"]);
-    let mut server = setup.start().unwrap();
+    let (setup, mut server) = start_member(&["--max-procs=2"]);
     let client = Client::connect(&setup.endpoint()).await.unwrap();
     for number in 0..1_000 {
         let request = pb::PutRequest {

@@ -6,14 +6,15 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_integration_tests::{Binary, CertificateFiles, Client, ServerSetup, TlsFiles};
+use quorate_integration_tests::{CertificateFiles, Client, ServerSetup, TlsFiles};
 use quorate_proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse, PutResponse};
 use rcgen::KeyPair;
 use tonic::metadata::MetadataMap;
 use tonic_prost::ProstCodec;
 
+use crate::launch::{members, quorate, start_all};
 use crate::machine::lock_machine;
-use crate::tls::{Secured, enable_auth, https, logged, members, put, start_all};
+use crate::tls::{Secured, enable_auth, https, logged, put};
 
 /// A directory whose files change together, as those of a Kubernetes secret: by swapping a symbolic link.
 struct Secret {
@@ -135,7 +136,7 @@ async fn rotate_under_load() {
         ("crl", old.authority.revocation_list(&[]).unwrap()),
     ]);
     let files = secret.tls_files();
-    let binary = Binary::quorate().unwrap().with_tls(&files);
+    let binary = quorate().with_tls(&files);
     let setups: [_; 3] = members(&binary, "https", |_| secret.server_args());
     let mut servers = start_all(&setups);
     enable_auth(&setups[0].endpoint(), &files);

@@ -6,11 +6,13 @@ use std::os::unix::process::ExitStatusExt as _;
 
 use quorate_integration_tests::http1::http_get;
 use quorate_integration_tests::polling::{eventually, wait_for};
-use quorate_integration_tests::{Binary, Client, Failure, ServerSetup};
+use quorate_integration_tests::{Client, Failure, ServerSetup};
 use quorate_proto::etcdserverpb::{
     LeaseRevokeRequest, LeaseRevokeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
 };
 use serde_json::Value;
+
+use crate::launch::{new_member, start_member};
 
 /// Number of the signal that stops the server.
 const TERMINATED: i32 = 15;
@@ -48,10 +50,7 @@ async fn slow_and_failed_requests_are_logged_without_values() {
         "--warning-unary-request-duration=1ns",
         "--warning-apply-duration=1ns",
     ];
-    let setup = ServerSetup::new(&Binary::quorate().unwrap())
-        .unwrap()
-        .with_args(&limits);
-    let _server = setup.start().unwrap();
+    let (setup, _server) = start_member(&limits);
     let client = Client::connect(&setup.endpoint()).await.unwrap();
     put_and_get(&client).await;
     let revoke = LeaseRevokeRequest { id: 9 };
@@ -74,7 +73,7 @@ async fn slow_and_failed_requests_are_logged_without_values() {
 
 #[tokio::test]
 async fn sigterm_is_in_exit_status_and_loose_permissions_are_logged() {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let setup = new_member(&[]);
     fs::create_dir(setup.data_dir()).unwrap();
     fs::set_permissions(setup.data_dir(), fs::Permissions::from_mode(0o755)).unwrap();
     let mut server = setup.start().unwrap();
@@ -110,10 +109,7 @@ async fn sigterm_is_in_exit_status_and_loose_permissions_are_logged() {
 async fn metrics_listeners_serve_only_metrics_and_health() {
     let port = quorate_integration_tests::free_port();
     let url = format!("--listen-metrics-urls=http://127.0.0.1:{port}");
-    let setup = ServerSetup::new(&Binary::quorate().unwrap())
-        .unwrap()
-        .with_args(&[&url]);
-    let _server = setup.start().unwrap();
+    let (_setup, _server) = start_member(&[&url]);
     let endpoint = format!("127.0.0.1:{port}");
     let metrics = http_get(&endpoint, "/metrics");
     assert!(
@@ -135,10 +131,7 @@ fn large_log_file_is_rotated_and_invalid_log_output_is_rejected() {
         "--log-rotation-config-json={\"maxsize\":1}",
         &output,
     ];
-    let site = ServerSetup::new(&Binary::quorate().unwrap())
-        .unwrap()
-        .with_args(&args);
-    let mut server = site.start().unwrap();
+    let (_setup, mut server) = start_member(&args);
     server.terminate().unwrap();
     assert_eq!(
         fs::read_dir(dir.path()).unwrap().count(),
@@ -152,9 +145,7 @@ fn large_log_file_is_rotated_and_invalid_log_output_is_rejected() {
     );
 
     let missing = ["--log-outputs=/does/not/exist/etcd.log"];
-    let site = ServerSetup::new(&Binary::quorate().unwrap())
-        .unwrap()
-        .with_args(&missing);
+    let site = new_member(&missing);
     let (status, text) = site.start_refused().unwrap();
     assert_eq!(status.code(), Some(1));
     assert!(text.contains("open sink"), "{text}");

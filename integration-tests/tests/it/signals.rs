@@ -1,13 +1,14 @@
 //! Signals that must not end a member.
-use quorate_integration_tests::Binary;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
 use rustix::process::{Pid, Signal, kill_process};
+
+use crate::launch::quorate;
 
 #[test]
 fn signals_that_go_ignores_are_ignored() {
     let setup = ClusterSetup {
         members: 1,
-        ..ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[])
+        ..ClusterSetup::three_members(vec![quorate()], &[])
     };
     let cluster = Cluster::start(&setup).unwrap();
     let pid = Pid::from_raw(cluster.member(0).pid().cast_signed()).unwrap();

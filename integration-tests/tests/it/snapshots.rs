@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup, LinkMode, LinkRules, Place};
+use quorate_integration_tests::cluster::{Cluster, LinkMode, LinkRules, Place};
 use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Client, Failure};
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
@@ -13,6 +13,7 @@ use quorate_proto::etcdserverpb::{
 use tokio::runtime::Builder;
 use tokio::time::timeout;
 
+use crate::launch::{cluster_of, quorate, start_cluster};
 use crate::machine::share_machine;
 use crate::membership::leader_and_follower;
 use crate::operators::{SMALL_LOG, TIMEOUT, fill, wait_for_line};
@@ -79,8 +80,7 @@ pub(crate) fn assert_equal_databases(cluster: &Cluster) {
 #[test]
 fn quorate_members_send_snapshots_as_rows() {
     let _machine_share = share_machine();
-    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &SMALL_LOG);
-    let mut cluster = Cluster::start(&setup).unwrap();
+    let mut cluster = start_cluster(&SMALL_LOG);
     let (leader, behind) = leader_and_follower(&cluster);
     catch_up(&mut cluster, leader, behind);
     wait_for_sent_line(&cluster, leader, behind, "rows");
@@ -96,8 +96,8 @@ fn quorate_members_send_snapshots_as_rows() {
 fn snapshots_to_and_from_etcd_members_are_sent_as_images() {
     let etcd = Binary::etcd().unwrap();
     let _machine_share = share_machine();
-    let binaries = vec![etcd.clone(), etcd, Binary::quorate().unwrap()];
-    let mut cluster = Cluster::start(&ClusterSetup::three_members(binaries, &SMALL_LOG)).unwrap();
+    let binaries = vec![etcd.clone(), etcd, quorate()];
+    let mut cluster = cluster_of(binaries, &SMALL_LOG);
     let [theirs, other, ours] = [0, 1, 2];
     catch_up(&mut cluster, theirs, ours);
     wait_for_received_line(&cluster, ours, "image");
@@ -116,9 +116,9 @@ fn snapshots_to_and_from_etcd_members_are_sent_as_images() {
 fn etcd_3_6_member_continues_after_snapshot_and_restart() {
     let older = Binary::etcd_3_6().unwrap();
     let _machine_share = share_machine();
-    let quorate = Binary::quorate().unwrap();
+    let quorate = quorate();
     let binaries = vec![quorate.clone(), quorate, older];
-    let mut cluster = Cluster::start(&ClusterSetup::three_members(binaries, &SMALL_LOG)).unwrap();
+    let mut cluster = cluster_of(binaries, &SMALL_LOG);
     let [ours, other, theirs] = [0, 1, 2];
     catch_up(&mut cluster, ours, theirs);
     wait_for_line(&cluster, theirs, &["\"applied snapshot\""]);
@@ -135,8 +135,7 @@ fn etcd_3_6_member_continues_after_snapshot_and_restart() {
 
 /// Starts a cluster, and isolates a follower until it needs a snapshot. Returns the leader and that follower.
 pub(crate) fn cluster_with_isolated_follower() -> (Cluster, Place, Place) {
-    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &SMALL_LOG);
-    let cluster = Cluster::start(&setup).unwrap();
+    let cluster = start_cluster(&SMALL_LOG);
     let (leader, behind) = leader_and_follower(&cluster);
     let mut cut = LinkRules::OPEN;
     cut.way = LinkMode::Swallow;
@@ -177,7 +176,7 @@ fn received_snapshot_is_not_taken_for_a_lost_database() {
     let _machine_share = share_machine();
     let (cluster, behind) = cluster_after_snapshot();
     std::thread::sleep(std::time::Duration::from_millis(1_500));
-    let log = fs::read_to_string(cluster.member(behind).log_path()).unwrap();
+    let log = cluster.log(behind);
     assert!(!log.contains("no longer leads to"), "{log}");
 }
 
@@ -269,8 +268,7 @@ fn relative_nice(cluster: &Cluster, place: Place, thread: &str) -> Option<i32> {
 #[cfg_attr(not(feature = "optimized"), ignore = "needs the profile ci")]
 fn snapshot_transfer_keeps_its_cpu_share() {
     let _machine_share = share_machine();
-    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &SMALL_LOG);
-    let mut cluster = Cluster::start(&setup).unwrap();
+    let mut cluster = start_cluster(&SMALL_LOG);
     let (leader, behind) = leader_and_follower(&cluster);
     cluster.kill(behind).unwrap();
     // The snapshot exceeds the buffers of the slow link, so both threads stay.

@@ -6,14 +6,15 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use prost::encoding::encode_varint;
-use quorate_integration_tests::cluster::{Cgroup, Cluster, ClusterSetup, Place};
+use quorate_integration_tests::cluster::{Cgroup, Cluster, Place};
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Binary, Client, Failure, Outcome, skip};
+use quorate_integration_tests::{Client, Failure, Outcome, skip};
 use quorate_proto::etcdserverpb as pb;
 use rustix::process::Signal;
 use tokio::runtime::Builder;
 
 use crate::bad_input::call_raw;
+use crate::launch::start_cluster;
 use crate::machine::{lock_machine, share_machine};
 use crate::operators::{fill, wait_for_line};
 use crate::snapshots::{assert_equal_databases, cluster_with_isolated_follower};
@@ -79,8 +80,7 @@ fn sleeps_of(cluster: &Cluster, place: Place, name: &str) -> Vec<u64> {
 fn large_entries_reach_each_follower_through_a_thread_of_its_own() {
     const PUTS: u64 = 30;
     let _machine_share = share_machine();
-    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &["--max-procs=16"]);
-    let mut cluster = Cluster::start(&setup).unwrap();
+    let mut cluster = start_cluster(&["--max-procs=16"]);
     eventually("large puts through both threads", || {
         let leader = cluster.wait_leader()?;
         let before = sleeps_of(&cluster, leader, "peer-streams");
@@ -137,8 +137,7 @@ fn deepest_transactions_fit_the_stacks_of_all_members_and_of_a_restart() {
     // Encoding such a transaction takes seconds in a debug build, and must end within the timeout of a request.
     let _machine = lock_machine();
     let args = ["--max-txn-ops=10000"];
-    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &args);
-    let mut cluster = Cluster::start(&setup).unwrap();
+    let mut cluster = start_cluster(&args);
     cluster.wait_leader().unwrap();
     let key = field(1, b"key");
     // A put, a range and a deletion, each through another member.

@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::{
-    Authority, Binary, Client, Server, ServerSetup, TlsFiles, free_port, try_ctl,
+    Authority, Binary, Client, ServerSetup, TlsFiles, free_port, try_ctl,
 };
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse};
 use rcgen::date_time_ymd;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+
+use crate::launch::{members, quorate, with_args};
 
 /// An authority, and the certificate that it has issued for servers.
 pub(crate) struct Secured {
@@ -33,49 +35,13 @@ impl Secured {
     }
 
     pub(crate) fn quorate(&self) -> Binary {
-        Binary::quorate().unwrap().with_tls(&self.server)
+        quorate().with_tls(&self.server)
     }
 
     pub(crate) fn user(&self, name: &str) -> TlsFiles {
         let file = format!("user-{name}");
         self.authority.issue_with(&file, name, |_| {}).unwrap()
     }
-}
-
-pub(crate) fn with_args(setup: ServerSetup, args: &[String]) -> ServerSetup {
-    setup.with_args(&args.iter().map(String::as_str).collect::<Vec<_>>())
-}
-
-/// Returns the members of a new cluster. `args` returns more arguments for the member with a number.
-pub(crate) fn members<const N: usize>(
-    binary: &Binary,
-    peer_scheme: &str,
-    args: impl Fn(usize) -> Vec<String>,
-) -> [ServerSetup; N] {
-    let setups = [(); N].map(|()| ServerSetup::new(binary).unwrap());
-    let urls =
-        (setups.each_ref()).map(|setup| format!("{peer_scheme}://{}", setup.peer_endpoint()));
-    let cluster: Vec<String> = (0..N).map(|n| format!("m{n}={}", urls[n])).collect();
-    let mut numbers = 0..;
-    setups.map(|setup| {
-        let number = numbers.next().unwrap();
-        let place = [
-            format!("--name=m{number}"),
-            format!("--listen-peer-urls={}", urls[number]),
-            format!("--initial-advertise-peer-urls={}", urls[number]),
-            format!("--initial-cluster={}", cluster.join(",")),
-        ];
-        with_args(with_args(setup, &place), &args(number))
-    })
-}
-
-/// Starts members together, and waits until all serve.
-pub(crate) fn start_all(setups: &[ServerSetup]) -> Vec<Server> {
-    let mut servers: Vec<Server> = setups.iter().map(|one| one.spawn().unwrap()).collect();
-    for server in &mut servers {
-        server.wait_ready().unwrap();
-    }
-    servers
 }
 
 /// Turns authentication on, with the user `root`, and `alice` who may use the keys below `a`. Each name is its password.
@@ -206,7 +172,7 @@ async fn rejections_reach_the_client_and_the_log() {
 async fn member_with_a_name_that_is_not_allowed_hears_why() {
     let secured = Secured::new();
     let own = |number| secured.user(&format!("m{number}")).args("peer-");
-    let [picky, refused] = members(&Binary::quorate().unwrap(), "https", own);
+    let [picky, refused] = members(&quorate(), "https", own);
     let picky = picky.with_args(&["--peer-cert-allowed-cn=m0"]);
     let _servers = [picky.spawn().unwrap(), refused.spawn().unwrap()];
     logged(&refused, &["remote error: tls: bad certificate"]).await;
@@ -264,7 +230,7 @@ async fn clients_are_served_while_handshakes_stall() {
 fn unusable_settings_stop_the_start_with_their_reason() {
     let secured = Secured::new();
     let other_key = secured.user("other").own.key;
-    let plain = Binary::quorate().unwrap();
+    let plain = quorate();
     let https = |flag: &str| format!("--listen-{flag}-urls=https://127.0.0.1:{}", free_port());
     for (binary, arg, text) in [
         (

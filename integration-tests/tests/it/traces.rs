@@ -13,6 +13,8 @@ use tokio::sync::mpsc;
 use tonic::metadata::MetadataMap;
 use tonic_prost::ProstCodec;
 
+use crate::launch::{new_member, quorate};
+
 /// Spans of the calls in `send_calls`: each call's span, and below it those inside it.
 const EXPECTED: &str = "\
 etcdserverpb.KV/Put OK
@@ -366,7 +368,7 @@ async fn check_spans(binary: &Binary) {
 
 #[tokio::test]
 async fn calls_with_trace_context_have_spans_of_etcd() {
-    check_spans(&Binary::quorate().unwrap()).await;
+    check_spans(&quorate()).await;
 }
 
 #[tokio::test]
@@ -383,8 +385,7 @@ const TRACE_ALL: [&str; 2] = [
 #[tokio::test]
 async fn sampled_call_begins_trace_that_is_sent_at_shutdown() {
     let (address, mut requests) = start_collector().await;
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let setup = setup.with_args(&TRACE_ALL).with_args(&[&address]);
+    let setup = new_member(&TRACE_ALL).with_args(&[&address]);
     let mut server = setup.start().unwrap();
     let client = Client::connect(&setup.endpoint()).await.unwrap();
     let grant = pb::LeaseGrantRequest { id: 0, ttl: 600 };
@@ -408,8 +409,7 @@ async fn sampled_call_begins_trace_that_is_sent_at_shutdown() {
 #[tokio::test]
 async fn server_without_collector_serves_and_reports_lost_spans() {
     let address = format!("--distributed-tracing-address=127.0.0.1:{}", free_port());
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let setup = setup.with_args(&TRACE_ALL).with_args(&[&address]);
+    let setup = new_member(&TRACE_ALL).with_args(&[&address]);
     let mut server = setup.start().unwrap();
     let client = Client::connect(&setup.endpoint()).await.unwrap();
     for _ in 0..10 {

@@ -8,6 +8,7 @@ use std::process::Command;
 use quorate_integration_tests::{Binary, Ctl, ServerSetup, ctl, quoratectl};
 
 use crate::healing::assert_has;
+use crate::launch::{quorate, start_member};
 
 fn move_a_prefix(binary: &Binary) {
     let setup = ServerSetup::new(binary).unwrap();
@@ -72,7 +73,7 @@ fn move_a_prefix(binary: &Binary) {
 
 #[test]
 fn prefix_moves_with_binary_keys_and_replaces_nothing_unasked() {
-    move_a_prefix(&Binary::quorate().unwrap());
+    move_a_prefix(&quorate());
 }
 
 #[test]
@@ -95,8 +96,7 @@ fn shell(setup: &ServerSetup, line: &str) -> String {
 
 #[test]
 fn import_reads_a_pipe_and_names_the_cause_of_a_refusal() {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let _server = setup.start().unwrap();
+    let (setup, _server) = start_member(&[]);
     for (line, expected) in [
         ("ctl put /app/a 1", "OK"),
         (
@@ -132,8 +132,7 @@ fn import_reads_a_pipe_and_names_the_cause_of_a_refusal() {
 
 #[test]
 fn largest_values_move_and_replace_nothing_unasked() {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let _server = setup.start().unwrap();
+    let (setup, _server) = start_member(&[]);
     shell(
         &setup,
         "for n in 1 2 3 4 5 6; do head -c 1572820 /dev/zero | ctl put /a/$n; done; ctl put /b/3 own",

@@ -9,8 +9,8 @@ use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Failure, Server, ServerSetup, free_port, try_ctl};
 use tempfile::TempDir;
 
+use crate::launch::{quorate, start_all, with_args};
 use crate::machine::share_machine;
-use crate::tls::{start_all, with_args};
 
 /// Time in which the leader compares the digests several times, and acts on a difference.
 const COMPARISONS_TIME: Duration = Duration::from_secs(5);
@@ -47,9 +47,7 @@ impl Members {
     pub(crate) fn start(programs: [&Binary; 3], difference: Difference) -> Self {
         let links = tempfile::tempdir().unwrap();
         let setups = [0, 1, 2].map(|n| ServerSetup::new(&link(&links, n, programs[n])).unwrap());
-        let urls = setups
-            .each_ref()
-            .map(|setup| format!("http://{}", setup.peer_endpoint()));
+        let urls = setups.each_ref().map(ServerSetup::peer_url);
         let with_flags = |(own, setup): (usize, _)| {
             let member = |n| match difference == Difference::Names && n != own {
                 true => format!("{n}-of-{own}={}", urls[n]),
@@ -152,7 +150,7 @@ fn link(links: &TempDir, n: usize, program: &Binary) -> Binary {
 #[test]
 fn initial_members_may_call_each_other_by_different_names() {
     let _machine_share = share_machine();
-    let mut members = Members::start([&Binary::quorate().unwrap(); 3], Difference::Names);
+    let mut members = Members::start([&quorate(); 3], Difference::Names);
     members.assert_healthy();
     assert_eq!(
         members.count_logged("compared states"),
@@ -164,7 +162,7 @@ fn initial_members_may_call_each_other_by_different_names() {
 #[test]
 fn members_with_different_limits_of_learners_have_one_list() {
     let _machine_share = share_machine();
-    let mut members = Members::start([&Binary::quorate().unwrap(); 3], Difference::MaxLearners);
+    let mut members = Members::start([&quorate(); 3], Difference::MaxLearners);
     members.add_learners();
     members.assert_healthy();
     let list = members.ctl(0, "member list");
@@ -180,7 +178,7 @@ fn members_with_different_limits_of_learners_have_one_list() {
 #[test]
 fn members_with_different_timeouts_checkpoints_and_quotas_have_one_state() {
     let _machine_share = share_machine();
-    let mut members = Members::start([&Binary::quorate().unwrap(); 3], Difference::LocalFlags);
+    let mut members = Members::start([&quorate(); 3], Difference::LocalFlags);
     for leader in [2, 1, 0] {
         for n in 0..3 {
             members.put_with_lease(n, &format!("short/{leader}/{n}"), 1);
@@ -210,7 +208,7 @@ fn members_with_different_timeouts_checkpoints_and_quotas_have_one_state() {
 fn members_of_etcd_refuse_the_same_learners() {
     let _machine_share = share_machine();
     let etcd = Binary::etcd().unwrap();
-    let quorate = Binary::quorate().unwrap();
+    let quorate = quorate();
     let mut members = Members::start([&quorate, &etcd, &quorate], Difference::None);
     let add = |name| {
         format!(

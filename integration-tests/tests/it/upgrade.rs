@@ -7,6 +7,7 @@ use std::thread;
 use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Failure, try_ctl};
 
+use crate::launch::quorate;
 use crate::machine::lock_machine;
 use crate::unusual_clusters::{Difference, Members};
 
@@ -19,10 +20,6 @@ const VERDICTS: [&str; 3] = [
 
 pub(crate) fn released() -> Binary {
     Binary::released().unwrap()
-}
-
-fn current() -> Binary {
-    Binary::quorate().unwrap()
 }
 
 /// Puts keys through one member until `running` is closed, and returns those that were acknowledged.
@@ -77,7 +74,7 @@ fn upgrade_and_way_back_raise_no_alarm() {
     let _machine_lock = lock_machine();
     let mut members = Members::start([&released(); 3], Difference::None);
     under_load(&mut members, |members| {
-        roll(members, &current());
+        roll(members, &quorate());
         assert_eq!(
             members.count_logged("compared states"),
             0,
@@ -91,7 +88,7 @@ fn upgrade_and_way_back_raise_no_alarm() {
 #[ignore = "needs the last release: cargo xtask upgrade"]
 fn cluster_founded_by_both_releases_goes_back_without_alarm() {
     let _machine_lock = lock_machine();
-    let mut members = Members::start([&current(), &current(), &released()], Difference::Names);
+    let mut members = Members::start([&quorate(), &quorate(), &released()], Difference::Names);
     under_load(&mut members, |members| roll(members, &released()));
 }
 
@@ -114,7 +111,7 @@ fn upgrade_ends_a_false_alarm_for_good() {
         };
         wait_for_alarm(&members, true);
         under_load(&mut members, |members| {
-            (0..3).for_each(|n| members.restart(n, &current()));
+            (0..3).for_each(|n| members.restart(n, &quorate()));
             wait_for_alarm(members, false);
             members.assert_healthy();
             roll(members, &released());

@@ -8,12 +8,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_integration_tests::Binary;
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, Place};
+use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, LeaseGrantRequest, LeaseGrantResponse,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, PutRequest, PutResponse,
 };
 
+use crate::launch::{cluster_of, quorate};
 use crate::machine::lock_machine;
 
 const SOURCE: &str = include_str!("wall_clock.c");
@@ -43,7 +44,7 @@ fn with_own_clock(dir: &Path) -> Binary {
     let script = format!(
         "#!/bin/sh\n[ -e wall-clock ] || head -c 8 /dev/zero > wall-clock\nWALL_CLOCK=wall-clock LD_PRELOAD={} exec {} \"$@\"\n",
         library.display(),
-        Binary::quorate().unwrap().path().display()
+        quorate().path().display()
     );
     fs::write(&program, script).unwrap();
     fs::set_permissions(&program, fs::Permissions::from_mode(0o700)).unwrap();
@@ -103,7 +104,7 @@ fn compact(cluster: &Cluster, place: Place) {
 
 /// Returns true if the log of a member contains lines of a year.
 fn has_year(cluster: &Cluster, place: Place, year: i64) -> bool {
-    let log = fs::read_to_string(cluster.member(place).log_path()).unwrap();
+    let log = cluster.log(place);
     log.contains(&format!("\"ts\":\"{year}-"))
 }
 
@@ -113,15 +114,7 @@ fn wall_clock_jumps_cause_no_leader_change_and_no_early_lease_expiry() {
     let _machine_lock = lock_machine();
     let dir = tempfile::tempdir().unwrap();
     let binary = with_own_clock(dir.path());
-    let setup = ClusterSetup {
-        binaries: vec![binary],
-        members: 3,
-        disk: DiskKind::Plain,
-        args: ARGS.iter().map(|&arg| arg.to_owned()).collect(),
-        seed: 1,
-        is_direct: false,
-    };
-    let cluster = Cluster::start(&setup).unwrap();
+    let cluster = cluster_of(vec![binary], &ARGS);
     let leader = cluster.wait_leader().unwrap();
     let before = cluster.status(leader).unwrap();
     grant(&cluster, leader, 1, LONG_S);

@@ -11,8 +11,8 @@ use quorate_proto::etcdserverpb::{self as pb, WatchCreateRequest, WatchRequest, 
 use tokio::task::JoinSet;
 use tonic::Streaming;
 
+use crate::launch::{members, quorate, start_all};
 use crate::proxy::{Proxy, TIMEOUT, put};
-use crate::tls::{members, start_all};
 
 /// Revision of a response's header, and the revisions of its events.
 type Response = (i64, Vec<i64>);
@@ -230,12 +230,12 @@ async fn check_members(binary: &Binary) {
 
 #[tokio::test]
 async fn members_group_events_as_etcd_does() {
-    check_members(&Binary::quorate().unwrap()).await;
+    check_members(&quorate()).await;
 }
 
 #[tokio::test]
 async fn proxy_groups_events_as_etcd_does() {
-    let setups = members::<1>(&Binary::quorate().unwrap(), "http", |_| Vec::new());
+    let setups = members::<1>(&quorate(), "http", |_| Vec::new());
     let _servers = start_all(&setups);
     let proxy = Proxy::grpc(&setups[0].endpoint(), "");
     let writer = proxy.client().await;

@@ -4,27 +4,22 @@ use std::fs;
 use std::thread::sleep;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_integration_tests::Binary;
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::cluster::{Cluster, Place};
 
 use super::{FAST, Site, wait_for};
+use crate::launch::start_cluster;
 use crate::machine::share_machine;
 
 fn three_members(site: &Site, flags: &[&str]) -> (Cluster, Place) {
     let url = format!("--backup-url={}", site.url);
     let flags = [&[&url, FAST], flags].concat();
-    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &flags);
-    let cluster = Cluster::start(&setup).unwrap();
+    let cluster = start_cluster(&flags);
     let find = || {
-        (cluster.places().into_iter()).find(|place| log(&cluster, *place).contains("stored a base"))
+        (cluster.places().into_iter()).find(|place| cluster.log(*place).contains("stored a base"))
     };
     wait_for("Some", || format!("{:?}", find()));
     let writer = find().unwrap();
     (cluster, writer)
-}
-
-fn log(cluster: &Cluster, place: Place) -> String {
-    fs::read_to_string(cluster.member(place).log_path()).unwrap()
 }
 
 #[test]
@@ -97,7 +92,7 @@ fn another_member_than_the_writer_rehearses_and_all_commands_say_so() {
         .places()
         .into_iter()
         .filter(|place| *place != writer);
-    let logs = String::from_iter(others.map(|place| log(&cluster, place)));
+    let logs = String::from_iter(others.map(|place| cluster.log(place)));
     assert!(logs.contains("rehearsed a restore"));
     wait_for("The last restore rehearsal was", || {
         site.ctl(&endpoint, "doctor").unwrap_or_else(|text| text)

@@ -14,6 +14,8 @@ use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Binary, Ctl, Server, ServerSetup, quoratectl};
 use tempfile::TempDir;
 
+use crate::launch::{new_member, quorate};
+
 pub(crate) use self::outages::put_mebibytes;
 
 const FAST: &str = "--backup-interval=200ms";
@@ -46,9 +48,8 @@ impl Site {
 
     fn member(&self, args: &[&str]) -> ServerSetup {
         let url = format!("--backup-url={}", self.url);
-        let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
         let args = [&[url.as_str(), FAST], args].concat();
-        setup.with_args(&args).with_variables(&self.variables)
+        new_member(&args).with_variables(&self.variables)
     }
 
     /// Runs `quoratectl` with the words of `line`, in which `~` stands for a space. Returns its output, or all its text if it fails.
@@ -80,7 +81,7 @@ impl Site {
         self.backup(format!("restore out.db {flags}").trim_end())
             .unwrap();
         let setup = ServerSetup::new(binary).unwrap();
-        let peer = format!("http://{}", setup.peer_endpoint());
+        let peer = setup.peer_url();
         let etcdutl = binary.path().with_file_name("etcdutl");
         let program = match etcdutl.exists() {
             true => etcdutl,
@@ -171,7 +172,7 @@ fn restore_before_deletion(site: &Site, restorer: &Binary) {
 
 #[test]
 fn a_revision_is_restored_exactly() {
-    restore_before_deletion(&Site::in_directory(), &Binary::quorate().unwrap());
+    restore_before_deletion(&Site::in_directory(), &quorate());
 }
 
 #[test]
@@ -202,7 +203,7 @@ fn stored_samples_of_format_1_are_restored() {
                 .unwrap()
                 .contains("base snapshots matched by the replay: 1")
         );
-        let (restored, _server) = site.start_restored(&Binary::quorate().unwrap(), "");
+        let (restored, _server) = site.start_restored(&quorate(), "");
         assert_eq!(
             site.ctl(&restored.endpoint(), "get --prefix /").unwrap(),
             "/b\n2\n/c\n3\n"

@@ -2,12 +2,13 @@
 
 use std::fs;
 
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::cluster::Place;
 use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Client, Random};
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse};
 
 use super::{FAST, Site, wait_for};
+use crate::launch::{cluster_of, start_cluster};
 use crate::machine::share_machine;
 use crate::operators::wait_for_line;
 
@@ -98,7 +99,7 @@ fn one_member_archives_a_cluster_of_etcd() {
     let site = Site::in_directory();
     let binaries = [Binary::quorate(), Binary::etcd(), Binary::etcd()];
     let binaries = binaries.map(Result::unwrap).to_vec();
-    let mut cluster = Cluster::start(&ClusterSetup::three_members(binaries, &[])).unwrap();
+    let mut cluster = cluster_of(binaries, &[]);
     let [own, other, _] = cluster.places()[..] else {
         panic!("there are three members");
     };
@@ -143,14 +144,9 @@ fn another_member_continues_the_timeline_of_a_killed_writer() {
     let _turn = share_machine();
     let site = Site::in_directory();
     let url = format!("--backup-url={}", site.url);
-    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &[&url, FAST]);
-    let mut cluster = Cluster::start(&setup).unwrap();
+    let mut cluster = start_cluster(&[&url, FAST]);
     site.wait_archived(1);
-    let has_written = |place: &_| {
-        fs::read_to_string(cluster.member(*place).log_path())
-            .unwrap()
-            .contains("stored a base")
-    };
+    let has_written = |place: &_| cluster.log(*place).contains("stored a base");
     let find_writer = || cluster.places().into_iter().find(has_written);
     wait_for("Some", || format!("{:?}", find_writer()));
     let writer = find_writer().unwrap();
@@ -169,11 +165,10 @@ fn follower_that_has_caught_up_by_a_snapshot_leaves_the_archive_to_the_leader() 
     let url = format!("--backup-url={}", site.url);
     // The writer is killed before its second segment is due.
     let flags = [&url, "--backup-interval=20s", SHORT_LOG[1], SHORT_LOG[2]];
-    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &flags);
-    let mut cluster = Cluster::start(&setup).unwrap();
+    let mut cluster = start_cluster(&flags);
     site.wait_archived(1);
     let writes = |place: &Place| {
-        let log = fs::read_to_string(cluster.member(*place).log_path()).unwrap();
+        let log = cluster.log(*place);
         let last = log
             .lines()
             .rfind(|line| line.contains("role as archive writer"));

@@ -14,6 +14,7 @@ use quorate_integration_tests::{Binary, Ctl, ServerSetup, quoratectl};
 use serde_json::{Value, json};
 
 use super::{Site, wait_for};
+use crate::launch::{new_member, quorate, start_member};
 
 /// Runs a command with `-w json`. Returns its exit code, and its whole standard output as one value.
 fn run_json(member: &ServerSetup, line: &str) -> (i32, Value) {
@@ -112,9 +113,7 @@ fn a_time_whose_revision_is_not_known_is_refused() {
     let mut server = member.start().unwrap();
     site.wait_archived(1);
     server.terminate().unwrap();
-    let plain = ServerSetup::new(&Binary::quorate().unwrap())
-        .unwrap()
-        .with_data_dir(&member.data_dir());
+    let plain = new_member(&[]).with_data_dir(&member.data_dir());
     let ctl = |line: &str| site.ctl(&plain.endpoint(), line);
     let mut server = plain.start().unwrap();
     ctl("put /a good").unwrap();
@@ -147,8 +146,7 @@ fn the_archive_of_another_cluster_is_read_only_if_its_timeline_is_named() {
     let status = site.backup("status").unwrap();
     let timeline = status.split(' ').nth(1).unwrap();
 
-    let own = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let _server = own.start().unwrap();
+    let (own, _server) = start_member(&[]);
     let ctl = |line: &str| site.ctl(&own.endpoint(), line);
     for line in ["put /a 1", "put /a 2", "compaction 3"] {
         ctl(line).unwrap();
@@ -190,7 +188,7 @@ fn leaves_a_key_that_is_changed_meanwhile(binary: &Binary) {
 
 #[test]
 fn a_key_that_is_changed_meanwhile_is_left_and_named() {
-    leaves_a_key_that_is_changed_meanwhile(&Binary::quorate().unwrap());
+    leaves_a_key_that_is_changed_meanwhile(&quorate());
 }
 
 #[test]
@@ -201,8 +199,7 @@ fn a_prefix_of_etcd_is_rolled_back() {
 
 #[test]
 fn the_printed_undo_works_in_a_shell_for_any_prefix() {
-    let member = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let _server = member.start().unwrap();
+    let (member, _server) = start_member(&[]);
     for (key, hex) in [
         (r"/b\xff\x01/", "2f62ff012f"),
         ("-x", "2d78"),
@@ -284,8 +281,7 @@ fn ignorant_proxy(member: &ServerSetup) -> (String, mpsc::Receiver<String>) {
 fn each_endpoint_is_asked_until_one_knows_the_time() {
     let mut site = Site::in_directory();
     site.url.clear();
-    let member = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let _server = member.start().unwrap();
+    let (member, _server) = start_member(&[]);
     let (ignorant, questions) = ignorant_proxy(&member);
     site.ctl(&member.endpoint(), "put /a 1").unwrap();
     let line = "rollback / --dry-run --to-time 0s~ago";

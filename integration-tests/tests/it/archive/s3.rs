@@ -4,10 +4,11 @@ use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::{env, fs};
 
-use quorate_integration_tests::{Authority, Binary, ServerSetup, free_port};
+use quorate_integration_tests::{Authority, free_port};
 
 use super::outages::put_mebibytes;
 use super::{Site, restore_before_deletion, wait_for};
+use crate::launch::{quorate, start_member};
 
 const SECRET: &str = "secret-of-the-test";
 
@@ -76,7 +77,7 @@ fn an_encrypted_archive_is_restored_over_tls() {
     let (_minio, mut site) = start_minio(true);
     fs::write(site.path("keys"), "ab".repeat(32)).unwrap();
     site.set("ETCD_BACKUP_KEY_FILE", &site.path("keys"));
-    restore_before_deletion(&site, &Binary::quorate().unwrap());
+    restore_before_deletion(&site, &quorate());
     site.set("ETCD_BACKUP_CA_FILE", "");
     assert!(
         site.backup("status")
@@ -137,8 +138,7 @@ fn old_objects_expire_and_a_timeline_is_deleted() {
 #[ignore = "needs MinIO"]
 fn a_large_base_is_uploaded_in_parts() {
     let (_minio, site) = start_minio(false);
-    let plain = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let mut server = plain.start().unwrap();
+    let (plain, mut server) = start_member(&[]);
     put_mebibytes(&plain.endpoint(), 40);
     let hash = site.ctl(&plain.endpoint(), "endpoint hashkv").unwrap();
     server.terminate().unwrap();

@@ -30,7 +30,7 @@ impl Site {
         self.backup(format!("restore out.db {moment}").trim_end())
             .unwrap();
         let dir = member.data_dir();
-        let peer = format!("http://{}", member.peer_endpoint());
+        let peer = member.peer_url();
         let line = format!(
             "snapshot restore out.db --data-dir {} --initial-cluster-token new --initial-cluster default={peer} --initial-advertise-peer-urls {peer}",
             dir.display()

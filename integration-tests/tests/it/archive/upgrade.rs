@@ -2,9 +2,10 @@
 
 use std::fs;
 
-use quorate_integration_tests::{Binary, ServerSetup};
+use quorate_integration_tests::ServerSetup;
 
 use super::{FAST, Site};
+use crate::launch::quorate;
 use crate::upgrade::released;
 
 /// Returns true if the archive notes that a base was read back.
@@ -17,7 +18,7 @@ fn has_verified_base(site: &Site) -> bool {
 #[ignore = "needs the last release: cargo xtask upgrade"]
 fn archive_is_continued_by_the_upgraded_member_and_on_the_way_back() {
     let site = Site::in_directory();
-    let current = Binary::quorate().unwrap();
+    let current = quorate();
     let url = format!("--backup-url={}", site.url);
     let data_dir = site.dir.path().join("data");
     let mut is_first_base_verified = None;

@@ -11,8 +11,9 @@ use quorate_integration_tests::{Ctl, CtlOutput, Server, ServerSetup, quoratectl}
 use quorate_wal::quorate_disk::RealDisk;
 use quorate_wal::{Batch, Wal};
 
-use super::{assert_refused, new_setup, read_files};
+use super::{assert_refused, read_files};
 use crate::healing::{assert_has, destroy_marks, flip_marks};
+use crate::launch::{new_member, start_member};
 
 /// Runs `quoratectl` against a member, with a long timeout.
 fn run(setup: &ServerSetup, line: &str) -> CtlOutput {
@@ -45,7 +46,7 @@ fn database(setup: &ServerSetup) -> PathBuf {
 
 /// Returns a stopped member with the key `marked`, whose value has twice `padding` bytes, between 20 other keys.
 fn stopped_member(padding: usize) -> ServerSetup {
-    with_snapshot(with_marked_key(new_setup(), padding))
+    with_snapshot(with_marked_key(new_member(&[]), padding))
 }
 
 /// Lets a stopped member take a snapshot of its log, and removes the earlier entries, as the release of a segment does.
@@ -195,7 +196,7 @@ fn damaged_small_value_fails_inspection_and_start_until_it_is_salvaged() {
 
 #[test]
 fn damaged_log_is_left_behind_with_a_forced_start() {
-    let setup = with_marked_key(new_setup(), 1);
+    let setup = with_marked_key(new_member(&[]), 1);
     let wal_dir = setup.data_dir().join("member/wal");
     read_files(&wal_dir)
         .keys()
@@ -231,7 +232,7 @@ fn damaged_log_is_left_behind_with_a_forced_start() {
 fn database_file_is_a_backup() {
     let setup = stopped_member(30_000);
     let file = database(&setup);
-    let restored = new_setup();
+    let restored = new_member(&[]);
     let before = fs::read(&file).unwrap();
     let status = ok(
         &setup,
@@ -256,7 +257,7 @@ fn database_file_is_a_backup() {
 
 #[test]
 fn directory_inside_the_data_directory_is_refused_with_a_hint() {
-    let setup = new_setup();
+    let setup = new_member(&[]);
     setup.start().unwrap().terminate().unwrap();
     let dir = setup
         .data_dir()
@@ -291,7 +292,7 @@ fn sole_member_starts_on_a_copy_whose_wal_is_older_than_its_database() {
 
 #[test]
 fn salvage_loses_nothing_while_the_wal_is_complete() {
-    let setup = with_marked_key(new_setup(), 0);
+    let setup = with_marked_key(new_member(&[]), 0);
     let mut server = setup.start().unwrap();
     ok(&setup, "del k09");
     let before = ok(&setup, "endpoint hashkv");
@@ -310,7 +311,7 @@ fn salvage_loses_nothing_while_the_wal_is_complete() {
 
 #[test]
 fn salvage_takes_a_lost_page_from_the_end_of_the_wal() {
-    let setup = with_snapshot(new_setup().with_args(&["--bcrypt-cost=4"]));
+    let setup = with_snapshot(new_member(&["--bcrypt-cost=4"]));
     let mut server = setup.start().unwrap();
     for line in ["user add root:r", "user add bob:b", "auth enable"] {
         ok(&setup, line);
@@ -356,8 +357,7 @@ fn salvage_takes_a_lost_page_from_the_end_of_the_wal() {
 
 #[test]
 fn salvage_rebuilds_a_database_whose_only_page_of_keys_is_damaged() {
-    let setup = new_setup();
-    let mut server = setup.start().unwrap();
+    let (setup, mut server) = start_member(&[]);
     ok(&setup, "put k MARK");
     server.terminate().unwrap();
     destroy_marks(&database(&setup));
@@ -372,7 +372,7 @@ fn salvage_rebuilds_a_database_whose_only_page_of_keys_is_damaged() {
 #[test]
 fn salvaged_snapshot_has_the_writes_that_only_the_wal_has() {
     // The first is rebuilt from the WAL, and the keys of the second are copied.
-    for setup in [with_marked_key(new_setup(), 0), stopped_member(30_000)] {
+    for setup in [with_marked_key(new_member(&[]), 0), stopped_member(30_000)] {
         let older = fs::read(database(&setup)).unwrap();
         let mut server = setup.start().unwrap();
         ok(&setup, "put late 1");
@@ -401,7 +401,7 @@ fn salvaged_snapshot_has_the_writes_that_only_the_wal_has() {
 
 #[test]
 fn salvage_rebuilds_a_database_whose_header_is_overwritten() {
-    let setup = with_marked_key(new_setup(), 0);
+    let setup = with_marked_key(new_member(&[]), 0);
     let mut bytes = fs::read(database(&setup)).unwrap();
     bytes[..8_192].fill(7);
     fs::write(database(&setup), bytes).unwrap();
@@ -461,7 +461,7 @@ fn salvage_corrects_a_flipped_bit_and_keeps_the_history() {
 
 #[test]
 fn damaged_entry_that_the_database_has_costs_no_later_write() {
-    let setup = with_marked_key(new_setup(), 0);
+    let setup = with_marked_key(new_member(&[]), 0);
     let older = fs::read(database(&setup)).unwrap();
     let mut server = setup.start().unwrap();
     ok(&setup, "put late 1");
@@ -480,7 +480,7 @@ fn damaged_entry_that_the_database_has_costs_no_later_write() {
 
 #[test]
 fn pages_of_two_commits_are_named_by_each_command_and_by_a_start() {
-    let setup = with_marked_key(new_setup(), 0);
+    let setup = with_marked_key(new_member(&[]), 0);
     let older = fs::read(database(&setup)).unwrap();
     for _ in 0..3 {
         let mut server = setup.start().unwrap();

@@ -7,7 +7,8 @@ use std::process::Command;
 use quorate_integration_tests::{Binary, ServerSetup};
 
 use super::damage::{fails, ok};
-use super::{assert_refused, new_setup, read_files};
+use super::{assert_refused, read_files};
+use crate::launch::new_member;
 
 fn snap(setup: &ServerSetup) -> PathBuf {
     setup.data_dir().join("member/snap")
@@ -32,7 +33,7 @@ fn session(setup: &ServerSetup, lines: &[&str]) -> String {
 
 /// Returns the command that restores the file `copy` of `source` for `target`.
 fn restore_line(source: &ServerSetup, target: &ServerSetup) -> String {
-    let peer = format!("http://{}", target.peer_endpoint());
+    let peer = target.peer_url();
     format!(
         "snapshot restore {}/copy --skip-hash-check --data-dir {} --initial-cluster default={peer} --initial-advertise-peer-urls {peer}",
         snap(source).display(),
@@ -44,8 +45,8 @@ const HAS_BOTH_NAMES: &str = "test -f db; test ! -L db; test quorate.db -ef db";
 
 #[test]
 fn copy_of_db_is_current_after_a_defragmentation_and_restores() {
-    let source = new_setup();
-    let target = new_setup();
+    let source = new_member(&[]);
+    let target = new_member(&[]);
     session(&source, &["put k old", "defrag", "put k new"]);
     sh(&source, HAS_BOTH_NAMES);
     sh(&source, "cp -a db copy");
@@ -56,7 +57,7 @@ fn copy_of_db_is_current_after_a_defragmentation_and_restores() {
 
 #[test]
 fn start_completes_the_names_after_an_upgrade_a_crash_or_a_copy() {
-    let setup = new_setup();
+    let setup = new_member(&[]);
     session(&setup, &["put k v"]);
     for script in [
         "mv db quorate.db",
@@ -75,7 +76,7 @@ fn start_completes_the_names_after_an_upgrade_a_crash_or_a_copy() {
 
 #[test]
 fn offline_commands_read_a_copy_that_has_dropped_or_followed_the_link() {
-    let setup = new_setup();
+    let setup = new_member(&[]);
     session(&setup, &["put k old"]);
     sh(&setup, "cp db old");
     session(&setup, &["put k new"]);
@@ -111,7 +112,7 @@ fn start_uses_the_better_of_two_states_and_keeps_the_other() {
         // The newer one is cut off, and the WAL continues the older one.
         "rm quorate.db; cp old quorate.db; truncate -s -4096 db; cp db old",
     ] {
-        let setup = new_setup();
+        let setup = new_member(&[]);
         session(&setup, &["put k old"]);
         sh(&setup, "cp db old");
         session(&setup, &["put k new"]);
@@ -124,7 +125,7 @@ fn start_uses_the_better_of_two_states_and_keeps_the_other() {
 
 #[test]
 fn two_databases_of_different_lineages_are_both_kept() {
-    let setup = new_setup();
+    let setup = new_member(&[]);
     session(&setup, &["put k old"]);
     sh(&setup, "mv db ../../copy; cd ../..; rm -r member");
     session(&setup, &["put k new"]);
@@ -136,7 +137,7 @@ fn two_databases_of_different_lineages_are_both_kept() {
 
 #[test]
 fn downgrade_leaves_one_name_even_while_the_member_runs() {
-    let setup = new_setup();
+    let setup = new_member(&[]);
     let downgrade = format!("data downgrade {}", setup.data_dir().display());
     let has_one_name = "test ! -e db; test ! -L quorate.db; test -f quorate.db";
     session(&setup, &["put k old", &downgrade, "defrag", "put k new"]);
@@ -152,7 +153,7 @@ fn downgrade_leaves_one_name_even_while_the_member_runs() {
 
 #[test]
 fn snapshot_that_is_copied_over_db_is_recognized() {
-    let setup = new_setup();
+    let setup = new_member(&[]);
     let save = format!("snapshot save {}/copy", snap(&setup).display());
     session(&setup, &["put k old", &save, "put k new"]);
     sh(&setup, "cp copy db");
@@ -165,7 +166,7 @@ fn snapshot_that_is_copied_over_db_is_recognized() {
 #[test]
 #[ignore = "needs a real etcd of each release"]
 fn etcd_changes_nothing_and_starts_on_a_converted_copy() {
-    let source = new_setup();
+    let source = new_member(&[]);
     session(&source, &["put k v"]);
     let etcd_on_source = |etcd| {
         ServerSetup::new(&etcd)
@@ -192,7 +193,7 @@ fn etcd_changes_nothing_and_starts_on_a_converted_copy() {
     fs::copy(snap(&source).join("db"), snap(&source).join("copy")).unwrap();
     fails(
         &source,
-        &restore_line(&source, &new_setup()),
+        &restore_line(&source, &new_member(&[])),
         &["without tables"],
     );
     fails(
@@ -205,9 +206,9 @@ fn etcd_changes_nothing_and_starts_on_a_converted_copy() {
 
 #[test]
 fn member_on_a_copy_with_an_absolute_link_leaves_the_original_alone() {
-    let original = new_setup();
+    let original = new_member(&[]);
     session(&original, &["put k old"]);
-    let copies = [new_setup(), new_setup()];
+    let copies = [new_member(&[]), new_member(&[])];
     for copy in &copies {
         let script = format!(
             "cp -a ../.. '{0}'; ln -sf \"$PWD/db\" '{0}/member/snap/quorate.db'",

@@ -10,17 +10,17 @@ use quorate_integration_tests::{Binary, ServerSetup, quoratectl, skip};
 
 use super::damage::{fails, ok};
 use super::mounts::Mount;
-use super::{assert_refused, new_setup, read_files};
+use super::{assert_refused, read_files};
 use crate::healing::assert_has;
 use crate::healing::site::{ALL, Site};
+use crate::launch::{new_member, quorate, start_member};
 
 /// A user and a group that are not root.
 const OWNER: u32 = 65_532;
 
 /// Returns a stopped member with the key `k`, and the path of its snapshot.
 fn member_with_backup() -> (ServerSetup, PathBuf) {
-    let setup = new_setup();
-    let mut server = setup.start().unwrap();
+    let (setup, mut server) = start_member(&[]);
     ok(&setup, "put k v");
     let file = setup.data_dir().with_file_name("backup.db");
     ok(&setup, &format!("snapshot save {}", file.display()));
@@ -37,7 +37,7 @@ fn interrupted_work_never_leads_to_an_empty_cluster() {
         "member/rejoin.json",
         "restoring/snapshot.db",
     ] {
-        let setup = new_setup();
+        let setup = new_member(&[]);
         let path = setup.data_dir().join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(&path, "{}").unwrap();
@@ -63,7 +63,7 @@ fn missing_volume_of_fstab_never_leads_to_an_empty_cluster() {
     let script = format!(
         "#!/bin/sh\nexec unshare --mount sh -ec 'mount --bind {} /etc/fstab; exec \"$@\"' sh '{}' \"$@\"\n",
         table.display(),
-        Binary::quorate().unwrap().path().display()
+        quorate().path().display()
     );
     fs::write(&program, script).unwrap();
     fs::set_permissions(&program, fs::Permissions::from_mode(0o700)).unwrap();
@@ -119,7 +119,7 @@ fn offline_commands_work_with_the_locks_of_nfs() {
     assert!(!run(&ctl, "hashkv DIR --timeout=1ms").0);
     server.terminate().unwrap();
 
-    let (passes, text) = run(Binary::quorate().unwrap().path(), "--check --data-dir=DIR");
+    let (passes, text) = run(quorate().path(), "--check --data-dir=DIR");
     assert!(passes, "{text}");
     for line in [
         "data inspect DIR",
@@ -161,7 +161,7 @@ fn member_with_a_volume_for_its_database_repairs_itself_twice() {
 #[test]
 fn initial_snapshot_is_restored_onto_separate_volumes() {
     let (_source, file) = member_with_backup();
-    let setup = new_setup().with_args(&[
+    let setup = new_member(&[
         "--rejoin",
         &format!("--initial-snapshot={}", file.display()),
     ]);
@@ -250,8 +250,7 @@ fn both_forms_of_salvage_warn_of_an_incomplete_wal() {
 
 #[test]
 fn scrub_ignores_damage_in_an_unused_page() {
-    let setup = new_setup().with_args(&["--auto-defragment=false"]);
-    let mut server = setup.start().unwrap();
+    let (setup, mut server) = start_member(&["--auto-defragment=false"]);
     let padding = "x".repeat(40_000);
     ok(&setup, &format!("put k {padding}MARK{padding}"));
     server.terminate().unwrap();

@@ -10,16 +10,17 @@ use quorate_integration_tests::{Client, Server, ServerSetup, ctl};
 
 use super::damage::{fails, ok};
 use super::mounts::Mount;
-use super::{new_setup, put, read_files};
+use super::{put, read_files};
 use crate::healing::assert_has;
 use crate::healing::site::{ALL, Site};
+use crate::launch::{new_member, start_member};
 
 const LOST: &str = "no longer leads to";
 const REFUSED: &str = "files were deleted, moved or hidden by a mount";
 
 /// Returns a member whose WAL segments have 2 MiB.
 fn with_small_segments() -> ServerSetup {
-    new_setup().with_args(&["--quota-backend-bytes=16000000"])
+    new_member(&["--quota-backend-bytes=16000000"])
 }
 
 /// Writes more than two such segments, without filling the quota. Ends at the first failure, and returns true if there was none.
@@ -50,14 +51,14 @@ fn rescue(setup: &ServerSetup, flags: &str) -> String {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("rescue.db");
     ok(setup, &format!("{flags}snapshot save {}", file.display()));
-    let target = new_setup();
+    let target = new_member(&[]);
     restore(&file, &target);
     let _server = target.start().unwrap();
     ok(&target, &format!("{flags}get k --print-value-only"))
 }
 
 fn restore(file: &Path, target: &ServerSetup) {
-    let peer = format!("http://{}", target.peer_endpoint());
+    let peer = target.peer_url();
     let line = format!(
         "snapshot restore {} --data-dir {} --initial-cluster default={peer} --initial-advertise-peer-urls {peer}",
         file.display(),
@@ -69,8 +70,7 @@ fn restore(file: &Path, target: &ServerSetup) {
 #[test]
 fn single_member_with_deleted_files_refuses_writes_and_keeps_the_only_copy() {
     for deleted in ["member", "member/wal", "member/snap/db"] {
-        let setup = new_setup();
-        let mut server = setup.start().unwrap();
+        let (setup, mut server) = start_member(&[]);
         ok(&setup, "put k v");
         let path = setup.data_dir().join(deleted);
         wait_until("the deletion", || {
@@ -87,8 +87,7 @@ fn single_member_with_deleted_files_refuses_writes_and_keeps_the_only_copy() {
 
 #[test]
 fn rescue_works_with_a_login() {
-    let setup = new_setup().with_args(&["--bcrypt-cost=4"]);
-    let server = setup.start().unwrap();
+    let (setup, server) = start_member(&["--bcrypt-cost=4"]);
     for line in ["put k v", "user add root:secret", "auth enable"] {
         ok(&setup, line);
     }
@@ -123,7 +122,7 @@ fn directory_that_is_restored_at_the_old_path_is_not_touched() {
     ok(&setup, "put k v");
     let file = setup.data_dir().with_file_name("backup.db");
     ok(&setup, &format!("snapshot save {}", file.display()));
-    let replacement = new_setup();
+    let replacement = new_member(&[]);
     restore(&file, &replacement);
     let before = read_files(&replacement.data_dir());
     fs::rename(setup.data_dir(), setup.data_dir().with_file_name("old")).unwrap();
@@ -136,8 +135,7 @@ fn directory_that_is_restored_at_the_old_path_is_not_touched() {
 
 #[test]
 fn volume_that_is_mounted_late_is_not_touched() {
-    let good = new_setup();
-    let mut server = good.start().unwrap();
+    let (good, mut server) = start_member(&[]);
     ok(&good, "put k v");
     server.terminate().unwrap();
     let before = read_files(&good.data_dir());
@@ -156,8 +154,7 @@ fn volume_that_is_mounted_late_is_not_touched() {
 
 #[test]
 fn member_resumes_when_its_directory_is_back() {
-    let setup = new_setup();
-    let mut server = setup.start().unwrap();
+    let (setup, mut server) = start_member(&[]);
     let aside = setup.data_dir().with_file_name("aside");
     fs::rename(setup.data_dir(), &aside).unwrap();
     expect_suspended(&setup, &server);
@@ -199,8 +196,7 @@ fn member_of_a_cluster_exits_only_while_the_others_have_a_quorum() {
 
 #[test]
 fn deleted_link_does_not_leave_an_old_database_behind() {
-    let setup = new_setup();
-    let mut server = setup.start().unwrap();
+    let (setup, mut server) = start_member(&[]);
     ok(&setup, "put k old");
     let link = setup.data_dir().join("member/snap/quorate.db");
     assert!(fill_segments(&setup));
@@ -311,8 +307,7 @@ fn doctor_reports_lost_files_although_nobody_can_log_in() {
 
 #[test]
 fn deleted_older_segment_does_not_prevent_a_restart() {
-    let setup = new_setup();
-    let mut server = setup.start().unwrap();
+    let (setup, mut server) = start_member(&[]);
     let wal_dir = setup.data_dir().join("member/wal");
     let segments = || {
         let paths = fs::read_dir(&wal_dir).unwrap();

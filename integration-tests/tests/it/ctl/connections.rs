@@ -2,7 +2,8 @@
 
 use quorate_integration_tests::{Authority, free_port};
 
-use super::program::{Program, assert_ends, server};
+use super::program::{Program, assert_ends};
+use crate::launch::start_member;
 
 #[test]
 fn commands_use_certificates_and_name_the_reason_of_a_failed_handshake() {
@@ -13,7 +14,7 @@ fn commands_use_certificates_and_name_the_reason_of_a_failed_handshake() {
         [authority.file(), files.cert, files.key].map(|path| path.display().to_string());
     let https = format!("https://127.0.0.1:{}", free_port());
     let unixs = format!("unixs://{}/localhost:1", dir.path().display());
-    let _server = server(&[
+    let _server = start_member(&[
         &format!("--listen-client-urls={https},{unixs}"),
         &format!("--advertise-client-urls={https}"),
         &format!("--cert-file={cert}"),

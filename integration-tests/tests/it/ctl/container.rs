@@ -5,12 +5,10 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use quorate_integration_tests::polling::{eventually, wait_for, wait_until};
-use quorate_integration_tests::{
-    Binary, Ctl, Failure, Server, ServerSetup, ctl_ok, free_port, quoratectl, skip,
-};
+use quorate_integration_tests::{Ctl, Failure, Server, ctl_ok, free_port, quoratectl, skip};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::program::server;
+use crate::launch::{new_member, start_member};
 
 const UNSHARE: [&str; 5] = ["--map-root-user", "--pid", "--fork", "--kill-child", "--"];
 
@@ -29,7 +27,7 @@ fn commands_end_on_a_signal_as_the_first_process() {
     if !probe.is_ok_and(|output| output.status.success()) {
         return skip("PID 1, because unshare does not work").unwrap();
     }
-    let (setup, _server) = server(&[]);
+    let (setup, _server) = start_member(&[]);
     let dir = tempfile::tempdir().unwrap();
     ctl_ok(&setup.endpoint(), "put a started");
     // `lock` handles the signals itself, and releases its lock.
@@ -56,8 +54,8 @@ fn commands_end_on_a_signal_as_the_first_process() {
 fn member_that_waits_for_its_peers_is_live_but_not_healthy() {
     let silent_peer = TcpListener::bind(("127.0.0.1", free_port())).unwrap();
     for flag in ["--rejoin=false", "--rejoin"] {
-        let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-        let peer_url = format!("http://{}", setup.peer_endpoint());
+        let setup = new_member(&[]);
+        let peer_url = setup.peer_url();
         let passes = |flags: &[&str]| {
             let mut check = Ctl::offline();
             check.line("endpoint health --command-timeout=300ms");

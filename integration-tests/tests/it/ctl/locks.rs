@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use super::program::{Program, Running, assert_ends, server};
+use super::program::{Program, Running, assert_ends};
+use crate::launch::start_member;
 
 /// Command that runs until the file `done` exists, or its directory is gone.
 const JOB: &str =
@@ -59,7 +60,7 @@ fn relay(target: String) -> (String, Arc<AtomicBool>) {
 
 #[test]
 fn lost_lock_stops_the_command_and_its_children() {
-    let (setup, _server) = server(&[]);
+    let (setup, _server) = start_member(&[]);
     // The child ignores SIGTERM, and would outlive its parent.
     let command = "sh -c '(trap \"\" TERM; exec /bin/sleep 60) & echo $! >pid; echo $ETCD_LOCK_KEY >key; wait'";
     for is_revoked in [false, true] {
@@ -80,7 +81,7 @@ fn lost_lock_stops_the_command_and_its_children() {
 
 #[test]
 fn command_is_stopped_if_no_renewal_is_confirmed() {
-    let (setup, _server) = server(&[]);
+    let (setup, _server) = start_member(&[]);
     let (endpoint, hangs) = relay(setup.endpoint());
     let ctl = Program::new("etcdctl").with("ENDPOINTS", &endpoint);
     let (running, _) = start(&ctl, "--ttl 5", JOB);
@@ -93,7 +94,7 @@ fn command_is_stopped_if_no_renewal_is_confirmed() {
 
 #[test]
 fn lock_moves_on_from_a_member_that_hangs() {
-    let (setup, _server) = server(&[]);
+    let (setup, _server) = start_member(&[]);
     let (first, hangs) = relay(setup.endpoint());
     let ctl = Program::etcdctl(&setup);
     let endpoints = format!("--endpoints {first},{}", setup.endpoint());
@@ -114,7 +115,7 @@ fn lock_moves_on_from_a_member_that_hangs() {
 
 #[test]
 fn holders_of_a_lock_or_an_election_notice_a_deleted_key() {
-    let (setup, _server) = server(&[]);
+    let (setup, _server) = start_member(&[]);
     let ctl = Program::etcdctl(&setup);
     for (line, end) in [
         ("lock a", "Error: session expired"),
@@ -129,7 +130,7 @@ fn holders_of_a_lock_or_an_election_notice_a_deleted_key() {
 
 #[test]
 fn streams_log_in_again_after_a_restart() {
-    let (setup, mut member) = server(&["--bcrypt-cost=4"]);
+    let (setup, mut member) = start_member(&["--bcrypt-cost=4"]);
     let ctl = Program::etcdctl(&setup).with("USER", "root:pw");
     for line in [
         "user add root:pw",

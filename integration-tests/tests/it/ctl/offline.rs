@@ -2,11 +2,12 @@
 
 use quorate_integration_tests::{Binary, Ctl};
 
-use super::program::{Program, assert_ends, server};
+use super::program::{Program, assert_ends};
+use crate::launch::start_member;
 
 #[test]
 fn hashes_of_backup_and_data_directory_equal_that_of_the_member() {
-    let (setup, mut running) = server(&[]);
+    let (setup, mut running) = start_member(&[]);
     let ctl = Program::etcdctl(&setup);
     let mut utl = Program::new("etcdutl");
     for line in [
@@ -76,7 +77,7 @@ fn hashes_of_backup_and_data_directory_equal_that_of_the_member() {
 
 #[test]
 fn migrate_sets_only_known_versions_unless_forced() {
-    let (setup, mut running) = server(&[]);
+    let (setup, mut running) = start_member(&[]);
     let ctl = Program::etcdctl(&setup);
     let utl = Program::new("etcdutl");
     ctl.until("endpoint status -w fields", |output| {
@@ -175,7 +176,7 @@ fn etcdutl_has_its_own_commands_and_errors() {
 
 #[test]
 fn etcds_files_are_measured_defragmented_and_hashed_without_a_temporary_directory() {
-    let (setup, mut running) = server(&[]);
+    let (setup, mut running) = start_member(&[]);
     let ctl = Program::etcdctl(&setup);
     // Only one such value fits into a page of etcd.
     for n in 0..20 {

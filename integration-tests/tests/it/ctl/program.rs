@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Binary, Ctl, Failure, Server, ServerSetup, quoratectl};
+use quorate_integration_tests::{Ctl, Failure, ServerSetup, quoratectl};
 use tempfile::TempDir;
 
 use super::{read, split, wait};
@@ -20,15 +20,6 @@ pub(super) fn link(dir: &Path, name: &str) -> PathBuf {
     let link = dir.join(name);
     std::os::unix::fs::symlink(quoratectl(), &link).unwrap();
     link
-}
-
-/// Starts a server with further arguments.
-pub(super) fn server(args: &[&str]) -> (ServerSetup, Server) {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap())
-        .unwrap()
-        .with_args(args);
-    let server = setup.start().unwrap();
-    (setup, server)
 }
 
 /// The command line with a working directory and `ETCDCTL_` variables.

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use quorate_integration_tests::{free_port, skip};
 
-use super::program::{Program, server};
+use super::program::Program;
+use crate::launch::start_member;
 
 /// Runs a script in the directory of `ctl`, which it knows as `$0`. Returns all its output.
 fn script(ctl: &Program, endpoint: &str, text: &str) -> String {
@@ -21,7 +22,7 @@ fn script(ctl: &Program, endpoint: &str, text: &str) -> String {
 
 #[test]
 fn lines_of_member_add_run_no_command_in_a_name() {
-    let (setup, _server) = server(&[]);
+    let (setup, _server) = start_member(&[]);
     let ctl = Program::etcdctl(&setup);
     let url = format!("http://127.0.0.1:{}", free_port());
     let add = format!("\"$0\" member add 'm$(touch x)' --learner --peer-urls {url}");
@@ -34,7 +35,7 @@ fn lines_of_member_add_run_no_command_in_a_name() {
 
 #[test]
 fn txn_drops_no_part_of_its_input() {
-    let (setup, _server) = server(&[]);
+    let (setup, _server) = start_member(&[]);
     let ctl = Program::etcdctl(&setup);
     let txn = |input: &str| {
         let text = format!("printf '{input}' | \"$0\" txn");
@@ -57,7 +58,7 @@ fn txn_drops_no_part_of_its_input() {
 
 #[test]
 fn silent_address_of_a_name_does_not_hide_the_other() {
-    let (setup, _server) = server(&[]);
+    let (setup, _server) = start_member(&[]);
     let ctl = Program::etcdctl(&setup);
     let port = setup.endpoint().parse::<SocketAddr>().unwrap().port();
     let address = (Ipv6Addr::LOCALHOST, port).into();

@@ -11,11 +11,12 @@ use quorate_integration_tests::http1::http_get;
 use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Failure, free_port};
 
-use super::program::{Program, assert_ends, server};
+use super::program::{Program, assert_ends};
+use crate::launch::start_member;
 
 #[test]
 fn failed_write_to_the_output_fails_the_command_unless_a_pipe_is_closed() {
-    let (setup, _server) = server(&[]);
+    let (setup, _server) = start_member(&[]);
     let ctl = Program::etcdctl(&setup);
     ctl.ok("put a b");
     let granted = ctl.ok("lease grant 60");
@@ -36,7 +37,7 @@ fn failed_write_to_the_output_fails_the_command_unless_a_pipe_is_closed() {
 
 #[test]
 fn lease_stays_alive_if_the_output_fails_after_its_first_line() {
-    let (setup, _server) = server(&[]);
+    let (setup, _server) = start_member(&[]);
     let ctl = Program::etcdctl(&setup);
     let renewals = || -> u64 {
         let metrics = http_get(&setup.endpoint(), "/metrics");
@@ -84,7 +85,7 @@ fn value_without_its_quotes_is_refused() {
 
 #[test]
 fn snapshot_save_takes_an_endpoint_that_responds_and_leaves_no_part_file() {
-    let (setup, _server) = server(&[]);
+    let (setup, _server) = start_member(&[]);
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = listener.local_addr().unwrap();
     let down = format!("127.0.0.1:{}", free_port());
@@ -110,8 +111,8 @@ fn snapshot_save_takes_an_endpoint_that_responds_and_leaves_no_part_file() {
 
 #[test]
 fn mirror_survives_a_compaction_during_the_first_copy() {
-    let (from, _source) = server(&[]);
-    let (to, mut destination) = server(&[]);
+    let (from, _source) = start_member(&[]);
+    let (to, mut destination) = start_member(&[]);
     let source = Program::etcdctl(&from);
     let copy = Program::etcdctl(&to);
     // More keys than one page has.
@@ -142,8 +143,8 @@ fn mirror_survives_a_compaction_during_the_first_copy() {
 
 #[test]
 fn mirror_resumes_after_a_compaction_only_if_it_has_missed_nothing() {
-    let (from, mut running) = server(&[]);
-    let (to, _destination) = server(&[]);
+    let (from, mut running) = start_member(&[]);
+    let (to, _destination) = start_member(&[]);
     let source = Program::etcdctl(&from);
     let copy = Program::etcdctl(&to);
     let prefixes = ["quiet", "changed", "deleted"];

@@ -5,17 +5,18 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::Command;
 use std::time::Duration;
 
-use quorate_integration_tests::{Binary, ServerSetup, free_port};
+use quorate_integration_tests::free_port;
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 
-use super::program::{Program, assert_ends, server};
+use super::program::{Program, assert_ends};
 use super::wait;
+use crate::launch::{new_member, start_member};
 use crate::proxy::Proxy;
 
 #[test]
 fn mirror_copies_keys_and_follows_changes_across_a_restart() {
-    let (from, mut running) = server(&[]);
-    let (to, _destination) = server(&[]);
+    let (from, mut running) = start_member(&[]);
+    let (to, _destination) = start_member(&[]);
     let source = Program::etcdctl(&from);
     let copy = Program::etcdctl(&to);
     for line in ["put a/1 x", "put a/2 y", "put other z"] {
@@ -44,8 +45,8 @@ fn mirror_copies_keys_and_follows_changes_across_a_restart() {
 
 #[test]
 fn mirror_starts_at_a_revision_unless_it_is_compacted() {
-    let (from, _source) = server(&[]);
-    let (to, _destination) = server(&["--max-txn-ops=2"]);
+    let (from, _source) = start_member(&[]);
+    let (to, _destination) = start_member(&["--max-txn-ops=2"]);
     let source = Program::etcdctl(&from);
     let copy = Program::etcdctl(&to);
     for line in [
@@ -77,7 +78,7 @@ fn mirror_starts_at_a_revision_unless_it_is_compacted() {
 
 #[test]
 fn checks_report_and_leave_no_keys() {
-    let (setup, _server) = server(&[]);
+    let (setup, _server) = start_member(&[]);
     let ctl = Program::etcdctl(&setup);
     ctl.ok("put used/k v");
     assert_eq!(
@@ -113,7 +114,7 @@ fn checks_report_and_leave_no_keys() {
 
 #[test]
 fn top_shows_the_member_with_its_metrics() {
-    let (setup, _server) = server(&[]);
+    let (setup, _server) = start_member(&[]);
     let ctl = Program::new("quoratectl").with("ENDPOINTS", &setup.endpoint());
     ctl.ok("put a b");
     ctl.until("top -n 1 --interval 100ms", |output| {
@@ -131,7 +132,7 @@ fn top_shows_the_member_with_its_metrics() {
 
 #[test]
 fn top_shows_the_member_behind_a_proxy_that_advertises_another_address() {
-    let (setup, _server) = server(&[]);
+    let (setup, _server) = start_member(&[]);
     let flags = format!("--advertise-client-url 127.0.0.1:{}", free_port());
     let proxy = Proxy::grpc(&setup.endpoint(), &flags);
     let ctl = Program::new("quoratectl").with("ENDPOINTS", &proxy.endpoint);
@@ -142,7 +143,7 @@ fn top_shows_the_member_behind_a_proxy_that_advertises_another_address() {
 
 #[test]
 fn top_in_a_terminal_keeps_a_name_on_its_line_and_ends_with_q() {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let setup = new_member(&[]);
     let cluster = format!("--initial-cluster=a\nb=http://{}", setup.peer_endpoint());
     let setup = setup.with_args(&["--name=a\nb", &cluster]);
     let _server = setup.start().unwrap();

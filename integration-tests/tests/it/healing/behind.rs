@@ -9,7 +9,8 @@ use quorate_proto::etcdserverpb::{
     PutRequest, PutResponse, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 
-use super::{lead, log, quorate, wait_for};
+use super::{lead, wait_for};
+use crate::launch::quorate;
 use crate::machine::share_machine;
 
 const BEHIND: &str = "does not keep up with its leader";
@@ -22,7 +23,7 @@ fn cluster_on(disk: DiskKind) -> Option<Cluster> {
     }
     let setup = ClusterSetup {
         disk,
-        ..ClusterSetup::three_members(quorate(), &[])
+        ..ClusterSetup::three_members(vec![quorate()], &[])
     };
     let cluster = Cluster::start(&setup).unwrap();
     lead(&cluster, 0);
@@ -77,7 +78,7 @@ fn stalled_disk_ends_no_watch_and_fails_no_put() {
         wait_for("exit 0", || {
             ctl(&cluster.member(0).endpoint(), "put k first")
         });
-        wait_for(BEHIND, || log(&cluster, 2));
+        wait_for(BEHIND, || cluster.log(2));
         let resume = async {
             tokio::time::sleep(Duration::from_secs(1)).await;
             stall(false);
@@ -102,24 +103,24 @@ fn member_on_a_full_disk_serves_from_its_reserve_and_then_closes_its_port() {
         cluster.call::<_, PutResponse>(place, "KV/Put", put_of(500_000))
     };
     cluster.fill_disk(2, true).unwrap();
-    wait_for("the disk is full", || log(&cluster, 2));
+    wait_for("the disk is full", || cluster.log(2));
     // This is more than the first WAL segment holds.
     for _ in 0..30 {
         put_through(2).unwrap();
     }
     wait_for("a write has failed on a full disk", || {
         (0..5).for_each(|_| drop(put_through(0)));
-        log(&cluster, 2)
+        cluster.log(2)
     });
     cluster.fill_disk(2, true).unwrap();
     assert!(std::net::TcpStream::connect(&endpoint).is_err());
 
     // It starts again, but cannot catch up while the others are paused.
     (0..2).for_each(|place| cluster.pause(place, true).unwrap());
-    let logged = log(&cluster, 2).len();
+    let logged = cluster.log(2).len();
     cluster.fill_disk(2, false).unwrap();
     wait_for("starting a new election", || {
-        log(&cluster, 2).split_off(logged)
+        cluster.log(2).split_off(logged)
     });
     assert!(std::net::TcpStream::connect(&endpoint).is_err());
     (0..2).for_each(|place| cluster.pause(place, false).unwrap());

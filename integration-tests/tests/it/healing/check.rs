@@ -7,6 +7,7 @@ use quorate_integration_tests::{Binary, ServerSetup, ctl, ctl_ok};
 
 use super::assert_has;
 use super::site::{ALL, Site, files};
+use crate::launch::new_member;
 use crate::machine::share_machine;
 
 #[test]
@@ -65,9 +66,7 @@ fn check_makes_the_checks_of_a_take_over_while_etcd_runs() {
     let etcd = ServerSetup::new(&Binary::etcd().unwrap()).unwrap();
     let _running = etcd.start().unwrap();
     ctl_ok(&etcd.endpoint(), "put a 1");
-    let setup = ServerSetup::new(&Binary::quorate().unwrap())
-        .unwrap()
-        .with_data_dir(&etcd.data_dir());
+    let setup = new_member(&[]).with_data_dir(&etcd.data_dir());
     let names = || Vec::from_iter(files(&etcd.data_dir()).into_iter().map(|(path, _)| path));
     let before = names();
     let (status, text) = setup.with_args(&["--check"]).start_refused().unwrap();
@@ -110,7 +109,7 @@ fn embedded_member_repairs_itself_only_on_request() {
 
 #[test]
 fn check_fails_without_the_directory_of_the_wal() {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let setup = new_member(&[]);
     setup.start().unwrap().terminate().unwrap();
     fs::remove_dir_all(setup.data_dir().join("member/wal")).unwrap();
     let setup = setup.with_args(&["--check"]);

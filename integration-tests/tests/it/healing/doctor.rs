@@ -1,9 +1,10 @@
 //! Tests of what `doctor` says first in an outage.
 
-use quorate_integration_tests::{Binary, ServerSetup, ctl};
+use quorate_integration_tests::ctl;
 
 use super::site::{ALL, Site};
 use super::{assert_has, wait_for};
+use crate::launch::new_member;
 use crate::machine::share_machine;
 
 const DOCTOR: &str = "doctor --command-timeout=2s";
@@ -76,7 +77,7 @@ fn full_database_is_one_finding_with_a_command() {
 
 #[test]
 fn member_that_starts_tells_what_it_waits_for() {
-    let [member, unused] = [(); 2].map(|()| ServerSetup::new(&Binary::quorate().unwrap()).unwrap());
+    let [member, unused] = [(); 2].map(|()| new_member(&[]));
     let join = format!("--join=http://{}", unused.peer_endpoint());
     let metrics = format!("--listen-metrics-urls=http://{}", unused.endpoint());
     let _server = member.spawn_with(&[&join, &metrics]).unwrap();
@@ -92,7 +93,7 @@ fn member_that_starts_tells_what_it_waits_for() {
 #[test]
 fn endpoints_with_different_leaders_or_without_a_member_are_named() {
     let _turn = share_machine();
-    let [one, other] = [(); 2].map(|()| ServerSetup::new(&Binary::quorate().unwrap()).unwrap());
+    let [one, other] = [(); 2].map(|()| new_member(&[]));
     let _first = one.start().unwrap();
     let second = other.start().unwrap();
     let both = format!("{},{}", one.endpoint(), other.endpoint());

@@ -6,7 +6,8 @@ use std::time::Duration;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, Stall};
 use quorate_integration_tests::{Binary, ctl, ctl_ok, skip};
 
-use super::{among_etcd, assert_has, direct_cluster, lead, log, quorate, wait_for};
+use super::{among_etcd, assert_has, lead, wait_for};
+use crate::launch::{direct_cluster, quorate, start_cluster};
 use crate::machine::share_machine;
 use crate::membership::leader_and_follower;
 
@@ -22,14 +23,14 @@ fn write_after_the_end_of_the_leader(binaries: Vec<Binary>) {
     let term = cluster.status(0).unwrap().raft_term;
     cluster.kill(2).unwrap();
     // A put that is forwarded before this is lost with the leader.
-    wait_for("the leader's process has exited", || log(&cluster, 0));
+    wait_for("the leader's process has exited", || cluster.log(0));
     assert_eq!(ctl(&cluster.member(0).endpoint(), "put a 1"), "OK\nexit 0");
     assert_eq!(cluster.status(0).unwrap().raft_term, term + 1);
 }
 
 #[test]
 fn killed_leader_is_replaced_before_the_election_timeout() {
-    write_after_the_end_of_the_leader(quorate());
+    write_after_the_end_of_the_leader(vec![quorate()]);
 }
 
 #[test]
@@ -41,8 +42,7 @@ fn killed_leader_of_etcd_is_replaced_before_the_election_timeout() {
 #[test]
 fn reset_connections_cause_no_election() {
     let _turn = share_machine();
-    let setup = ClusterSetup::three_members(quorate(), &["--election-timeout=4000"]);
-    let cluster = Cluster::start(&setup).unwrap();
+    let cluster = start_cluster(&["--election-timeout=4000"]);
     let leader = cluster.wait_leader().unwrap();
     let term = cluster.status(leader).unwrap().raft_term;
     for _ in 0..15 {
@@ -55,7 +55,11 @@ fn reset_connections_cause_no_election() {
     }
     for place in cluster.places() {
         assert_eq!(cluster.status(place).unwrap().raft_term, term);
-        assert!(!log(&cluster, place).contains("the leader's process has exited"));
+        assert!(
+            !cluster
+                .log(place)
+                .contains("the leader's process has exited")
+        );
     }
 }
 
@@ -73,7 +77,7 @@ fn prefer_the_first_member(binaries: Vec<Binary>) {
 
 #[test]
 fn member_with_a_higher_priority_gets_the_leadership() {
-    prefer_the_first_member(quorate());
+    prefer_the_first_member(vec![quorate()]);
 }
 
 #[test]
@@ -90,13 +94,13 @@ fn leader_with_a_full_disk_hands_over_survives_and_catches_up() {
     let _turn = share_machine();
     let setup = ClusterSetup {
         disk: DiskKind::Small,
-        ..ClusterSetup::three_members(quorate(), &[])
+        ..ClusterSetup::three_members(vec![quorate()], &[])
     };
     let mut cluster = Cluster::start(&setup).unwrap();
     let (full, other) = leader_and_follower(&cluster);
     super::wait_for_reserve(&cluster, full);
     cluster.fill_disk(full, true).unwrap();
-    wait_for("; transferring leadership", || log(&cluster, full));
+    wait_for("; transferring leadership", || cluster.log(full));
     let put = format!("put a {}", "x".repeat(100_000));
     for _ in 0..20 {
         wait_for("exit 0", || ctl(&cluster.member(other).endpoint(), &put));
@@ -118,7 +122,7 @@ fn member_whose_write_fails_on_a_full_disk_starts_again() {
     let setup = ClusterSetup {
         members: 1,
         disk: DiskKind::Slow,
-        ..ClusterSetup::three_members(quorate(), &[])
+        ..ClusterSetup::three_members(vec![quorate()], &[])
     };
     let mut cluster = Cluster::start(&setup).unwrap();
     let endpoint = cluster.member(0).endpoint();
@@ -130,7 +134,7 @@ fn member_whose_write_fails_on_a_full_disk_starts_again() {
     cluster.stall_disk(0, no_space).unwrap();
     assert_has(&ctl(&endpoint, "put b 1 --command-timeout=1s"), &["exit 1"]);
     wait_for("true", || {
-        (log(&cluster, 0).matches(FAILED_WRITE).count() > 1).to_string()
+        (cluster.log(0).matches(FAILED_WRITE).count() > 1).to_string()
     });
     cluster.stall_disk(0, Stall::default()).unwrap();
     wait_for("a\n1\nexit 0", || ctl(&endpoint, "get a"));

@@ -9,14 +9,12 @@ use quorate_integration_tests::cluster::Cluster;
 use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::{Binary, ServerSetup, ctl, ctl_ok};
 
-use super::{among_etcd, assert_has, direct_cluster, lead, quorate, wait_for};
+use super::{among_etcd, assert_has, lead, wait_for};
+use crate::launch::{direct_cluster, new_member, quorate, start_member};
 use crate::machine::share_machine;
 
 fn joiner(url: &str, args: &[&str]) -> ServerSetup {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    setup
-        .with_args(&["--name=new", &format!("--join={url}")])
-        .with_args(args)
+    new_member(&["--name=new", &format!("--join={url}")]).with_args(args)
 }
 
 fn voters(endpoint: &str) -> String {
@@ -45,7 +43,7 @@ fn join_and_be_promoted(binaries: Vec<Binary>) {
 
 #[test]
 fn member_joins_by_one_flag_and_is_promoted() {
-    join_and_be_promoted(quorate());
+    join_and_be_promoted(vec![quorate()]);
 }
 
 #[test]
@@ -56,14 +54,13 @@ fn member_joins_by_one_flag_under_a_leader_of_etcd() {
 
 #[test]
 fn learner_that_the_leader_cannot_reach_is_not_promoted() {
-    let first = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let _first = first.start().unwrap();
-    let unused = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let (first, _first) = start_member(&[]);
+    let unused = new_member(&[]);
     let wrong = format!(
         "--initial-advertise-peer-urls=http://{}",
         unused.peer_endpoint()
     );
-    let setup = joiner(&format!("http://{}", first.peer_endpoint()), &[&wrong]);
+    let setup = joiner(&first.peer_url(), &[&wrong]);
     let _learner = setup.start().unwrap();
     wait_for("cannot reach this learner at its peer URLs", || setup.log());
     assert_eq!(voters(&first.endpoint()), "1 voters");
@@ -71,11 +68,8 @@ fn learner_that_the_leader_cannot_reach_is_not_promoted() {
 
 #[test]
 fn read_replica_waits_for_its_cluster_and_serves_as_a_learner() {
-    let first = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let setup = joiner(
-        &format!("http://{}", first.peer_endpoint()),
-        &["--read-replica"],
-    );
+    let first = new_member(&[]);
+    let setup = joiner(&first.peer_url(), &["--read-replica"]);
     let mut replica = setup.spawn().unwrap();
     wait_for("cannot join the cluster yet", || setup.log());
     assert!(!setup.data_dir().join("member/snap/quorate.db").exists());
@@ -89,9 +83,8 @@ fn read_replica_waits_for_its_cluster_and_serves_as_a_learner() {
 
 #[test]
 fn read_replica_without_its_leader_ends_the_watches_that_require_one() {
-    let first = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let mut leader = first.start().unwrap();
-    let join = format!("http://{}", first.peer_endpoint());
+    let (first, mut leader) = start_member(&[]);
+    let join = first.peer_url();
     let setup = joiner(&join, &["--read-replica"]);
     let _replica = setup.start().unwrap();
     let mut stream = TcpStream::connect(setup.endpoint()).unwrap();
@@ -141,7 +134,7 @@ fn replace_first(cluster: &Cluster, first_step: &str) {
 #[test]
 fn live_leader_is_replaced_after_its_successor_is_promoted() {
     let _turn = share_machine();
-    let cluster = direct_cluster(quorate(), &[]);
+    let cluster = direct_cluster(vec![quorate()], &[]);
     lead(&cluster, 0);
     replace_first(&cluster, "1. add the new member");
 }
@@ -149,10 +142,10 @@ fn live_leader_is_replaced_after_its_successor_is_promoted() {
 #[test]
 fn replacement_that_may_do_harm_is_not_begun_unasked() {
     let _turn = share_machine();
-    let mut cluster = direct_cluster(quorate(), &[]);
+    let mut cluster = direct_cluster(vec![quorate()], &[]);
     let endpoint = cluster.member(1).endpoint();
     let join = cluster.member(1).peer_url();
-    let unused = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let unused = new_member(&[]);
     let hidden = format!("--advertise-client-urls=http://{}", unused.endpoint());
     let replica = joiner(&join, &["--read-replica"]);
     let _replica = replica.start().unwrap();
@@ -183,7 +176,7 @@ fn replacement_that_may_do_harm_is_not_begun_unasked() {
 #[test]
 fn dead_member_is_removed_before_its_successor_is_added() {
     let _turn = share_machine();
-    let mut cluster = direct_cluster(quorate(), &[]);
+    let mut cluster = direct_cluster(vec![quorate()], &[]);
     lead(&cluster, 1);
     cluster.kill(0).unwrap();
     replace_first(&cluster, "1. remove the old member");

@@ -16,25 +16,11 @@ mod two_damaged;
 mod two_volumes;
 mod verdicts;
 
-use std::fs;
 use std::path::Path;
 
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
+use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::polling::{eventually, wait_for};
 use quorate_integration_tests::{Binary, Failure};
-
-/// Starts three members without proxies between them, so that the port of an ended one refuses connections.
-pub(crate) fn direct_cluster(binaries: Vec<Binary>, args: &[&str]) -> Cluster {
-    let setup = ClusterSetup {
-        is_direct: true,
-        ..ClusterSetup::three_members(binaries, args)
-    };
-    Cluster::start(&setup).unwrap()
-}
-
-pub(crate) fn quorate() -> Vec<Binary> {
-    vec![Binary::quorate().unwrap()]
-}
 
 /// Returns the first member as Quorate, the second too if `has_two`, and the others as etcd.
 pub(crate) fn among_etcd(has_two: bool) -> Vec<Binary> {
@@ -56,10 +42,6 @@ pub(crate) fn lead(cluster: &Cluster, place: Place) {
             cluster.move_leader(leader, place)
         ))),
     });
-}
-
-fn log(cluster: &Cluster, place: Place) -> String {
-    fs::read_to_string(cluster.member(place).log_path()).unwrap()
 }
 
 /// Waits until a member has allocated its reserve, which it does in the background.

@@ -1,17 +1,17 @@
 //! Tests of a healthy quorum beside a member of an earlier history.
 
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
 use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Failure, Server, ServerSetup, ctl};
 
 use super::site::{ALL, Site};
 use super::{assert_has, wait_for};
+use crate::launch::{quorate, start_cluster};
 use crate::machine::share_machine;
 
 /// Adds a fourth member, and waits until it has the key `late`.
 fn grow(site: &Site, binary: &Binary, flag: &str) -> (ServerSetup, Server) {
     let setup = ServerSetup::new(binary).unwrap();
-    let url = format!("http://{}", setup.peer_endpoint());
+    let url = setup.peer_url();
     wait_for(&url, || {
         site.ctl(0, &format!("member add m3 --peer-urls={url} {flag}"));
         ALL.map(|n| site.ctl(n, "member list")).concat()
@@ -59,7 +59,7 @@ fn learner_that_outlives_a_rollback_stops_nobody() {
     site.kill(&ALL);
     site.copy_volumes(&ALL, "old");
     site.serve(&ALL, &[]);
-    let (setup, mut outsider) = grow(&site, &Binary::quorate().unwrap(), "--learner");
+    let (setup, mut outsider) = grow(&site, &quorate(), "--learner");
     site.kill(&ALL);
     site.return_volumes(&ALL, "old");
     site.serve(&ALL, &[]);
@@ -70,7 +70,7 @@ fn learner_that_outlives_a_rollback_stops_nobody() {
 fn forgotten_voter_stops_no_rebuilt_cluster_whether_it_runs_or_boots() {
     let _turn = share_machine();
     let mut site = Site::with_data(&[]);
-    let (setup, mut outsider) = grow(&site, &Binary::quorate().unwrap(), "--learner=false");
+    let (setup, mut outsider) = grow(&site, &quorate(), "--learner=false");
     site.kill(&ALL);
     wait_for("no leader", || ctl(&setup.endpoint(), "endpoint status"));
     site.take_volumes(&ALL, "old");
@@ -83,7 +83,7 @@ fn forgotten_voter_stops_no_rebuilt_cluster_whether_it_runs_or_boots() {
 fn forgotten_leader_stops_no_rebuilt_cluster() {
     let _turn = share_machine();
     let mut site = Site::with_data(&[]);
-    let (setup, mut outsider) = grow(&site, &Binary::quorate().unwrap(), "--learner=false");
+    let (setup, mut outsider) = grow(&site, &quorate(), "--learner=false");
     outsider.terminate().unwrap();
     // It still takes itself for the leader when the others return.
     let mut outsider = setup.spawn_with(&["--election-timeout=5000"]).unwrap();
@@ -189,11 +189,7 @@ fn forgotten_etcd_learner_stops_no_rebuilt_cluster() {
 #[ignore = "needs a real etcd"]
 fn empty_initial_member_stops_if_later_etcd_members_have_its_cluster() {
     let _turn = share_machine();
-    let mut cluster = Cluster::start(&ClusterSetup::three_members(
-        vec![Binary::quorate().unwrap()],
-        &[],
-    ))
-    .unwrap();
+    let mut cluster = start_cluster(&[]);
     for place in [1, 2] {
         cluster.remove(place).unwrap();
         cluster.move_peer_address(place).unwrap();

@@ -3,9 +3,10 @@
 use std::fs;
 
 use quorate_integration_tests::cluster::{Cluster, Place};
-use quorate_integration_tests::{Binary, ServerSetup, ctl, ctl_ok};
+use quorate_integration_tests::{Binary, ctl, ctl_ok};
 
-use super::{among_etcd, assert_has, direct_cluster, flip_marks, lead, log, quorate, wait_for};
+use super::{among_etcd, assert_has, flip_marks, lead, wait_for};
+use crate::launch::{direct_cluster, new_member, quorate};
 use crate::machine::share_machine;
 
 /// Starts a cluster that has the key `marked`, and stops the first member, as a follower of the last.
@@ -55,7 +56,7 @@ fn member_rejoins_without_its_log_and_again_when_that_is_back() {
 
 fn lose_and_return(path: &str) {
     let _turn = share_machine();
-    let mut cluster = cluster_without_first(quorate());
+    let mut cluster = cluster_without_first(vec![quorate()]);
     let data = cluster.member(0).data_dir().join(path);
     let volume = cluster.dir().join("volume");
     fs::rename(&data, &volume).unwrap();
@@ -81,7 +82,7 @@ fn rejoin_with_a_damaged_log(binaries: Vec<Binary>) {
         .unwrap();
     flip_marks(&segment);
     assert_rejoins(&mut cluster, 0);
-    assert_has(&log(&cluster, 0), &["needs a new ID", "checksum"]);
+    assert_has(&cluster.log(0), &["needs a new ID", "checksum"]);
     assert!(
         wal.join("replaced")
             .join(segment.file_name().unwrap())
@@ -91,7 +92,7 @@ fn rejoin_with_a_damaged_log(binaries: Vec<Binary>) {
 
 #[test]
 fn member_with_a_damaged_log_rejoins_and_keeps_the_evidence() {
-    rejoin_with_a_damaged_log(quorate());
+    rejoin_with_a_damaged_log(vec![quorate()]);
 }
 
 #[test]
@@ -103,20 +104,18 @@ fn member_rejoins_under_a_leader_of_etcd() {
 #[test]
 fn twin_evicts_no_member_even_if_that_is_down() {
     let _turn = share_machine();
-    let cluster = cluster_without_first(quorate());
+    let cluster = cluster_without_first(vec![quorate()]);
     let named = |place| format!("m{place}={}", cluster.member(place).peer_url());
-    let twin = ServerSetup::new(&Binary::quorate().unwrap())
-        .unwrap()
-        .with_args(&[
-            "--rejoin",
-            "--name=m0",
-            "--initial-cluster-token=chaos",
-            &format!(
-                "--initial-advertise-peer-urls={}",
-                cluster.member(0).peer_url()
-            ),
-            &format!("--initial-cluster={}", [0, 1, 2].map(named).join(",")),
-        ]);
+    let twin = new_member(&[
+        "--rejoin",
+        "--name=m0",
+        "--initial-cluster-token=chaos",
+        &format!(
+            "--initial-advertise-peer-urls={}",
+            cluster.member(0).peer_url()
+        ),
+        &format!("--initial-cluster={}", [0, 1, 2].map(named).join(",")),
+    ]);
     let _twin = twin.spawn().unwrap();
     wait_for("do not lead to this process", || twin.log());
     assert!(
@@ -132,7 +131,7 @@ fn twin_evicts_no_member_even_if_that_is_down() {
 #[test]
 fn two_empty_members_of_three_found_no_cluster_and_evict_nobody() {
     let _turn = share_machine();
-    let mut cluster = cluster_without_first(quorate());
+    let mut cluster = cluster_without_first(vec![quorate()]);
     let volume = cluster.dir().join("volume");
     cluster.kill(1).unwrap();
     cluster.kill(2).unwrap();
@@ -143,11 +142,11 @@ fn two_empty_members_of_three_found_no_cluster_and_evict_nobody() {
     }
     for place in [0, 1] {
         wait_for("only when all initial members respond", || {
-            log(&cluster, place)
+            cluster.log(place)
         });
     }
     cluster.begin_start(2).unwrap();
-    wait_for("no quorum without", || log(&cluster, 0) + &log(&cluster, 1));
+    wait_for("no quorum without", || cluster.log(0) + &cluster.log(1));
     assert!(!cluster.member(0).data_dir().join("member").exists());
 
     cluster.kill(1).unwrap();
@@ -163,7 +162,7 @@ fn two_empty_members_of_three_found_no_cluster_and_evict_nobody() {
 #[test]
 fn two_empty_members_found_no_cluster_while_the_third_lacks_its_log() {
     let _turn = share_machine();
-    let mut cluster = cluster_without_first(quorate());
+    let mut cluster = cluster_without_first(vec![quorate()]);
     // A stop flushes its database.
     cluster.start_with(0, &[]).unwrap();
     cluster.begin_stop(0).unwrap();
@@ -176,9 +175,9 @@ fn two_empty_members_found_no_cluster_while_the_third_lacks_its_log() {
     for place in 0..3 {
         cluster.begin_start(place).unwrap();
     }
-    wait_for("no other voter responds", || log(&cluster, 0));
+    wait_for("no other voter responds", || cluster.log(0));
     for place in [1, 2] {
-        wait_for("and are empty", || log(&cluster, place));
+        wait_for("and are empty", || cluster.log(place));
         assert!(!cluster.member(place).data_dir().join("member").exists());
     }
 }
@@ -186,13 +185,13 @@ fn two_empty_members_found_no_cluster_while_the_third_lacks_its_log() {
 #[test]
 fn member_that_an_operator_has_removed_stays_out() {
     let _turn = share_machine();
-    let mut cluster = cluster_without_first(quorate());
+    let mut cluster = cluster_without_first(vec![quorate()]);
     cluster.remove(0).unwrap();
     cluster.begin_start(0).unwrap();
     assert!(cluster.end_stop(0).unwrap().success());
     cluster.member(0).wipe().unwrap();
     cluster.begin_start(0).unwrap();
     assert!(!cluster.end_stop(0).unwrap().success());
-    assert_has(&log(&cluster, 0), &["has no member with its peer URLs"]);
+    assert_has(&cluster.log(0), &["has no member with its peer URLs"]);
     assert_eq!(cluster.list().unwrap().len(), 2);
 }

@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
 use quorate_integration_tests::cluster::{Cluster, Place};
-use quorate_integration_tests::{Binary, ServerSetup, ctl, ctl_ok};
+use quorate_integration_tests::{Binary, ctl, ctl_ok};
 
-use super::{among_etcd, assert_has, direct_cluster, flip_marks, lead, log, quorate, wait_for};
+use super::{among_etcd, assert_has, flip_marks, lead, wait_for};
 use crate::archive::put_mebibytes;
+use crate::launch::{direct_cluster, new_member, quorate, start_member};
 use crate::machine::share_machine;
 
 pub(super) const REPAIRED: &str = "repaired this member";
@@ -40,7 +41,7 @@ fn cluster_with_mark(binaries: Vec<Binary>, padding: usize) -> Cluster {
 /// Checks that the first member has repaired itself in its process, and has the state of the others.
 fn assert_repaired(cluster: &mut Cluster, pid: u32) {
     let endpoint = cluster.member(0).endpoint();
-    wait_for(REPAIRED, || log(cluster, 0));
+    wait_for(REPAIRED, || cluster.log(0));
     wait_for("MARK", || ctl(&endpoint, "get marked"));
     ctl_ok(&endpoint, "put after 1");
     cluster.converge().unwrap();
@@ -79,7 +80,7 @@ fn repair_at_the_start(binaries: Vec<Binary>) {
 
 #[test]
 fn database_that_does_not_open_is_repaired() {
-    repair_at_the_start(quorate());
+    repair_at_the_start(vec![quorate()]);
 }
 
 #[test]
@@ -97,7 +98,7 @@ fn member_among_etcd_alone_stops_as_it_cannot_be_repaired() {
     cluster.begin_start(0).unwrap();
     wait_for("true", || cluster.has_ended(0).unwrap().to_string());
     assert_has(
-        &log(&cluster, 0),
+        &cluster.log(0),
         &["cannot repair this member", "is corrupt at byte"],
     );
     assert!(
@@ -112,7 +113,7 @@ fn member_among_etcd_alone_stops_as_it_cannot_be_repaired() {
 #[test]
 fn damage_that_only_a_scrub_finds_is_repaired() {
     let _turn = share_machine();
-    let mut cluster = cluster_with_mark(quorate(), 20_000);
+    let mut cluster = cluster_with_mark(vec![quorate()], 20_000);
     cluster.start_with(0, &[]).unwrap();
     flip_marks(&database(&cluster, 0));
     let pid = cluster.member(0).pid();
@@ -127,7 +128,7 @@ fn damage_that_only_a_scrub_finds_is_repaired() {
 #[test]
 fn member_with_a_damaged_value_stays_while_the_quorum_needs_it() {
     let _turn = share_machine();
-    let mut cluster = cluster_with_mark(quorate(), 20_000);
+    let mut cluster = cluster_with_mark(vec![quorate()], 20_000);
     flip_marks(&database(&cluster, 0));
     cluster.start_with(0, &[]).unwrap();
     cluster.kill(1).unwrap();
@@ -138,7 +139,7 @@ fn member_with_a_damaged_value_stays_while_the_quorum_needs_it() {
     ctl_ok(&endpoint, "put b 2");
     let report = ctl(&endpoint, "doctor --command-timeout=1s -w json");
     assert_has(&report, &[r#""tolerated_failures":0"#, "member replace"]);
-    assert!(!log(&cluster, 0).contains("repairing"));
+    assert!(!cluster.log(0).contains("repairing"));
     cluster.start_with(1, &[]).unwrap();
     assert_repaired(&mut cluster, pid);
 }
@@ -146,7 +147,7 @@ fn member_with_a_damaged_value_stays_while_the_quorum_needs_it() {
 #[test]
 fn member_that_can_serve_does_not_stop_again_after_a_failed_repair() {
     let _turn = share_machine();
-    let mut cluster = cluster_with_mark(quorate(), 20_000);
+    let mut cluster = cluster_with_mark(vec![quorate()], 20_000);
     flip_marks(&database(&cluster, 0));
     let note = cluster
         .member(0)
@@ -164,8 +165,7 @@ fn member_that_can_serve_does_not_stop_again_after_a_failed_repair() {
 
 #[test]
 fn scrub_finds_nothing_under_writes_and_has_a_damaged_segment_released() {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let mut server = setup.start().unwrap();
+    let (setup, mut server) = start_member(&[]);
     let endpoint = setup.endpoint();
     ctl_ok(&endpoint, "put marked MARK");
     let segments = || {
@@ -201,7 +201,7 @@ fn scrub_finds_nothing_under_writes_and_has_a_damaged_segment_released() {
 #[test]
 fn salvaged_snapshot_lacks_a_damaged_key_only_without_the_wal() {
     let _turn = share_machine();
-    let cluster = cluster_with_mark(quorate(), 20_000);
+    let cluster = cluster_with_mark(vec![quorate()], 20_000);
     super::destroy_marks(&database(&cluster, 0));
     let dir = tempfile::tempdir().unwrap();
     let before = fs::read(database(&cluster, 0)).unwrap();
@@ -222,7 +222,7 @@ fn salvaged_snapshot_lacks_a_damaged_key_only_without_the_wal() {
         &["Lost key \"marked\"", "Salvaged 2 keys", "exit 0"],
     );
     assert!(fs::read(database(&cluster, 0)).unwrap() == before);
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let setup = new_member(&[]);
     let line = format!(
         "snapshot restore {} --data-dir {}",
         file.display(),

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Binary, Ctl, Failure, Server, ServerSetup, ctl, ctl_ok};
+use quorate_integration_tests::{Ctl, Failure, Server, ServerSetup, ctl, ctl_ok};
 use tempfile::TempDir;
 
 use super::wait_for;
+use crate::launch::{members, quorate};
 
 pub(crate) const ALL: [usize; 3] = [0, 1, 2];
 
@@ -22,17 +23,9 @@ pub(crate) struct Site {
 impl Site {
     /// Prepares the members `m0`, `m1` and `m2` of one new cluster.
     pub(crate) fn new() -> Self {
-        let setups = ALL.map(|_| ServerSetup::new(&Binary::quorate().unwrap()).unwrap());
-        let named = ALL.map(|n| format!("m{n}=http://{}", setups[n].peer_endpoint()));
-        let initial = format!("--initial-cluster={}", named.join(","));
-        let mut names = ALL.map(|n| format!("--name=m{n}")).into_iter();
         let timing = ["--heartbeat-interval=50", "--election-timeout=500"];
         Self {
-            setups: setups.map(|setup| {
-                setup
-                    .with_args(&[&names.next().unwrap(), &initial])
-                    .with_args(&timing)
-            }),
+            setups: members(&quorate(), "http", |_| timing.map(String::from).to_vec()),
             servers: [None, None, None],
             shelf: tempfile::tempdir().unwrap(),
         }
@@ -48,7 +41,7 @@ impl Site {
     }
 
     pub(crate) fn peer_url(&self, n: usize) -> String {
-        format!("http://{}", self.setups[n].peer_endpoint())
+        self.setups[n].peer_url()
     }
 
     pub(crate) fn log(&self, n: usize) -> String {

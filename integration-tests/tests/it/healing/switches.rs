@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use quorate_integration_tests::{ctl, ctl_ok};
 
-use super::{assert_has, direct_cluster, lead, log, quorate, wait_for};
+use super::{assert_has, lead, wait_for};
+use crate::launch::{direct_cluster, quorate};
 use crate::machine::share_machine;
 
 /// Returns the flags in the last column of the manual's table.
@@ -23,7 +24,7 @@ fn cluster_with_all_flags_of_the_manual_does_nothing_by_itself() {
     let mut flags = flags_of_the_manual();
     assert!(flags.len() >= 14, "{flags:?}");
     flags.push("--quota-backend-bytes=1000000");
-    let mut cluster = direct_cluster(quorate(), &flags);
+    let mut cluster = direct_cluster(vec![quorate()], &flags);
     lead(&cluster, 0);
     let endpoint = cluster.member(0).endpoint();
     let put = format!("put big {}", "x".repeat(100_000));
@@ -37,5 +38,9 @@ fn cluster_with_all_flags_of_the_manual_does_nothing_by_itself() {
     assert!(!cluster.member(0).data_dir().join("member/reserve").exists());
     cluster.kill(0).unwrap();
     let next = cluster.wait_leader().unwrap();
-    assert!(!log(&cluster, next).contains("starting an election immediately"));
+    assert!(
+        !cluster
+            .log(next)
+            .contains("starting an election immediately")
+    );
 }

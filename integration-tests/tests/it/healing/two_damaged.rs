@@ -10,7 +10,8 @@ use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, TxnResponse};
 
 use super::repair::{REPAIRED, database};
-use super::{assert_has, direct_cluster, lead, log, quorate, wait_for};
+use super::{assert_has, lead, wait_for};
+use crate::launch::{direct_cluster, quorate};
 use crate::machine::share_machine;
 
 /// Mark in the value that is damaged on the member at each place.
@@ -35,7 +36,10 @@ fn fill(cluster: &Cluster, prefix: &str, hundreds: usize) {
 
 /// Returns a cluster that the first member leads. The pages with the marks are in the files of the others, and in no cache.
 fn cluster_with_cold_marks(args: &[&str]) -> Cluster {
-    let mut cluster = direct_cluster(quorate(), &[args, &["--memory-limit=67108864"]].concat());
+    let mut cluster = direct_cluster(
+        vec![quorate()],
+        &[args, &["--memory-limit=67108864"]].concat(),
+    );
     lead(&cluster, 0);
     for place in [1, 2] {
         fill(&cluster, &format!("a{place}"), 2);
@@ -76,7 +80,7 @@ fn damage(cluster: &Cluster, place: Place) {
 }
 
 fn assert_repaired(cluster: &mut Cluster, place: Place) {
-    wait_for(REPAIRED, || log(cluster, place));
+    wait_for(REPAIRED, || cluster.log(place));
     let read = format!("get cold{place} --consistency s");
     wait_for(MARKS[place], || {
         ctl(&cluster.member(place).endpoint(), &read)
@@ -125,11 +129,11 @@ fn comparison_and_compaction_do_not_stop_a_damaged_member_that_the_quorum_needs(
     damage(&cluster, 1);
     stop(&mut cluster, 2);
     assert_has(&ctl(&leader, "scrub"), &["found no damage"]);
-    wait_for("is corrupt at byte", || log(&cluster, 1));
+    wait_for("is corrupt at byte", || cluster.log(1));
     for line in ["compaction 100 --physical", "put after 1", "get c00000"] {
         ctl_ok(&damaged, line);
     }
-    assert!(!log(&cluster, 1).contains("cannot continue"));
+    assert!(!cluster.log(1).contains("cannot continue"));
     assert_has(&http_get(&damaged, "/readyz"), &[" 200 "]);
     cluster.start_with(2, &[]).unwrap();
     assert_repaired(&mut cluster, 1);
@@ -143,7 +147,7 @@ fn member_that_can_neither_compact_nor_be_repaired_leaves_before_it_fills_the_qu
     let leader = cluster.member(0).endpoint();
     damage(&cluster, 1);
     assert_has(&ctl(&leader, "scrub"), &["found no damage"]);
-    wait_for("is corrupt at byte", || log(&cluster, 1));
+    wait_for("is corrupt at byte", || cluster.log(1));
     assert!(!cluster.has_ended(1).unwrap());
     // Each round replaces half a megabyte.
     wait_for("true", || {
@@ -153,7 +157,7 @@ fn member_that_can_neither_compact_nor_be_repaired_leaves_before_it_fills_the_qu
         std::thread::sleep(std::time::Duration::from_millis(400));
         cluster.has_ended(1).unwrap().to_string()
     });
-    assert_has(&log(&cluster, 1), &["compactions free no space"]);
+    assert_has(&cluster.log(1), &["compactions free no space"]);
     assert_eq!(ctl(&leader, "alarm list"), "exit 0");
 }
 

@@ -3,13 +3,14 @@
 use std::fs;
 use std::path::Path;
 
+use quorate_integration_tests::ctl;
 use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::{Binary, ServerSetup, ctl};
 use serde_json::{Value, json};
 
-use super::{base64, enable_auth, gateway, json, run, start, token};
-use crate::healing::{assert_has, direct_cluster, quorate};
+use super::{base64, enable_auth, gateway, json, run, token};
+use crate::healing::assert_has;
+use crate::launch::{direct_cluster, new_member, quorate, start_member};
 
 /// Number of calls of each kind that callers without rights make.
 const ROUNDS: u64 = 120;
@@ -37,7 +38,7 @@ fn summary(path: &Path) -> String {
 fn audit_log_names_users_keys_and_results_and_no_secret() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
-    let (setup, mut server) = start(&[&format!("--audit-log={}", path.display())]);
+    let (setup, mut server) = start_member(&[&format!("--audit-log={}", path.display())]);
     let endpoint = setup.endpoint();
     let lease = json(&endpoint, "lease grant 2")["ID"].as_i64().unwrap();
     run(&endpoint, &[&format!("put --lease {lease:x} brief sesame")]);
@@ -87,7 +88,7 @@ fn levels_choose_the_calls_and_the_file_is_rotated() {
             format!("--audit-log={}", path.display()),
             format!("--audit-log-level={level}"),
         ];
-        let (setup, mut server) = start(&[&args[0], &args[1], "--audit-log-max-size=1"]);
+        let (setup, mut server) = start_member(&[&args[0], &args[1], "--audit-log-max-size=1"]);
         run(&setup.endpoint(), &["put a 1", "get a", "compaction 2"]);
         server.terminate().unwrap();
         let lines = summary(&path);
@@ -101,14 +102,12 @@ fn levels_choose_the_calls_and_the_file_is_rotated() {
 
 #[test]
 fn audit_log_that_cannot_be_written_stops_no_call_and_counts_its_lines() {
-    let (setup, _server) = start(&["--audit-log=/dev/full"]);
+    let (setup, _server) = start_member(&["--audit-log=/dev/full"]);
     run(&setup.endpoint(), &["put a 1", "put a 2"]);
     wait_for("quorate_audit_dropped_lines_total 2", || {
         http_get(&setup.endpoint(), "/metrics")
     });
-    let refused = ServerSetup::new(&Binary::quorate().unwrap())
-        .unwrap()
-        .with_args(&["--audit-log=/dev/full/x"]);
+    let refused = new_member(&["--audit-log=/dev/full/x"]);
     assert_has(
         &refused.start_refused().unwrap().1,
         &["cannot open --audit-log"],
@@ -119,7 +118,7 @@ fn audit_log_that_cannot_be_written_stops_no_call_and_counts_its_lines() {
 fn removed_audit_log_is_created_again() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
-    let (setup, _server) = start(&[&format!("--audit-log={}", path.display())]);
+    let (setup, _server) = start_member(&[&format!("--audit-log={}", path.display())]);
     fs::remove_file(&path).unwrap();
     run(&setup.endpoint(), &["put later 1"]);
     wait_for("later", || fs::read_to_string(&path).unwrap_or_default());
@@ -130,7 +129,7 @@ fn callers_without_rights_cannot_push_a_change_out_of_the_audit_log() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
     let file = format!("--audit-log={}", path.display());
-    let (setup, mut server) = start(&[&file, "--bcrypt-cost=4", "--enable-v2"]);
+    let (setup, mut server) = start_member(&[&file, "--bcrypt-cost=4", "--enable-v2"]);
     let endpoint = setup.endpoint();
     run(&endpoint, &["user add idle\u{9b}:sesame"]);
     enable_auth(&endpoint);
@@ -183,7 +182,7 @@ fn callers_without_rights_cannot_push_a_change_out_of_the_audit_log() {
 
 #[test]
 fn calls_without_a_user_are_not_kept_as_slow() {
-    let mut cluster = direct_cluster(quorate(), &["--bcrypt-cost=4"]);
+    let mut cluster = direct_cluster(vec![quorate()], &["--bcrypt-cost=4"]);
     let endpoint = cluster.member(0).endpoint();
     enable_auth(&endpoint);
     // This token is newer than the log, so its call waits for a quorum.

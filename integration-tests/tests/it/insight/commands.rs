@@ -9,14 +9,15 @@ use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Binary, ServerSetup, ctl, skip};
 use serde_json::Value;
 
-use super::{enable_auth, json, run, start};
+use super::{enable_auth, json, run};
 use crate::archive::put_mebibytes;
-use crate::healing::{among_etcd, assert_has, direct_cluster, lead, quorate};
+use crate::healing::{among_etcd, assert_has, lead};
+use crate::launch::{direct_cluster, quorate, start_member};
 use crate::machine::share_machine;
 
 #[test]
 fn du_agrees_with_a_scan_and_names_history_also_after_a_restart() {
-    let (setup, mut server) = start(&[]);
+    let (setup, mut server) = start_member(&[]);
     let endpoint = setup.endpoint();
     let large = format!("put /app/big/k {}", "x".repeat(30_000));
     run(
@@ -60,7 +61,7 @@ fn du_agrees_with_a_scan_and_names_history_also_after_a_restart() {
 
 #[test]
 fn history_has_times_deletions_and_differences_and_hides_secrets() {
-    let (setup, _server) = start(&[]);
+    let (setup, _server) = start_member(&[]);
     let endpoint = setup.endpoint();
     let secret = r#"put s {"apiVersion":"v1","kind":"Secret","data":{"pin":"MTIzNA=="}}"#;
     run(
@@ -107,7 +108,7 @@ fn history_has_times_deletions_and_differences_and_hides_secrets() {
 
 #[test]
 fn only_root_sees_statistics_and_others_the_history_of_their_keys() {
-    let (setup, _server) = start(&[]);
+    let (setup, _server) = start_member(&[]);
     let endpoint = setup.endpoint();
     run(&endpoint, &["put /alice/k 1", "put /bob/k 1"]);
     enable_auth(&endpoint);
@@ -125,7 +126,7 @@ fn only_root_sees_statistics_and_others_the_history_of_their_keys() {
 #[test]
 fn top_adds_up_all_members_and_names_those_that_are_missing() {
     let _turn = share_machine();
-    let mut cluster = direct_cluster(quorate(), &[]);
+    let mut cluster = direct_cluster(vec![quorate()], &[]);
     let endpoints = [0, 1, 2].map(|place| cluster.member(place).endpoint());
     lead(&cluster, 0);
     wait_for("true", || {
@@ -153,7 +154,7 @@ fn top_adds_up_all_members_and_names_those_that_are_missing() {
 
 #[test]
 fn top_names_a_watcher_whose_client_does_not_read() {
-    let (setup, _server) = start(&[]);
+    let (setup, _server) = start_member(&[]);
     let endpoint = setup.endpoint();
     let body = r#"{"create_request":{"key":"AA==","range_end":"AA=="}}"#;
     let mut socket = TcpStream::connect(&endpoint).unwrap();
@@ -173,7 +174,7 @@ fn slow_names_the_stage_that_was_delayed() {
         return skip(obstacle).unwrap();
     }
     let _turn = share_machine();
-    let setup = ClusterSetup::three_members(quorate(), &["--election-timeout=3000"]);
+    let setup = ClusterSetup::three_members(vec![quorate()], &["--election-timeout=3000"]);
     let cluster = Cluster::start(&ClusterSetup {
         disk: DiskKind::Slow,
         ..setup

@@ -6,12 +6,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use quorate_integration_tests::http1::Request;
-use quorate_integration_tests::{Binary, ServerSetup, quoratectl};
+use quorate_integration_tests::{ServerSetup, quoratectl};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::{base64, enable_auth, gateway, run, start};
+use super::{base64, enable_auth, gateway, run};
 use crate::healing::assert_has;
+use crate::launch::{quorate, start_member};
 use crate::machine::lock_machine;
 use crate::tls::Secured;
 
@@ -33,7 +34,7 @@ fn body_of(response: &str) -> Value {
 
 #[test]
 fn api_has_the_rights_of_its_user_and_no_cors() {
-    let (setup, _server) = start(&[]);
+    let (setup, _server) = start_member(&[]);
     let endpoint = setup.endpoint();
     let own = json!({"prefix": "/alice/", "key": "/alice/k", "after": 1});
     enable_auth(&endpoint);
@@ -82,7 +83,7 @@ fn console_is_off_where_the_gateway_is() {
         (&["--enable-grpc-gateway=false", "--console"], " 200 "),
         (&["--console=false"], " 404 "),
     ] {
-        let (setup, _server) = start(args);
+        let (setup, _server) = start_member(args);
         assert_has(
             &post(&setup.endpoint(), "session", "", &json!({})),
             &[status],
@@ -92,7 +93,7 @@ fn console_is_off_where_the_gateway_is() {
 
 #[test]
 fn pages_of_the_tree_have_each_entry_once() {
-    let (setup, _server) = start(&["--console-edits"]);
+    let (setup, _server) = start_member(&["--console-edits"]);
     let endpoint = setup.endpoint();
     let names = (0..130).flat_map(|number| [format!("/{number:03}"), format!("/{number:03}/")]);
     let names = Vec::from_iter(names.chain([r"/\xff".to_owned()]));
@@ -168,7 +169,7 @@ fn certificate_is_a_user_only_on_request() {
 
 #[test]
 fn call_ends_when_its_client_leaves() {
-    let (setup, _server) = start(&["--bcrypt-cost=4"]);
+    let (setup, _server) = start_member(&["--bcrypt-cost=4"]);
     enable_auth(&setup.endpoint());
     // This token is newer than the log, so its call waits.
     let request = api("keys", &json!({})).header("Authorization", "abcdefghijklmnop.999999");
@@ -202,7 +203,7 @@ fn bounded(endpoint: &str, name: &str, body: &Value) -> Value {
 
 #[test]
 fn large_versions_are_listed_and_shown_one_by_one_and_cut() {
-    let (setup, _server) = start(&[]);
+    let (setup, _server) = start_member(&[]);
     let endpoint = setup.endpoint();
     for digit in ["1,", "2,", "3,"] {
         let value = base64(format!("[{}0]", digit.repeat(300_000)));
@@ -230,7 +231,7 @@ fn large_versions_are_listed_and_shown_one_by_one_and_cut() {
 
 #[test]
 fn long_keys_are_cut_in_all_lists() {
-    let (setup, _server) = start(&[]);
+    let (setup, _server) = start_member(&[]);
     let endpoint = setup.endpoint();
     gateway(&endpoint, "lease/grant", "", &json!({"ID": 1, "TTL": 600}));
     for number in 0..4 {
@@ -263,7 +264,7 @@ fn pages_work_in_a_browser() {
         "/../crates/console/browser-tests/run.js"
     ));
     let status = node
-        .arg(Binary::quorate().unwrap().path())
+        .arg(quorate().path())
         .arg(quoratectl())
         .arg(chromium)
         .status();
@@ -272,7 +273,7 @@ fn pages_work_in_a_browser() {
 
 #[test]
 fn changes_read_only_the_beginning_of_a_huge_revision() {
-    let (setup, _server) = start(&["--max-txn-ops=5000"]);
+    let (setup, _server) = start_member(&["--max-txn-ops=5000"]);
     let endpoint = setup.endpoint();
     for batch in 0..5 {
         let puts =

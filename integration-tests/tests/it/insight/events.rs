@@ -6,9 +6,10 @@ use quorate_integration_tests::ctl;
 use quorate_integration_tests::polling::wait_for;
 use serde_json::json;
 
-use super::{base64, enable_auth, gateway, run, start};
+use super::{base64, enable_auth, gateway, run};
 use crate::healing::assert_has;
 use crate::healing::site::{ALL, Site};
+use crate::launch::start_member;
 use crate::machine::share_machine;
 
 #[test]
@@ -62,7 +63,7 @@ fn events_of_a_cluster_appear_once_and_outlast_a_crash_of_all() {
 
 #[test]
 fn damaged_list_of_events_begins_anew() {
-    let (setup, mut server) = start(&[]);
+    let (setup, mut server) = start_member(&[]);
     server.terminate().unwrap();
     let path = setup.data_dir().join("member/events.json");
     assert_has(&fs::read_to_string(&path).unwrap(), &["was stopped"]);
@@ -74,7 +75,7 @@ fn damaged_list_of_events_begins_anew() {
 
 #[test]
 fn only_root_learns_the_author_of_a_version() {
-    let (setup, _server) = start(&["--bcrypt-cost=4"]);
+    let (setup, _server) = start_member(&["--bcrypt-cost=4"]);
     let endpoint = setup.endpoint();
     gateway(&endpoint, "kv/put", "", &json!({"key": base64("/alice/k")}));
     enable_auth(&endpoint);

@@ -11,16 +11,8 @@ mod undo;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_integration_tests::http1::Request;
-use quorate_integration_tests::{Binary, Server, ServerSetup, ctl, ctl_ok};
+use quorate_integration_tests::{ctl, ctl_ok};
 use serde_json::Value;
-
-fn start(args: &[&str]) -> (ServerSetup, Server) {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap())
-        .unwrap()
-        .with_args(args);
-    let server = setup.start().unwrap();
-    (setup, server)
-}
 
 /// Runs commands that must succeed.
 #[track_caller]

@@ -8,9 +8,10 @@ use quorate_integration_tests::polling::wait_for;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use super::{base64, gateway, json, run, start};
+use super::{base64, gateway, json, run};
 use crate::healing::assert_has;
 use crate::healing::site::{ALL, Site};
+use crate::launch::start_member;
 use crate::machine::share_machine;
 
 /// Returns the lines that claim a revision.
@@ -33,7 +34,7 @@ fn each_route_claims_its_own_revision_with_the_keys_that_have_changed() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
     let file = format!("--audit-log={}", path.display());
-    let (setup, mut server) = start(&[&file, "--audit-log-level=all", "--enable-v2"]);
+    let (setup, mut server) = start_member(&[&file, "--audit-log-level=all", "--enable-v2"]);
     let endpoint = setup.endpoint();
     let lease = json(&endpoint, "lease grant 600")["ID"].as_i64().unwrap();
     run(&endpoint, &["put a 1", "get a", "del missing"]);
@@ -68,7 +69,7 @@ fn each_route_claims_its_own_revision_with_the_keys_that_have_changed() {
 fn crash_neither_repeats_a_line_nor_loses_one() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
-    let (setup, server) = start(&[&format!("--audit-log={}", path.display())]);
+    let (setup, server) = start_member(&[&format!("--audit-log={}", path.display())]);
     let put = |key| {
         gateway(
             &setup.endpoint(),

@@ -19,7 +19,8 @@ use tokio::time::timeout;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status, Streaming};
 
-use super::{base64, gateway, start, token};
+use super::{base64, gateway, token};
+use crate::launch::start_member;
 use crate::overload::memory_mib;
 use crate::raw_requests::RawCodec;
 
@@ -141,7 +142,7 @@ impl Member {
             "--bcrypt-cost=4",
             "--max-request-bytes=500000",
         ];
-        let (setup, server) = start(&[&all, args].concat());
+        let (setup, server) = start_member(&[&all, args].concat());
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
         let mut this = Self {
             client: runtime
@@ -227,7 +228,7 @@ impl Member {
 
     /// Returns the request of a route. Its URL of a peer is that of this member, which refuses to add or move anything there.
     fn request(&self, route: &Route) -> String {
-        let url = format!("http://{}", self.setup.peer_endpoint());
+        let url = self.setup.peer_url();
         route.request.replace("PEER_URL", &url)
     }
 

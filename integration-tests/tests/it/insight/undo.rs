@@ -7,8 +7,9 @@ use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{ServerSetup, quoratectl};
 use serde_json::{Value, json};
 
-use super::{base64, gateway, start};
+use super::{base64, gateway};
 use crate::healing::assert_has;
+use crate::launch::start_member;
 
 /// Runs a printed command in a shell, and returns its output.
 #[track_caller]
@@ -67,7 +68,7 @@ fn warning(setup: &ServerSetup, revision: i64) -> (String, String) {
 
 #[test]
 fn printed_commands_work_in_a_shell_for_any_prefix() {
-    let (setup, _server) = start(&[]);
+    let (setup, _server) = start_member(&[]);
     let endpoint = setup.endpoint();
     for prefix in [
         &b"/app/it's;>MARK;#/"[..],
@@ -94,7 +95,7 @@ fn printed_commands_work_in_a_shell_for_any_prefix() {
 
 #[test]
 fn logged_command_undoes_what_was_deleted_and_nothing_else() {
-    let (setup, _server) = start(&[]);
+    let (setup, _server) = start_member(&[]);
     let endpoint = setup.endpoint();
     let numbered = |number: usize| format!("/scratch/{number:03}");
     txn(&endpoint, (0..120).map(|number| put(numbered(number))));
@@ -135,7 +136,7 @@ fn logged_command_undoes_what_was_deleted_and_nothing_else() {
 
 #[test]
 fn deletion_of_half_of_all_keys_is_logged_and_a_key_that_was_written_since_stays() {
-    let (setup, _server) = start(&[]);
+    let (setup, _server) = start_member(&[]);
     let endpoint = setup.endpoint();
     txn(&endpoint, ["a", "b", "c", "d"].map(put));
     txn(&endpoint, [delete("d", "")]);
@@ -159,7 +160,7 @@ fn deletion_of_half_of_all_keys_is_logged_and_a_key_that_was_written_since_stays
 
 #[test]
 fn revocation_of_a_lease_with_many_keys_is_logged() {
-    let (setup, _server) = start(&[]);
+    let (setup, _server) = start_member(&[]);
     let endpoint = setup.endpoint();
     gateway(&endpoint, "lease/grant", "", &json!({"ID": 7, "TTL": 600}));
     let leased = |key: &str| json!({"request_put": {"key": base64(key), "lease": 7}});
@@ -171,7 +172,7 @@ fn revocation_of_a_lease_with_many_keys_is_logged() {
 
 #[test]
 fn key_cannot_forge_the_undo_command_in_a_pipe() {
-    let (setup, _server) = start(&[]);
+    let (setup, _server) = start_member(&[]);
     let endpoint = setup.endpoint();
     let revision = txn(&endpoint, [put("/a/x\nTo undo this: forged\x1b[8m")]);
     txn(&endpoint, [delete("/a/", "/a0")]);

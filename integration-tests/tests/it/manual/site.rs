@@ -6,10 +6,11 @@ use std::process::{Command, Stdio};
 use std::{env, fs};
 
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Binary, Failure, Outcome, Server, free_port};
+use quorate_integration_tests::{Failure, Outcome, Server, free_port};
 use tempfile::TempDir;
 
 use super::page::Block;
+use crate::launch::quorate;
 
 /// Members `m1`, `m2`, ..., and the shell variables that the pages use. All share one working directory.
 pub(super) struct Site {
@@ -30,7 +31,7 @@ pub(super) fn free_url() -> String {
 
 /// Returns a shell that stops at the first error, with the binaries under test on its `PATH`.
 pub(super) fn shell(dir: &Path, script: &str) -> Command {
-    let binary = Binary::quorate().unwrap();
+    let binary = quorate();
     let binaries = binary.path().parent().unwrap().display();
     let mut shell = Command::new("bash");
     shell.args(["-e", "-u", "-c", script]).stdin(Stdio::null());

@@ -4,12 +4,12 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Binary, ctl, ctl_ok};
 
-use super::{MEMBERS, Rolling, ctl_at, data, quorate, setup_on};
+use super::{MEMBERS, Rolling, ctl_at, data, setup_on};
 use crate::healing::assert_has;
+use crate::launch::{cluster_of, quorate};
 use crate::machine::lock_machine;
 
 const NEXT: &str = "--reported-version=3.8";
@@ -79,8 +79,7 @@ fn members_join_a_cluster_of_3_8_and_get_snapshots_both_ways() {
     let next = reporting_next(dir.path());
     for (old, new) in [(&etcd, &next), (&next, &etcd)] {
         let args = ["--snapshot-count=5", "--snapshot-catchup-entries=1"];
-        let mut cluster =
-            Cluster::start(&ClusterSetup::three_members(vec![old.clone()], &args)).unwrap();
+        let mut cluster = cluster_of(vec![old.clone()], &args);
         let endpoint = cluster.member(0).endpoint();
         wait_for(r#""StorageVersion" : "3.8.0""#, || {
             ctl(&endpoint, "endpoint status -w fields")
@@ -92,7 +91,7 @@ fn members_join_a_cluster_of_3_8_and_get_snapshots_both_ways() {
         cluster.add(place, Some(new), true).unwrap();
         cluster.promote(place).unwrap();
         wait_for("v119", || ctl(&cluster.member(place).endpoint(), "get k"));
-        let log = fs::read_to_string(cluster.member(place).log_path()).unwrap();
+        let log = cluster.log(place);
         assert_has(&log, &["applied snapshot"]);
     }
 }

@@ -7,8 +7,9 @@ use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{ServerSetup, TlsFiles};
 use rcgen::{CertificateParams, date_time_ymd};
 
-use super::{ctl_at, data, quorate};
-use crate::tls::{Secured, members, start_all, with_args};
+use super::{ctl_at, data};
+use crate::launch::{members, quorate, start_all, with_args};
+use crate::tls::Secured;
 
 /// Returns the two stopped members of a cluster with TLS between them. The directory of the first has etcd's format.
 fn cluster(files: [&TlsFiles; 2]) -> [ServerSetup; 2] {

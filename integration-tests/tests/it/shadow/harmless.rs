@@ -11,6 +11,7 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::{Pair, json, run, runtime, shadow_of, wait_archived};
 use crate::healing::assert_has;
+use crate::launch::{new_member, start_member};
 
 fn write_revisions(setup: &ServerSetup, count: usize) {
     runtime().block_on(async {
@@ -80,8 +81,7 @@ fn shadow_and_archive_leave_free_space_and_resume() {
     let [data, archive] = dirs
         .each_ref()
         .map(|dir| SmallDisk::mount(dir.path(), 300).unwrap());
-    let source = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let _source = source.start().unwrap();
+    let (source, _source) = start_member(&[]);
     let url = format!("file://{}", dirs[1].path().display());
     let shadow = shadow_of(&source.endpoint()).with_data_dir(&dirs[0].path().join("data"));
     let shadow = shadow.with_args(&[&format!("--backup-url={url}"), "--backup-interval=200ms"]);
@@ -103,7 +103,7 @@ fn shadow_and_archive_leave_free_space_and_resume() {
 
 #[test]
 fn large_leader_is_hashed_only_on_request() {
-    let setup = || ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
+    let setup = || new_member(&[]);
     let source = setup();
     let mut server = source.start().unwrap();
     runtime().block_on(async {

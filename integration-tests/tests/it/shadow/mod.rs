@@ -12,6 +12,7 @@ use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::healing::assert_has;
+use crate::launch::{new_member, quorate};
 
 /// A source and its shadow.
 struct Pair {
@@ -22,8 +23,7 @@ struct Pair {
 }
 
 fn shadow_of(endpoint: &str) -> ServerSetup {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    setup.with_args(&[
+    new_member(&[
         &format!("--shadow-of={endpoint}"),
         "--shadow-compare-interval=500ms",
     ])
@@ -122,7 +122,7 @@ macro_rules! with_each_source {
     ($($module:ident::$name:ident),*) => {
         $(#[test]
         fn $name() {
-            $module::$name(&Binary::quorate().unwrap());
+            $module::$name(&quorate());
         })*
 
         #[test]

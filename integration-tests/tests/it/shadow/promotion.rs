@@ -10,6 +10,7 @@ use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use super::following::grant;
 use super::{Pair, json, run, runtime, shadow_of, wait_archived};
 use crate::healing::assert_has;
+use crate::launch::start_member;
 
 /// Returns the first response of a watch of all keys that is no confirmation.
 fn watch(setup: &ServerSetup, start_revision: i64) -> pb::WatchResponse {
@@ -81,13 +82,11 @@ pub(super) fn planned_promotion_continues_history_watches_and_leases(binary: &Bi
     pair.shadow_server.kill().unwrap();
     pair.shadow_server = pair.shadow.start().unwrap();
     pair.assert_refused("shadow status", "not a shadow");
-    let second = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let second = second.with_args(&[
+    let (second, _second) = start_member(&[
         "--name=second",
         "--initial-cluster=",
         &format!("--join=http://{}", pair.shadow.peer_endpoint()),
     ]);
-    let _second = second.start().unwrap();
     wait_for("OK", || ctl(&second.endpoint(), "put /second 1"));
     assert_eq!(run(&second, "get /f /m --keys-only"), "/first\n\n/last\n\n");
 }

@@ -7,6 +7,7 @@ use quorate_integration_tests::{Binary, Ctl, ServerSetup};
 
 use super::following::get;
 use super::{Pair, json, run, wait_archived};
+use crate::launch::quorate;
 
 fn wait_for_cluster_version(setup: &ServerSetup, minor: u32) {
     wait_for(&format!(r#""etcdcluster":"3.{minor}.0""#), || {
@@ -27,7 +28,7 @@ fn shadow_and_its_archive_follow_the_version_of_the_source_until_a_promotion() {
     let dir = tempfile::tempdir().unwrap();
     let url = format!("file://{}/archive", dir.path().display());
     let file = dir.path().join("out.db");
-    let pair = Pair::with_archive(&Binary::quorate().unwrap(), &url);
+    let pair = Pair::with_archive(&quorate(), &url);
     run(&pair.source, "downgrade enable 3.6");
     wait_for_cluster_version(&pair.shadow, 6);
     run(&pair.source, "put /k 1");

@@ -2,17 +2,15 @@
 
 use std::thread;
 
-use quorate_integration_tests::Binary;
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
 use quorate_integration_tests::http1::{Connection, Request, Response};
 
 use super::wait_until;
+use crate::launch::start_cluster;
 
 #[test]
 fn any_member_serves_and_watches_and_ttls_survive_the_leader() {
     let _machine_share = crate::machine::share_machine();
-    let setup = ClusterSetup::three_members(vec![Binary::quorate().unwrap()], &["--enable-v2"]);
-    let mut cluster = Cluster::start(&setup).unwrap();
+    let mut cluster = start_cluster(&["--enable-v2"]);
     let leader = cluster.wait_leader().unwrap();
     let endpoints: Vec<String> = (0..3)
         .map(|place| cluster.member(place).endpoint())

@@ -9,7 +9,9 @@ mod recordings;
 
 use quorate_integration_tests::http1::{Request, Response};
 use quorate_integration_tests::polling::wait_until;
-use quorate_integration_tests::{Binary, Ctl, Server, ServerSetup};
+use quorate_integration_tests::{Ctl, Server, ServerSetup};
+
+use crate::launch::new_member;
 
 /// A server with the v2 API.
 struct Member {
@@ -19,10 +21,7 @@ struct Member {
 
 impl Member {
     fn start(args: &[&str]) -> Self {
-        let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-        let setup = setup
-            .with_args(&["--enable-v2", "--bcrypt-cost=4"])
-            .with_args(args);
+        let setup = new_member(&["--enable-v2", "--bcrypt-cost=4"]).with_args(args);
         let server = setup.start().unwrap();
         Self { server, setup }
     }

@@ -1,8 +1,9 @@
 //! The v2 API beside members of etcd 3.5, and in a cluster whose version is not decided.
 
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
 use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::{Binary, ServerSetup};
+
+use crate::launch::{cluster_of, new_member, quorate};
 
 const CREATE: &str = "PUT /v2/keys/leader?prevExist=false";
 
@@ -11,9 +12,8 @@ const CREATE: &str = "PUT /v2/keys/leader?prevExist=false";
 fn only_members_of_3_5_grant_a_lock_while_they_are_in_the_cluster() {
     let _machine_share = crate::machine::share_machine();
     let old = Binary::etcd_3_5().unwrap();
-    let new = Binary::quorate().unwrap();
-    let setup = ClusterSetup::three_members(vec![old, new.clone(), new], &["--enable-v2"]);
-    let cluster = Cluster::start(&setup).unwrap();
+    let new = quorate();
+    let cluster = cluster_of(vec![old, new.clone(), new], &["--enable-v2"]);
     let endpoint = |place| cluster.member(place).endpoint();
     let call = |place, line: &str| Request::new(line).send(&endpoint(place)).unwrap();
     assert_eq!(
@@ -28,7 +28,7 @@ fn only_members_of_3_5_grant_a_lock_while_they_are_in_the_cluster() {
 #[test]
 fn cluster_serves_while_one_founder_has_never_started() {
     let _machine_share = crate::machine::share_machine();
-    let setups = [(); 3].map(|()| ServerSetup::new(&Binary::quorate().unwrap()).unwrap());
+    let setups = [(); 3].map(|()| new_member(&[]));
     let founder =
         |(at, setup): (usize, &ServerSetup)| format!("m{at}=http://{}", setup.peer_endpoint());
     let founders: Vec<String> = setups.iter().enumerate().map(founder).collect();

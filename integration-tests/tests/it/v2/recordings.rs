@@ -5,9 +5,9 @@ use std::{fs, thread};
 
 use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::v2::replay;
-use quorate_integration_tests::{Binary, ServerSetup};
 
 use super::Member;
+use crate::launch::start_member;
 
 /// Number of recordings that are played at once. Most of their time is spent waiting.
 const PLAYERS: usize = 4;
@@ -35,8 +35,7 @@ fn responses_match_all_recordings() {
 
 #[test]
 fn v2_api_is_off_by_default() {
-    let setup = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let _server = setup.start().unwrap();
+    let (setup, _server) = start_member(&[]);
     let response = Request::new("GET /v2/keys/")
         .send(&setup.endpoint())
         .unwrap();

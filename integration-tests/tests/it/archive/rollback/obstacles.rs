@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::run_json;
 use crate::archive::Site;
+use crate::launch::{quorate, start_member};
 
 /// Runs a command with this standard input.
 fn feed(member: &ServerSetup, line: &str, input: &str) {
@@ -93,7 +94,7 @@ fn goes_on_after_keys_that_are_refused(binary: &Binary) {
 
 #[test]
 fn keys_that_cannot_be_written_are_named_and_the_rest_goes_on() {
-    goes_on_after_keys_that_are_refused(&Binary::quorate().unwrap());
+    goes_on_after_keys_that_are_refused(&quorate());
 }
 
 #[test]
@@ -104,9 +105,7 @@ fn keys_that_etcd_refuses_are_named_and_the_rest_goes_on() {
 
 #[test]
 fn a_refusal_that_concerns_all_keys_ends_the_command() {
-    let member = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let member = member.with_args(&["--quota-backend-bytes=4000000"]);
-    let _server = member.start().unwrap();
+    let (member, _server) = start_member(&["--quota-backend-bytes=4000000"]);
     for line in ["put /a 1", "put /b 2", "del --prefix /"] {
         feed(&member, line, "");
     }
@@ -188,8 +187,7 @@ fn after_a_compaction_the_comparison_goes_on_from_the_archive() {
 
 #[test]
 fn a_compaction_without_an_archive_is_explained() {
-    let member = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let _server = member.start().unwrap();
+    let (member, _server) = start_member(&[]);
     fill(&member, "good");
     fill(&member, "bad");
     let text = compact_meanwhile(&member, "");
@@ -230,8 +228,7 @@ fn holding_proxy(member: &ServerSetup, value: &'static [u8]) -> (String, mpsc::R
 #[test]
 fn a_signal_during_the_writes_says_how_to_finish() {
     let site = Site::in_directory();
-    let member = ServerSetup::new(&Binary::quorate().unwrap()).unwrap();
-    let _server = member.start().unwrap();
+    let (member, _server) = start_member(&[]);
     let file = site.path("a.db");
     for line in [
         "put /a old-value",

@@ -6,6 +6,7 @@ use quorate_integration_tests::{Binary, ServerSetup};
 
 use super::{run_json, undo};
 use crate::archive::Site;
+use crate::launch::quorate;
 
 /// Saves `a.db`, which has the revisions 3 to 5, from a member that is then stopped.
 fn save(binary: &Binary) -> Site {
@@ -49,14 +50,14 @@ fn brings_a_prefix_back(from: &Binary, into: &Binary) {
 
 #[test]
 fn a_prefix_comes_back_from_a_snapshot_of_another_cluster() {
-    let quorate = Binary::quorate().unwrap();
+    let quorate = quorate();
     brings_a_prefix_back(&quorate, &quorate);
 }
 
 #[test]
 #[ignore = "needs a real etcd"]
 fn a_prefix_comes_back_from_a_snapshot_of_etcd_and_into_etcd() {
-    let quorate = Binary::quorate().unwrap();
+    let quorate = quorate();
     let etcd = Binary::etcd().unwrap();
     brings_a_prefix_back(&etcd, &quorate);
     brings_a_prefix_back(&quorate, &etcd);
@@ -64,7 +65,7 @@ fn a_prefix_comes_back_from_a_snapshot_of_etcd_and_into_etcd() {
 
 #[test]
 fn damaged_files_and_contradicting_flags_are_refused() {
-    let quorate = Binary::quorate().unwrap();
+    let quorate = quorate();
     let site = save(&quorate);
     let member = ServerSetup::new(&quorate).unwrap();
     let _server = member.start().unwrap();

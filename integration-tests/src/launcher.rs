@@ -45,6 +45,20 @@ pub struct Launch<'a> {
 }
 
 impl Launch<'_> {
+    /// Returns the settings as flags.
+    #[must_use]
+    pub fn args(&self) -> [String; 7] {
+        [
+            format!("--name={}", self.name),
+            format!("--data-dir={}", self.data_dir.display()),
+            format!("--listen-client-urls={}", self.client_url),
+            format!("--advertise-client-urls={}", self.client_url),
+            format!("--listen-peer-urls={}", self.listen_peer_url),
+            format!("--initial-advertise-peer-urls={}", self.peer_url),
+            format!("--initial-cluster={}", self.initial_cluster),
+        ]
+    }
+
     /// Starts `command` without inherited `ETCD_*` variables. `complete` adds further settings, which win over these.
     ///
     /// # Errors
@@ -54,15 +68,7 @@ impl Launch<'_> {
         mut command: Command,
         complete: impl FnOnce(&mut Command),
     ) -> Outcome<Server> {
-        command
-            .current_dir(self.dir)
-            .arg(format!("--name={}", self.name))
-            .arg(format!("--data-dir={}", self.data_dir.display()))
-            .arg(format!("--listen-client-urls={}", self.client_url))
-            .arg(format!("--advertise-client-urls={}", self.client_url))
-            .arg(format!("--listen-peer-urls={}", self.listen_peer_url))
-            .arg(format!("--initial-advertise-peer-urls={}", self.peer_url))
-            .arg(format!("--initial-cluster={}", self.initial_cluster));
+        command.current_dir(self.dir).args(self.args());
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("ETCD_") {
                 command.env_remove(name);
@@ -108,7 +114,9 @@ impl Server {
         })
     }
 
-    pub(crate) fn is_ready(&self) -> bool {
+    /// Returns true if the server has reported that it serves.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
         self.log_since_start().contains(READY)
     }
 

@@ -4,11 +4,13 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use quorate_integration_tests::{Authority, Binary, CertificateFiles, Failure, Outcome};
-use rustix::process::{Pid, Signal, kill_process};
+use quorate_integration_tests::{
+    Authority, Binary, CertificateFiles, Failure, Launch, Outcome, Server, TlsFiles,
+};
+use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
@@ -25,8 +27,7 @@ const MEMBERS: [(&str, u16, u16); 3] = [
     ("infra2", 22379, 22380),
     ("infra3", 32379, 32380),
 ];
-/// Log message of a member that serves.
-const READY: &str = "ready to serve client requests";
+
 /// Time limit for the stop of members, before they are killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between two checks.
@@ -41,8 +42,7 @@ struct Options {
 
 /// Certificates of a cluster with TLS.
 struct Certificates {
-    authority: PathBuf,
-    server: CertificateFiles,
+    server: TlsFiles,
     client: CertificateFiles,
 }
 
@@ -51,7 +51,7 @@ struct MemberProcess {
     log: PathBuf,
     /// Command line that started the member.
     command: String,
-    child: Child,
+    server: Server,
     is_reported_ready: bool,
     has_ended: bool,
 }
@@ -114,8 +114,7 @@ fn switch(args: &mut std::iter::Peekable<impl Iterator<Item = String>>) -> bool 
 fn create_certificates(dir: &Path) -> Outcome<Certificates> {
     let authority = Authority::create(&dir.join("certificates"))?;
     Ok(Certificates {
-        authority: authority.file(),
-        server: authority.issue("server", "server")?,
+        server: authority.issue_with("server", "server", |_| {})?,
         client: authority.issue("client", "client")?,
     })
 }
@@ -165,41 +164,28 @@ fn start(
     let log = dir.join(format!("{name}.log"));
     let url = |port: u16| format!("{scheme}://127.0.0.1:{port}");
     let initial = MEMBERS.map(|(name, _, peer)| format!("{name}={}", url(peer)));
-    let file = File::create(&log)?;
+    let launch = Launch {
+        dir,
+        name,
+        data_dir: &dir.join(format!("{name}.etcd")),
+        client_url: &url(client),
+        listen_peer_url: &url(peer),
+        peer_url: &url(peer),
+        initial_cluster: &initial.join(","),
+    };
     let mut command = Command::new(binary.path());
     command
-        .arg(format!("--name={name}"))
-        .arg(format!(
-            "--data-dir={}",
-            dir.join(format!("{name}.etcd")).display()
-        ))
-        .arg(format!("--listen-client-urls={}", url(client)))
-        .arg(format!("--advertise-client-urls={}", url(client)))
-        .arg(format!("--listen-peer-urls={}", url(peer)))
-        .arg(format!("--initial-advertise-peer-urls={}", url(peer)))
+        .args(launch.args())
         .arg("--initial-cluster-token=etcd-cluster-1")
-        .arg(format!("--initial-cluster={}", initial.join(",")))
         .arg("--initial-cluster-state=new");
     if let Some(certificates) = certificates {
-        for side in ["", "peer-"] {
-            let files = [
-                ("cert-file", &certificates.server.cert),
-                ("key-file", &certificates.server.key),
-                ("trusted-ca-file", &certificates.authority),
-            ];
-            for (flag, file) in files {
-                command.arg(format!("--{side}{flag}={}", file.display()));
-            }
-        }
+        command.args(certificates.server.args(""));
+        command.args(certificates.server.args("peer-"));
     }
-    let text = command_line(&command);
-    let child = command
-        .stdin(Stdio::null())
-        .stdout(file.try_clone()?)
-        .stderr(file)
-        // Ctrl-C must reach only this process, which then stops the members.
-        .process_group(0)
-        .spawn()?;
+    // The log begins anew with each run.
+    File::create(&log)?;
+    // Ctrl-C must reach only this process, which then stops the members.
+    let server = Server::spawn(command.process_group(0), log.clone())?;
     print_line(&format!(
         "{name}: clients at {}, log in {}",
         url(client),
@@ -208,8 +194,8 @@ fn start(
     Ok(MemberProcess {
         name,
         log,
-        command: text,
-        child,
+        command: command_line(&command),
+        server,
         is_reported_ready: false,
         has_ended: false,
     })
@@ -237,7 +223,7 @@ async fn report_until_ended(
             if member.has_ended {
                 continue;
             }
-            match member.child.try_wait() {
+            match member.server.poll() {
                 Ok(None) => {}
                 Ok(Some(status)) if member.is_reported_ready => {
                     member.has_ended = true;
@@ -254,8 +240,8 @@ async fn report_until_ended(
                     return Failure::new(format!("{name} ended, {ended:?}; its log is {log}"));
                 }
             }
-            let has_ready = || fs::read_to_string(&member.log).is_ok_and(|log| log.contains(READY));
-            if !member.is_reported_ready && has_ready() {
+
+            if !member.is_reported_ready && member.server.is_ready() {
                 member.is_reported_ready = true;
                 print_line(&format!("{} serves", member.name));
             }
@@ -271,7 +257,7 @@ async fn report_until_ended(
             if let Some(certificates) = certificates {
                 print_line(&format!(
                     "flags for etcdctl and quoratectl: --cacert={} --cert={} --key={}",
-                    certificates.authority.display(),
+                    certificates.server.authority.display(),
                     certificates.client.cert.display(),
                     certificates.client.key.display()
                 ));
@@ -285,14 +271,14 @@ async fn report_until_ended(
 async fn stop(members: &mut [MemberProcess]) {
     for member in members.iter().filter(|member| !member.has_ended) {
         // A member that has stopped in the meantime needs no signal.
-        let _ = kill_process(Pid::from_child(&member.child), Signal::TERM);
+        let _ = member.server.signal(Signal::TERM);
     }
     let deadline = Instant::now() + STOP_TIMEOUT;
     for member in members.iter_mut().filter(|member| !member.has_ended) {
-        while matches!(member.child.try_wait(), Ok(None)) {
+        while matches!(member.server.poll(), Ok(None)) {
             if Instant::now() > deadline {
                 print_line(&format!("{} does not end and is killed", member.name));
-                let _ = member.child.kill();
+                let _ = member.server.kill();
             }
             sleep(POLL_INTERVAL / 10).await;
         }

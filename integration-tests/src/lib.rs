@@ -26,6 +26,7 @@ mod ports;
 mod random;
 mod raw_codec;
 mod replay;
+pub mod requests;
 mod reverse_proxy;
 mod server;
 mod skip;

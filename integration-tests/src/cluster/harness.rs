@@ -14,8 +14,8 @@ use quorate_proto::etcdserverpb::{
     DefragmentRequest, DefragmentResponse, HashKvRequest, HashKvResponse, Member as Listed,
     MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
-    MoveLeaderRequest, MoveLeaderResponse, RangeRequest, RangeResponse, SnapshotRequest,
-    SnapshotResponse, StatusRequest, StatusResponse,
+    MoveLeaderRequest, MoveLeaderResponse, RangeResponse, SnapshotRequest, SnapshotResponse,
+    StatusRequest, StatusResponse,
 };
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -34,6 +34,7 @@ use crate::checker::Hash;
 use crate::client::Client;
 use crate::failure::{Failure, Outcome};
 use crate::ports::free_port;
+use crate::requests::range_request;
 
 /// Time limit of a request to a member.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -819,10 +820,7 @@ impl Cluster {
 /// Repeats a linearizable read until it succeeds. Returns the time since `begun`, or `None` if it took too long.
 async fn first_read(client: &Client, begun: Instant, limit: Duration) -> Option<Duration> {
     while begun.elapsed() < limit {
-        let request = RangeRequest {
-            key: "served".into(),
-            ..RangeRequest::default()
-        };
+        let request = range_request("served");
         let read = client.call::<_, RangeResponse>("KV/Range", request);
         if let Ok(Ok(_)) = tokio::time::timeout(READ_TIMEOUT, read).await {
             return Some(begun.elapsed());

@@ -18,6 +18,7 @@ use super::harness::{Cluster, ClusterSetup};
 use crate::client::Client;
 use crate::failure::{Failure, Outcome};
 use crate::random::Random;
+use crate::requests::{put_op, txn_request};
 
 /// Number of connections to each member that carry writes.
 const CONNECTIONS: usize = 4;
@@ -171,17 +172,9 @@ async fn write(endpoints: &[&str], times: u32, stop: &AtomicBool) -> Outcome<Wri
 async fn write_once(client: Client, writes: Rc<Writes>) {
     let number = writes.sent.replace(writes.sent.get() + 1);
     let key = Bytes::from(format!("w/{number}"));
-    let put = |key| pb::RequestOp {
-        request: Some(pb::request_op::Request::RequestPut(pb::PutRequest {
-            key,
-            ..Default::default()
-        })),
-    };
+    let put = |key| put_op(key, "");
     let others = (1..PUTS).map(|other| put(format!("x/{other}").into()));
-    let txn = pb::TxnRequest {
-        success: [put(key.clone())].into_iter().chain(others).collect(),
-        ..Default::default()
-    };
+    let txn = txn_request([put(key.clone())].into_iter().chain(others).collect());
     let result = client.call_within::<_, ()>("KV/Txn", txn, WRITE_TIMEOUT);
     match result.await {
         Ok(()) => writes.acknowledged.borrow_mut().push(key),

@@ -6,9 +6,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bytes::Bytes;
+use quorate_integration_tests::requests::range_request;
 use quorate_integration_tests::{Client, Random, ServerSetup};
-use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
+use quorate_proto::etcdserverpb::{PutResponse, RangeResponse};
 
 use crate::launch::{new_member, start_member};
 
@@ -48,12 +48,7 @@ fn restore(dir: &Path, kept: &BTreeMap<PathBuf, Vec<u8>>) {
 
 async fn put(client: &Client, n: usize, len: usize) -> Result<PutResponse, tonic::Status> {
     let value = format!("{n:08}").into_bytes().repeat(len.div_ceil(8));
-    let request = PutRequest {
-        key: Bytes::from(format!("k{n:05}")),
-        value: value.into(),
-        ..PutRequest::default()
-    };
-    client.call("KV/Put", request).await
+    client.put(format!("k{n:05}"), value).await
 }
 
 /// Returns the number of keys, and checks their values.
@@ -66,10 +61,7 @@ async fn try_count(setup: &ServerSetup, len: usize) -> Result<usize, tonic::Stat
     let client = Client::connect(&setup.endpoint()).await.unwrap();
     let mut count = 0;
     loop {
-        let request = RangeRequest {
-            key: Bytes::from(format!("k{count:05}")),
-            ..RangeRequest::default()
-        };
+        let request = range_request(format!("k{count:05}"));
         let answer: RangeResponse = client.call("KV/Range", request).await?;
         let Some(kv) = answer.kvs.first() else {
             return Ok(count);

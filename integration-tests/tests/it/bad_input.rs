@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_integration_tests::requests::{put_request, range_request, txn_request};
 use quorate_integration_tests::{Binary, Client, Random, Server, ServerSetup};
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, LeaseGrantRequest, LeaseGrantResponse,
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
-    PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
+    PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, TxnResponse,
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
     request_op,
 };
@@ -66,11 +67,7 @@ async fn client(setup: &ServerSetup) -> Client {
 }
 
 fn put(key: &str, value: Vec<u8>) -> PutRequest {
-    PutRequest {
-        key: Bytes::from(key.to_owned()),
-        value: value.into(),
-        ..PutRequest::default()
-    }
+    put_request(key.to_owned(), value)
 }
 
 pub(crate) async fn call_raw(client: &Client, path: &str, body: &[u8]) -> Result<Bytes, Status> {
@@ -363,10 +360,7 @@ mod checks {
                 Vec::new(),
             ))),
         };
-        let wide = TxnRequest {
-            success: (0..100_000).map(op).collect(),
-            ..TxnRequest::default()
-        };
+        let wide = txn_request((0..100_000).map(op).collect());
         let error = client
             .call::<_, TxnResponse>("KV/Txn", wide)
             .await
@@ -378,10 +372,7 @@ mod checks {
             ),
             "{error}"
         );
-        let wide = TxnRequest {
-            success: (0..129).map(op).collect(),
-            ..TxnRequest::default()
-        };
+        let wide = txn_request((0..129).map(op).collect());
         let error = client
             .call::<_, TxnResponse>("KV/Txn", wide)
             .await
@@ -582,10 +573,7 @@ mod checks {
         let before = server.resident_bytes().unwrap();
         let mut random = Random::new(3);
         for _ in 0..500 {
-            let range = RangeRequest {
-                key: "a".into(),
-                ..RangeRequest::default()
-            };
+            let range = range_request("a");
             let call = client.call::<_, RangeResponse>("KV/Range", range);
             let _ = tokio::time::timeout(
                 random.between(Duration::ZERO, Duration::from_millis(1)),

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use quorate_integration_tests::http1::Request;
+use quorate_integration_tests::requests::range_request;
 use quorate_integration_tests::{Client, Server, ServerSetup};
 use quorate_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
@@ -135,12 +136,7 @@ async fn unread_gets_neither_exceed_the_memory_limit_nor_block_a_small_one() {
     let (setup, mut server) = start_member(&["--memory-limit=128MiB", "--max-procs=4"]);
     let client = Client::connect(&setup.endpoint()).await.unwrap();
     for (key, bytes) in [("small", 1_000), ("k", 1_000_000)] {
-        let put = pb::PutRequest {
-            key: key.into(),
-            value: vec![0; bytes].into(),
-            ..pb::PutRequest::default()
-        };
-        let _: pb::PutResponse = client.call("KV/Put", put).await.unwrap();
+        client.put(key, vec![0; bytes]).await.unwrap();
     }
     // After a restart, the values are only in the file.
     server.terminate().unwrap();
@@ -161,10 +157,7 @@ async fn unread_gets_neither_exceed_the_memory_limit_nor_block_a_small_one() {
         }
     };
     timeout(TIMEOUT, settled).await.unwrap();
-    let get = pb::RangeRequest {
-        key: "small".into(),
-        ..pb::RangeRequest::default()
-    };
+    let get = range_request("small");
     let small = timeout(TIMEOUT / 3, client.call("KV/Range", get)).await;
     let small: pb::RangeResponse = small.unwrap().unwrap();
     assert_eq!(small.kvs[0].value.len(), 1_000);

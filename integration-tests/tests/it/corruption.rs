@@ -16,13 +16,13 @@ use quorate_disk::RealDisk;
 use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::polling::{eventually, wait_for};
+use quorate_integration_tests::requests::put_op;
 use quorate_integration_tests::{Binary, Failure, Outcome, ServerSetup, free_port, try_ctl};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse,
-    Compare, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest,
-    TxnResponse, compare,
+    Compare, PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse, compare,
 };
 use quorate_proto::mvccpb::KeyValue;
 use quorate_snap::ImageReader;
@@ -44,12 +44,7 @@ const WRONG: &str = "wrong";
 const WORSE: &str = "worse";
 
 fn put(cluster: &Cluster, place: Place, key: &str, value: &str) -> Result<PutResponse, Status> {
-    let request = PutRequest {
-        key: key.as_bytes().to_vec().into(),
-        value: value.as_bytes().to_vec().into(),
-        ..PutRequest::default()
-    };
-    cluster.call(place, "KV/Put", request)
+    cluster.put(place, key.as_bytes().to_vec(), value.as_bytes().to_vec())
 }
 
 fn fill(cluster: &Cluster, place: Place, count: usize) {
@@ -156,13 +151,7 @@ fn write_conditionally(cluster: &Cluster, place: Place) -> Result<TxnResponse, S
         target_union: Some(compare::TargetUnion::Value(value.to_owned().into())),
         ..Compare::default()
     };
-    let put = |value: &str| RequestOp {
-        request: Some(Op::RequestPut(PutRequest {
-            key: "decided".into(),
-            value: value.to_owned().into(),
-            ..PutRequest::default()
-        })),
-    };
+    let put = |value: &str| put_op("decided", value.to_owned());
     let wrong = TxnRequest {
         compare: vec![holds(WRONG)],
         success: vec![put("no")],

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use quorate_integration_tests::{Client, ServerSetup};
 use quorate_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse,
-    DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
-    StatusRequest, StatusResponse,
+    DeleteRangeRequest, DeleteRangeResponse, RangeRequest, RangeResponse, StatusRequest,
+    StatusResponse,
 };
 use quorate_proto::grpc::health::v1::health_check_response::ServingStatus;
 use quorate_proto::grpc::health::v1::{HealthCheckRequest, HealthCheckResponse};
@@ -23,12 +23,7 @@ const VALUES: u64 = 200;
 const VALUE_BYTES: usize = 100_000;
 
 async fn put(client: &Client, key: String, value: Vec<u8>) {
-    let request = PutRequest {
-        key: key.into(),
-        value: value.into(),
-        ..PutRequest::default()
-    };
-    let _: PutResponse = client.call("KV/Put", request).await.unwrap();
+    client.put(key, value).await.unwrap();
 }
 
 async fn status(client: &Client) -> StatusResponse {

@@ -6,6 +6,7 @@ use std::path::Path;
 use quorate_integration_tests::cluster::Cluster;
 use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::polling::wait_for;
+use quorate_integration_tests::requests::put_request;
 use quorate_integration_tests::{Client, ctl, ctl_ok};
 use quorate_proto::etcdserverpb as pb;
 use serde_json::{Value, json};
@@ -42,11 +43,7 @@ fn run_away(
         let client = Client::connect(endpoint).await.unwrap();
         let mut count = 0;
         loop {
-            let put = pb::PutRequest {
-                key: key(number, count).into(),
-                value: vec![1; bytes].into(),
-                ..Default::default()
-            };
+            let put = put_request(key(number, count), vec![1; bytes]);
             match client.call::<_, pb::PutResponse>("KV/Put", put).await {
                 Ok(_) => count += 1,
                 Err(status) => return (count, status),

@@ -6,7 +6,7 @@ use std::fs;
 use quorate_integration_tests::Binary;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
 use quorate_integration_tests::polling::eventually;
-use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
+use quorate_proto::etcdserverpb::{PutResponse, RangeRequest, RangeResponse};
 use tonic::Status;
 
 use crate::launch::quorate;
@@ -34,11 +34,7 @@ fn on_clusters_of(members: usize, test: fn(&mut Cluster)) {
 }
 
 fn put(cluster: &Cluster, place: Place, key: &'static str) -> Result<PutResponse, Status> {
-    let request = PutRequest {
-        key: key.into(),
-        ..PutRequest::default()
-    };
-    cluster.call(place, "KV/Put", request)
+    cluster.put(place, key, "")
 }
 
 fn has_key(cluster: &Cluster, place: Place, key: &'static str) -> bool {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use quorate_integration_tests::checker::Hash;
 use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::polling::eventually;
+use quorate_integration_tests::requests::put_request;
 use quorate_integration_tests::{Binary, Client, Failure, Outcome};
 use quorate_proto::authpb::{Permission, permission};
 use quorate_proto::etcdserverpb::{
@@ -18,8 +19,8 @@ use quorate_proto::etcdserverpb::{
     AuthRoleGrantPermissionResponse, AuthUserAddRequest, AuthUserAddResponse,
     AuthUserGrantRoleRequest, AuthUserGrantRoleResponse, AuthenticateRequest, AuthenticateResponse,
     MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
-    MemberUpdateRequest, MemberUpdateResponse, PutRequest, PutResponse, RangeRequest,
-    RangeResponse, SnapshotRequest, SnapshotResponse, WatchRequest, WatchResponse,
+    MemberUpdateRequest, MemberUpdateResponse, PutResponse, RangeRequest, RangeResponse,
+    SnapshotRequest, SnapshotResponse, WatchRequest, WatchResponse,
 };
 use tokio::runtime::Builder;
 use tokio::time::timeout;
@@ -57,12 +58,7 @@ pub(crate) fn on_clusters(args: &[&str], test: fn(&mut Cluster)) {
 }
 
 fn put(cluster: &Cluster, place: Place, key: &str) -> Result<PutResponse, Status> {
-    let request = PutRequest {
-        key: key.as_bytes().to_vec().into(),
-        value: "value".into(),
-        ..PutRequest::default()
-    };
-    cluster.call(place, "KV/Put", request)
+    cluster.put(place, key.as_bytes().to_vec(), "value")
 }
 
 fn fill(cluster: &Cluster, place: Place, count: usize) {
@@ -615,10 +611,6 @@ fn token(cluster: &Cluster, place: Place, name: &str) -> String {
 }
 
 fn put_as(cluster: &Cluster, place: Place, token: &str, key: &str) -> Result<PutResponse, Status> {
-    let request = PutRequest {
-        key: key.as_bytes().to_vec().into(),
-        value: "value".into(),
-        ..PutRequest::default()
-    };
+    let request = put_request(key.as_bytes().to_vec(), "value");
     cluster.call_as(place, Some(token), "KV/Put", request)
 }

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use quorate_integration_tests::http1::http_get;
+use quorate_integration_tests::requests::{put_request, range_request, txn_request};
 use quorate_integration_tests::{Binary, Client, ServerSetup};
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::{
     AlarmRequest, AlarmResponse, CompactionRequest, CompactionResponse, DeleteRangeRequest,
     DeleteRangeResponse, HashKvRequest, HashKvResponse, LeaseGrantRequest, LeaseGrantResponse,
-    LeaseRevokeRequest, LeaseRevokeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
-    RequestOp, TxnRequest, TxnResponse,
+    LeaseRevokeRequest, LeaseRevokeResponse, PutResponse, RangeResponse, RequestOp, TxnResponse,
 };
 
 use crate::launch::quorate;
@@ -111,18 +111,11 @@ pub(crate) fn merged(scrapes: Vec<Families>) -> Families {
 
 /// Sends some requests of each kind.
 pub(crate) async fn run_sample_load(client: &Client) {
-    let put = |key: &'static str| PutRequest {
-        key: key.into(),
-        value: "v".into(),
-        ..PutRequest::default()
-    };
+    let put = |key: &'static str| put_request(key, "v");
     for key in ["a", "b", "c"] {
         let _: PutResponse = client.call("KV/Put", put(key)).await.unwrap();
     }
-    let range = RangeRequest {
-        key: "a".into(),
-        ..RangeRequest::default()
-    };
+    let range = range_request("a");
     let _: RangeResponse = client.call("KV/Range", range.clone()).await.unwrap();
     let delete = DeleteRangeRequest {
         key: "a".into(),
@@ -132,18 +125,12 @@ pub(crate) async fn run_sample_load(client: &Client) {
     let op = |request| RequestOp {
         request: Some(request),
     };
-    let txn = TxnRequest {
-        success: vec![
-            op(Op::RequestPut(put("d"))),
-            op(Op::RequestRange(range.clone())),
-        ],
-        ..TxnRequest::default()
-    };
+    let txn = txn_request(vec![
+        op(Op::RequestPut(put("d"))),
+        op(Op::RequestRange(range.clone())),
+    ]);
     let _: TxnResponse = client.call("KV/Txn", txn).await.unwrap();
-    let read_only = TxnRequest {
-        success: vec![op(Op::RequestRange(range))],
-        ..TxnRequest::default()
-    };
+    let read_only = txn_request(vec![op(Op::RequestRange(range))]);
     let _: TxnResponse = client.call("KV/Txn", read_only).await.unwrap();
     let grant = LeaseGrantRequest { id: 7, ttl: 60 };
     let _: LeaseGrantResponse = client.call("Lease/LeaseGrant", grant).await.unwrap();

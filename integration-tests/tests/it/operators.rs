@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 
 use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::polling::{eventually, wait_until};
+use quorate_integration_tests::requests::put_request;
 use quorate_integration_tests::{Binary, Client};
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::{
     DowngradeRequest, DowngradeResponse, MemberAddRequest, MemberAddResponse, MemberRemoveRequest,
-    MemberRemoveResponse, PutRequest, PutResponse,
+    MemberRemoveResponse, PutResponse,
 };
 use tonic::Status;
 
@@ -51,10 +52,7 @@ pub(crate) fn wait_for_line(cluster: &Cluster, place: Place, parts: &[&str]) {
 
 pub(crate) fn fill(cluster: &Cluster, place: Place, count: usize) {
     for number in 0..count {
-        let request = PutRequest {
-            key: format!("key-{number}").into_bytes().into(),
-            ..PutRequest::default()
-        };
+        let request = put_request(format!("key-{number}").into_bytes(), "");
         wait_until("a put", || {
             let put: Result<PutResponse, Status> = cluster.call(place, "KV/Put", request.clone());
             put.is_ok()

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use quorate_integration_tests::Client;
 use quorate_integration_tests::cluster::{Cluster, Place};
+use quorate_integration_tests::requests::{put_request, range_request};
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, PutRequest, PutResponse, RangeRequest,
-    RangeResponse,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, PutResponse, RangeResponse,
 };
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
@@ -60,11 +60,7 @@ fn load(runtime: &Runtime, cluster: &Cluster, under_way: usize, time: Duration) 
             let work = async move {
                 let key = format!("load/{connection}/{number}");
                 while Instant::now() < end {
-                    let request = PutRequest {
-                        key: key.clone().into(),
-                        value: vec![b'x'; 1_000].into(),
-                        ..PutRequest::default()
-                    };
+                    let request = put_request(key.clone(), vec![b'x'; 1_000]);
                     let put = client.call::<_, PutResponse>("KV/Put", request);
                     match timeout(ANSWER_TIMEOUT, put).await {
                         Ok(Ok(_)) => counts.0.fetch_add(1, Relaxed),
@@ -183,11 +179,7 @@ fn members_stay_within_their_memory_limit_under_large_writes() {
     let value = bytes::Bytes::from(vec![b'x'; 500_000]);
     let mut puts = JoinSet::new();
     for number in 0..400 {
-        let request = PutRequest {
-            key: format!("{}", number % 20).into(),
-            value: value.clone(),
-            ..PutRequest::default()
-        };
+        let request = put_request(format!("{}", number % 20), value.clone());
         let client = client.clone();
         let put = async move {
             client
@@ -217,20 +209,12 @@ fn concurrent_large_reads_of_one_connection_are_served_with_little_memory() {
     let cluster = cluster_of(binaries, &[ARGS[0], ARGS[1], "--memory-limit=256MiB"]);
     let runtime = background_runtime();
     let client = client(&runtime, &cluster, cluster.wait_leader().unwrap());
-    let put = PutRequest {
-        key: "large".into(),
-        value: vec![b'x'; 1_400_000].into(),
-        ..PutRequest::default()
-    };
+    let put = put_request("large", vec![b'x'; 1_400_000]);
     let _: PutResponse = runtime.block_on(client.call("KV/Put", put)).unwrap();
     let mut reads = JoinSet::new();
     for _ in 0..100 {
         let client = client.clone();
-        let key = "large".into();
-        let request = RangeRequest {
-            key,
-            ..RangeRequest::default()
-        };
+        let request = range_request("large");
         let read = async move { client.call::<_, RangeResponse>("KV/Range", request).await };
         reads.spawn_on(read, runtime.handle());
     }

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
 use quorate_integration_tests::polling::eventually;
+use quorate_integration_tests::requests::{put_request, range_request};
 use quorate_integration_tests::{Client, Failure};
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
-    PutRequest, PutResponse, RangeRequest, RangeResponse,
+    PutRequest, PutResponse, RangeResponse,
 };
 use tokio::runtime::Runtime;
 use tokio::task::{JoinHandle, JoinSet};
@@ -43,10 +44,7 @@ fn put(cluster: &Cluster, place: Place, value: &str, lease: i64) -> Result<PutRe
 }
 
 async fn read(client: &Client, key: &'static str) -> Result<Option<String>, Status> {
-    let request = RangeRequest {
-        key: key.into(),
-        ..RangeRequest::default()
-    };
+    let request = range_request(key);
     let answer: RangeResponse = client.call("KV/Range", request).await?;
     let value = answer.kvs.first().map(|kv| kv.value.to_vec());
     Ok(value.map(|value| String::from_utf8(value).unwrap()))
@@ -228,10 +226,7 @@ fn writes_sent_during_pause_succeed_after_resume() {
         for place in &places {
             let client = paused_cluster.client(*place);
             let write = async move {
-                let request = PutRequest {
-                    key: "key".into(),
-                    ..PutRequest::default()
-                };
+                let request = put_request("key", "");
                 let written = client.call::<_, PutResponse>("KV/Put", request);
                 timeout(TIMEOUT, written).await.unwrap().unwrap();
             };

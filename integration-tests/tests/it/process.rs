@@ -5,26 +5,16 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use quorate_integration_tests::cluster::Cluster;
+use quorate_integration_tests::requests::{put_request, range_request};
 use quorate_integration_tests::{Binary, Client, ServerSetup};
-use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
+use quorate_proto::etcdserverpb::{PutResponse, RangeResponse};
 
 use crate::launch::{quorate, start_cluster};
 use crate::machine::lock_machine;
 use crate::raw_requests::preface;
 
-fn put(key: &'static str, value: &'static str) -> PutRequest {
-    PutRequest {
-        key: key.into(),
-        value: value.into(),
-        ..PutRequest::default()
-    }
-}
-
 async fn value(client: &Client, key: &'static str) -> String {
-    let request = RangeRequest {
-        key: key.into(),
-        ..RangeRequest::default()
-    };
+    let request = range_request(key);
     let answer: RangeResponse = client.call("KV/Range", request).await.unwrap();
     answer
         .kvs
@@ -37,7 +27,7 @@ async fn check_restarts(binary: &Binary) {
     let setup = ServerSetup::new(binary).unwrap();
     let mut server = setup.start().unwrap();
     let client = Client::connect(&setup.endpoint()).await.unwrap();
-    let answer: PutResponse = client.call("KV/Put", put("a", "1")).await.unwrap();
+    let answer: PutResponse = client.call("KV/Put", put_request("a", "1")).await.unwrap();
     assert_eq!(
         answer.header.unwrap().revision,
         2,
@@ -48,7 +38,7 @@ async fn check_restarts(binary: &Binary) {
     let mut server = setup.start().unwrap();
     let client = Client::connect(&setup.endpoint()).await.unwrap();
     assert_eq!(value(&client, "a").await, "1");
-    let answer: PutResponse = client.call("KV/Put", put("a", "2")).await.unwrap();
+    let answer: PutResponse = client.call("KV/Put", put_request("a", "2")).await.unwrap();
     assert_eq!(answer.header.unwrap().revision, 3);
     server.kill().unwrap();
 

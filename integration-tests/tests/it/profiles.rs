@@ -6,7 +6,6 @@ use std::process::Command;
 
 use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::{Client, ServerSetup};
-use quorate_proto::etcdserverpb::{PutRequest, PutResponse};
 
 use crate::launch::start_member;
 
@@ -54,12 +53,7 @@ async fn fetch_under_load(
         panic!("{parts:?} are not all in\n{text}");
     });
     while !fetched.is_finished() {
-        let put = PutRequest {
-            key: "a".into(),
-            value: vec![0; 16 << 10].into(),
-            ..PutRequest::default()
-        };
-        let _: PutResponse = client.call("KV/Put", put).await.unwrap();
+        client.put("a", vec![0; 16 << 10]).await.unwrap();
     }
     fetched.await.unwrap();
 }

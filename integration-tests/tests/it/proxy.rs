@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::polling::wait_for;
+use quorate_integration_tests::requests::{put_request, txn_request};
 use quorate_integration_tests::{Client, ServerSetup, free_port, try_ctl};
 use quorate_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use tempfile::TempDir;
@@ -103,11 +104,7 @@ pub(crate) async fn until(condition: impl AsyncFn() -> bool) {
 
 /// Returns the revision of the put.
 pub(crate) async fn put(client: &Client, key: &'static str, value: &str) -> i64 {
-    let request = pb::PutRequest {
-        key: key.into(),
-        value: value.to_owned().into(),
-        ..Default::default()
-    };
+    let request = put_request(key, value.to_owned());
     let response: pb::PutResponse = client.call("KV/Put", request).await.unwrap();
     response.header.unwrap().revision
 }
@@ -222,16 +219,7 @@ async fn namespace_holds_keys_and_leases() {
             request: Some(request),
         })
         .to_vec();
-    let txn: pb::TxnResponse = client
-        .call(
-            "KV/Txn",
-            pb::TxnRequest {
-                success,
-                ..Default::default()
-            },
-        )
-        .await
-        .unwrap();
+    let txn: pb::TxnResponse = client.call("KV/Txn", txn_request(success)).await.unwrap();
     let Some(pb::response_op::Response::ResponseRange(range)) = &txn.responses[1].response else {
         panic!("{txn:?}")
     };

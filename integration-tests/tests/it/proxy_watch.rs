@@ -1,5 +1,6 @@
 //! Watches through the gRPC proxy.
 
+use quorate_integration_tests::requests::{key_watcher, watch_request};
 use quorate_integration_tests::{Client, Sender, try_ctl};
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{self as pb, WatchCreateRequest, WatchRequest, WatchResponse};
@@ -27,11 +28,7 @@ impl Watch {
         create: WatchCreateRequest,
     ) -> (Self, WatchResponse) {
         let (requests, queue) = mpsc::channel(1);
-        requests
-            .try_send(WatchRequest {
-                request_union: Some(RequestUnion::CreateRequest(create)),
-            })
-            .unwrap();
+        requests.try_send(watch_request(create)).unwrap();
         let responses = client
             .both_ways(
                 "/etcdserverpb.Watch/Watch",
@@ -92,10 +89,7 @@ impl Watch {
 }
 
 fn create(key: &'static str) -> WatchCreateRequest {
-    WatchCreateRequest {
-        key: key.into(),
-        ..Default::default()
-    }
+    key_watcher(key)
 }
 
 #[tokio::test]

@@ -5,12 +5,13 @@ use std::process::Command;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
 use quorate_integration_tests::http1::http_get;
 use quorate_integration_tests::polling::eventually;
+use quorate_integration_tests::requests::range_request;
 use quorate_integration_tests::{Failure, Outcome, quoratectl};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse,
-    DefragmentRequest, DefragmentResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
-    PutResponse, RangeRequest, RangeResponse,
+    DefragmentRequest, DefragmentResponse, DeleteRangeRequest, DeleteRangeResponse, PutResponse,
+    RangeResponse,
 };
 use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
 use tonic::{Code, Status};
@@ -27,12 +28,7 @@ const VALUE_BYTES: usize = 500_000;
 const PUTS_MAX: usize = 200;
 
 fn put(cluster: &Cluster, place: Place, key: &str, bytes: usize) -> Result<PutResponse, Status> {
-    let request = PutRequest {
-        key: key.as_bytes().to_vec().into(),
-        value: vec![7; bytes].into(),
-        ..PutRequest::default()
-    };
-    cluster.call(place, "KV/Put", request)
+    cluster.put(place, key.as_bytes().to_vec(), vec![7; bytes])
 }
 
 fn alarm(
@@ -83,10 +79,7 @@ fn assert_nospace_alarm(cluster: &Cluster) {
                 "etcdserver: mvcc: database space exceeded"
             )
         );
-        let read = RangeRequest {
-            key: "big-0".into(),
-            ..RangeRequest::default()
-        };
+        let read = range_request("big-0");
         let read: RangeResponse = cluster.call(place, "KV/Range", read).unwrap();
         assert_eq!(read.count, 1);
         let health = http_get(&cluster.member(place).endpoint(), "/health");

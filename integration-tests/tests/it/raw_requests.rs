@@ -8,9 +8,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_integration_tests::Client;
 pub(crate) use quorate_integration_tests::RawCodec;
-use quorate_proto::etcdserverpb::{
-    PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest, request_op,
-};
+use quorate_integration_tests::requests::{range_request, txn_request};
+use quorate_proto::etcdserverpb::{RangeResponse, RequestOp, TxnRequest, request_op};
 
 /// Returns the first HTTP/2 bytes of a client: the preface and empty settings.
 pub(crate) fn preface() -> Vec<u8> {
@@ -76,16 +75,8 @@ pub(crate) fn send(stream: &mut TcpStream, bytes: &[u8]) -> Vec<u8> {
 /// Checks that the server still accepts a write and returns it.
 pub(crate) async fn assert_serves(endpoint: &str) {
     let client = Client::connect(endpoint).await.unwrap();
-    let put = PutRequest {
-        key: "alive".into(),
-        value: "yes".into(),
-        ..PutRequest::default()
-    };
-    let _: PutResponse = client.call("KV/Put", put).await.unwrap();
-    let range = RangeRequest {
-        key: "alive".into(),
-        ..RangeRequest::default()
-    };
+    client.put("alive", "yes").await.unwrap();
+    let range = range_request("alive");
     let answer: RangeResponse = client.call("KV/Range", range).await.unwrap();
     assert_eq!(answer.kvs[0].value, "yes");
 }
@@ -95,10 +86,7 @@ pub(crate) fn nonstandard_requests() -> Vec<(&'static str, Bytes)> {
     let mut txn = TxnRequest::default();
     for _ in 0..127 {
         let inner = Some(request_op::Request::RequestTxn(txn));
-        txn = TxnRequest {
-            success: vec![RequestOp { request: inner }],
-            ..TxnRequest::default()
-        };
+        txn = txn_request(vec![RequestOp { request: inner }]);
     }
     let groups = [
         &b"\x0a\x01g"[..],

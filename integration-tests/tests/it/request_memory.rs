@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint};
+use quorate_integration_tests::requests::put_request;
 use quorate_integration_tests::{Client, RawCodec, Server, ServerSetup, http1};
 use quorate_proto::etcdserverpb::{self as pb, request_op::Request};
 use quorate_proto::{FieldDescriptor, FieldType, MessageDescriptor, MethodDescriptor};
@@ -249,10 +250,7 @@ fn nested_puts(levels: u32, width: usize, keys: &mut RangeFrom<u32>) -> pb::TxnR
     let mut txn = pb::TxnRequest::default();
     for _ in 0..width {
         let request = match levels {
-            1 => Request::RequestPut(pb::PutRequest {
-                key: keys.next().unwrap().to_string().into(),
-                ..pb::PutRequest::default()
-            }),
+            1 => Request::RequestPut(put_request(keys.next().unwrap().to_string(), "")),
             _ => Request::RequestTxn(nested_puts(levels - 1, width, keys)),
         };
         let request = Some(request);

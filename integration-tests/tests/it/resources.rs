@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_integration_tests::cluster::{Cgroup, Cluster, ClusterSetup, DiskKind};
 use quorate_integration_tests::polling::eventually;
+use quorate_integration_tests::requests::put_request;
 use quorate_integration_tests::{Client, Failure, skip, try_ctl};
 use quorate_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
@@ -59,11 +60,7 @@ async fn proxy_holds_only_some_of_many_large_responses() {
     let proxy = Proxy::grpc(&setup.endpoint(), "");
     let direct = Client::connect(&setup.endpoint()).await.unwrap();
     for number in 0..70 {
-        let request = pb::PutRequest {
-            key: format!("k{number}").into(),
-            value: vec![b'x'; 1 << 20].into(),
-            ..pb::PutRequest::default()
-        };
+        let request = put_request(format!("k{number}"), vec![b'x'; 1 << 20]);
         let _: pb::PutResponse = direct.call("KV/Put", request).await.unwrap();
     }
     let mut readers = JoinSet::new();
@@ -130,12 +127,10 @@ async fn member_serves_lists_after_its_memory_limit_was_lowered() {
     let (setup, mut server) = start_member(&["--max-procs=2"]);
     let client = Client::connect(&setup.endpoint()).await.unwrap();
     for number in 0..1_000 {
-        let request = pb::PutRequest {
-            key: format!("{:03}/{number}", number % 100).into(),
-            value: vec![b'x'; 100_000].into(),
-            ..pb::PutRequest::default()
-        };
-        let _: pb::PutResponse = client.call("KV/Put", request).await.unwrap();
+        client
+            .put(format!("{:03}/{number}", number % 100), vec![b'x'; 100_000])
+            .await
+            .unwrap();
     }
     server.terminate().unwrap();
     let server = setup.start().unwrap();

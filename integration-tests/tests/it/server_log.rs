@@ -6,10 +6,9 @@ use std::os::unix::process::ExitStatusExt as _;
 
 use quorate_integration_tests::http1::http_get;
 use quorate_integration_tests::polling::{eventually, wait_for};
+use quorate_integration_tests::requests::range_request;
 use quorate_integration_tests::{Client, Failure, ServerSetup};
-use quorate_proto::etcdserverpb::{
-    LeaseRevokeRequest, LeaseRevokeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
-};
+use quorate_proto::etcdserverpb::{LeaseRevokeRequest, LeaseRevokeResponse, RangeResponse};
 use serde_json::Value;
 
 use crate::launch::{new_member, start_member};
@@ -31,16 +30,8 @@ fn wait_for_log_line(setup: &ServerSetup, message: &str) -> Value {
 }
 
 async fn put_and_get(client: &Client) {
-    let put = PutRequest {
-        key: "a".into(),
-        value: "secret".into(),
-        ..PutRequest::default()
-    };
-    let _: PutResponse = client.call("KV/Put", put).await.unwrap();
-    let range = RangeRequest {
-        key: "a".into(),
-        ..RangeRequest::default()
-    };
+    client.put("a", "secret").await.unwrap();
+    let range = range_request("a");
     let _: RangeResponse = client.call("KV/Range", range).await.unwrap();
 }
 

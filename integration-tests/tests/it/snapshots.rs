@@ -4,12 +4,9 @@ use std::fs;
 
 use quorate_integration_tests::cluster::{Cluster, LinkMode, LinkRules, Place};
 use quorate_integration_tests::polling::eventually;
+use quorate_integration_tests::requests::{key_watcher, put_request, watch_request};
 use quorate_integration_tests::{Binary, Client, Failure};
-use quorate_proto::etcdserverpb::watch_request::RequestUnion;
-use quorate_proto::etcdserverpb::{
-    HashRequest, HashResponse, PutRequest, PutResponse, WatchCreateRequest, WatchRequest,
-    WatchResponse,
-};
+use quorate_proto::etcdserverpb::{HashRequest, HashResponse, PutResponse, WatchResponse};
 use tokio::runtime::Builder;
 use tokio::time::timeout;
 
@@ -189,13 +186,7 @@ fn first_watcher_after_snapshot_starts_at_its_revision() {
     let endpoint = cluster.member(behind).endpoint();
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     let watch = async {
-        let create = WatchCreateRequest {
-            key: "key-0".into(),
-            ..WatchCreateRequest::default()
-        };
-        let request = WatchRequest {
-            request_union: Some(RequestUnion::CreateRequest(create)),
-        };
+        let request = watch_request(key_watcher("key-0"));
         let client = Client::lazy(&endpoint).unwrap();
         let stream = client.stream::<_, WatchResponse>("Watch/Watch", request);
         let (_sender, mut responses) = stream.await.unwrap();
@@ -213,13 +204,7 @@ fn watcher_of_a_quiet_thread_gets_the_events_of_a_snapshot_and_later_ones() {
     let _machine_share = share_machine();
     let (cluster, leader, behind) = cluster_with_isolated_follower();
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-    let create = WatchCreateRequest {
-        key: "key-0".into(),
-        ..WatchCreateRequest::default()
-    };
-    let request = WatchRequest {
-        request_union: Some(RequestUnion::CreateRequest(create)),
-    };
+    let request = watch_request(key_watcher("key-0"));
     let (_sender, mut responses) = runtime.block_on(async {
         let client = Client::lazy(&cluster.member(behind).endpoint()).unwrap();
         let stream = client.stream::<_, WatchResponse>("Watch/Watch", request);
@@ -273,11 +258,7 @@ fn snapshot_transfer_keeps_its_cpu_share() {
     cluster.kill(behind).unwrap();
     // The snapshot exceeds the buffers of the slow link, so both threads stay.
     for n in 0..32 {
-        let put = PutRequest {
-            key: format!("large/{n}").into(),
-            value: vec![n; 1 << 20].into(),
-            ..PutRequest::default()
-        };
+        let put = put_request(format!("large/{n}"), vec![n; 1 << 20]);
         let _: PutResponse = eventually("a put", || {
             Ok(cluster.call(leader, "KV/Put", put.clone())?)
         });

@@ -85,12 +85,7 @@ fn large_entries_reach_each_follower_through_a_thread_of_its_own() {
         let leader = cluster.wait_leader()?;
         let before = sleeps_of(&cluster, leader, "peer-streams");
         for _ in 0..PUTS {
-            let put = pb::PutRequest {
-                key: "large".into(),
-                value: vec![0; 100_000].into(),
-                ..pb::PutRequest::default()
-            };
-            let _: pb::PutResponse = cluster.call(leader, "KV/Put", put)?;
+            cluster.put(leader, "large", vec![0; 100_000])?;
         }
         let after = sleeps_of(&cluster, leader, "peer-streams");
         let busy = before

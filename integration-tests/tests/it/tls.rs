@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use quorate_integration_tests::http1::Request;
+use quorate_integration_tests::requests::put_request;
 use quorate_integration_tests::{
     Authority, Binary, Client, ServerSetup, TlsFiles, free_port, try_ctl,
 };
@@ -76,10 +77,7 @@ pub(crate) async fn https(endpoint: &str, tls: &TlsFiles, line: &str) -> Result<
 }
 
 pub(crate) fn put(key: &str) -> PutRequest {
-    PutRequest {
-        key: key.to_owned().into(),
-        ..PutRequest::default()
-    }
+    put_request(key.to_owned(), "")
 }
 
 /// Waits until a line of the log has all of these texts.

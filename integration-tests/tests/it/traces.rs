@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_integration_tests::requests::{put_request, range_request};
 use quorate_integration_tests::{Binary, Client, ServerSetup, free_port};
 use quorate_proto::etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion};
 use quorate_trace::otlp::{self, KeyValue, Value};
@@ -152,18 +153,11 @@ impl Caller {
 }
 
 fn put(key: &'static str) -> pb::PutRequest {
-    pb::PutRequest {
-        key: key.into(),
-        value: "secret".into(),
-        ..Default::default()
-    }
+    put_request(key, "secret")
 }
 
 fn range() -> pb::RangeRequest {
-    pb::RangeRequest {
-        key: "a".into(),
-        ..Default::default()
-    }
+    range_request("a")
 }
 
 async fn send_calls(caller: &mut Caller) {

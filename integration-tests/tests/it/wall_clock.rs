@@ -11,7 +11,7 @@ use quorate_integration_tests::Binary;
 use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, LeaseGrantRequest, LeaseGrantResponse,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, PutRequest, PutResponse,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 
 use crate::launch::{cluster_of, quorate};
@@ -85,11 +85,7 @@ fn ttl(cluster: &Cluster, place: Place, id: i64) -> i64 {
 }
 
 fn put(cluster: &Cluster, place: Place) {
-    let request = PutRequest {
-        key: "key".into(),
-        ..PutRequest::default()
-    };
-    let _: PutResponse = cluster.call(place, "KV/Put", request).unwrap();
+    cluster.put(place, "key", "").unwrap();
 }
 
 /// Makes every member write a log message soon.

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_integration_tests::requests::txn_request;
 use quorate_integration_tests::{Binary, Client, Sender};
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
@@ -144,10 +145,7 @@ async fn check_live(writer: &Client, endpoint: &str) {
             ..Default::default()
         })),
     };
-    let txn = pb::TxnRequest {
-        success: ["live/a", "other", "live/b"].map(leased).into(),
-        ..Default::default()
-    };
+    let txn = txn_request(["live/a", "other", "live/b"].map(leased).into());
     let written: pb::TxnResponse = writer.call("KV/Txn", txn).await.unwrap();
     let revision = written.header.unwrap().revision;
     let revoke = pb::LeaseRevokeRequest { id: lease.id };

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use quorate_benches::requests::{Requests, key};
 use quorate_benches::{Load, Outcome, Pace, Report, Settings, median};
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, LinkRules, Stall};
+use quorate_integration_tests::requests::range_request;
 use quorate_integration_tests::{Binary, Ctl};
-use quorate_proto::etcdserverpb::RangeRequest;
 use serde_json::Value;
 
 const KEYS: u64 = 10_000_000;
@@ -65,9 +65,8 @@ fn puts() -> Requests {
 }
 
 fn reads() -> Requests {
-    Requests::new("KV/Range", |number| RangeRequest {
-        key: key("key", number * 7_919 % LOAD_KEYS).into(),
-        ..RangeRequest::default()
+    Requests::new("KV/Range", |number| {
+        range_request(key("key", number * 7_919 % LOAD_KEYS))
     })
 }
 
@@ -130,13 +129,7 @@ fn du(settings: &Settings) -> Outcome<()> {
 /// Finds the ranks of a key and a connection with 1 % of the calls, among 200 other connections.
 fn top(settings: &Settings) -> Outcome<()> {
     let (_cluster, endpoint) = start_one(&settings.servers[0].1, &[QUOTA])?;
-    let hot = Requests::repeat(
-        "KV/Range",
-        &RangeRequest {
-            key: "hot".into(),
-            ..RangeRequest::default()
-        },
-    );
+    let hot = Requests::repeat("KV/Range", &range_request("hot"));
     let others = Load::new(reads(), Pace::Rate(19_800), 200).start(&endpoint);
     let _hot = Load::new(hot, Pace::Rate(200), 1).start(&endpoint);
     sleep(Duration::from_secs(10));

@@ -8,8 +8,8 @@ use std::thread::sleep;
 
 use quorate_benches::requests::{Requests, value};
 use quorate_benches::{Load, Outcome, Pace, Settings, Usage, median};
+use quorate_integration_tests::requests::put_request;
 use quorate_integration_tests::{Server, ServerSetup};
-use quorate_proto::etcdserverpb::PutRequest;
 
 const PUTS_PER_SECOND: u64 = 2_000;
 const REFUSALS_PER_SECOND: u64 = 3_000;
@@ -64,10 +64,11 @@ fn start(settings: &Settings, flag: &str) -> Outcome<(Server, ServerSetup)> {
 
 /// Returns puts of 256 bytes, in turn to so many prefixes.
 fn puts(prefixes: u64) -> Requests {
-    Requests::new("KV/Put", move |number| PutRequest {
-        key: format!("/team{}/{}", number % prefixes, number % KEYS).into(),
-        value: value(number, 256).into(),
-        ..PutRequest::default()
+    Requests::new("KV/Put", move |number| {
+        put_request(
+            format!("/team{}/{}", number % prefixes, number % KEYS),
+            value(number, 256),
+        )
     })
 }
 

@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 use quorate_benches::requests::Requests;
 use quorate_benches::{Load, Outcome, Pace, RunningLoad, Settings, median, runtime};
 use quorate_integration_tests::cluster::{LinkRules, Network};
+use quorate_integration_tests::requests::{put_request, watch_request};
 use quorate_integration_tests::{Client, Server, ServerSetup, free_port};
-use quorate_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
+use quorate_proto::etcdserverpb::{self as pb};
 
 const PUTS_PER_SECOND: u64 = 2_000;
 /// Number of keys in the deletion, at scale 1.
@@ -79,9 +80,7 @@ async fn watch(
         range_end: "\0".into(),
         ..Default::default()
     };
-    let request = pb::WatchRequest {
-        request_union: Some(RequestUnion::CreateRequest(create)),
-    };
+    let request = watch_request(create);
     let client = Client::connect(endpoint).await?;
     let (_sender, mut responses) = client
         .stream::<_, pb::WatchResponse>("Watch/Watch", request)
@@ -163,10 +162,7 @@ async fn probe(endpoint: &str, time: Duration) -> Outcome<Vec<(i64, Instant)>> {
     // The watch begins meanwhile.
     tokio::time::sleep(PROBE_PATIENCE / 10).await;
     while responses.is_empty() || begun.elapsed() < time {
-        let put = pb::PutRequest {
-            key: "probe".into(),
-            ..Default::default()
-        };
+        let put = put_request("probe", "");
         let response: pb::PutResponse = client.call("KV/Put", put).await?;
         responses.push((response.header.unwrap_or_default().revision, Instant::now()));
         tokio::time::sleep(PROBE_INTERVAL).await;

@@ -13,6 +13,7 @@ use super::site::Site;
 use crate::checker::UNRECORDED_PREFIX;
 use crate::cluster::Place;
 use crate::failure::{Failure, Outcome};
+use crate::requests::put_request;
 
 /// Time after which a call to a sound member counts as stuck.
 const STUCK: Duration = Duration::from_secs(28);
@@ -73,11 +74,7 @@ pub(super) fn put(
     limit: Duration,
 ) -> Outcome<Vec<Status>> {
     let value = Bytes::from(vec![b'x'; bytes]);
-    let puts = (0..count).map(|number| pb::PutRequest {
-        key: key(number),
-        value: value.clone(),
-        ..pb::PutRequest::default()
-    });
+    let puts = (0..count).map(|number| put_request(key(number), value.clone()));
     send::<_, pb::PutResponse>(site, place, "KV/Put", puts.collect(), limit)
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
+use quorate_proto::etcdserverpb::{PutResponse, RangeRequest, RangeResponse};
 
 use super::ctl::Ctl;
 use super::shadow::Shadow;
@@ -15,6 +15,7 @@ use crate::cluster::turns::{TURN_CPU_MAX_S, busiest_turn};
 use crate::cluster::{DiskKind, Place};
 use crate::failure::{Failure, Outcome};
 use crate::panics::find_panic;
+use crate::requests::put_request;
 
 /// Time for which a member must refuse writes. It is longer than an election, and than a member needs to notice that it is behind.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -95,10 +96,7 @@ pub(super) fn read_keys(site: &Site, place: Place, revision: i64) -> Outcome<(i6
 
 /// Puts a key through a member.
 pub(super) fn write(site: &Site, place: Place) -> Outcome {
-    let request = PutRequest {
-        key: format!("{UNRECORDED_PREFIX}probe").into(),
-        ..PutRequest::default()
-    };
+    let request = put_request(format!("{UNRECORDED_PREFIX}probe"), "");
     let _: PutResponse = site.cluster.call(place, "KV/Put", request)?;
     Ok(())
 }

@@ -8,6 +8,7 @@ use super::ctl::Ctl;
 use super::site::{STEP_TIMEOUT, Site, VOTERS};
 use crate::checker::UNRECORDED_PREFIX;
 use crate::failure::{Failure, Outcome};
+use crate::requests::put_request;
 
 /// Limit of the runaway's keys.
 const KEYS_MAX: usize = 40;
@@ -31,10 +32,7 @@ pub(super) fn run_away(site: &mut Site) -> Outcome {
     site.retry(STEP_TIMEOUT, |site| {
         // A member that is behind may not have counted the puts whose responses were lost, but each is repeated with its key.
         while created <= 2 * KEYS_MAX {
-            let put = pb::PutRequest {
-                key: format!("{}{created}", prefix()).into(),
-                ..Default::default()
-            };
+            let put = put_request(format!("{}{created}", prefix()), "");
             match site
                 .cluster
                 .call::<_, pb::PutResponse>(place, "KV/Put", put)

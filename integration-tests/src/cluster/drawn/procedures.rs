@@ -18,6 +18,7 @@ use crate::cluster::translate::kvs;
 use crate::cluster::{DirectoryLoss, DiskKind, Place};
 use crate::failure::{Failure, Outcome};
 use crate::random::Random;
+use crate::requests::put_request;
 
 /// Number of procedures in a run.
 const PROCEDURES: usize = 4;
@@ -228,11 +229,10 @@ pub(super) fn undo(site: &mut Site) -> Outcome {
         end: range_end,
     } = KeyRange::prefix(prefix.as_bytes());
     let put = |number| {
-        RequestPut(pb::PutRequest {
-            key: format!("{prefix}{number}").into(),
-            value: format!("{number}").into(),
-            ..pb::PutRequest::default()
-        })
+        RequestPut(put_request(
+            format!("{prefix}{number}"),
+            format!("{number}"),
+        ))
     };
     let range = pb::RangeRequest {
         key: key.clone(),
@@ -285,10 +285,7 @@ fn roll_back(site: &mut Site, line: &str) -> Outcome<bool> {
 /// Repeats a transaction until it succeeds. Only one of the attempts has an effect, even if others arrive late.
 fn write_once(site: &mut Site, requests: Vec<pb::request_op::Request>) -> Outcome {
     let key: bytes::Bytes = format!("{UNRECORDED_PREFIX}done-{:x}", site.random.number()).into();
-    let mark = pb::request_op::Request::RequestPut(pb::PutRequest {
-        key: key.clone(),
-        ..pb::PutRequest::default()
-    });
+    let mark = pb::request_op::Request::RequestPut(put_request(key.clone(), ""));
     let is_missing = pb::Compare {
         key,
         target_union: Some(pb::compare::TargetUnion::Version(0)),

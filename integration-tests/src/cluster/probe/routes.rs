@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use quorate_proto::etcdserverpb::{PutRequest, RangeRequest};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -13,6 +12,7 @@ use crate::client::Client;
 use crate::cluster::{MemberEndpoint, Place};
 use crate::failure::{Failure, Outcome};
 use crate::http1;
+use crate::requests::{put_request, range_request};
 
 pub(super) const KEY: &str = "probe";
 /// A request for that key in JSON.
@@ -140,27 +140,11 @@ impl Router {
 impl Target {
     /// Makes a put or a linearizable read.
     pub(super) async fn call(self, is_read: bool) -> Outcome {
-        let key = KEY.into();
         match self {
-            Target::Grpc(client) if is_read => Ok(client
-                .call(
-                    "KV/Range",
-                    RangeRequest {
-                        key,
-                        ..Default::default()
-                    },
-                )
-                .await?),
-            Target::Grpc(client) => Ok(client
-                .call(
-                    "KV/Put",
-                    PutRequest {
-                        key,
-                        value: KEY.into(),
-                        ..Default::default()
-                    },
-                )
-                .await?),
+            Target::Grpc(client) if is_read => {
+                Ok(client.call("KV/Range", range_request(KEY)).await?)
+            }
+            Target::Grpc(client) => Ok(client.call("KV/Put", put_request(KEY, KEY)).await?),
             Target::Json(endpoint) => post(&endpoint, if is_read { "range" } else { "put" }).await,
         }
     }

@@ -2,26 +2,21 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
+use quorate_proto::etcdserverpb::{self as pb};
 use tokio::time::{sleep, timeout};
 
 use super::routes::KEY;
 use super::{LEASE_TTL, Recorder};
 use crate::client::Client;
 use crate::failure::Failure;
+use crate::requests::{key_watcher, watch_request};
 
 /// Interval of the renewals, and time limit of a renewal or an event.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Watches one member, and records the events and the end of that watch.
 pub(super) async fn hold_watch(number: usize, client: Client, recorder: Recorder) {
-    let create = pb::WatchCreateRequest {
-        key: KEY.into(),
-        ..Default::default()
-    };
-    let request = pb::WatchRequest {
-        request_union: Some(RequestUnion::CreateRequest(create)),
-    };
+    let request = watch_request(key_watcher(KEY));
     if let Ok((_requests, mut responses)) = client.stream("Watch/Watch", request).await {
         loop {
             let begun = Instant::now();

@@ -18,6 +18,7 @@ use crate::cluster::endpoint::ClientSetup;
 use crate::cluster::operations::{enable_auth, take_leadership};
 use crate::cluster::probe::{ProbeOptions, Route};
 use crate::cluster::{Cluster, ClusterSetup, Place, Probe};
+use crate::requests::{put_request, range_request};
 use crate::{Authority, Binary, Client, Failure, Outcome};
 
 const PASSWORD: &str = "secret";
@@ -136,11 +137,7 @@ impl Player<'_> {
 
     /// Puts a key through the first member, and returns the revision.
     pub(super) fn put(&self, key: &'static str, value: impl Into<bytes::Bytes>) -> Outcome<i64> {
-        let request = pb::PutRequest {
-            key: key.into(),
-            value: value.into(),
-            ..Default::default()
-        };
+        let request = put_request(key, value);
         let response: pb::PutResponse = self.call(0, "KV/Put", request)?;
         Ok(response.header.unwrap_or_default().revision)
     }
@@ -175,10 +172,7 @@ impl Player<'_> {
 
     /// Waits until some members serve linearizable reads. Like a service manager, it starts those that are down or exit.
     pub(super) fn serve(&mut self, places: Range<Place>) -> Outcome {
-        let read = pb::RangeRequest {
-            key: "none".into(),
-            ..Default::default()
-        };
+        let read = range_request("none");
         self.retry(|player| {
             for place in places.clone() {
                 if !player.runs(place)? {

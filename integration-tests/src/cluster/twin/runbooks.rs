@@ -7,9 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use quorate_proto::etcdserverpb::{
-    PutRequest, PutResponse, RangeRequest, RangeResponse, SnapshotResponse,
-};
+use quorate_proto::etcdserverpb::{PutRequest, PutResponse, RangeResponse, SnapshotResponse};
 use tonic_prost::ProstCodec;
 
 use super::play::Player;
@@ -18,6 +16,7 @@ use crate::cluster::disk::run;
 use crate::cluster::lost_directory::{DirectoryLoss, LostDirectory, NOTICE_TIMEOUT};
 use crate::cluster::operations::http_get;
 use crate::inspect::evict_from_page_cache;
+use crate::requests::{put_request, range_request};
 use crate::{Binary, Failure, Outcome};
 
 /// Key that is written after the state to which a procedure returns.
@@ -99,10 +98,7 @@ impl Runbook {
     pub(super) fn run(self, player: &mut Player<'_>) -> Outcome {
         self.follow(player)?;
         player.serve(player.places())?;
-        let read = RangeRequest {
-            key: DISCARDED.into(),
-            ..Default::default()
-        };
+        let read = range_request(DISCARDED);
         match player.retry(|player| player.call(0, "KV/Range", read.clone()))? {
             RangeResponse { count: 0, .. } => Ok(()),
             _ => Err(Failure::new(
@@ -197,10 +193,7 @@ fn lose_directory(player: &mut Player<'_>, loss: DirectoryLoss) -> Outcome {
 }
 
 fn probe_put() -> PutRequest {
-    PutRequest {
-        key: "probe".into(),
-        ..PutRequest::default()
-    }
+    put_request("probe", "")
 }
 
 fn replace(player: &mut Player<'_>, place: Place) -> Outcome {

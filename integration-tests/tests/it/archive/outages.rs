@@ -5,7 +5,6 @@ use std::fs;
 use quorate_integration_tests::cluster::Place;
 use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Client, Random};
-use quorate_proto::etcdserverpb::{PutRequest, PutResponse};
 
 use super::{FAST, Site, wait_for};
 use crate::launch::{cluster_of, start_cluster};
@@ -39,12 +38,7 @@ pub(crate) async fn put_mebibytes(endpoint: &str, count: u64) {
         while value.len() < 1 << 20 {
             value.extend_from_slice(&random.number().to_le_bytes());
         }
-        let request = PutRequest {
-            key: format!("large/{number}").into(),
-            value: value.into(),
-            ..PutRequest::default()
-        };
-        let _: PutResponse = client.call("KV/Put", request).await.unwrap();
+        client.put(format!("large/{number}"), value).await.unwrap();
     }
 }
 

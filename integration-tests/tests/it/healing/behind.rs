@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, Stall};
+use quorate_integration_tests::requests::{key_watcher, put_request, watch_request};
 use quorate_integration_tests::{Client, ctl, skip};
-use quorate_proto::etcdserverpb::watch_request::RequestUnion;
-use quorate_proto::etcdserverpb::{
-    PutRequest, PutResponse, WatchCreateRequest, WatchRequest, WatchResponse,
-};
+use quorate_proto::etcdserverpb::{PutRequest, PutResponse, WatchResponse};
 
 use super::{lead, wait_for};
 use crate::launch::quorate;
@@ -31,11 +29,7 @@ fn cluster_on(disk: DiskKind) -> Option<Cluster> {
 }
 
 fn put_of(bytes: usize) -> PutRequest {
-    PutRequest {
-        key: "k".into(),
-        value: vec![b'v'; bytes].into(),
-        ..PutRequest::default()
-    }
+    put_request("k", vec![b'v'; bytes])
 }
 
 #[test]
@@ -62,13 +56,7 @@ fn stalled_disk_ends_no_watch_and_fails_no_put() {
         let client = Client::connect(&cluster.member(2).endpoint())
             .await
             .unwrap();
-        let create = WatchCreateRequest {
-            key: "k".into(),
-            ..WatchCreateRequest::default()
-        };
-        let request = WatchRequest {
-            request_union: Some(RequestUnion::CreateRequest(create)),
-        };
+        let request = watch_request(key_watcher("k"));
         let (_requests, mut watch) = client
             .stream::<_, WatchResponse>("Watch/Watch", request)
             .await

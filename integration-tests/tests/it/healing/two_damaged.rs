@@ -5,9 +5,9 @@ use std::os::unix::fs::FileExt as _;
 
 use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::http1::http_get;
+use quorate_integration_tests::requests::{put_op, txn_request};
 use quorate_integration_tests::{ctl, ctl_ok};
-use quorate_proto::etcdserverpb::request_op::Request;
-use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, TxnResponse};
+use quorate_proto::etcdserverpb::TxnResponse;
 
 use super::repair::{REPAIRED, database};
 use super::{assert_has, lead, wait_for};
@@ -19,17 +19,8 @@ const MARKS: [&str; 3] = ["", "MARK-ONE", "MARK-TWO"];
 
 fn fill(cluster: &Cluster, prefix: &str, hundreds: usize) {
     for hundred in 0..hundreds {
-        let put = |n| RequestOp {
-            request: Some(Request::RequestPut(PutRequest {
-                key: format!("{prefix}{hundred:03}{n:02}").into(),
-                value: "v".repeat(400).into(),
-                ..PutRequest::default()
-            })),
-        };
-        let txn = TxnRequest {
-            success: (0..100).map(put).collect(),
-            ..TxnRequest::default()
-        };
+        let put = |n| put_op(format!("{prefix}{hundred:03}{n:02}"), "v".repeat(400));
+        let txn = txn_request((0..100).map(put).collect());
         let _: TxnResponse = cluster.call(0, "KV/Txn", txn).unwrap();
     }
 }

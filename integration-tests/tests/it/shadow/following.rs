@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::polling::wait_for;
+use quorate_integration_tests::requests::{put_op, txn_request};
 use quorate_integration_tests::{Binary, Client, Ctl, ServerSetup, ctl};
 use quorate_proto::etcdserverpb as pb;
 
@@ -38,19 +39,11 @@ pub(super) fn get(setup: &ServerSetup, path: &str) -> (u16, String) {
 
 /// Puts the keys `/many/0` and so on, 100 in each revision.
 fn put_many(setup: &ServerSetup, count: usize) {
-    let put = |number| pb::RequestOp {
-        request: Some(pb::request_op::Request::RequestPut(pb::PutRequest {
-            key: format!("/many/{number}").into(),
-            ..Default::default()
-        })),
-    };
+    let put = |number| put_op(format!("/many/{number}"), "");
     runtime().block_on(async {
         let client = Client::connect(&setup.endpoint()).await.unwrap();
         for first in (0..count).step_by(100) {
-            let txn = pb::TxnRequest {
-                success: (first..first + 100).map(put).collect(),
-                ..Default::default()
-            };
+            let txn = txn_request((first..first + 100).map(put).collect());
             let _: pb::TxnResponse = client.call("KV/Txn", txn).await.unwrap();
         }
     });

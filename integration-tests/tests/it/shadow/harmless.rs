@@ -6,8 +6,8 @@ use std::{fs, thread};
 use futures_util::{StreamExt as _, stream};
 use quorate_integration_tests::cluster::{DiskKind, SmallDisk};
 use quorate_integration_tests::polling::wait_for;
+use quorate_integration_tests::requests::put_request;
 use quorate_integration_tests::{Binary, Client, ServerSetup, ctl, skip};
-use quorate_proto::etcdserverpb as pb;
 
 use super::{Pair, json, run, runtime, shadow_of, wait_archived};
 use crate::healing::assert_has;
@@ -16,10 +16,7 @@ use crate::launch::{new_member, start_member};
 fn write_revisions(setup: &ServerSetup, count: usize) {
     runtime().block_on(async {
         let client = Client::connect(&setup.endpoint()).await.unwrap();
-        let put = pb::PutRequest {
-            key: "/hot".into(),
-            ..Default::default()
-        };
+        let put = put_request("/hot", "");
         let write = async |_| client.call("KV/Put", put.clone()).await.unwrap();
         stream::iter(0..count).for_each_concurrent(100, write).await;
     });
@@ -108,11 +105,7 @@ fn large_leader_is_hashed_only_on_request() {
     let mut server = source.start().unwrap();
     runtime().block_on(async {
         let client = Client::connect(&source.endpoint()).await.unwrap();
-        let put = pb::PutRequest {
-            key: "k".into(),
-            value: vec![1; 1 << 20].into(),
-            ..Default::default()
-        };
+        let put = put_request("k", vec![1; 1 << 20]);
         for _ in 0..40 {
             let () = client.call("KV/Put", put.clone()).await.unwrap();
         }

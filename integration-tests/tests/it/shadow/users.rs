@@ -1,6 +1,7 @@
 //! A shadow of a source with TLS and users.
 
 use quorate_integration_tests::polling::wait_for;
+use quorate_integration_tests::requests::range_request;
 use quorate_integration_tests::{
     Authority, Binary, Client, Server, ServerSetup, TlsFiles, ctl, ctl_ok,
 };
@@ -171,10 +172,7 @@ pub(super) fn token_of_the_source_is_rejected_at_once_after_a_promotion(binary: 
             metadata.insert("token", token.parse().unwrap());
         }
         let client = Client::connect(&shadow.endpoint()).await.unwrap();
-        let read = pb::RangeRequest {
-            key: "/k".into(),
-            ..Default::default()
-        };
+        let read = range_request("/k");
         let call = client.unary(
             "/etcdserverpb.KV/Range",
             read,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use quorate_benches::requests::value;
 use quorate_benches::{Outcome, Server, Settings};
+use quorate_integration_tests::requests::put_request;
 use quorate_integration_tests::{Authority, free_port};
 use quorate_proto::etcdserverpb::PutRequest;
 use quorate_proto::prost::encoding;
@@ -124,11 +125,10 @@ fn secret(number: u64) -> PutRequest {
     let data = message(&[(1, b"data"), (2, value(number, DATA_BYTES))]);
     let kind = message(&[(1, b"v1"), (2, b"Secret")]);
     let envelope = message(&[(1, &kind), (2, &message(&[(1, &metadata), (2, &data)]))]);
-    PutRequest {
-        key: format!("/registry/secrets/{namespace}/{name}").into(),
-        value: [b"k8s\0", &envelope[..]].concat().into(),
-        ..PutRequest::default()
-    }
+    put_request(
+        format!("/registry/secrets/{namespace}/{name}"),
+        [b"k8s\0", &envelope[..]].concat(),
+    )
 }
 
 /// Encodes a Protobuf message whose fields all have a length.

@@ -6,7 +6,8 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_benches::{Outcome, scaled};
 use quorate_integration_tests::Client;
 use quorate_integration_tests::cluster::twin::Dataset;
-use quorate_proto::etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion};
+use quorate_integration_tests::requests::{put_request, range_request, txn_request, watch_request};
+use quorate_proto::etcdserverpb::{self as pb, request_op::Request};
 use quorate_proto::prost::Message;
 use tonic_prost::ProstCodec;
 
@@ -97,9 +98,7 @@ pub(super) async fn watch(
     watchers: impl Iterator<Item = pb::WatchCreateRequest>,
     mut events: u64,
 ) -> Outcome<()> {
-    let mut requests = watchers.map(|watcher| pb::WatchRequest {
-        request_union: Some(RequestUnion::CreateRequest(watcher)),
-    });
+    let mut requests = watchers.map(watch_request);
     let (sender, mut responses) = client
         .stream("Watch/Watch", requests.next().ok_or("no watcher")?)
         .await?;
@@ -149,10 +148,7 @@ pub(super) async fn watched(
 }
 
 pub(super) fn get(key: &str) -> pb::RangeRequest {
-    pb::RangeRequest {
-        key: key.to_owned().into(),
-        ..Default::default()
-    }
+    range_request(key.to_owned())
 }
 
 /// Returns the range of a prefix of ASCII keys.
@@ -173,11 +169,7 @@ pub(super) fn watcher(range: pb::RangeRequest, start_revision: i64) -> pb::Watch
 }
 
 pub(super) fn put(key: &str, value: &'static [u8]) -> pb::PutRequest {
-    pb::PutRequest {
-        key: key.to_owned().into(),
-        value: value.into(),
-        ..Default::default()
-    }
+    put_request(key.to_owned(), value)
 }
 
 pub(super) fn txn(requests: impl IntoIterator<Item = Request>) -> pb::TxnRequest {
@@ -187,8 +179,5 @@ pub(super) fn txn(requests: impl IntoIterator<Item = Request>) -> pb::TxnRequest
             request: Some(request),
         })
         .collect();
-    pb::TxnRequest {
-        success,
-        ..Default::default()
-    }
+    txn_request(success)
 }

@@ -6,7 +6,7 @@ use quorate_benches::requests::{Requests, key};
 use quorate_benches::{Load, Pace, RunningLoad};
 use quorate_integration_tests::Binary;
 use quorate_integration_tests::cluster::{DiskKind, Stall};
-use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_integration_tests::requests::range_request;
 
 use super::{Outcome, Results, Settings, has_disk, start};
 
@@ -44,9 +44,8 @@ fn measure_once(settings: &Settings, binary: &Binary) -> Outcome<Vec<(&'static s
         let endpoint = cluster.member(place).endpoint();
         let run = |requests| Load::new(requests, Pace::Rate(RATE), 4).start(&endpoint);
         puts.push(run(Requests::puts("key", KEYS, VALUE_BYTES)));
-        reads.push(run(Requests::new("KV/Range", |number| RangeRequest {
-            key: key("key", number % KEYS).into(),
-            ..RangeRequest::default()
+        reads.push(run(Requests::new("KV/Range", |number| {
+            range_request(key("key", number % KEYS))
         })));
     }
     sleep(WARM_UP);

@@ -4,8 +4,9 @@ use std::ops::Range;
 use quorate_benches::requests::{self, Requests};
 use quorate_benches::{Outcome, Server, scaled};
 use quorate_integration_tests::Random;
+use quorate_integration_tests::requests::{put_request, range_request, txn_request};
 use quorate_proto::etcdserverpb::request_op::Request;
-use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest};
+use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse, RequestOp};
 
 use crate::scale::client::{Client, complete};
 
@@ -128,10 +129,7 @@ impl Case {
         Requests::new("KV/Range", move |number| {
             let any = Random::new(number).below(self.keys(scale));
             let (kind, key) = self.scattered(any, scale);
-            RangeRequest {
-                key: requests::key(kind.prefix, key).into(),
-                ..RangeRequest::default()
-            }
+            range_request(requests::key(kind.prefix, key))
         })
     }
 
@@ -195,10 +193,7 @@ impl Case {
             let operation = |put| RequestOp {
                 request: Some(Request::RequestPut(put)),
             };
-            TxnRequest {
-                success: puts.into_iter().map(operation).collect(),
-                ..TxnRequest::default()
-            }
+            txn_request(puts.into_iter().map(operation).collect())
         };
         (Requests::new("KV/Txn", txn), puts.div_ceil(each))
     }
@@ -207,9 +202,8 @@ impl Case {
 fn put(kind: &Kind, key: u64, random: &mut Random) -> PutRequest {
     let sizes = &kind.value_bytes;
     let bytes = sizes.start + random.below(sizes.end - sizes.start);
-    PutRequest {
-        key: requests::key(kind.prefix, key).into(),
-        value: requests::value(random.below(1 << 20), usize::try_from(bytes).unwrap_or(0)).into(),
-        ..PutRequest::default()
-    }
+    put_request(
+        requests::key(kind.prefix, key),
+        requests::value(random.below(1 << 20), usize::try_from(bytes).unwrap_or(0)),
+    )
 }

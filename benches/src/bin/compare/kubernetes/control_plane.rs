@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::{try_join, try_join_all};
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use quorate_benches::{Outcome, Server};
+use quorate_integration_tests::requests::{range_request, txn_request};
 use quorate_integration_tests::{Client, Failure};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
@@ -88,10 +89,7 @@ fn put(key: Vec<u8>, value: Vec<u8>, lease: i64) -> pb::RequestOp {
 }
 
 fn get(key: &[u8]) -> pb::RangeRequest {
-    pb::RangeRequest {
-        key: key.to_vec().into(),
-        ..Default::default()
-    }
+    range_request(key.to_vec())
 }
 
 impl Storage {
@@ -164,10 +162,7 @@ impl ControlPlane {
             .clone()
             .map(|number| put(object_key(number), value(number), 0))
             .collect();
-        let txn = pb::TxnRequest {
-            success,
-            ..Default::default()
-        };
+        let txn = txn_request(success);
         let storage = self.storage(numbers.start, resource_of(numbers.start));
         let mut result: Outcome<pb::TxnResponse> = Err("not sent".into());
         for _ in 0..20 {

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use futures_util::future::try_join_all;
 use quorate_benches::{Connector, Outcome, Server, Transport, runtime};
 use quorate_integration_tests::Client;
-use quorate_proto::etcdserverpb::{PutRequest, PutResponse};
+use quorate_integration_tests::requests::put_request;
+use quorate_proto::etcdserverpb::PutResponse;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
 use crate::tool::Speed;
@@ -61,11 +62,7 @@ async fn put_at_pace(server: &Server, count: u64) -> Outcome<Speed> {
         None => Client::connect(&server.endpoint()).await?,
     };
     let put = async |(): &mut (), number: u64| {
-        let request = PutRequest {
-            key: format!("{number:032}").into(),
-            value: vec![7; 256].into(),
-            ..PutRequest::default()
-        };
+        let request = put_request(format!("{number:032}"), vec![7; 256]);
         let _: PutResponse = client.call("KV/Put", request).await?;
         Ok(())
     };

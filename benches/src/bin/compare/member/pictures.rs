@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_benches::requests::{self, Requests};
 use quorate_benches::{Load, Outcome, Pace, Report, Server, ServerOptions, Settings};
-use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_integration_tests::requests::range_request;
 
 use crate::chart::{self, Axis, Horizontal, Panel};
 
@@ -35,10 +35,7 @@ const PICTURES: [Picture; 2] = [
         name: "ranges",
         title: "Linearizable ranges of one key of 256 B",
         requests: || {
-            let request = RangeRequest {
-                key: requests::key(PREFIX, 0).into(),
-                ..RangeRequest::default()
-            };
+            let request = range_request(requests::key(PREFIX, 0));
             Requests::repeat("KV/Range", &request)
         },
     },

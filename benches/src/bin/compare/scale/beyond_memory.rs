@@ -3,7 +3,7 @@
 //! Two servers run at once and get the load in turn, so that changes in the speed of the disk affect both.
 use quorate_benches::requests::{self, Requests};
 use quorate_benches::{Load, Outcome, Pace, Server, ServerOptions, Settings, median};
-use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_integration_tests::requests::range_request;
 
 use super::Case;
 use super::cells::{gigabytes, number, seconds, series};
@@ -70,8 +70,7 @@ fn measure_p99(settings: &Settings, server: &Server, keys: u64) -> Outcome<(f64,
 
 /// Gets [`HOT_KEYS`] keys, which are spread over the whole database, again and again.
 fn hot_gets(keys: u64) -> Requests {
-    Requests::new("KV/Range", move |number| RangeRequest {
-        key: requests::key(PREFIX, number % HOT_KEYS * keys / HOT_KEYS).into(),
-        ..RangeRequest::default()
+    Requests::new("KV/Range", move |number| {
+        range_request(requests::key(PREFIX, number % HOT_KEYS * keys / HOT_KEYS))
     })
 }

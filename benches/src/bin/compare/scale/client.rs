@@ -3,8 +3,8 @@ use std::time::Duration;
 
 use quorate_benches::requests::{self, Requests};
 use quorate_benches::{Load, Outcome, Pace, Report, Server, runtime};
+use quorate_integration_tests::requests::watch_request;
 use quorate_integration_tests::{self as tests, Failure};
-use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse,
     DeleteRangeRequest, DeleteRangeResponse, StatusResponse, WatchCreateRequest, WatchRequest,
@@ -159,7 +159,5 @@ pub(crate) fn complete(
 }
 
 pub(crate) fn create_watch(request: WatchCreateRequest) -> WatchRequest {
-    WatchRequest {
-        request_union: Some(RequestUnion::CreateRequest(request)),
-    }
+    watch_request(request)
 }

@@ -2,7 +2,7 @@
 use futures_util::future::try_join_all;
 use quorate_benches::{Connector, Outcome, Server, ServerOptions, Settings, call_once, runtime};
 use quorate_integration_tests::Authority;
-use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_integration_tests::requests::range_request;
 use quorate_proto::prost::Message as _;
 
 use super::Case;
@@ -34,10 +34,7 @@ fn run(settings: &Settings, mut options: ServerOptions, cells: &mut Vec<String>)
 fn measure(settings: &Settings, options: ServerOptions) -> Outcome<String> {
     let server = Server::start(options)?;
     let connector = Connector::new(&server.endpoint(), server.tls(), "h2")?;
-    let request = RangeRequest {
-        key: "absent".into(),
-        ..RangeRequest::default()
-    };
+    let request = range_request("absent");
     let request = request.encode_to_vec();
     let open = async || {
         let mut transport = connector.connect().await?;

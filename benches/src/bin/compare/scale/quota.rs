@@ -2,11 +2,9 @@
 use std::time::{Duration, Instant};
 
 use quorate_benches::{Outcome, Server, ServerOptions, Settings, requests};
+use quorate_integration_tests::requests::{put_op, txn_request};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
-use quorate_proto::etcdserverpb::request_op::Request;
-use quorate_proto::etcdserverpb::{
-    AlarmRequest, AlarmResponse, PutRequest, RequestOp, TxnRequest, TxnResponse,
-};
+use quorate_proto::etcdserverpb::{AlarmRequest, AlarmResponse, TxnResponse};
 
 use super::Case;
 use super::client::{Client, PREFIX};
@@ -61,17 +59,13 @@ fn run(settings: &Settings, mut options: ServerOptions, cells: &mut Vec<String>)
 
 /// Puts keys in one transaction, and returns false if the server has no space for them.
 fn try_puts(client: &Client<'_>, first_key: u64) -> Outcome<bool> {
-    let put = |key| RequestOp {
-        request: Some(Request::RequestPut(PutRequest {
-            key: requests::key(PREFIX, key).into(),
-            value: requests::value(key, VALUE_BYTES).into(),
-            ..PutRequest::default()
-        })),
+    let put = |key| {
+        put_op(
+            requests::key(PREFIX, key),
+            requests::value(key, VALUE_BYTES),
+        )
     };
-    let txn = TxnRequest {
-        success: (first_key..first_key + TXN_PUTS).map(put).collect(),
-        ..TxnRequest::default()
-    };
+    let txn = txn_request((first_key..first_key + TXN_PUTS).map(put).collect());
     match client.call("KV/Txn", txn, drop::<TxnResponse>) {
         Err(error) if error.to_string().contains("database space exceeded") => Ok(false),
         outcome => outcome.map(|()| true),

@@ -2,7 +2,8 @@
 use futures_util::future::{try_join, try_join_all};
 use quorate_benches::{Outcome, Server, ServerOptions, Settings, requests};
 use quorate_integration_tests as tests;
-use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use quorate_integration_tests::requests::key_watcher;
+use quorate_proto::etcdserverpb::WatchResponse;
 
 use super::Case;
 use super::cells::bytes_each;
@@ -38,12 +39,8 @@ fn run(settings: &Settings, options: ServerOptions, cells: &mut Vec<String>) -> 
 
 /// Creates watchers on a new stream. They exist until the result is dropped.
 async fn watch(connection: &tests::Client, stream: u64, count: u64) -> Outcome<impl Sized> {
-    let request = |number: u64| {
-        create_watch(WatchCreateRequest {
-            key: requests::key("w/", number * STREAMS + stream).into(),
-            ..WatchCreateRequest::default()
-        })
-    };
+    let request =
+        |number: u64| create_watch(key_watcher(requests::key("w/", number * STREAMS + stream)));
     let (requests, mut responses) = connection.stream("Watch/Watch", request(0)).await?;
     let send = async {
         for number in 1..count {

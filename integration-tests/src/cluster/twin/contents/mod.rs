@@ -18,6 +18,7 @@ pub(super) use self::requests::TXN_OPS_MAX;
 use self::requests::{AREAS, Area, LAST_WATCHED_KEY, LEASES, Requests};
 use self::watchers::Stream;
 use super::play::{CallResults, Player};
+use crate::requests::{put_request, txn_request};
 use crate::{Client, Failure, Outcome};
 
 /// A revision above that of any fill. Both servers are brought to it, because one may have repeated a write.
@@ -224,10 +225,7 @@ impl Session<'_, '_> {
     }
 
     fn catch_up(&mut self) -> Outcome {
-        let put = pb::PutRequest {
-            key: LAST_WATCHED_KEY.into(),
-            ..Default::default()
-        };
+        let put = put_request(LAST_WATCHED_KEY, "");
         self.call::<_, pb::PutResponse>("KV/Put", put)?;
         for stream in &mut self.streams {
             (self.player.cluster).block_on(stream.catch_up(self.requests.revision))?;
@@ -269,10 +267,7 @@ impl Session<'_, '_> {
 }
 
 fn txn(success: Vec<pb::RequestOp>) -> pb::TxnRequest {
-    pb::TxnRequest {
-        success,
-        ..Default::default()
-    }
+    txn_request(success)
 }
 
 macro_rules! comparable_as_is {

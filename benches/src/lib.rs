@@ -23,10 +23,11 @@ use quorate_integration_tests::Binary;
 pub use command::{Figures, measure};
 pub use connection::call_once;
 pub use load::{Load, Pace, RunningLoad};
+pub use quorate_integration_tests::runtime;
 pub use report::{Report, median};
 pub use results::{GENERATOR_CPU, RATE, Results, Series};
 pub use server::{Server, ServerOptions};
-pub use transport::{Connector, Transport, runtime};
+pub use transport::{Connector, Transport};
 pub use usage::Usage;
 
 /// Result of a step of a comparison.

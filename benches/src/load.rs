@@ -15,8 +15,8 @@ use tokio::task::{JoinSet, LocalSet};
 
 use crate::connection::{Call, Connection};
 use crate::requests::Requests;
-use crate::transport::{connect_tcp, runtime};
-use crate::{Outcome, Report};
+use crate::transport::connect_tcp;
+use crate::{Outcome, Report, runtime};
 
 /// Most bursts per second of a load at a fixed rate. At higher rates one write to a socket has several requests.
 const BURSTS_PER_S_MAX: u64 = 4_000;

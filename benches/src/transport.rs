@@ -11,7 +11,6 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{CipherSuite, ClientConfig, DigitallySignedStruct, SignatureScheme};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::runtime::Runtime;
 use tokio_rustls::TlsConnector;
 
 use crate::Outcome;
@@ -57,15 +56,6 @@ impl Connector {
         let name = ServerName::from(socket.peer_addr()?.ip());
         Ok(Box::new(tls.connect(name, socket).await?))
     }
-}
-
-/// Creates a runtime on the calling thread.
-///
-/// # Errors
-/// Returns an error if the system has no descriptors left.
-pub fn runtime() -> io::Result<Runtime> {
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    builder.enable_all().build()
 }
 
 pub(crate) async fn connect_tcp(endpoint: &str) -> io::Result<TcpStream> {

@@ -7,6 +7,7 @@ use crate::binary::Binary;
 use crate::failure::Outcome;
 use crate::launcher::Server;
 use crate::random::Random;
+use crate::runtime::runtime;
 use crate::server::ServerSetup;
 use crate::workload::{LoadResult, Workload, WorkloadOptions};
 
@@ -65,9 +66,7 @@ pub struct CrashReport {
 /// # Errors
 /// A check failed, or the server ended by itself. The text contains the reason, the loop and the seed.
 pub fn crash_loop(options: &CrashOptions) -> Outcome<CrashReport> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = runtime()?;
     let args: Vec<&str> = options.args.iter().map(String::as_str).collect();
     let setup = ServerSetup::new(&options.binary)?.with_args(&args);
     let mut random = Random::new(options.seed);

@@ -6,15 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::failure::Outcome;
+use crate::runtime::runtime;
 
 /// Returns a flag that SIGINT and SIGTERM set from now on. A run then stops its processes and unmounts its disks.
 ///
 /// # Errors
 /// The signal handlers cannot be installed.
 pub fn catch_interrupt() -> Outcome<Arc<AtomicBool>> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = runtime()?;
     let kinds = [SignalKind::interrupt(), SignalKind::terminate()];
     let [interrupt, terminate] = runtime.block_on(async { kinds.map(signal) });
     let mut interrupt = interrupt?;

@@ -31,6 +31,7 @@ use crate::client::Client;
 use crate::dynamic_api::{DynamicApi, DynamicCodec, from_json, path, to_json};
 use crate::failure::{Failure, Outcome};
 use crate::normalize::{StreamItem, flatten_watch, join_chunks, normalize};
+use crate::runtime::runtime;
 use crate::server::ServerSetup;
 
 /// Time without messages after which a stream is quiet.
@@ -151,9 +152,7 @@ pub fn replay_file(endpoint: &str, file: &Path) -> Outcome<Replayed> {
 
 fn replay_at(endpoint: &str, tls: Option<&TlsFiles>, file: &Path) -> Outcome<Replayed> {
     let text = fs::read_to_string(file)?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = runtime()?;
     runtime.block_on(async {
         let mut player = Player {
             api: DynamicApi::new(),

@@ -8,7 +8,7 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use quorate_integration_tests::{
-    Authority, Binary, CertificateFiles, Failure, Launch, Outcome, Server, TlsFiles,
+    Authority, Binary, CertificateFiles, Failure, Launch, Outcome, Server, TlsFiles, runtime,
 };
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
@@ -125,9 +125,7 @@ fn run(options: &Options) -> Outcome {
         false => None,
     };
     let certificates = certificates.as_ref();
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = runtime()?;
     runtime.block_on(async {
         // The signal handlers come first, so that no member outlives this process.
         let mut interrupt = signal(SignalKind::interrupt())?;

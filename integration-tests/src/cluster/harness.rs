@@ -35,6 +35,7 @@ use crate::client::Client;
 use crate::failure::{Failure, Outcome};
 use crate::ports::free_port;
 use crate::requests::range_request;
+use crate::runtime::runtime;
 
 /// Time limit of a request to a member.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -122,9 +123,7 @@ impl Cluster {
     /// Creates the members of a cluster without starting them.
     pub(super) fn new(setup: &ClusterSetup, clients: &ClientSetup) -> Outcome<Cluster> {
         let dir = tempfile::Builder::new().prefix("quorate-it-").tempdir()?;
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = runtime()?;
         let mut cluster = Cluster {
             setup: setup.clone(),
             members: Vec::new(),
@@ -619,9 +618,7 @@ impl Cluster {
         F: Future<Output = ()>,
     {
         let endpoints = self.endpoints();
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = runtime()?;
         Ok(thread::Builder::new().spawn(move || {
             runtime.block_on(async {
                 if let Ok(client) = endpoints[place].direct_client() {

@@ -21,6 +21,7 @@ use crate::checker::{
 use crate::client::Client;
 use crate::failure::{Failure, Outcome};
 use crate::random::Random;
+use crate::runtime::runtime;
 
 /// Time limit of a request.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -477,9 +478,7 @@ impl Load {
     /// The thread cannot be started.
     pub fn start(endpoints: &Arc<Vec<MemberEndpoint>>, options: &LoadOptions) -> Outcome<Load> {
         let (stage, stages) = watch::channel(Stage::Work);
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = runtime()?;
         let shared = Arc::new(Shared {
             endpoints: Arc::clone(endpoints),
             begin: Instant::now(),

@@ -15,6 +15,7 @@ pub(super) use self::routes::Route;
 use self::routes::{Members, Router};
 use super::endpoint::MemberEndpoint;
 use crate::failure::{Failure, Outcome};
+use crate::runtime::runtime;
 
 /// Maximum number of concurrent calls of a client.
 const CONCURRENT_CALLS_MAX: u32 = 4_000;
@@ -84,9 +85,7 @@ impl Probe {
         options: ProbeOptions,
     ) -> Outcome<Probe> {
         let (end, ended) = watch::channel(());
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = runtime()?;
         let recorder = Recorder::default();
         let clients = run_clients(Members::in_use(endpoints), options, ended, recorder.clone());
         let thread = thread::Builder::new()

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::connection_owners::ConnectionOwners;
 use crate::failure::Outcome;
 use crate::random::Random;
+use crate::runtime::runtime;
 
 /// Maximum number of bytes per read.
 const CHUNK_BYTES: usize = 16 * 1_024;
@@ -175,9 +176,7 @@ impl Network {
         });
         let (listeners, new_listeners) = mpsc::unbounded_channel();
         let (end, ended) = oneshot::channel();
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = runtime()?;
         let of_thread = Arc::clone(&shared);
         let thread = thread::Builder::new()
             .name("proxy".to_owned())

@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use quorate_integration_tests::{Client, ServerSetup};
+use quorate_integration_tests::{Client, ServerSetup, runtime};
 use quorate_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse,
     DeleteRangeRequest, DeleteRangeResponse, RangeRequest, RangeResponse, StatusRequest,
@@ -12,7 +12,6 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::grpc::health::v1::health_check_response::ServingStatus;
 use quorate_proto::grpc::health::v1::{HealthCheckRequest, HealthCheckResponse};
-use tokio::runtime::Builder;
 use tonic::metadata::MetadataMap;
 use tonic_prost::ProstCodec;
 
@@ -62,7 +61,7 @@ async fn fill_and_delete(client: &Client) {
 fn defragmentation_shrinks_database_while_writes_continue() {
     let (setup, mut server) = start_member(&[]);
     let endpoint = setup.endpoint();
-    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = runtime().unwrap();
     let file = setup.data_dir().join("member/snap/quorate.db");
     let written = runtime.block_on(async {
         let client = Client::connect(&endpoint).await.unwrap();
@@ -143,7 +142,7 @@ fn bootstrap_defragmentation_runs_only_above_threshold() {
             .log_since_start()
             .contains("Skipping defragmentation")
     );
-    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = runtime().unwrap();
     let endpoint = site.endpoint();
     runtime.block_on(async {
         let client = Client::connect(&endpoint).await.unwrap();
@@ -164,7 +163,7 @@ fn bootstrap_defragmentation_runs_only_above_threshold() {
 fn defragment_and_check_health(args: &[&str], times: usize) -> bool {
     let (site, _server) = start_member(args);
     let endpoint = site.endpoint();
-    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = runtime().unwrap();
     runtime.block_on(async {
         let client = Client::connect(&endpoint).await.unwrap();
         for key in 0..VALUES {

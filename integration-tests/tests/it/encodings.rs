@@ -4,7 +4,7 @@ use std::fs;
 
 use prost::Message as _;
 use prost::encoding::encode_varint;
-use quorate_integration_tests::{Binary, Client, Random, ctl};
+use quorate_integration_tests::{Binary, Client, Random, ctl, runtime};
 use quorate_proto::etcdserverpb::RangeResponse;
 
 use crate::bad_input::call_raw;
@@ -181,9 +181,7 @@ fn check(binaries: Vec<Binary>, seed: u64) {
     let mut random = Random::new(seed);
     let mut entries = Vec::new();
     let mut lease = 0;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
+    let runtime = runtime();
     runtime.unwrap().block_on(async {
         let client = Client::connect(&endpoint).await.unwrap();
         for _ in 0..REQUESTS {

@@ -7,7 +7,7 @@ use quorate_integration_tests::cluster::Cluster;
 use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::requests::put_request;
-use quorate_integration_tests::{Client, ctl, ctl_ok};
+use quorate_integration_tests::{Client, ctl, ctl_ok, runtime};
 use quorate_proto::etcdserverpb as pb;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
@@ -36,9 +36,7 @@ fn run_away(
     bytes: usize,
     key: impl Fn(usize, usize) -> String,
 ) -> (usize, Status) {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
+    let runtime = runtime();
     let write = async |number| {
         let client = Client::connect(endpoint).await.unwrap();
         let mut count = 0;

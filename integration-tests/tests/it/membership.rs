@@ -11,7 +11,7 @@ use quorate_integration_tests::checker::Hash;
 use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::requests::put_request;
-use quorate_integration_tests::{Binary, Client, Failure, Outcome};
+use quorate_integration_tests::{Binary, Client, Failure, Outcome, runtime};
 use quorate_proto::authpb::{Permission, permission};
 use quorate_proto::etcdserverpb::{
     AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse,
@@ -22,7 +22,6 @@ use quorate_proto::etcdserverpb::{
     MemberUpdateRequest, MemberUpdateResponse, PutResponse, RangeRequest, RangeResponse,
     SnapshotRequest, SnapshotResponse, WatchRequest, WatchResponse,
 };
-use tokio::runtime::Builder;
 use tokio::time::timeout;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
@@ -261,7 +260,7 @@ fn assert_answers_as_learner(cluster: &Cluster, learner: Place) {
 
 /// Requests a snapshot and a watch from a member. Returns the size of the snapshot.
 fn try_snapshot_and_watch(endpoint: &str) -> (Result<usize, Status>, Result<(), Status>) {
-    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = runtime().unwrap();
     let state = async |client: &Client| {
         let codec = ProstCodec::<SnapshotRequest, SnapshotResponse>::default();
         let path = "/etcdserverpb.Maintenance/Snapshot";
@@ -529,7 +528,7 @@ fn member_caught_up_by_snapshot_knows_users_and_roles() {
 #[test]
 fn nonstandard_requests_leave_members_equal_and_restartable() {
     on_clusters(&[], |cluster| {
-        let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+        let runtime = runtime().unwrap();
         for place in cluster.places() {
             let endpoint = cluster.member(place).endpoint();
             for (method, body) in nonstandard_requests() {

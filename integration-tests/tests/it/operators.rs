@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::polling::{eventually, wait_until};
 use quorate_integration_tests::requests::put_request;
-use quorate_integration_tests::{Binary, Client};
+use quorate_integration_tests::{Binary, Client, runtime};
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::{
     DowngradeRequest, DowngradeResponse, MemberAddRequest, MemberAddResponse, MemberRemoveRequest,
@@ -327,10 +327,7 @@ fn membership_change_survives_removal_of_leader() {
         peer_ur_ls: vec!["http://127.0.0.1:9".to_owned()],
         is_learner: true,
     };
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
+    let runtime = runtime().unwrap();
     runtime.block_on(async {
         let client = Client::connect(&endpoint).await.unwrap();
         let deadline = Instant::now() + TIMEOUT;

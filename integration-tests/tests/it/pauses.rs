@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
 use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::requests::{put_request, range_request};
-use quorate_integration_tests::{Client, Failure};
+use quorate_integration_tests::{Client, Failure, runtime};
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     PutRequest, PutResponse, RangeResponse,
@@ -79,9 +79,7 @@ async fn keep_lease_alive(clients: Vec<Client>, lease: i64, until: Instant) -> I
 
 /// Returns a runtime whose tasks run on a separate thread, which ends with the process.
 pub(crate) fn background_runtime() -> Arc<Runtime> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
+    let runtime = runtime();
     let runtime = Arc::new(runtime.unwrap());
     let of_thread = Arc::clone(&runtime);
     thread::spawn(move || of_thread.block_on(std::future::pending::<()>()));

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::http1::{Request, http_get};
-use quorate_integration_tests::{Binary, Client};
+use quorate_integration_tests::{Binary, Client, runtime};
 use quorate_proto::etcdserverpb::{MemberPromoteRequest, MemberPromoteResponse};
 use tonic::Status;
 
@@ -152,10 +152,7 @@ fn check_scrapes(binary: Binary, at_times: &[&str]) {
     ];
     let sites = cluster.endpoints();
     let endpoint = &sites[cluster.wait_leader().unwrap()].endpoint;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
+    let runtime = runtime().unwrap();
     runtime.block_on(async { run_sample_load(&Client::connect(endpoint).await.unwrap()).await });
     for page in ["/health", "/livez", "/readyz"] {
         assert!(http_get(endpoint, page).contains(" 200 OK\r\n"), "{page}");

@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_integration_tests::{CertificateFiles, Client, ServerSetup, TlsFiles};
+use quorate_integration_tests::{CertificateFiles, Client, ServerSetup, TlsFiles, runtime};
 use quorate_proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse, PutResponse};
 use rcgen::KeyPair;
 use tonic::metadata::MetadataMap;
@@ -113,9 +113,7 @@ async fn log_in_and_put(setups: &[ServerSetup], first: usize, files: &TlsFiles) 
 #[test]
 fn no_request_fails_while_all_certificates_and_keys_are_replaced() {
     let _machine_lock = lock_machine();
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
+    let runtime = runtime();
     runtime.unwrap().block_on(rotate_under_load());
 }
 

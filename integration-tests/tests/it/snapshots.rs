@@ -5,9 +5,8 @@ use std::fs;
 use quorate_integration_tests::cluster::{Cluster, LinkMode, LinkRules, Place};
 use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::requests::{key_watcher, put_request, watch_request};
-use quorate_integration_tests::{Binary, Client, Failure};
+use quorate_integration_tests::{Binary, Client, Failure, runtime};
 use quorate_proto::etcdserverpb::{HashRequest, HashResponse, PutResponse, WatchResponse};
-use tokio::runtime::Builder;
 use tokio::time::timeout;
 
 use crate::launch::{cluster_of, quorate, start_cluster};
@@ -184,7 +183,7 @@ fn first_watcher_after_snapshot_starts_at_its_revision() {
     let (cluster, behind) = cluster_after_snapshot();
     let status = cluster.status(cluster.wait_leader().unwrap()).unwrap();
     let endpoint = cluster.member(behind).endpoint();
-    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = runtime().unwrap();
     let watch = async {
         let request = watch_request(key_watcher("key-0"));
         let client = Client::lazy(&endpoint).unwrap();
@@ -203,7 +202,7 @@ fn first_watcher_after_snapshot_starts_at_its_revision() {
 fn watcher_of_a_quiet_thread_gets_the_events_of_a_snapshot_and_later_ones() {
     let _machine_share = share_machine();
     let (cluster, leader, behind) = cluster_with_isolated_follower();
-    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = runtime().unwrap();
     let request = watch_request(key_watcher("key-0"));
     let (_sender, mut responses) = runtime.block_on(async {
         let client = Client::lazy(&cluster.member(behind).endpoint()).unwrap();

@@ -8,10 +8,9 @@ use std::time::Duration;
 use prost::encoding::encode_varint;
 use quorate_integration_tests::cluster::{Cgroup, Cluster, Place};
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::{Client, Failure, Outcome, skip};
+use quorate_integration_tests::{Client, Failure, Outcome, runtime, skip};
 use quorate_proto::etcdserverpb as pb;
 use rustix::process::Signal;
-use tokio::runtime::Builder;
 
 use crate::bad_input::call_raw;
 use crate::launch::start_cluster;
@@ -119,7 +118,7 @@ fn call_nested(cluster: &Cluster, place: Place, operation: &[u8]) -> Outcome {
     for _ in 1..LEVELS_MAX {
         txn = field(2, &field(4, &txn));
     }
-    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = runtime().unwrap();
     runtime.block_on(async {
         let client = Client::lazy(&cluster.member(place).endpoint()).unwrap();
         call_raw(&client, "/etcdserverpb.KV/Txn", &txn).await?;

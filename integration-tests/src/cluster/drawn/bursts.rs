@@ -14,6 +14,7 @@ use crate::checker::UNRECORDED_PREFIX;
 use crate::cluster::Place;
 use crate::failure::{Failure, Outcome};
 use crate::requests::put_request;
+use crate::runtime::runtime;
 
 /// Time after which a call to a sound member counts as stuck.
 const STUCK: Duration = Duration::from_secs(28);
@@ -94,9 +95,7 @@ fn send<Q: Message + 'static, A: Message + Default + 'static>(
         requests.len()
     ));
     let endpoints = site.cluster.endpoints();
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = runtime()?;
     let calls = async move {
         let client = endpoints[place].client()?;
         let mut calls = JoinSet::new();

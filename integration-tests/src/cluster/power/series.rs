@@ -20,6 +20,7 @@ use crate::cluster::{Cluster, ClusterSetup, DiskKind, Place};
 use crate::failure::{Failure, Outcome};
 use crate::panics::find_panic;
 use crate::random::Random;
+use crate::runtime::runtime;
 use crate::workload::{LoadResult, RunningLoad, Workload, WorkloadOptions};
 
 /// Arguments of all members: short elections, and a Raft snapshot for a follower that is only a little behind.
@@ -133,9 +134,7 @@ impl<'a> Series<'a> {
             machines: (0..options.members).map(|_| None).collect(),
             volumes,
             supply,
-            runtime: tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()?,
+            runtime: runtime()?,
             workload,
             random,
             report: PowerReport::default(),

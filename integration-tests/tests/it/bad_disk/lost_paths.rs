@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_integration_tests::http1::http_get;
 use quorate_integration_tests::polling::{wait_for, wait_until};
-use quorate_integration_tests::{Client, Server, ServerSetup, ctl};
+use quorate_integration_tests::{Client, Server, ServerSetup, ctl, runtime};
 
 use super::damage::{fails, ok};
 use super::mounts::Mount;
@@ -25,9 +25,7 @@ fn with_small_segments() -> ServerSetup {
 
 /// Writes more than two such segments, without filling the quota. Ends at the first failure, and returns true if there was none.
 fn fill_segments(setup: &ServerSetup) -> bool {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
+    let runtime = runtime();
     runtime.unwrap().block_on(async {
         let client = Client::connect(&setup.endpoint()).await.unwrap();
         for n in 0..10 {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, Stall};
 use quorate_integration_tests::requests::{key_watcher, put_request, watch_request};
-use quorate_integration_tests::{Client, ctl, skip};
+use quorate_integration_tests::{Client, ctl, runtime, skip};
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse, WatchResponse};
 
 use super::{lead, wait_for};
@@ -49,9 +49,7 @@ fn stalled_disk_ends_no_watch_and_fails_no_put() {
             )
             .unwrap()
     };
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
+    let runtime = runtime();
     runtime.unwrap().block_on(async {
         let client = Client::connect(&cluster.member(2).endpoint())
             .await

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use quorate_integration_tests::http1::Request;
-use quorate_integration_tests::{ServerSetup, quoratectl};
+use quorate_integration_tests::{ServerSetup, quoratectl, runtime};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -161,8 +161,7 @@ fn certificate_is_a_user_only_on_request() {
             stream.read_to_string(&mut response).await.unwrap();
             response
         };
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let response = runtime.enable_all().build().unwrap().block_on(exchange);
+        let response = runtime().unwrap().block_on(exchange);
         assert_has(&response, &[status]);
     }
 }

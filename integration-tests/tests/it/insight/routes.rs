@@ -10,10 +10,10 @@ use bytes::Bytes;
 use prost::Message as _;
 use prost_reflect::{DescriptorPool, DynamicMessage};
 use quorate_integration_tests::http1::{Connection, Request};
-use quorate_integration_tests::{Client, Server, ServerSetup};
+use quorate_integration_tests::{Client, Server, ServerSetup, runtime};
 use quorate_rpc::Services;
 use serde_json::{Value, json};
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tonic::metadata::MetadataMap;
@@ -143,7 +143,7 @@ impl Member {
             "--max-request-bytes=500000",
         ];
         let (setup, server) = start_member(&[&all, args].concat());
-        let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+        let runtime = runtime().unwrap();
         let mut this = Self {
             client: runtime
                 .block_on(Client::connect(&setup.endpoint()))

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::requests::{put_op, txn_request};
-use quorate_integration_tests::{Binary, Client, Ctl, ServerSetup, ctl};
+use quorate_integration_tests::{Binary, Client, Ctl, ServerSetup, ctl, runtime};
 use quorate_proto::etcdserverpb as pb;
 
-use super::{Pair, json, run, runtime, shadow_of, wait_archived};
+use super::{Pair, json, run, shadow_of, wait_archived};
 use crate::healing::assert_has;
 
 pub(super) fn grant(setup: &ServerSetup, ttl_s: u32) -> String {
@@ -40,7 +40,7 @@ pub(super) fn get(setup: &ServerSetup, path: &str) -> (u16, String) {
 /// Puts the keys `/many/0` and so on, 100 in each revision.
 fn put_many(setup: &ServerSetup, count: usize) {
     let put = |number| put_op(format!("/many/{number}"), "");
-    runtime().block_on(async {
+    runtime().unwrap().block_on(async {
         let client = Client::connect(&setup.endpoint()).await.unwrap();
         for first in (0..count).step_by(100) {
             let txn = txn_request((first..first + 100).map(put).collect());

@@ -7,14 +7,14 @@ use futures_util::{StreamExt as _, stream};
 use quorate_integration_tests::cluster::{DiskKind, SmallDisk};
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::requests::put_request;
-use quorate_integration_tests::{Binary, Client, ServerSetup, ctl, skip};
+use quorate_integration_tests::{Binary, Client, ServerSetup, ctl, runtime, skip};
 
-use super::{Pair, json, run, runtime, shadow_of, wait_archived};
+use super::{Pair, json, run, shadow_of, wait_archived};
 use crate::healing::assert_has;
 use crate::launch::{new_member, start_member};
 
 fn write_revisions(setup: &ServerSetup, count: usize) {
-    runtime().block_on(async {
+    runtime().unwrap().block_on(async {
         let client = Client::connect(&setup.endpoint()).await.unwrap();
         let put = put_request("/hot", "");
         let write = async |_| client.call("KV/Put", put.clone()).await.unwrap();
@@ -103,7 +103,7 @@ fn large_leader_is_hashed_only_on_request() {
     let setup = || new_member(&[]);
     let source = setup();
     let mut server = source.start().unwrap();
-    runtime().block_on(async {
+    runtime().unwrap().block_on(async {
         let client = Client::connect(&source.endpoint()).await.unwrap();
         let put = put_request("k", vec![1; 1 << 20]);
         for _ in 0..40 {

@@ -9,7 +9,6 @@ mod versions;
 use quorate_integration_tests::polling::{eventually, wait_for};
 use quorate_integration_tests::{Binary, Failure, Server, ServerSetup, ctl};
 use serde_json::Value;
-use tokio::runtime::{Builder, Runtime};
 
 use crate::healing::assert_has;
 use crate::launch::{new_member, quorate};
@@ -27,10 +26,6 @@ fn shadow_of(endpoint: &str) -> ServerSetup {
         &format!("--shadow-of={endpoint}"),
         "--shadow-compare-interval=500ms",
     ])
-}
-
-fn runtime() -> Runtime {
-    Builder::new_current_thread().enable_all().build().unwrap()
 }
 
 /// Runs a command that must succeed, and returns its output.

@@ -3,12 +3,12 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::{Binary, Client, ServerSetup, ctl};
+use quorate_integration_tests::{Binary, Client, ServerSetup, ctl, runtime};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 
 use super::following::grant;
-use super::{Pair, json, run, runtime, shadow_of, wait_archived};
+use super::{Pair, json, run, shadow_of, wait_archived};
 use crate::healing::assert_has;
 use crate::launch::start_member;
 
@@ -24,7 +24,7 @@ fn watch(setup: &ServerSetup, start_revision: i64) -> pb::WatchResponse {
     };
     let request_union = Some(RequestUnion::CreateRequest(create));
     let request = pb::WatchRequest { request_union };
-    runtime().block_on(async {
+    runtime().unwrap().block_on(async {
         let client = Client::connect(&setup.endpoint()).await.unwrap();
         let (_sender, mut responses) = client
             .stream::<_, pb::WatchResponse>("Watch/Watch", request)

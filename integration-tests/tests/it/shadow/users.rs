@@ -3,14 +3,14 @@
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::requests::range_request;
 use quorate_integration_tests::{
-    Authority, Binary, Client, Server, ServerSetup, TlsFiles, ctl, ctl_ok,
+    Authority, Binary, Client, Server, ServerSetup, TlsFiles, ctl, ctl_ok, runtime,
 };
 use quorate_proto::etcdserverpb as pb;
 use tempfile::TempDir;
 use tonic::metadata::MetadataMap;
 use tonic_prost::ProstCodec;
 
-use super::{run, runtime, shadow_of};
+use super::{run, shadow_of};
 use crate::healing::assert_has;
 
 /// A source that demands client certificates.
@@ -158,7 +158,7 @@ pub(super) fn token_of_the_source_is_rejected_at_once_after_a_promotion(binary: 
     let shadow = shadow_of(&source.endpoint()).with_args(&["--shadow-user=root:pw"]);
     let _shadow = shadow.start().unwrap();
     run(&shadow, "--user root:pw shadow promote --force");
-    let refusal = runtime().block_on(async {
+    let refusal = runtime().unwrap().block_on(async {
         let client = Client::connect(&source.endpoint()).await.unwrap();
         let mut metadata = MetadataMap::new();
         // Each login is an entry that the log of the promoted member lacks.

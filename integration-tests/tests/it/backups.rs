@@ -11,6 +11,7 @@ use std::thread;
 
 use quorate_integration_tests::{Binary, Ctl, ServerSetup, ctl_ok, free_port, quoratectl};
 
+use crate::assertions::assert_has;
 use crate::launch::{new_member, start_member};
 
 /// Number of attempts for a write that may fail because of a stopped leader.
@@ -192,10 +193,7 @@ fn backup_can_be_saved_to_pipe_or_stdout() {
     }
     let output = Ctl::offline().line("snapshot status /dev/null").run();
     assert_eq!(output.code, 1);
-    assert!(
-        output.stderr.contains("is not a regular file"),
-        "{output:?}"
-    );
+    assert_has(&output.stderr, &["is not a regular file"]);
 }
 
 #[test]

@@ -10,6 +10,7 @@ use quorate_integration_tests::requests::range_request;
 use quorate_integration_tests::{Client, Random, ServerSetup};
 use quorate_proto::etcdserverpb::{PutResponse, RangeResponse};
 
+use crate::assertions::assert_no_panic;
 use crate::launch::{new_member, start_member};
 
 pub(crate) mod damage;
@@ -82,10 +83,7 @@ fn assert_refused(setup: &ServerSetup, words: &[&str]) {
         !status.success() && status.code().is_some(),
         "ended with {status}: {log}"
     );
-    assert!(
-        quorate_integration_tests::find_panic(&log).is_none(),
-        "{log}"
-    );
+    assert_no_panic(&log);
     assert!(
         words.iter().any(|word| log.contains(word)),
         "none of {words:?} in: {log}"
@@ -302,10 +300,7 @@ async fn full_disk_loses_no_acknowledged_write() {
         "the limit of the files is not felt"
     );
     let log = site.log();
-    assert!(
-        quorate_integration_tests::find_panic(&log).is_none(),
-        "{log}"
-    );
+    assert_no_panic(&log);
     if server.poll().unwrap().is_none() {
         server.kill().unwrap();
     }

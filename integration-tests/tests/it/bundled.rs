@@ -9,7 +9,7 @@ use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{ServerSetup, ctl, quoratectl};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::healing::assert_has;
+use crate::assertions::assert_has;
 use crate::launch::new_member;
 use crate::machine::share_machine;
 

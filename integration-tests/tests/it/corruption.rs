@@ -28,6 +28,7 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_snap::ImageReader;
 use tonic::{Code, Status};
 
+use crate::assertions::assert_has;
 use crate::launch::{cluster_of, direct_cluster, quorate, start_cluster};
 use crate::machine::share_machine;
 use crate::membership::leader_and_follower;
@@ -205,10 +206,7 @@ fn assert_corrupt_alarm(cluster: &Cluster, leader: Place, id: u64) {
             (Code::DataLoss, "etcdserver: corrupt cluster")
         );
         let health = http_get(&cluster.member(place).endpoint(), "/health");
-        assert!(
-            health.contains(" 503 ") && health.contains("ALARM CORRUPT"),
-            "{health}"
-        );
+        assert_has(&health, &[" 503 ", "ALARM CORRUPT"]);
     }
     assert_eq!(value(cluster, leader, false).unwrap(), RIGHT);
 }
@@ -259,10 +257,9 @@ fn diverged_follower_is_repaired_once_and_then_stops() {
         value if value == RIGHT => Ok(()),
         value => Err(Failure::new(value)),
     });
-    assert!(
-        cluster
-            .log(damaged)
-            .contains("differs in keys (21 on both, but not the same)")
+    assert_has(
+        &cluster.log(damaged),
+        &["differs in keys (21 on both, but not the same)"],
     );
 
     cluster.begin_stop(damaged).unwrap();
@@ -500,10 +497,9 @@ fn initial_corruption_check_stops_diverged_member() {
     cluster.begin_stop(damaged).unwrap();
     cluster.end_stop(damaged).unwrap();
     cluster.start_with(sound, &checked).unwrap();
-    assert!(
-        cluster
-            .log(sound)
-            .contains("initial corruption checking passed; no corruption")
+    assert_has(
+        &cluster.log(sound),
+        &["initial corruption checking passed; no corruption"],
     );
 }
 

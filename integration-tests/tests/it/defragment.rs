@@ -15,6 +15,7 @@ use quorate_proto::grpc::health::v1::{HealthCheckRequest, HealthCheckResponse};
 use tonic::metadata::MetadataMap;
 use tonic_prost::ProstCodec;
 
+use crate::assertions::assert_has;
 use crate::launch::{quorate, start_member};
 
 /// Number and size of values that are written and deleted again: 20 MB.
@@ -137,11 +138,7 @@ fn bootstrap_defragmentation_runs_only_above_threshold() {
     let site = ServerSetup::new(&binary).unwrap();
     let site = site.with_args(&["--bootstrap-defrag-threshold-megabytes=5"]);
     let mut server = site.start().unwrap();
-    assert!(
-        server
-            .log_since_start()
-            .contains("Skipping defragmentation")
-    );
+    assert_has(&server.log_since_start(), &["Skipping defragmentation"]);
     let runtime = runtime().unwrap();
     let endpoint = site.endpoint();
     runtime.block_on(async {

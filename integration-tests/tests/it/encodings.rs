@@ -7,8 +7,8 @@ use prost::encoding::encode_varint;
 use quorate_integration_tests::{Binary, Client, Random, ctl, runtime};
 use quorate_proto::etcdserverpb::RangeResponse;
 
+use crate::assertions::assert_has;
 use crate::bad_input::call_raw;
-use crate::healing::assert_has;
 use crate::launch::{direct_cluster, quorate, start_member};
 use crate::machine::share_machine;
 

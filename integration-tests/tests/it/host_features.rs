@@ -10,6 +10,7 @@ use quorate_integration_tests::polling::{eventually, wait_for, wait_until};
 use quorate_integration_tests::{Failure, free_port, skip};
 use rustix::process::{Resource, getrlimit};
 
+use crate::assertions::assert_has;
 use crate::launch::quorate;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -118,9 +119,9 @@ fn limit_of_locked_memory_is_refused_with_remedy() {
         &format!("ulimit -l 64; exec {prefix}"),
         "--memory-mlock",
     ));
-    assert!(
-        log.contains("RLIMIT_MEMLOCK is 65536 bytes") && log.contains("LimitMEMLOCK=infinity"),
-        "{log}"
+    assert_has(
+        &log,
+        &["RLIMIT_MEMLOCK is 65536 bytes", "LimitMEMLOCK=infinity"],
     );
 }
 

@@ -12,7 +12,8 @@ use quorate_proto::etcdserverpb as pb;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
-use crate::healing::{among_etcd, assert_has};
+use crate::assertions::assert_has;
+use crate::healing::among_etcd;
 use crate::insight::console::post;
 use crate::launch::{direct_cluster, new_member, quorate, start_member};
 

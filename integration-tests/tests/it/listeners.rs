@@ -7,6 +7,7 @@ use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::{ServerSetup, free_port, try_ctl};
 use tempfile::TempDir;
 
+use crate::assertions::assert_has;
 use crate::launch::{members, new_member, quorate, start_all, with_args};
 use crate::raw_requests::send;
 use crate::tls::Secured;
@@ -88,10 +89,9 @@ fn http_urls_take_http_away_from_the_client_urls() {
     let request = Request::new("GET /version").header("Connection", "close");
     assert_eq!(send(&mut socket, request.encode().as_bytes()), b"");
     server.terminate().unwrap();
-    assert!(
-        setup
-            .log()
-            .contains(&format!(r#""traffic":"http","address":"{http}""#))
+    assert_has(
+        &setup.log(),
+        &[&format!(r#""traffic":"http","address":"{http}""#)],
     );
     let same = format!("--listen-client-http-urls=http://{}", setup.endpoint());
     let (_, log) = with_args(setup, &[same]).start_refused().unwrap();

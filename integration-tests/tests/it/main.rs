@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test ends where something is wrong")]
 
 mod archive;
+mod assertions;
 mod backups;
 mod bad_disk;
 mod bad_input;

@@ -27,6 +27,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
+use crate::assertions::assert_no_panic;
 use crate::launch::{cluster_of, quorate, start_cluster};
 use crate::machine::share_machine;
 use crate::operators::wait_for_line;
@@ -428,10 +429,7 @@ fn member_with_old_copy_of_its_data_causes_no_data_loss() {
         }
     });
     let log = cluster.log(old);
-    assert!(
-        quorate_integration_tests::find_panic(&log).is_none(),
-        "{log}"
-    );
+    assert_no_panic(&log);
     println!("it ended: {ended}");
     fill(&cluster, leader, 80);
     if ended {

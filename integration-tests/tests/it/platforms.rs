@@ -5,7 +5,7 @@ use std::fs;
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Binary, ServerSetup, ctl, ctl_ok};
 
-use crate::healing::assert_has;
+use crate::assertions::assert_has;
 use crate::launch::{new_member, start_member};
 use crate::machine::share_machine;
 

@@ -14,6 +14,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
+use crate::assertions::assert_has;
 use crate::embedded::Embedded;
 use crate::launch::{quorate, start_member};
 use crate::tls::Secured;
@@ -394,10 +395,7 @@ async fn proxies_list_each_other_and_report_health() {
         &format!("put key {}", "x".repeat(1000)),
     )
     .unwrap_err();
-    assert!(
-        error.contains("trying to send message larger than max"),
-        "{error}"
-    );
+    assert_has(&error, &["trying to send message larger than max"]);
 
     assert!(http_get(&metrics, "/metrics").contains("etcd_server_has_leader 1"));
     until(async || http_get(&metrics, "/health").contains(r#""health":"true""#)).await;

@@ -16,6 +16,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
 use tonic::{Code, Status};
 
+use crate::assertions::assert_has;
 use crate::launch::{quorate, start_cluster};
 use crate::machine::share_machine;
 use crate::membership::{leader_and_follower, on_clusters};
@@ -83,10 +84,7 @@ fn assert_nospace_alarm(cluster: &Cluster) {
         let read: RangeResponse = cluster.call(place, "KV/Range", read).unwrap();
         assert_eq!(read.count, 1);
         let health = http_get(&cluster.member(place).endpoint(), "/health");
-        assert!(
-            health.contains(" 503 ") && health.contains("ALARM NOSPACE"),
-            "{health}"
-        );
+        assert_has(&health, &[" 503 ", "ALARM NOSPACE"]);
     }
 }
 

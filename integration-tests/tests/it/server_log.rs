@@ -11,6 +11,7 @@ use quorate_integration_tests::{Client, Failure, ServerSetup};
 use quorate_proto::etcdserverpb::{LeaseRevokeRequest, LeaseRevokeResponse, RangeResponse};
 use serde_json::Value;
 
+use crate::assertions::assert_has;
 use crate::launch::{new_member, start_member};
 
 /// Number of the signal that stops the server.
@@ -103,10 +104,7 @@ async fn metrics_listeners_serve_only_metrics_and_health() {
     let (_setup, _server) = start_member(&[&url]);
     let endpoint = format!("127.0.0.1:{port}");
     let metrics = http_get(&endpoint, "/metrics");
-    assert!(
-        metrics.contains("\netcd_server_has_leader 1\n"),
-        "{metrics}"
-    );
+    assert_has(&metrics, &["\netcd_server_has_leader 1\n"]);
     assert!(http_get(&endpoint, "/health").contains("\"health\":\"true\""));
     assert!(http_get(&endpoint, "/version").contains(" 404 "));
 }

@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use tonic::metadata::MetadataMap;
 use tonic_prost::ProstCodec;
 
+use crate::assertions::assert_has;
 use crate::launch::{new_member, quorate};
 
 /// Spans of the calls in `send_calls`: each call's span, and below it those inside it.
@@ -414,8 +415,5 @@ async fn server_without_collector_serves_and_reports_lost_spans() {
         .unwrap();
     let log = setup.log();
     assert_eq!(log.matches("failed to export spans").count(), 1, "{log}");
-    assert!(
-        log.contains("dropped spans that the collector did not take"),
-        "{log}"
-    );
+    assert_has(&log, &["dropped spans that the collector did not take"]);
 }

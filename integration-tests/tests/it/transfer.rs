@@ -7,7 +7,7 @@ use std::process::Command;
 
 use quorate_integration_tests::{Binary, Ctl, ServerSetup, ctl, quoratectl};
 
-use crate::healing::assert_has;
+use crate::assertions::assert_has;
 use crate::launch::{quorate, start_member};
 
 fn move_a_prefix(binary: &Binary) {

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use quorate_integration_tests::cluster::{Cluster, Place};
 
 use super::{FAST, Site, wait_for};
+use crate::assertions::assert_has;
 use crate::launch::start_cluster;
 use crate::machine::share_machine;
 
@@ -53,11 +54,7 @@ fn status_names_the_keys_and_a_replaced_key_restores_the_newest_moment() {
         site.wait_archived(revision);
         server.terminate().unwrap();
     }
-    assert!(
-        site.backup("restore out.db")
-            .unwrap()
-            .contains("revision 3 ")
-    );
+    assert_has(&site.backup("restore out.db").unwrap(), &["revision 3 "]);
     let status = site.backup("status").unwrap_err();
     for part in ["is not in the key file", "number 1 in the key file"] {
         assert!(status.contains(part), "{status}");

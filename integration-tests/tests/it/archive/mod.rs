@@ -14,6 +14,7 @@ use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Binary, Ctl, Server, ServerSetup, quoratectl};
 use tempfile::TempDir;
 
+use crate::assertions::assert_has;
 use crate::launch::{new_member, quorate};
 
 pub(crate) use self::outages::put_mebibytes;
@@ -146,27 +147,21 @@ fn restore_before_deletion(site: &Site, restorer: &Binary) {
     }
     // A stop archives the last entries.
     server.terminate().unwrap();
-    assert!(
-        site.backup("verify")
-            .unwrap()
-            .contains("HashKV at revision 6")
-    );
+    assert_has(&site.backup("verify").unwrap(), &["HashKV at revision 6"]);
 
     let (restored, _server) = site.start_restored(restorer, "--to-revision 4");
     let ctl = |line: &str| site.ctl(&restored.endpoint(), line);
     assert_eq!(site.keys(&restored.endpoint()), before);
     assert_eq!(ctl("role list").unwrap(), "early\n");
     assert!(ctl("lease list").unwrap().contains(&lease));
-    assert!(
-        ctl("get /a -w json")
-            .unwrap()
-            .contains("\"revision\":1000000006")
+    assert_has(
+        &ctl("get /a -w json").unwrap(),
+        &["\"revision\":1000000006"],
     );
     assert!(ctl("get /a --rev 6").unwrap_err().contains("compacted"));
-    assert!(
-        site.backup("restore x.db --to-revision 7")
-            .unwrap_err()
-            .contains("does not cover")
+    assert_has(
+        &site.backup("restore x.db --to-revision 7").unwrap_err(),
+        &["does not cover"],
     );
 }
 
@@ -188,20 +183,18 @@ fn stored_samples_of_format_1_are_restored() {
         let mut site = Site::in_directory();
         site.url = format!("file://{}", samples.join(name).display());
         if name == "encrypted" {
-            assert!(
-                site.backup("verify")
-                    .unwrap_err()
-                    .contains("specify the key file")
+            assert_has(
+                &site.backup("verify").unwrap_err(),
+                &["specify the key file"],
             );
             site.set(
                 "ETCD_BACKUP_KEY_FILE",
                 samples.join("keys.txt").to_str().unwrap(),
             );
         }
-        assert!(
-            site.backup("verify")
-                .unwrap()
-                .contains("base snapshots matched by the replay: 1")
+        assert_has(
+            &site.backup("verify").unwrap(),
+            &["base snapshots matched by the replay: 1"],
         );
         let (restored, _server) = site.start_restored(&quorate(), "");
         assert_eq!(
@@ -241,11 +234,7 @@ fn verify_names_objects_that_are_missing_cut_swapped_or_changed() {
         }
         fs::remove_file(file).unwrap();
         assert!(site.backup("verify").unwrap_err().contains("is missing"));
-        assert!(
-            site.backup("restore out.db")
-                .unwrap_err()
-                .contains("is missing")
-        );
+        assert_has(&site.backup("restore out.db").unwrap_err(), &["is missing"]);
         fs::write(file, sound).unwrap();
     }
     assert!(!Path::new(&site.path("out.db")).exists());

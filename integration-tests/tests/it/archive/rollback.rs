@@ -14,6 +14,7 @@ use quorate_integration_tests::{Binary, Ctl, ServerSetup, quoratectl};
 use serde_json::{Value, json};
 
 use super::{Site, wait_for};
+use crate::assertions::assert_has;
 use crate::launch::{new_member, quorate, start_member};
 
 /// Runs a command with `-w json`. Returns its exit code, and its whole standard output as one value.
@@ -75,31 +76,24 @@ fn a_deletion_is_undone_by_time_from_history_and_from_the_archive() {
         )
     };
     let listed = ctl(&format!("{} --dry-run", by_time())).unwrap();
-    assert!(
-        listed.contains("is revision 5;") && listed.contains("the cluster's history"),
-        "{listed}"
-    );
-    assert!(
-        listed.contains("create /a\nchange /b\ncreate /c\nskip   /d\ndelete /e\n"),
-        "{listed}"
+    assert_has(&listed, &["is revision 5;", "the cluster's history"]);
+    assert_has(
+        &listed,
+        &["create /a\nchange /b\ncreate /c\nskip   /d\ndelete /e\n"],
     );
     assert!(ctl(&by_time()).unwrap_err().contains("nothing was changed"));
 
     ctl("compaction 9").unwrap();
     site.wait_archived(9);
     let done = ctl(&format!("{} --yes", by_time())).unwrap();
-    assert!(
-        done.contains("from the archive") && done.contains("rollback '/' --to-revision 9"),
-        "{done}"
-    );
+    assert_has(&done, &["from the archive", "rollback '/' --to-revision 9"]);
     assert_eq!(
         ctl("get --from-key /").unwrap(),
         "/a\n1\n/b\n2\n/c\n3\nother\n6\n"
     );
-    assert!(
-        ctl(&by_time())
-            .unwrap()
-            .contains("0 to create, 0 to change, 0 to delete")
+    assert_has(
+        &ctl(&by_time()).unwrap(),
+        &["0 to create, 0 to change, 0 to delete"],
     );
     ctl("rollback / --to-revision 9 --yes").unwrap();
     assert_eq!(ctl("get --prefix /").unwrap(), "/b\nnew\n/e\n5\n");

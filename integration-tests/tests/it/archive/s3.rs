@@ -8,6 +8,7 @@ use quorate_integration_tests::{Authority, free_port};
 
 use super::outages::put_mebibytes;
 use super::{Site, restore_before_deletion, wait_for};
+use crate::assertions::assert_has;
 use crate::launch::{quorate, start_member};
 
 const SECRET: &str = "secret-of-the-test";
@@ -79,11 +80,7 @@ fn an_encrypted_archive_is_restored_over_tls() {
     site.set("ETCD_BACKUP_KEY_FILE", &site.path("keys"));
     restore_before_deletion(&site, &quorate());
     site.set("ETCD_BACKUP_CA_FILE", "");
-    assert!(
-        site.backup("status")
-            .unwrap_err()
-            .contains("unknown authority")
-    );
+    assert_has(&site.backup("status").unwrap_err(), &["unknown authority"]);
 }
 
 #[test]
@@ -127,11 +124,7 @@ fn old_objects_expire_and_a_timeline_is_deleted() {
         .to_owned();
     site.backup(&format!("delete --timeline {timeline} --yes"))
         .unwrap();
-    assert!(
-        site.backup("list")
-            .unwrap_err()
-            .contains("no archive found at")
-    );
+    assert_has(&site.backup("list").unwrap_err(), &["no archive found at"]);
 }
 
 #[test]

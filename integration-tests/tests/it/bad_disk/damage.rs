@@ -12,7 +12,8 @@ use quorate_wal::quorate_disk::RealDisk;
 use quorate_wal::{Batch, Wal};
 
 use super::{assert_refused, read_files};
-use crate::healing::{assert_has, destroy_marks, flip_marks};
+use crate::assertions::assert_has;
+use crate::healing::{destroy_marks, flip_marks};
 use crate::launch::{new_member, start_member};
 
 /// Runs `quoratectl` against a member, with a long timeout.

@@ -11,7 +11,7 @@ use quorate_integration_tests::{Binary, ServerSetup, quoratectl, skip};
 use super::damage::{fails, ok};
 use super::mounts::Mount;
 use super::{assert_refused, read_files};
-use crate::healing::assert_has;
+use crate::assertions::assert_has;
 use crate::healing::site::{ALL, Site};
 use crate::launch::{new_member, quorate, start_member};
 

@@ -11,7 +11,7 @@ use quorate_integration_tests::{Client, Server, ServerSetup, ctl, runtime};
 use super::damage::{fails, ok};
 use super::mounts::Mount;
 use super::{put, read_files};
-use crate::healing::assert_has;
+use crate::assertions::assert_has;
 use crate::healing::site::{ALL, Site};
 use crate::launch::{new_member, start_member};
 

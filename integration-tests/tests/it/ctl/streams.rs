@@ -12,6 +12,7 @@ use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Failure, free_port};
 
 use super::program::{Program, assert_ends};
+use crate::assertions::assert_has;
 use crate::launch::start_member;
 
 #[test]
@@ -67,10 +68,7 @@ fn lease_stays_alive_if_the_output_fails_after_its_first_line() {
     });
     ctl.ok(&format!("lease revoke {id}"));
     let output = keeping.finish();
-    assert!(
-        output.contains("cannot write to standard output"),
-        "{output}"
-    );
+    assert_has(&output, &["cannot write to standard output"]);
     assert_ends(&output, "exit 1");
 }
 

@@ -10,6 +10,7 @@ use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 
 use super::program::{Program, assert_ends};
 use super::wait;
+use crate::assertions::assert_has;
 use crate::launch::{new_member, start_member};
 use crate::proxy::Proxy;
 
@@ -90,14 +91,8 @@ fn checks_report_and_leave_no_keys() {
         "Error: prefix \"used/\" has keys. Delete with 'etcdctl del --prefix used/' first\nexit 3"
     );
     let output = ctl.ok("check datascale --auto-compact --auto-defrag");
-    assert!(
-        output.contains("Compacted with revision 10003\nDefragmenting"),
-        "{output}"
-    );
-    assert!(
-        output.contains("\nPASS: Approximate system memory used : "),
-        "{output}"
-    );
+    assert_has(&output, &["Compacted with revision 10003\nDefragmenting"]);
+    assert_has(&output, &["\nPASS: Approximate system memory used : "]);
     let perf = ctl.spawn("check perf");
     ctl.until(
         "get /etcdctl-check-perf/ --prefix --count-only -w fields",

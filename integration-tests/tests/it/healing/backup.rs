@@ -3,7 +3,8 @@
 use std::fs;
 
 use super::site::{ALL, Site};
-use super::{assert_has, wait_for};
+use super::wait_for;
+use crate::assertions::assert_has;
 use crate::machine::share_machine;
 
 const FAST: &str = "--backup-interval=200ms";

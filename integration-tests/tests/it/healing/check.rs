@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use quorate_integration_tests::{Binary, ServerSetup, ctl, ctl_ok};
 
-use super::assert_has;
 use super::site::{ALL, Site, files};
+use crate::assertions::assert_has;
 use crate::launch::new_member;
 use crate::machine::share_machine;
 

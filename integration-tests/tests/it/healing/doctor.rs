@@ -3,7 +3,8 @@
 use quorate_integration_tests::ctl;
 
 use super::site::{ALL, Site};
-use super::{assert_has, wait_for};
+use super::wait_for;
+use crate::assertions::assert_has;
 use crate::launch::new_member;
 use crate::machine::share_machine;
 

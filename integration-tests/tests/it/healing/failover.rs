@@ -6,7 +6,8 @@ use std::time::Duration;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind, Stall};
 use quorate_integration_tests::{Binary, ctl, ctl_ok, skip};
 
-use super::{among_etcd, assert_has, lead, wait_for};
+use super::{among_etcd, lead, wait_for};
+use crate::assertions::{assert_has, assert_lacks};
 use crate::launch::{direct_cluster, quorate, start_cluster};
 use crate::machine::share_machine;
 use crate::membership::leader_and_follower;
@@ -55,11 +56,7 @@ fn reset_connections_cause_no_election() {
     }
     for place in cluster.places() {
         assert_eq!(cluster.status(place).unwrap().raft_term, term);
-        assert!(
-            !cluster
-                .log(place)
-                .contains("the leader's process has exited")
-        );
+        assert_lacks(&cluster.log(place), "the leader's process has exited");
     }
 }
 

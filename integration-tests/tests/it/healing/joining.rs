@@ -9,7 +9,8 @@ use quorate_integration_tests::cluster::Cluster;
 use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::{Binary, ServerSetup, ctl, ctl_ok};
 
-use super::{among_etcd, assert_has, lead, wait_for};
+use super::{among_etcd, lead, wait_for};
+use crate::assertions::assert_has;
 use crate::launch::{direct_cluster, new_member, quorate, start_member};
 use crate::machine::share_machine;
 

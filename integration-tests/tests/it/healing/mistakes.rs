@@ -7,7 +7,8 @@ use quorate_integration_tests::free_port;
 use quorate_integration_tests::http1::http_get;
 
 use super::site::{ALL, Site, files};
-use super::{assert_has, flip_marks, wait_for};
+use super::{flip_marks, wait_for};
+use crate::assertions::{assert_has, assert_lacks};
 use crate::machine::share_machine;
 
 const REJOIN: &[&str] = &["--rejoin"];
@@ -328,12 +329,7 @@ fn second_rejoin_within_minutes_waits_for_consent_and_stays_alive() {
     site.take_volumes(&[2], "missing");
     site.serve(&[2], REJOIN);
     site.expect_three_voters();
-    assert!(
-        !site
-            .server(2)
-            .log_since_start()
-            .contains("its promotion failed")
-    );
+    assert_lacks(&site.server(2).log_since_start(), "its promotion failed");
 
     site.kill(&[1]);
     site.take_volumes(&[1], "missing");

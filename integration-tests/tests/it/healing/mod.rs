@@ -61,11 +61,3 @@ pub(crate) fn flip_marks(path: &Path) {
 pub(crate) fn destroy_marks(path: &Path) {
     quorate_integration_tests::inspect::invert_bytes(path, b"MARK").unwrap();
 }
-
-#[track_caller]
-pub(crate) fn assert_has(text: &str, parts: &[&str]) {
-    assert!(
-        parts.iter().all(|part| text.contains(part)),
-        "{parts:?} in {text}"
-    );
-}

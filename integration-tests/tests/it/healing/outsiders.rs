@@ -4,7 +4,8 @@ use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Binary, Failure, Server, ServerSetup, ctl};
 
 use super::site::{ALL, Site};
-use super::{assert_has, wait_for};
+use super::wait_for;
+use crate::assertions::assert_has;
 use crate::launch::{quorate, start_cluster};
 use crate::machine::share_machine;
 

@@ -7,8 +7,9 @@ use std::time::UNIX_EPOCH;
 use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::{Binary, ctl, ctl_ok};
 
-use super::{among_etcd, assert_has, flip_marks, lead, wait_for};
+use super::{among_etcd, flip_marks, lead, wait_for};
 use crate::archive::put_mebibytes;
+use crate::assertions::assert_has;
 use crate::launch::{direct_cluster, new_member, quorate, start_member};
 use crate::machine::share_machine;
 

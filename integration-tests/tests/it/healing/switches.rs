@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use quorate_integration_tests::{ctl, ctl_ok};
 
-use super::{assert_has, lead, wait_for};
+use super::{lead, wait_for};
+use crate::assertions::{assert_has, assert_lacks};
 use crate::launch::{direct_cluster, quorate};
 use crate::machine::share_machine;
 
@@ -38,9 +39,5 @@ fn cluster_with_all_flags_of_the_manual_does_nothing_by_itself() {
     assert!(!cluster.member(0).data_dir().join("member/reserve").exists());
     cluster.kill(0).unwrap();
     let next = cluster.wait_leader().unwrap();
-    assert!(
-        !cluster
-            .log(next)
-            .contains("starting an election immediately")
-    );
+    assert_lacks(&cluster.log(next), "starting an election immediately");
 }

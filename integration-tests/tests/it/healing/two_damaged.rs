@@ -10,7 +10,8 @@ use quorate_integration_tests::{ctl, ctl_ok};
 use quorate_proto::etcdserverpb::TxnResponse;
 
 use super::repair::{REPAIRED, database};
-use super::{assert_has, lead, wait_for};
+use super::{lead, wait_for};
+use crate::assertions::assert_has;
 use crate::launch::{direct_cluster, quorate};
 use crate::machine::share_machine;
 

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use super::assert_has;
 use super::site::Site;
+use crate::assertions::assert_has;
 
 /// Returns a sole member that has put `real` and is stopped, and its flags.
 fn stopped_member() -> (Site, [String; 2]) {

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use super::assert_has;
 use super::site::{ALL, Site};
+use crate::assertions::assert_has;
 use crate::machine::share_machine;
 
 /// Prevents elections. Only the leader that has written a log knows what a follower has acknowledged.

@@ -9,7 +9,7 @@ use quorate_integration_tests::polling::wait_for;
 use serde_json::{Value, json};
 
 use super::{base64, enable_auth, gateway, json, run, token};
-use crate::healing::assert_has;
+use crate::assertions::assert_has;
 use crate::launch::{direct_cluster, new_member, quorate, start_member};
 
 /// Number of calls of each kind that callers without rights make.

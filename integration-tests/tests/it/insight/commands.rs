@@ -11,7 +11,8 @@ use serde_json::Value;
 
 use super::{enable_auth, json, run};
 use crate::archive::put_mebibytes;
-use crate::healing::{among_etcd, assert_has, lead};
+use crate::assertions::assert_has;
+use crate::healing::{among_etcd, lead};
 use crate::launch::{direct_cluster, quorate, start_member};
 use crate::machine::share_machine;
 

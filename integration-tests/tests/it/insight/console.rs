@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::{base64, enable_auth, gateway, run};
-use crate::healing::assert_has;
+use crate::assertions::assert_has;
 use crate::launch::{quorate, start_member};
 use crate::machine::lock_machine;
 use crate::tls::Secured;

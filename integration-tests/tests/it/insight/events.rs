@@ -7,7 +7,7 @@ use quorate_integration_tests::polling::wait_for;
 use serde_json::json;
 
 use super::{base64, enable_auth, gateway, run};
-use crate::healing::assert_has;
+use crate::assertions::assert_has;
 use crate::healing::site::{ALL, Site};
 use crate::launch::start_member;
 use crate::machine::share_machine;

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::{base64, gateway, json, run};
-use crate::healing::assert_has;
+use crate::assertions::assert_has;
 use crate::healing::site::{ALL, Site};
 use crate::launch::start_member;
 use crate::machine::share_machine;

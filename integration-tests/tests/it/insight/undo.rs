@@ -8,7 +8,7 @@ use quorate_integration_tests::{ServerSetup, quoratectl};
 use serde_json::{Value, json};
 
 use super::{base64, gateway};
-use crate::healing::assert_has;
+use crate::assertions::assert_has;
 use crate::launch::start_member;
 
 /// Runs a printed command in a shell, and returns its output.

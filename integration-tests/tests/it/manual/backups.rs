@@ -2,7 +2,7 @@
 
 use super::page::blocks;
 use super::site::{Site, free_url};
-use crate::healing::assert_has;
+use crate::assertions::assert_has;
 use crate::machine::share_machine;
 
 #[test]

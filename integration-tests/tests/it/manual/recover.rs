@@ -4,7 +4,8 @@ use quorate_integration_tests::polling::{wait_for, wait_until};
 
 use super::page::{Block, all_blocks, blocks};
 use super::site::Site;
-use crate::healing::{assert_has, destroy_marks, flip_marks};
+use crate::assertions::assert_has;
+use crate::healing::{destroy_marks, flip_marks};
 use crate::machine::share_machine;
 
 const PAGE: &str = include_str!("../../../../docs/operate/recover.md");

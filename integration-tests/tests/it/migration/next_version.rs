@@ -8,7 +8,7 @@ use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Binary, ctl, ctl_ok};
 
 use super::{MEMBERS, Rolling, ctl_at, data, setup_on};
-use crate::healing::assert_has;
+use crate::assertions::assert_has;
 use crate::launch::{cluster_of, quorate};
 use crate::machine::lock_machine;
 

@@ -8,6 +8,7 @@ use quorate_integration_tests::{ServerSetup, TlsFiles};
 use rcgen::{CertificateParams, date_time_ymd};
 
 use super::{ctl_at, data};
+use crate::assertions::assert_has;
 use crate::launch::{members, quorate, start_all, with_args};
 use crate::tls::Secured;
 
@@ -102,10 +103,6 @@ fn members_that_trust_only_the_authority_of_each_other_are_converted() {
     });
     let setups = cluster(files.each_ref());
     let _servers = start_all(&setups);
-    assert!(
-        setups[0]
-            .log()
-            .contains("converted the etcd data directory")
-    );
+    assert_has(&setups[0].log(), &["converted the etcd data directory"]);
     assert_eq!(ctl_at(&setups[0], "get key"), "key\nvalue\n");
 }

@@ -12,7 +12,7 @@ use quorate_integration_tests::{Binary, Client, Ctl, ServerSetup, ctl, runtime};
 use quorate_proto::etcdserverpb as pb;
 
 use super::{Pair, json, run, shadow_of, wait_archived};
-use crate::healing::assert_has;
+use crate::assertions::assert_has;
 
 pub(super) fn grant(setup: &ServerSetup, ttl_s: u32) -> String {
     let text = run(setup, &format!("lease grant {ttl_s}"));

@@ -10,7 +10,7 @@ use quorate_integration_tests::requests::put_request;
 use quorate_integration_tests::{Binary, Client, ServerSetup, ctl, runtime, skip};
 
 use super::{Pair, json, run, shadow_of, wait_archived};
-use crate::healing::assert_has;
+use crate::assertions::assert_has;
 use crate::launch::{new_member, start_member};
 
 fn write_revisions(setup: &ServerSetup, count: usize) {

@@ -10,7 +10,7 @@ use quorate_integration_tests::polling::{eventually, wait_for};
 use quorate_integration_tests::{Binary, Failure, Server, ServerSetup, ctl};
 use serde_json::Value;
 
-use crate::healing::assert_has;
+use crate::assertions::assert_has;
 use crate::launch::{new_member, quorate};
 
 /// A source and its shadow.

@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 
 use super::following::grant;
 use super::{Pair, json, run, shadow_of, wait_archived};
-use crate::healing::assert_has;
+use crate::assertions::assert_has;
 use crate::launch::start_member;
 
 /// Returns the first response of a watch of all keys that is no confirmation.

@@ -11,7 +11,7 @@ use tonic::metadata::MetadataMap;
 use tonic_prost::ProstCodec;
 
 use super::{run, shadow_of};
-use crate::healing::assert_has;
+use crate::assertions::assert_has;
 
 /// A source that demands client certificates.
 struct TlsSource {

@@ -4,6 +4,7 @@ use quorate_integration_tests::http1::{Connection, Request};
 use quorate_integration_tests::{ServerSetup, try_ctl};
 
 use super::{Member, wait_until};
+use crate::assertions::{assert_has, assert_lacks};
 use crate::tls::{Secured, https};
 
 fn put(member: &Member, target: &str, body: &str) {
@@ -60,17 +61,10 @@ fn roles_decide_about_keys() {
     assert_eq!(status("ann:a", "GET /v2/keys/one"), 401);
     assert_eq!(status("ann:new", "GET /v2/keys/one"), 404);
 
-    assert!(
-        !member
-            .ctl("get --prefix /v2store/")
-            .unwrap()
-            .contains("$2a$")
-    );
-    assert!(
-        member
-            .ctl("get /v2store-passwords/ann")
-            .unwrap()
-            .contains("$2a$")
+    assert_lacks(&member.ctl("get --prefix /v2store/").unwrap(), "$2a$");
+    assert_has(
+        &member.ctl("get /v2store-passwords/ann").unwrap(),
+        &["$2a$"],
     );
     wait_until("the warning", || {
         member

@@ -8,6 +8,7 @@ use quorate_integration_tests::http1::Request;
 use serde_json::Value;
 
 use super::Member;
+use crate::assertions::assert_has;
 
 fn golden(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -55,11 +56,9 @@ fn tree_moves_from_a_data_directory_and_on_through_a_file_and_over_http() {
         "h"
     );
     assert_eq!(first.call("GET /v2/auth/users").status, 401);
-    assert!(
-        first
-            .ctl(&format!("v2 import {source}"))
-            .unwrap_err()
-            .contains("requires an empty v2 store")
+    assert_has(
+        &first.ctl(&format!("v2 import {source}")).unwrap_err(),
+        &["requires an empty v2 store"],
     );
 
     let dir = tempfile::tempdir().unwrap();
@@ -73,11 +72,11 @@ fn tree_moves_from_a_data_directory_and_on_through_a_file_and_over_http() {
 
     let third = Member::start(&[]);
     let url = format!("http://{}", first.setup.endpoint());
-    assert!(
-        third
+    assert_has(
+        &third
             .ctl(&format!("v2 import {url} --from-user=root:wrong"))
-            .unwrap_err()
-            .contains("status 401")
+            .unwrap_err(),
+        &["status 401"],
     );
     third
         .ctl(&format!(

@@ -421,27 +421,22 @@ fn diverged_leader_stops_and_others_continue() {
 fn corrupt_alarm_names_no_member_without_agreeing_majority() {
     let _machine_share = share_machine();
     let mut cluster = start_cluster(&[]);
-    let (leader, damaged) = damage_follower(&mut cluster);
+    let (intact, damaged) = damage_follower(&mut cluster);
     start_damaged(&mut cluster, damaged);
-    let third = cluster
-        .places()
-        .into_iter()
-        .find(|place| ![leader, damaged].contains(place));
+
+    // Without the third member, one intact state stands against one damaged state.
+    let mut places = cluster.places().into_iter();
+    let third = places.find(|place| *place != intact && *place != damaged);
     cluster.kill(third.unwrap()).unwrap();
+
+    // The two members apply this transaction differently, whichever of them leads.
     let leader = cluster.wait_leader().unwrap();
     eventually("a transaction", || {
         Ok(write_conditionally(&cluster, leader)?)
     });
-    let right = if leader == damaged {
-        cluster
-            .running()
-            .into_iter()
-            .find(|place| *place != damaged)
-            .unwrap()
-    } else {
-        leader
-    };
-    assert_corrupt_alarm(&cluster, right, 0);
+
+    let no_member = 0;
+    assert_corrupt_alarm(&cluster, intact, no_member);
     assert_eq!(cluster.running().len(), 2, "nobody stops");
 }
 

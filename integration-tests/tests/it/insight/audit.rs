@@ -14,6 +14,8 @@ use crate::launch::{direct_cluster, new_member, quorate, start_member};
 
 /// Number of calls of each kind that callers without rights make.
 const ROUNDS: u64 = 120;
+/// Number of these kinds.
+const CALLS_PER_ROUND: u64 = 7;
 
 /// Returns each line as user, method, keys, target and result.
 fn summary(path: &Path) -> String {
@@ -124,60 +126,82 @@ fn removed_audit_log_is_created_again() {
     wait_for("later", || fs::read_to_string(&path).unwrap_or_default());
 }
 
+/// Returns a transaction of 128 puts. Each key is longer than 1 KiB, and JSON needs six bytes for most of its characters.
+fn large_txn(prefix: &str) -> Value {
+    let key = |number| base64(format!("{prefix}{number}{}", "\x01".repeat(1_024)));
+    let put = |number| json!({"request_put": {"key": key(number)}});
+    json!({"success": Vec::from_iter((0..128).map(put))})
+}
+
+/// Makes [`CALLS_PER_ROUND`] calls without a token, with an invalid one, and with that of a user who has no role.
+fn call_without_rights(endpoint: &str, roleless_token: &str) {
+    let put = json!({"key": "YQ=="});
+    let empty_txn = json!({"success": [{"request_txn": {}}]});
+    let long_login = json!({"name": "\x01".repeat(2_000)});
+    let grant = json!({"TTL": 600});
+    gateway(endpoint, "kv/put", "", &put);
+    gateway(endpoint, "kv/put", "wrong", &put);
+    gateway(endpoint, "kv/txn", "", &empty_txn);
+    gateway(endpoint, "auth/authenticate", "", &long_login);
+    gateway(endpoint, "kv/put", roleless_token, &put);
+    gateway(endpoint, "lease/grant", roleless_token, &grant);
+    Request::new("PUT /v2/keys/a").send(endpoint).unwrap();
+}
+
+/// The audit log is rotated by size. So a flood of calls without rights must add only few lines, and only short ones.
 #[test]
 fn callers_without_rights_cannot_push_a_change_out_of_the_audit_log() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
-    let file = format!("--audit-log={}", path.display());
-    let (setup, mut server) = start_member(&[&file, "--bcrypt-cost=4", "--enable-v2"]);
+    let flag = format!("--audit-log={}", path.display());
+    let (setup, mut server) = start_member(&[&flag, "--bcrypt-cost=4", "--enable-v2"]);
     let endpoint = setup.endpoint();
+    // This user has no role, and a control character in its name.
     run(&endpoint, &["user add idle\u{9b}:sesame"]);
     enable_auth(&endpoint);
     let alice = token(&endpoint, "alice");
-    let idle = token(&endpoint, "idle\u{9b}");
-    let puts = |prefix: &str| {
-        let key = |number| base64(format!("{prefix}{number}{}", "\x01".repeat(1_024)));
-        let put = |number| json!({"request_put": {"key": key(number)}});
-        json!({"success": Vec::from_iter((0..128).map(put))})
-    };
-    gateway(&endpoint, "kv/txn", "", &puts(""));
-    let put = json!({"key": "YQ=="});
-    let empty = json!({"success": [{"request_txn": {}}]});
-    let login = json!({"name": "\x01".repeat(2_000)});
+    let roleless = token(&endpoint, "idle\u{9b}");
+
+    // The flood lies between two single refusals. Only the last call changes keys.
+    gateway(&endpoint, "kv/txn", "", &large_txn(""));
     for _ in 0..ROUNDS {
-        gateway(&endpoint, "kv/put", "", &put);
-        gateway(&endpoint, "kv/put", "wrong", &put);
-        gateway(&endpoint, "kv/txn", "", &empty);
-        gateway(&endpoint, "auth/authenticate", "", &login);
-        gateway(&endpoint, "kv/put", &idle, &put);
-        gateway(&endpoint, "lease/grant", &idle, &json!({"TTL": 600}));
-        Request::new("PUT /v2/keys/a").send(&endpoint).unwrap();
+        call_without_rights(&endpoint, &roleless);
     }
-    gateway(&endpoint, "kv/put", &alice, &put);
-    gateway(&endpoint, "kv/txn", &alice, &puts("/alice/"));
+    gateway(&endpoint, "kv/put", &alice, &json!({"key": "YQ=="}));
+    gateway(&endpoint, "kv/txn", &alice, &large_txn("/alice/"));
     server.terminate().unwrap();
 
     let text = fs::read_to_string(&path).unwrap();
-    let mut lines = Vec::from_iter(
-        text.lines()
-            .skip_while(|line| !line.contains("AuthEnable"))
-            .skip(1),
-    );
-    let change = lines.iter().position(|line| line.contains("/alice/0"));
-    let change = lines.remove(change.unwrap());
-    assert!(change.len() <= 8 << 10 && change.contains(r#""more_keys":12"#));
-    assert!(lines.iter().all(|line| line.len() <= 1 << 10));
-    assert!(text.contains("permission denied") && !text.contains('\u{9b}'));
-    let lines = lines.iter().map(|line| line.parse::<Value>().unwrap());
-    let (counts, calls): (Vec<_>, Vec<_>) = lines.partition(|line| line["skipped"].is_u64());
-    assert!(calls.iter().any(|line| line["user"] == "alice"));
-    let skipped: u64 = counts
-        .iter()
-        .filter_map(|line| line["skipped"].as_u64())
-        .sum();
-    assert!(calls.len() < 300, "{}", calls.len());
-    // Beside the rounds there are two refusals, and the logins of which that of alice has its rights.
-    assert_eq!(calls.len() as u64 + skipped, 7 * ROUNDS + 4);
+    assert!(text.contains("permission denied"));
+    assert!(!text.contains('\u{9b}'), "control characters are escaped");
+    let since_auth = text.lines().skip_while(|line| !line.contains("AuthEnable"));
+    let mut lines = Vec::from_iter(since_auth.skip(1));
+
+    // The change has its line, with as many keys as fit into 8 KiB.
+    let position = lines.iter().position(|line| line.contains("/alice/0"));
+    let change = lines.remove(position.unwrap());
+    assert!(change.len() <= 8 << 10);
+    assert!(change.contains(r#""more_keys":12"#));
+
+    // Each other line is short. It describes one call, or counts the calls that got no line.
+    let mut logged = Vec::new();
+    let mut skipped = 0;
+    for line in lines {
+        assert!(line.len() <= 1 << 10);
+        let line: Value = line.parse().unwrap();
+        match line["skipped"].as_u64() {
+            Some(count) => skipped += count,
+            None => logged.push(line),
+        }
+    }
+    assert!(logged.len() < 300, "{}", logged.len());
+    assert!(logged.iter().any(|line| line["user"] == "alice"));
+
+    // No call is missing from both.
+    let logins = 2;
+    let single_refusals = 2;
+    let calls = logins + single_refusals + ROUNDS * CALLS_PER_ROUND;
+    assert_eq!(logged.len() as u64 + skipped, calls);
 }
 
 #[test]

@@ -147,7 +147,7 @@ pub(crate) async fn run_sample_load(client: &Client) {
     let _: AlarmResponse = client.call("Maintenance/Alarm", list).await.unwrap();
 }
 
-/// Metrics that etcd shows only after its first snapshot of the log.
+/// Metrics that etcd shows only after its first WAL snapshot.
 const AFTER_SNAPSHOT: [&str; 2] = [
     "etcd_debugging_store_reads_total",
     "etcd_debugging_store_writes_total",

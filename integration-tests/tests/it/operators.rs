@@ -23,7 +23,7 @@ use crate::membership::leader_and_follower;
 /// Time limit for everything that happens without a request.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Arguments for a snapshot of the log after a few entries.
+/// Arguments for a WAL snapshot after a few entries.
 pub(crate) const SMALL_LOG: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entries=50"];
 
 /// Runs a test on a cluster of three members for each program.

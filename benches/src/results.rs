@@ -32,7 +32,9 @@ impl Series {
     /// Returns the medians of Quorate and of etcd. One that was not measured is NaN.
     #[must_use]
     pub fn medians(&self) -> [f64; 2] {
-        (self.rounds.each_ref()).map(|values| median(values.iter().copied()))
+        self.rounds
+            .each_ref()
+            .map(|values| median(values.iter().copied()))
     }
 
     /// Returns Quorate's median divided by etcd's.
@@ -131,7 +133,7 @@ impl Results {
     #[must_use]
     pub fn lines(&self) -> String {
         let line = |series: &Series| {
-            let [ours, theirs] = (series.rounds.each_ref()).map(|values| {
+            let [ours, theirs] = series.rounds.each_ref().map(|values| {
                 Vec::from_iter(values.iter().map(|value| format!("{value:.3}"))).join(" ")
             });
             let Series {

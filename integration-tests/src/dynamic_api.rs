@@ -27,7 +27,8 @@ impl DynamicApi {
 
     /// Returns the methods of all services.
     pub(crate) fn methods(&self) -> Vec<MethodDescriptor> {
-        (self.pool.services())
+        self.pool
+            .services()
             .flat_map(|service| Vec::from_iter(service.methods()))
             .collect()
     }

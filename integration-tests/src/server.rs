@@ -121,8 +121,9 @@ impl ServerSetup {
     /// Returns the command for the server's program. A shell sets the limits, if there are any. With limited file sizes, it
     /// ignores the signal that would otherwise end the process, so that the write returns an error.
     fn program(&self) -> Command {
-        let sizes =
-            (self.file_limit).map(|bytes| format!("trap '' XFSZ; ulimit -f {}; ", bytes / 512));
+        let sizes = self
+            .file_limit
+            .map(|bytes| format!("trap '' XFSZ; ulimit -f {}; ", bytes / 512));
         let files = self.open_files.map(|count| format!("ulimit -n {count}; "));
         let limits: String = sizes.into_iter().chain(files).collect();
         if limits.is_empty() {

@@ -21,7 +21,9 @@ impl Cgroup {
     pub fn create(controller: &str) -> Outcome<Cgroup> {
         static CREATED: AtomicU64 = AtomicU64::new(0);
         let groups = fs::read_to_string("/proc/self/cgroup")?;
-        let own = (groups.lines()).find_map(|line| line.split_once(&format!(":{controller}:")));
+        let own = groups
+            .lines()
+            .find_map(|line| line.split_once(&format!(":{controller}:")));
         let (_, own) =
             own.ok_or_else(|| Failure::new(format!("there is no {controller} cgroup")))?;
         let pid = std::process::id();
@@ -54,7 +56,9 @@ impl Cgroup {
     /// It is not a group of the controller `memory`.
     pub fn oom_kills(&self) -> Outcome<u64> {
         let text = fs::read_to_string(self.dir.join("memory.oom_control"))?;
-        let count = (text.lines()).find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok());
+        let count = text
+            .lines()
+            .find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok());
         count.ok_or_else(|| Failure::new("the kernel does not count the killed processes"))
     }
 }

@@ -53,7 +53,10 @@ impl SmallDisk {
 
     /// Fills the disk, also the space that was freed since the last call.
     pub(super) fn fill(&self) -> Outcome {
-        let mut ballast = (File::options().create(true).append(true)).open(self.filler_path())?;
+        let mut ballast = File::options()
+            .create(true)
+            .append(true)
+            .open(self.filler_path())?;
         // The last bytes are written in single blocks.
         for len in [BALLAST_CHUNK, 4_096] {
             while ballast.write_all(&vec![1; len]).is_ok() {}
@@ -66,7 +69,10 @@ impl SmallDisk {
     /// # Errors
     /// The disk cannot be written.
     pub fn fill_up_to(&self, free_bytes: u64) -> Outcome {
-        let mut ballast = (File::options().create(true).append(true)).open(self.filler_path())?;
+        let mut ballast = File::options()
+            .create(true)
+            .append(true)
+            .open(self.filler_path())?;
         let space = rustix::fs::statvfs(&self.dir).map_err(io::Error::from)?;
         let bytes = (space.f_bavail * space.f_frsize).saturating_sub(free_bytes);
         // The member may take some of that space first.

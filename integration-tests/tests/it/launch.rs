@@ -51,8 +51,9 @@ pub(crate) fn members<const N: usize>(
     args: impl Fn(usize) -> Vec<String>,
 ) -> [ServerSetup; N] {
     let setups = [(); N].map(|()| ServerSetup::new(binary).unwrap());
-    let urls =
-        (setups.each_ref()).map(|setup| format!("{peer_scheme}://{}", setup.peer_endpoint()));
+    let urls = setups
+        .each_ref()
+        .map(|setup| format!("{peer_scheme}://{}", setup.peer_endpoint()));
     let cluster: Vec<String> = (0..N).map(|n| format!("m{n}={}", urls[n])).collect();
     let mut numbers = 0..;
     setups.map(|setup| {

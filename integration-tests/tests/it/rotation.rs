@@ -99,8 +99,11 @@ async fn log_in_and_put(setups: &[ServerSetup], first: usize, files: &TlsFiles) 
         name: "alice".into(),
         password: "alice".into(),
     };
-    let login: AuthenticateResponse =
-        (connect(first).await.call("Auth/Authenticate", login).await).unwrap();
+    let login: AuthenticateResponse = connect(first)
+        .await
+        .call("Auth/Authenticate", login)
+        .await
+        .unwrap();
     let mut metadata = MetadataMap::new();
     metadata.insert("token", login.token.parse().unwrap());
     let client = connect(first + 1).await;

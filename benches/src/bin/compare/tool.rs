@@ -46,7 +46,9 @@ impl Tool<'_> {
             other => other.to_owned(),
         }));
         command.stdout(Stdio::piped()).stderr(Stdio::null());
-        Ok((command.spawn()).map_err(|error| format!("{}: {error}", tool.display()))?)
+        Ok(command
+            .spawn()
+            .map_err(|error| format!("{}: {error}", tool.display()))?)
     }
 }
 

@@ -27,7 +27,7 @@ pub(crate) fn main() -> Outcome<()> {
     };
     let minutes: u32 = number("--minutes", settings.text("--minutes").unwrap_or("0"))?;
     let time = Duration::from_mins(minutes.into());
-    let steps = (settings.text("--steps")).map(|list| {
+    let steps = settings.text("--steps").map(|list| {
         list.split(',')
             .map(|text| number("--steps", text))
             .collect()

@@ -231,7 +231,9 @@ impl Phase {
     /// Returns the reason why the cluster is not correct after this phase, if there is one.
     pub(super) fn fault(&self) -> Option<String> {
         let differ = self.hashes.iter().any(|hash| *hash != self.hashes[0]);
-        (self.failure.as_ref().map(first_line))
+        self.failure
+            .as_ref()
+            .map(first_line)
             .or(differ.then(|| "its members have different data".to_owned()))
     }
 
@@ -376,7 +378,9 @@ pub(super) fn without_intended(scenario: &Scenario) -> (Scenario, Vec<String>) {
 /// Returns the longest time without a success between the ends of the first and the last call.
 fn longest_pause(samples: &[&Sample]) -> Duration {
     let served = samples.iter().filter(|sample| sample.result.is_ok());
-    let bounded = (samples.first().into_iter())
+    let bounded = samples
+        .first()
+        .into_iter()
         .chain(served)
         .chain(samples.last());
     let times = Vec::from_iter(bounded.map(|sample| sample.ended));

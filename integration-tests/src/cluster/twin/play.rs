@@ -180,8 +180,10 @@ impl Player<'_> {
                 }
             }
             for place in places.clone() {
-                let response: pb::RangeResponse =
-                    (player.cluster.call(place, "KV/Range", read.clone())).map_err(|status| {
+                let response: pb::RangeResponse = player
+                    .cluster
+                    .call(place, "KV/Range", read.clone())
+                    .map_err(|status| {
                         Failure::from(status).during(&format!("member {place} does not serve"))
                     })?;
                 player
@@ -339,9 +341,10 @@ impl Player<'_> {
         let mut hasher = DefaultHasher::new();
         loop {
             let page: pb::RangeResponse =
-                (self.call(place, "KV/Range", request.clone())).map_err(|failure| {
-                    failure.during(&format!("reading member {place} at revision {revision}"))
-                })?;
+                self.call(place, "KV/Range", request.clone())
+                    .map_err(|failure| {
+                        failure.during(&format!("reading member {place} at revision {revision}"))
+                    })?;
             page.kvs
                 .iter()
                 .for_each(|kv| hasher.write(&kv.encode_to_vec()));

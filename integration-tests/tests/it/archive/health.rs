@@ -16,7 +16,10 @@ fn three_members(site: &Site, flags: &[&str]) -> (Cluster, Place) {
     let flags = [&[&url, FAST], flags].concat();
     let cluster = start_cluster(&flags);
     let find = || {
-        (cluster.places().into_iter()).find(|place| cluster.log(*place).contains("stored a base"))
+        cluster
+            .places()
+            .into_iter()
+            .find(|place| cluster.log(*place).contains("stored a base"))
     };
     wait_for("Some", || format!("{:?}", find()));
     let writer = find().unwrap();

@@ -88,7 +88,8 @@ async fn run_workloads(settings: &Settings, results: &mut Results) -> Outcome<()
     {
         for ((server, store), (name, _)) in named() {
             let cost = measure(settings, server, workload(store)).await;
-            (cost.map_err(|error| format!("{case}: {error}"))?).add_to(results, case, name);
+            cost.map_err(|error| format!("{case}: {error}"))?
+                .add_to(results, case, name);
         }
     }
     for ((server, _), (name, _)) in named() {

@@ -107,7 +107,9 @@ pub(crate) fn main() -> Outcome<()> {
         });
         settings.measure_rounds(&mut results, TABLE, case, |binary| {
             if case == "beyond"
-                && (settings.servers.iter())
+                && settings
+                    .servers
+                    .iter()
                     .any(|(name, etcd)| *name == "etcd" && etcd.path() == binary.path())
             {
                 return Ok(Vec::new());

@@ -92,12 +92,12 @@ pub(crate) fn main() -> Outcome<()> {
             for (name, binary) in &settings.servers {
                 command.arg(format!("--{name}")).arg(binary.path());
             }
-            let status = (command
+            let status = command
                 .arg("--tool")
                 .arg(&tool)
                 .arg("--record")
-                .arg(record.path()))
-            .status()?;
+                .arg(record.path())
+                .status()?;
             if !status.success() {
                 return Err(format!("`{run}` ended with {status}").into());
             }
@@ -116,15 +116,23 @@ pub(crate) fn main() -> Outcome<()> {
 
 /// Finds what would stop a run, before that has replaced any figure.
 fn check(settings: &Settings) -> Outcome<()> {
-    if let Some(flag) = (FIXED_FLAGS.iter()).find(|flag| settings.text(flag).is_some()) {
+    if let Some(flag) = FIXED_FLAGS
+        .iter()
+        .find(|flag| settings.text(flag).is_some())
+    {
         return Err(format!("a report has no {flag}; give it to a single benchmark").into());
     }
     let names = PARTS.map(|part| part.name);
-    if !(names.iter().chain(&["pages"])).any(|name| settings.wants(name)) {
+    if !names
+        .iter()
+        .chain(&["pages"])
+        .any(|name| settings.wants(name))
+    {
         return Err(format!("--only needs pages, or one of {}", names.join(", ")).into());
     }
     if let Some(part) = LIMITED_PARTS.iter().find(|part| settings.wants(part)) {
-        let no_memory_limit = (Cgroup::create("memory").is_err())
+        let no_memory_limit = Cgroup::create("memory")
+            .is_err()
             .then_some("it needs root and the memory controller of cgroup v1");
         if let Some(missing) = DiskKind::Limited.missing_requirement().or(no_memory_limit) {
             return Err(format!("cannot measure the part {part}: {missing}").into());

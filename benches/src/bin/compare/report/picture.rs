@@ -62,8 +62,10 @@ pub(super) fn svg(results: &Results) -> String {
 /// Returns the row of a case, if the figure is its CPU time and both servers have completed it.
 fn row(results: &Results, cpu: &Series) -> Option<Row> {
     let (_, kind) = TABLES.iter().find(|(table, _)| *table == cpu.table)?;
-    let mut of_case =
-        (results.series.iter()).filter(|s| s.table == cpu.table && s.case == cpu.case);
+    let mut of_case = results
+        .series
+        .iter()
+        .filter(|s| s.table == cpu.table && s.case == cpu.case);
     let time = of_case.find_map(|series| match series.figure.as_str() {
         RATE => Some(1.0 / series.ratio()),
         aged::TIME => Some(series.ratio()),

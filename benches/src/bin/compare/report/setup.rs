@@ -13,8 +13,9 @@ pub(super) fn describe(settings: &Settings) -> Outcome<String> {
     let etcd = word_after(&etcd, "etcd Version:")?;
     let processors = fs::read_to_string("/proc/cpuinfo")?;
     let memory = fs::read_to_string("/proc/meminfo")?;
-    let model =
-        (processors.lines()).find_map(|line| line.strip_prefix("model name")?.split_once(": "));
+    let model = processors
+        .lines()
+        .find_map(|line| line.strip_prefix("model name")?.split_once(": "));
     let model = model.map_or(std::env::consts::ARCH, |(_, model)| model);
     let kind = match processors.contains(" hypervisor") {
         true => "virtual machine",

@@ -228,7 +228,9 @@ impl Session<'_, '_> {
         let put = put_request(LAST_WATCHED_KEY, "");
         self.call::<_, pb::PutResponse>("KV/Put", put)?;
         for stream in &mut self.streams {
-            (self.player.cluster).block_on(stream.catch_up(self.requests.revision))?;
+            self.player
+                .cluster
+                .block_on(stream.catch_up(self.requests.revision))?;
         }
         Ok(())
     }

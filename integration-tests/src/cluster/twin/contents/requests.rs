@@ -91,7 +91,8 @@ impl Requests {
     pub(super) fn kept_revision(&mut self) -> i64 {
         let kept = (self.revision - self.compacted).unsigned_abs();
         let any = self.compacted + 1 + self.random.below(kept.max(1)).cast_signed();
-        (self.random).pick(&[self.compacted + 1, self.revision, any, any])
+        self.random
+            .pick(&[self.compacted + 1, self.revision, any, any])
     }
 
     /// Returns the first key and the end of a range.
@@ -155,7 +156,9 @@ impl Requests {
             key,
             range_end,
             limit: self.random.pick(&[0, 0, limit]),
-            revision: (self.random).pick(&[0, 0, 0, 0, 0, 0, kept, kept, kept, at_edge]),
+            revision: self
+                .random
+                .pick(&[0, 0, 0, 0, 0, 0, kept, kept, kept, at_edge]),
             keys_only: self.random.one_in(6),
             count_only: self.random.one_in(8),
             serializable: self.random.one_in(4),
@@ -172,8 +175,10 @@ impl Requests {
             // etcd's order of equal values is arbitrary.
             1 if area.has_distinct_values() => {
                 range.sort_target = SortTarget::Value.into();
-                range.sort_order =
-                    (self.random.pick(&[SortOrder::Ascend, SortOrder::Descend])).into();
+                range.sort_order = self
+                    .random
+                    .pick(&[SortOrder::Ascend, SortOrder::Descend])
+                    .into();
             }
             2 => range.min_mod_revision = bound,
             3 => range.max_mod_revision = bound,

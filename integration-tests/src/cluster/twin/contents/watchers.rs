@@ -101,7 +101,10 @@ impl Stream {
             while self.progress < revision {
                 let Ok(received) = timeout(PROGRESS_INTERVAL, self.receive()).await else {
                     let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
-                    (self.requests.send(request(progress)).await).map_err(|_| ended())?;
+                    self.requests
+                        .send(request(progress))
+                        .await
+                        .map_err(|_| ended())?;
                     continue;
                 };
                 received?;

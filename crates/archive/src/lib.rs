@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Objects never change. Each names the [`Position`] at which it ends, and a segment also the one at which it begins. A
-//! position identifies a chain, so a reader follows only objects that fit together, whoever has written them and whenever they
+//! position identifies a history, so a reader follows only objects that fit together, whoever has written them and whenever they
 //! arrived. That is why no lock is needed: the [`Election`] only saves work.
 //!
 //! The crate reads no clock, starts no thread, and gets its random numbers from the store. Calls block while the store works.

@@ -20,7 +20,7 @@ pub struct Chain {
 
 impl Chain {
     /// Returns a path to each position from which no segment leads on, ordered by their ends. A fork leaves two paths, and so may two
-    /// writers of one chain. The segments are sorted by their first index.
+    /// writers of one history. The segments are sorted by their first index.
     pub(crate) fn find(
         timeline: Timeline,
         bases: &[BaseName],

@@ -120,7 +120,7 @@ impl Replay {
     }
 
     /// Writes the state as etcd's snapshot file, and returns the revision of the file. With `bump`, that is so much above
-    /// the given revision and the state's own, and all chain is marked as compacted.
+    /// the given revision and the state's own, and all history is marked as compacted.
     ///
     /// # Errors
     /// [`Error::Local`], [`Error::Image`].

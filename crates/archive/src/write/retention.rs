@@ -7,7 +7,7 @@ use crate::{Archive, BaseName, Chain, Error, Name, Timeline, TimelineCatalog};
 pub(super) enum Expiry {
     /// So many objects were deleted.
     Deleted(usize),
-    /// Another chain is written into the timeline too. Nothing was deleted.
+    /// Another history is written into the timeline too. Nothing was deleted.
     Forked,
 }
 
@@ -44,7 +44,7 @@ pub(super) fn expire(
     let kept = bases()
         .filter(has_expired)
         .rfind(|base| !catalog.is_suspect(base));
-    // Otherwise a second writer of this chain is ahead, and deletes in its turn.
+    // Otherwise a second writer of this history is ahead, and deletes in its turn.
     let Some(kept) = kept.filter(|_| bases().any(|base| *base == own)) else {
         return Ok(Expiry::Deleted(0));
     };

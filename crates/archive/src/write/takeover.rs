@@ -101,7 +101,7 @@ pub(super) fn find_start(
     Ok(Start::Base(Timeline { cluster_id, id }, None))
 }
 
-/// Returns true if this member has written a timeline as a shadow. Each later copy is proven to continue that chain.
+/// Returns true if this member has written a timeline as a shadow. Each later copy is proven to continue that history.
 fn is_of_earlier_copy(catalog: &TimelineCatalog, source: &dyn Source) -> bool {
     let branch = catalog
         .source_id()

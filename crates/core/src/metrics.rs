@@ -81,42 +81,12 @@ impl<const BOUNDS: usize> ExponentialHistogram<BOUNDS> {
     }
 }
 
-/// Names of request kinds in etcd's metrics. Source: etcd v3.7.1 server/etcdserver/apply/uber_applier.go dispatch.
-const OPS: [&str; 28] = [
-    "Put",
-    "DeleteRange",
-    "Txn",
-    "Compaction",
-    "LeaseGrant",
-    "LeaseRevoke",
-    "LeaseCheckpoint",
-    "Alarm",
-    "AuthEnable",
-    "AuthDisable",
-    "Authenticate",
-    "AuthUserAdd",
-    "AuthUserDelete",
-    "AuthUserGet",
-    "AuthUserChangePassword",
-    "AuthUserGrantRole",
-    "AuthUserRevokeRole",
-    "AuthUserList",
-    "AuthRoleList",
-    "AuthRoleAdd",
-    "AuthRoleDelete",
-    "AuthRoleGet",
-    "AuthRoleGrantPermission",
-    "AuthRoleRevokePermission",
-    "ClusterMemberAttrSet",
-    "ClusterVersionSet",
-    "DowngradeInfoSet",
-    // etcd has no name for AuthStatus.
-    "unknown",
-];
+/// Index of the request kinds that have no name in the metrics about applying, such as `AuthStatus`.
+const UNKNOWN_OP: usize = 27;
 
 impl Request {
     /// Number of request kinds that [`Request::op`] distinguishes.
-    pub const OPS: usize = OPS.len();
+    pub const OPS: usize = UNKNOWN_OP + 1;
 
     /// Returns the index of the request's kind. Kinds without a name share the last index.
     pub fn op(&self) -> usize {
@@ -148,17 +118,22 @@ impl Request {
             Self::ClusterMemberAttrSet(_) => 24,
             Self::ClusterVersionSet(_) => 25,
             Self::DowngradeInfoSet(_) => 26,
-            _ => 27,
+            _ => UNKNOWN_OP,
         }
     }
 
     /// Returns etcd's name of a request kind.
     ///
+    /// Source: etcd v3.7.1 server/etcdserver/apply/uber_applier.go dispatch.
+    ///
     /// # Panics
     ///
     /// Panics if there is no such kind.
     pub fn op_name(op: usize) -> &'static str {
-        OPS[op]
+        match op {
+            UNKNOWN_OP => "unknown",
+            _ => quorate_metrics::REQUEST_KINDS[..UNKNOWN_OP][op],
+        }
     }
 }
 
@@ -383,7 +358,7 @@ mod tests {
 
     #[test]
     fn every_request_type_has_unique_name() {
-        let mut names = OPS.to_vec();
+        let mut names = Vec::from_iter((0..Request::OPS).map(Request::op_name));
         names.sort_unstable();
         names.dedup();
         assert_eq!(names.len(), Request::OPS);

@@ -27,6 +27,7 @@ mod placeholders;
 mod process;
 mod reference_page;
 mod renamed;
+mod request_kinds;
 mod text_format;
 
 pub use counter::{AnyThread, Counter, OneThread};
@@ -36,4 +37,5 @@ pub use placeholders::write_placeholders;
 pub use process::anonymous_bytes;
 pub use process::{ProcessSource, open_file_limit};
 pub use reference_page::reference_page;
+pub use request_kinds::REQUEST_KINDS;
 pub use text_format::{MetricKind, TextEncoder};

@@ -1,40 +1,6 @@
 //! Kinds of requests that have a histogram of their durations.
 
-/// etcd's names of the kinds: those of replicated requests, in the order of `quorate_core::Request::op`, and then those of reads.
-///
-/// Source: etcd v3.7.1 server/etcdserver/v3_server.go `Range`, `Txn`, `getRequestType`.
-pub const REQUEST_KINDS: &[&str] = &[
-    "Put",
-    "DeleteRange",
-    "Txn",
-    "Compaction",
-    "LeaseGrant",
-    "LeaseRevoke",
-    "LeaseCheckpoint",
-    "Alarm",
-    "AuthEnable",
-    "AuthDisable",
-    "Authenticate",
-    "AuthUserAdd",
-    "AuthUserDelete",
-    "AuthUserGet",
-    "AuthUserChangePassword",
-    "AuthUserGrantRole",
-    "AuthUserRevokeRole",
-    "AuthUserList",
-    "AuthRoleList",
-    "AuthRoleAdd",
-    "AuthRoleDelete",
-    "AuthRoleGet",
-    "AuthRoleGrantPermission",
-    "AuthRoleRevokePermission",
-    "ClusterMemberAttrSet",
-    "ClusterVersionSet",
-    "DowngradeInfoSet",
-    "AuthStatus",
-    "Range",
-    "ReadonlyTxn",
-];
+pub use quorate_metrics::REQUEST_KINDS;
 
 /// Kind of a read that the store answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -19,7 +19,11 @@ pub mod moment;
 pub mod path;
 #[doc(hidden)]
 pub mod pem;
+#[doc(hidden)]
+pub mod pflag;
 mod quote;
+#[doc(hidden)]
+pub mod strconv;
 pub mod time;
 mod url;
 #[doc(hidden)]

@@ -1,8 +1,9 @@
 //! The commands `backup` and `rollback`, which etcdctl does not have.
 
+use quorate_go_std::pflag::{Flag, Kind};
+
 use super::command_tree::{Action, Command};
 use super::commands::{CLUSTER, command_group, subcommand, top_level_command};
-use super::flags::{Flag, Kind};
 
 /// Expands to the flags that lead to the archive, around those of one command, whose names sort between them.
 macro_rules! with_archive {

@@ -2,7 +2,7 @@
 //!
 //! Source: `github.com/spf13/cobra` with prefix matching: a name may be shortened as long as it is unambiguous.
 
-use super::flags::{Flag, Kind};
+use quorate_go_std::pflag::{Flag, Kind};
 
 /// Action of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

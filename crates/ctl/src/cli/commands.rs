@@ -1,7 +1,8 @@
 //! All commands with their flags and help texts.
 
+use quorate_go_std::pflag::{Flag, Kind};
+
 use super::command_tree::{Action, Command};
-use super::flags::{Flag, Kind};
 use super::insight::{SHOW_MANAGED_FIELDS, SHOW_SECRETS};
 use super::utility::{CHECK, COMPLETION, HELP, MAKE_MIRROR, VERSION};
 
@@ -736,7 +737,7 @@ mod tests {
     fn default_values_of_flags_are_valid() {
         each_of_all_programs(&mut |c| {
             for flag in c.flags.iter().chain(c.persistent) {
-                let mut flags = super::super::flags::Flags::new(vec![flag]);
+                let mut flags = quorate_go_std::pflag::Flags::new(vec![flag]);
                 flags.set(flag.name, flag.default.as_bytes());
                 assert!(flags.is_given(flag.name), "{}", flag.name);
             }

@@ -5,8 +5,9 @@
 //!
 //! Source: the protocol of `github.com/spf13/cobra`, so that scripts which etcdctl has installed keep working.
 
+use quorate_go_std::pflag::{Flag, Kind};
+
 use super::command_tree::{Action, Chosen, choose};
-use super::flags::{Flag, Kind};
 use super::programs::root;
 
 /// Shells with their scripts, in which `PROGRAM` stands for the name of the program.

@@ -1,8 +1,9 @@
 //! The command `data`, which etcdctl does not have.
 
+use quorate_go_std::pflag::Flag;
+
 use super::command_tree::{Action, Command};
 use super::commands::{CLUSTER, command_group, subcommand};
-use super::flags::Flag;
 
 const WAL_DIR: Flag = Flag::text("wal-dir", "WAL directory, if the member uses --wal-dir");
 const FLAGS: &[Flag] = &[WAL_DIR];

@@ -6,7 +6,8 @@
 //! Differs from etcd: a flag wins over its variable, where etcdctl fails. An invalid value causes a warning. Warnings show only
 //! the variable's name, since its value may be a password.
 
-use super::flags::{Flag, Flags};
+use quorate_go_std::pflag::{Flag, Flags};
+
 use crate::log;
 
 /// Prefix of all variables of this program.

@@ -1,8 +1,9 @@
 //! The commands `doctor`, `scrub`, `member prune` and `member replace`, which etcdctl does not have.
 
+use quorate_go_std::pflag::Flag;
+
 use super::command_tree::{Action, Command};
 use super::commands::{CLUSTER, PEER_URLS, subcommand, top_level_command};
-use super::flags::Flag;
 
 pub(super) const DOCTOR: Command = top_level_command(
     CLUSTER,

@@ -1,8 +1,9 @@
 //! Help texts in etcdctl's layout.
 
+use quorate_go_std::pflag::{Flag, Kind};
+
 use super::command_tree::{Chosen, Command};
 use super::commands::{GLOBAL, GROUPS};
-use super::flags::{Flag, Kind};
 use super::programs::is_etcdutl;
 
 /// Returns the text of `--help`: description, usage, and how to list the global flags. For etcdutl, only the usage.

@@ -1,8 +1,9 @@
 //! The commands `du`, `slow`, `events`, `history` and `console`, which etcdctl does not have.
 
+use quorate_go_std::pflag::{Flag, Kind};
+
 use super::command_tree::{Action, Command};
 use super::commands::{CLUSTER, KV, top_level_command};
-use super::flags::{Flag, Kind};
 
 const LIMIT: Flag = Flag::new("limit", Kind::Int, "20", "maximum number of results");
 

@@ -6,7 +6,6 @@ pub(crate) mod commands;
 pub(crate) mod completion;
 mod data;
 pub(crate) mod env;
-pub(crate) mod flags;
 mod healing;
 pub(crate) mod help;
 mod insight;

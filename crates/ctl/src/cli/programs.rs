@@ -2,13 +2,14 @@
 //!
 //! `etcdctl` has no further commands, since they would make abbreviations in scripts ambiguous.
 
+use quorate_go_std::pflag::{Flag, Kind};
+
 use super::backup::{BACKUP, ROLLBACK};
 use super::command_tree::{Action, Chosen, Command};
 use super::commands::{
     CLUSTER, EMPTY_COMMAND, ROOT, SNAPSHOT, WRITE_OUT, command_group, subcommand, top_level_command,
 };
 use super::data::DATA;
-use super::flags::{Flag, Kind};
 use super::healing::{DOCTOR, SCRUB};
 use super::insight::{CONSOLE, DU, EVENTS, HISTORY, SLOW};
 use super::shadow::SHADOW;

@@ -1,8 +1,9 @@
 //! The command `shadow`, which etcdctl does not have.
 
+use quorate_go_std::pflag::Flag;
+
 use super::command_tree::{Action, Command};
 use super::commands::{CLUSTER, command_group, subcommand};
-use super::flags::Flag;
 
 pub(super) const SHADOW: Command = command_group(
     CLUSTER,

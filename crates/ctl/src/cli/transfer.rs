@@ -1,8 +1,9 @@
 //! The commands `export` and `import`, which etcdctl does not have.
 
+use quorate_go_std::pflag::Flag;
+
 use super::command_tree::{Action, Command};
 use super::commands::{KV, top_level_command};
-use super::flags::Flag;
 
 pub(super) const EXPORT: Command = top_level_command(
     KV,

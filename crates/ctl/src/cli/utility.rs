@@ -1,8 +1,9 @@
 //! Commands that etcdctl lists as utilities.
 
+use quorate_go_std::pflag::{Flag, Kind};
+
 use super::command_tree::{Action, Command};
 use super::commands::{UTILITY, command_group, subcommand, top_level_command};
-use super::flags::{Flag, Kind};
 
 pub(super) const VERSION: Command = top_level_command(
     UTILITY,

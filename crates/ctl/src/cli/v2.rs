@@ -1,8 +1,9 @@
 //! The commands for the v2 API, with their flags and help texts.
 
+use quorate_go_std::pflag::{Flag, Kind};
+
 use super::command_tree::{Action, Command};
 use super::commands::{CLUSTER, command_group, subcommand};
-use super::flags::{Flag, Kind};
 
 const PREFIX: Flag = Flag::new(
     "prefix",

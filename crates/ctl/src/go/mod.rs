@@ -2,6 +2,5 @@
 
 pub(crate) mod duration;
 pub(crate) mod json;
-pub(crate) mod number;
 pub(crate) mod quote;
 pub(crate) mod url;

@@ -1,9 +1,9 @@
 //! The flags with which a printed command reaches the same cluster.
 
 use quorate_client::Settings;
+use quorate_go_std::pflag::Flags;
 
 use crate::cli::env::variable;
-use crate::cli::flags::Flags;
 use crate::shell_words::quote_word;
 
 /// Returns the given flags, each with a space before it, quoted for a shell and without a password.

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use quorate_client::{CallError, Client, Deadline, RetryPolicy, Settings};
+use quorate_go_std::strconv::parse_uint;
 use quorate_proto::etcdserverpb::{
     AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse, HashKvRequest,
     MemberListRequest, MemberListResponse, MoveLeaderRequest, MoveLeaderResponse, RangeRequest,
@@ -16,7 +17,6 @@ use super::invocation::Connected;
 use super::{Invocation, liveness};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::go::duration;
-use crate::go::number::parse_uint;
 use crate::print::{EndpointResult, Format, Health};
 use crate::terminal::{print, print_error};
 

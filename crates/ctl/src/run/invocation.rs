@@ -9,11 +9,11 @@ use quorate_client::Security;
 use quorate_client::{CallError, Client, Credentials, Deadline, RetryPolicy, Settings};
 use quorate_discovery::client_endpoints;
 use quorate_dns::Resolver;
+use quorate_go_std::pflag::{Flags, Kind};
 use tokio::time::Instant;
 
 use crate::cli::command_tree::{Action, Chosen};
 use crate::cli::env;
-use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::log;
 use crate::print::Printer;
@@ -328,11 +328,11 @@ fn redacted_value(flags: &Flags, name: &str) -> String {
 
 fn value_text(flags: &Flags, name: &str) -> String {
     let flag = |kind| match kind {
-        crate::cli::flags::Kind::Bool => flags.bool(name).to_string(),
-        crate::cli::flags::Kind::Int => flags.int(name).to_string(),
-        crate::cli::flags::Kind::Text => flags.string(name),
-        crate::cli::flags::Kind::Duration => crate::go::duration::format(flags.duration(name)),
-        crate::cli::flags::Kind::List => format!("[{}]", flags.list(name).join(",")),
+        Kind::Bool => flags.bool(name).to_string(),
+        Kind::Int => flags.int(name).to_string(),
+        Kind::Text => flags.string(name),
+        Kind::Duration => crate::go::duration::format(flags.duration(name)),
+        Kind::List => format!("[{}]", flags.list(name).join(",")),
     };
     flags.kind(name).map(flag).unwrap_or_default()
 }
@@ -341,7 +341,7 @@ fn value_text(flags: &Flags, name: &str) -> String {
 mod tests {
     use super::*;
     use crate::cli::commands::GLOBAL;
-    use crate::cli::flags::Flag;
+    use quorate_go_std::pflag::Flag;
 
     fn invocation(line: &str) -> Invocation {
         let args: Vec<Vec<u8>> = line.split(' ').map(|word| word.into()).collect();

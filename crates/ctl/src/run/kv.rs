@@ -2,6 +2,7 @@
 
 use quorate_client::{Deadline, RetryPolicy, with_deadline};
 use quorate_console::{Limits, Value};
+use quorate_go_std::strconv::parse_int;
 use quorate_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, RangeRequest, RangeResponse, RangeStreamResponse,
 };
@@ -9,7 +10,6 @@ use quorate_proto::etcdserverpb::{
 use super::invocation::{Connected, to_failure};
 use super::{Invocation, kv_requests};
 use crate::failure::{Failure, Outcome};
-use crate::go::number::parse_int;
 use crate::print::Format;
 use crate::terminal::print;
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_go_std::pflag::Flags;
+use quorate_go_std::strconv::parse_int;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 
-use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
-use crate::go::number::parse_int;
 use crate::go::quote::quote;
 use crate::range::{FROM_KEY, prefix_end};
 use crate::terminal::{print_error, read_all};

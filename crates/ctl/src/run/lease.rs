@@ -1,6 +1,7 @@
 //! Commands `lease grant`, `revoke`, `timetolive`, `list` and `keep-alive`.
 
 use quorate_client::{CallError, RetryPolicy};
+use quorate_go_std::strconv::parse_int;
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseLeasesRequest, LeaseRevokeRequest,
     LeaseRevokeResponse, LeaseTimeToLiveRequest,
@@ -11,7 +12,6 @@ use tokio::task::JoinError;
 use super::Invocation;
 use super::renewal::{Lease, LeaseEnd, Validity};
 use crate::failure::{Failure, Outcome, exit_status};
-use crate::go::number::parse_int;
 use crate::print::Format;
 use crate::terminal::{print, try_print};
 

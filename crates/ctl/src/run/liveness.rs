@@ -4,10 +4,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_go_std::pflag::Flags;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-
-use crate::cli::flags::Flags;
 
 const DEFAULT_PEER_URL: &str = "http://127.0.0.1:2380";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -2,6 +2,7 @@
 
 use prost::Message;
 use quorate_client::RetryPolicy;
+use quorate_go_std::strconv::parse_uint;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::{
     DowngradeRequest, DowngradeResponse, Member, MemberAddRequest, MemberAddResponse,
@@ -15,7 +16,6 @@ use super::invocation::Connected;
 use super::kv_requests::is_serializable;
 use crate::cli::command_tree::Action;
 use crate::failure::{Failure, Outcome};
-use crate::go::number::parse_uint;
 use crate::go::quote::quote;
 use crate::go::url::member_urls;
 use crate::print::{Format, MemberChange};

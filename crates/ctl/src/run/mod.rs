@@ -41,8 +41,9 @@ mod user;
 mod v2;
 mod watch;
 
+use quorate_go_std::pflag::{Flags, ParseError};
+
 use crate::cli::command_tree::{Action, Chosen, choose};
-use crate::cli::flags::{Flags, ParseError};
 use crate::cli::programs::{is_etcdutl, root};
 use crate::cli::{completion, help};
 use crate::failure::{Failure, Outcome, exit_status};

@@ -14,15 +14,15 @@ use quorate_core::quorate_mvcc::{self, HashKv, Store};
 use quorate_core::{BACKEND_FILE, Import, backend_path, import_image};
 use quorate_disk::{CopyOnWriteDisk, Disk, RealDisk};
 use quorate_etcd_data::{Directories, Format, defragment_etcd};
+use quorate_go_std::pflag::Flags;
+use quorate_go_std::strconv::parse_int;
 use quorate_snap::ImageReader;
 
 use super::Invocation;
 use super::data::{self, check_is_not_inside, check_owner, disk_for_owner_of, report_second_copy};
 use super::invocation::file_flag;
-use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
 use crate::go::duration;
-use crate::go::number::parse_int;
 use crate::log;
 use crate::print::Printer;
 use crate::terminal::print;

@@ -1,6 +1,7 @@
 //! Commands `role add`, `delete`, `get`, `list`, `grant-permission` and `revoke-permission`.
 
 use quorate_client::RetryPolicy;
+use quorate_go_std::pflag::Flags;
 use quorate_proto::authpb::Permission;
 use quorate_proto::authpb::permission::Type;
 use quorate_proto::etcdserverpb::{
@@ -11,7 +12,6 @@ use quorate_proto::etcdserverpb::{
 };
 
 use super::Invocation;
-use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
 use crate::range::{FROM_KEY, prefix_end};
 use crate::terminal::print;

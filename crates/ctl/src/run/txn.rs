@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client::RetryPolicy;
+use quorate_go_std::pflag::Flags;
+use quorate_go_std::strconv::parse_int;
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest, TxnResponse};
@@ -14,9 +16,7 @@ use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest, TxnResponse};
 use super::{Invocation, kv_requests};
 use crate::cli::command_tree::{Action, Command, choose};
 use crate::cli::commands::{DEL, GET, PUT};
-use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
-use crate::go::number::parse_int;
 use crate::go::quote::{quote, scan};
 use crate::input::{self, Line, Lines};
 use crate::shell_words::split_words;

@@ -13,13 +13,13 @@ use std::path::{Path, PathBuf};
 
 use quorate_archive::{Target, TimelineCatalog};
 use quorate_disk::{Disk as _, RealDisk};
+use quorate_go_std::pflag::Flags;
 use quorate_proto::Version;
 
 use self::listing::Described;
 use self::opened::{Location, Opened, failure, progress, temp_dir, understood, until_signal};
 use super::Invocation;
 use crate::cli::command_tree::Action;
-use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
 use crate::input;
 use crate::terminal::{print, print_error, show_progress};

@@ -6,8 +6,8 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use quorate_archive::Target;
 use quorate_go_std::moment::{local_zone, parse_local_ms};
+use quorate_go_std::pflag::Flags;
 
-use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
 
 /// Returns the moment of `--to-revision` or `--to-time`, or else the newest one.

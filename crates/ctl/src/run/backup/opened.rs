@@ -11,13 +11,13 @@ use quorate_archive::{
 use quorate_bucket::Settings;
 use quorate_core::{ApplyError, humanized};
 use quorate_disk::{Disk, NoSyncDisk, RealDisk};
+use quorate_go_std::pflag::Flags;
+use quorate_go_std::strconv::parse_bool;
 use quorate_proto::TXN_STACK_BYTES;
 use tempfile::TempDir;
 
 use super::{listing, moment};
-use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
-use crate::go::number::parse_bool;
 use crate::run::interrupt::Interrupt;
 use crate::terminal::{print_error, show_progress};
 

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use quorate_archive::Target;
+use quorate_go_std::pflag::Flags;
 use quorate_insight::text::rollback_command;
 
-use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
 use crate::run::Invocation;
 use crate::run::backup::moment;

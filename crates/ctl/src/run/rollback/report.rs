@@ -1,10 +1,10 @@
 //! The output of the command: lines of text as it goes on, and with `-w json` one object at its end.
 
+use quorate_go_std::pflag::Flags;
 use quorate_insight::text::escape;
 use serde::Serialize;
 
 use super::changes::Counts;
-use crate::cli::flags::Flags;
 use crate::failure::{Failure, Outcome};
 use crate::terminal::{print, print_error, show_progress};
 

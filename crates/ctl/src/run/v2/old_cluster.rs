@@ -6,9 +6,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_client::{HttpResponse, Security, Settings, http_get_response};
 use quorate_go_std::path::escape_path;
+use quorate_go_std::pflag::Flags;
 use quorate_v2::Dump;
 
-use crate::cli::flags::Flags;
 use crate::run::invocation::file_flag;
 use crate::terminal::{ask_secret, print_error};
 

@@ -3,9 +3,9 @@
 use std::os::unix::ffi::OsStringExt as _;
 
 use bytes::Bytes;
+use quorate_go_std::pflag::{Flags, ParseError};
 
 use crate::cli::commands::WATCH;
-use crate::cli::flags::{Flags, ParseError};
 use crate::failure::{Failure, Outcome};
 use crate::go::quote::quote;
 use crate::range::{FROM_KEY, prefix_end};

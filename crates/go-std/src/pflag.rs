@@ -1,4 +1,4 @@
-//! Flags, and their parser.
+//! The flags of `quoratectl` and of the proxies, and their parser.
 //!
 //! Source: the grammar of `github.com/spf13/pflag`. Flags and other arguments may be mixed, and `--` ends the flags.
 //! Values are written `--name=value` or `--name value`. Short flags can share a word. A boolean flag accepts a value
@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::go::{duration, number, quote::quote};
+use crate::{parse_duration, quote, strconv};
 
 /// Type of a flag's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     Bool,
     Int,
     Text,
@@ -21,17 +21,17 @@ pub(crate) enum Kind {
 
 /// Flag of a command.
 #[derive(Debug)]
-pub(crate) struct Flag {
-    pub(crate) name: &'static str,
-    pub(crate) short: Option<u8>,
-    pub(crate) kind: Kind,
+pub struct Flag {
+    pub name: &'static str,
+    pub short: Option<u8>,
+    pub kind: Kind,
     /// Default value, in the flag's own syntax.
-    pub(crate) default: &'static str,
-    pub(crate) usage: &'static str,
+    pub default: &'static str,
+    pub usage: &'static str,
 }
 
 impl Flag {
-    pub(crate) const fn new(
+    pub const fn new(
         name: &'static str,
         kind: Kind,
         default: &'static str,
@@ -46,20 +46,20 @@ impl Flag {
         }
     }
 
-    pub(crate) const fn boolean(name: &'static str, usage: &'static str) -> Flag {
+    pub const fn boolean(name: &'static str, usage: &'static str) -> Flag {
         Flag::new(name, Kind::Bool, "false", usage)
     }
 
-    pub(crate) const fn int(name: &'static str, usage: &'static str) -> Flag {
+    pub const fn int(name: &'static str, usage: &'static str) -> Flag {
         Flag::new(name, Kind::Int, "0", usage)
     }
 
-    pub(crate) const fn text(name: &'static str, usage: &'static str) -> Flag {
+    pub const fn text(name: &'static str, usage: &'static str) -> Flag {
         Flag::new(name, Kind::Text, "", usage)
     }
 
     /// Returns the flag with `-LETTER` as its short form.
-    pub(crate) const fn short(self, letter: u8) -> Flag {
+    pub const fn short(self, letter: u8) -> Flag {
         Flag {
             name: self.name,
             short: Some(letter),
@@ -80,13 +80,20 @@ impl Flag {
     /// Parses `text` as a value of this flag's type.
     fn parse(&self, text: &[u8]) -> Result<Value, String> {
         Ok(match self.kind {
-            Kind::Bool => Value::Bool(number::parse_bool(text)?),
-            Kind::Int => Value::Int(number::parse_int(text, 0)?),
+            Kind::Bool => Value::Bool(strconv::parse_bool(text)?),
+            Kind::Int => Value::Int(strconv::parse_int(text, 0)?),
             Kind::Text => Value::Text(text.to_vec()),
-            Kind::Duration => Value::Duration(duration::parse(text)?),
+            Kind::Duration => Value::Duration(non_negative_duration(text)?),
             Kind::List => Value::List(list(text)),
         })
     }
+}
+
+/// Parses a duration, such as `1m30s`. Differs from Go: a negative one is rejected.
+fn non_negative_duration(text: &[u8]) -> Result<Duration, String> {
+    u64::try_from(parse_duration(text)?)
+        .map(Duration::from_nanos)
+        .map_err(|_| format!("time: invalid duration {}", quote(text)))
 }
 
 /// Splits a text at its commas. An empty text gives an empty list.
@@ -111,7 +118,7 @@ enum Value {
 
 /// Reason why arguments could not be parsed.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum ParseError {
+pub enum ParseError {
     /// The arguments contain `-h` or `--help`.
     Help,
     /// Error text for the user.
@@ -120,13 +127,13 @@ pub(crate) enum ParseError {
 
 /// Flags of one command with their values.
 #[derive(Debug)]
-pub(crate) struct Flags {
+pub struct Flags {
     known: Vec<&'static Flag>,
     given: BTreeMap<&'static str, Value>,
 }
 
 impl Flags {
-    pub(crate) fn new(known: Vec<&'static Flag>) -> Flags {
+    pub fn new(known: Vec<&'static Flag>) -> Flags {
         Flags {
             known,
             given: BTreeMap::new(),
@@ -134,21 +141,21 @@ impl Flags {
     }
 
     /// Parses the flags in `args` and returns the other arguments, in order.
-    pub(crate) fn parse(&mut self, args: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, ParseError> {
-        let mut left = Vec::new();
+    pub fn parse(&mut self, args: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, ParseError> {
+        let mut positional = Vec::new();
         let mut args = args.iter();
         while let Some(arg) = args.next() {
             match arg.as_slice() {
                 b"--" => {
-                    left.extend(args.cloned());
+                    positional.extend(args.cloned());
                     break;
                 }
                 [b'-', b'-', long @ ..] => self.parse_long(long, &mut args)?,
                 [b'-', short @ ..] if !short.is_empty() => self.parse_short(short, &mut args)?,
-                _ => left.push(arg.clone()),
+                _ => positional.push(arg.clone()),
             }
         }
-        Ok(left)
+        Ok(positional)
     }
 
     /// Parses `name` or `name=value`, the text after `--`. Takes the value from the arguments in `rest` if necessary.
@@ -199,15 +206,19 @@ impl Flags {
                 });
             };
             let value = match after {
+                // `-x=value`
                 [b'=', value @ ..] if !value.is_empty() => value,
+                // A boolean flag takes no value, so the next letter is another flag.
                 _ if flag.kind == Kind::Bool => {
                     self.assign(flag, b"true")?;
                     word = after;
                     continue;
                 }
+                // `-x value`
                 [] => rest.next().ok_or_else(|| {
                     ParseError::Bad(format!("flag needs an argument: '{shown}' in -{whole}"))
                 })?,
+                // `-xvalue`
                 _ => after,
             };
             return self.assign(flag, value);
@@ -234,20 +245,21 @@ impl Flags {
     }
 
     /// Sets a flag from the environment. An invalid value leaves the flag unchanged.
-    pub(crate) fn set(&mut self, name: &str, text: &[u8]) {
-        let flag = self.known.iter().find(|f| f.name == name);
-        if let Some((flag, value)) = flag.and_then(|f| Some((f, f.parse(text).ok()?))) {
+    pub fn set(&mut self, name: &str, text: &[u8]) {
+        if let Some(flag) = self.known.iter().find(|f| f.name == name)
+            && let Ok(value) = flag.parse(text)
+        {
             self.given.insert(flag.name, value);
         }
     }
 
     /// Returns true if the flag was set on the command line or from the environment.
-    pub(crate) fn is_given(&self, name: &str) -> bool {
+    pub fn is_given(&self, name: &str) -> bool {
         self.given.contains_key(name)
     }
 
     /// Returns the type of a flag, or `None` if the command does not have it.
-    pub(crate) fn kind(&self, name: &str) -> Option<Kind> {
+    pub fn kind(&self, name: &str) -> Option<Kind> {
         self.known.iter().find(|f| f.name == name).map(|f| f.kind)
     }
 
@@ -261,12 +273,12 @@ impl Flags {
     }
 
     /// Returns the value of a boolean flag, or false if the command does not have it.
-    pub(crate) fn bool(&self, name: &str) -> bool {
+    pub fn bool(&self, name: &str) -> bool {
         matches!(self.value(name), Some(Value::Bool(true)))
     }
 
     /// Returns the value of a number flag, or 0 if the command does not have it.
-    pub(crate) fn int(&self, name: &str) -> i64 {
+    pub fn int(&self, name: &str) -> i64 {
         match self.value(name) {
             Some(Value::Int(value)) => value,
             _ => 0,
@@ -274,7 +286,7 @@ impl Flags {
     }
 
     /// Returns the value of a text flag, as the given bytes.
-    pub(crate) fn bytes(&self, name: &str) -> Vec<u8> {
+    pub fn bytes(&self, name: &str) -> Vec<u8> {
         match self.value(name) {
             Some(Value::Text(value)) => value,
             _ => Vec::new(),
@@ -282,18 +294,18 @@ impl Flags {
     }
 
     /// Returns the value of a text flag as UTF-8; invalid bytes are replaced.
-    pub(crate) fn string(&self, name: &str) -> String {
+    pub fn string(&self, name: &str) -> String {
         String::from_utf8_lossy(&self.bytes(name)).into_owned()
     }
 
-    pub(crate) fn duration(&self, name: &str) -> Duration {
+    pub fn duration(&self, name: &str) -> Duration {
         match self.value(name) {
             Some(Value::Duration(value)) => value,
             _ => Duration::ZERO,
         }
     }
 
-    pub(crate) fn list(&self, name: &str) -> Vec<String> {
+    pub fn list(&self, name: &str) -> Vec<String> {
         match self.value(name) {
             Some(Value::List(value)) => value,
             _ => Vec::new(),
@@ -322,6 +334,14 @@ mod tests {
             .map(|a| String::from_utf8(a).unwrap())
             .collect();
         Ok((flags, left))
+    }
+
+    #[test]
+    fn durations_are_those_of_go_but_never_negative() {
+        let parse = non_negative_duration;
+        assert_eq!(parse(b"1m30.5s"), Ok(Duration::from_millis(90_500)));
+        assert_eq!(parse(b"-0"), Ok(Duration::ZERO));
+        assert_eq!(parse(b"-1s"), Err("time: invalid duration \"-1s\"".into()));
     }
 
     fn error_text(args: &[&str]) -> String {

@@ -1,35 +1,31 @@
 //! Parsers of Go's `strconv` package, with its error texts.
 
-use super::quote::quote;
+use crate::quote;
 
 /// Parses a number like `strconv.ParseInt(text, base, 64)`. If `base` is 0, a prefix `0x`, `0o`, `0b` or `0` selects
 /// the base.
-pub(crate) fn parse_int(text: &[u8], base: u32) -> Result<i64, String> {
+pub fn parse_int(text: &[u8], base: u32) -> Result<i64, String> {
     let (negative, digits) = match text.split_first() {
         Some((b'-', rest)) => (true, rest),
         Some((b'+', rest)) => (false, rest),
         _ => (false, text),
     };
-    let magnitude = magnitude(digits, base)
-        .map_err(|why| error("ParseInt", text, why))?
-        .and_then(|m| i128::try_from(m).ok());
-    magnitude
-        .map(|m| if negative { -m } else { m })
-        .and_then(|m| i64::try_from(m).ok())
-        .ok_or_else(|| error("ParseInt", text, OUT_OF_RANGE))
+    let magnitude = magnitude(digits, base).map_err(|why| error("ParseInt", text, why))?;
+    let out_of_range = || error("ParseInt", text, OUT_OF_RANGE);
+    let magnitude = i128::from(magnitude.ok_or_else(out_of_range)?);
+    let value = if negative { -magnitude } else { magnitude };
+    i64::try_from(value).map_err(|_| out_of_range())
 }
 
 /// Parses a number like `strconv.ParseUint(text, base, 64)`.
-pub(crate) fn parse_uint(text: &[u8], base: u32) -> Result<u64, String> {
-    magnitude(text, base)
-        .map_err(|why| error("ParseUint", text, why))?
-        .and_then(|m| u64::try_from(m).ok())
-        .ok_or_else(|| error("ParseUint", text, OUT_OF_RANGE))
+pub fn parse_uint(text: &[u8], base: u32) -> Result<u64, String> {
+    let value = magnitude(text, base).map_err(|why| error("ParseUint", text, why))?;
+    value.ok_or_else(|| error("ParseUint", text, OUT_OF_RANGE))
 }
 
 /// Parses a boolean like `strconv.ParseBool(text)`.
-pub(crate) fn parse_bool(text: &[u8]) -> Result<bool, String> {
-    quorate_go_std::parse_bool(text).ok_or_else(|| error("ParseBool", text, INVALID))
+pub fn parse_bool(text: &[u8]) -> Result<bool, String> {
+    crate::parse_bool(text).ok_or_else(|| error("ParseBool", text, INVALID))
 }
 
 const INVALID: &str = "invalid syntax";
@@ -42,7 +38,7 @@ fn error(function: &str, text: &[u8], why: &str) -> String {
 
 /// Parses unsigned `digits` in `base`, or for base 0 in the base of their prefix. Returns `None` if the value has more
 /// than 64 bits, and an error if there is no digit or an invalid one.
-fn magnitude(digits: &[u8], base: u32) -> Result<Option<u128>, &'static str> {
+fn magnitude(digits: &[u8], base: u32) -> Result<Option<u64>, &'static str> {
     let (base, digits) = match (base, digits) {
         (0, [b'0', b'x' | b'X', rest @ ..]) => (16, rest),
         (0, [b'0', b'b' | b'B', rest @ ..]) => (2, rest),
@@ -54,12 +50,13 @@ fn magnitude(digits: &[u8], base: u32) -> Result<Option<u128>, &'static str> {
     if digits.is_empty() {
         return Err(INVALID);
     }
-    let mut value = Some(0_u128);
+    // The loop continues after an overflow, because an invalid digit takes precedence.
+    let mut value = Some(0_u64);
     for &byte in digits {
         let digit = char::from(byte).to_digit(base).ok_or(INVALID)?;
         value = value
-            .map(|v| v * u128::from(base) + u128::from(digit))
-            .filter(|v| *v <= u128::from(u64::MAX));
+            .and_then(|value| value.checked_mul(base.into()))
+            .and_then(|value| value.checked_add(digit.into()));
     }
     Ok(value)
 }

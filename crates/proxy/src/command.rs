@@ -1,9 +1,10 @@
 //! The command line of a proxy, and its start.
 use std::convert::Infallible;
 
+use quorate_go_std::pflag::ParseError;
 use quorate_log::{Level, Logger, Record};
 
-use crate::flags::Flags;
+use crate::flags::{self, Flags};
 use crate::{gateway, grpc};
 
 /// Command that starts a proxy.
@@ -34,31 +35,31 @@ impl Command {
     #[must_use]
     pub fn parse(args: &[String]) -> Option<Result<Parsed, String>> {
         let (name, rest) = args.split_first()?;
-        let is_gateway = name == "gateway";
-        if !is_gateway && name != "grpc-proxy" {
-            return None;
-        }
-        let table = if is_gateway {
-            gateway::FLAGS
-        } else {
-            grpc::FLAGS
+        let table = match name.as_str() {
+            "gateway" => gateway::FLAGS,
+            "grpc-proxy" => grpc::FLAGS,
+            _ => return None,
         };
-        Some(Flags::parse(table, rest).and_then(|flags| {
-            let kind = match flags.words().first().map(String::as_str) {
-                Some("start") if !flags.wants_help() && is_gateway => {
-                    Kind::Gateway(gateway::Options::new(&flags)?)
-                }
-                Some("start") if !flags.wants_help() => {
-                    Kind::Grpc(Box::new(grpc::Options::new(&flags)?))
-                }
-                None | Some("start") => return Ok(Parsed::Help(flags.help(name))),
-                Some(word) => {
-                    return Err(format!("unknown command {word:?} for \"quorate {name}\""));
-                }
-            };
-            let args = args.to_vec();
-            Ok(Parsed::Start(Self { kind, args }))
-        }))
+        let parse_kind = |flags: &Flags| match name.as_str() {
+            "gateway" => gateway::Options::new(flags).map(Kind::Gateway),
+            _ => grpc::Options::new(flags).map(|options| Kind::Grpc(Box::new(options))),
+        };
+        let help = || Ok(Parsed::Help(flags::help(name, table)));
+        let flags = match Flags::parse(table, rest) {
+            Ok(flags) => flags,
+            Err(ParseError::Help) => return Some(help()),
+            Err(ParseError::Bad(reason)) => return Some(Err(reason)),
+        };
+        Some(match flags.subcommand() {
+            None => help(),
+            Some("start") => parse_kind(&flags).map(|kind| {
+                Parsed::Start(Self {
+                    kind,
+                    args: args.to_vec(),
+                })
+            }),
+            Some(word) => Err(format!("unknown command {word:?} for \"quorate {name}\"")),
+        })
     }
 
     /// Returns the lowest level that is to be logged.
@@ -115,6 +116,12 @@ mod tests {
                 matches!(parse(line), Some(Ok(Parsed::Help(text))) if text.contains("--namespace"))
             );
         }
+    }
+
+    #[test]
+    fn numbers_may_be_hexadecimal_as_in_etcd() {
+        let parsed = parse("grpc-proxy start --resolver-prefix=p --resolver-ttl=-0x10");
+        assert_eq!(parsed.unwrap().unwrap_err(), "invalid resolver-ttl -16");
     }
 
     #[test]

@@ -44,13 +44,13 @@ pub(crate) struct EndpointOptions {
 }
 
 impl EndpointOptions {
-    pub(crate) fn new(flags: &Flags) -> Result<Self, String> {
-        Ok(Self {
+    pub(crate) fn new(flags: &Flags) -> Self {
+        Self {
             fixed: flags.list("endpoints"),
             domain: flags.optional("discovery-srv"),
-            service_name: flags.text("discovery-srv-name").to_owned(),
-            accepts_insecure: flags.switch("insecure-discovery")?,
-        })
+            service_name: flags.text("discovery-srv-name"),
+            accepts_insecure: flags.switch("insecure-discovery"),
+        }
     }
 
     /// Returns the accepted endpoints from DNS, or else those of `--endpoints`; at least one. `authority` is a CA file:

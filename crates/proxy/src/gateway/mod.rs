@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_dns::Resolver;
+use quorate_go_std::pflag::{Flag, Kind};
 use quorate_go_std::{GoDuration, split_host_port};
 use quorate_log::{Level, Logger, Record};
 use quorate_net::{ActiveListener, Dialer, Incoming};
@@ -20,20 +21,20 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
-use crate::flags::{Flag, Flags};
+use crate::flags::Flags;
 use crate::process;
 use crate::srv::EndpointOptions;
 use balancer::Balancer;
 
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
-    ("listen-addr", "127.0.0.1:23790", "Address to listen on for clients."),
-    ("endpoints", "127.0.0.1:2379", "Comma-separated client addresses of the members."),
-    ("discovery-srv", "", "DNS domain whose SRV records list the endpoints."),
-    ("discovery-srv-name", "", "Suffix of the SRV service name."),
-    ("insecure-discovery", "false", "Accept SRV records for endpoints without TLS, and skip certificate verification."),
-    ("trusted-ca-file", "", "Path to the CA bundle for verifying discovered endpoints."),
-    ("retry-delay", "1m", "Delay before retrying a failed endpoint."),
+    Flag::new("listen-addr", Kind::Text, "127.0.0.1:23790", "Address to listen on for clients."),
+    Flag::new("endpoints", Kind::List, "127.0.0.1:2379", "Comma-separated client addresses of the members."),
+    Flag::text("discovery-srv", "DNS domain whose SRV records list the endpoints."),
+    Flag::text("discovery-srv-name", "Suffix of the SRV service name."),
+    Flag::boolean("insecure-discovery", "Accept SRV records for endpoints without TLS, and skip certificate verification."),
+    Flag::text("trusted-ca-file", "Path to the CA bundle for verifying discovered endpoints."),
+    Flag::new("retry-delay", Kind::Text, "1m", "Delay before retrying a failed endpoint."),
 ];
 
 /// Largest number of connections of clients; more wait in the kernel.
@@ -61,8 +62,8 @@ impl Options {
     pub(crate) fn new(flags: &Flags) -> Result<Self, String> {
         let retry_delay = Some(flags.duration("retry-delay")?).filter(|delay| !delay.is_zero());
         Ok(Self {
-            listen_address: flags.text("listen-addr").to_owned(),
-            endpoints: EndpointOptions::new(flags)?,
+            listen_address: flags.text("listen-addr"),
+            endpoints: EndpointOptions::new(flags),
             authority: flags.path("trusted-ca-file"),
             retry_delay: retry_delay.unwrap_or(RETRY_DELAY_DEFAULT),
         })
@@ -76,7 +77,7 @@ pub(crate) fn run(
     logger: &Logger,
     on_ready: impl FnOnce(),
 ) -> Result<Infallible, String> {
-    let own = process::listen_address(&options.listen_address)?;
+    let listen_address = process::listen_address(&options.listen_address)?;
     process::runtime()?.block_on(async {
         let resolver = Resolver::default();
         let authority = options.authority.as_deref();
@@ -89,9 +90,9 @@ pub(crate) fn run(
             .map(|one| one.address().to_owned())
             .collect();
         for address in &addresses {
-            check_endpoint(address, own).await?;
+            check_endpoint(address, listen_address).await?;
         }
-        let listener = process::listen(own)?
+        let listener = process::listen(listen_address)?
             .register()
             .map_err(|error| error.to_string())?;
         let ready = Record::new(Level::Info, "ready to proxy client requests")
@@ -111,23 +112,28 @@ pub(crate) fn run(
     })
 }
 
-/// Rejects an endpoint without a valid port, and one that resolves to `own`, the gateway's listen address.
-async fn check_endpoint(address: &str, own: SocketAddr) -> Result<(), String> {
+/// Rejects an endpoint without a valid port, and one that resolves to the gateway's own `listen_address`.
+async fn check_endpoint(address: &str, listen_address: SocketAddr) -> Result<(), String> {
     let port = split_host_port(address).and_then(|(_, port)| port.parse::<u16>().ok());
-    if port.ok_or_else(|| format!("error parsing endpoint {address:?}"))? != own.port() {
+    let port = port.ok_or_else(|| format!("error parsing endpoint {address:?}"))?;
+    if port != listen_address.port() {
         return Ok(());
     }
     // Differs from etcd, which does not start while the name of one member has no address.
-    let mut resolved = lookup_host(address).await.into_iter().flatten();
-    let is_local = |other: SocketAddr| std::net::UdpSocket::bind((other.ip(), 0)).is_ok();
-    match resolved
-        .find(|&other| other.ip() == own.ip() || (own.ip().is_unspecified() && is_local(other)))
-    {
-        Some(other) => Err(format!(
-            "SRV or endpoint ({address}->{other}) should not resolve to the gateway listen addr ({own})"
-        )),
-        None => Ok(()),
+    let Ok(resolved) = lookup_host(address).await else {
+        return Ok(());
+    };
+    // Only an address of this machine can be bound.
+    let is_local = |ip| std::net::UdpSocket::bind((ip, 0)).is_ok();
+    let listens_everywhere = listen_address.ip().is_unspecified();
+    for target in resolved {
+        if target.ip() == listen_address.ip() || (listens_everywhere && is_local(target.ip())) {
+            return Err(format!(
+                "SRV or endpoint ({address}->{target}) should not resolve to the gateway listen addr ({listen_address})"
+            ));
+        }
     }
+    Ok(())
 }
 
 struct Gateway {
@@ -140,9 +146,9 @@ struct Gateway {
 impl Gateway {
     /// Accepts clients forever, up to the limit of open connections, and forwards each in a task of its own.
     async fn accept(self: Arc<Self>, listener: ActiveListener) -> Infallible {
-        let limit = Arc::new(Semaphore::new(
-            (process::raise_descriptor_limit() / 2).clamp(1, CONNECTIONS_MAX),
-        ));
+        // Each client needs a second socket, to its endpoint.
+        let clients_max = (process::raise_descriptor_limit() / 2).clamp(1, CONNECTIONS_MAX);
+        let limit = Arc::new(Semaphore::new(clients_max));
         loop {
             let permit = limit.clone().acquire_owned().await;
             match listener.accept().await {
@@ -183,12 +189,13 @@ impl Gateway {
         let mut tried = Vec::new();
         loop {
             let at = self.balancer.lock().pick(&tried)?;
-            match self.dial(at).await {
+            let error = match self.dial(at).await {
                 Ok(socket) => return Some(socket),
-                Err(error) if self.balancer.lock().set_active(at, false) => {
-                    self.warn(at, &error, "deactivated endpoint");
-                }
-                Err(_) => {}
+                Err(error) => error,
+            };
+            let was_active = self.balancer.lock().set_active(at, false);
+            if was_active {
+                self.warn(at, &error, "deactivated endpoint");
             }
             tried.push(at);
         }

@@ -5,52 +5,53 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_client::{Security, Settings};
+use quorate_go_std::pflag::{Flag, Kind};
 use quorate_tls::{TlsOptions, TlsVersion};
 
-use crate::flags::{Flag, Flags};
+use crate::flags::Flags;
 use crate::srv::EndpointOptions;
 
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
-    ("listen-addr", "127.0.0.1:23790", "Address to listen on for clients."),
-    ("metrics-addr", "", "Additional URL to listen on for metrics and health checks."),
-    ("endpoints", "127.0.0.1:2379", "Comma-separated client URLs of the members."),
-    ("endpoints-auto-sync-interval", "0s", "Interval between endpoint updates from the member list (0: disabled)."),
-    ("discovery-srv", "", "DNS domain whose SRV records list the endpoints."),
-    ("discovery-srv-name", "", "Suffix of the SRV service name."),
-    ("insecure-discovery", "false", "Accept SRV records for endpoints without TLS."),
-    ("dial-keepalive-time", "0s", "Keepalive interval for connections to members (0: disabled)."),
-    ("dial-keepalive-timeout", "20s", "Keepalive timeout for connections to members."),
-    ("permit-without-stream", "false", "Send keepalive pings to members even without active requests."),
-    ("advertise-client-url", "127.0.0.1:23790", "Address to advertise in the member list. If empty, the cluster's member list is returned."),
-    ("resolver-prefix", "", "Key prefix under which proxies register, to appear in each other's member list."),
-    ("resolver-ttl", "0", "TTL of the proxy's registration, in seconds."),
-    ("namespace", "", "Prefix to add to all keys."),
-    ("enable-pprof", "false", "Serve profiles under /debug/pprof/."),
-    ("data-dir", "default.proxy", "Directory for the --auto-tls certificate."),
-    ("max-send-bytes", "1572864", "Maximum size of a request to a member, in bytes."),
-    ("max-recv-bytes", "2147483647", "Maximum size of a response from a member, in bytes."),
-    ("max-concurrent-streams", "4294967295", "Maximum number of concurrent streams per client connection."),
-    ("grpc-keepalive-min-time", "5s", "Minimum interval between client pings."),
-    ("grpc-keepalive-interval", "2h", "Keepalive interval for client connections (0: disabled)."),
-    ("grpc-keepalive-timeout", "20s", "Keepalive timeout for client connections."),
-    ("cert", "", "Path to the client certificate for connecting to members. It must have no common name."),
-    ("key", "", "Path to the private key for --cert."),
-    ("cacert", "", "Path to the CA bundle for verifying members."),
-    ("insecure-skip-tls-verify", "false", "Skip verification of member certificates. For testing only."),
-    ("cert-file", "", "Path to the TLS server certificate for client connections."),
-    ("key-file", "", "Path to the private key for --cert-file."),
-    ("trusted-ca-file", "", "Path to the CA bundle for verifying client certificates."),
-    ("client-crl-file", "", "Path to the certificate revocation list (CRL) for clients."),
-    ("auto-tls", "false", "Generate a self-signed certificate for client connections."),
-    ("self-signed-cert-validity", "1", "Validity period of the --auto-tls certificate, in years."),
-    ("listen-cipher-suites", "", "Comma-separated list of TLS 1.2 cipher suites allowed for clients."),
-    ("tls-min-version", "TLS1.2", "Minimum TLS version for clients: TLS1.2 or TLS1.3."),
-    ("tls-max-version", "", "Maximum TLS version for clients: TLS1.2 or TLS1.3."),
-    ("experimental-serializable-ordering", "false", "Make all reads linearizable, so that a read never returns an older revision."),
-    ("experimental-leasing-prefix", "", "Key prefix used by leasing clients. Their cached keys are invalidated before each write."),
-    ("experimental-enable-grpc-logging", "false", "Log the method, result and duration of each request."),
-    ("debug", "false", "Enable debug logging."),
+    Flag::new("listen-addr", Kind::Text, "127.0.0.1:23790", "Address to listen on for clients."),
+    Flag::text("metrics-addr", "Additional URL to listen on for metrics and health checks."),
+    Flag::new("endpoints", Kind::List, "127.0.0.1:2379", "Comma-separated client URLs of the members."),
+    Flag::new("endpoints-auto-sync-interval", Kind::Text, "0s", "Interval between endpoint updates from the member list (0: disabled)."),
+    Flag::text("discovery-srv", "DNS domain whose SRV records list the endpoints."),
+    Flag::text("discovery-srv-name", "Suffix of the SRV service name."),
+    Flag::boolean("insecure-discovery", "Accept SRV records for endpoints without TLS."),
+    Flag::new("dial-keepalive-time", Kind::Text, "0s", "Keepalive interval for connections to members (0: disabled)."),
+    Flag::new("dial-keepalive-timeout", Kind::Text, "20s", "Keepalive timeout for connections to members."),
+    Flag::boolean("permit-without-stream", "Send keepalive pings to members even without active requests."),
+    Flag::new("advertise-client-url", Kind::Text, "127.0.0.1:23790", "Address to advertise in the member list. If empty, the cluster's member list is returned."),
+    Flag::text("resolver-prefix", "Key prefix under which proxies register, to appear in each other's member list."),
+    Flag::new("resolver-ttl", Kind::Int, "0", "TTL of the proxy's registration, in seconds."),
+    Flag::text("namespace", "Prefix to add to all keys."),
+    Flag::boolean("enable-pprof", "Serve profiles under /debug/pprof/."),
+    Flag::new("data-dir", Kind::Text, "default.proxy", "Directory for the --auto-tls certificate."),
+    Flag::new("max-send-bytes", Kind::Int, "1572864", "Maximum size of a request to a member, in bytes."),
+    Flag::new("max-recv-bytes", Kind::Int, "2147483647", "Maximum size of a response from a member, in bytes."),
+    Flag::new("max-concurrent-streams", Kind::Int, "4294967295", "Maximum number of concurrent streams per client connection."),
+    Flag::new("grpc-keepalive-min-time", Kind::Text, "5s", "Minimum interval between client pings."),
+    Flag::new("grpc-keepalive-interval", Kind::Text, "2h", "Keepalive interval for client connections (0: disabled)."),
+    Flag::new("grpc-keepalive-timeout", Kind::Text, "20s", "Keepalive timeout for client connections."),
+    Flag::text("cert", "Path to the client certificate for connecting to members. It must have no common name."),
+    Flag::text("key", "Path to the private key for --cert."),
+    Flag::text("cacert", "Path to the CA bundle for verifying members."),
+    Flag::boolean("insecure-skip-tls-verify", "Skip verification of member certificates. For testing only."),
+    Flag::text("cert-file", "Path to the TLS server certificate for client connections."),
+    Flag::text("key-file", "Path to the private key for --cert-file."),
+    Flag::text("trusted-ca-file", "Path to the CA bundle for verifying client certificates."),
+    Flag::text("client-crl-file", "Path to the certificate revocation list (CRL) for clients."),
+    Flag::boolean("auto-tls", "Generate a self-signed certificate for client connections."),
+    Flag::new("self-signed-cert-validity", Kind::Int, "1", "Validity period of the --auto-tls certificate, in years."),
+    Flag::new("listen-cipher-suites", Kind::List, "", "Comma-separated list of TLS 1.2 cipher suites allowed for clients."),
+    Flag::new("tls-min-version", Kind::Text, "TLS1.2", "Minimum TLS version for clients: TLS1.2 or TLS1.3."),
+    Flag::text("tls-max-version", "Maximum TLS version for clients: TLS1.2 or TLS1.3."),
+    Flag::boolean("experimental-serializable-ordering", "Make all reads linearizable, so that a read never returns an older revision."),
+    Flag::text("experimental-leasing-prefix", "Key prefix used by leasing clients. Their cached keys are invalidated before each write."),
+    Flag::boolean("experimental-enable-grpc-logging", "Log the method, result and duration of each request."),
+    Flag::boolean("debug", "Enable debug logging."),
 ];
 
 /// Time limit for the socket of a member, and again for its first frame.
@@ -89,16 +90,16 @@ impl Options {
         security.cert = flags.path("cert");
         security.key = flags.path("key");
         security.cacert = flags.path("cacert");
-        security.insecure_skip_tls_verify = flags.switch("insecure-skip-tls-verify")?;
+        security.insecure_skip_tls_verify = flags.switch("insecure-skip-tls-verify");
         let fixtures = PathBuf::from(flags.text("data-dir")).join("fixtures/proxy");
         let years = flags.number("self-signed-cert-validity")?;
         Ok(Self {
-            listen_address: flags.text("listen-addr").to_owned(),
+            listen_address: flags.text("listen-addr"),
             metrics_url: flags.optional("metrics-addr"),
             server: server_options(flags, client.max_request_bytes)?,
             server_tls: server_tls(flags)?,
-            self_signed: flags.switch("auto-tls")?.then_some((fixtures, years)),
-            endpoints: EndpointOptions::new(flags)?,
+            self_signed: flags.switch("auto-tls").then_some((fixtures, years)),
+            endpoints: EndpointOptions::new(flags),
             auto_sync_interval: flags.duration("endpoints-auto-sync-interval")?,
             client,
             security,
@@ -106,10 +107,10 @@ impl Options {
             resolver: resolver(flags)?,
             namespace: flags.optional("namespace"),
             leasing_prefix: flags.optional("experimental-leasing-prefix"),
-            has_profiles: flags.switch("enable-pprof")?,
-            orders_reads: flags.switch("experimental-serializable-ordering")?,
-            logs_calls: flags.switch("experimental-enable-grpc-logging")?,
-            is_debug: flags.switch("debug")?,
+            has_profiles: flags.switch("enable-pprof"),
+            orders_reads: flags.switch("experimental-serializable-ordering"),
+            logs_calls: flags.switch("experimental-enable-grpc-logging"),
+            is_debug: flags.switch("debug"),
         })
     }
 }
@@ -121,18 +122,21 @@ fn client_settings(flags: &Flags) -> Result<Settings, String> {
     settings.stream_window_bytes = Some(STREAM_WINDOW_BYTES);
     settings.keepalive_time = flags.duration("dial-keepalive-time")?;
     settings.keepalive_timeout = flags.duration("dial-keepalive-timeout")?;
-    settings.pings_while_idle = flags.switch("permit-without-stream")?;
+    settings.pings_while_idle = flags.switch("permit-without-stream");
     for (name, limit) in [
         ("max-send-bytes", &mut settings.max_request_bytes),
         ("max-recv-bytes", &mut settings.max_response_bytes),
     ] {
-        if let Ok(bytes @ 1..) = usize::try_from(flags.number::<i64>(name)?) {
+        // A value of zero or less keeps the default.
+        let bytes = flags.number::<i64>(name)?;
+        if let Ok(bytes @ 1..) = usize::try_from(bytes) {
             *limit = bytes;
         }
     }
     Ok(settings)
 }
 
+/// Returns the settings for the connections of clients. A keepalive timeout or a stream limit of zero keeps the default.
 fn server_options(
     flags: &Flags,
     max_request_bytes: usize,
@@ -161,7 +165,7 @@ fn server_options(
 /// with the cipher suites.
 fn server_tls(flags: &Flags) -> Result<TlsOptions, String> {
     let version = |name| {
-        TlsVersion::parse(flags.text(name)).map_err(|error| format!("{name} is invalid: {error}"))
+        TlsVersion::parse(&flags.text(name)).map_err(|error| format!("{name} is invalid: {error}"))
     };
     let mut tls = TlsOptions::default();
     tls.cert_file = flags.path("cert-file");
@@ -184,16 +188,18 @@ fn server_tls(flags: &Flags) -> Result<TlsOptions, String> {
 
 /// Returns the key prefix and the TTL in seconds with which the proxy registers itself; `None` if it does not.
 fn resolver(flags: &Flags) -> Result<Option<(String, i64)>, String> {
-    match (
-        flags.optional("resolver-prefix"),
-        flags.number::<i64>("resolver-ttl")?,
-    ) {
-        (None, ..=0) => Ok(None),
-        (None, _) => Err("invalid resolver-prefix \"\"".to_owned()),
-        (Some(_), ttl @ ..=0) => Err(format!("invalid resolver-ttl {ttl}")),
-        _ if flags.text("advertise-client-url").is_empty() => {
-            Err("invalid advertise-client-url \"\"".to_owned())
+    let ttl = flags.number::<i64>("resolver-ttl")?;
+    let Some(prefix) = flags.optional("resolver-prefix") else {
+        if ttl > 0 {
+            return Err("invalid resolver-prefix \"\"".to_owned());
         }
-        (Some(prefix), ttl) => Ok(Some((prefix, ttl))),
+        return Ok(None);
+    };
+    if ttl <= 0 {
+        return Err(format!("invalid resolver-ttl {ttl}"));
     }
+    if flags.text("advertise-client-url").is_empty() {
+        return Err("invalid advertise-client-url \"\"".to_owned());
+    }
+    Ok(Some((prefix, ttl)))
 }

@@ -30,10 +30,9 @@ pub(crate) fn listen_address(address: &str) -> Result<SocketAddr, String> {
         split_host_port(address).and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
     let (host, port) =
         parts.ok_or_else(|| format!("failed to validate listen address: {address}"))?;
-    let resolved = (if host.is_empty() { "0.0.0.0" } else { host }, port).to_socket_addrs();
-    let first = resolved
-        .ok()
-        .and_then(|all| all.min_by_key(SocketAddr::is_ipv6));
+    let bind_host = if host.is_empty() { "0.0.0.0" } else { host };
+    let resolved = (bind_host, port).to_socket_addrs().into_iter().flatten();
+    let first = resolved.min_by_key(SocketAddr::is_ipv6);
     first.ok_or_else(|| format!("failed to resolve listen host: {host}"))
 }
 

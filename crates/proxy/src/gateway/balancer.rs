@@ -32,27 +32,33 @@ impl Balancer {
     ///
     /// Differs from etcd: inactive endpoints are tried last. etcd closes all connections until its next check.
     pub(super) fn pick(&mut self, tried: &[usize]) -> Option<usize> {
+        // The lowest rank is the best: active before inactive, and then the lowest priority value.
         let rank = |at: usize| (!self.is_active[at], self.endpoints[at].priority);
         let untried = (0..self.endpoints.len()).filter(|at| !tried.contains(at));
-        let best = untried.clone().map(rank).min()?;
+        let best_rank = untried.clone().map(rank).min()?;
+        let candidates = untried.filter(|&at| rank(at) == best_rank);
         let weight = |at: usize| u64::from(self.endpoints[at].weight);
-        let (weighted, unweighted): (Vec<_>, Vec<_>) = untried
-            .filter(|&at| rank(at) == best)
-            .partition(|&at| weight(at) > 0);
-        if weighted.is_empty() || (!unweighted.is_empty() && self.random.one_in(UNWEIGHTED_ONE_IN))
-        {
+        let (weighted, unweighted): (Vec<_>, Vec<_>) = candidates.partition(|&at| weight(at) > 0);
+
+        let picks_unweighted = weighted.is_empty()
+            || (!unweighted.is_empty() && self.random.one_in(UNWEIGHTED_ONE_IN));
+        if picks_unweighted {
             let at = unweighted[self.turn % unweighted.len()];
             self.turn = self.turn.wrapping_add(1);
             return Some(at);
         }
-        let chosen = self
-            .random
-            .below(weighted.iter().map(|&at| weight(at)).sum());
-        let mut sum = 0;
-        weighted.into_iter().find(|&at| {
-            sum += weight(at);
-            chosen < sum
-        })
+
+        // Each endpoint owns a part of `0..total_weight` that is as long as its weight.
+        let total_weight = weighted.iter().map(|&at| weight(at)).sum();
+        let drawn = self.random.below(total_weight);
+        let mut part_end = 0;
+        for at in weighted {
+            part_end += weight(at);
+            if drawn < part_end {
+                return Some(at);
+            }
+        }
+        None
     }
 
     pub(super) fn is_active(&self, at: usize) -> bool {

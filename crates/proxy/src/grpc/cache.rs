@@ -108,8 +108,10 @@ impl Cache {
         response: &[u8],
     ) {
         self.remove(&key);
+        let (token, request) = &key;
+        let token_bytes = token.as_deref().map_or(0, str::len);
         // The range holds a second copy of most of the request.
-        let bytes = key.0.as_deref().map_or(0, str::len) + 2 * key.1.len() + response.len();
+        let bytes = token_bytes + 2 * request.len() + response.len();
         let is_current = miss.generation == self.generation && revision >= self.written_revision;
         if is_current && self.entries.len() < ENTRIES_MAX && self.bytes + bytes <= BYTES_MAX {
             self.bytes += bytes;
@@ -135,16 +137,22 @@ impl Cache {
     /// `revision`. `None` removes all entries, and also keeps the responses of reads in flight from being stored.
     pub(super) fn invalidate(&mut self, written: Option<&[KeyRange]>, revision: i64) {
         self.written_revision = self.written_revision.max(revision);
-        self.generation += u64::from(written.is_none());
-        self.retain(|entry| {
-            written.is_some_and(|ranges| !ranges.iter().any(|range| range.overlaps(&entry.range)))
-        });
+        match written {
+            Some(ranges) => {
+                self.retain(|entry| !ranges.iter().any(|range| range.overlaps(&entry.range)))
+            }
+            None => {
+                self.generation += 1;
+                self.retain(|_| false);
+            }
+        }
     }
 
     pub(super) fn remove_expired(&mut self, now: Instant) {
         self.retain(|entry| now < entry.started + AGE_MAX);
     }
 
+    /// Removes the entries for which `keeps` is false, and subtracts their size.
     fn retain(&mut self, keeps: impl Fn(&Entry) -> bool) {
         self.entries.retain(|_, entry| {
             let is_kept = keeps(entry);

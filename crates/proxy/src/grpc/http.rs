@@ -73,14 +73,10 @@ async fn check_read(proxy: &Proxy) -> Result<(), String> {
         count_only: true,
         ..Default::default()
     };
-    match within(
-        READ_TIMEOUT,
-        proxy
-            .upstream
-            .call::<pb::RangeResponse>(Method::KvRange, &read),
-    )
-    .await
-    {
+    let call = proxy
+        .upstream
+        .call::<pb::RangeResponse>(Method::KvRange, &read);
+    match within(READ_TIMEOUT, call).await {
         // Differs from etcd, whose proxy is never healthy while authentication is on, because it has no user.
         Err(status) if status != Status::PERMISSION_DENIED && status != Status::USER_EMPTY => {
             Err(format!("GET ERROR:{}", status.message()))
@@ -127,12 +123,8 @@ fn health(result: Result<(), String>) -> HttpResponse {
 async fn member_metrics(shared: &Shared) -> HttpResponse {
     let endpoints = shared.endpoints.read().clone();
     for endpoint in endpoints {
-        if let Ok(Ok(body)) = timeout(
-            METRICS_TIMEOUT,
-            http_get(&shared.options.client, &endpoint, "/metrics"),
-        )
-        .await
-        {
+        let scrape = http_get(&shared.options.client, &endpoint, "/metrics");
+        if let Ok(Ok(body)) = timeout(METRICS_TIMEOUT, scrape).await {
             return text(200, METRICS, body);
         }
     }

@@ -62,12 +62,8 @@ async fn read_registrations(proxy: &Proxy, prefix: &str) -> Result<pb::RangeResp
 /// Registers this proxy's URL under `prefix` with a lease and renews the lease. Registers again after any failure.
 pub(super) async fn register(proxy: Proxy, prefix: String, url: String, ttl_seconds: i64) {
     loop {
-        match within(
-            CALL_TIMEOUT,
-            put_registration(&proxy, &prefix, &url, ttl_seconds),
-        )
-        .await
-        {
+        let registration = put_registration(&proxy, &prefix, &url, ttl_seconds);
+        match within(CALL_TIMEOUT, registration).await {
             Ok(lease) => {
                 tracing::info!(
                     addr = url,
@@ -111,16 +107,19 @@ async fn put_registration(
 async fn keep_alive(proxy: &Proxy, lease: &pb::LeaseGrantResponse) -> Result<Infallible, Status> {
     let request = encode(&pb::LeaseKeepAliveRequest { id: lease.id });
     let metadata = Metadata::default();
+    let ttl = Duration::from_secs(lease.ttl.unsigned_abs().max(1));
     loop {
-        sleep(Duration::from_secs(lease.ttl.unsigned_abs().max(1)) / 3).await;
+        sleep(ttl / 3).await;
         let renew = async {
             let (_, mut responses) = proxy
                 .upstream
                 .stream(Method::LeaseKeepAlive, &metadata, request.clone(), false)
                 .await?;
-            decode::<pb::LeaseKeepAliveResponse>(&responses.next().await?.unwrap_or_default())
+            let response = responses.next().await?.unwrap_or_default();
+            decode::<pb::LeaseKeepAliveResponse>(&response)
         };
-        if within(CALL_TIMEOUT, renew).await?.ttl <= 0 {
+        let renewed = within(CALL_TIMEOUT, renew).await?;
+        if renewed.ttl <= 0 {
             return Err(Status::LEASE_NOT_FOUND);
         }
     }

@@ -159,7 +159,9 @@ impl Proxy {
     /// other one goes to a member and evicts the cached response to the same read.
     async fn range(&self, call: &Call, body: Bytes) -> Result<Bytes, Status> {
         let mut request: pb::RangeRequest = decode(&body)?;
-        let is_serializable = std::mem::replace(&mut request.serializable, true);
+        // Both forms of a read have the cache key of the serializable one.
+        let is_serializable = request.serializable;
+        request.serializable = true;
         let key = (call.metadata.token.clone(), encode(&request));
         // Only a member can tell whether it has a leader.
         if !is_serializable || call.metadata.has_leader {
@@ -228,6 +230,7 @@ impl Proxy {
                     }
                 }
             }
+            // Only the end of the responses, or an error, ends the call.
             pending::<Result<(), Status>>().await
         };
         let receive = async {

@@ -182,9 +182,8 @@ impl Upstream {
             let is_unexecuted = matches!(error, RawError::NotSent(_))
                 || status == Status::NOT_SUPPORTED_FOR_LEARNER
                 || status == Status::BEHIND;
-            if attempts == ATTEMPTS_MAX
-                || !(is_unexecuted || (is_repeatable && status.code() == Code::Unavailable))
-            {
+            let may_retry = is_unexecuted || (is_repeatable && status.code() == Code::Unavailable);
+            if attempts == ATTEMPTS_MAX || !may_retry {
                 return Err(status);
             }
         }
@@ -194,6 +193,7 @@ impl Upstream {
     /// endpoint if this member is unavailable or a learner.
     fn handle_error(&self, connection: &Rc<Connection>, error: &RawError) -> Status {
         let endpoint = &connection.endpoint;
+        // An error on a connection that has been replaced says nothing about the member's present state.
         let is_pooled = self
             .connections
             .borrow()
@@ -251,7 +251,8 @@ impl Upstream {
             }
             let endpoint = self.with_endpoint(String::clone);
             // If the caller gives up during the attempt, the next one tries another endpoint.
-            let cursor = self.cursor.replace(self.cursor.get().wrapping_add(1));
+            let cursor = self.cursor.get();
+            self.cursor.set(cursor.wrapping_add(1));
             match RawChannel::open(&endpoint, self.settings()).await {
                 Ok(channel) => {
                     tracing::info!(endpoint, "connected to endpoint");
@@ -268,10 +269,14 @@ impl Upstream {
                     tokio::task::spawn_local(self.clone().check_health(Rc::downgrade(&connection)));
                     return connection;
                 }
-                Err(error) if unreachable.insert(endpoint.clone()) => {
-                    tracing::warn!(endpoint, %error, "failed to connect to endpoint");
+                Err(error) => {
+                    let is_first_failure = unreachable.insert(endpoint.clone());
+                    if is_first_failure {
+                        tracing::warn!(endpoint, %error, "failed to connect to endpoint");
+                    } else {
+                        sleep(DIAL_PAUSE).await;
+                    }
                 }
-                Err(_) => sleep(DIAL_PAUSE).await,
             }
         }
     }
@@ -364,9 +369,11 @@ fn queue(first: Bytes) -> (mpsc::Sender<Bytes>, mpsc::Receiver<Bytes>) {
 /// too long.
 fn fields(metadata: &Metadata) -> Result<Vec<(&'static str, &str)>, Status> {
     let mut fields = Vec::new();
-    match metadata.token.as_deref() {
-        Some(token) if token.len() > METADATA_BYTES_MAX => return Err(Status::INVALID_AUTH_TOKEN),
-        token => fields.extend(token.map(|token| ("token", token))),
+    if let Some(token) = metadata.token.as_deref() {
+        if token.len() > METADATA_BYTES_MAX {
+            return Err(Status::INVALID_AUTH_TOKEN);
+        }
+        fields.push(("token", token));
     }
     match &metadata.client_api_version {
         ClientApiVersion::Unknown => {}
@@ -375,7 +382,9 @@ fn fields(metadata: &Metadata) -> Result<Vec<(&'static str, &str)>, Status> {
         }
         _ => return Err(Status::INVALID_CLIENT_API_VERSION),
     }
-    fields.extend(metadata.has_leader.then_some(("hasleader", "true")));
+    if metadata.has_leader {
+        fields.push(("hasleader", "true"));
+    }
     Ok(fields)
 }
 

@@ -60,6 +60,7 @@ impl Batch {
     /// event is a fragment of its own.
     pub(super) fn parts(&self, from_revision: i64, max_bytes: usize) -> Vec<&[u8]> {
         let mut parts = Vec::new();
+        // `start..end` is the fragment that is being filled.
         let mut start = 0;
         let mut end = 0;
         for &(revision, event_end) in &self.ends {
@@ -71,7 +72,9 @@ impl Batch {
             }
             end = event_end;
         }
-        parts.extend((start < end).then(|| &self.encoded[start..end]));
+        if start < end {
+            parts.push(&self.encoded[start..end]);
+        }
         parts
     }
 }

@@ -49,13 +49,13 @@ pub(super) enum Item {
 }
 
 impl Item {
+    /// Returns the memory that the item takes in a queue.
     fn bytes(&self) -> usize {
-        size_of::<(Id, Self)>()
-            + if let Self::Events(batch) = self {
-                batch.bytes()
-            } else {
-                0
-            }
+        let event_bytes = match self {
+            Self::Events(batch) => batch.bytes(),
+            _ => 0,
+        };
+        size_of::<(Id, Self)>() + event_bytes
     }
 }
 
@@ -318,7 +318,8 @@ impl Hub {
         }
         for (&watcher_id, watcher) in &mut feed.watchers {
             watcher.next = watcher.next.max(feed.next);
-            if !std::mem::replace(&mut watcher.is_created, true) {
+            if !watcher.is_created {
+                watcher.is_created = true;
                 self.queues.push(
                     watcher.stream,
                     watcher_id,
@@ -435,14 +436,16 @@ impl Hub {
 
     /// Removes each watcher of a feed for which `last_item` returns an item, and queues that item for it.
     fn remove_watchers(&mut self, id: Id, last_item: impl Fn(&Watcher) -> Option<Item>) {
-        let watchers = self
-            .feeds
-            .get(&id)
-            .into_iter()
-            .flat_map(|feed| &feed.watchers);
-        let leaving =
-            watchers.filter_map(|(&id, watcher)| Some((watcher.stream, id, last_item(watcher)?)));
-        for (stream, watcher, item) in leaving.collect::<Vec<_>>() {
+        let Some(feed) = self.feeds.get(&id) else {
+            return;
+        };
+        let mut leaving = Vec::new();
+        for (&watcher_id, watcher) in &feed.watchers {
+            if let Some(item) = last_item(watcher) {
+                leaving.push((watcher.stream, watcher_id, item));
+            }
+        }
+        for (stream, watcher, item) in leaving {
             self.queues.push(stream, watcher, item);
             self.unsubscribe(watcher);
         }
@@ -463,31 +466,35 @@ impl Hub {
         let Some(feed) = self.feeds.get(&id).filter(|feed| feed.is_synced()) else {
             return;
         };
-        let primary = self
-            .primaries
-            .get(&feed.selector)
-            .map(|primary| (*primary, &self.feeds[primary]));
-        match primary.filter(|(_, primary)| primary.is_synced()) {
-            Some((primary_id, primary)) if primary_id != id && primary.next <= feed.next => {
-                let mut feed = self.remove_feed(id).expect("the feed was found above");
-                let primary = self
-                    .feeds
-                    .get_mut(&primary_id)
-                    .expect("the feed was found above");
-                self.feed_of
-                    .extend(feed.watchers.keys().map(|&watcher| (watcher, primary_id)));
-                primary.watchers.extend(std::mem::take(&mut feed.watchers));
-                primary
-                    .progress_wanted
-                    .extend(feed.progress_wanted.iter().chain(&feed.progress_asked));
-                primary.wake.notify_one();
-            }
+        let primary_id = self.primaries.get(&feed.selector).copied();
+        let Some(primary_id) = primary_id.filter(|primary| self.feeds[primary].is_synced()) else {
             // No other feed could merge into one that waits for a future revision.
-            None if feed.next - 1 <= feed.member_revision => {
+            let waits_for_future = feed.next - 1 > feed.member_revision;
+            if !waits_for_future {
                 self.primaries.insert(feed.selector.clone(), id);
             }
-            _ => {}
+            return;
+        };
+        let misses_no_event = self.feeds[&primary_id].next <= feed.next;
+        if primary_id != id && misses_no_event {
+            self.move_watchers(id, primary_id);
         }
+    }
+
+    /// Ends the feed `id`, and gives its watchers and their progress requests to the feed `primary_id`.
+    fn move_watchers(&mut self, id: Id, primary_id: Id) {
+        let feed = self.remove_feed(id).expect("the caller has found it");
+        let primary = self
+            .feeds
+            .get_mut(&primary_id)
+            .expect("the caller has found it");
+        for (watcher_id, watcher) in feed.watchers {
+            self.feed_of.insert(watcher_id, primary_id);
+            primary.watchers.insert(watcher_id, watcher);
+        }
+        primary.progress_wanted.extend(feed.progress_wanted);
+        primary.progress_wanted.extend(feed.progress_asked);
+        primary.wake.notify_one();
     }
 }
 

@@ -324,7 +324,8 @@ impl Stream {
     /// Feeds can be at different revisions. If the client has an event that is newer than the progress of the slowest
     /// one, no revision is right for the whole stream, and each watcher gets its own notification.
     fn stop_awaiting(&mut self, id: Id) -> Result<(), Status> {
-        if !self.awaited_progress.remove(&id) || !self.awaited_progress.is_empty() {
+        let was_awaited = self.awaited_progress.remove(&id);
+        if !was_awaited || !self.awaited_progress.is_empty() {
             return Ok(());
         }
         let progress: Vec<_> = self

@@ -35,22 +35,17 @@ impl FeedTask {
     /// failure, or a lost leader that the watchers require, ends their streams.
     pub(super) async fn run(self) {
         while let Some(revision) = self.reset_for_next_watch() {
-            match self.watch(revision).await {
-                Err(status)
-                    if self.selector.has_leader
-                        && (status == Status::NO_LEADER || status == NO_ENDPOINT) =>
-                {
+            if let Err(status) = self.watch(revision).await {
+                let lacks_leader = status == Status::NO_LEADER || status == NO_ENDPOINT;
+                let is_temporary = matches!(
+                    status.code(),
+                    Code::Unavailable | Code::Canceled | Code::Unknown
+                );
+                if self.selector.has_leader && lacks_leader {
                     self.hub().fail(self.id, &Status::NO_LEADER);
+                } else if !is_temporary {
+                    self.hub().fail(self.id, &status);
                 }
-                Err(status)
-                    if !matches!(
-                        status.code(),
-                        Code::Unavailable | Code::Canceled | Code::Unknown
-                    ) =>
-                {
-                    self.hub().fail(self.id, &status)
-                }
-                _ => {}
             }
             if self.exists() {
                 sleep(RESUME_PAUSE).await;
@@ -111,7 +106,9 @@ impl FeedTask {
                 break;
             } else if response.events.is_empty() {
                 let is_requested = response.watch_id == super::stream::NO_WATCH_ID;
-                progress_deadline = progress_deadline.filter(|_| !is_requested);
+                if is_requested {
+                    progress_deadline = None;
+                }
                 self.hub().handle_progress(
                     self.id,
                     response.header.unwrap_or_default(),
@@ -185,8 +182,11 @@ impl FeedTask {
         ));
         drop(response);
         let deadline = Instant::now() + FULL_QUEUES_TIMEOUT;
-        while self.check_backpressure() && timeout_at(deadline, self.wake.notified()).await.is_ok()
-        {
+        while self.check_backpressure() {
+            let woken = timeout_at(deadline, self.wake.notified()).await;
+            if woken.is_err() {
+                break;
+            }
         }
         self.hub().handle_events(self.id, &batch);
         // The streams of this thread get their turn before the next batch.

@@ -70,7 +70,7 @@ impl PeerAddresses {
         self.urls_among(&self.view.members(), id)
     }
 
-    /// Does the same for one of these `members`.
+    /// Returns the URLs at which one of these `members` is dialed, by the table of this module.
     pub(crate) fn urls_among(&self, members: &[Member], id: MemberId) -> Vec<String> {
         let Some(member) = members.iter().find(|member| member.id == id.0) else {
             return Vec::new();
@@ -117,7 +117,8 @@ impl PeerAddresses {
         let ids = members.iter().map(|member| MemberId(member.id));
         for id in ids.filter(|id| *id != self.view.member_id()) {
             let urls = self.urls_among(&members, id);
-            if dialed.insert(id, urls.clone()).unwrap_or_default() == urls {
+            let previous_urls = dialed.insert(id, urls.clone()).unwrap_or_default();
+            if urls == previous_urls {
                 continue;
             }
             if urls.is_empty() {
@@ -128,7 +129,7 @@ impl PeerAddresses {
         }
     }
 
-    /// Takes in that the transport has dropped all peers.
+    /// Records that the transport has dropped all peers, so that [`Self::dial`] adds them again.
     pub(crate) fn forget_dialed(&self) {
         if let Some(moving) = &self.moving {
             moving.dialed.lock().clear();
@@ -161,6 +162,8 @@ pub(crate) fn listed_urls(
             .cloned();
     }
     let namesakes = members.iter().filter(|other| other.name == member.name);
-    let urls = listed.get(&member.name).cloned();
-    urls.filter(|_| namesakes.count() == 1)
+    if namesakes.count() != 1 {
+        return None;
+    }
+    listed.get(&member.name).cloned()
 }

@@ -82,6 +82,7 @@ pub enum FirstState {
 }
 
 impl FirstState {
+    /// Reads the source from the settings. `is_alone` is true if `--initial-cluster` has one member.
     fn of(config: &Config, is_alone: bool) -> Self {
         let healing = config.healing();
         match config.backup() {
@@ -103,19 +104,23 @@ impl Flags {
     pub(super) fn of(config: &Config, lookup: Duration) -> Self {
         let healing = config.healing();
         let joins = !healing.join.is_empty();
-        let until = Instant::now() + if joins { Duration::ZERO } else { lookup };
+        // A member with `--join` ignores `--initial-cluster`, so it does not wait for those names.
+        let lookup = if joins { Duration::ZERO } else { lookup };
+        let until = Instant::now() + lookup;
         let parsed = config.parse_initial_cluster(until);
         let initial = parsed.as_ref().ok().filter(|_| !joins);
         let mut peer_urls = url_texts(&config.initial_advertise_peer_urls);
-        peer_urls.extend(
-            initial
-                .iter()
-                .flat_map(|i| url_texts(&i.members[&config.name])),
-        );
+        if let Some(initial) = initial {
+            peer_urls.extend(url_texts(&initial.members[&config.name]));
+        }
         peer_urls.sort();
         peer_urls.dedup();
         let members = initial.iter().flat_map(|initial| initial.members.values());
-        let named = members.map(|urls| url_texts(urls));
+        let mut named = BTreeSet::from_iter(members.map(|urls| url_texts(urls)));
+        // Each URL of `--join` stands for a member of its own.
+        named.extend(healing.join.chunks(1).map(url_texts));
+        let is_alone = initial.is_some_and(|initial| initial.members.len() == 1);
+        let first_name = initial.and_then(|initial| initial.members.keys().next());
         let is_within_limit = |initial: &InitialClusterConfig| {
             let earlier = initial.members.keys().filter(|name| **name < config.name);
             healing
@@ -132,13 +137,13 @@ impl Flags {
                 _ if joins => Initial::Join,
                 None => Initial::Invalid,
                 Some(initial) if initial.joins => Initial::Existing,
-                Some(initial) if initial.members.len() == 1 => Initial::Alone,
+                Some(_) if is_alone => Initial::Alone,
                 Some(_) => Initial::New,
             },
             founding: initial
-                .filter(|i| !i.joins)
-                .map(|i| new_cluster(&config.name, i)),
-            named: named.chain(healing.join.chunks(1).map(url_texts)).collect(),
+                .filter(|initial| !initial.joins)
+                .map(|initial| new_cluster(&config.name, initial)),
+            named,
             new_peer_urls: healing.new_peer_urls.clone(),
             own_urls_difference: healing
                 .new_peer_urls
@@ -152,8 +157,8 @@ impl Flags {
             follows: healing.follows_initial_cluster && initial.is_some_and(is_within_limit),
             shadows: config.shadow().is_some(),
             repairs: healing.repairs,
-            first_state: FirstState::of(config, initial.is_some_and(|i| i.members.len() == 1)),
-            is_first: initial.and_then(|i| i.members.keys().next()) == Some(&config.name),
+            first_state: FirstState::of(config, is_alone),
+            is_first: first_name == Some(&config.name),
             missing_volume: dirs.iter().find_map(|dir| mounts::missing_volume(dir)),
             election_ms: ms(config.election_timeout()),
             repair_patience_ms: ms(REPAIR_PATIENCE),
@@ -171,20 +176,19 @@ impl Flags {
 
     /// Returns the stored move, if it is the one that the flags ask for, and is recorded.
     fn finished_move<'a>(&self, facts: &'a Facts) -> Option<&'a Moved> {
-        let is_same = |moved: &&Moved| Some(&moved.listed) == self.new_peer_urls.as_ref();
-        facts
-            .moved
-            .as_ref()
-            .filter(is_same)
-            .filter(|moved| moved.is_recorded)
+        let moved = facts.moved.as_ref()?;
+        let listed = self.new_peer_urls.as_ref()?;
+        (moved.listed == *listed && moved.is_recorded).then_some(moved)
     }
 
     /// Returns the new peer URLs of each other member, while a move is unfinished.
     pub(super) fn moving_peers(&self, facts: &Facts) -> Option<BTreeSet<Vec<String>>> {
         let listed = self.new_peer_urls.as_ref()?;
+        if self.finished_move(facts).is_some() {
+            return None;
+        }
         let others = listed.iter().filter(|(name, _)| **name != self.name);
-        let urls = others.map(|(_, urls)| urls.clone()).collect();
-        self.finished_move(facts).is_none().then_some(urls)
+        Some(others.map(|(_, urls)| urls.clone()).collect())
     }
 
     /// Returns the reason why a plan must not run with `--update-peer-urls`.
@@ -241,12 +245,15 @@ impl Flags {
     }
 
     /// Returns false for peer URLs from before a move. They may lead to the cluster from which this one was cloned.
+    ///
+    /// This is the rule of `PeerAddresses` for a start, which knows URLs but not the members behind them.
     pub(super) fn may_dial(&self, facts: &Facts, urls: &Vec<String>) -> bool {
-        match self.finished_move(facts) {
-            Some(moved) => moved.old.values().all(|old| old != urls),
-            None => self
-                .moving_peers(facts)
-                .is_none_or(|peers| peers.contains(urls)),
+        if let Some(moved) = self.finished_move(facts) {
+            return moved.old.values().all(|old| old != urls);
+        }
+        match self.moving_peers(facts) {
+            Some(listed) => listed.contains(urls),
+            None => true,
         }
     }
 

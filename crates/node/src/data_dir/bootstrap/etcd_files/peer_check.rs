@@ -24,6 +24,7 @@ pub(super) fn check(config: &Config, own_id: u64, members: &[ClusterMember]) -> 
     if others.is_empty() || config.force_new_cluster {
         return Ok(());
     }
+    // During a move, only the listed URLs may be dialed; see `PeerAddresses`.
     let urls_of = |member: &ClusterMember| match &config.healing().new_peer_urls {
         Some(listed) => listed.get(&member.name).cloned().unwrap_or_default(),
         None => member.peer_urls.clone(),
@@ -56,7 +57,10 @@ fn check_certificate(config: &Config, urls: &[String]) -> Result<(), String> {
     options.crl_file = None;
     let mut failure = Ok(());
     for url in urls {
-        match https_host(url).map_or(Ok(()), |host| check_own_certificate(&options, &host)) {
+        let Some(host) = https_host(url) else {
+            return Ok(());
+        };
+        match check_own_certificate(&options, &host) {
             Ok(()) => return Ok(()),
             Err(error) if error.is_unknown_authority() => {
                 tracing::warn!(
@@ -88,11 +92,15 @@ fn check_connections(config: &Config, urls: Vec<String>) -> Result<(), String> {
         let mut probes = JoinSet::new();
         for url in urls {
             let client = client.clone();
-            let url = [url];
-            probes.spawn(async move { client.prefetch_addresses(&url).await; (client.versions(&url, PROBE_TIMEOUT).await, url) });
+            probes.spawn(async move {
+                let urls = std::slice::from_ref(&url);
+                client.prefetch_addresses(urls).await;
+                let response = client.versions(urls, PROBE_TIMEOUT).await;
+                (url, response)
+            });
         }
         let mut failure = Ok(());
-        while let Some(Ok((response, [url]))) = probes.join_next().await {
+        while let Some(Ok((url, response))) = probes.join_next().await {
             let Err(error) = response else { return Ok(()) };
             if let Some(reason) = tls_failure(&error) {
                 failure = Err(format!(
@@ -101,8 +109,8 @@ fn check_connections(config: &Config, urls: Vec<String>) -> Result<(), String> {
                 ));
             }
         }
-failure
-})
+        failure
+    })
 }
 
 /// Returns the reason if one side has rejected the TLS of the other; `None` for any other error.

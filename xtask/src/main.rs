@@ -86,7 +86,7 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "promises",
-        usage: "promises             the offered crates against the last release, by cargo-semver-checks",
+        usage: "promises             the promised items of the crates against earlier releases, by cargo-semver-checks",
         run: promises::run,
     },
     Command {

@@ -1,9 +1,9 @@
-//! Checks with `cargo-semver-checks` that programs written against the offered crates of the last release still compile.
+//! Checks with `cargo-semver-checks` that programs written against the promised items of earlier releases still compile.
 
 use crate::Outcome;
 use crate::optional::require_cargo_command;
 use crate::upgrade::LAST_RELEASE;
-use crate::workspace::{cargo, run_command};
+use crate::workspace::{cargo, run_command, target_dir};
 
 /// The crates that the README offers.
 const OFFERED: [&str; 10] = [
@@ -22,19 +22,49 @@ const OFFERED: [&str; 10] = [
 /// The crates that `quorate-server` offers as its modules.
 const REEXPORTED: [&str; 2] = ["quorate-config", "quorate-log"];
 
+/// The internal crates that keep the items that release 0.1.1 has documented.
+const KEPT_FROM_0_1_1: [&str; 16] = [
+    "quorate-background",
+    "quorate-client",
+    "quorate-discovery",
+    "quorate-dns",
+    "quorate-etcd-data",
+    "quorate-go-std",
+    "quorate-http2",
+    "quorate-net",
+    "quorate-profile",
+    "quorate-proxy",
+    "quorate-random",
+    "quorate-rpc",
+    "quorate-tls",
+    "quorate-trace",
+    "quorate-transport",
+    "quorate-v2",
+];
+
+/// Commit of release 0.1.1.
+const RELEASE_0_1_1: &str = "01413906";
+
 /// Runs the check.
 pub(crate) fn run(_: &[String]) -> Outcome {
     require_cargo_command("semver-checks")?;
+    compare(&[&OFFERED[..], &REEXPORTED].concat(), LAST_RELEASE)?;
+    compare(&KEPT_FROM_0_1_1, RELEASE_0_1_1)
+}
+
+/// Fails unless `crates` still have all that they documented at the commit `baseline`.
+fn compare(crates: &[&str], baseline: &str) -> Outcome {
     let mut command = cargo();
+    // The tool would otherwise build all dependencies again for each crate.
+    command.env("CARGO_BUILD_BUILD_DIR", target_dir()?.join("promises"));
     // Whatever the numbers of the versions say, only additions are allowed.
     command.args([
         "semver-checks",
         "--release-type=minor",
         "--baseline-rev",
-        LAST_RELEASE,
+        baseline,
     ]);
-    let names = OFFERED.iter().chain(&REEXPORTED);
-    run_command(command.args(names.flat_map(|name| ["--package", name])))
+    run_command(command.args(crates.iter().flat_map(|name| ["--package", name])))
 }
 
 #[cfg(test)]
@@ -64,6 +94,12 @@ mod tests {
             assert_eq!(
                 page.contains("**This crate is offered**"),
                 is_checked,
+                "{name}"
+            );
+            let keeps_items = page.contains("release 0.1.1 has documented");
+            assert_eq!(
+                keeps_items,
+                KEPT_FROM_0_1_1.contains(&name.as_str()),
                 "{name}"
             );
         }

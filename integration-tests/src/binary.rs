@@ -3,7 +3,8 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
-use crate::certificates::TlsFiles;
+use test_kit::TlsFiles;
+
 use crate::ctl::Ctl;
 use crate::failure::{Failure, Outcome};
 use crate::skip::skip;

@@ -6,6 +6,8 @@ use std::time::Duration;
 use http::uri::PathAndQuery;
 use hyper_util::rt::TokioIo;
 use prost::Message;
+use quorate_tls::{ClientTls, TlsOptions};
+use test_kit::TlsFiles;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tonic::codec::Codec;
@@ -14,7 +16,6 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use crate::certificates::TlsFiles;
 use crate::failure::{Failure, Outcome};
 use crate::login::Login;
 
@@ -275,6 +276,18 @@ impl Client {
     }
 }
 
+/// Returns the client side of TLS with these files, for one application protocol.
+///
+/// # Errors
+/// If a file cannot be used.
+pub fn client_tls(files: &TlsFiles, protocol: &str) -> Outcome<ClientTls> {
+    let mut options = TlsOptions::default();
+    options.cert_file = Some(files.own.cert.clone());
+    options.key_file = Some(files.own.key.clone());
+    options.trusted_ca_file = Some(files.authority.clone());
+    ClientTls::new(&options, &[protocol.as_bytes()]).map_err(|e| Failure::new(e.to_string()))
+}
+
 fn tls_connector(
     endpoint: &str,
     files: &TlsFiles,
@@ -283,7 +296,7 @@ fn tls_connector(
     + Send
     + use<>,
 > {
-    let tls = files.client("h2")?;
+    let tls = client_tls(files, "h2")?;
     let address = endpoint.to_owned();
     Ok(tower::service_fn(move |_| {
         let tls = tls.clone();

@@ -5,8 +5,9 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use test_kit::TlsFiles;
+
 use crate::binary::Binary;
-use crate::certificates::TlsFiles;
 use crate::failure::{Failure, Outcome};
 
 /// The only variables that a command inherits.

@@ -5,7 +5,6 @@
 //! names a real etcd 3.7, the tests also run against that, to check the tests themselves.
 
 mod binary;
-mod certificates;
 pub mod checker;
 mod client;
 pub mod cluster;
@@ -14,7 +13,6 @@ mod ctl;
 mod dynamic_api;
 mod failure;
 mod history;
-pub mod http1;
 pub mod inspect;
 mod interrupt;
 mod launcher;
@@ -36,8 +34,7 @@ mod verified_writes;
 mod workload;
 
 pub use binary::Binary;
-pub use certificates::{Authority, CertificateFiles, TlsFiles};
-pub use client::{Client, Sender, error_text};
+pub use client::{Client, Sender, client_tls, error_text};
 pub use crash::{CrashOptions, CrashReport, crash_loop};
 pub use ctl::{Ctl, CtlOutput, ctl, ctl_ok, quoratectl, try_ctl};
 pub use failure::{Failure, Outcome};
@@ -52,3 +49,4 @@ pub use reverse_proxy::{ReverseProxy, ReverseProxyKind};
 pub use runtime::runtime;
 pub use server::ServerSetup;
 pub use skip::skip;
+pub use test_kit::{Authority, CertificateFiles, KillOnDrop, TlsFiles, http1};

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use prost_reflect::{DynamicMessage, MethodDescriptor};
 use serde_json::{Value, json};
+use test_kit::TlsFiles;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -26,7 +27,6 @@ use tonic::metadata::{MetadataKey, MetadataMap};
 use tonic::{Code, Status};
 
 use crate::binary::Binary;
-use crate::certificates::TlsFiles;
 use crate::client::Client;
 use crate::dynamic_api::{DynamicApi, DynamicCodec, from_json, path, to_json};
 use crate::failure::{Failure, Outcome};

@@ -4,12 +4,12 @@ use std::env;
 use std::fs::{self, File};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use tempfile::TempDir;
+use test_kit::{KillOnDrop, TlsFiles};
 
-use crate::certificates::TlsFiles;
 use crate::failure::{Failure, Outcome};
 use crate::polling::retry;
 use crate::ports::free_port;
@@ -29,7 +29,7 @@ pub enum ReverseProxyKind {
 /// Running reverse proxy, killed when dropped.
 #[derive(Debug)]
 pub struct ReverseProxy {
-    process: Child,
+    _process: KillOnDrop,
     /// Host and port for clients. They use no TLS.
     pub endpoint: String,
     _dir: TempDir,
@@ -76,7 +76,7 @@ impl ReverseProxy {
             .stderr(File::create(&log)?)
             .spawn()?;
         let proxy = Self {
-            process,
+            _process: KillOnDrop(process),
             endpoint,
             _dir: dir,
         };
@@ -115,12 +115,4 @@ fn nginx(listen: &str, member: &str, pem: Option<&Path>) -> String {
          http {{ access_log off; client_max_body_size 0; keepalive_requests 1000000; {paths}
              server {{ listen {listen} http2; location / {{ {pass} }} }} }}"
     )
-}
-
-impl Drop for ReverseProxy {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
 }

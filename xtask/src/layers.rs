@@ -107,12 +107,18 @@ const TOOLS: &[&str] = &[
     "quorate-integration-tests",
     "quorate-simulator",
     "quorate-third-party-tests",
+    "test-kit",
     "test-size",
     "workspace-hack",
 ];
 
 /// Tools that the tests of every crate may depend on.
-const TEST_TOOLS: &[&str] = &["quorate-integration-tests", "test-size", "workspace-hack"];
+const TEST_TOOLS: &[&str] = &[
+    "quorate-integration-tests",
+    "test-kit",
+    "test-size",
+    "workspace-hack",
+];
 
 /// Libraries that only these crates may depend on, except for tests.
 #[rustfmt::skip]

@@ -130,7 +130,7 @@ fn calls_without_a_response_are_late_whether_sent_or_not() -> Outcome<()> {
 #[test]
 fn server_accepts_the_connector_with_tls() -> Outcome<()> {
     let dir = tempfile::tempdir()?;
-    let files = Authority::create(dir.path())?.issue_with("member", "member", |_| {})?;
+    let files = Authority::create(dir.path())?.issue("member")?;
     let server = Server::start(ServerOptions {
         tls: Some(files),
         ..options()?

@@ -114,8 +114,8 @@ fn switch(args: &mut std::iter::Peekable<impl Iterator<Item = String>>) -> bool 
 fn create_certificates(dir: &Path) -> Outcome<Certificates> {
     let authority = Authority::create(&dir.join("certificates"))?;
     Ok(Certificates {
-        server: authority.issue_with("server", "server", |_| {})?,
-        client: authority.issue("client", "client")?,
+        server: authority.issue("server")?,
+        client: authority.issue("client")?.own,
     })
 }
 

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::certificates::TlsFiles;
+use test_kit::TlsFiles;
+
 use crate::client::Client;
 use crate::failure::Outcome;
 use crate::login::Login;

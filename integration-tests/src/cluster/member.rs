@@ -7,11 +7,11 @@ use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use rustix::process::Signal;
+use test_kit::TlsFiles;
 
 use super::disk::{SlowDisk, SmallDisk, Stall};
 use super::volume::Volume;
 use crate::binary::Binary;
-use crate::certificates::TlsFiles;
 use crate::failure::{Failure, Outcome};
 use crate::launcher::{Launch, Server, read_from};
 

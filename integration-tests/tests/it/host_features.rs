@@ -2,12 +2,12 @@
 
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 use std::{fs, thread};
 
 use quorate_integration_tests::polling::{eventually, wait_for, wait_until};
-use quorate_integration_tests::{Failure, free_port, skip};
+use quorate_integration_tests::{Failure, KillOnDrop, free_port, skip};
 use rustix::process::{Resource, getrlimit};
 
 use crate::assertions::assert_has;
@@ -16,15 +16,6 @@ use crate::launch::quorate;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of the capability to lock any amount of memory.
 const CAP_IPC_LOCK: u32 = 14;
-
-/// Process that is killed when the test ends.
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
 
 /// Returns the command for a server in `dir`, which a shell starts after the words of `prefix`.
 fn server(dir: &Path, prefix: &str, flag: &str) -> Command {
@@ -66,7 +57,7 @@ fn server_logs_to_journal_and_does_not_start_without_one() {
     assert!(refusal(command()).contains("can't find journal"));
     let journal = UnixDatagram::bind(dir.path().join("journal")).unwrap();
     journal.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let _server = Process(command().spawn().unwrap());
+    let _server = KillOnDrop(command().spawn().unwrap());
     let mut bytes = vec![0; 1 << 20];
     let mut entries = std::iter::repeat_with(|| {
         let len = journal.recv(&mut bytes).unwrap();
@@ -131,7 +122,7 @@ fn heap_and_database_file_are_locked() {
         return skip("all: this process has a limit of locked memory").unwrap();
     }
     let dir = tempfile::tempdir().unwrap();
-    let server = Process(
+    let server = KillOnDrop(
         server(dir.path(), "exec", "--memory-mlock")
             .spawn()
             .unwrap(),
@@ -158,10 +149,10 @@ fn heap_and_database_file_are_locked() {
 }
 
 /// Starts a server, and returns it when it serves, with its log so far.
-fn serving(dir: &Path, prefix: &str, flag: &str) -> (Process, String) {
+fn serving(dir: &Path, prefix: &str, flag: &str) -> (KillOnDrop, String) {
     let path = dir.join("log");
     let log = fs::File::create(&path).unwrap();
-    let server = Process(server(dir, prefix, flag).stderr(log).spawn().unwrap());
+    let server = KillOnDrop(server(dir, prefix, flag).stderr(log).spawn().unwrap());
     let log = || fs::read_to_string(&path).unwrap();
     wait_for("serving client traffic", log);
     (server, log())

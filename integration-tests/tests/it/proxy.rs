@@ -1,13 +1,13 @@
 //! The gateway and the gRPC proxy as processes in front of servers.
 
 use std::fs::{self, File};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::requests::{put_request, txn_request};
-use quorate_integration_tests::{Client, ServerSetup, free_port, try_ctl};
+use quorate_integration_tests::{Client, KillOnDrop, ServerSetup, free_port, try_ctl};
 use quorate_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use tempfile::TempDir;
 use tonic::metadata::MetadataMap;
@@ -25,7 +25,7 @@ const POLL: Duration = Duration::from_millis(20);
 
 /// Process of a proxy. It is killed on drop.
 pub(crate) struct Proxy {
-    child: Child,
+    child: KillOnDrop,
     dir: TempDir,
     pub(crate) endpoint: String,
 }
@@ -51,7 +51,7 @@ impl Proxy {
             .spawn()
             .unwrap();
         Self {
-            child,
+            child: KillOnDrop(child),
             dir,
             endpoint,
         }
@@ -71,7 +71,7 @@ impl Proxy {
     }
 
     pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
+        self.child.0.id()
     }
 
     pub(crate) async fn client(&self) -> Client {
@@ -84,14 +84,6 @@ impl Proxy {
             .lines()
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         value.unwrap().parse().unwrap()
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        // The process may have ended by itself.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -191,7 +183,7 @@ async fn gateway_skips_a_failed_endpoint_and_takes_it_back() {
 
     let mut looped = Proxy::spawn("gateway", &down, "--endpoints=SELF");
     looped.wait_for_log("should not resolve to the gateway listen addr");
-    assert_eq!(looped.child.wait().unwrap().code(), Some(1));
+    assert_eq!(looped.child.0.wait().unwrap().code(), Some(1));
 }
 
 #[tokio::test]
@@ -423,7 +415,7 @@ fn both_sides_use_tls_and_the_proxy_has_no_user() {
     };
     let mut named = Proxy::spawn("grpc-proxy", &setup.endpoint(), &flags("root"));
     named.wait_for_log("cert has non empty Common Name (root)");
-    assert_eq!(named.child.wait().unwrap().code(), Some(1));
+    assert_eq!(named.child.0.wait().unwrap().code(), Some(1));
 
     let proxy = Proxy::grpc(&setup.endpoint(), &flags(""));
     assert_eq!(

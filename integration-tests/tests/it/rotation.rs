@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_integration_tests::{CertificateFiles, Client, ServerSetup, TlsFiles, runtime};
 use quorate_proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse, PutResponse};
-use rcgen::KeyPair;
+use test_kit::certificates::key_pair;
 use tonic::metadata::MetadataMap;
 use tonic_prost::ProstCodec;
 
@@ -82,7 +82,7 @@ fn leaf(files: &TlsFiles) -> [(&'static str, Vec<u8>); 2] {
 }
 
 fn jwt_keys() -> [(&'static str, Vec<u8>); 2] {
-    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+    let pair = key_pair();
     [
         ("jwt", pair.serialize_pem().into()),
         ("jwt.pub", pair.public_key_pem().into()),
@@ -134,7 +134,7 @@ async fn rotate_under_load() {
     secret.update(&old_keys);
     secret.update(&[
         ("ca", old_ca.clone()),
-        ("crl", old.authority.revocation_list(&[]).unwrap()),
+        ("crl", old.authority.revocation_list(&[])),
     ]);
     let files = secret.tls_files();
     let binary = quorate().with_tls(&files);
@@ -165,7 +165,7 @@ async fn rotate_under_load() {
             &["keeping their previous contents", "malformed crl"],
         )
         .await;
-        step(&[("crl", new.authority.revocation_list(&[7]).unwrap())]).await;
+        step(&[("crl", new.authority.revocation_list(&[7]))]).await;
         step(&[("ca", new_ca.clone())]).await;
         step(&jwt_keys()).await;
         let mut options = quorate_auth::JwtOptions::default();

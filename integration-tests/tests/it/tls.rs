@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::requests::put_request;
 use quorate_integration_tests::{
-    Authority, Binary, Client, ServerSetup, TlsFiles, free_port, try_ctl,
+    Authority, Binary, Client, ServerSetup, TlsFiles, client_tls, free_port, try_ctl,
 };
 use quorate_proto::etcdserverpb::{PutRequest, PutResponse};
 use rcgen::date_time_ymd;
@@ -27,7 +27,7 @@ impl Secured {
     pub(crate) fn new() -> Self {
         let dir = TempDir::new().unwrap();
         let authority = Authority::create(dir.path()).unwrap();
-        let server = authority.issue_with("server", "server", |_| {}).unwrap();
+        let server = authority.issue("server").unwrap();
         Self {
             dir,
             authority,
@@ -63,7 +63,7 @@ pub(crate) fn enable_auth(endpoint: &str, tls: &TlsFiles) {
 pub(crate) async fn https(endpoint: &str, tls: &TlsFiles, line: &str) -> Result<String, String> {
     let exchange = async {
         let socket = TcpStream::connect(endpoint).await?;
-        let tls = tls.client("http/1.1").unwrap();
+        let tls = client_tls(tls, "http/1.1").unwrap();
         let mut stream = tls.connect("localhost", socket).await?;
         let request = Request::new(line).header("Connection", "close").encode();
         // A rejection may close the connection first. Its alert can still be read.
@@ -117,7 +117,7 @@ async fn rejections_reach_the_client_and_the_log() {
     let secured = Secured::new();
     let other = Secured::new();
     let list = secured.dir.path().join("list.crl");
-    fs::write(&list, secured.authority.revocation_list(&[0x1234]).unwrap()).unwrap();
+    fs::write(&list, secured.authority.revocation_list(&[0x1234])).unwrap();
     let args = [
         format!("--client-crl-file={}", list.display()),
         "--client-cert-allowed-hostname=localhost".to_owned(),

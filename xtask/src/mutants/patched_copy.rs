@@ -16,6 +16,7 @@ const PARTS: &[&str] = &[
     "integration-tests/src",
     "rust-toolchain.toml",
     "simulator",
+    "xtask/test-kit",
     "xtask/test-size",
     "xtask/workspace-hack",
 ];

@@ -1,37 +1,24 @@
 //! Connections to gRPC servers on loopback that respond with the URL of the request.
 #![expect(clippy::unwrap_used, reason = "a failed step fails the test")]
 
-use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
 use prost::Message as _;
 use quorate_client::{Client, RetryPolicy, Security, Settings, http_get};
 use quorate_tls::{ServerTls, TlsOptions};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use test_kit::Authority;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::time::Instant;
 
-/// Writes `ca.pem`, and `leaf.pem` with `leaf.key` for `localhost`. Returns settings that use all of them.
+/// Creates an authority and a certificate for `localhost`. Returns settings that use both.
 fn certificates(dir: &Path) -> Security {
-    let mut params = CertificateParams::default();
-    params
-        .distinguished_name
-        .push(DnType::CommonName, dir.to_str().unwrap());
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-    let key = KeyPair::generate().unwrap();
-    let leaf = CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
-    let write = |name: &str, text: String| {
-        let mut file = std::fs::File::create(dir.join(name)).unwrap();
-        file.write_all(text.as_bytes()).unwrap();
-        Some(dir.join(name))
-    };
+    let files = Authority::create(dir).unwrap().issue("leaf").unwrap();
     let mut security = Security::default();
-    security.cacert = write("ca.pem", ca.pem());
-    security.cert = write("leaf.pem", leaf.signed_by(&key, &ca).unwrap().pem());
-    security.key = write("leaf.key", key.serialize_pem());
+    security.cacert = Some(files.authority);
+    security.cert = Some(files.own.cert);
+    security.key = Some(files.own.key);
     security
 }
 

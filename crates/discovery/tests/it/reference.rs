@@ -4,20 +4,13 @@ use std::ffi::OsStr;
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use quorate_discovery::{ServiceOptions, join_cluster};
-
-struct Etcd(Child);
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
+use test_kit::KillOnDrop;
 
 /// Starts etcd with the client URL and the peer URL in `urls`.
-fn start(etcd: &OsStr, dir: &Path, urls: &[String], args: &[String], log: Stdio) -> Etcd {
+fn start(etcd: &OsStr, dir: &Path, urls: &[String], args: &[String], log: Stdio) -> KillOnDrop {
     let mut command = Command::new(etcd);
     command
         .env_clear()
@@ -37,7 +30,7 @@ fn start(etcd: &OsStr, dir: &Path, urls: &[String], args: &[String], log: Stdio)
         "--initial-advertise-peer-urls",
         &urls[1],
     ]);
-    Etcd(command.stderr(log).spawn().unwrap())
+    KillOnDrop(command.stderr(log).spawn().unwrap())
 }
 
 #[test]

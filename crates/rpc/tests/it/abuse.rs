@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use h2::Reason;
 use quorate_rpc::{Code, Method, Options};
+use test_kit::http1::Request;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::echo_server::{
@@ -515,11 +516,9 @@ fn incomplete_requests_of_others_get_no_call_refused() {
 
 #[test]
 fn bodies_for_the_gateway_that_do_not_fit_together_are_served_in_turn() {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let server = server_with_little_memory();
     let body = format!("{{{}}}", " ".repeat(400_000));
-    let head = "POST /v3/kv/range HTTP/1.1\r\nHost: test\r\nContent-Length";
-    let request = format!("{head}: {}\r\n\r\n{body}", body.len());
+    let request = Request::new("POST /v3/kv/range").body(body).encode();
     run(futures_util::future::join_all((0..8).map(async |_| {
         let mut socket = tokio::net::TcpStream::connect(server.addr).await.unwrap();
         for part in request.as_bytes().chunks(50_000) {

@@ -1,10 +1,9 @@
 //! A member that does not keep up with its leader.
 use quorate_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
-use tokio::net::TcpStream;
 
 use crate::echo_server::run;
-use crate::http1::exchange;
+use crate::http1::scrape;
 use crate::member::TestMember;
 
 #[test]
@@ -38,8 +37,7 @@ fn lagging_member_reports_its_lag_and_keeps_serving() {
         let WarnedStatus { status, warnings } = status.unwrap();
         assert!(warnings[0].contains("does not keep up"), "{warnings:?}");
         assert!(status.errors.is_empty(), "{status:?}");
-        let mut socket = TcpStream::connect(member.addr).await.unwrap();
-        let metrics = exchange(&mut socket, "GET /metrics HTTP/1.1\r\nhost: x\r\n\r\n").await;
+        let metrics = scrape(member.addr).await;
         assert!(metrics.contains("\nquorate_server_lagging 1\n"));
     });
 }

@@ -6,9 +6,10 @@ use quorate_rpc::{Options, V2Options};
 use tokio::task::spawn_local;
 
 use crate::echo_server::run;
+use crate::http1::response;
 use crate::lock::grant;
 use crate::member::{Client, Setup, Stream, TestMember};
-use crate::v2::{call, response, send};
+use crate::v2::{call, send};
 use crate::watch::{WATCH, create, delete_range, key, next};
 
 fn start(disk: &SimDisk, v2: Option<V2Options>) -> TestMember {
@@ -104,8 +105,8 @@ fn v2_reads_writes_and_watches_need_no_cache() {
             call(&member, "GET /v2/keys/dir/a?wait=true&waitIndex=1").await,
             "first",
         );
-        let changed = send(&member, "GET /v2/keys/dir/a?wait=true", "", "").await;
-        let removed = send(&member, "GET /v2/keys/dir/b?wait=true", "", "").await;
+        let changed = send(&member, "GET /v2/keys/dir/a?wait=true", "").await;
+        let removed = send(&member, "GET /v2/keys/dir/b?wait=true", "").await;
         changed.readable().await.unwrap();
         removed.readable().await.unwrap();
         expect(

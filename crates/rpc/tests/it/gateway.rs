@@ -9,10 +9,12 @@ use hyper_util::rt::TokioIo;
 use quorate_proto::etcdserverpb as pb;
 use quorate_rpc::{HttpOptions, Options};
 use serde_json::Value;
+use test_kit::http1::Request;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
 use crate::echo_server::{TestServer, run, wait_until};
+use crate::http1::{response, scrape, send_only};
 use crate::member::TestMember;
 
 const RECORDED: &str = include_str!("gateway.txt");
@@ -225,10 +227,7 @@ fn each_response_of_a_stream_is_one_chunk() {
         client.put("a", &"v".repeat(1 << 20)).await.unwrap();
         let watches = r#"{"create_request":{"key":"YQ==","start_revision":1}}{"create_request":{"key":"Yg=="}}"#;
         let mut socket = BufReader::new(TcpStream::connect(member.addr).await.unwrap());
-        let length = watches.len();
-        let request = format!(
-            "POST /v3/watch HTTP/1.1\r\nhost: x\r\ncontent-length: {length}\r\n\r\n{watches}"
-        );
+        let request = Request::new("POST /v3/watch").body(watches).encode();
         socket.write_all(request.as_bytes()).await.unwrap();
         let mut lines = socket.lines();
         let mut next_line = async || lines.next_line().await.unwrap().unwrap();
@@ -293,13 +292,7 @@ fn large_revision_is_one_chunk_whether_or_not_the_request_has_ended() {
 /// Waits until the metrics of a member show this number of watchers.
 pub(crate) async fn wait_for_watchers(addr: SocketAddr, expected: &str) {
     let line = format!("\netcd_debugging_mvcc_watcher_total {expected}\n");
-    let mut client = connect(addr).await;
-    loop {
-        let response = send(&mut client, "GET", "/metrics", None, "").await;
-        let metrics = response.into_body().collect().await.unwrap().to_bytes();
-        if std::str::from_utf8(&metrics).unwrap().contains(&line) {
-            return;
-        }
+    while !scrape(addr).await.contains(&line) {
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
 }
@@ -331,18 +324,11 @@ fn origins_hosts_and_the_gateway_can_be_restricted() {
     let server = TestServer::with_http_options(Options::default(), http);
     run(async {
         let request = async |path: &str, host: &str, origin: &str| {
-            let mut socket = TcpStream::connect(server.addr).await.unwrap();
-            let request = format!(
-                "OPTIONS {path} HTTP/1.1\r\nhost: {host}\r\norigin: {origin}\r\nconnection: close\r\n\r\n"
-            );
-            let request = match origin {
-                "" => request.replace("OPTIONS", "POST"),
-                _ => request,
-            };
-            socket.write_all(request.as_bytes()).await.unwrap();
-            let mut answer = String::new();
-            socket.read_to_string(&mut answer).await.unwrap();
-            answer
+            let method = if origin.is_empty() { "POST" } else { "OPTIONS" };
+            let request = Request::new(format!("{method} {path}"))
+                .host(host)
+                .header("origin", origin);
+            response(send_only(server.addr, request).await).await
         };
         let allowed = request("/v3/kv/range", "localhost:1", "http://a:1").await;
         assert!(

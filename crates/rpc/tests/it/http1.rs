@@ -1,11 +1,40 @@
 //! HTTP/1.1 on the gRPC port.
+use std::net::SocketAddr;
+
 use quorate_rpc::Options;
+use test_kit::http1::Request;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::echo_server::{TestServer, connect, run, unary};
 
-pub(crate) async fn exchange(socket: &mut TcpStream, request: &str) -> String {
+/// Sends a request without a body, such as `GET /health`, and returns the whole response.
+pub(crate) async fn ask(socket: &mut TcpStream, line: &str) -> String {
+    exchange(socket, &Request::new(line).encode()).await
+}
+
+/// Returns the response to `GET /metrics` on a new connection.
+pub(crate) async fn scrape(addr: SocketAddr) -> String {
+    let mut socket = TcpStream::connect(addr).await.unwrap();
+    ask(&mut socket, "GET /metrics").await
+}
+
+/// Opens a connection and sends its only request.
+pub(crate) async fn send_only(addr: SocketAddr, request: Request) -> TcpStream {
+    let mut socket = TcpStream::connect(addr).await.unwrap();
+    let request = request.header("connection", "close").encode();
+    socket.write_all(request.as_bytes()).await.unwrap();
+    socket
+}
+
+/// Reads until the server closes the connection.
+pub(crate) async fn response(mut socket: TcpStream) -> String {
+    let mut text = String::new();
+    socket.read_to_string(&mut text).await.unwrap();
+    text
+}
+
+async fn exchange(socket: &mut TcpStream, request: &str) -> String {
     socket.write_all(request.as_bytes()).await.unwrap();
     let mut answer = Vec::new();
     let mut buf = [0; 1024];

@@ -10,11 +10,12 @@ use proptest::prelude::*;
 use quorate_auth::{JWT_TTL_MS_DEFAULT, TOKEN_TTL_MS_DEFAULT, TokenProvider};
 use quorate_rpc::{Method, MethodKind};
 use serde_json::{Value, json};
+use test_kit::certificates::key_pair;
 
 use self::model::{Caller, Grant, Outcome, REGIONS, expected};
 use self::requests::{Request, all_requests, bytes, encode};
 use crate::echo_server::{framed, post, run};
-use crate::jwt::{START_UNIX_MS, key_pair, set_keys, signer};
+use crate::jwt::{START_UNIX_MS, set_keys, signer};
 use crate::member::{Setup, TestMember};
 use crate::tls::Authority;
 

@@ -2,6 +2,7 @@
 use quorate_auth::{JWT_TTL_MS_DEFAULT, JwtKeys, JwtOptions, TokenProvider};
 use quorate_proto::etcdserverpb as pb;
 use rcgen::KeyPair;
+use test_kit::certificates::key_pair;
 
 use crate::auth::{call_ok, enable, login};
 use crate::echo_server::run;
@@ -9,11 +10,6 @@ use crate::member::{CallError, Setup, TestMember, call_error};
 
 /// Unix time at which the members start, in milliseconds.
 pub(crate) const START_UNIX_MS: u64 = 1_700_000_000_000;
-
-/// Creates keys for ES256.
-pub(crate) fn key_pair() -> KeyPair {
-    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()
-}
 
 /// Parses keys for ES256.
 pub(crate) fn keys(private_key: String, public_key: String) -> JwtKeys {

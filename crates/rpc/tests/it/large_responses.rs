@@ -2,9 +2,11 @@
 use prost::Message as _;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use test_kit::http1::Request;
+use tokio::io::AsyncWriteExt as _;
 
 use crate::echo_server::{collect, framed, post, run};
+use crate::http1::response;
 use crate::member::{Client, TestMember};
 
 const TXN: &str = "/etcdserverpb.KV/Txn";
@@ -131,11 +133,11 @@ fn gateway_converts_a_response_in_pieces() {
         let range = r#"{"request_range":{"key":"bGFyZ2Uv","range_end":"bGFyZ2Uw"}}"#;
         let body = format!(r#"{{"success":[{}]}}"#, [range; TIMES_IN_PIECES].join(","));
         let mut socket = tokio::net::TcpStream::connect(member.addr).await.unwrap();
-        let head = format!("POST /v3/kv/txn HTTP/1.0\r\ncontent-length: {}", body.len());
-        let request = format!("{head}\r\n\r\n{body}");
+        let request = Request::new("POST /v3/kv/txn")
+            .body(body)
+            .encode_as("HTTP/1.0");
         socket.write_all(request.as_bytes()).await.unwrap();
-        let mut text = String::new();
-        socket.read_to_string(&mut text).await.unwrap();
+        let text = response(socket).await;
         // Values are removed first, since they take long to parse.
         let value = format!("{}dg==", "dnZ2".repeat(VALUE_BYTES / 3));
         let mut rest = text.split_once("\r\n\r\n").unwrap().1;

@@ -9,7 +9,7 @@ use tokio::task::{JoinHandle, spawn_local};
 
 use crate::auth::{enable, login};
 use crate::echo_server::{self, framed, post, run};
-use crate::http1::exchange;
+use crate::http1::scrape;
 use crate::member::{CallError, Client, TestMember, call_error};
 
 const LOCK: &str = "/v3lockpb.Lock/Lock";
@@ -187,8 +187,7 @@ fn callers_need_the_permissions_for_the_keys() {
 
 /// Returns the number of events that the member has sent to watchers.
 async fn events_sent(member: &TestMember) -> usize {
-    let mut socket = tokio::net::TcpStream::connect(member.addr).await.unwrap();
-    let metrics = exchange(&mut socket, "GET /metrics HTTP/1.1\r\nhost: x\r\n\r\n").await;
+    let metrics = scrape(member.addr).await;
     let prefix = "etcd_debugging_mvcc_events_total ";
     let line = metrics.lines().find_map(|line| line.strip_prefix(prefix));
     line.unwrap().parse().unwrap()

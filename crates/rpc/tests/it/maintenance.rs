@@ -8,7 +8,7 @@ use quorate_proto::grpc::reflection::v1 as reflection;
 use quorate_rpc::{DefragmentEvent, DefragmentLog, ServiceOptions};
 
 use crate::echo_server::{connect, run};
-use crate::http1::exchange;
+use crate::http1::{ask, scrape};
 use crate::member::{Client, MEMBER, Setup, TestMember, call_error};
 
 #[test]
@@ -30,8 +30,7 @@ fn additions_of_3_8_appear_only_with_that_version() {
             snapshot.finish();
             let first: pb::SnapshotResponse = snapshot.next().await.unwrap();
             assert_eq!(first.header.is_some(), is_added);
-            let mut socket = tokio::net::TcpStream::connect(member.addr).await.unwrap();
-            let metrics = exchange(&mut socket, "GET /metrics HTTP/1.1\r\nhost: x\r\n\r\n").await;
+            let metrics = scrape(member.addr).await;
             let name = "etcd_disk_backend_defrag_blocking_duration_seconds_count 0";
             assert_eq!(metrics.contains(name), is_added);
         });
@@ -221,8 +220,7 @@ fn defragmentation_frees_space_of_deleted_data() {
         };
         assert_eq!(*sizes, what.before);
         assert!(what.copied && what.after.file_bytes * 4 < what.before.file_bytes);
-        let mut socket = tokio::net::TcpStream::connect(member.addr).await.unwrap();
-        let metrics = exchange(&mut socket, "GET /metrics HTTP/1.1\r\nhost: x\r\n\r\n").await;
+        let metrics = scrape(member.addr).await;
         assert!(metrics.contains("etcd_disk_backend_defrag_duration_seconds_count 1\n"));
         assert!(metrics.contains("etcd_disk_defrag_inflight 0\n"));
     });
@@ -249,13 +247,7 @@ fn http_endpoints_respond_as_in_etcd() {
     run(async {
         let _client = member.client().await;
         let mut socket = tokio::net::TcpStream::connect(member.addr).await.unwrap();
-        let mut get = async |path: &str| {
-            exchange(
-                &mut socket,
-                &format!("GET {path} HTTP/1.1\r\nhost: x\r\n\r\n"),
-            )
-            .await
-        };
+        let mut get = async |path: &str| ask(&mut socket, &format!("GET {path}")).await;
         let health = get("/health").await;
         assert!(
             health.starts_with("HTTP/1.1 200 OK\r\n")
@@ -307,13 +299,7 @@ fn metrics_are_served_and_post_to_health_is_rejected() {
     run(async {
         let _client = member.client().await;
         let mut socket = tokio::net::TcpStream::connect(member.addr).await.unwrap();
-        let mut get = async |path: &str| {
-            exchange(
-                &mut socket,
-                &format!("GET {path} HTTP/1.1\r\nhost: x\r\n\r\n"),
-            )
-            .await
-        };
+        let mut get = async |path: &str| ask(&mut socket, &format!("GET {path}")).await;
         assert!(get("/health").await.starts_with("HTTP/1.1 200 OK\r\n"));
         let metrics = get("/metrics").await;
         for line in [
@@ -327,11 +313,7 @@ fn metrics_are_served_and_post_to_health_is_rejected() {
         ] {
             assert!(metrics.lines().any(|l| l == line), "{line}\n{metrics}");
         }
-        let refused = exchange(
-            &mut socket,
-            "POST /health HTTP/1.1\r\nhost: x\r\ncontent-length: 0\r\n\r\n",
-        )
-        .await;
+        let refused = ask(&mut socket, "POST /health").await;
         assert!(
             refused.starts_with("HTTP/1.1 405 Method Not Allowed\r\n"),
             "{refused}"

@@ -4,7 +4,7 @@ use quorate_rpc::{HealthReport, Report};
 use tokio::net::TcpStream;
 
 use crate::echo_server::{handshake, run, unary};
-use crate::http1::exchange;
+use crate::http1;
 use crate::member::TestMember;
 
 #[test]
@@ -40,8 +40,7 @@ fn health_checks_are_reported_as_in_etcd() {
         let mut socket = TcpStream::connect(member.addr).await.unwrap();
         let mut ask = async |request: &str| {
             member.take_reports();
-            let request = format!("{request} HTTP/1.1\r\nhost: x\r\n\r\n");
-            exchange(&mut socket, &request).await;
+            http1::ask(&mut socket, request).await;
             let reports = member.take_reports().into_iter();
             let health = reports.filter_map(|report| match report {
                 Report::Health(health) => Some(health),

@@ -5,7 +5,7 @@ use quorate_proto::grpc::health::v1::{HealthCheckRequest, HealthCheckResponse};
 use tokio::net::TcpStream;
 
 use crate::echo_server::{run, wait_until};
-use crate::http1::exchange;
+use crate::http1;
 use crate::member::{TestMember, call_error};
 
 const SERVING: i32 = 1;
@@ -70,8 +70,7 @@ fn health_check_fails_while_log_hangs_and_then_recovers() {
         client.put("a", "1").await.unwrap();
         let mut socket = TcpStream::connect(member.addr).await.unwrap();
         let mut ask = async |path: &str| {
-            let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\n\r\n");
-            let answer = exchange(&mut socket, &request).await;
+            let answer = http1::ask(&mut socket, &format!("GET {path}")).await;
             let (head, body) = answer.split_once("\r\n\r\n").unwrap();
             let status: u16 = head.split(' ').nth(1).unwrap().parse().unwrap();
             (status, body.to_owned())

@@ -1,16 +1,12 @@
 //! Certificates, and HTTP/2 clients with TLS.
-use std::io::Write as _;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
 use h2::client::SendRequest;
 use quorate_net::quorate_tls::{ClientTls, ServerTls, TlsOptions};
 use quorate_net::{Socket, Stream, TlsAcceptor};
-use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair,
-};
+use rcgen::DnType;
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -29,59 +25,46 @@ static HANDSHAKES: LazyLock<Handle> = LazyLock::new(|| {
 
 /// Authority that signs the certificates of a member and its clients.
 pub(crate) struct Authority {
-    dir: TempDir,
-    issuer: Issuer<'static, KeyPair>,
-    certificate: String,
+    issuer: test_kit::Authority,
+    _dir: TempDir,
 }
 
 impl Authority {
     pub(crate) fn new() -> Self {
-        let mut params = CertificateParams::default();
-        let key = crate::jwt::key_pair();
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let dir = TempDir::new().unwrap();
         Self {
-            dir: TempDir::new().unwrap(),
-            certificate: params.self_signed(&key).unwrap().pem(),
-            issuer: Issuer::new(params, key),
+            issuer: test_kit::Authority::create(dir.path()).unwrap(),
+            _dir: dir,
         }
-    }
-
-    fn write(&self, text: &str) -> Option<PathBuf> {
-        let (mut file, path) = tempfile::NamedTempFile::new_in(&self.dir)
-            .unwrap()
-            .keep()
-            .unwrap();
-        file.write_all(text.as_bytes()).unwrap();
-        Some(path)
     }
 
     /// Returns options with a new certificate for `localhost`. It has no common name if `name` is empty.
-    fn options(&self, name: &str) -> TlsOptions {
-        let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
-        params.distinguished_name = DistinguishedName::new();
-        params
-            .distinguished_name
-            .push(DnType::OrganizationName, "test");
-        if !name.is_empty() {
-            params.distinguished_name.push(DnType::CommonName, name);
-        }
-        let key = crate::jwt::key_pair();
+    fn options(&self, file: &str, name: &str) -> TlsOptions {
+        let files = self.issuer.issue_with(file, name, |params| {
+            let subject = &mut params.distinguished_name;
+            subject.push(DnType::OrganizationName, "test");
+            if name.is_empty() {
+                subject.remove(DnType::CommonName);
+            }
+        });
+        let files = files.unwrap();
         let mut options = TlsOptions::default();
-        options.cert_file = self.write(&params.signed_by(&key, &self.issuer).unwrap().pem());
-        options.key_file = self.write(&key.serialize_pem());
-        options.trusted_ca_file = self.write(&self.certificate);
+        options.cert_file = Some(files.own.cert);
+        options.key_file = Some(files.own.key);
+        options.trusted_ca_file = Some(files.authority);
         options
     }
 
     /// Returns the TLS of a member, which demands certificates. Its own has the name `root`, which no call may get.
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
-        let tls = ServerTls::new(&self.options("root"), &[b"h2", b"http/1.1"]).unwrap();
+        let tls = ServerTls::new(&self.options("member", "root"), &[b"h2", b"http/1.1"]).unwrap();
         TlsAcceptor::new(tls, "client", vec![HANDSHAKES.clone()])
     }
 
     /// Connects with a certificate of this common name.
     pub(crate) async fn dial(&self, addr: SocketAddr, name: &str, protocol: &[u8]) -> Stream {
-        let tls = ClientTls::new(&self.options(name), &[protocol]).unwrap();
+        let options = self.options(&format!("user-{name}"), name);
+        let tls = ClientTls::new(&options, &[protocol]).unwrap();
         let socket = TcpStream::connect(addr).await.unwrap();
         socket.set_nodelay(true).unwrap();
         Stream::connect_tls(Socket::Tcp(socket), &tls, "localhost")

@@ -2,10 +2,11 @@
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_rpc::V2Options;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use test_kit::http1::Request;
 use tokio::net::TcpStream;
 
 use crate::echo_server::run;
+use crate::http1::{response, send_only};
 use crate::member::{Setup, TestMember};
 
 fn start(version: &'static str) -> TestMember {
@@ -16,26 +17,13 @@ fn start(version: &'static str) -> TestMember {
     })
 }
 
-/// Sends a request on a new connection. `fields` are lines of its header.
-pub(crate) async fn send(member: &TestMember, line: &str, fields: &str, form: &str) -> TcpStream {
-    let mut socket = TcpStream::connect(member.addr).await.unwrap();
-    let request = format!(
-        "{line} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{fields}\
-         content-type: application/x-www-form-urlencoded\r\ncontent-length: {}\r\n\r\n{form}",
-        form.len()
-    );
-    socket.write_all(request.as_bytes()).await.unwrap();
-    socket
-}
-
-pub(crate) async fn response(mut socket: TcpStream) -> String {
-    let mut text = String::new();
-    socket.read_to_string(&mut text).await.unwrap();
-    text
+/// Sends a request with a form on a new connection.
+pub(crate) async fn send(member: &TestMember, line: &str, form: &str) -> TcpStream {
+    send_only(member.addr, Request::new(line).form(form)).await
 }
 
 pub(crate) async fn call(member: &TestMember, line: &str) -> String {
-    response(send(member, line, "", "").await).await
+    response(send(member, line, "").await).await
 }
 
 #[test]
@@ -46,7 +34,7 @@ fn tree_is_refused_and_watches_end_below_cluster_version_3_6() {
         let client = member.client().await;
         let created = call(&member, "PUT /v2/keys/a?value=1").await;
         assert!(created.starts_with("HTTP/1.1 201 "), "{created}");
-        let watch = send(&member, "GET /v2/keys/a?wait=true&stream=true", "", "").await;
+        let watch = send(&member, "GET /v2/keys/a?wait=true&stream=true", "").await;
         watch.readable().await.unwrap();
         let downgrade = pb::DowngradeRequest {
             action: DowngradeAction::Enable.into(),
@@ -74,8 +62,9 @@ fn tree_is_refused_and_watches_end_below_cluster_version_3_6() {
         }
         let header = client.get("a").await.unwrap().header.unwrap();
         assert_eq!(header.revision, revision);
-        let agent = "user-agent: Patroni/4.1.0 Python/3.11.2 Linux\r\n";
-        let broken = response(send(&member, "GET /v2/keys/a", agent, "").await).await;
+        let request = Request::new("GET /v2/keys/a")
+            .header("user-agent", "Patroni/4.1.0 Python/3.11.2 Linux");
+        let broken = response(send_only(member.addr, request).await).await;
         assert!(
             !broken.contains("errorCode") && !broken.ends_with(LAST_CHUNK),
             "{broken}"
@@ -116,7 +105,7 @@ fn refused_writer_is_counted_with_its_address() {
         let mut writers = Vec::new();
         // The first writes fill the window, and the others wait for admission until they are refused.
         for number in 0..50 {
-            writers.push(send(&member, &format!("PUT /v2/keys/{number}"), "", &form).await);
+            writers.push(send(&member, &format!("PUT /v2/keys/{number}"), &form).await);
         }
         let is_refusal = |line: &&str| line.starts_with("quorate_refused_writes_total{");
         loop {
@@ -140,7 +129,7 @@ fn bodies_that_do_not_fit_together_are_served_in_turn() {
     run(async {
         member.client().await;
         let writes = (0..4).map(async |number| {
-            let socket = send(&member, &format!("PUT /v2/keys/{number}"), "", &form).await;
+            let socket = send(&member, &format!("PUT /v2/keys/{number}"), &form).await;
             let created = response(socket).await;
             assert!(created.starts_with("HTTP/1.1 201 "), "{created:.300}");
         });

@@ -3,12 +3,13 @@ use quorate_auth::{JWT_TTL_MS_DEFAULT, TokenProvider};
 use quorate_proto::authpb::Permission;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::v3electionpb::{LeaderRequest, LeaderResponse};
+use test_kit::certificates::key_pair;
 use tokio::task::spawn_local;
 
 use crate::auth::{call_ok, enable, login};
 use crate::echo_server::run;
 use crate::election::{campaign, next, proclaim, resign};
-use crate::jwt::{START_UNIX_MS, key_pair, set_keys, signer};
+use crate::jwt::{START_UNIX_MS, set_keys, signer};
 use crate::lock::{begin_lock, grant, lock, unlock, wait_for_key};
 use crate::member::{Client, Setup, Stream, TestMember, call_error};
 

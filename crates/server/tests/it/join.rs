@@ -4,7 +4,11 @@ use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use quorate_integration_tests::http1::{Request, Response};
+use quorate_integration_tests::polling::retry;
+use quorate_integration_tests::{Failure, Outcome};
 
 /// Advertised URL of the joining member. Nothing connects to it.
 const OWN: &str = "http://127.0.0.1:1";
@@ -150,17 +154,13 @@ fn member_that_lost_its_data_cannot_join_again() {
     }
 }
 
-/// Requests the member list of a member; `None` while there is no successful response.
-fn members_at(address: &str) -> Option<String> {
-    let mut stream = TcpStream::connect(address).ok()?;
-    write!(
-        stream,
-        "GET /members HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
-    )
-    .ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    answer.starts_with("HTTP/1.1 200").then_some(answer)
+/// Requests the member list of a member, which must return it.
+fn members_at(address: &str) -> Outcome<Response> {
+    let request = Request::new("GET /members").header("Connection", "close");
+    match request.send(address)? {
+        response if response.status == 200 => Ok(response),
+        response => Err(Failure::new(format!("{response:?}"))),
+    }
 }
 
 /// A member of etcd exits if the first member that it asks returns an empty list. An initial member without its data
@@ -175,18 +175,13 @@ fn joining_member_serves_member_list_that_it_received() {
         is_removed: false,
     };
     let joining = JoiningMember::start(&format!("http://{address}"), known);
-    let until = Instant::now() + TIMEOUT;
-    let answer = loop {
-        if let Some(answer) = members_at(&address) {
-            break answer;
-        }
-        assert!(Instant::now() < until, "it does not say");
-        thread::sleep(Duration::from_millis(20));
-    };
+    let response = retry(TIMEOUT, || members_at(&address)).unwrap();
     let _end = joining.kill();
-    assert!(answer.contains("X-Etcd-Cluster-Id: 9"), "{answer}");
+    let cluster_id = ("X-Etcd-Cluster-Id".to_owned(), "9".to_owned());
+    assert!(response.headers.contains(&cluster_id), "{response:?}");
+    let body = response.body;
     assert!(
-        answer.contains(r#""name":"a""#) && answer.contains(r#""id":2,"#),
-        "{answer}"
+        body.contains(r#""name":"a""#) && body.contains(r#""id":2,"#),
+        "{body}"
     );
 }

@@ -1,36 +1,13 @@
-//! Certificates that are made in the test, and handshakes with them.
+//! Files of certificates that are made in the test, and handshakes with them.
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorate_tls::{ClientTls, ServerTls, TlsOptions, common_name, go_error_text};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rcgen::CertificateParams;
 use tempfile::TempDir;
+use test_kit::certificates::{Issued, authority, issue, self_signed};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
-/// A certificate with its key, which can issue others.
-pub(crate) type Issued = CertifiedIssuer<'static, KeyPair>;
-
-/// Returns the parameters of a certificate for `localhost`, `127.0.0.1`, and this common name.
-pub(crate) fn leaf(name: &str) -> CertificateParams {
-    let mut params = CertificateParams::new(["localhost".into(), "127.0.0.1".into()]).unwrap();
-    params.distinguished_name.push(DnType::CommonName, name);
-    params
-}
-
-pub(crate) fn authority(name: &str) -> CertificateParams {
-    let mut params = leaf(name);
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params
-}
-
-pub(crate) fn self_signed(params: CertificateParams) -> Issued {
-    CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
-}
-
-pub(crate) fn issue(params: CertificateParams, issuer: &Issued) -> Issued {
-    CertifiedIssuer::signed_by(params, KeyPair::generate().unwrap(), issuer).unwrap()
-}
 
 /// Returns the PEM text of a chain, leaf first, and of the leaf's key.
 pub(crate) fn pem(chain: &[&Issued]) -> String {

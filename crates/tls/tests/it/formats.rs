@@ -6,10 +6,9 @@ use base64::engine::general_purpose::STANDARD;
 use quorate_tls::{ServerTls, TlsOptions};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tempfile::TempDir;
+use test_kit::certificates::{authority, issue, leaf, self_signed};
 
-use crate::authority::{
-    Fixture, assert_rejected, authority, connect, issue, leaf, pem, self_signed,
-};
+use crate::authority::{Fixture, assert_rejected, connect, pem};
 
 const RSA: &str = include_str!("../data/rsa-pkcs1.pem");
 

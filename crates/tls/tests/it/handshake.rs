@@ -1,9 +1,10 @@
 //! Server names and groups that Go accepts in a handshake, and `rustls` by default does not.
 use quorate_tls::{ServerTls, go_error_text};
 use rcgen::CertificateParams;
+use test_kit::certificates::leaf;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::authority::{Fixture, assert_rejected, connect, leaf};
+use crate::authority::{Fixture, assert_rejected, connect};
 
 const X25519: [u8; 2] = [0, 29];
 const P521: [u8; 2] = [0, 25];

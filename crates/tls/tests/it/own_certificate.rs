@@ -1,8 +1,9 @@
 //! Checks of a member's own certificates, without a connection.
 use quorate_tls::{check_own_certificate, own_common_name};
 use rcgen::ExtendedKeyUsagePurpose;
+use test_kit::certificates::{issue, leaf};
 
-use crate::authority::{Fixture, issue, leaf};
+use crate::authority::Fixture;
 
 #[test]
 fn own_certificate_is_checked_as_server_and_as_client() {

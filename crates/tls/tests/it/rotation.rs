@@ -3,35 +3,12 @@ use std::fs;
 use std::sync::Arc;
 
 use quorate_tls::{ClientTls, ServerTls};
-use rcgen::{
-    CertificateRevocationList, CertificateRevocationListParams, KeyIdMethod, RevokedCertParams,
-    date_time_ymd,
-};
+use rcgen::date_time_ymd;
 use rustls::HandshakeKind;
+use test_kit::certificates::{authority, issue, leaf, revoke, self_signed};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::authority::{
-    Fixture, assert_rejected, authority, connect, connect_from, issue, leaf, pem, self_signed,
-};
-
-/// Returns a list that has expired, which does not matter.
-fn revoke(fixture: &Fixture, serials: &[u64]) -> CertificateRevocationList {
-    let revoked = |serial: &u64| RevokedCertParams {
-        serial_number: (*serial).into(),
-        revocation_time: date_time_ymd(2020, 1, 1),
-        reason_code: None,
-        invalidity_date: None,
-    };
-    let params = CertificateRevocationListParams {
-        this_update: date_time_ymd(2020, 1, 1),
-        next_update: date_time_ymd(2020, 2, 1),
-        crl_number: 1.into(),
-        issuing_distribution_point: None,
-        revoked_certs: serials.iter().map(revoked).collect(),
-        key_identifier_method: KeyIdMethod::Sha256,
-    };
-    params.signed_by(&fixture.root).unwrap()
-}
+use crate::authority::{Fixture, assert_rejected, connect, connect_from, pem};
 
 #[tokio::test]
 async fn next_handshake_uses_new_authorities_and_certificates() {
@@ -75,23 +52,23 @@ async fn revocation_lists_in_der_and_pem_apply_to_the_whole_chain() {
     let client = fixture.options_with(&pem(&[&issue(first, &middle), &middle]));
     let client = ClientTls::new(&client, &[]).unwrap();
     let mut options = fixture.options(leaf("server"));
-    options.crl_file = fixture.file(revoke(&fixture, &[]).der());
+    options.crl_file = fixture.file(revoke(&fixture.root, &[]).der());
     let server = ServerTls::new(&options, &[]).unwrap();
     let with_list = async |list: &[u8]| {
         fs::write(options.crl_file.as_ref().unwrap(), list).unwrap();
         connect_from(&server, &client, None).await
     };
-    with_list(revoke(&fixture, &[1]).der()).await.unwrap();
+    with_list(revoke(&fixture.root, &[1]).der()).await.unwrap();
     let text = "transport: certificate serial 80ff revoked";
-    let result = with_list(revoke(&fixture, &[1, 0x80ff]).der()).await;
+    let result = with_list(revoke(&fixture.root, &[1, 0x80ff]).der()).await;
     assert_rejected(result, text, "bad certificate");
     assert_rejected(
-        with_list(&revoke(&fixture, &[1]).der()[..50]).await,
+        with_list(&revoke(&fixture.root, &[1]).der()[..50]).await,
         text,
         "",
     );
     assert_rejected(with_list(b"").await, text, "");
-    let two = [1, 7].map(|serial| revoke(&fixture, &[serial]).pem().unwrap());
+    let two = [1, 7].map(|serial| revoke(&fixture.root, &[serial]).pem().unwrap());
     assert_rejected(
         with_list(two.concat().as_bytes()).await,
         "serial 07 revoked",
@@ -106,8 +83,8 @@ async fn no_list_of_a_joined_file_is_skipped() {
     let mut params = leaf("client");
     params.serial_number = Some(7.into());
     let client = fixture.options(params);
-    let other = revoke(&fixture, &[1]);
-    let own = revoke(&fixture, &[7]);
+    let other = revoke(&fixture.root, &[1]);
+    let own = revoke(&fixture.root, &[7]);
     let first = other.pem().unwrap();
     let second = own.pem().unwrap();
     let mut options = fixture.options(leaf("server"));
@@ -155,7 +132,7 @@ async fn revocation_list_of_version_1_is_read() {
 async fn sessions_are_resumed_until_a_file_changes() {
     let fixture = Fixture::new();
     let mut options = fixture.options(leaf("server"));
-    options.crl_file = fixture.file(revoke(&fixture, &[]).der());
+    options.crl_file = fixture.file(revoke(&fixture.root, &[]).der());
     let server = ServerTls::new(&options, &[]).unwrap();
     let mut params = leaf("client");
     params.serial_number = Some(9.into());
@@ -195,6 +172,6 @@ async fn sessions_are_resumed_until_a_file_changes() {
         handshake().await,
         Some((HandshakeKind::Resumed, "client".into()))
     );
-    fs::write(options.crl_file.unwrap(), revoke(&fixture, &[9]).der()).unwrap();
+    fs::write(options.crl_file.unwrap(), revoke(&fixture.root, &[9]).der()).unwrap();
     assert_eq!(handshake().await, None);
 }

@@ -4,10 +4,9 @@ use rcgen::{
     BasicConstraints, CertificateParams, CustomExtension, DnType, DnValue, ExtendedKeyUsagePurpose,
     GeneralSubtree, IsCa, KeyUsagePurpose, NameConstraints, SanType, date_time_ymd,
 };
+use test_kit::certificates::{authority, issue, leaf, self_signed};
 
-use crate::authority::{
-    Fixture, assert_rejected, authority, connect, connect_from, issue, leaf, pem, self_signed,
-};
+use crate::authority::{Fixture, assert_rejected, connect, connect_from, pem};
 
 const BAD: &str = "remote error: tls: bad certificate";
 const UNKNOWN: &str = "remote error: tls: unknown certificate authority";

@@ -1,7 +1,7 @@
 //! Tests with a real etcd 3.7.1. `QUORATE_REFERENCE_ETCD` has its path.
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
+use std::io::{BufRead as _, BufReader};
+use std::net::TcpListener;
+use std::process::{Command, Stdio};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -10,6 +10,8 @@ use quorate_proto::etcdserverpb::Member;
 use quorate_proto::raftpb::{Message, MessageType};
 use quorate_proto::{LeaseId, MemberId};
 use quorate_transport::{Config, Error, PeerClient, RejectReason};
+use test_kit::KillOnDrop;
+use test_kit::http1::Request;
 use tokio::runtime::Runtime;
 
 use crate::TEST_TIMEOUT;
@@ -19,7 +21,7 @@ use crate::member::{TestMember, config, message, runtime, snapshot, wait};
 const BBOLT_MAGIC: [u8; 4] = 0xed0c_daed_u32.to_le_bytes();
 
 struct Etcd {
-    child: Child,
+    _child: KillOnDrop,
     peer_url: String,
     client_address: String,
     log: Arc<Mutex<Vec<String>>>,
@@ -69,7 +71,7 @@ impl Etcd {
             }
         });
         Self {
-            child,
+            _child: KillOnDrop(child),
             peer_url,
             client_address: client,
             log,
@@ -100,25 +102,9 @@ impl Etcd {
 
     /// Sends JSON to the client port and returns the whole response, including the status line.
     fn post(&self, path: &str, body: &str) -> Option<String> {
-        let mut socket = TcpStream::connect(&self.client_address).ok()?;
-        socket
-            .set_read_timeout(Some(Duration::from_secs(10)))
-            .unwrap();
-        let length = body.len();
-        let request = format!(
-            "POST {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
-        );
-        socket.write_all(request.as_bytes()).ok()?;
-        let mut answer = String::new();
-        socket.read_to_string(&mut answer).ok()?;
-        Some(answer)
-    }
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        let request = Request::new(format!("POST {path}")).body(body);
+        let limit = Some(Duration::from_secs(10));
+        request.fetch_within(&self.client_address, limit).ok()
     }
 }
 

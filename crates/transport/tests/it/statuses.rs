@@ -530,12 +530,8 @@ fn unknown_sender_needs_no_checksum_if_headers_contain_its_id() {
     wait_for_quorate(&runtime, &one, 2);
     for (from, named, status) in [(9, 9, 204), (9, 8, 400), (2, 2, 400)] {
         let body = message(MessageType::MsgHeartbeat, from, 1, 0).encode_to_vec();
-        let head = format!(
-            "POST /raft HTTP/1.1\r\nHost: x\r\n{}Content-Length: {}\r\n\r\n",
-            SENDER.replace("X-Server-From: 2", &format!("X-Server-From: {named}")),
-            body.len()
-        );
-        let reply = send_raw(&runtime, &one, &[head.as_bytes(), &body].concat());
+        let sender = SENDER.replace("X-Server-From: 2", &format!("X-Server-From: {named}"));
+        let reply = ask(&runtime, &one, "POST /raft", &sender, &body);
         assert_eq!(reply.status, status, "{from} {named} {reply:?}");
     }
 }
@@ -554,12 +550,8 @@ fn peer_that_returns_as_etcd_needs_no_checksum_and_gets_an_image() {
     assert_eq!(version.unwrap().to_string(), "3.7.0");
     two.transport.remove_peer(MemberId(1));
     let body = message(MessageType::MsgHeartbeat, 2, 1, 0).encode_to_vec();
-    let length = body.len();
-    let head =
-        format!("POST /raft HTTP/1.1\r\nHost: x\r\n{SENDER}Content-Length: {length}\r\n\r\n");
-    let post = [head.as_bytes(), &body].concat();
     // The streams end a moment after the peer has closed them.
-    let is_taken = |_| send_raw(&runtime, &one, &post).status == 204;
+    let is_taken = |_| ask(&runtime, &one, "POST /raft", SENDER, &body).status == 204;
     assert!((0..10_000).any(is_taken));
     assert!(
         one.transport.is_quorate(MemberId(2)),

@@ -2,8 +2,10 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
+
+use test_kit::KillOnDrop;
 
 use super::site::{STEP_TIMEOUT, Site};
 use crate::failure::{Failure, Outcome};
@@ -11,7 +13,7 @@ use crate::panics::find_panic;
 
 /// A running command. Dropping it interrupts it.
 pub(super) struct Ctl {
-    process: Child,
+    process: KillOnDrop,
     line: String,
     output: PathBuf,
 }
@@ -42,7 +44,7 @@ impl Ctl {
         }
         command.stdin(Stdio::null()).stdout(file.try_clone()?);
         Ok(Ctl {
-            process: command.stderr(file).spawn()?,
+            process: KillOnDrop(command.stderr(file).spawn()?),
             line: line.to_owned(),
             output,
         })
@@ -50,7 +52,7 @@ impl Ctl {
 
     /// Returns the result if the command has ended: its output, as a failure unless the exit code is 0.
     pub(super) fn poll(&mut self, site: &mut Site) -> Outcome<Option<Outcome<String>>> {
-        let Some(status) = self.process.try_wait()? else {
+        let Some(status) = self.process.0.try_wait()? else {
             return Ok(None);
         };
         let output = String::from_utf8_lossy(&fs::read(&self.output)?).into_owned();
@@ -91,13 +93,5 @@ impl Ctl {
         let _running = Ctl::begin(site, line)?;
         let time_ms = 10 << site.random.below(8);
         site.sleep(Duration::from_millis(time_ms))
-    }
-}
-
-impl Drop for Ctl {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }

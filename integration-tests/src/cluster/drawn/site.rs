@@ -9,13 +9,13 @@ use std::{fs, thread};
 
 use rustix::process::Signal;
 use tempfile::TempDir;
+use test_kit::Authority;
 
 use super::archive::new_key;
 use super::faults::Faults;
 use super::settings::{ARCHIVE, FOREIGN, KEY_FILE, LIMITS_FILE, Settings};
 use super::shadow::Shadow;
 use super::supervisor::Supervisor;
-use crate::certificates::Authority;
 use crate::cluster::endpoint::ClientSetup;
 use crate::cluster::operations::enable_auth;
 use crate::cluster::{Cluster, ClusterSetup, Load, LoadOptions, Place};
@@ -81,7 +81,7 @@ impl Site {
         fs::create_dir(dir.path().join(ARCHIVE))?;
         fs::write(dir.path().join(KEY_FILE), new_key(&mut random))?;
         fs::write(dir.path().join(LIMITS_FILE), super::limits::rules())?;
-        let issue = || Authority::create(dir.path())?.issue_with("member", "member", |_| {});
+        let issue = || Authority::create(dir.path())?.issue("member");
         let clients = ClientSetup {
             tls: settings.has_tls.then(issue).transpose()?,
             password: settings.has_auth.then_some("secret"),

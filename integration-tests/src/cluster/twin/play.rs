@@ -65,7 +65,7 @@ pub(super) fn play(
     older: Option<&Binary>,
 ) -> Outcome<Play> {
     let dir = tempfile::Builder::new().prefix("quorate-it-").tempdir()?;
-    let issue = || Authority::create(dir.path())?.issue_with("member", "member", |_| {});
+    let issue = || Authority::create(dir.path())?.issue("member");
     let clients = ClientSetup {
         tls: scenario.has_tls.then(issue).transpose()?,
         password: scenario.has_auth.then_some(PASSWORD),

@@ -1,10 +1,10 @@
 //! Tests with a real S3 server. `QUORATE_MINIO` is the path of MinIO's server.
 
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::{env, fs};
 
-use quorate_integration_tests::{Authority, free_port};
+use quorate_integration_tests::{Authority, KillOnDrop, free_port};
 
 use super::outages::put_mebibytes;
 use super::{Site, restore_before_deletion, wait_for};
@@ -13,17 +13,8 @@ use crate::launch::{quorate, start_member};
 
 const SECRET: &str = "secret-of-the-test";
 
-/// A running server. Dropping it ends the process.
-struct Minio(Child);
-
-impl Drop for Minio {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
-
 /// Starts a server on loopback with the bucket `bucket`.
-fn start_minio(has_tls: bool) -> (Minio, Site) {
+fn start_minio(has_tls: bool) -> (KillOnDrop, Site) {
     let mut site = Site::in_directory();
     let address = format!("127.0.0.1:{}", free_port());
     for dir in ["data/bucket", "certs"] {
@@ -31,7 +22,7 @@ fn start_minio(has_tls: bool) -> (Minio, Site) {
     }
     if has_tls {
         let authority = Authority::create(site.dir.path()).unwrap();
-        let files = authority.issue("minio", "minio").unwrap();
+        let files = authority.issue("minio").unwrap().own;
         fs::copy(files.cert, site.path("certs/public.crt")).unwrap();
         fs::copy(files.key, site.path("certs/private.key")).unwrap();
         site.set("ETCD_BACKUP_CA_FILE", authority.file().to_str().unwrap());
@@ -53,7 +44,7 @@ fn start_minio(has_tls: bool) -> (Minio, Site) {
         ("MINIO_ROOT_USER", "tester"),
         ("MINIO_ROOT_PASSWORD", SECRET),
     ]);
-    let minio = Minio(
+    let minio = KillOnDrop(
         command
             .stdout(Stdio::null())
             .stderr(Stdio::null())

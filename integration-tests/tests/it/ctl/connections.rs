@@ -9,7 +9,7 @@ use crate::launch::start_member;
 fn commands_use_certificates_and_name_the_reason_of_a_failed_handshake() {
     let dir = tempfile::tempdir().unwrap();
     let authority = Authority::create(dir.path()).unwrap();
-    let files = authority.issue("both", "root").unwrap();
+    let files = authority.issue("root").unwrap().own;
     let [ca, cert, key] =
         [authority.file(), files.cert, files.key].map(|path| path.display().to_string());
     let https = format!("https://127.0.0.1:{}", free_port());

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use quorate_integration_tests::http1::Request;
-use quorate_integration_tests::{ServerSetup, quoratectl, runtime};
+use quorate_integration_tests::{ServerSetup, client_tls, quoratectl, runtime};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -153,9 +153,11 @@ fn certificate_is_a_user_only_on_request() {
         crate::tls::enable_auth(&endpoint, &root);
         let exchange = async {
             let socket = tokio::net::TcpStream::connect(&endpoint).await.unwrap();
-            let tls = root.client("http/1.1").unwrap();
+            let tls = client_tls(&root, "http/1.1").unwrap();
             let mut stream = tls.connect("localhost", socket).await.unwrap();
-            let request = "POST /console/api/keys HTTP/1.0\r\ncontent-type: application/json\r\ncontent-length: 2\r\n\r\n{}";
+            let request =
+                Request::new("POST /console/api/keys").header("content-type", "application/json");
+            let request = request.body("{}").encode_as("HTTP/1.0");
             stream.write_all(request.as_bytes()).await.unwrap();
             let mut response = String::new();
             stream.read_to_string(&mut response).await.unwrap();

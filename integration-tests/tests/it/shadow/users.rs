@@ -26,10 +26,7 @@ impl TlsSource {
     fn start(binary: &Binary, name: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::create(dir.path()).unwrap();
-        let files = TlsFiles {
-            own: authority.issue(name, name).unwrap(),
-            authority: authority.file(),
-        };
+        let files = authority.issue(name).unwrap();
         let setup = ServerSetup::new(&binary.clone().with_tls(&files))
             .unwrap()
             .with_args(&["--bcrypt-cost=4", "--client-cert-auth"]);

@@ -2,13 +2,13 @@
 use std::fs::File;
 use std::io::Write as _;
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::Duration;
 
 use quorate_benches::requests::value;
 use quorate_benches::{Outcome, Server, Settings};
 use quorate_integration_tests::requests::put_request;
-use quorate_integration_tests::{Authority, free_port};
+use quorate_integration_tests::{Authority, KillOnDrop, free_port};
 use quorate_proto::etcdserverpb::PutRequest;
 use quorate_proto::prost::encoding;
 
@@ -28,15 +28,6 @@ const READY_PATHS: [&str; 2] = [
     "/api/v1/secrets?resourceVersion=0&labelSelector=none",
 ];
 
-/// An API server, which is killed when this is dropped.
-struct ApiServer(Child);
-
-impl Drop for ApiServer {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
-
 /// Writes the objects, half of them twice, and measures the start of the API server.
 pub(super) async fn run(
     settings: &Settings,
@@ -53,9 +44,7 @@ pub(super) async fn run(
     tokio::time::sleep(settings.period(6.0)).await;
     let dir = tempfile::tempdir()?;
     let port = free_port();
-    let files = Authority::create(dir.path())?
-        .issue_with("apiserver", "apiserver", |_| {})?
-        .own;
+    let files = Authority::create(dir.path())?.issue("apiserver")?.own;
     let tokens = dir.path().join("tokens.csv");
     let log = dir.path().join("log");
     writeln!(File::create(&tokens)?, "{TOKEN},admin,admin,system:masters")?;
@@ -83,7 +72,7 @@ pub(super) async fn run(
         command.arg(flag).arg(path);
     }
     measure(settings, server, async {
-        let mut server = ApiServer(command.spawn()?);
+        let mut server = KillOnDrop(command.spawn()?);
         for path in READY_PATHS {
             while !succeeds(&format!("https://127.0.0.1:{port}{path}"))? {
                 if server.0.try_wait()?.is_some() {

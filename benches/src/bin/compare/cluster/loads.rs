@@ -57,7 +57,7 @@ const LOADS: [Load; 6] = [
 
 pub(super) fn measure(settings: &Settings, results: &mut Results) -> Outcome<()> {
     let dir = tempfile::tempdir()?;
-    let tls = Authority::create(dir.path())?.issue_with("member", "member", |_| {})?;
+    let tls = Authority::create(dir.path())?.issue("member")?;
     for load in &LOADS {
         settings.measure_rounds(results, TABLE, load.name, |binary| {
             let options = ServerOptions {

@@ -97,7 +97,7 @@ pub(crate) fn main() -> Outcome<()> {
     );
     let rate = settings.text("--rate").map_or(Ok(1.0), str::parse)?;
     let dir = tempfile::tempdir()?;
-    let tls = Authority::create(dir.path())?.issue_with("member", "member", |_| {})?;
+    let tls = Authority::create(dir.path())?.issue("member")?;
     machine::catch_interrupts()?;
     let mut results = Results::default();
     for (case, size, threads) in CASES.into_iter().filter(|(case, ..)| settings.wants(case)) {

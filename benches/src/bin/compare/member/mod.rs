@@ -35,7 +35,7 @@ type Figures = Vec<(&'static str, f64)>;
 
 /// Creates the certificates of a comparison with TLS.
 fn create_certificates(dir: &Path) -> Outcome<TlsFiles> {
-    Ok(Authority::create(dir)?.issue_with("member", "member", |_| {})?)
+    Ok(Authority::create(dir)?.issue("member")?)
 }
 
 pub(crate) fn main() -> Outcome<()> {

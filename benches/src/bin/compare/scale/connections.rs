@@ -26,7 +26,7 @@ fn run(settings: &Settings, mut options: ServerOptions, cells: &mut Vec<String>)
     cells.push(measure(settings, options.clone())?);
     let certificates = tempfile::tempdir()?;
     let authority = Authority::create(certificates.path())?;
-    options.tls = Some(authority.issue_with("member", "member", |_| {})?);
+    options.tls = Some(authority.issue("member")?);
     cells.push(measure(settings, options)?);
     Ok(())
 }

@@ -1,14 +1,12 @@
 //! A blocking HTTP/1 client that shows exactly what the server sends.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
-
-use crate::failure::{Failure, Outcome};
 
 /// Time limit of each read.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -101,7 +99,7 @@ impl Request {
     ///
     /// # Errors
     /// As [`Connection::call`].
-    pub fn send(&self, endpoint: &str) -> Outcome<Response> {
+    pub fn send(&self, endpoint: &str) -> io::Result<Response> {
         Connection::open(endpoint)?.call(self)
     }
 
@@ -109,7 +107,7 @@ impl Request {
     ///
     /// # Errors
     /// The connection breaks.
-    pub fn fetch(&self, endpoint: &str) -> Outcome<String> {
+    pub fn fetch(&self, endpoint: &str) -> io::Result<String> {
         self.fetch_within(endpoint, None)
     }
 
@@ -117,7 +115,7 @@ impl Request {
     ///
     /// # Errors
     /// The connection breaks, or the response is late.
-    pub fn fetch_within(&self, endpoint: &str, limit: Option<Duration>) -> Outcome<String> {
+    pub fn fetch_within(&self, endpoint: &str, limit: Option<Duration>) -> io::Result<String> {
         let mut socket = TcpStream::connect(endpoint.trim_start_matches("http://"))?;
         socket.set_read_timeout(limit)?;
         socket.write_all(self.encode_as("HTTP/1.0").as_bytes())?;
@@ -168,7 +166,7 @@ impl Connection {
     ///
     /// # Errors
     /// The server cannot be reached.
-    pub fn open(endpoint: &str) -> Outcome<Self> {
+    pub fn open(endpoint: &str) -> io::Result<Self> {
         let socket = TcpStream::connect(endpoint)?;
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(READ_TIMEOUT))?;
@@ -179,7 +177,7 @@ impl Connection {
     ///
     /// # Errors
     /// The connection breaks, or the response is late or malformed.
-    pub fn call(&mut self, request: &Request) -> Outcome<Response> {
+    pub fn call(&mut self, request: &Request) -> io::Result<Response> {
         let mut response = self.begin(request)?;
         let mut body = Vec::new();
         if request.line.starts_with("HEAD ") {
@@ -201,7 +199,7 @@ impl Connection {
     ///
     /// # Errors
     /// As [`Connection::call`].
-    pub fn begin(&mut self, request: &Request) -> Outcome<Response> {
+    pub fn begin(&mut self, request: &Request) -> io::Result<Response> {
         self.0.get_mut().write_all(request.encode().as_bytes())?;
         let first = self.line()?;
         let status = first
@@ -224,7 +222,7 @@ impl Connection {
     ///
     /// # Errors
     /// As [`Connection::call`].
-    pub fn next_chunk(&mut self) -> Outcome<Option<Vec<u8>>> {
+    pub fn next_chunk(&mut self) -> io::Result<Option<Vec<u8>>> {
         let size = self.line()?;
         let mut chunk = vec![0; usize::from_str_radix(&size, 16).map_err(|_| malformed(&size))?];
         self.0.read_exact(&mut chunk)?;
@@ -236,23 +234,23 @@ impl Connection {
     ///
     /// # Errors
     /// The socket rejects the time.
-    pub fn has_data_within(&mut self, time: Duration) -> Outcome<bool> {
+    pub fn has_data_within(&mut self, time: Duration) -> io::Result<bool> {
         self.0.get_ref().set_read_timeout(Some(time))?;
         let has_data = self.0.fill_buf().is_ok();
         self.0.get_ref().set_read_timeout(Some(READ_TIMEOUT))?;
         Ok(has_data)
     }
 
-    fn line(&mut self) -> Outcome<String> {
+    fn line(&mut self) -> io::Result<String> {
         let mut line = String::new();
         if self.0.read_line(&mut line)? == 0 {
-            return Err(Failure::new("the server has closed the connection"));
+            return Err(io::Error::other("the server has closed the connection"));
         }
         line.truncate(line.trim_end().len());
         Ok(line)
     }
 }
 
-fn malformed(text: &str) -> Failure {
-    Failure::new(format!("malformed response at {text:?}"))
+fn malformed(text: &str) -> io::Error {
+    io::Error::other(format!("malformed response at {text:?}"))
 }

@@ -43,7 +43,6 @@ impl TlsFiles {
             flag("trusted-ca-file", &self.authority),
         ]
     }
-
 }
 
 impl Authority {
@@ -54,9 +53,12 @@ impl Authority {
     pub fn create(dir: &Path) -> io::Result<Authority> {
         fs::create_dir_all(dir)?;
         let mut params = authority("Quorate local authority");
-params.subject_alt_names.clear();
+        params.subject_alt_names.clear();
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let authority = Authority { dir: dir.to_owned(), issuer: self_signed(params) };
+        let authority = Authority {
+            dir: dir.to_owned(),
+            issuer: self_signed(params),
+        };
         fs::write(authority.file(), authority.issuer.pem())?;
         Ok(authority)
     }
@@ -71,7 +73,9 @@ params.subject_alt_names.clear();
     ///
     /// # Errors
     /// If a file cannot be written.
-    pub fn issue(&self, name: &str) -> io::Result<TlsFiles> { self.issue_with(name, name, |_| {}) }
+    pub fn issue(&self, name: &str) -> io::Result<TlsFiles> {
+        self.issue_with(name, name, |_| {})
+    }
 
     /// Issues a certificate as [`Authority::issue`] does, with `common_name` and after `change` has changed it.
     ///
@@ -84,8 +88,8 @@ params.subject_alt_names.clear();
         change: impl FnOnce(&mut CertificateParams),
     ) -> io::Result<TlsFiles> {
         let mut params = leaf(common_name);
-let ipv6 = SanType::IpAddress(Ipv6Addr::LOCALHOST.into());
-params.subject_alt_names.push(ipv6);
+        let ipv6 = SanType::IpAddress(Ipv6Addr::LOCALHOST.into());
+        params.subject_alt_names.push(ipv6);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,

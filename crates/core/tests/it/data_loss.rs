@@ -41,9 +41,7 @@ fn deliver_member_list(member: &mut Member, members: &[pb::Member], is_read_sinc
 
 /// Creates an initial member that has served clients.
 fn initial_member() -> Harness {
-    let mut harness = Harness::new();
-    harness.sync();
-    harness.run_ms(300);
+    let mut harness = Harness::started();
     harness.put("a", "1");
     assert!(harness.ready);
     harness

@@ -26,9 +26,7 @@ fn put_until_quota_is_exceeded(harness: &mut Harness) -> Token {
         for _ in 2..timeout_ticks() {
             harness.tick();
         }
-        let batches = std::mem::take(&mut harness.unsynced);
-        let synced = harness.append(&batches);
-        harness.member.handle_synced(&synced);
+        harness.sync_pending();
         harness.run_actions();
         if harness.reply(token).is_none() {
             return token;
@@ -106,10 +104,7 @@ fn downgrade_confirmation_and_proposal_share_one_timeout() {
             ver: "3.7.0".to_owned(),
         }),
         raw: None,
-        identity: quorate_auth::Identity {
-            username: String::new(),
-            revision: 0,
-        },
+        identity: quorate_auth::Identity::default(),
     };
     let propose = Submission::Propose(proposal);
     leading.member.handle_submissions(vec![propose]);

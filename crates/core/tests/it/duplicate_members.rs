@@ -9,10 +9,7 @@ use crate::harness::{Harness, MEMBER, config};
 
 /// Creates the only member of a cluster. It has the peer URL `http://p:1`, and has published its name and `http://c:1`.
 fn member() -> Harness {
-    let mut harness = Harness::new();
-    harness.sync();
-    harness.run_ms(300);
-    harness
+    Harness::started()
 }
 
 /// Requests a member change. Returns whether it was rejected, and the ids of the members that already use a URL.

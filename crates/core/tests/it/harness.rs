@@ -109,6 +109,14 @@ impl Harness {
         Self::with(config())
     }
 
+    /// Creates the only member of a cluster, and runs it until it has published itself.
+    pub(crate) fn started() -> Self {
+        let mut harness = Self::new();
+        harness.sync();
+        harness.run_ms(300);
+        harness
+    }
+
     pub(crate) fn with(config: Config) -> Self {
         Self::in_term(config, 1)
     }
@@ -304,17 +312,17 @@ impl Harness {
         }
     }
 
-    /// Writes and syncs batches to the log. The caller reports the sync to the member.
-    pub(crate) fn append(&mut self, batches: &[Batch]) -> quorate_wal::Synced {
-        self.wal.append(batches).unwrap()
+    /// Writes and syncs the pending batches, and reports them to the member. Executes none of its actions.
+    pub(crate) fn sync_pending(&mut self) {
+        let batches = std::mem::take(&mut self.unsynced);
+        let synced = self.wal.append(&batches).unwrap();
+        self.member.handle_synced(&synced);
     }
 
-    /// Writes and syncs all pending batches, and reports them to the member.
+    /// Syncs batches and executes the member's actions until no batch is pending.
     pub(crate) fn sync(&mut self) {
         while !self.unsynced.is_empty() {
-            let batches = std::mem::take(&mut self.unsynced);
-            let synced = self.wal.append(&batches).unwrap();
-            self.member.handle_synced(&synced);
+            self.sync_pending();
             self.run_actions();
         }
     }
@@ -339,10 +347,7 @@ impl Harness {
 
     pub(crate) fn submit_raw(&mut self, request: Request, raw: Option<bytes::Bytes>) -> Token {
         let token = self.token();
-        let identity = quorate_auth::Identity {
-            username: String::new(),
-            revision: 0,
-        };
+        let identity = quorate_auth::Identity::default();
         let proposal = Proposal {
             token,
             request,

@@ -37,10 +37,7 @@ fn write(leading: &mut LeaderHarness, count: usize) {
             token: Token(5),
             request: put(&i.to_string(), &"v".repeat(VALUE_BYTES), 0),
             raw: None,
-            identity: quorate_auth::Identity {
-                username: String::new(),
-                revision: 0,
-            },
+            identity: quorate_auth::Identity::default(),
         };
         let proposal = Submission::Propose(proposal);
         leading.member.handle_submissions(vec![proposal]);

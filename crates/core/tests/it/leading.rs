@@ -287,10 +287,7 @@ fn client_proposals_during_leader_transfer_go_to_next_leader() {
         token: Token(5),
         request: put("a", "sought", 0),
         raw: None,
-        identity: quorate_auth::Identity {
-            username: String::new(),
-            revision: 0,
-        },
+        identity: quorate_auth::Identity::default(),
     };
     leading
         .member

@@ -130,11 +130,11 @@ fn leader_with_expired_leases(count: i64) -> Harness {
 
 /// Syncs the log once, and returns the number of entries that this wrote.
 fn sync_once(harness: &mut Harness) -> usize {
-    let batches = std::mem::take(&mut harness.unsynced);
-    let synced = harness.append(&batches);
-    harness.member.handle_synced(&synced);
+    let batches = harness.unsynced.iter();
+    let entries = batches.map(|batch| batch.entries.len()).sum();
+    harness.sync_pending();
     harness.run_actions();
-    batches.iter().map(|batch| batch.entries.len()).sum()
+    entries
 }
 
 #[test]

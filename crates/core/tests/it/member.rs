@@ -11,9 +11,7 @@ use quorate_proto::etcdserverpb as pb;
 use crate::harness::{DATABASE, Harness, config, put};
 
 fn started() -> Harness {
-    let mut harness = Harness::new();
-    harness.sync();
-    harness.run_ms(300);
+    let harness = Harness::started();
     assert!(harness.ready, "published itself");
     harness
 }

@@ -11,13 +11,6 @@ fn fake_clock_ns() -> u64 {
     NOW_MS.fetch_add(1, Ordering::Relaxed) * 1_000_000
 }
 
-fn started() -> Harness {
-    let mut harness = Harness::new();
-    harness.sync();
-    harness.run_ms(300);
-    harness
-}
-
 fn op(name: &str) -> usize {
     (0..Request::OPS)
         .find(|op| Request::op_name(*op) == name)
@@ -26,7 +19,7 @@ fn op(name: &str) -> usize {
 
 #[test]
 fn metrics_count_applied_requests_by_type_and_effect() {
-    let mut harness = started();
+    let mut harness = Harness::started();
     harness.member.set_stopwatch(Stopwatch {
         now_ns: fake_clock_ns,
         slow_apply_ns: u64::MAX,
@@ -88,15 +81,13 @@ fn internal_requests_are_timed_by_type() {
 
 #[test]
 fn slow_and_failed_requests_are_logged_without_values() {
-    let mut harness = started();
+    let mut harness = Harness::started();
     harness.member.set_stopwatch(Stopwatch {
         now_ns: fake_clock_ns,
         slow_apply_ns: 1,
     });
     harness.submit(put("a", "secret", 0));
-    let batches = std::mem::take(&mut harness.unsynced);
-    let synced = harness.append(&batches);
-    harness.member.handle_synced(&synced);
+    harness.sync_pending();
     let notices = harness.member.take_actions().notices;
     let text = format!("{notices:?}");
     assert!(
@@ -111,9 +102,7 @@ fn slow_and_failed_requests_are_logged_without_values() {
 
     harness.member.set_stopwatch(Stopwatch::default());
     harness.submit(Request::LeaseRevoke(pb::LeaseRevokeRequest { id: 9 }));
-    let batches = std::mem::take(&mut harness.unsynced);
-    let synced = harness.append(&batches);
-    harness.member.handle_synced(&synced);
+    harness.sync_pending();
     let notices = harness.member.take_actions().notices;
     assert!(
         matches!(&notices[..], [LogEvent::FailedApply { error, .. }] if error.contains("lease not found")),
@@ -124,7 +113,7 @@ fn slow_and_failed_requests_are_logged_without_values() {
 /// Otherwise, they would stay in the count until another request is proposed or applied.
 #[test]
 fn cancelled_proposals_are_not_counted_as_pending() {
-    let mut harness = started();
+    let mut harness = Harness::started();
     let pending = |harness: &Harness| harness.member.status().proposals_pending();
     assert_eq!(pending(&harness), 0);
     // The log is not synced, so the put is not applied.

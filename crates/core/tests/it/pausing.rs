@@ -25,10 +25,7 @@ fn proposal(request: Request) -> Submission {
         token: TOKEN,
         request,
         raw: None,
-        identity: quorate_auth::Identity {
-            username: String::new(),
-            revision: 0,
-        },
+        identity: quorate_auth::Identity::default(),
     })
 }
 

@@ -77,9 +77,7 @@ fn stalled(bounds: Bounds) -> (Harness, FlushJob) {
     harness.sync();
     harness.run_ms(300);
     harness.submit(put("a", &"1".repeat(1_000), 0));
-    let batches = std::mem::take(&mut harness.unsynced);
-    let synced = harness.append(&batches);
-    harness.member.handle_synced(&synced);
+    harness.sync_pending();
     let flush = harness.member.take_actions().flush.unwrap();
     (harness, flush)
 }
@@ -137,9 +135,7 @@ fn only_compactions_and_revocations_do_not_wait_while_the_flush_is_behind() {
 
 #[test]
 fn proposal_that_is_cancelled_in_its_batch_is_not_proposed() {
-    let mut harness = Harness::new();
-    harness.sync();
-    harness.run_ms(300);
+    let mut harness = Harness::started();
     let cancel = Submission::Cancel { token: Token(1) };
     let [gone, kept] = ["gone", "kept"].map(|key| proposal(put(key, "1", 0)));
     harness.member.handle_submissions(vec![gone, cancel, kept]);

@@ -250,9 +250,7 @@ fn sole_voter_serves_no_reads_while_committed_removal_is_unapplied() {
     assert!(view.reads_are_linearizable());
     let change = MemberChange::Remove { id };
     harness.send(|token| Submission::ChangeMembers { token, change });
-    let batches = std::mem::take(&mut harness.unsynced);
-    let synced = harness.append(&batches);
-    harness.member.handle_synced(&synced);
+    harness.sync_pending();
     harness.run_actions();
     assert!(view.committed() > view.applied());
     assert!(!view.reads_are_linearizable());

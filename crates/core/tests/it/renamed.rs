@@ -12,16 +12,9 @@ use quorate_proto::MemberId;
 
 use crate::harness::{Harness, put};
 
-fn started() -> Harness {
-    let mut harness = Harness::new();
-    harness.sync();
-    harness.run_ms(300);
-    harness
-}
-
 #[test]
 fn former_names_drive_a_member_too() {
-    let mut harness = started();
+    let mut harness = Harness::started();
     let request = put("a", "1", 0);
     let op = request.op();
     assert!(matches!(harness.call(request), Outcome::Applied(_)));
@@ -53,7 +46,7 @@ fn former_names_drive_a_member_too() {
 
 #[test]
 fn former_names_copy_a_database_too() {
-    let mut harness = started();
+    let mut harness = Harness::started();
     harness.put("a", "1");
     let backend = &harness.member.stores().backend;
     let mut rows = Vec::new();
@@ -93,7 +86,7 @@ fn former_names_compare_members_too() {
 
 #[test]
 fn has_room_checks_the_quota_as_check_room_does() {
-    let harness = started();
+    let harness = Harness::started();
     let quota = harness.member.quota();
     let small_write_bytes = 1;
     let huge_write_bytes = i64::MAX;

@@ -40,9 +40,7 @@ fn nested_reads(levels: u32, width: usize, key: &str) -> Request {
 
 /// Creates a member with a value that is in its database, but no longer in memory.
 fn member_with_stored_value(value_bytes: usize) -> Harness {
-    let mut harness = Harness::new();
-    harness.sync();
-    harness.run_ms(300);
+    let mut harness = Harness::started();
     harness.put("large", &"v".repeat(value_bytes));
     harness.run_ms(3_000);
     harness

@@ -9,7 +9,8 @@ use test_kit::http1::Request;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::echo_server::{
-    TestServer, call, connect, framed, post, put_for_response_len, run, unary, wait_until,
+    TestServer, begin, call, connect, framed, open, post, put_for_response_len, run, unary,
+    wait_until,
 };
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -92,20 +93,11 @@ fn stream_reset_drops_handler_and_counts_as_canceled() {
             "/etcdserverpb.Lease/LeaseGrant",
             "/etcdserverpb.Watch/Watch",
         ] {
-            let mut ready = client.clone().ready().await.unwrap();
-            let (_response, mut send) = ready
-                .send_request(post(path).body(()).unwrap(), false)
-                .unwrap();
+            let (_response, mut send) = open(&client, path).await;
             send.send_data(framed(b"x"), false).unwrap();
-            wait_until("the handler runs", || {
-                server.seen.alive.load(Ordering::SeqCst) == 1
-            })
-            .await;
+            server.wait_for_handlers(1).await;
             send.send_reset(Reason::CANCEL);
-            wait_until("the handler is dropped", || {
-                server.seen.alive.load(Ordering::SeqCst) == 0
-            })
-            .await;
+            server.wait_for_handlers(0).await;
         }
     });
     let metrics = server.registry.thread(0);
@@ -120,15 +112,8 @@ fn call_that_ends_with_its_connection_counts_as_canceled() {
         let socket = tokio::net::TcpStream::connect(server.addr).await.unwrap();
         let (client, connection) = h2::client::handshake(socket).await.unwrap();
         let connection = tokio::task::spawn_local(connection);
-        let watch = post("/etcdserverpb.Watch/Watch").body(()).unwrap();
-        let _call = client
-            .ready()
-            .await
-            .unwrap()
-            .send_request(watch, false)
-            .unwrap();
-        let is_running = || server.seen.alive.load(Ordering::SeqCst) == 1;
-        wait_until("the handler runs", is_running).await;
+        let _call = open(&client, "/etcdserverpb.Watch/Watch").await;
+        server.wait_for_handlers(1).await;
         connection.abort();
         let metrics = server.registry.thread(0);
         let is_counted = || metrics.handled_total(Method::WatchWatch, Code::Canceled) == 1;
@@ -154,10 +139,7 @@ fn rapid_stream_resets_leave_no_handlers_and_block_no_client() {
         }
         let (other, _) = connect(server.addr).await;
         assert_eq!(unary(&other, RANGE, b"fine").await.value(), "fine");
-        wait_until("no handler is left", || {
-            server.seen.alive.load(Ordering::SeqCst) == 0
-        })
-        .await;
+        server.wait_for_handlers(0).await;
     });
 }
 
@@ -176,15 +158,10 @@ fn closed_connections_drop_all_their_handlers() {
                 }));
             }
         }
-        wait_until("all run", || {
-            server.seen.alive.load(Ordering::SeqCst) == 150
-        })
-        .await;
+        server.wait_for_handlers(150).await;
     });
     // The runtime of the clients is gone, and their sockets with it.
-    run(wait_until("all are dropped", || {
-        server.seen.alive.load(Ordering::SeqCst) == 0
-    }));
+    run(server.wait_for_handlers(0));
 }
 
 #[test]
@@ -196,10 +173,7 @@ fn response_stream_pauses_at_its_limit_until_client_reads() {
     });
     run(async {
         let (client, _) = connect(server.addr).await;
-        let mut ready = client.clone().ready().await.unwrap();
-        let request = post("/etcdserverpb.KV/RangeStream").body(()).unwrap();
-        let (response, mut send) = ready.send_request(request, false).unwrap();
-        send.send_data(framed(b"go"), true).unwrap();
+        let response = begin(&client, "/etcdserverpb.KV/RangeStream", b"go").await;
         let mut response = response.await.unwrap();
         // The client only opens its window when it reads. It reads nothing: 64 KiB are sent, and the limit waits here.
         let mut last = 0;
@@ -238,11 +212,8 @@ fn connection_with_unread_responses_starts_no_new_calls() {
         let (client, _) = connect(server.addr).await;
         let mut responses = Vec::new();
         for _ in 0..200 {
-            let mut ready = client.clone().ready().await.unwrap();
-            let request = post("/etcdserverpb.KV/Put").body(()).unwrap();
-            let (response, mut send) = ready.send_request(request, false).unwrap();
-            send.send_data(framed(&put_for_response_len(1_000_000)), true)
-                .unwrap();
+            let put = put_for_response_len(1_000_000);
+            let response = begin(&client, "/etcdserverpb.KV/Put", &put).await;
             responses.push(response);
         }
         tokio::time::sleep(Duration::from_millis(300)).await;
@@ -283,10 +254,7 @@ fn streams_to_slow_reader_share_limit_of_their_connection() {
         let (client, _) = connect(server.addr).await;
         let mut responses = Vec::new();
         for _ in 0..200 {
-            let mut ready = client.clone().ready().await.unwrap();
-            let request = post("/etcdserverpb.KV/RangeStream").body(()).unwrap();
-            let (response, mut send) = ready.send_request(request, false).unwrap();
-            send.send_data(framed(b"go"), true).unwrap();
+            let response = begin(&client, "/etcdserverpb.KV/RangeStream", b"go").await;
             responses.push(response);
         }
         wait_until("some are served", || {
@@ -328,11 +296,8 @@ fn only_clients_that_read_nothing_are_disconnected_if_memory_is_low() {
     run(async {
         let (idle, idle_ended) = connect(server.addr).await;
         let (client, ended) = connect(server.addr).await;
-        let mut ready = client.clone().ready().await.unwrap();
-        let request = post("/etcdserverpb.KV/Put").body(()).unwrap();
-        let (_unread, mut send) = ready.send_request(request, false).unwrap();
-        send.send_data(framed(&put_for_response_len(900_000)), true)
-            .unwrap();
+        let put = put_for_response_len(900_000);
+        let _unread = begin(&client, "/etcdserverpb.KV/Put", &put).await;
         wait_until("it is cut", || ended.take().is_some()).await;
         assert!(idle_ended.take().is_none());
         assert_eq!(unary(&idle, RANGE, b"fine").await.value(), "fine");
@@ -349,19 +314,14 @@ fn calls_over_thread_limit_are_rejected() {
         let mut held = Vec::new();
         for _ in 0..2 {
             let (client, _) = connect(server.addr).await;
-            let mut ready = client.clone().ready().await.unwrap();
-            let request = post("/etcdserverpb.Watch/Watch").body(()).unwrap();
-            held.push((ready.send_request(request, false).unwrap(), client));
+            held.push((open(&client, "/etcdserverpb.Watch/Watch").await, client));
         }
-        wait_until("both run", || server.seen.alive.load(Ordering::SeqCst) == 2).await;
+        server.wait_for_handlers(2).await;
         let (other, _) = connect(server.addr).await;
         let refused = (8, "etcdserver: too many requests".to_owned());
         assert_eq!(unary(&other, RANGE, b"x").await.status(), refused);
         held.clear();
-        wait_until("both are gone", || {
-            server.seen.alive.load(Ordering::SeqCst) == 0
-        })
-        .await;
+        server.wait_for_handlers(0).await;
         assert_eq!(unary(&other, RANGE, b"fine").await.value(), "fine");
     });
 }
@@ -377,22 +337,11 @@ fn calls_over_max_concurrent_streams_wait_until_a_stream_ends() {
         assert_eq!(unary(&client, RANGE, b"settle").await.value(), "settle");
         let mut held = Vec::new();
         for _ in 0..2 {
-            let mut ready = client.clone().ready().await.unwrap();
-            held.push(
-                ready
-                    .send_request(
-                        post("/etcdserverpb.Lease/LeaseGrant").body(()).unwrap(),
-                        false,
-                    )
-                    .unwrap(),
-            );
-            held.last_mut()
-                .unwrap()
-                .1
-                .send_data(framed(b"x"), false)
-                .unwrap();
+            let (response, mut send) = open(&client, "/etcdserverpb.Lease/LeaseGrant").await;
+            send.send_data(framed(b"x"), false).unwrap();
+            held.push((response, send));
         }
-        wait_until("both run", || server.seen.alive.load(Ordering::SeqCst) == 2).await;
+        server.wait_for_handlers(2).await;
         let third = client.clone();
         let third =
             tokio::task::spawn_local(async move { unary(&third, RANGE, b"third").await.value() });
@@ -492,9 +441,7 @@ fn incomplete_requests_of_others_get_no_call_refused() {
         for _ in 0..4 {
             let (client, _) = connect(server.addr).await;
             for _ in 0..10 {
-                let mut ready = client.clone().ready().await.unwrap();
-                let request = post(RANGE).body(()).unwrap();
-                let (response, mut send) = ready.send_request(request, false).unwrap();
+                let (response, mut send) = open(&client, RANGE).await;
                 let part = framed(&vec![1; 249_000]).slice(..60_000);
                 send.send_data(part, false).unwrap();
                 held.push(send);

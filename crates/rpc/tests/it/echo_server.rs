@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 
 use bytes::{Bytes, BytesMut};
-use h2::client::SendRequest;
+use h2::SendStream;
+use h2::client::{ResponseFuture, SendRequest};
 use http::{HeaderMap, Request, Response};
 use prost::Message as _;
 use quorate_proto::etcdserverpb::PutRequest;
@@ -208,6 +209,12 @@ impl TestServer {
         }
     }
 
+    /// Waits until this number of handlers exists.
+    pub(crate) async fn wait_for_handlers(&self, count: usize) {
+        let what = format!("{count} handlers exist");
+        wait_until(&what, || self.seen.alive.load(Ordering::SeqCst) == count).await;
+    }
+
     /// Tells the connection threads to stop, without waiting.
     pub(crate) fn begin_stop(&self) {
         self.stop.stop();
@@ -301,16 +308,7 @@ pub(crate) struct CallResponse {
 impl CallResponse {
     /// Returns the status code and text.
     pub(crate) fn status(&self) -> (u8, String) {
-        let code = self.trailers["grpc-status"]
-            .to_str()
-            .unwrap()
-            .parse()
-            .unwrap();
-        let text = self
-            .trailers
-            .get("grpc-message")
-            .map_or("", |v| v.to_str().unwrap());
-        (code, text.to_owned())
+        status_in(&self.trailers)
     }
 
     /// Returns the value of the put that is the only message of the response.
@@ -324,6 +322,36 @@ impl CallResponse {
         );
         PutRequest::decode(body).unwrap().value
     }
+}
+
+/// Returns the status code and text in trailers, or in a header that ends its call.
+pub(crate) fn status_in(fields: &HeaderMap) -> (u8, String) {
+    let code = fields["grpc-status"].to_str().unwrap().parse().unwrap();
+    let text = fields
+        .get("grpc-message")
+        .map_or("", |v| v.to_str().unwrap());
+    (code, text.to_owned())
+}
+
+/// Sends the header of a call.
+pub(crate) async fn open(
+    client: &SendRequest<Bytes>,
+    path: &str,
+) -> (ResponseFuture, SendStream<Bytes>) {
+    let mut ready = client.clone().ready().await.unwrap();
+    let request = post(path).body(()).unwrap();
+    ready.send_request(request, false).unwrap()
+}
+
+/// Sends a request, and reads nothing of its response yet.
+pub(crate) async fn begin(
+    client: &SendRequest<Bytes>,
+    path: &str,
+    message: &[u8],
+) -> ResponseFuture {
+    let (response, mut send) = open(client, path).await;
+    send.send_data(framed(message), true).unwrap();
+    response
 }
 
 /// Sends a request with an optional body, and waits for the complete response.

@@ -4,7 +4,8 @@ use http::Request;
 use quorate_rpc::{Code, Method, Options};
 
 use crate::echo_server::{
-    TestServer, call, collect, connect, framed, post, put_for_response_len, run, unary, wait_until,
+    TestServer, call, collect, connect, framed, open, post, put_for_response_len, run, unary,
+    wait_until,
 };
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -299,10 +300,7 @@ fn deadline_ends_waiting_call_and_open_stream() {
                 "{path}"
             );
         }
-        wait_until("the handlers are gone", || {
-            server.seen.alive.load(std::sync::atomic::Ordering::SeqCst) == 0
-        })
-        .await;
+        server.wait_for_handlers(0).await;
     });
 }
 
@@ -338,16 +336,11 @@ fn server_stop_ends_streams_at_once_but_lets_unary_calls_finish() {
     });
     run(async {
         let (client, ended) = connect(server.addr).await;
-        let mut ready = client.clone().ready().await.unwrap();
-        let request = post("/etcdserverpb.KV/Txn").body(()).unwrap();
-        let (unary, mut send_unary) = ready.send_request(request, false).unwrap();
+        let (unary, mut send_unary) = open(&client, "/etcdserverpb.KV/Txn").await;
         send_unary
             .send_data(framed(b"after")[..3].to_vec().into(), false)
             .unwrap();
-        let mut ready = client.clone().ready().await.unwrap();
-        let (response, mut send) = ready
-            .send_request(post("/etcdserverpb.Watch/Watch").body(()).unwrap(), false)
-            .unwrap();
+        let (response, mut send) = open(&client, "/etcdserverpb.Watch/Watch").await;
         send.send_data(framed(b"before"), false).unwrap();
         let mut response = response.await.unwrap();
         assert!(response.body_mut().data().await.unwrap().is_ok());
@@ -392,10 +385,7 @@ fn server_stop_aborts_unfinished_calls_after_drain_time() {
             )
             .await
         });
-        wait_until("the handler runs", || {
-            server.seen.alive.load(std::sync::atomic::Ordering::SeqCst) == 1
-        })
-        .await;
+        server.wait_for_handlers(1).await;
         server.begin_stop();
         assert!(call.await.unwrap().is_err());
         wait_until("the connection is closed", || ended.take().is_some()).await;
@@ -418,10 +408,7 @@ fn server_stop_does_not_wait_for_blocking_work_of_aborted_calls() {
             let request = post("/etcdserverpb.Lease/LeaseRevoke").body(()).unwrap();
             call(&pending, request, Some(framed(b"x"))).await
         });
-        wait_until("the work is under way", || {
-            server.seen.alive.load(std::sync::atomic::Ordering::SeqCst) == 1
-        })
-        .await;
+        server.wait_for_handlers(1).await;
         server.begin_stop();
         assert!(call.await.unwrap().is_err());
         wait_until("the connection is closed", || ended.take().is_some()).await;

@@ -5,7 +5,7 @@ use quorate_proto::etcdserverpb::request_op::Request as Op;
 use test_kit::http1::Request;
 use tokio::io::AsyncWriteExt as _;
 
-use crate::echo_server::{collect, framed, post, run};
+use crate::echo_server::{begin, collect, framed, open, run};
 use crate::http1::response;
 use crate::member::{Client, TestMember};
 
@@ -79,10 +79,7 @@ fn paused_response_keeps_its_revision_through_a_compaction() {
         let client = member.client().await;
         let reader = member.client().await;
         fill(&client).await;
-        let mut http = reader.http().clone().ready().await.unwrap();
-        let (response, mut send) = http
-            .send_request(post(TXN).body(()).unwrap(), false)
-            .unwrap();
+        let (response, mut send) = open(reader.http(), TXN).await;
         let request = reads(None, TIMES_IN_PIECES).encode_to_vec();
         send.send_data(framed(&request), true).unwrap();
         let response = response.await.unwrap();
@@ -217,12 +214,9 @@ fn unread_large_responses_do_not_block_other_clients() {
         let mut unread = Vec::new();
         // Together, these responses are larger than the memory for all large responses.
         for _ in 0..4 {
-            let mut http = member.client().await.http().clone().ready().await.unwrap();
-            let (response, mut send) = http
-                .send_request(post(TXN).body(()).unwrap(), false)
-                .unwrap();
-            send.send_data(framed(&reads(None, 60).encode_to_vec()), true)
-                .unwrap();
+            let http = member.client().await.http().clone();
+            let request = reads(None, 60).encode_to_vec();
+            let response = begin(&http, TXN, &request).await;
             let response = response.await.unwrap();
             assert!(!response.headers().contains_key("grpc-status"));
             unread.push((response, http));

@@ -27,7 +27,7 @@ use quorate_rpc::{
 };
 use quorate_wal::{Batch, Entry, HardState, Identity, Wal};
 
-use crate::echo_server::{call, connect, framed, post};
+use crate::echo_server::{call, connect, framed, post, status_in};
 use crate::wrapper::Forwarding;
 
 /// ID of the member.
@@ -605,12 +605,8 @@ impl Stream {
     pub(crate) async fn next<R: prost::Message + Default>(&mut self) -> Result<R, CallError> {
         if let Some(response) = self.response.take() {
             let (parts, recv) = response.await.unwrap().into_parts();
-            if let Some(code) = parts.headers.get("grpc-status") {
-                let text = parts
-                    .headers
-                    .get("grpc-message")
-                    .map_or("", |v| v.to_str().unwrap());
-                return Err((code.to_str().unwrap().parse().unwrap(), text.to_owned()));
+            if parts.headers.contains_key("grpc-status") {
+                return Err(status_in(&parts.headers));
             }
             self.recv = Some(recv);
         }
@@ -632,13 +628,7 @@ impl Stream {
                 }
                 None => {
                     let trailers = recv.trailers().await.unwrap().unwrap();
-                    let text = trailers
-                        .get("grpc-message")
-                        .map_or("", |v| v.to_str().unwrap());
-                    return Err((
-                        trailers["grpc-status"].to_str().unwrap().parse().unwrap(),
-                        text.to_owned(),
-                    ));
+                    return Err(status_in(&trailers));
                 }
             }
         }

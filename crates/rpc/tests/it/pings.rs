@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::echo_server::{
-    TestServer, collect, connect, framed, post, put_for_response_len, run, unary, wait_until,
+    TestServer, begin, collect, connect, put_for_response_len, run, unary, wait_until,
 };
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -85,11 +85,8 @@ fn pings_are_allowed_while_a_response_is_still_being_sent() {
             .unwrap();
         let mut pings = connection.ping_pong().unwrap();
         let connection = tokio::task::spawn_local(connection);
-        let mut ready = client.clone().ready().await.unwrap();
-        let request = post("/etcdserverpb.KV/Put").body(()).unwrap();
-        let (response, mut send) = ready.send_request(request, false).unwrap();
-        send.send_data(framed(&put_for_response_len(10_000)), true)
-            .unwrap();
+        let put = put_for_response_len(10_000);
+        let response = begin(&client, "/etcdserverpb.KV/Put", &put).await;
         let response = response.await.unwrap();
         // The handler is done, but its response does not fit the window.
         for _ in 0..6 {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use h2::Reason;
 use h2::client::{ResponseFuture, SendRequest};
-use h2::{Reason, SendStream};
 use prost::Message as _;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
@@ -14,7 +14,7 @@ use quorate_rpc::Options;
 use tokio::time::{sleep, timeout};
 
 use crate::echo_server::{
-    CallResponse, TestServer, collect, framed, post, put_for_response_len, run, unary,
+    CallResponse, TestServer, begin, collect, framed, open, put_for_response_len, run, unary,
 };
 use crate::member::{Client, Setup, TestMember};
 
@@ -37,19 +37,6 @@ async fn connect(addr: SocketAddr) -> SendRequest<Bytes> {
     let (client, connection) = builder.handshake(socket).await.unwrap();
     tokio::task::spawn_local(connection);
     client
-}
-
-async fn open(client: &SendRequest<Bytes>, path: &str) -> (ResponseFuture, SendStream<Bytes>) {
-    let mut ready = client.clone().ready().await.unwrap();
-    let request = post(path).body(()).unwrap();
-    ready.send_request(request, false).unwrap()
-}
-
-/// Sends a request, and reads nothing of its response yet.
-async fn begin(client: &SendRequest<Bytes>, path: &str, message: &[u8]) -> ResponseFuture {
-    let (response, mut send) = open(client, path).await;
-    send.send_data(framed(message), true).unwrap();
-    response
 }
 
 async fn finish(response: ResponseFuture) -> Result<CallResponse, h2::Error> {

@@ -62,8 +62,9 @@ fn tree_is_refused_and_watches_end_below_cluster_version_3_6() {
         }
         let header = client.get("a").await.unwrap().header.unwrap();
         assert_eq!(header.revision, revision);
-        let request = Request::new("GET /v2/keys/a")
-            .header("user-agent", "Patroni/4.1.0 Python/3.11.2 Linux");
+        let agent = "Patroni/4.1.0 Python/3.11.2 Linux";
+        let request = Request::new("GET /v2/keys/a").form("");
+        let request = request.header("user-agent", agent);
         let broken = response(send_only(member.addr, request).await).await;
         assert!(
             !broken.contains("errorCode") && !broken.ends_with(LAST_CHUNK),

@@ -7,7 +7,7 @@ use quorate_proto::{LeaseId, MemberId};
 use quorate_transport::{Error, RejectReason};
 
 use crate::TEST_TIMEOUT;
-use crate::member::{TestMember, config, runtime, wait, wait_for_links, wait_for_quorate};
+use crate::member::{TestMember, config, link, runtime, wait, wait_for_links, wait_for_quorate};
 use crate::proxy::{NetworkCondition, Proxy};
 
 #[test]
@@ -22,9 +22,7 @@ fn lease_requests_work_with_and_without_quorate_extensions() {
         };
         let one = start(1);
         let two = start(2);
-        one.add(&two);
-        two.add(&one);
-        wait_for_links(&runtime, &[&one, &two]);
+        link(&runtime, &one, &two);
         wait(&runtime, "the kind of the peer is known", || {
             one.transport.is_quorate(MemberId(2)) == checksums
         });
@@ -128,9 +126,7 @@ fn quorate_peer_may_restart_as_an_etcd_member() {
     };
     let one = start(1, true);
     let two = start(2, true);
-    one.add(&two);
-    two.add(&one);
-    wait_for_links(&runtime, &[&one, &two]);
+    link(&runtime, &one, &two);
     wait_for_quorate(&runtime, &one, 2);
     two.transport.remove_peer(MemberId(1));
     let etcd = start(2, false);

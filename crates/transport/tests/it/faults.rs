@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
 use crate::member::{
-    TestMember, append, config, image, message, runtime, set_link_timeouts, snapshot, wait,
+    TestMember, append, config, image, link, message, runtime, set_link_timeouts, snapshot, wait,
     wait_for_links,
 };
 use crate::proxy::{NetworkCondition, Proxy};
@@ -263,9 +263,7 @@ fn full_receiver_rejects_posts_and_counts_dropped_messages() {
             .send(vec![message(MessageType::MsgHeartbeat, 1, 2, 0)]);
         one.received(|h| h.unreachable.contains(&2))
     });
-    one.add(&two);
-    two.add(&one);
-    wait_for_links(&runtime, &[&one, &two]);
+    link(&runtime, &one, &two);
     let refused = two.metrics(1).received_failures;
     wait(&runtime, "message is counted", || {
         one.transport

@@ -356,6 +356,13 @@ pub(crate) fn wait(runtime: &Runtime, what: &str, mut holds: impl FnMut() -> boo
     assert!(waited.is_ok(), "{what}");
 }
 
+/// Makes two members peers of each other, and waits until their streams are open.
+pub(crate) fn link(runtime: &Runtime, one: &TestMember, two: &TestMember) {
+    one.add(two);
+    two.add(one);
+    wait_for_links(runtime, &[one, two]);
+}
+
 /// Waits until all members have opened both streams to all others.
 pub(crate) fn wait_for_links(runtime: &Runtime, members: &[&TestMember]) {
     let is_linked = |member: &&TestMember| {

@@ -3,7 +3,7 @@
 use quorate_proto::MemberId;
 use quorate_transport::{Answer, BoxFuture, Refusal, RejectReason, SnapshotForm, SnapshotFormat};
 
-use crate::member::{TestMember, config, runtime, wait, wait_for_links};
+use crate::member::{TestMember, config, link, runtime, wait};
 
 /// A service that was written with the former names.
 fn renew(ttl_s: Option<i64>) -> Answer<Result<i64, Refusal>> {
@@ -24,9 +24,7 @@ fn the_former_name_tells_quorate_members_too() {
     let runtime = runtime();
     let one = TestMember::start(&runtime, config(1));
     let two = TestMember::start(&runtime, config(2));
-    one.add(&two);
-    two.add(&one);
-    wait_for_links(&runtime, &[&one, &two]);
+    link(&runtime, &one, &two);
     let is_kindred = |id| one.transport.is_kindred(MemberId(id));
     wait(&runtime, "the peer counts as Quorate", || is_kindred(2));
     assert!(!is_kindred(3));

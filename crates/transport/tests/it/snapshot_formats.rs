@@ -7,9 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use quorate_transport::{ImageFile, ImageStore};
 
-use crate::member::{
-    TestMember, config, runtime, snapshot, wait, wait_for_links, wait_for_quorate,
-};
+use crate::member::{TestMember, config, link, runtime, snapshot, wait, wait_for_quorate};
 
 /// Image store that rejects all images while the flag is true.
 struct RejectingStore(Arc<AtomicBool>);
@@ -42,9 +40,7 @@ fn peer_that_rejected_row_snapshot_gets_image_next() {
     let one = TestMember::start(&runtime, config(1));
     let store = Arc::new(RejectingStore(Arc::clone(&is_rejecting)));
     let two = TestMember::start_with(&runtime, config(2), Some(store));
-    one.add(&two);
-    two.add(&one);
-    wait_for_links(&runtime, &[&one, &two]);
+    link(&runtime, &one, &two);
     wait_for_quorate(&runtime, &one, 2);
     *one.images.bytes.lock().unwrap() = 300_000;
     let mut index = 3;
@@ -72,9 +68,7 @@ fn members_without_checksums_get_snapshots_as_images() {
     of_others.checksums = false;
     let one = TestMember::start(&runtime, of_others);
     let two = TestMember::start(&runtime, config(2));
-    one.add(&two);
-    two.add(&one);
-    wait_for_links(&runtime, &[&one, &two]);
+    link(&runtime, &one, &two);
     for (from, to) in [(&one, &two), (&two, &one)] {
         *from.images.bytes.lock().unwrap() = 100_000;
         from.transport.send(vec![snapshot(from.id, to.id, 3)]);
@@ -121,9 +115,7 @@ fn stored_snapshot_is_delivered_after_its_sender_stopped() {
     });
     let one = TestMember::start(&runtime, config(1));
     let two = TestMember::start_with(&runtime, config(2), Some(store));
-    one.add(&two);
-    two.add(&one);
-    wait_for_links(&runtime, &[&one, &two]);
+    link(&runtime, &one, &two);
     *one.images.bytes.lock().unwrap() = 100_000;
     one.transport.send(vec![snapshot(1, 2, 3)]);
     wait(&runtime, "all of it is there", || {

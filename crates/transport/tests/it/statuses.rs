@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 
 use crate::TEST_TIMEOUT;
 use crate::member::{
-    CLUSTER, TestMember, config, message, runtime, snapshot, wait, wait_for_links, wait_for_quorate,
+    CLUSTER, TestMember, config, link, message, runtime, snapshot, wait, wait_for_quorate,
 };
 
 /// Headers of a member of the same cluster.
@@ -521,12 +521,9 @@ fn foreign_cluster_or_wrong_url_does_not_stop_member() {
 #[test]
 fn unknown_sender_needs_no_checksum_if_headers_contain_its_id() {
     let runtime = runtime();
-    let start = |id| TestMember::start(&runtime, config(id));
-    let one = start(1);
-    let two = start(2);
-    one.add(&two);
-    two.add(&one);
-    wait_for_links(&runtime, &[&one, &two]);
+    let one = TestMember::start(&runtime, config(1));
+    let two = TestMember::start(&runtime, config(2));
+    link(&runtime, &one, &two);
     wait_for_quorate(&runtime, &one, 2);
     for (from, named, status) in [(9, 9, 204), (9, 8, 400), (2, 2, 400)] {
         let body = message(MessageType::MsgHeartbeat, from, 1, 0).encode_to_vec();
@@ -539,12 +536,9 @@ fn unknown_sender_needs_no_checksum_if_headers_contain_its_id() {
 #[test]
 fn peer_that_returns_as_etcd_needs_no_checksum_and_gets_an_image() {
     let runtime = runtime();
-    let start = |id| TestMember::start(&runtime, config(id));
-    let one = start(1);
-    let two = start(2);
-    one.add(&two);
-    two.add(&one);
-    wait_for_links(&runtime, &[&one, &two]);
+    let one = TestMember::start(&runtime, config(1));
+    let two = TestMember::start(&runtime, config(2));
+    link(&runtime, &one, &two);
     wait_for_quorate(&runtime, &one, 2);
     let version = one.transport.server_version_of(MemberId(2));
     assert_eq!(version.unwrap().to_string(), "3.7.0");

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::faults::read_request;
-use crate::member::{TestMember, config, message, runtime, wait, wait_for_links};
+use crate::member::{TestMember, config, link, message, runtime, wait};
 
 /// Read timeout of the tested member.
 const READ_TIMEOUT: Duration = Duration::from_millis(200);
@@ -161,9 +161,7 @@ fn idle_connections_are_closed_when_member_needs_slot() {
     let strangers: Vec<TcpStream> = (0..100)
         .map(|_| TcpStream::connect(address).unwrap())
         .collect();
-    one.add(&two);
-    two.add(&one);
-    wait_for_links(&runtime, &[&one, &two]);
+    link(&runtime, &one, &two);
     two.transport
         .send(vec![message(MessageType::MsgHeartbeat, 2, 1, 7)]);
     wait(&runtime, "a message arrives", || {

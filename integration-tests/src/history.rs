@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_proto::etcdserverpb::{
-    RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest, WatchResponse,
-    watch_request::RequestUnion,
-};
+use quorate_proto::etcdserverpb::{RangeResponse, WatchCreateRequest, WatchRequest, WatchResponse};
 use quorate_proto::mvccpb::{Event, KeyValue, event::EventType};
 
 use crate::client::Client;
 use crate::failure::{Failure, Outcome};
+use crate::requests::{range_between, watch_request, watcher_between};
 
 /// Value, and the lease of its key, or 0.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,14 +105,10 @@ fn stored_value(kv: &KeyValue) -> StoredValue {
 
 /// Returns the request to watch all keys from `revision` on.
 pub(crate) fn watch_all(revision: i64) -> WatchRequest {
-    WatchRequest {
-        request_union: Some(RequestUnion::CreateRequest(WatchCreateRequest {
-            key: Bytes::from_static(b"\0"),
-            range_end: Bytes::from_static(b"\0"),
-            start_revision: revision,
-            ..WatchCreateRequest::default()
-        })),
-    }
+    watch_request(WatchCreateRequest {
+        start_revision: revision,
+        ..watcher_between("\0", "\0")
+    })
 }
 
 /// Reads the events after the end of `log` up to revision `to`.
@@ -144,11 +138,7 @@ pub(crate) async fn read_log(
 
 /// Returns the current revision and all keys of the server.
 pub(crate) async fn read_state(client: &Client) -> Outcome<(i64, State)> {
-    let all = RangeRequest {
-        key: Bytes::from_static(b"\0"),
-        range_end: Bytes::from_static(b"\0"),
-        ..RangeRequest::default()
-    };
+    let all = range_between("\0", "\0");
     let answer: RangeResponse = client.call("KV/Range", all).await?;
     let revision = answer.header.unwrap_or_default().revision;
     let state = answer

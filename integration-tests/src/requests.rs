@@ -4,7 +4,8 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
-    PutRequest, PutResponse, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest,
+    CompactionRequest, DeleteRangeRequest, PutRequest, PutResponse, RangeRequest, RequestOp,
+    TxnRequest, WatchCreateRequest, WatchRequest,
 };
 use tonic::Status;
 
@@ -28,11 +29,49 @@ pub fn range_request(key: impl Into<Bytes>) -> RangeRequest {
     }
 }
 
+/// Returns a linearizable read of the keys from `key` up to `range_end`.
+pub fn range_between(key: impl Into<Bytes>, range_end: impl Into<Bytes>) -> RangeRequest {
+    RangeRequest {
+        range_end: range_end.into(),
+        ..range_request(key)
+    }
+}
+
+/// Returns a deletion of the keys from `key` up to `range_end`.
+pub fn delete_between(key: impl Into<Bytes>, range_end: impl Into<Bytes>) -> DeleteRangeRequest {
+    DeleteRangeRequest {
+        key: key.into(),
+        range_end: range_end.into(),
+        prev_kv: false,
+    }
+}
+
+/// Returns a compaction whose response does not wait for the removal of old revisions.
+pub fn compaction_request(revision: i64) -> CompactionRequest {
+    CompactionRequest {
+        revision,
+        physical: false,
+    }
+}
+
+/// Returns a compaction whose response waits for the removal of old revisions.
+pub fn physical_compaction(revision: i64) -> CompactionRequest {
+    CompactionRequest {
+        revision,
+        physical: true,
+    }
+}
+
+/// Returns a request as an operation of a transaction.
+pub fn operation(request: Request) -> RequestOp {
+    RequestOp {
+        request: Some(request),
+    }
+}
+
 /// Returns a put as an operation of a transaction.
 pub fn put_op(key: impl Into<Bytes>, value: impl Into<Bytes>) -> RequestOp {
-    RequestOp {
-        request: Some(Request::RequestPut(put_request(key, value))),
-    }
+    operation(Request::RequestPut(put_request(key, value)))
 }
 
 /// Returns a transaction without conditions.
@@ -48,6 +87,14 @@ pub fn key_watcher(key: impl Into<Bytes>) -> WatchCreateRequest {
     WatchCreateRequest {
         key: key.into(),
         ..WatchCreateRequest::default()
+    }
+}
+
+/// Returns the settings of a watcher of the keys from `key` up to `range_end`.
+pub fn watcher_between(key: impl Into<Bytes>, range_end: impl Into<Bytes>) -> WatchCreateRequest {
+    WatchCreateRequest {
+        range_end: range_end.into(),
+        ..key_watcher(key)
     }
 }
 

@@ -16,10 +16,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::{
-    CompactionRequest, CompactionResponse, Compare, DeleteRangeRequest, DeleteRangeResponse,
-    HashKvRequest, HashKvResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest,
-    LeaseRevokeResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, PutRequest, PutResponse,
-    RequestOp, TxnRequest, TxnResponse, WatchResponse, request_op,
+    CompactionResponse, Compare, DeleteRangeRequest, DeleteRangeResponse, HashKvRequest,
+    HashKvResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest, LeaseRevokeResponse,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, PutRequest, PutResponse, TxnRequest,
+    TxnResponse, WatchResponse, request_op,
 };
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
@@ -30,6 +30,7 @@ use crate::history::{
     Changes, RevisionLog, State, StoredValue, apply, describe, read_log, read_state, watch_all,
 };
 use crate::random::Random;
+use crate::requests::{compaction_request, delete_between, operation, put_request};
 use crate::verified_writes::{VerifiedWrites, WriterResults};
 
 /// TTL of leases in seconds. None expires during a run.
@@ -384,10 +385,7 @@ fn difference(found: &State, expected: &State) -> String {
 /// Compacts revisions that were already checked. The server may be killed before it responds.
 fn compact(client: Client, revision: i64) -> JoinHandle<()> {
     tokio::spawn(async move {
-        let request = CompactionRequest {
-            revision,
-            physical: false,
-        };
+        let request = compaction_request(revision);
         // No check depends on the result.
         let _: Result<CompactionResponse, Status> = client.call("KV/Compact", request).await;
     })
@@ -542,10 +540,8 @@ impl Writer {
             _ => 0,
         };
         let request = PutRequest {
-            key: key.clone(),
-            value: value.clone(),
             lease,
-            ..PutRequest::default()
+            ..put_request(key.clone(), value.clone())
         };
         Write {
             request: WriteRequest::Put(request),
@@ -585,11 +581,7 @@ impl Writer {
             .range(first.clone()..end)
             .map(|(key, _)| (key.clone(), None));
         let changes = gone.collect();
-        let request = DeleteRangeRequest {
-            key: first,
-            range_end,
-            prev_kv: false,
-        };
+        let request = delete_between(first, range_end);
         Write {
             request: WriteRequest::Delete(request),
             changes,
@@ -627,15 +619,13 @@ impl Writer {
             };
             changes.insert(self.key(), Some(held));
         }
-        let put = |(key, held): (&Bytes, &Option<StoredValue>)| RequestOp {
-            request: Some(request_op::Request::RequestPut(PutRequest {
-                key: key.clone(),
-                value: held
-                    .as_ref()
+        let put = |(key, held): (&Bytes, &Option<StoredValue>)| {
+            operation(request_op::Request::RequestPut(put_request(
+                key.clone(),
+                held.as_ref()
                     .map(|held| held.value.clone())
                     .unwrap_or_default(),
-                ..PutRequest::default()
-            })),
+            )))
         };
         let request = TxnRequest {
             compare: vec![compare],

@@ -10,6 +10,7 @@ use quorate_benches::{
     Connector, Load, Outcome, Pace, Report, Server, ServerOptions, call_once, machine, runtime,
 };
 use quorate_integration_tests::cluster::Volume;
+use quorate_integration_tests::requests::{range_between, range_request};
 use quorate_integration_tests::{Authority, Binary, Client, skip};
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
 use quorate_proto::prost::Message as _;
@@ -35,11 +36,7 @@ fn closed_loop_writes_and_reads_more_than_the_windows() -> Outcome<()> {
         run(&server, fill, Pace::Clients(8), count)?.acknowledged,
         count
     );
-    let all = RangeRequest {
-        key: "f/".into(),
-        range_end: "f0".into(),
-        ..RangeRequest::default()
-    };
+    let all = range_between("f/", "f0");
     let lists = run(
         &server,
         Requests::repeat("KV/Range", &all),
@@ -81,10 +78,8 @@ fn overloaded_server_responds_to_every_put_and_stores_only_the_acknowledged() ->
     assert!(report.acknowledged > 0 && report.refused > 0);
     assert_eq!(report.acknowledged + report.refused, PUTS);
     let count = RangeRequest {
-        key: "o/".into(),
-        range_end: "o0".into(),
         count_only: true,
-        ..RangeRequest::default()
+        ..range_between("o/", "o0")
     };
     let stored: RangeResponse = runtime()?.block_on(async {
         let client = Client::connect(&server.endpoint()).await?;
@@ -98,9 +93,8 @@ fn overloaded_server_responds_to_every_put_and_stores_only_the_acknowledged() ->
 fn open_loop_counts_errors_as_refused() -> Outcome<()> {
     let server = Server::start(options()?)?;
     // A range without a key is invalid.
-    let ranges = Requests::new("KV/Range", |number| RangeRequest {
-        key: if number % 4 == 0 { "" } else { "key" }.into(),
-        ..RangeRequest::default()
+    let ranges = Requests::new("KV/Range", |number| {
+        range_request(if number % 4 == 0 { "" } else { "key" })
     });
     let report = run(&server, ranges, Pace::Rate(10_000), 200)?;
     let counts = (
@@ -137,10 +131,7 @@ fn server_accepts_the_connector_with_tls() -> Outcome<()> {
     })?;
     let connector = Connector::new(&server.endpoint(), server.tls(), "h2")?;
     let succeeds = |key: &'static str| {
-        let request = RangeRequest {
-            key: key.into(),
-            ..RangeRequest::default()
-        };
+        let request = range_request(key);
         runtime()?.block_on(async {
             let mut transport = connector.connect().await?;
             let outcome = call_once(&mut *transport, "KV/Range", &request.encode_to_vec()).await;

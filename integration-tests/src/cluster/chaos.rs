@@ -17,6 +17,7 @@ use crate::checker::{Corruption, Recording, Reply, Verdict, check};
 use crate::failure::{Failure, Outcome};
 use crate::polling::retry;
 use crate::random::Random;
+use crate::requests::range_between;
 
 /// Time limit for the first successful write after a quorum is complete again. Test machines are slow.
 const RECOVER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -687,10 +688,8 @@ impl Run {
 pub(super) fn wait_leases(cluster: &Cluster) -> Outcome {
     retry(LEASES_TIMEOUT, || {
         let request = RangeRequest {
-            key: "l/".into(),
-            range_end: "l0".into(),
             keys_only: true,
-            ..RangeRequest::default()
+            ..range_between("l/", "l0")
         };
         let leader = cluster.wait_leader()?;
         let answer: Result<RangeResponse, _> = cluster.call(leader, "KV/Range", request);

@@ -18,7 +18,7 @@ use super::harness::{Cluster, ClusterSetup};
 use crate::client::Client;
 use crate::failure::{Failure, Outcome};
 use crate::random::Random;
-use crate::requests::{put_op, txn_request};
+use crate::requests::{put_op, range_between, txn_request};
 
 /// Number of connections to each member that carry writes.
 const CONNECTIONS: usize = 4;
@@ -255,11 +255,9 @@ fn read_keys(cluster: &Cluster, place: usize) -> Outcome<BTreeSet<Bytes>> {
     let mut keys = BTreeSet::<Bytes>::new();
     loop {
         let request = pb::RangeRequest {
-            key: keys.last().cloned().unwrap_or("w/".into()),
-            range_end: "w0".into(),
             limit: PAGE_KEYS,
             keys_only: true,
-            ..Default::default()
+            ..range_between(keys.last().cloned().unwrap_or("w/".into()), "w0")
         };
         let page: pb::RangeResponse = cluster.call(place, "KV/Range", request)?;
         keys.extend(page.kvs.into_iter().map(|kv| kv.key));

@@ -6,15 +6,16 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_integration_tests::requests::{put_request, range_request, txn_request};
+use quorate_integration_tests::requests::{
+    operation, physical_compaction, put_request, range_request, txn_request,
+};
 use quorate_integration_tests::{Binary, Client, Random, Server, ServerSetup};
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
-    CompactionRequest, CompactionResponse, LeaseGrantRequest, LeaseGrantResponse,
-    LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
-    PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, TxnResponse,
-    WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
-    request_op,
+    CompactionResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest,
+    LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, PutRequest,
+    PutResponse, RangeRequest, RangeResponse, TxnResponse, WatchCancelRequest, WatchCreateRequest,
+    WatchProgressRequest, WatchRequest, WatchResponse, request_op,
 };
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status, Streaming};
@@ -326,10 +327,7 @@ mod checks {
             .await
             .unwrap_err();
         assert_eq!(error.message(), "etcdserver: invalid sort option");
-        let future = CompactionRequest {
-            revision: i64::MAX,
-            physical: true,
-        };
+        let future = physical_compaction(i64::MAX);
         let error = client
             .call::<_, CompactionResponse>("KV/Compact", future)
             .await
@@ -354,11 +352,11 @@ mod checks {
         _: &Server,
     ) {
         let client = client(setup).await;
-        let op = |n: usize| RequestOp {
-            request: Some(request_op::Request::RequestPut(put(
+        let op = |n: usize| {
+            operation(request_op::Request::RequestPut(put(
                 &format!("k{n}"),
                 Vec::new(),
-            ))),
+            )))
         };
         let wide = txn_request((0..100_000).map(op).collect());
         let error = client

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use quorate_integration_tests::http1::Request;
-use quorate_integration_tests::requests::range_request;
+use quorate_integration_tests::requests::{key_watcher, range_request, watch_request};
 use quorate_integration_tests::{Client, Server, ServerSetup};
 use quorate_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
@@ -93,13 +93,8 @@ async fn memory_of_ended_streams_goes_back_while_the_member_is_idle() {
     let before = mib();
     let mut watches = JoinSet::new();
     for _ in 0..10_000 {
-        let create = pb::WatchCreateRequest {
-            key: "k".into(),
-            ..pb::WatchCreateRequest::default()
-        };
-        let request = pb::WatchRequest {
-            request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)),
-        };
+        let create = key_watcher("k");
+        let request = watch_request(create);
         let client = client.clone();
         watches.spawn(async move {
             let watch = client.stream::<_, pb::WatchResponse>("Watch/Watch", request);

@@ -16,13 +16,13 @@ use quorate_disk::RealDisk;
 use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::polling::{eventually, wait_for};
-use quorate_integration_tests::requests::put_op;
+use quorate_integration_tests::requests::{operation, physical_compaction, put_op};
 use quorate_integration_tests::{Binary, Failure, Outcome, ServerSetup, free_port, try_ctl};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse,
-    Compare, PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse, compare,
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionResponse, Compare, PutResponse,
+    RangeRequest, RangeResponse, TxnRequest, TxnResponse, compare,
 };
 use quorate_proto::mvccpb::KeyValue;
 use quorate_snap::ImageReader;
@@ -161,9 +161,7 @@ fn write_conditionally(cluster: &Cluster, place: Place) -> Result<TxnResponse, S
     let request = TxnRequest {
         compare: vec![holds(RIGHT)],
         success: vec![put("yes")],
-        failure: vec![RequestOp {
-            request: Some(Op::RequestTxn(wrong)),
-        }],
+        failure: vec![operation(Op::RequestTxn(wrong))],
     };
     cluster.call(place, "KV/Txn", request)
 }
@@ -537,10 +535,7 @@ fn do_nothing(_: &Cluster, _: Place) {}
 
 fn compact(cluster: &Cluster, leader: Place) {
     let revision = cluster.converge().unwrap() - 2;
-    let request = CompactionRequest {
-        revision,
-        physical: true,
-    };
+    let request = physical_compaction(revision);
     let _: CompactionResponse = cluster.call(leader, "KV/Compact", request).unwrap();
 }
 

@@ -4,11 +4,11 @@ use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use quorate_integration_tests::requests::{delete_between, physical_compaction, range_between};
 use quorate_integration_tests::{Client, ServerSetup, runtime};
 use quorate_proto::etcdserverpb::{
-    CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse,
-    DeleteRangeRequest, DeleteRangeResponse, RangeRequest, RangeResponse, StatusRequest,
-    StatusResponse,
+    CompactionResponse, DefragmentRequest, DefragmentResponse, DeleteRangeResponse, RangeRequest,
+    RangeResponse, StatusRequest, StatusResponse,
 };
 use quorate_proto::grpc::health::v1::health_check_response::ServingStatus;
 use quorate_proto::grpc::health::v1::{HealthCheckRequest, HealthCheckResponse};
@@ -44,17 +44,10 @@ async fn fill_and_delete(client: &Client) {
     for key in 0..VALUES {
         put(client, format!("big{key}"), vec![7; VALUE_BYTES]).await;
     }
-    let request = DeleteRangeRequest {
-        key: "big".into(),
-        range_end: "bih".into(),
-        prev_kv: false,
-    };
+    let request = delete_between("big", "bih");
     let deleted: DeleteRangeResponse = client.call("KV/DeleteRange", request).await.unwrap();
     assert_eq!(deleted.deleted, i64::try_from(VALUES).unwrap());
-    let request = CompactionRequest {
-        revision: deleted.header.unwrap().revision,
-        physical: true,
-    };
+    let request = physical_compaction(deleted.header.unwrap().revision);
     let _: CompactionResponse = client.call("KV/Compact", request).await.unwrap();
 }
 
@@ -108,10 +101,8 @@ fn defragmentation_shrinks_database_while_writes_continue() {
     let counted: RangeResponse = runtime.block_on(async {
         let client = Client::connect(&endpoint).await.unwrap();
         let request = RangeRequest {
-            key: "on".into(),
-            range_end: "oo".into(),
             count_only: true,
-            ..RangeRequest::default()
+            ..range_between("on", "oo")
         };
         client.call("KV/Range", request).await.unwrap()
     });

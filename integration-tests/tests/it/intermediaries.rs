@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_integration_tests::requests::put_request;
 use quorate_integration_tests::{Client, ReverseProxy, ReverseProxyKind, Server, ServerSetup};
 use quorate_proto::etcdserverpb as pb;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -55,10 +56,8 @@ where
 async fn put_at_once(client: &Client, count: usize, value_bytes: usize) -> Vec<Code> {
     let value = bytes::Bytes::from(vec![b'x'; value_bytes]);
     let requests = (0..count).map(|number| pb::PutRequest {
-        key: format!("k{number}").into(),
-        value: value.clone(),
         prev_kv: true,
-        ..pb::PutRequest::default()
+        ..put_request(format!("k{number}"), value.clone())
     });
     let results = burst::<_, pb::PutResponse>(client, "KV/Put", requests).await;
     let errors = results.into_iter().filter_map(Result::err);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_integration_tests::checker::Hash;
 use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::requests::put_request;
+use quorate_integration_tests::requests::{put_request, range_between};
 use quorate_integration_tests::{Binary, Client, Failure, Outcome, runtime};
 use quorate_proto::authpb::{Permission, permission};
 use quorate_proto::etcdserverpb::{
@@ -71,11 +71,9 @@ fn fill(cluster: &Cluster, place: Place, count: usize) {
 
 fn key_count(cluster: &Cluster, place: Place, serializable: bool) -> Result<usize, Status> {
     let request = RangeRequest {
-        key: "key-".into(),
-        range_end: "key.".into(),
         serializable,
         keys_only: true,
-        ..RangeRequest::default()
+        ..range_between("key-", "key.")
     };
     let answer: RangeResponse = cluster.call(place, "KV/Range", request)?;
     Ok(answer.kvs.len())

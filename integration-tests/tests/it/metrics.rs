@@ -7,13 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use quorate_integration_tests::http1::http_get;
-use quorate_integration_tests::requests::{put_request, range_request, txn_request};
+use quorate_integration_tests::requests::{
+    operation, physical_compaction, put_request, range_request, txn_request,
+};
 use quorate_integration_tests::{Binary, Client, ServerSetup};
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::{
-    AlarmRequest, AlarmResponse, CompactionRequest, CompactionResponse, DeleteRangeRequest,
-    DeleteRangeResponse, HashKvRequest, HashKvResponse, LeaseGrantRequest, LeaseGrantResponse,
-    LeaseRevokeRequest, LeaseRevokeResponse, PutResponse, RangeResponse, RequestOp, TxnResponse,
+    AlarmRequest, AlarmResponse, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
+    HashKvRequest, HashKvResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest,
+    LeaseRevokeResponse, PutResponse, RangeResponse, TxnResponse,
 };
 
 use crate::launch::quorate;
@@ -122,24 +124,18 @@ pub(crate) async fn run_sample_load(client: &Client) {
         ..DeleteRangeRequest::default()
     };
     let _: DeleteRangeResponse = client.call("KV/DeleteRange", delete).await.unwrap();
-    let op = |request| RequestOp {
-        request: Some(request),
-    };
     let txn = txn_request(vec![
-        op(Op::RequestPut(put("d"))),
-        op(Op::RequestRange(range.clone())),
+        operation(Op::RequestPut(put("d"))),
+        operation(Op::RequestRange(range.clone())),
     ]);
     let _: TxnResponse = client.call("KV/Txn", txn).await.unwrap();
-    let read_only = txn_request(vec![op(Op::RequestRange(range))]);
+    let read_only = txn_request(vec![operation(Op::RequestRange(range))]);
     let _: TxnResponse = client.call("KV/Txn", read_only).await.unwrap();
     let grant = LeaseGrantRequest { id: 7, ttl: 60 };
     let _: LeaseGrantResponse = client.call("Lease/LeaseGrant", grant).await.unwrap();
     let revoke = LeaseRevokeRequest { id: 7 };
     let _: LeaseRevokeResponse = client.call("Lease/LeaseRevoke", revoke).await.unwrap();
-    let compact = CompactionRequest {
-        revision: 3,
-        physical: true,
-    };
+    let compact = physical_compaction(3);
     let _: CompactionResponse = client.call("KV/Compact", compact).await.unwrap();
     let hash = HashKvRequest { revision: 0 };
     let _: HashKvResponse = client.call("Maintenance/HashKV", hash).await.unwrap();

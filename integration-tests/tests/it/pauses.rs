@@ -35,10 +35,8 @@ const READS: usize = 40;
 fn put(cluster: &Cluster, place: Place, value: &str, lease: i64) -> Result<PutResponse, Status> {
     let key = if lease == 0 { "key" } else { "leased" };
     let request = PutRequest {
-        key: key.into(),
-        value: value.as_bytes().to_vec().into(),
         lease,
-        ..PutRequest::default()
+        ..put_request(key, value.as_bytes().to_vec())
     };
     cluster.call(place, "KV/Put", request)
 }

@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 
 use prost::Message;
+use quorate_integration_tests::requests::{delete_between, range_between};
 use quorate_integration_tests::{Binary, Client, Random, Server, ServerSetup, error_text};
 use quorate_proto::authpb::Permission;
 use quorate_proto::etcdserverpb::{
@@ -11,7 +12,7 @@ use quorate_proto::etcdserverpb::{
     AuthRoleGrantPermissionResponse, AuthRoleRevokePermissionRequest,
     AuthRoleRevokePermissionResponse, AuthUserAddRequest, AuthUserAddResponse,
     AuthUserGrantRoleRequest, AuthUserGrantRoleResponse, AuthenticateRequest, AuthenticateResponse,
-    DeleteRangeRequest, DeleteRangeResponse, RangeRequest, RangeResponse,
+    DeleteRangeResponse, RangeRequest, RangeResponse,
 };
 use tonic::metadata::MetadataMap;
 use tonic_prost::ProstCodec;
@@ -189,16 +190,10 @@ async fn permission_checks_match_real_etcd() {
         for _ in 0..REQUESTS_PER_USER {
             let (key, range_end) = random_range(&mut random);
             let read = RangeRequest {
-                key: key.clone().into(),
-                range_end: range_end.clone().into(),
                 serializable: true,
-                ..RangeRequest::default()
+                ..range_between(key.clone(), range_end.clone())
             };
-            let write = DeleteRangeRequest {
-                key: key.into(),
-                range_end: range_end.into(),
-                ..DeleteRangeRequest::default()
-            };
+            let write = delete_between(key, range_end);
             let may_read = pair
                 .call_and_compare::<_, RangeResponse>("KV/Range", read)
                 .await;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::requests::{put_request, txn_request};
+use quorate_integration_tests::requests::{operation, put_request, range_between, txn_request};
 use quorate_integration_tests::{Client, KillOnDrop, ServerSetup, free_port, try_ctl};
 use quorate_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use tempfile::TempDir;
@@ -193,11 +193,7 @@ async fn namespace_holds_keys_and_leases() {
     let client = proxy.client().await;
     try_ctl(&server.endpoint(), None, "put other hidden").unwrap();
     let lease = grant(&client).await;
-    let all = pb::RangeRequest {
-        key: "\0".into(),
-        range_end: "\0".into(),
-        ..Default::default()
-    };
+    let all = range_between("\0", "\0");
     let write = pb::PutRequest {
         key: "key".into(),
         lease: lease.id,
@@ -207,11 +203,7 @@ async fn namespace_holds_keys_and_leases() {
         pb::request_op::Request::RequestPut(write),
         pb::request_op::Request::RequestRange(all.clone()),
     ];
-    let success = operations
-        .map(|request| pb::RequestOp {
-            request: Some(request),
-        })
-        .to_vec();
+    let success = operations.map(operation).to_vec();
     let txn: pb::TxnResponse = client.call("KV/Txn", txn_request(success)).await.unwrap();
     let Some(pb::response_op::Response::ResponseRange(range)) = &txn.responses[1].response else {
         panic!("{txn:?}")

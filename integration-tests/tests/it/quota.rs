@@ -5,13 +5,12 @@ use std::process::Command;
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup, Place};
 use quorate_integration_tests::http1::http_get;
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::requests::range_request;
+use quorate_integration_tests::requests::{delete_between, physical_compaction, range_request};
 use quorate_integration_tests::{Failure, Outcome, quoratectl};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse,
-    DefragmentRequest, DefragmentResponse, DeleteRangeRequest, DeleteRangeResponse, PutResponse,
-    RangeResponse,
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionResponse, DefragmentRequest,
+    DefragmentResponse, DeleteRangeResponse, PutResponse, RangeResponse,
 };
 use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
 use tonic::{Code, Status};
@@ -90,11 +89,7 @@ fn assert_nospace_alarm(cluster: &Cluster) {
 
 /// Deletes all large values, and returns the revision.
 fn delete_all(cluster: &Cluster, place: Place) -> i64 {
-    let request = DeleteRangeRequest {
-        key: "big-".into(),
-        range_end: "big.".into(),
-        prev_kv: false,
-    };
+    let request = delete_between("big-", "big.");
     let deleted: DeleteRangeResponse = cluster.call(place, "KV/DeleteRange", request).unwrap();
     assert!(deleted.deleted > 10, "{deleted:?}");
     deleted.header.unwrap().revision
@@ -103,10 +98,7 @@ fn delete_all(cluster: &Cluster, place: Place) -> i64 {
 /// Deletes and compacts all data and defragments all members. This must be possible at any time.
 fn free_space(cluster: &Cluster, place: Place) {
     let before = cluster.status(place).unwrap().db_size;
-    let request = CompactionRequest {
-        revision: delete_all(cluster, place),
-        physical: true,
-    };
+    let request = physical_compaction(delete_all(cluster, place));
     // On a busy machine, the leader may have compacted by itself.
     if let Err(status) = cluster.call::<_, CompactionResponse>(place, "KV/Compact", request) {
         assert_eq!(status.code(), Code::OutOfRange, "{status}");
@@ -223,10 +215,7 @@ fn compaction_pauses_only_after_a_batch_of_revisions() {
         let response = put(&cluster, 0, &number.to_string(), 100_000).unwrap();
         revision = response.header.unwrap().revision;
     }
-    let request = CompactionRequest {
-        revision,
-        physical: true,
-    };
+    let request = physical_compaction(revision);
     let _: CompactionResponse = cluster.call(0, "KV/Compact", request).unwrap();
 }
 

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_integration_tests::cluster::{Cgroup, Cluster, ClusterSetup, DiskKind};
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::requests::put_request;
+use quorate_integration_tests::requests::{put_request, range_between};
 use quorate_integration_tests::{Client, Failure, skip, try_ctl};
 use quorate_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
@@ -67,11 +67,7 @@ async fn proxy_holds_only_some_of_many_large_responses() {
     for _ in 0..12 {
         let client = proxy.client().await;
         readers.spawn(async move {
-            let request = pb::RangeRequest {
-                key: "k".into(),
-                range_end: "l".into(),
-                ..pb::RangeRequest::default()
-            };
+            let request = range_between("k", "l");
             let limit = crate::proxy::TIMEOUT;
             let response: Result<pb::RangeResponse, _> =
                 client.call_within("KV/Range", request, limit).await;
@@ -141,11 +137,7 @@ async fn member_serves_lists_after_its_memory_limit_was_lowered() {
 
     let client = Client::connect(&setup.endpoint()).await.unwrap();
     for prefix in 0..100 {
-        let request = pb::RangeRequest {
-            key: format!("{prefix:03}/").into(),
-            range_end: format!("{prefix:03}0").into(),
-            ..pb::RangeRequest::default()
-        };
+        let request = range_between(format!("{prefix:03}/"), format!("{prefix:03}0"));
         let response: pb::RangeResponse = client.call("KV/Range", request).await.unwrap();
         assert_eq!(response.kvs.len(), 10);
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use prost::encoding::encode_varint;
 use quorate_integration_tests::cluster::{Cgroup, Cluster, Place};
 use quorate_integration_tests::polling::eventually;
+use quorate_integration_tests::requests::range_between;
 use quorate_integration_tests::{Client, Failure, Outcome, runtime, skip};
 use quorate_proto::etcdserverpb as pb;
 use rustix::process::Signal;
@@ -48,11 +49,7 @@ fn cluster_needs_no_new_thread() {
     });
     fill(&cluster, behind, 1);
     for place in cluster.places() {
-        let list = pb::RangeRequest {
-            key: "key-".into(),
-            range_end: "key.".into(),
-            ..pb::RangeRequest::default()
-        };
+        let list = range_between("key-", "key.");
         let listed: pb::RangeResponse = cluster.call(place, "KV/Range", list).unwrap();
         assert_eq!(listed.kvs.len(), 1_100);
         cluster.begin_defragment(place).unwrap().join().unwrap();

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_integration_tests::requests::{put_request, range_request};
+use quorate_integration_tests::requests::{
+    compaction_request, operation, put_request, range_request,
+};
 use quorate_integration_tests::{Binary, Client, ServerSetup, free_port};
 use quorate_proto::etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion};
 use quorate_trace::otlp::{self, KeyValue, Value};
@@ -191,11 +193,7 @@ async fn send_calls(caller: &mut Caller) {
             key: "c".into(),
             ..Default::default()
         }],
-        success: operations
-            .map(|request| pb::RequestOp {
-                request: Some(request),
-            })
-            .into(),
+        success: operations.map(operation).into(),
         failure: Vec::new(),
     };
     caller.call("KV/Txn", "01", txn).await;
@@ -205,16 +203,7 @@ async fn send_calls(caller: &mut Caller) {
         ..Default::default()
     };
     caller.call("KV/DeleteRange", "01", delete).await;
-    caller
-        .call(
-            "KV/Compact",
-            "01",
-            pb::CompactionRequest {
-                revision: 2,
-                physical: false,
-            },
-        )
-        .await;
+    caller.call("KV/Compact", "01", compaction_request(2)).await;
     caller
         .call(
             "Lease/LeaseGrant",

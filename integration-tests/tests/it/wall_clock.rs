@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use quorate_integration_tests::Binary;
 use quorate_integration_tests::cluster::{Cluster, Place};
+use quorate_integration_tests::requests::compaction_request;
 use quorate_proto::etcdserverpb::{
-    CompactionRequest, CompactionResponse, LeaseGrantRequest, LeaseGrantResponse,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+    CompactionResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
 };
 
 use crate::launch::{cluster_of, quorate};
@@ -91,10 +92,7 @@ fn put(cluster: &Cluster, place: Place) {
 /// Makes every member write a log message soon.
 fn compact(cluster: &Cluster, place: Place) {
     let header = cluster.status(place).unwrap().header.unwrap_or_default();
-    let request = CompactionRequest {
-        revision: header.revision,
-        physical: false,
-    };
+    let request = compaction_request(header.revision);
     let _: CompactionResponse = cluster.call(place, "KV/Compact", request).unwrap();
 }
 

@@ -4,7 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_integration_tests::requests::txn_request;
+use quorate_integration_tests::requests::{
+    compaction_request, operation, txn_request, watcher_between,
+};
 use quorate_integration_tests::{Binary, Client, Sender};
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
@@ -87,11 +89,7 @@ fn request(request: RequestUnion) -> WatchRequest {
 }
 
 fn prefix(prefix: &str) -> WatchCreateRequest {
-    WatchCreateRequest {
-        key: format!("{prefix}/").into(),
-        range_end: format!("{prefix}0").into(),
-        ..Default::default()
-    }
+    watcher_between(format!("{prefix}/"), format!("{prefix}0"))
 }
 
 /// Returns a response for each revision, each with this many events.
@@ -138,12 +136,12 @@ async fn check_live(writer: &Client, endpoint: &str) {
 
     let grant = pb::LeaseGrantRequest { ttl: 600, id: 0 };
     let lease: pb::LeaseGrantResponse = writer.call("Lease/LeaseGrant", grant).await.unwrap();
-    let leased = |key: &'static str| pb::RequestOp {
-        request: Some(pb::request_op::Request::RequestPut(pb::PutRequest {
+    let leased = |key: &'static str| {
+        operation(pb::request_op::Request::RequestPut(pb::PutRequest {
             key: key.into(),
             lease: lease.id,
             ..Default::default()
-        })),
+        }))
     };
     let txn = txn_request(["live/a", "other", "live/b"].map(leased).into());
     let written: pb::TxnResponse = writer.call("KV/Txn", txn).await.unwrap();
@@ -201,10 +199,7 @@ async fn check_pause(writer: &Client, endpoint: &str) {
     }
     let progress = request(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
     watch.requests.send(progress).await.unwrap();
-    let compact = pb::CompactionRequest {
-        revision,
-        physical: false,
-    };
+    let compact = compaction_request(revision);
     let _: pb::CompactionResponse = writer.call("KV/Compact", compact).await.unwrap();
     assert_eq!(watch.read(expected.len()).await, expected);
     let progress = watch.next().await;

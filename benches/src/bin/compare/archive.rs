@@ -13,7 +13,8 @@ use quorate_benches::requests::Requests;
 use quorate_benches::{Load, Outcome, Pace, Settings, measure, median};
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
 use quorate_integration_tests::http1::Request;
-use quorate_proto::etcdserverpb::{CompactionRequest, CompactionResponse};
+use quorate_integration_tests::requests::compaction_request;
+use quorate_proto::etcdserverpb::CompactionResponse;
 
 const PUTS_PER_SECOND: u64 = 2_000;
 /// Keys of 1 KiB in the base, and entries after it, at scale 1.
@@ -165,10 +166,7 @@ fn replay_memory(settings: &Settings) -> Outcome<()> {
     for round in 1..=8_u64 {
         run_load(&cluster, Requests::puts("log", 100_000, 100), count, 1_000)?;
         let revision = revision_of(&cluster, 0)?;
-        let compaction = CompactionRequest {
-            revision,
-            physical: false,
-        };
+        let compaction = compaction_request(revision);
         let _: CompactionResponse = cluster.call(0, "KV/Compact", compaction)?;
         if round.is_power_of_two() {
             wait_archived(settings, dir.path(), revision)?;

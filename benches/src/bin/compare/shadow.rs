@@ -12,7 +12,9 @@ use std::time::{Duration, Instant};
 use quorate_benches::requests::Requests;
 use quorate_benches::{Load, Outcome, Pace, RunningLoad, Settings, median, runtime};
 use quorate_integration_tests::cluster::{LinkRules, Network};
-use quorate_integration_tests::requests::{put_request, watch_request};
+use quorate_integration_tests::requests::{
+    delete_between, put_request, range_between, watch_request, watcher_between,
+};
 use quorate_integration_tests::{Client, Server, ServerSetup, free_port};
 use quorate_proto::etcdserverpb::{self as pb};
 
@@ -75,11 +77,7 @@ async fn watch(
     first: &'static str,
     time: Duration,
 ) -> Outcome<BTreeMap<i64, Instant>> {
-    let create = pb::WatchCreateRequest {
-        key: first.into(),
-        range_end: "\0".into(),
-        ..Default::default()
-    };
+    let create = watcher_between(first, "\0");
     let request = watch_request(create);
     let client = Client::connect(endpoint).await?;
     let (_sender, mut responses) = client
@@ -184,11 +182,7 @@ fn deletion(settings: &Settings) -> Outcome<()> {
     load.start(&source.endpoint()).finish()?;
     runtime()?.block_on(async {
         wait_for_keys(&shadow, keys).await?;
-        let all = pb::DeleteRangeRequest {
-            key: "key".into(),
-            range_end: "kez".into(),
-            prev_kv: false,
-        };
+        let all = delete_between("key", "kez");
         let client = Client::connect(&source.endpoint()).await?;
         let _: pb::DeleteRangeResponse = client.call("KV/DeleteRange", all).await?;
         let begun = Instant::now();
@@ -208,10 +202,8 @@ async fn wait_for_keys(shadow: &ServerSetup, keys: u64) -> Outcome<()> {
     let client = Client::lazy(&shadow.endpoint())?;
     let begun = Instant::now();
     let all = pb::RangeRequest {
-        key: "key".into(),
-        range_end: "kez".into(),
         count_only: true,
-        ..Default::default()
+        ..range_between("key", "kez")
     };
     while begun.elapsed() < FOLLOW_TIMEOUT {
         match client

@@ -1,10 +1,10 @@
 //! The service `Auth`, and its effect on the other services.
 use quorate_proto::authpb::{Permission, UserAddOptions};
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 
 use crate::echo_server::run;
 use crate::member::{Client, TestMember, call_error};
+use crate::watch;
 
 pub(crate) async fn call_ok(client: &Client, method: &str, request: &impl prost::Message) {
     let answer: pb::AuthEnableResponse = client
@@ -180,12 +180,7 @@ fn watch_and_lease_requests_check_permissions() {
         enable(&client).await;
         let alice = login(&client, "alice", "pw").await.unwrap();
         let root = login(&client, "root", "pw").await.unwrap();
-        let create = |key: &str| pb::WatchRequest {
-            request_union: Some(RequestUnion::CreateRequest(pb::WatchCreateRequest {
-                key: key.to_owned().into(),
-                ..Default::default()
-            })),
-        };
+        let create = |key: &str| watch::create(watch::key(key));
         let mut stream = alice.open("/etcdserverpb.Watch/Watch").await;
         stream.send(&create("b"));
         let answer: pb::WatchResponse = stream.next().await.unwrap();
@@ -317,9 +312,7 @@ fn empty_watch_range_is_reported_only_to_permitted_users() {
                 range_end: "a".into(),
                 ..Default::default()
             };
-            stream.send(&pb::WatchRequest {
-                request_union: Some(RequestUnion::CreateRequest(create)),
-            });
+            stream.send(&watch::create(create));
             let refused: pb::WatchResponse = stream.next().await.unwrap();
             assert_eq!(refused.cancel_reason, reason);
         }

@@ -1,10 +1,11 @@
 //! A member that does not keep up with its leader.
-use quorate_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
+use quorate_proto::etcdserverpb as pb;
 use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
 
 use crate::echo_server::run;
 use crate::http1::scrape;
 use crate::member::TestMember;
+use crate::watch::{create, key};
 
 #[test]
 fn lagging_member_reports_its_lag_and_keeps_serving() {
@@ -13,12 +14,7 @@ fn lagging_member_reports_its_lag_and_keeps_serving() {
         let client = member.client().await;
         member.handles.view.set_lagging(true);
         let mut watch = client.open("/etcdserverpb.Watch/Watch").await;
-        watch.send(&pb::WatchRequest {
-            request_union: Some(RequestUnion::CreateRequest(pb::WatchCreateRequest {
-                key: "k".into(),
-                ..Default::default()
-            })),
-        });
+        watch.send(&create(key("k")));
         assert!(watch.next::<pb::WatchResponse>().await.unwrap().created);
         client.put("k", "v").await.unwrap();
         assert_eq!(client.get("k").await.unwrap().count, 1);

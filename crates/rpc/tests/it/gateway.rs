@@ -6,7 +6,6 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
-use quorate_proto::etcdserverpb as pb;
 use quorate_rpc::{HttpOptions, Options};
 use serde_json::Value;
 use test_kit::http1::Request;
@@ -16,6 +15,7 @@ use tokio::net::TcpStream;
 use crate::echo_server::{TestServer, run, wait_until};
 use crate::http1::{response, scrape, send_only};
 use crate::member::TestMember;
+use crate::watch::delete_range;
 
 const RECORDED: &str = include_str!("gateway.txt");
 
@@ -201,12 +201,7 @@ fn watch_accepts_requests_while_it_sends_events_and_ends_with_its_client() {
             created.contains(r#""watch_id":"1","created":true"#),
             "{created}"
         );
-        let put = pb::PutRequest {
-            key: "b".into(),
-            ..Default::default()
-        };
-        let put = client.call("/etcdserverpb.KV/Put", &put);
-        let _: pb::PutResponse = put.await.unwrap();
+        client.put("b", "").await.unwrap();
         let event = read_until(&mut socket, "}\n").await;
         assert!(
             event.contains(r#""events":[{"kv":{"key":"Yg==""#),
@@ -275,13 +270,7 @@ fn large_revision_is_one_chunk_whether_or_not_the_request_has_ended() {
             let mut socket = BufReader::new(socket);
             while socket.read_line(&mut String::new()).await.unwrap() > 2 {}
             assert_eq!(events_of_chunk(&mut socket).await, 0);
-            let delete = pb::DeleteRangeRequest {
-                key: "a".into(),
-                range_end: "b".into(),
-                prev_kv: false,
-            };
-            let deleted = client.call("/etcdserverpb.KV/DeleteRange", &delete).await;
-            let _: pb::DeleteRangeResponse = deleted.unwrap();
+            delete_range(&client, "a", "b").await;
             assert_eq!(events_of_chunk(&mut socket).await, keys);
             client.put("a0", "v").await.unwrap();
             assert_eq!(events_of_chunk(&mut socket).await, 1);

@@ -10,7 +10,7 @@ const RANGE: &str = "/etcdserverpb.KV/Range";
 const PUT: &str = "/etcdserverpb.KV/Put";
 const TXN: &str = "/etcdserverpb.KV/Txn";
 
-fn op(request: Op) -> pb::RequestOp {
+pub(crate) fn op(request: Op) -> pb::RequestOp {
     pb::RequestOp {
         request: Some(request),
     }

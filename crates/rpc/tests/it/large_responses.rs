@@ -7,6 +7,7 @@ use tokio::io::AsyncWriteExt as _;
 
 use crate::echo_server::{begin, collect, framed, open, run};
 use crate::http1::response;
+use crate::kv::op;
 use crate::member::{Client, TestMember};
 
 const TXN: &str = "/etcdserverpb.KV/Txn";
@@ -21,12 +22,6 @@ async fn fill(client: &Client) {
     let value = "v".repeat(VALUE_BYTES);
     for n in 0..KEYS {
         client.put(&format!("large/{n}"), &value).await.unwrap();
-    }
-}
-
-fn op(request: Op) -> pb::RequestOp {
-    pb::RequestOp {
-        request: Some(request),
     }
 }
 

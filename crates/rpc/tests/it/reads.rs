@@ -3,6 +3,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 
 use crate::echo_server::{call, framed, post, run};
+use crate::kv::op;
 use crate::member::{Client, TestMember};
 use prost::Message as _;
 
@@ -24,12 +25,12 @@ fn everything() -> pb::RangeRequest {
 async fn fill(client: &Client) {
     let value = "v".repeat(100);
     for first in (0..KEYS).step_by(100) {
-        let puts = (first..first + 100).map(|n| pb::RequestOp {
-            request: Some(Op::RequestPut(pb::PutRequest {
+        let puts = (first..first + 100).map(|n| {
+            op(Op::RequestPut(pb::PutRequest {
                 key: format!("key/{n:08}").into(),
                 value: value.clone().into(),
                 ..Default::default()
-            })),
+            }))
         });
         let txn = pb::TxnRequest {
             success: puts.collect(),
@@ -46,9 +47,7 @@ fn huge_range_does_not_delay_other_requests_on_its_connection() {
         let client = member.client().await;
         fill(&client).await;
         let list_in_txn = pb::TxnRequest {
-            success: vec![pb::RequestOp {
-                request: Some(Op::RequestRange(everything())),
-            }],
+            success: vec![op(Op::RequestRange(everything()))],
             ..Default::default()
         };
         let lists = [

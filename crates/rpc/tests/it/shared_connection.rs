@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::echo_server::{
     CallResponse, TestServer, begin, collect, framed, open, put_for_response_len, run, unary,
 };
+use crate::kv::op;
 use crate::member::{Client, Setup, TestMember};
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -196,7 +197,7 @@ fn write_with_old_value(number: usize) -> (&'static str, Vec<u8>) {
     };
     let ops = [Op::RequestRange(get), Op::RequestPut(put(false))];
     let txn = pb::TxnRequest {
-        success: ops.map(|op| pb::RequestOp { request: Some(op) }).into(),
+        success: ops.map(op).into(),
         ..Default::default()
     };
     match number % 4 {

@@ -1,12 +1,12 @@
 //! Responses of a member that is stopping, or whose log hangs.
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::grpc::health::v1::{HealthCheckRequest, HealthCheckResponse};
 use tokio::net::TcpStream;
 
 use crate::echo_server::{run, wait_until};
 use crate::http1;
 use crate::member::{TestMember, call_error};
+use crate::watch::{create, key};
 
 const SERVING: i32 = 1;
 const NOT_SERVING: i32 = 2;
@@ -17,13 +17,7 @@ fn stopping_member_ends_streams_and_completes_pending_put() {
     run(async {
         let client = member.client().await;
         let mut watch = client.open("/etcdserverpb.Watch/Watch").await;
-        let create = pb::WatchCreateRequest {
-            key: "a".into(),
-            ..Default::default()
-        };
-        watch.send(&pb::WatchRequest {
-            request_union: Some(RequestUnion::CreateRequest(create)),
-        });
+        watch.send(&create(key("a")));
         let created: pb::WatchResponse = watch.next().await.unwrap();
         assert!(created.created);
         let mut leases = client.open("/etcdserverpb.Lease/LeaseKeepAlive").await;

@@ -53,14 +53,7 @@ fn watch_events_arrive_in_order_after_created_response() {
         assert_eq!(created.header.unwrap().cluster_id, 7);
         client.put("w", "new").await.unwrap();
         client.put("other", "x").await.unwrap();
-        let delete = pb::DeleteRangeRequest {
-            key: "w".into(),
-            ..Default::default()
-        };
-        client
-            .call::<pb::DeleteRangeResponse>("/etcdserverpb.KV/DeleteRange", &delete)
-            .await
-            .unwrap();
+        delete_range(&client, "w", "").await;
         let mut events: Vec<mvccpb::Event> = Vec::new();
         while events.len() < 3 {
             events.extend(next(&mut stream).await.events);

@@ -15,7 +15,7 @@ use crate::cluster::turns::{TURN_CPU_MAX_S, busiest_turn};
 use crate::cluster::{DiskKind, Place};
 use crate::failure::{Failure, Outcome};
 use crate::panics::find_panic;
-use crate::requests::put_request;
+use crate::requests::{put_request, range_between};
 
 /// Time for which a member must refuse writes. It is longer than an election, and than a member needs to notice that it is behind.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -82,10 +82,8 @@ pub(super) fn settle(site: &mut Site) -> Outcome {
 /// Returns the revision of a member, and the keys of the load at `revision`, or at the newest one for 0.
 pub(super) fn read_keys(site: &Site, place: Place, revision: i64) -> Outcome<(i64, Vec<Kv>)> {
     let request = RangeRequest {
-        key: "a".into(),
-        range_end: UNRECORDED_PREFIX.into(),
         revision,
-        ..RangeRequest::default()
+        ..range_between("a", UNRECORDED_PREFIX)
     };
     let response: RangeResponse = site.cluster.call(place, "KV/Range", request)?;
     Ok((

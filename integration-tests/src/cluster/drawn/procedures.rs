@@ -18,7 +18,7 @@ use crate::cluster::translate::kvs;
 use crate::cluster::{DirectoryLoss, DiskKind, Place};
 use crate::failure::{Failure, Outcome};
 use crate::random::Random;
-use crate::requests::put_request;
+use crate::requests::{delete_between, operation, put_request, range_between};
 
 /// Number of procedures in a run.
 const PROCEDURES: usize = 4;
@@ -234,11 +234,7 @@ pub(super) fn undo(site: &mut Site) -> Outcome {
             format!("{number}"),
         ))
     };
-    let range = pb::RangeRequest {
-        key: key.clone(),
-        range_end: range_end.clone(),
-        ..pb::RangeRequest::default()
-    };
+    let range = range_between(key.clone(), range_end.clone());
     let read = |site: &mut Site| -> Outcome<_> {
         let response: pb::RangeResponse = site.cluster.call_any(None, "KV/Range", &range)?;
         let pairs = kvs(response.kvs).into_iter().map(|kv| (kv.key, kv.value));
@@ -251,11 +247,7 @@ pub(super) fn undo(site: &mut Site) -> Outcome {
     let (revision, before) = site.retry(STEP_TIMEOUT, read)?;
     write_once(
         site,
-        vec![RequestDeleteRange(pb::DeleteRangeRequest {
-            key,
-            range_end,
-            prev_kv: false,
-        })],
+        vec![RequestDeleteRange(delete_between(key, range_end))],
     )?;
     write_once(site, (90..110).map(put).collect())?;
     site.linger(0, 4_000)?;
@@ -291,12 +283,7 @@ fn write_once(site: &mut Site, requests: Vec<pb::request_op::Request>) -> Outcom
         target_union: Some(pb::compare::TargetUnion::Version(0)),
         ..pb::Compare::default()
     };
-    let operations = requests
-        .into_iter()
-        .chain([mark])
-        .map(|request| pb::RequestOp {
-            request: Some(request),
-        });
+    let operations = requests.into_iter().chain([mark]).map(operation);
     let txn = pb::TxnRequest {
         compare: vec![is_missing],
         success: operations.collect(),

@@ -10,6 +10,7 @@ use crate::Outcome;
 use crate::cluster::operations::set_links;
 use crate::cluster::{DiskKind, LinkRules, Place, Stall};
 use crate::inspect::flip_bits;
+use crate::requests::physical_compaction;
 
 pub(super) const QUOTA_BYTES: usize = 24 << 20;
 const LARGE_VALUE_BYTES: usize = 1 << 20;
@@ -125,14 +126,7 @@ pub(super) fn run(player: &mut Player<'_>, faults: &[(Fault, Place)], seconds: u
 }
 
 fn compact(player: &Player<'_>, revision: i64) -> Outcome {
-    player.call(
-        0,
-        "KV/Compact",
-        pb::CompactionRequest {
-            revision,
-            physical: true,
-        },
-    )
+    player.call(0, "KV/Compact", physical_compaction(revision))
 }
 
 fn flip_bit(player: &mut Player<'_>, place: Place) -> Outcome {

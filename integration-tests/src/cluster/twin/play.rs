@@ -18,7 +18,7 @@ use crate::cluster::endpoint::ClientSetup;
 use crate::cluster::operations::{enable_auth, take_leadership};
 use crate::cluster::probe::{ProbeOptions, Route};
 use crate::cluster::{Cluster, ClusterSetup, Place, Probe};
-use crate::requests::{put_request, range_request};
+use crate::requests::{put_request, range_between, range_request};
 use crate::{Authority, Binary, Client, Failure, Outcome};
 
 const PASSWORD: &str = "secret";
@@ -306,10 +306,8 @@ impl Player<'_> {
     /// Adds to a phase which data the members have after a further write.
     fn read_data(&mut self, phase: &mut Phase) -> Outcome {
         let read = pb::RangeRequest {
-            key: DATA_KEYS.start.into(),
-            range_end: DATA_KEYS.end.into(),
             count_only: self.scenario.has_workloads(),
-            ..Default::default()
+            ..range_between(DATA_KEYS.start, DATA_KEYS.end)
         };
         self.retry(|player| {
             let revision = player.lead_and_write()?;
@@ -332,11 +330,9 @@ impl Player<'_> {
     /// Returns a hash of the keys at a revision. `HashKV` would include overwritten values, which etcd keeps when they are damaged.
     fn hash_keys(&self, place: Place, revision: i64) -> Outcome<u64> {
         let mut request = pb::RangeRequest {
-            key: "\0".into(),
-            range_end: "\0".into(),
             limit: PAGE_KEYS,
             revision,
-            ..Default::default()
+            ..range_between("\0", "\0")
         };
         let mut hasher = DefaultHasher::new();
         loop {

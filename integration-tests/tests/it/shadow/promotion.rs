@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_integration_tests::polling::wait_for;
+use quorate_integration_tests::requests::{watch_request, watcher_between};
 use quorate_integration_tests::{Binary, Client, ServerSetup, ctl, runtime};
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 
 use super::following::grant;
 use super::{Pair, json, run, shadow_of, wait_archived};
@@ -14,16 +14,11 @@ use crate::launch::start_member;
 
 /// Returns the first response of a watch of all keys that is no confirmation.
 fn watch(setup: &ServerSetup, start_revision: i64) -> pb::WatchResponse {
-    let key = "/".into();
-    let range_end = "0".into();
     let create = pb::WatchCreateRequest {
-        key,
-        range_end,
         start_revision,
-        ..Default::default()
+        ..watcher_between("/", "0")
     };
-    let request_union = Some(RequestUnion::CreateRequest(create));
-    let request = pb::WatchRequest { request_union };
+    let request = watch_request(create);
     runtime().unwrap().block_on(async {
         let client = Client::connect(&setup.endpoint()).await.unwrap();
         let (_sender, mut responses) = client

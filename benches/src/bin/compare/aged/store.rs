@@ -6,7 +6,9 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_benches::{Outcome, scaled};
 use quorate_integration_tests::Client;
 use quorate_integration_tests::cluster::twin::Dataset;
-use quorate_integration_tests::requests::{put_request, range_request, txn_request, watch_request};
+use quorate_integration_tests::requests::{
+    operation, put_request, range_request, txn_request, watch_request, watcher_between,
+};
 use quorate_proto::etcdserverpb::{self as pb, request_op::Request};
 use quorate_proto::prost::Message;
 use tonic_prost::ProstCodec;
@@ -161,10 +163,8 @@ pub(super) fn list(prefix: &str) -> pb::RangeRequest {
 
 pub(super) fn watcher(range: pb::RangeRequest, start_revision: i64) -> pb::WatchCreateRequest {
     pb::WatchCreateRequest {
-        key: range.key,
-        range_end: range.range_end,
         start_revision,
-        ..Default::default()
+        ..watcher_between(range.key, range.range_end)
     }
 }
 
@@ -173,11 +173,6 @@ pub(super) fn put(key: &str, value: &'static [u8]) -> pb::PutRequest {
 }
 
 pub(super) fn txn(requests: impl IntoIterator<Item = Request>) -> pb::TxnRequest {
-    let success = requests
-        .into_iter()
-        .map(|request| pb::RequestOp {
-            request: Some(request),
-        })
-        .collect();
+    let success = requests.into_iter().map(operation).collect();
     txn_request(success)
 }

@@ -2,6 +2,7 @@
 use futures_util::future::LocalBoxFuture;
 use quorate_benches::Outcome;
 use quorate_benches::requests::value;
+use quorate_integration_tests::requests::{delete_between, physical_compaction};
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget};
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::{self as pb, request_op::Request};
@@ -124,14 +125,7 @@ pub(crate) const ON_DATA: &[(&str, Workload)] = &[
     ("compact", |s| {
         Box::pin(async {
             let revision = s.revision().await?;
-            s.call(
-                "KV/Compact",
-                pb::CompactionRequest {
-                    revision,
-                    physical: true,
-                },
-            )
-            .await
+            s.call("KV/Compact", physical_compaction(revision)).await
         })
     }),
     ("defragment", |s| {
@@ -173,14 +167,7 @@ async fn fill_items(store: &Store) -> Outcome<()> {
 async fn delete_items(store: &Store) -> Outcome<()> {
     let pb::RangeRequest { key, range_end, .. } = list(ITEM_PREFIX);
     store
-        .call(
-            "KV/DeleteRange",
-            pb::DeleteRangeRequest {
-                key,
-                range_end,
-                prev_kv: false,
-            },
-        )
+        .call("KV/DeleteRange", delete_between(key, range_end))
         .await
 }
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 use quorate_benches::requests::{self, Requests};
 use quorate_benches::{Outcome, Server, scaled};
 use quorate_integration_tests::Random;
-use quorate_integration_tests::requests::{put_request, range_request, txn_request};
+use quorate_integration_tests::requests::{put_request, range_between, range_request, txn_request};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse, RequestOp};
 
@@ -140,10 +140,8 @@ impl Case {
         let mut keys = 0;
         while let Some(key) = from.take() {
             let request = RangeRequest {
-                key: key.into(),
-                range_end: "\0".into(),
                 limit: PAGE_KEYS,
-                ..RangeRequest::default()
+                ..range_between(key, "\0")
             };
             client.call("KV/Range", request, |page: RangeResponse| {
                 let own = page

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 use futures_util::future::{try_join, try_join_all};
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use quorate_benches::{Outcome, Server};
-use quorate_integration_tests::requests::{range_request, txn_request};
+use quorate_integration_tests::requests::{
+    compaction_request, operation, put_request, range_request, txn_request,
+};
 use quorate_integration_tests::{Client, Failure};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
@@ -78,14 +80,10 @@ pub(crate) struct ControlPlane {
 
 fn put(key: Vec<u8>, value: Vec<u8>, lease: i64) -> pb::RequestOp {
     let put = pb::PutRequest {
-        key: key.into(),
-        value: value.into(),
         lease,
-        ..Default::default()
+        ..put_request(key, value)
     };
-    pb::RequestOp {
-        request: Some(Request::RequestPut(put)),
-    }
+    operation(Request::RequestPut(put))
 }
 
 fn get(key: &[u8]) -> pb::RangeRequest {
@@ -268,9 +266,7 @@ impl ControlPlane {
                 self.objects.value(number, bytes, sent_us),
                 lease,
             )],
-            failure: vec![pb::RequestOp {
-                request: Some(Request::RequestRange(get(&key))),
-            }],
+            failure: vec![operation(Request::RequestRange(get(&key)))],
         };
         let storage = self.storage(number, resource);
         let response: pb::TxnResponse = storage.call("KV/Txn", txn).await?;
@@ -342,10 +338,7 @@ impl ControlPlane {
     }
 
     pub(crate) async fn compact(&self, revision: i64) {
-        let request = pb::CompactionRequest {
-            revision,
-            physical: false,
-        };
+        let request = compaction_request(revision);
         let response: Outcome<pb::CompactionResponse> =
             self.storage(0, PODS).call("KV/Compact", request).await;
         self.samples.borrow_mut().failed += u64::from(response.is_err());

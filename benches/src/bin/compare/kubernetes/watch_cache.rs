@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join;
 use quorate_benches::Outcome;
+use quorate_integration_tests::requests::watcher_between;
 use quorate_integration_tests::{Client, Failure, Sender};
 use quorate_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use quorate_proto::mvccpb::KeyValue;
@@ -38,10 +39,8 @@ impl WatchCache {
     ) -> Outcome<()> {
         let (key, end) = range_of(resource);
         let create = RequestUnion::CreateRequest(pb::WatchCreateRequest {
-            key: key.into(),
-            range_end: end.into(),
             progress_notify: true,
-            ..Default::default()
+            ..watcher_between(key, end)
         });
         let opened = client
             .stream::<_, pb::WatchResponse>("Watch/Watch", request(create))

@@ -3,11 +3,11 @@ use std::time::Duration;
 
 use quorate_benches::requests::{self, Requests};
 use quorate_benches::{Load, Outcome, Pace, Report, Server, runtime};
-use quorate_integration_tests::requests::watch_request;
+use quorate_integration_tests::requests::{delete_between, physical_compaction, watch_request};
 use quorate_integration_tests::{self as tests, Failure};
 use quorate_proto::etcdserverpb::{
-    CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse,
-    DeleteRangeRequest, DeleteRangeResponse, StatusResponse, WatchCreateRequest, WatchRequest,
+    CompactionResponse, DefragmentRequest, DefragmentResponse, DeleteRangeResponse, StatusResponse,
+    WatchCreateRequest, WatchRequest,
 };
 use quorate_proto::prost::Message;
 use tokio::runtime::Runtime;
@@ -84,11 +84,10 @@ impl<'a> Client<'a> {
         let mut revision = 0;
         for first in (0..keys.div_ceil(GROUP_KEYS)).map(|group| group * GROUP_KEYS) {
             let count = (keys - first).min(GROUP_KEYS) * percent / 100;
-            let request = DeleteRangeRequest {
-                key: requests::key(PREFIX, first).into(),
-                range_end: requests::key(PREFIX, first + count).into(),
-                prev_kv: false,
-            };
+            let request = delete_between(
+                requests::key(PREFIX, first),
+                requests::key(PREFIX, first + count),
+            );
             self.call(
                 "KV/DeleteRange",
                 request,
@@ -108,10 +107,7 @@ impl<'a> Client<'a> {
 
     /// Compacts, and waits until the history is removed.
     pub(crate) fn compact(&self, revision: i64) -> Outcome<()> {
-        let request = CompactionRequest {
-            revision,
-            physical: true,
-        };
+        let request = physical_compaction(revision);
         self.call("KV/Compact", request, drop::<CompactionResponse>)
     }
 

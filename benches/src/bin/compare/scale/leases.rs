@@ -3,6 +3,7 @@ use std::time::{Duration, Instant};
 
 use quorate_benches::requests::Requests;
 use quorate_benches::{Load, Outcome, Pace, Report, Server, ServerOptions, Settings};
+use quorate_integration_tests::requests::watcher_between;
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::etcdserverpb::{LeaseGrantRequest, WatchCreateRequest, WatchResponse};
 
@@ -91,10 +92,8 @@ fn grant(server: &Server, first_id: u64, count: u64, end: Instant) -> Outcome<Re
 /// Counts deleted keys until there are `expected` of them, or until the deadline.
 async fn count_deletions(client: &Client<'_>, expected: u64, deadline: Instant) -> Outcome<u64> {
     let request = create_watch(WatchCreateRequest {
-        key: PREFIX.into(),
-        range_end: PREFIX_END.into(),
         filters: vec![FilterType::Noput.into()],
-        ..WatchCreateRequest::default()
+        ..watcher_between(PREFIX, PREFIX_END)
     });
     let (_requests, mut responses) = client.grpc.stream("Watch/Watch", request).await?;
     let mut count = 0;

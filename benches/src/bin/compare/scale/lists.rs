@@ -1,7 +1,7 @@
 //! Several unary ranges over 1 GiB of values of 10 KiB at the same time, each on its own connection.
 use quorate_benches::requests::Requests;
 use quorate_benches::{Load, Outcome, Pace, Server, ServerOptions, Settings};
-use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_integration_tests::requests::range_between;
 
 use super::Case;
 use super::cells::{gigabytes, seconds};
@@ -21,11 +21,7 @@ fn run(settings: &Settings, options: ServerOptions, cells: &mut Vec<String>) -> 
     let server = Server::start(options)?;
     fill(&server, settings.scaled(KEYS), VALUE_BYTES, None)?;
     server.run_for(settings.period(4.0))?;
-    let request = RangeRequest {
-        key: PREFIX.into(),
-        range_end: PREFIX_END.into(),
-        ..RangeRequest::default()
-    };
+    let request = range_between(PREFIX, PREFIX_END);
     let lists = Load {
         count: LISTS,
         timeout: TIMEOUT,

@@ -6,6 +6,7 @@ use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::{self as pb, request_op::Request};
 
 use crate::Random;
+use crate::requests::operation;
 
 /// Most operations in a transaction.
 pub(in crate::cluster::twin) const TXN_OPS_MAX: u64 = 4_096;
@@ -290,11 +291,5 @@ impl Requests {
             ..Default::default()
         };
         (1..=count).map(watcher).chain([last]).collect()
-    }
-}
-
-fn operation(request: Request) -> pb::RequestOp {
-    pb::RequestOp {
-        request: Some(request),
     }
 }

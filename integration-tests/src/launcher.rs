@@ -1,5 +1,5 @@
 //! Starts the server processes of all tests and benchmarks.
-use std::fs::{self, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::failure::{Failure, Outcome};
+use crate::inspect::memory_bytes;
 
 /// Log message of a server that serves.
 const READY: &str = "ready to serve client requests";
@@ -223,11 +224,7 @@ impl Server {
     /// # Errors
     /// The system does not return it.
     pub fn resident_bytes(&self) -> Outcome<u64> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.child.id()))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
-        kib.map(|kib| kib * 1_024)
-            .ok_or_else(|| Failure::new("no resident set size"))
+        memory_bytes(self.pid(), "VmRSS:").ok_or_else(|| Failure::new("no resident set size"))
     }
 
     /// Returns the output of this start.

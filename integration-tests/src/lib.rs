@@ -21,6 +21,7 @@ mod normalize;
 mod panics;
 pub mod polling;
 mod ports;
+pub mod program;
 mod random;
 mod raw_codec;
 mod replay;

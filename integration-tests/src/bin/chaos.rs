@@ -1,16 +1,15 @@
 //! Runs clusters under load with faults and checks the results of the clients. The usage is below.
 
-use std::io::Write as _;
-use std::path::Path;
 use std::process::ExitCode;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use quorate_integration_tests::checker::Corruption;
 use quorate_integration_tests::cluster::{
     ChaosOptions, DirectoryLoss, DrawnOptions, Programs, SCENARIOS, Scenario, chaos, overload,
     run_drawn,
 };
+use quorate_integration_tests::program::{exit_code, parse_binaries, print_line, seed_from_clock};
 use quorate_integration_tests::{Binary, Failure, Outcome, catch_interrupt};
 
 const USAGE: &str = "usage: chaos [--minutes N] [--seed S]
@@ -41,20 +40,7 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    let outcome = arguments().and_then(|arguments| run(&arguments));
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            print_line(&failure.to_string());
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn print_line(line: &str) {
-    let mut out = std::io::stdout();
-    // Without standard output nobody can read an error message.
-    let _ = writeln!(out, "{line}").and_then(|()| out.flush());
+    exit_code(arguments().and_then(|arguments| run(&arguments)))
 }
 
 fn run(arguments: &Arguments) -> Outcome {
@@ -169,13 +155,10 @@ fn run_overloads(options: &ChaosOptions, times: u32, total: Duration) -> Outcome
 }
 
 fn arguments() -> Outcome<Arguments> {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
     let mut options = ChaosOptions {
         binaries: Vec::new(),
         members: 3,
-        seed: u64::from(since.subsec_nanos()),
+        seed: seed_from_clock(),
         time: Duration::from_secs(15),
         lie: None,
         asks_doctor: true,
@@ -195,8 +178,7 @@ fn arguments() -> Outcome<Arguments> {
             "--members" => options.members = value.parse().map_err(|_| bad())?,
             "--seconds" => options.time = Duration::from_secs(value.parse().map_err(|_| bad())?),
             "--binaries" => {
-                let paths = value.split(',').map(|path| Binary::at(Path::new(path)));
-                options.binaries = paths.collect::<Outcome<_>>()?;
+                options.binaries = parse_binaries(&value)?;
             }
             "--scenario" if value == "all" => only = None,
             "--scenario" => only = Some(Scenario::named(&value).ok_or_else(|| unknown(&value))?),

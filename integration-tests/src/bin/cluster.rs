@@ -1,12 +1,12 @@
 //! Runs a cluster of three members on this machine until it is stopped. The usage is below.
 
 use std::fs::{self, File};
-use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
+use quorate_integration_tests::program::{exit_code, parse_binaries, print_line};
 use quorate_integration_tests::{
     Authority, Binary, CertificateFiles, Failure, Launch, Outcome, Server, TlsFiles, runtime,
 };
@@ -57,18 +57,7 @@ struct MemberProcess {
 }
 
 fn main() -> ExitCode {
-    match arguments().and_then(|options| run(&options)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            print_line(&failure.to_string());
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn print_line(line: &str) {
-    // Without standard output nobody can read an error message.
-    let _ = writeln!(std::io::stdout(), "{line}");
+    exit_code(arguments().and_then(|options| run(&options)))
 }
 
 fn arguments() -> Outcome<Options> {
@@ -84,8 +73,7 @@ fn arguments() -> Outcome<Options> {
             "--dir" => dir = PathBuf::from(args.next().ok_or_else(|| Failure::new(USAGE))?),
             "--binaries" => {
                 let value = args.next().ok_or_else(|| Failure::new(USAGE))?;
-                let paths = value.split(',').map(|path| Binary::at(Path::new(path)));
-                binaries = paths.collect::<Outcome<_>>()?;
+                binaries = parse_binaries(&value)?;
             }
             _ => return Err(Failure::new(USAGE)),
         }

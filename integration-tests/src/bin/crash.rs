@@ -1,34 +1,27 @@
 //! Runs the crash loop: `crash [--loops N] [--seed N]`.
 
-use std::io::Write as _;
 use std::process::ExitCode;
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use quorate_integration_tests::program::{exit_code, print_line, seed_from_clock};
 use quorate_integration_tests::{Binary, CrashOptions, CrashReport, Failure, Outcome, crash_loop};
 
 /// Default number of loops.
 const LOOPS: u32 = 1_000;
 
 fn main() -> ExitCode {
-    let outcome = options().and_then(|options| {
-        let seed = options.seed;
-        crash_loop(&options).map(|report| (seed, report))
-    });
-    let (text, code) = match outcome {
-        Ok((seed, report)) => (summary(seed, &report), ExitCode::SUCCESS),
-        Err(failure) => (format!("failed: {failure}"), ExitCode::FAILURE),
-    };
-    // Without standard output nobody can read an error message.
-    let _ = writeln!(std::io::stdout(), "{text}");
-    code
+    exit_code(run().map_err(|failure| failure.during("failed")))
+}
+
+fn run() -> Outcome {
+    let options = options()?;
+    let report = crash_loop(&options)?;
+    print_line(&summary(options.seed, &report));
+    Ok(())
 }
 
 fn options() -> Outcome<CrashOptions> {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
     let mut loops = LOOPS;
-    let mut seed = u64::from(since.subsec_nanos());
+    let mut seed = seed_from_clock();
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         let value = args.next().unwrap_or_default();

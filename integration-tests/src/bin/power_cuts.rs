@@ -1,15 +1,15 @@
 //! Cuts the power of members on real file systems, and checks their data. The usage is below.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
-use std::time::{Instant, UNIX_EPOCH};
+use std::time::Instant;
 
 use quorate_integration_tests::cluster::{FileSystem, PowerOptions, PowerReport, cut_power};
+use quorate_integration_tests::program::{exit_code, print_line, seed_from_clock};
 use quorate_integration_tests::{Binary, Failure, Outcome, catch_interrupt};
 
 const USAGE: &str = "usage: power-cuts [--cuts N] [--seed S] [--jobs J] [--quorate PATH] [--logs DIR] [--control]
@@ -45,18 +45,7 @@ struct Run<'a> {
 }
 
 fn main() -> ExitCode {
-    match arguments().and_then(|arguments| run(&arguments)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            print_line(&failure.to_string());
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn print_line(line: &str) {
-    // Without standard output nobody can read an error message.
-    let _ = writeln!(std::io::stdout(), "{line}");
+    exit_code(arguments().and_then(|arguments| run(&arguments)))
 }
 
 fn run(arguments: &Arguments) -> Outcome {
@@ -195,10 +184,9 @@ fn judge_control(reports: &BTreeMap<u64, PowerReport>) -> Outcome {
 }
 
 fn arguments() -> Outcome<Arguments> {
-    let since = UNIX_EPOCH.elapsed().unwrap_or_default();
     let mut arguments = Arguments {
         cuts: 100,
-        first_seed: u64::from(since.subsec_nanos()),
+        first_seed: seed_from_clock(),
         jobs: 1,
         quorate: None,
         logs: std::env::temp_dir().join("quorate-power-cuts"),

@@ -6,6 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_integration_tests::inspect::files_below;
 use quorate_integration_tests::requests::range_request;
 use quorate_integration_tests::{Client, Random, ServerSetup};
 use quorate_proto::etcdserverpb::{PutResponse, RangeResponse};
@@ -22,15 +23,9 @@ mod mounts;
 /// Returns all files below `dir` with their contents, except for the reserve and links.
 fn read_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
-    let mut open = vec![dir.to_path_buf()];
-    while let Some(dir) = open.pop() {
-        for entry in fs::read_dir(dir).unwrap() {
-            let path = entry.unwrap().path();
-            if path.is_dir() {
-                open.push(path);
-            } else if !path.ends_with("reserve") && !path.is_symlink() {
-                found.insert(path.clone(), fs::read(&path).unwrap());
-            }
+    for path in files_below(dir).unwrap() {
+        if !path.ends_with("reserve") && !path.is_symlink() {
+            found.insert(path.clone(), fs::read(&path).unwrap());
         }
     }
     found

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate_integration_tests::cluster::Scenario;
+use quorate_integration_tests::inspect::files_below;
 
 const TABLE: &str = include_str!("../../faults.md");
 
@@ -58,15 +59,9 @@ fn folder(name: &str) -> PathBuf {
 /// Returns the names of all test functions below a directory.
 fn names_of_tests(folder: &Path) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    let mut open = vec![folder.to_path_buf()];
-    while let Some(dir) = open.pop() {
-        for entry in fs::read_dir(&dir).unwrap() {
-            let path = entry.unwrap().path();
-            if path.is_dir() {
-                open.push(path);
-            } else if path.extension().is_some_and(|ending| ending == "rs") {
-                found.extend(names_of_tests_in(&fs::read_to_string(path).unwrap()));
-            }
+    for path in files_below(folder).unwrap() {
+        if path.extension().is_some_and(|ending| ending == "rs") {
+            found.extend(names_of_tests_in(&fs::read_to_string(path).unwrap()));
         }
     }
     found

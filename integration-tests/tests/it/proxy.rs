@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use quorate_integration_tests::http1::{Request, http_get};
+use quorate_integration_tests::inspect::metric_value;
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::requests::{operation, put_request, range_between, txn_request};
 use quorate_integration_tests::{Client, KillOnDrop, ServerSetup, free_port, try_ctl};
@@ -80,10 +81,7 @@ impl Proxy {
 
     pub(crate) async fn metric(&self, name: &str) -> f64 {
         let text = http_get(&self.endpoint, "/proxy/metrics");
-        let value = text
-            .lines()
-            .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-        value.unwrap().parse().unwrap()
+        metric_value(&text, name).unwrap()
     }
 }
 

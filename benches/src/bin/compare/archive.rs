@@ -13,6 +13,7 @@ use quorate_benches::requests::Requests;
 use quorate_benches::{Load, Outcome, Pace, Settings, measure, median};
 use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
 use quorate_integration_tests::http1::Request;
+use quorate_integration_tests::inspect::metric_value;
 use quorate_integration_tests::requests::compaction_request;
 use quorate_proto::etcdserverpb::CompactionResponse;
 
@@ -126,9 +127,8 @@ fn takeover(settings: &Settings) -> Outcome<()> {
 /// Returns the value of `quorate_backup_NAME`.
 fn metric(cluster: &Cluster, place: usize, name: &str) -> Outcome<f64> {
     let text = Request::new("GET /metrics").fetch(&cluster.member(place).endpoint())?;
-    let prefix = format!("quorate_backup_{name} ");
-    let value = text.lines().find_map(|line| line.strip_prefix(&prefix));
-    Ok(value.ok_or("the metric is missing")?.parse()?)
+    let value = metric_value(&text, &format!("quorate_backup_{name}"));
+    Ok(value.ok_or("the metric is missing")?)
 }
 
 fn restore(settings: &Settings) -> Outcome<()> {

@@ -14,6 +14,7 @@ use crate::cluster::translate::kvs;
 use crate::cluster::turns::{TURN_CPU_MAX_S, busiest_turn};
 use crate::cluster::{DiskKind, Place};
 use crate::failure::{Failure, Outcome};
+use crate::inspect::metric_value;
 use crate::panics::find_panic;
 use crate::requests::{put_request, range_between};
 
@@ -36,10 +37,7 @@ pub(super) fn metrics<const N: usize>(
     names: [&str; N],
 ) -> [Option<f64>; N] {
     let text = fetch(site, place, "/metrics").unwrap_or_default();
-    names.map(|name| {
-        let mut lines = text.lines();
-        lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
-    })
+    names.map(|name| metric_value(&text, name))
 }
 
 /// Checks that these members are ready and follow one leader, whose cluster has them, and has the three voters and no other.

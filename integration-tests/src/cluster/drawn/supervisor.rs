@@ -8,6 +8,7 @@ use rustix::process::Signal;
 
 use crate::cluster::{Cluster, Place};
 use crate::failure::Outcome;
+use crate::inspect::memory_bytes;
 
 /// Pause before the restart of a member that has ended.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
@@ -72,7 +73,5 @@ fn anonymous_bytes(pid: u32) -> Option<u64> {
     if fs::read_link(format!("/proc/{pid}/exe")).ok()? == fs::read_link("/proc/self/exe").ok()? {
         return None;
     }
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let (_, rest) = status.split_once("RssAnon:")?;
-    Some(rest.split_whitespace().next()?.parse::<u64>().ok()? << 10)
+    memory_bytes(pid, "RssAnon:")
 }

@@ -8,6 +8,7 @@ use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
 use quorate_integration_tests::http1::http_get;
+use quorate_integration_tests::inspect::metric_value;
 use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Failure, free_port};
 
@@ -42,12 +43,7 @@ fn lease_stays_alive_if_the_output_fails_after_its_first_line() {
     let ctl = Program::etcdctl(&setup);
     let renewals = || -> u64 {
         let metrics = http_get(&setup.endpoint(), "/metrics");
-        let count = |line: &str| {
-            line.strip_prefix("etcd_debugging_lease_renewed_total ")?
-                .parse()
-                .ok()
-        };
-        metrics.lines().find_map(count).unwrap()
+        metric_value(&metrics, "etcd_debugging_lease_renewed_total").unwrap()
     };
     let granted = ctl.ok("lease grant 6");
     let id = granted.split(' ').nth(1).unwrap();

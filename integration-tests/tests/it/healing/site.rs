@@ -3,8 +3,8 @@
 use std::fs;
 use std::hash::{DefaultHasher, Hasher as _};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
+use quorate_integration_tests::inspect::{copy_dir, files_below};
 use quorate_integration_tests::polling::eventually;
 use quorate_integration_tests::{Ctl, Failure, Server, ServerSetup, ctl, ctl_ok};
 use tempfile::TempDir;
@@ -139,11 +139,7 @@ impl Site {
     /// Copies the volumes of stopped members to the shelf.
     pub(crate) fn copy_volumes(&self, members: &[usize], label: &str) {
         for n in members {
-            let mut copy = Command::new("cp");
-            copy.arg("-a")
-                .arg(self.data_dir(*n))
-                .arg(self.shelf(&format!("{label}{n}")));
-            assert!(copy.status().unwrap().success());
+            copy_dir(&self.data_dir(*n), &self.shelf(&format!("{label}{n}"))).unwrap();
         }
     }
 
@@ -176,17 +172,10 @@ impl Site {
 
 /// Returns the path and a checksum of each file below a directory.
 pub(crate) fn files(dir: &Path) -> Vec<(PathBuf, u64)> {
-    let mut paths = Vec::from_iter(
-        fs::read_dir(dir)
-            .unwrap()
-            .map(|entry| entry.unwrap().path()),
-    );
+    let mut paths = files_below(dir).unwrap();
     paths.sort();
-    let read = |path: PathBuf| match path.is_dir() {
-        true => files(&path),
-        false => vec![(path.clone(), checksum(&fs::read(path).unwrap()))],
-    };
-    paths.into_iter().flat_map(read).collect()
+    let read = |path: PathBuf| (path.clone(), checksum(&fs::read(path).unwrap()));
+    paths.into_iter().map(read).collect()
 }
 
 fn checksum(bytes: &[u8]) -> u64 {

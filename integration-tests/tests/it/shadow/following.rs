@@ -1,11 +1,11 @@
 //! A shadow that follows its source.
 
-use std::path::Path;
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use quorate_integration_tests::http1::Request;
+use quorate_integration_tests::inspect::copy_dir;
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::requests::{put_op, txn_request};
 use quorate_integration_tests::{Binary, Client, Ctl, ServerSetup, ctl, runtime};
@@ -17,11 +17,6 @@ use crate::assertions::assert_has;
 pub(super) fn grant(setup: &ServerSetup, ttl_s: u32) -> String {
     let text = run(setup, &format!("lease grant {ttl_s}"));
     text.split(' ').nth(1).unwrap().to_owned()
-}
-
-fn copy_dir(from: &Path, to: &Path) {
-    let status = Command::new("cp").arg("-a").args([from, to]).status();
-    assert!(status.unwrap().success());
 }
 
 fn raft_index(setup: &ServerSetup) -> u64 {
@@ -280,7 +275,7 @@ pub(super) fn shadow_of_a_restored_source_stops_and_keeps_its_data(binary: &Bina
     let data = pair.source.data_dir();
     let old = pair.source.data_dir().with_extension("old");
     pair.source_server.kill().unwrap();
-    copy_dir(&data, &old);
+    copy_dir(&data, &old).unwrap();
     pair.source_server = pair.source.start().unwrap();
     run(&pair.source, "put /precious 1");
     pair.wait_equal();
@@ -336,14 +331,14 @@ pub(super) fn restore_while_the_shadow_is_down_changes_neither_side(binary: &Bin
     let data = pair.source.data_dir();
     let old = dir.path().join("old");
     pair.source_server.kill().unwrap();
-    copy_dir(&data, &old);
+    copy_dir(&data, &old).unwrap();
     pair.source_server = pair.source.start().unwrap();
     (0..3).for_each(|number| drop(run(&pair.source, &format!("put /old/lost{number} 1"))));
     wait_archived(&pair.shadow, &url, 7);
     pair.shadow_server.kill().unwrap();
     pair.source_server.kill().unwrap();
     std::fs::remove_dir_all(&data).unwrap();
-    copy_dir(&old, &data);
+    copy_dir(&old, &data).unwrap();
 
     // Only the version of the key shows that the histories differ.
     pair.source_server = pair.source.start().unwrap();

@@ -83,6 +83,15 @@ impl ClusterSetup {
             is_direct: false,
         }
     }
+
+    /// Returns the settings of [`ClusterSetup::three_members`] for a cluster of one.
+    #[must_use]
+    pub fn one_member(binary: &Binary, args: &[&str]) -> ClusterSetup {
+        ClusterSetup {
+            members: 1,
+            ..ClusterSetup::three_members(vec![binary.clone()], args)
+        }
+    }
 }
 
 /// Recovery time of a cluster.

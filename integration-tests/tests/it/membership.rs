@@ -30,13 +30,11 @@ use tonic_prost::ProstCodec;
 use crate::assertions::assert_no_panic;
 use crate::launch::{cluster_of, quorate, start_cluster};
 use crate::machine::share_machine;
-use crate::operators::wait_for_line;
+use crate::operators::{SMALL_LOG, wait_for_line};
 use crate::raw_requests::{RawCodec, nonstandard_requests};
 
 /// Time limit for everything that happens without a request.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Arguments for a log so short that a member which misses some entries needs a snapshot.
-const SMALL_LOG: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entries=50"];
 
 /// Returns the programs of each cluster that is tested.
 fn clusters_to_test() -> Vec<Vec<Binary>> {

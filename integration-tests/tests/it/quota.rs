@@ -182,10 +182,7 @@ fn follower_with_smaller_quota_warns_and_its_alarm_ends_without_an_operator() {
 /// The deletions alone fill nine tenths of the quota, and a compaction keeps them until there is a later revision.
 #[test]
 fn alarm_ends_after_many_long_keys_are_deleted_at_once() {
-    let setup = ClusterSetup {
-        members: 1,
-        ..ClusterSetup::three_members(vec![quorate()], &["--quota-backend-bytes=2097152"])
-    };
+    let setup = ClusterSetup::one_member(&quorate(), &["--quota-backend-bytes=2097152"]);
     let cluster = Cluster::start(&setup).unwrap();
     let key = |number: usize| format!("big-{number:020000}");
     let refusal = (0..).find_map(|number| put(&cluster, 0, &key(number), 1).err());
@@ -205,10 +202,7 @@ fn alarm_ends_after_many_long_keys_are_deleted_at_once() {
 /// One pause would outlast the request. etcd makes none, because it reads less than one batch.
 #[test]
 fn compaction_pauses_only_after_a_batch_of_revisions() {
-    let setup = ClusterSetup {
-        members: 1,
-        ..ClusterSetup::three_members(vec![quorate()], &["--compaction-sleep-interval=1h"])
-    };
+    let setup = ClusterSetup::one_member(&quorate(), &["--compaction-sleep-interval=1h"]);
     let cluster = Cluster::start(&setup).unwrap();
     let mut revision = 0;
     for number in (0..40).chain((0..40).step_by(2)) {

@@ -86,9 +86,8 @@ fn single_member_starts_and_takes_writes_on_a_full_disk() {
     }
     let _turn = share_machine();
     let mut cluster = Cluster::start(&ClusterSetup {
-        members: 1,
         disk: DiskKind::Small,
-        ..ClusterSetup::three_members(vec![quorate()], &[])
+        ..ClusterSetup::one_member(&quorate(), &[])
     })
     .unwrap();
     let place = cluster.places()[0];

@@ -6,10 +6,7 @@ use crate::launch::quorate;
 
 #[test]
 fn signals_that_go_ignores_are_ignored() {
-    let setup = ClusterSetup {
-        members: 1,
-        ..ClusterSetup::three_members(vec![quorate()], &[])
-    };
+    let setup = ClusterSetup::one_member(&quorate(), &[]);
     let cluster = Cluster::start(&setup).unwrap();
     let pid = Pid::from_raw(cluster.member(0).pid().cast_signed()).unwrap();
     for signal in [Signal::USR1, Signal::USR2, Signal::ALARM] {

@@ -12,7 +12,7 @@ use std::process::Command;
 
 use quorate_benches::{Outcome, Results, Settings, measure};
 use quorate_integration_tests::Binary;
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind};
+use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
 
 use crate::aged::TIME;
 use crate::tool::Tool;
@@ -73,11 +73,7 @@ pub(crate) fn main() -> Outcome<()> {
 
 fn start(binary: &Binary) -> Outcome<Cluster> {
     Ok(Cluster::start(&ClusterSetup {
-        binaries: vec![binary.clone()],
-        members: 1,
-        disk: DiskKind::Plain,
-        args: vec!["--quota-backend-bytes=8000000000".to_owned()],
-        seed: 1,
         is_direct: true,
+        ..ClusterSetup::one_member(binary, &["--quota-backend-bytes=8000000000"])
     })?)
 }

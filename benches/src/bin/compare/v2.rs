@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_benches::{Outcome, Settings};
-use quorate_integration_tests::cluster::{Cluster, ClusterSetup, DiskKind};
+use quorate_integration_tests::cluster::{Cluster, ClusterSetup};
 use quorate_integration_tests::http1::{Connection, Request};
 use quorate_integration_tests::{Binary, Failure};
 
@@ -53,12 +53,8 @@ fn medians(rounds: &[Figures]) -> Figures {
 
 fn measure(binary: &Binary, case: &str, requests: u64) -> Outcome<Figures> {
     let cluster = Cluster::start(&ClusterSetup {
-        binaries: vec![binary.clone()],
-        members: 1,
-        disk: DiskKind::Plain,
-        args: vec!["--enable-v2=true".to_owned()],
-        seed: 1,
         is_direct: true,
+        ..ClusterSetup::one_member(binary, &["--enable-v2=true"])
     })?;
     let endpoint = cluster.member(0).endpoint();
     let clients = (0..CLIENTS).map(|number| Client::new(&endpoint, number));

@@ -117,9 +117,8 @@ fn member_whose_write_fails_on_a_full_disk_starts_again() {
     }
     let _turn = share_machine();
     let setup = ClusterSetup {
-        members: 1,
         disk: DiskKind::Slow,
-        ..ClusterSetup::three_members(vec![quorate()], &[])
+        ..ClusterSetup::one_member(&quorate(), &[])
     };
     let mut cluster = Cluster::start(&setup).unwrap();
     let endpoint = cluster.member(0).endpoint();

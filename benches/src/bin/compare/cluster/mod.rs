@@ -71,12 +71,9 @@ pub(crate) fn main() -> Outcome<()> {
 fn start(binary: &Binary, disk: DiskKind) -> Outcome<Cluster> {
     let args = ["--quota-backend-bytes=8000000000"];
     Ok(Cluster::start(&ClusterSetup {
-        binaries: vec![binary.clone()],
-        members: 3,
         disk,
-        args: args.map(str::to_owned).to_vec(),
-        seed: 1,
         is_direct: true,
+        ..ClusterSetup::three_members(vec![binary.clone()], &args)
     })?)
 }
 

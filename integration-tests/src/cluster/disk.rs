@@ -113,6 +113,27 @@ pub struct Stall {
     pub error: u32,
 }
 
+impl Stall {
+    /// Syncs return as usual.
+    pub const FREE: Stall = Stall::slow(0);
+
+    /// No sync returns.
+    pub const HELD: Stall = Stall {
+        hold: true,
+        ..Stall::FREE
+    };
+
+    /// Returns a stall that delays each sync.
+    #[must_use]
+    pub const fn slow(delay_ms: u32) -> Stall {
+        Stall {
+            hold: false,
+            delay_ms,
+            error: 0,
+        }
+    }
+}
+
 impl SlowDisk {
     /// Returns true if the helper program can be compiled and works on this machine.
     pub(super) fn is_supported() -> bool {

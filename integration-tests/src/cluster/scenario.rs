@@ -141,21 +141,7 @@ const PLAIN: Scenario = Scenario {
     steps: &[],
 };
 
-const HELD: Stall = Stall {
-    hold: true,
-    delay_ms: 0,
-    error: 0,
-};
-const FREE: Stall = Stall {
-    hold: false,
-    delay_ms: 0,
-    error: 0,
-};
-const SLOW: Stall = Stall {
-    hold: false,
-    delay_ms: 120,
-    error: 0,
-};
+const SLOW: Stall = Stall::slow(120);
 
 use MemberSelector::{Any, At, Follower, Leader, Runs, Same};
 use Step::{
@@ -457,17 +443,17 @@ pub const SCENARIOS: &[Scenario] = &[
         steps: &[
             Step::Stall(Follower, SLOW),
             Wait(1_000, 3_000),
-            Step::Stall(Same, FREE),
-            Step::Stall(Leader, HELD),
+            Step::Stall(Same, Stall::FREE),
+            Step::Stall(Leader, Stall::HELD),
             Wait(800, 4_000),
-            Step::Stall(Same, FREE),
+            Step::Stall(Same, Stall::FREE),
             Writes(20),
-            Step::Stall(Follower, HELD),
+            Step::Stall(Follower, Stall::HELD),
             Wait(500, 3_000),
-            Step::Stall(Same, FREE),
+            Step::Stall(Same, Stall::FREE),
             Step::Stall(Leader, SLOW),
             Wait(1_000, 3_000),
-            Step::Stall(Same, FREE),
+            Step::Stall(Same, Stall::FREE),
             Writes(20),
         ],
         ..PLAIN
@@ -481,13 +467,12 @@ pub const SCENARIOS: &[Scenario] = &[
             Step::Stall(
                 Any,
                 Stall {
-                    hold: false,
-                    delay_ms: 0,
                     error: 5,
+                    ..Stall::FREE
                 },
             ),
             Wait(500, 1_500),
-            Step::Stall(Same, FREE),
+            Step::Stall(Same, Stall::FREE),
             Kill(Same),
             Start(Same),
             Writes(50),

@@ -193,14 +193,7 @@ fn slow(settings: &Settings) -> Outcome<()> {
     }
     name_stage("slow followers", "put a 1")?;
     cluster.network().heal();
-    cluster.stall_disk(
-        leader,
-        Stall {
-            hold: false,
-            delay_ms: 200,
-            error: 0,
-        },
-    )?;
+    cluster.stall_disk(leader, Stall::slow(200))?;
     name_stage("slow sync", "put a 2")
 }
 

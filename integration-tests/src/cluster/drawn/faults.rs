@@ -138,11 +138,6 @@ impl Faults {
 fn begin(cluster: &mut Cluster, fault: Fault, place: Place, other: Place) -> Outcome {
     let network = cluster.network();
     let all = cluster.places();
-    let stall = |hold, delay_ms| Stall {
-        hold,
-        delay_ms,
-        error: 0,
-    };
     match fault {
         Fault::Kill | Fault::Stop => {}
         Fault::Pause => cluster.pause(place, true)?,
@@ -154,8 +149,8 @@ fn begin(cluster: &mut Cluster, fault: Fault, place: Place, other: Place) -> Out
         Fault::Lead => drop(take_leadership(cluster, place)),
         Fault::Defragment => drop(cluster.begin_defragment(place)?),
         Fault::FillDisk => cluster.fill_disk(place, true)?,
-        Fault::SlowDisk => cluster.stall_disk(place, stall(false, 120))?,
-        Fault::HoldSyncs => cluster.stall_disk(place, stall(true, 0))?,
+        Fault::SlowDisk => cluster.stall_disk(place, Stall::slow(120))?,
+        Fault::HoldSyncs => cluster.stall_disk(place, Stall::HELD)?,
     }
     Ok(())
 }

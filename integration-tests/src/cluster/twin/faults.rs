@@ -59,20 +59,8 @@ impl Fault {
                 Ok(())
             }
             Fault::FlippedBit => flip_bit(player, place),
-            Fault::SlowDisk => cluster.stall_disk(
-                place,
-                Stall {
-                    delay_ms: SLOW_SYNC_MS,
-                    ..Stall::default()
-                },
-            ),
-            Fault::StalledDisk => cluster.stall_disk(
-                place,
-                Stall {
-                    hold: true,
-                    ..Stall::default()
-                },
-            ),
+            Fault::SlowDisk => cluster.stall_disk(place, Stall::slow(SLOW_SYNC_MS)),
+            Fault::StalledDisk => cluster.stall_disk(place, Stall::HELD),
             Fault::FullDisk => cluster.fill_disk(place, true),
             Fault::NearlyFullDisk => cluster
                 .member(place)

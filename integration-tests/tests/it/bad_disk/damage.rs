@@ -124,6 +124,13 @@ fn damaged_value_is_named_and_remembered_until_its_key_is_overwritten() {
     ok(&setup, &inspect);
 }
 
+/// Salvages the data directory of a stopped member, and returns the output.
+#[track_caller]
+fn salvage_in_place(setup: &ServerSetup) -> String {
+    let line = format!("data salvage {}", setup.data_dir().display());
+    ok(setup, &line)
+}
+
 #[test]
 fn salvage_lists_the_lost_key_and_keeps_writes_that_only_the_log_has() {
     let setup = stopped_member(30_000);
@@ -165,10 +172,7 @@ fn salvage_keeps_a_transaction_that_depended_on_the_lost_key() {
     while server.poll().unwrap().is_none() {
         thread::sleep(Duration::from_millis(20));
     }
-    ok(
-        &setup,
-        &format!("data salvage {}", setup.data_dir().display()),
-    );
+    salvage_in_place(&setup);
     let _server = setup.start().unwrap();
     assert_eq!(ok(&setup, "get kept"), "kept\n1\n");
 }
@@ -299,13 +303,7 @@ fn salvage_loses_nothing_while_the_wal_is_complete() {
     let before = ok(&setup, "endpoint hashkv");
     server.terminate().unwrap();
     destroy_marks(&database(&setup));
-    assert_has(
-        &ok(
-            &setup,
-            &format!("data salvage {}", setup.data_dir().display()),
-        ),
-        &["nothing is lost"],
-    );
+    assert_has(&salvage_in_place(&setup), &["nothing is lost"]);
     let _server = setup.start().unwrap();
     assert_eq!(ok(&setup, "endpoint hashkv"), before);
 }
@@ -347,10 +345,7 @@ fn salvage_takes_a_lost_page_from_the_end_of_the_wal() {
     let before = keys();
     server.terminate().unwrap();
     destroy_marks(&database(&setup));
-    let output = ok(
-        &setup,
-        &format!("data salvage {}", setup.data_dir().display()),
-    );
+    let output = salvage_in_place(&setup);
     assert!(output.starts_with("Salvaged 49 keys"), "{output}");
     let _server = setup.start().unwrap();
     assert_eq!(keys(), before);
@@ -362,10 +357,7 @@ fn salvage_rebuilds_a_database_whose_only_page_of_keys_is_damaged() {
     ok(&setup, "put k MARK");
     server.terminate().unwrap();
     destroy_marks(&database(&setup));
-    ok(
-        &setup,
-        &format!("data salvage {}", setup.data_dir().display()),
-    );
+    salvage_in_place(&setup);
     let _server = setup.start().unwrap();
     assert_eq!(ok(&setup, "get k"), "k\nMARK\n");
 }
@@ -406,10 +398,7 @@ fn salvage_rebuilds_a_database_whose_header_is_overwritten() {
     let mut bytes = fs::read(database(&setup)).unwrap();
     bytes[..8_192].fill(7);
     fs::write(database(&setup), bytes).unwrap();
-    ok(
-        &setup,
-        &format!("data salvage {}", setup.data_dir().display()),
-    );
+    salvage_in_place(&setup);
     let _server = setup.start().unwrap();
     assert_eq!(ok(&setup, "get marked"), "marked\nMARK\n");
 }

@@ -208,16 +208,7 @@ fn slow_names_the_stage_that_was_delayed() {
     );
     cluster.network().heal();
     run(&endpoint, &["put healed 1"]);
-    cluster
-        .stall_disk(
-            0,
-            Stall {
-                hold: false,
-                delay_ms: 800,
-                error: 0,
-            },
-        )
-        .unwrap();
+    cluster.stall_disk(0, Stall::slow(800)).unwrap();
     assert_eq!(longest_stage("put c 1", "c"), "log_sync");
     assert_has(
         &ctl(&endpoint, "slow"),

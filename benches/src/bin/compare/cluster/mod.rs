@@ -145,11 +145,7 @@ fn measure_gap(cluster: &mut Cluster, fault: Fault) -> Outcome<[f64; 2]> {
 }
 
 fn stall(cluster: &Cluster, place: Place) -> Outcome<()> {
-    let stalled = Stall {
-        hold: true,
-        ..Stall::default()
-    };
-    cluster.stall_disk(place, stalled)?;
+    cluster.stall_disk(place, Stall::HELD)?;
     sleep(STALL);
     Ok(cluster.stall_disk(place, Stall::default())?)
 }

@@ -36,11 +36,7 @@ fn measure_once(settings: &Settings, binary: &Binary) -> Outcome<Vec<(&'static s
     let mut puts = Vec::new();
     let mut reads = Vec::new();
     for place in cluster.places() {
-        let delay = Stall {
-            delay_ms: SYNC_DELAY_MS,
-            ..Stall::default()
-        };
-        cluster.stall_disk(place, delay)?;
+        cluster.stall_disk(place, Stall::slow(SYNC_DELAY_MS))?;
         let endpoint = cluster.member(place).endpoint();
         let run = |requests| Load::new(requests, Pace::Rate(RATE), 4).start(&endpoint);
         puts.push(run(Requests::puts("key", KEYS, VALUE_BYTES)));

@@ -34,7 +34,7 @@ pub use usage::Usage;
 pub type Outcome<T> = Result<T, Box<dyn Error>>;
 
 /// Arguments of a comparison: `--quorate PATH --etcd PATH [--tool PATH] [--rounds 3] [--only NAME] [--scale 1.0]
-/// [--record FILE]`, and flags that only this comparison has.
+/// [--pause SECONDS] [--record FILE]`, and flags that only this comparison has.
 #[derive(Debug)]
 pub struct Settings {
     /// The servers, by name: Quorate and etcd, or the one that `--server` names.
@@ -47,6 +47,8 @@ pub struct Settings {
     only: Option<String>,
     /// Factor for the numbers of operations.
     pub scale: f64,
+    /// Time without load before each measurement.
+    pause: Option<Duration>,
     /// File to which the figures of each round are appended.
     record: Option<PathBuf>,
     /// Values of the comparison's own flags.
@@ -81,8 +83,10 @@ impl Settings {
         if servers.is_empty() {
             return Err("--server is quorate or etcd".into());
         }
+        let pause_s = given.remove("--pause").map(|v| v.parse()).transpose()?;
         let settings = Self {
             servers,
+            pause: pause_s.map(Duration::from_secs),
             tool: given.remove("--tool").map(PathBuf::from),
             rounds: given.remove("--rounds").map_or(Ok(3), |v| v.parse())?,
             only: given.remove("--only"),
@@ -148,6 +152,14 @@ impl Settings {
         only.is_none_or(|only| name.contains(only.as_str()))
     }
 
+    /// With `--pause`, writes all dirty pages to disk and then waits, so that earlier work does not disturb the next measurement.
+    pub fn settle(&self) {
+        if let Some(pause) = self.pause {
+            rustix::fs::sync();
+            std::thread::sleep(pause);
+        }
+    }
+
     /// Measures a case in each round on each server in turn, unless `--only` selects neither the case nor its table.
     ///
     /// # Errors
@@ -161,6 +173,7 @@ impl Settings {
     ) -> Outcome<()> {
         for round in (0..self.rounds).filter(|_| self.wants(case) || self.wants(table)) {
             for (server, binary) in &self.servers {
+                self.settle();
                 let figures =
                     measure(binary).map_err(|error| format!("{case}, {server}: {error}"))?;
                 writeln!(

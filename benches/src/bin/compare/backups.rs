@@ -52,6 +52,7 @@ pub(crate) fn main() -> Outcome<()> {
         ];
         for _ in 0..settings.rounds {
             for (program, verb, flag) in &commands {
+                settings.settle();
                 let used = measure(
                     Command::new(program)
                         .args(["snapshot", verb])

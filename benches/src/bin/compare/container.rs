@@ -55,6 +55,7 @@ pub(crate) fn main() -> Outcome<()> {
                 Ok(()) => server.terminate()?,
                 Err(_) => server.kill(),
             }
+            settings.settle();
             evict_from_page_cache(&server.data_dir())?;
             cgroup.set("memory.limit_in_bytes", &bytes.to_string())?;
             let kills = cgroup.oom_kills()?;

@@ -87,6 +87,7 @@ async fn run_workloads(settings: &Settings, results: &mut Results) -> Outcome<()
         .chain(workloads::ON_DATA.iter().filter(is_wanted))
     {
         for ((server, store), (name, _)) in named() {
+            settings.settle();
             let cost = measure(settings, server, workload(store)).await;
             cost.map_err(|error| format!("{case}: {error}"))?
                 .add_to(results, case, name);

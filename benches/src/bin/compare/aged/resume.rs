@@ -31,6 +31,7 @@ pub(super) async fn run(
         store.call("KV/Put", put(&key(number), value(number, 256)))
     })
     .await?;
+    settings.settle();
     let mut clients = Vec::new();
     for _ in 0..connections {
         clients.push(Client::connect(&endpoint).await?);

@@ -95,6 +95,7 @@ fn measure(
     binary: &std::path::Path,
     phase_rounds: u64,
 ) -> Outcome<Figures> {
+    settings.settle();
     let dir = tempfile::tempdir_in(settings.data_parent())?;
     let mount = || Volume::mount(dir.path(), scaled(4 << 30, settings.scale) + (1 << 30));
     let volume = Volume::missing_requirement()

@@ -66,6 +66,7 @@ pub(crate) fn main() -> Outcome<()> {
     for case in cases() {
         for round in 0..settings.rounds {
             for (server, options) in &servers {
+                settings.settle();
                 for (ending, mut figures) in measure(&settings, case, options.clone())? {
                     let name = format!("{}{ending}", case.name);
                     figures.retain(|(figure, _)| case.shows(figure));

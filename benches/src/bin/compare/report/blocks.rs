@@ -3,7 +3,7 @@ use std::fmt::Write as _;
 
 use quorate_benches::{Outcome, RATE, Results, Series};
 
-use super::PARTS;
+use super::{PARTS, PAUSE};
 use crate::{aged, cluster, kubernetes};
 
 const BEGIN: &str = "<!-- generated: ";
@@ -123,7 +123,7 @@ fn commands(names: &str) -> Option<String> {
     let mut text = "```sh\n".to_owned();
     for name in names.split(' ') {
         for run in PARTS.iter().find(|part| part.name == name)?.runs {
-            let _ = writeln!(text, "cargo xtask compare {run} $ETCD");
+            let _ = writeln!(text, "cargo xtask compare {run} {PAUSE} $ETCD");
         }
     }
     Some(text + "```\n")

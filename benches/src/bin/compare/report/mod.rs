@@ -72,7 +72,9 @@ const PARTS: [Part; 8] = [
 /// Parts that limit a volume or memory.
 const LIMITED_PARTS: [&str; 2] = ["limits", "endurance"];
 /// Flags of all benchmarks that the parts set themselves.
-const FIXED_FLAGS: [&str; 3] = ["--scale", "--rounds", "--record"];
+const FIXED_FLAGS: [&str; 4] = ["--scale", "--rounds", "--pause", "--record"];
+/// Flag of each run, so that one case does not disturb the next.
+const PAUSE: &str = "--pause 2";
 const PAGES: [&str; 2] = ["README.md", "benches/README.md"];
 const SETUP: &str = "benches/results/setup.txt";
 const PICTURE: &str = "benches/pictures/workloads.svg";
@@ -89,6 +91,7 @@ pub(crate) fn main() -> Outcome<()> {
             eprintln!("after {:.0?}: {run}", begun.elapsed());
             let mut command = Command::new(std::env::current_exe()?);
             command.current_dir(root()).args(run.split(' '));
+            command.args(PAUSE.split(' '));
             for (name, binary) in &settings.servers {
                 command.arg(format!("--{name}")).arg(binary.path());
             }

@@ -99,6 +99,7 @@ enum State {
         from: Revision,
         kept: KeptRows,
         hasher: KvHasher,
+        /// Obsolete rows that are not deleted yet, each with its tombstone flag.
         gone: Vec<(Revision, bool)>,
     },
     /// Frees the space that the deleted values share with others, and then stores that the compaction has finished.
@@ -268,7 +269,7 @@ impl CompactionJob {
             from,
             kept,
             hasher,
-            gone,
+            gone: obsolete,
         } = &mut self.state
         else {
             unreachable!("called in this state only");
@@ -286,7 +287,7 @@ impl CompactionJob {
                 hasher.add(revision, tombstone, record, || is_kept);
             }
             if !is_kept {
-                gone.push((revision, tombstone));
+                obsolete.push((revision, tombstone));
             }
             rows_left = rows_left.saturating_sub(1);
             bytes_left = bytes_left.saturating_sub(len);
@@ -301,27 +302,29 @@ impl CompactionJob {
             sub: 0,
         };
         let txn = self.shared.backend.read()?;
-        let read = match self.keeps_hash {
-            true => txn.visit_revisions(*from, to, |revision, tombstone, record| {
+        let scanned = if self.keeps_hash {
+            txn.visit_revisions(*from, to, |revision, tombstone, record| {
                 visitor(revision, tombstone, record, record.len())
-            }),
-            false => txn.visit_heads(*from, to, visitor),
+            })
+        } else {
+            txn.visit_heads(*from, to, visitor)
         };
         drop(txn);
-        match read {
-            // A damaged value that another reader finds fails this transaction too, even if it reads only heads.
-            Err(error) if self.shared.backend.gets_around(&error) => {
-                self.keeps_hash = false;
-                if last.is_none() {
-                    return Ok(());
-                }
+        if let Err(error) = scanned {
+            if !self.shared.backend.gets_around(&error) {
+                return Err(error.into());
             }
-            read => read?,
+            // A damaged value that another reader finds fails this transaction too, even if it reads only heads.
+            self.keeps_hash = false;
+            if last.is_none() {
+                return Ok(());
+            }
         }
         let Some(last) = last else {
+            // No row is left.
             let hash = hasher.finish();
-            let gone = std::mem::take(gone);
-            self.delete(&gone)?;
+            let obsolete = std::mem::take(obsolete);
+            self.delete(&obsolete)?;
             let job = Box::new(self.shared.backend.relocate());
             self.state = State::Relocating { hash, job };
             return Ok(());
@@ -331,9 +334,9 @@ impl CompactionJob {
             sub: last.sub.saturating_add(1),
         };
         // A commit waits for the disk twice, so it pays to delete many rows at once.
-        if gone.len() >= batch_rows.max(1) {
-            let gone = std::mem::take(gone);
-            self.delete(&gone)?;
+        if obsolete.len() >= batch_rows.max(1) {
+            let obsolete = std::mem::take(obsolete);
+            self.delete(&obsolete)?;
         }
         Ok(())
     }

@@ -44,21 +44,18 @@ impl CompactionGain {
     /// Surveys some more keys. Returns true when all are done.
     pub fn step(&mut self, reader: &Reader) -> bool {
         let shared = &reader.shared;
-        let now = self.revisions.1;
+        let (_, current) = self.revisions;
+        let chunk_keys = shared.options.index_chunk_keys;
         for _ in 0..STEP_CHUNKS {
             let Some(range) = self.rest.take() else { break };
             let index = shared.index.read();
-            let progress =
-                index.visit_versions(&range, shared.options.index_chunk_keys, |key, versions| {
-                    let changes = versions
-                        .revisions()
-                        .rev()
-                        .map(|(revision, put)| (revision.main, put));
-                    self.add_key(
-                        key_parts_len(key) as u64,
-                        changes.skip_while(|(main, _)| *main > now),
-                    );
-                });
+            let progress = index.visit_versions(&range, chunk_keys, |key, versions| {
+                let newest_first = versions.revisions().rev();
+                let changes = newest_first.map(|(revision, put_bytes)| (revision.main, put_bytes));
+                // Changes after the start of the survey do not count.
+                let changes = changes.skip_while(|(main, _)| *main > current);
+                self.add_key(key_parts_len(key) as u64, changes);
+            });
             if let WalkProgress::After(key) = progress {
                 self.rest = Some(range.after(&key));
             }
@@ -68,40 +65,54 @@ impl CompactionGain {
 
     /// Returns about the lowest revision whose compaction frees `bytes`, if there is one.
     pub fn revision_to_free(&self, bytes: u64) -> Option<i64> {
-        let (compact, now) = self.revisions;
+        let (compact, current) = self.revisions;
         let mut freed = 0;
-        let (count, _) = (1..).zip(&self.parts).find(|(_, part)| {
-            freed += *part;
-            freed >= bytes
-        })?;
-        Some(now.min(compact.saturating_add(self.part_revisions().saturating_mul(count))))
+        for (part_count, part_bytes) in (1..).zip(&self.parts) {
+            freed += *part_bytes;
+            if freed >= bytes {
+                let revision_count = self.part_revisions().saturating_mul(part_count);
+                return Some(compact.saturating_add(revision_count).min(current));
+            }
+        }
+        None
     }
 
-    /// Adds the changes of a key, the newest first: each with its revision, and the size of a put.
+    /// Adds the size of each row of a key to the part of the history whose compaction frees it.
+    ///
+    /// `changes` are the newest first. Each has its main revision and the size of its record, or `None` for a deletion.
     fn add_key(&mut self, key_bytes: u64, changes: impl Iterator<Item = (i64, Option<u32>)>) {
-        let (compact, now) = self.revisions;
-        let mut next = i64::MAX;
-        let mut is_deleted = false;
-        for (main, put) in changes {
-            is_deleted |= put.is_none() && (main > self.since || main == compact);
-            // A compaction keeps the deletions of its own revision.
-            let (freed_at, bytes) = put.map_or((main.saturating_add(1), key_bytes), |bytes| {
-                (next, bytes.into())
-            });
-            next = main;
-            self.kept_bytes += u64::from(put.is_none() && main == now) * (ROW_BYTES + bytes);
+        let (compact, current) = self.revisions;
+        let mut replaced_at = i64::MAX;
+        // True from a deletion that counts for `deleted_bytes` on, so also for the older versions.
+        let mut counts_as_deleted = false;
+        for (main, put_bytes) in changes {
+            let is_deletion = put_bytes.is_none();
+            counts_as_deleted |= is_deletion && (main > self.since || main == compact);
+            let (freed_at, record_bytes) = match put_bytes {
+                Some(bytes) => (replaced_at, u64::from(bytes)),
+                // A compaction keeps the deletions of its own revision.
+                None => (main.saturating_add(1), key_bytes),
+            };
+            replaced_at = main;
+            let row_bytes = ROW_BYTES + record_bytes;
+            if is_deletion && main == current {
+                self.kept_bytes += row_bytes;
+            }
+            if freed_at > current {
+                continue;
+            }
             let part = freed_at.saturating_sub(compact + 1) / self.part_revisions();
-            if let Some(part) = self
-                .parts
-                .get_mut(usize::try_from(part).unwrap_or(0))
-                .filter(|_| freed_at <= now)
-            {
-                *part += ROW_BYTES + bytes;
-                self.deleted_bytes += u64::from(is_deleted) * (ROW_BYTES + bytes);
+            let part = usize::try_from(part).unwrap_or(0);
+            if let Some(part_bytes) = self.parts.get_mut(part) {
+                *part_bytes += row_bytes;
+                if counts_as_deleted {
+                    self.deleted_bytes += row_bytes;
+                }
             }
         }
     }
 
+    /// Returns the number of revisions in each part of the history.
     fn part_revisions(&self) -> i64 {
         let (compact, now) = self.revisions;
         (now.abs_diff(compact) / PARTS as u64 + 1).cast_signed()

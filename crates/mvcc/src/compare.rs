@@ -35,28 +35,29 @@ fn holds(view: &View<'_>, at: i64, compare: &Compare) -> Result<bool, ReadError>
             None => Ok(holds_for_missing_key(compare)),
         };
     }
+    // The walk collects versions under the index lock. They are compared between its chunks, because that may read records.
     let chunk = std::cell::RefCell::new(Vec::new());
-    let mut any = false;
-    let mut all = true;
-    let visitor = |_: KeyParts<'_>, version: KeyVersion| {
+    let mut has_keys = false;
+    let mut all_keys_hold = true;
+    let collect = |_: KeyParts<'_>, version: KeyVersion| {
         chunk.borrow_mut().push(version);
         ControlFlow::Continue(())
     };
-    view.walk(&range, at, visitor, || {
+    let compare_chunk = || {
         for version in chunk.borrow_mut().drain(..) {
-            any = true;
+            has_keys = true;
             if !key_holds(view, compare, &version)? {
-                all = false;
+                all_keys_hold = false;
                 return Ok(ControlFlow::Break(()));
             }
         }
         Ok(ControlFlow::Continue(()))
-    })?;
-    Ok(if any {
-        all
-    } else {
-        holds_for_missing_key(compare)
-    })
+    };
+    view.walk(&range, at, collect, compare_chunk)?;
+    if !has_keys {
+        return Ok(holds_for_missing_key(compare));
+    }
+    Ok(all_keys_hold)
 }
 
 /// Returns true if a compare holds for an absent key. Its numbers are 0. A compare of its value never holds, not even with
@@ -86,10 +87,10 @@ fn key_holds(view: &View<'_>, compare: &Compare, version: &KeyVersion) -> Result
             };
             bytes[record.value].cmp(given)
         }
-        Some(CompareTarget::Lease) => read_record(view, version)?
-            .1
-            .lease
-            .cmp(&lease_of_compare(compare)),
+        Some(CompareTarget::Lease) => {
+            let (_, record) = read_record(view, version)?;
+            record.lease.cmp(&lease_of_compare(compare))
+        }
         _ => number_ordering(compare, version),
     };
     Ok(satisfies(compare, ordering))

@@ -113,7 +113,7 @@ impl EventLog {
             return;
         };
         let newest = newest.main;
-        let mut forgotten = Vec::new();
+        let mut evicted = Vec::new();
         {
             // The lock is held until the revisions can be read.
             let mut subscribers = self.subscribers.lock();
@@ -128,18 +128,26 @@ impl EventLog {
                 inner.capped_bytes += bytes.min(self.bytes_max);
                 inner.revisions.push_back(Entry { bytes, revision });
             }
-            let read = subscribers.read_revision();
-            while inner.revisions.len() > 1
-                && (inner.bytes > self.bytes_max || inner.revisions.len() > self.revisions_max)
-                && (inner.revisions[0].revision.main <= read
-                    || inner.capped_bytes / UNREAD_FACTOR >= self.bytes_max)
-            {
-                forgotten.extend(inner.pop_oldest(self.bytes_max));
+            let read_by_all_hubs = subscribers.read_revision();
+            while self.must_evict_oldest(&inner, read_by_all_hubs) {
+                evicted.extend(inner.pop_oldest(self.bytes_max));
             }
             self.last.store(newest, Ordering::Release);
         }
         // The records are freed after the lock is released, since that may take long.
-        drop(forgotten);
+        drop(evicted);
+    }
+
+    /// Returns true if the log is over its limits and may drop its oldest revision. A revision after `read_by_all_hubs` stays
+    /// until the log reaches `UNREAD_FACTOR` times its limit.
+    fn must_evict_oldest(&self, inner: &Inner, read_by_all_hubs: i64) -> bool {
+        let count = inner.revisions.len();
+        let is_over_limit = inner.bytes > self.bytes_max || count > self.revisions_max;
+        if count <= 1 || !is_over_limit {
+            return false;
+        }
+        let is_read = inner.revisions[0].revision.main <= read_by_all_hubs;
+        is_read || inner.capped_bytes / UNREAD_FACTOR >= self.bytes_max
     }
 
     /// Removes the oldest revisions before `revision`, as long as the log has more than `bytes_min`. The newest one always stays.
@@ -147,16 +155,22 @@ impl EventLog {
     #[doc(hidden)]
     pub fn forget_before(&self, revision: i64, bytes_min: usize) {
         let revision = revision.min(self.last_revision());
-        let read = self.subscribers.lock().read_revision();
-        let revision = revision.min(read.saturating_add(1));
-        // Each is freed without the lock, for which the store may wait.
-        let take_oldest = || {
+        let read_by_all_hubs = self.subscribers.lock().read_revision();
+        let first_kept = revision.min(read_by_all_hubs.saturating_add(1));
+        loop {
             let mut inner = self.inner.lock();
+            // Each `LogHold` adds one to the count.
             let may_shrink = inner.bytes > bytes_min && Arc::strong_count(&self.holds) == 1;
-            let is_old = inner.revisions.front()?.revision.main < revision;
-            (may_shrink && is_old).then(|| inner.pop_oldest(self.bytes_max))
-        };
-        while take_oldest().is_some() {}
+            let oldest = inner.revisions.front();
+            let is_old = oldest.is_some_and(|oldest| oldest.revision.main < first_kept);
+            if !may_shrink || !is_old {
+                return;
+            }
+            let evicted = inner.pop_oldest(self.bytes_max);
+            // The revision is freed without the lock, for which the store may wait.
+            drop(inner);
+            drop(evicted);
+        }
     }
 
     /// Keeps [`forget_before`](EventLog::forget_before) from removing events until the result is dropped.

@@ -207,20 +207,15 @@ fn hash_at(
     pin: &RevisionPin<'_>,
     at: i64,
 ) -> Result<u32, ReadError> {
-    let (mut kept, any_kept) = live_revisions(view, at, pin.compact)?;
-    if !any_kept {
-        // No key exists at this revision. After a finished compaction, the rows up to the compact revision are the keys that
-        // existed then, and deletions at that revision, which the hash skips. All of these are included.
-        kept = live_revisions(view, pin.compact, pin.compact)?.0;
-        // With an empty set, the hash would include rows that the compaction has yet to delete.
-        if kept.is_empty() {
-            kept.push(Revision {
-                main: i64::MAX,
-                sub: i64::MAX,
-            });
-        }
-    } else if kept.is_empty() {
-        // All existing keys are newer, so no row up to the compact revision is included. An empty set would include all of them.
+    let (mut kept, any_key_exists) = live_revisions(view, at, pin.compact)?;
+    if !any_key_exists {
+        // After a finished compaction, the rows up to the compact revision are the keys that existed then, and deletions at
+        // that revision, which the hash skips. All of these are included.
+        (kept, _) = live_revisions(view, pin.compact, pin.compact)?;
+    }
+    if kept.is_empty() {
+        // No row up to the compact revision is included. An empty set would include all of them, even those that the
+        // compaction has yet to delete. So the set gets a revision that no row has.
         kept.push(Revision {
             main: i64::MAX,
             sub: i64::MAX,
@@ -255,9 +250,10 @@ fn live_revisions(
     compact: i64,
 ) -> Result<(Vec<Revision>, bool), ReadError> {
     let mut revisions = Vec::new();
-    let mut any = false;
+    let mut any_key_exists = false;
     let visitor = |_: KeyParts<'_>, version: KeyVersion| {
-        any = true;
+        any_key_exists = true;
+        // Without a compaction there are no revisions to collect.
         if compact <= 0 {
             return ControlFlow::Break(());
         }
@@ -269,7 +265,7 @@ fn live_revisions(
     view.walk(&KeyRange::all(), at, visitor, || {
         Ok(ControlFlow::Continue(()))
     })?;
-    Ok((revisions, any))
+    Ok((revisions, any_key_exists))
 }
 
 /// Returns a hash of all tables, and the current revision.

@@ -6,7 +6,7 @@ use quorate_backend::Revision;
 
 use crate::index::WalkProgress;
 use crate::reader::event_of;
-use crate::record::key_parts_len;
+use crate::record::{join_key, key_parts_len};
 use crate::{Error, EventRecord, KeyRange, Reader};
 
 /// Sizes of the records of one key, in bytes.
@@ -42,12 +42,13 @@ impl Reader {
     #[doc(hidden)]
     pub fn key_state(&self, key: &[u8], before: Revision) -> KeyState {
         let index = self.shared.index.read();
-        let (bytes, count) = index
-            .versions(key)
-            .map_or((None, 0), |versions| versions.before(before));
+        let Some(versions) = index.versions(key) else {
+            return KeyState::default();
+        };
+        let (live_bytes, revision_count) = versions.before(before);
         KeyState {
-            live: bytes.map_or(0, i64::from),
-            old_versions: count - usize::from(bytes.is_some()),
+            live: live_bytes.map_or(0, i64::from),
+            old_versions: revision_count - usize::from(live_bytes.is_some()),
         }
     }
 
@@ -61,22 +62,21 @@ impl Reader {
     #[doc(hidden)]
     pub fn deleted_keys(&self, range: &KeyRange) -> (Vec<(Vec<u8>, i64)>, Option<KeyRange>) {
         let shared = &self.shared;
-        let now = self.current_revision();
-        let mut found = Vec::new();
+        let current = self.current_revision();
+        let chunk_keys = shared.options.index_chunk_keys;
+        let mut deleted = Vec::new();
         let index = shared.index.read();
-        let progress =
-            index.visit_versions(range, shared.options.index_chunk_keys, |key, versions| {
-                let newest = versions
-                    .revisions()
-                    .rev()
-                    .find(|(revision, _)| revision.main <= now);
-                if let Some((revision, None)) = newest {
-                    found.push(([key.0, key.1].concat(), revision.main));
-                }
-            });
+        let progress = index.visit_versions(range, chunk_keys, |key, versions| {
+            let mut newest_first = versions.revisions().rev();
+            let newest = newest_first.find(|(revision, _)| revision.main <= current);
+            // A revision without a record size is a tombstone.
+            if let Some((revision, None)) = newest {
+                deleted.push((join_key(key), revision.main));
+            }
+        });
         match progress {
-            WalkProgress::Done => (found, None),
-            WalkProgress::After(key) => (found, Some(range.clone().after(&key))),
+            WalkProgress::Done => (deleted, None),
+            WalkProgress::After(key) => (deleted, Some(range.clone().after(&key))),
         }
     }
 
@@ -90,37 +90,40 @@ impl Reader {
         mut visitor: impl FnMut(&[u8], KeySizes),
     ) {
         let shared = &self.shared;
-        let mut rest = range.clone();
+        let chunk_keys = shared.options.index_chunk_keys;
+        let mut unvisited = range.clone();
         let mut whole_key = Vec::new();
         loop {
             let index = shared.index.read();
-            let progress =
-                index.visit_versions(&rest, shared.options.index_chunk_keys, |key, versions| {
-                    let mut sizes = KeySizes::default();
-                    for (revision, put) in versions
-                        .revisions()
-                        .take_while(|(revision, _)| revision.main <= now)
-                    {
-                        sizes.live = put.map_or(0, i64::from);
-                        let bytes = put.map_or_else(
-                            || i64::try_from(key_parts_len(key)).unwrap_or(0),
-                            i64::from,
-                        );
-                        sizes.stored += bytes;
-                        match revision.main <= before {
-                            true => sizes.live_before = sizes.live,
-                            false => sizes.written += bytes,
-                        }
+            let progress = index.visit_versions(&unvisited, chunk_keys, |key, versions| {
+                let mut sizes = KeySizes::default();
+                for (revision, put_bytes) in versions.revisions() {
+                    if revision.main > now {
+                        break;
                     }
-                    whole_key.clear();
-                    whole_key.extend_from_slice(key.0);
-                    whole_key.extend_from_slice(key.1);
-                    visitor(&whole_key, sizes);
-                });
+                    let record_bytes = match put_bytes {
+                        Some(bytes) => i64::from(bytes),
+                        // The record of a tombstone has only the key.
+                        None => i64::try_from(key_parts_len(key)).unwrap_or(0),
+                    };
+                    sizes.live = put_bytes.map_or(0, i64::from);
+                    sizes.stored += record_bytes;
+                    if revision.main <= before {
+                        sizes.live_before = sizes.live;
+                    } else {
+                        sizes.written += record_bytes;
+                    }
+                }
+                let (prefix, suffix) = key;
+                whole_key.clear();
+                whole_key.extend_from_slice(prefix);
+                whole_key.extend_from_slice(suffix);
+                visitor(&whole_key, sizes);
+            });
             drop(index);
             match progress {
                 WalkProgress::Done => return,
-                WalkProgress::After(key) => rest = rest.after(&key),
+                WalkProgress::After(key) => unvisited = unvisited.after(&key),
             }
         }
     }
@@ -148,7 +151,7 @@ impl Reader {
     }
 
     /// Returns the changes of a key up to a revision, the newest first, and whether there are more. It stops after `count_max`
-    /// changes, or after two that reach `bytes_max`.
+    /// changes, or once their records reach `bytes_max`, but the latter never before the second change.
     ///
     /// # Errors
     /// The backend fails.
@@ -163,28 +166,32 @@ impl Reader {
         let shared = &self.shared;
         let up_to = up_to.min(self.current_revision());
         let _pin = shared.revisions.pin();
-        let mut found = Vec::new();
-        shared
-            .index
-            .read()
-            .visit_versions(&KeyRange::single(key), 1, |_, versions| {
-                let newest_first = versions
-                    .revisions()
-                    .rev()
-                    .skip_while(|(revision, _)| revision.main > up_to);
-                found.extend(newest_first.take(count_max.saturating_add(1)));
-            });
+        let mut revisions = Vec::new();
+        let index = shared.index.read();
+        index.visit_versions(&KeyRange::single(key), 1, |_, versions| {
+            let newest_first = versions
+                .revisions()
+                .rev()
+                .skip_while(|(revision, _)| revision.main > up_to);
+            // One more than the limit shows that there are more.
+            revisions.extend(newest_first.take(count_max.saturating_add(1)));
+        });
+        drop(index);
         let mut changes = Vec::new();
         let mut bytes = 0;
-        for (revision, put) in found {
-            if changes.len() == count_max || changes.len() >= 2 && bytes >= bytes_max {
+        for (revision, put_bytes) in revisions {
+            let has_enough_bytes = changes.len() >= 2 && bytes >= bytes_max;
+            if changes.len() == count_max || has_enough_bytes {
                 return Ok((changes, true));
             }
-            let record = match put.map(|_| self.backend.value(revision)).transpose()? {
-                // A compaction that began before the pin has removed it.
-                Some(None) => break,
-                record => record.flatten(),
-            };
+            let mut record = None;
+            if put_bytes.is_some() {
+                record = self.backend.value(revision)?;
+                if record.is_none() {
+                    // A compaction that began before the pin has removed it.
+                    break;
+                }
+            }
             bytes += record.as_ref().map_or(0, Bytes::len);
             changes.push((revision.main, record));
         }

@@ -13,6 +13,7 @@ pub(crate) struct IntervalSet {
 }
 
 impl IntervalSet {
+    /// Adds the keys of a range.
     pub(crate) fn insert(&mut self, range: &KeyRange) {
         if range.is_empty() {
             return;
@@ -25,13 +26,14 @@ impl IntervalSet {
         self.insert_interval(range.start().to_vec(), end);
     }
 
+    /// Returns true if the key is in one of the intervals.
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
-        // Finds the last interval that starts at or before the key.
-        let before = (std::ops::Bound::Unbounded, std::ops::Bound::Included(key));
-        self.intervals
-            .range::<[u8], _>(before)
-            .next_back()
-            .is_some_and(|(_, end)| end.as_ref().is_none_or(|end| key < &end[..]))
+        // Only the last interval that starts at or before the key can contain it.
+        let up_to_key = (std::ops::Bound::Unbounded, std::ops::Bound::Included(key));
+        let Some((_, end)) = self.intervals.range::<[u8], _>(up_to_key).next_back() else {
+            return false;
+        };
+        end.as_ref().is_none_or(|end| key < &end[..])
     }
 
     /// Adds all keys of another set.
@@ -44,16 +46,19 @@ impl IntervalSet {
         }
     }
 
+    /// Adds an interval, and joins it with all intervals that overlap it or are adjacent to it.
     fn insert_interval(&mut self, mut start: Vec<u8>, mut end: Option<Vec<u8>>) {
-        // Joins the new interval with all intervals that overlap it or are adjacent to it.
-        while let Some((other_start, met_end)) = self.last_starting_by(&end) {
-            if met_end.as_ref().is_some_and(|other_end| *other_end < start) {
+        while let Some((other_start, other_end)) = self.last_starting_by(&end) {
+            let ends_before_start = other_end
+                .as_ref()
+                .is_some_and(|other_end| *other_end < start);
+            if ends_before_start {
                 break;
             }
             self.intervals.remove(&other_start);
             start = start.min(other_start);
-            end = match (end, met_end) {
-                (Some(end), Some(met_end)) => Some(end.max(met_end)),
+            end = match (end, other_end) {
+                (Some(end), Some(other_end)) => Some(end.max(other_end)),
                 _ => None,
             };
         }

@@ -1,20 +1,24 @@
 //! Tells whether two states of a key can be of one history.
 use quorate_proto::mvccpb::KeyValue;
 
-/// Returns true if a key that was `old` at a revision, or did not exist, can be `later` at that revision or a later one.
+/// Returns true if one history can have both states of a key: `old` at `revision`, and `later` at that revision or a later one.
+/// `old` is `None` if the key did not exist then.
 #[doc(hidden)]
 #[must_use]
 pub fn can_follow(old: Option<&KeyValue>, revision: i64, later: &KeyValue) -> bool {
     if later.mod_revision <= revision {
         return old == Some(later);
     }
-    // Each revision puts a key at most once.
-    let puts = 1..=later.mod_revision.saturating_sub(revision);
-    later.create_revision > revision
-        || old.is_some_and(|old| {
-            old.create_revision == later.create_revision
-                && puts.contains(&later.version.saturating_sub(old.version))
-        })
+    if later.create_revision > revision {
+        return true;
+    }
+    // The key existed at `revision` already. Each revision since then has put it at most once.
+    let Some(old) = old else {
+        return false;
+    };
+    let puts = later.version.saturating_sub(old.version);
+    let puts_max = later.mod_revision.saturating_sub(revision);
+    old.create_revision == later.create_revision && (1..=puts_max).contains(&puts)
 }
 
 #[cfg(test)]

@@ -79,7 +79,10 @@ impl PinnedRead {
                 range.key_bytes = measure_keys(&view, &range)?;
                 ranges.push(range);
             }
-            let oldest = ranges.iter().fold(pin.current, |at, one| at.min(one.at));
+            let oldest = ranges
+                .iter()
+                .map(|range| range.at)
+                .fold(pin.current, i64::min);
             pin.keep(oldest);
             Ok(PinnedRead(Arc::new(Pinned {
                 shared: shared.clone(),

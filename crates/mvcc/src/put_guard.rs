@@ -44,15 +44,18 @@ impl Reader {
                 ..*view
             };
             let mut path = TxnPath::from_compares(&view, pin.current, request)?;
-            let mut taken = |txn: &TxnRequest| {
-                let succeeded = path.next_branch(txn).0;
+            let mut take_chosen = |txn: &TxnRequest| {
+                let (succeeded, _) = path.next_branch(txn);
                 [succeeded, !succeeded]
             };
-            match find_put(request, None, &mut taken) {
-                Err(key) if view.get(key, pin.current)?.is_some() => return Ok(None),
-                Err(_) => return Err(Error::KeyNotFound.into()),
-                Ok(_) => path.rewind(),
+            if let Err(put_key) = find_put(request, None, &mut take_chosen) {
+                // The transaction would now reach a put of a key that it has deleted.
+                return match view.get(put_key, pin.current)? {
+                    Some(_) => Ok(None),
+                    None => Err(Error::KeyNotFound.into()),
+                };
             }
+            path.rewind();
             fail_other_branches(&mut guarded, &mut path, key);
             Ok(Some(guarded))
         })
@@ -66,43 +69,58 @@ pub fn deleted_key_put(request: &TxnRequest) -> Option<&Bytes> {
     find_put(request, None, &mut |txn| [true, !txn.compare.is_empty()]).err()
 }
 
-/// Searches the branches for which `may_take` returns true, success first. `deleted` is the lowest key from which earlier
-/// operations may have deleted all keys. Returns that key after this transaction, or as the error the key of the put.
+/// Searches a transaction for a put with `ignore_value` or `ignore_lease` after an open-ended deletion that covers its key.
+/// Returns the key of that put as the error.
+///
+/// `deleted_from` is the lowest start of the open-ended deletions before this transaction. The result is the lowest start after
+/// it. `may_take` returns whether to search the success branch and the failure branch.
 fn find_put<'a>(
     request: &'a TxnRequest,
-    deleted: Option<&'a Bytes>,
+    deleted_from: Option<&'a Bytes>,
     may_take: &mut impl FnMut(&TxnRequest) -> [bool; 2],
 ) -> Result<Option<&'a Bytes>, &'a Bytes> {
-    let mut lowest = deleted;
-    let branches = [&request.success, &request.failure].into_iter();
-    for (branch, _) in branches.zip(may_take(request)).filter(|(_, may)| *may) {
-        let mut from = deleted;
+    let mut lowest = deleted_from;
+    let branches = [&request.success, &request.failure];
+    for (branch, may_run) in branches.into_iter().zip(may_take(request)) {
+        if !may_run {
+            continue;
+        }
+        let mut branch_deleted_from = deleted_from;
         for op in branch {
             match &op.request {
                 Some(Request::RequestDeleteRange(delete)) if *delete.range_end == [0] => {
-                    from = from.into_iter().chain([&delete.key]).min();
+                    branch_deleted_from = lower_key(branch_deleted_from, Some(&delete.key));
                 }
-                Some(Request::RequestPut(put))
-                    if (put.ignore_value || put.ignore_lease)
-                        && from.is_some_and(|from| *from <= put.key) =>
-                {
-                    return Err(&put.key);
+                Some(Request::RequestPut(put)) if put.ignore_value || put.ignore_lease => {
+                    let is_deleted = branch_deleted_from.is_some_and(|from| *from <= put.key);
+                    if is_deleted {
+                        return Err(&put.key);
+                    }
                 }
-                Some(Request::RequestTxn(nested)) => from = find_put(nested, from, may_take)?,
+                Some(Request::RequestTxn(nested)) => {
+                    branch_deleted_from = find_put(nested, branch_deleted_from, may_take)?;
+                }
                 _ => {}
             }
         }
-        lowest = lowest.into_iter().chain(from).min();
+        lowest = lower_key(lowest, branch_deleted_from);
     }
     Ok(lowest)
+}
+
+/// Returns the lower one of the keys that are present.
+fn lower_key<'a>(first: Option<&'a Bytes>, second: Option<&'a Bytes>) -> Option<&'a Bytes> {
+    first.into_iter().chain(second).min()
 }
 
 /// Begins each branch that `path` does not take with a put of `key` that fails. A range would not do: older members of etcd drop
 /// ranges unchecked if no client of theirs waits.
 fn fail_other_branches(request: &mut TxnRequest, path: &mut TxnPath, key: &Bytes) {
-    let (taken, other) = match path.next_branch(request).0 {
-        true => (&mut request.success, &mut request.failure),
-        false => (&mut request.failure, &mut request.success),
+    let (succeeded, _) = path.next_branch(request);
+    let (taken, other) = if succeeded {
+        (&mut request.success, &mut request.failure)
+    } else {
+        (&mut request.failure, &mut request.success)
     };
     let put = PutRequest {
         key: key.clone(),

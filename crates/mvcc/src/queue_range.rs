@@ -33,21 +33,22 @@ pub(crate) fn read_queue_end(
     if request.limit != 1 || target(request) != Some(SortTarget::Create) {
         return Ok(None);
     }
-    let count = view.lock(at)?.count(range, at);
-    let Some(count) = count.filter(|count| *count > (view.options.index_chunk_keys / 8).max(1))
-    else {
+    let Some(count) = view.lock(at)?.count(range, at) else {
         return Ok(None);
     };
-    let other_filters = [
-        request.min_create_revision,
-        request.min_mod_revision,
-        request.max_mod_revision,
-    ];
-    let found = match order(request) {
+    // A short queue takes the ordinary path, which sorts it.
+    let short_queue_keys_max = (view.options.index_chunk_keys / 8).max(1);
+    if count <= short_queue_keys_max {
+        return Ok(None);
+    }
+    let filters_only_by_max_create = request.min_create_revision == 0
+        && request.min_mod_revision == 0
+        && request.max_mod_revision == 0;
+    let queue_end = match order(request) {
         Some(SortOrder::Ascend) if !has_revision_filters(request) => {
             oldest(view, request, range, at)?
         }
-        Some(SortOrder::Descend) if other_filters == [0; 3] => {
+        Some(SortOrder::Descend) if filters_only_by_max_create => {
             let created_max = match request.max_create_revision {
                 0 => at,
                 revision => revision.min(at),
@@ -60,15 +61,15 @@ pub(crate) fn read_queue_end(
         }
         _ => None,
     };
-    Ok(found.map(|(key, version)| QueueEnd {
+    Ok(queue_end.map(|(key, version)| QueueEnd {
         key,
         version,
         count,
     }))
 }
 
-/// Returns the key with the lowest create revision, and among those the lowest. Walks the range only if the key that the last
-/// walk has found is deleted.
+/// Returns the key with the lowest create revision; of several such keys, the first in key order. The result is cached, so the
+/// range is walked again only after that key is deleted.
 fn oldest(
     view: &View<'_>,
     request: &RangeRequest,
@@ -76,12 +77,12 @@ fn oldest(
     at: i64,
 ) -> Result<Option<(Bytes, KeyVersion)>, ReadError> {
     let bounds = [&request.key[..], &request.range_end[..]];
-    let known = view.lock(at)?.oldest_keys.lock().get(bounds, at);
-    if let Some(known) = known
-        && let Some(version) = view.get(&known.key, at)?
-        && version.create_revision == known.create_revision
+    let cached = view.lock(at)?.oldest_keys.lock().get(bounds, at);
+    if let Some(cached) = cached
+        && let Some(version) = view.get(&cached.key, at)?
+        && version.create_revision == cached.create_revision
     {
-        return Ok(Some((known.key, version)));
+        return Ok(Some((cached.key, version)));
     }
     let mut key = Vec::new();
     let mut oldest = None::<KeyVersion>;
@@ -99,11 +100,11 @@ fn oldest(
         return Ok(None);
     };
     let key = Bytes::from(key);
-    let found = OldestKey {
+    let entry = OldestKey {
         key: key.clone(),
         create_revision: version.create_revision,
         found_at: at,
     };
-    view.lock(at)?.oldest_keys.lock().insert(bounds, found);
+    view.lock(at)?.oldest_keys.lock().insert(bounds, entry);
     Ok(Some((key, version)))
 }

@@ -9,8 +9,7 @@ use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
 use crate::queue_range::read_queue_end;
-use crate::record::KeyParts;
-use crate::record::{KeyVersion, Record, encode_without_value};
+use crate::record::{KeyParts, KeyVersion, Record, encode_without_value, join_key};
 use crate::value_order::sort_by_value;
 use crate::view::{ReadError, View};
 use crate::{Error, KeyRange};
@@ -97,12 +96,13 @@ impl Fetched {
             sort_by_number(request, &mut self.matches);
             self.matches.truncate(kept);
         }
-        if let Some(out) = &mut self.keys_only {
-            let all = std::mem::take(out);
-            for found in &mut self.matches {
-                let start = out.len();
-                out.extend_from_slice(&all[found.keys_only.clone()]);
-                found.keys_only = start..out.len();
+        // Only the encoded key-values of the remaining keys are copied to a new buffer.
+        if let Some(encoded) = &mut self.keys_only {
+            let old_encoded = std::mem::take(encoded);
+            for range_match in &mut self.matches {
+                let start = encoded.len();
+                encoded.extend_from_slice(&old_encoded[range_match.keys_only.clone()]);
+                range_match.keys_only = start..encoded.len();
             }
         }
     }
@@ -136,9 +136,10 @@ pub(crate) fn read_range(
     if let Some(end) = read_queue_end(view, request, &range, at)? {
         let mut fetched = Fetched::new(request);
         fetched.push((&end.key, &[]), end.version);
+        let (kvs, _) = sort_then_read(view, request, fetched)?;
         return Ok(RangeResult {
             revision: current,
-            kvs: sort_then_read(view, request, fetched)?.0,
+            kvs,
             more: true,
             count: to_i64(end.count),
         });
@@ -220,7 +221,8 @@ fn fetch(
         return Ok(fetched);
     }
     let limit = fetch_limit(request);
-    let mut last = None;
+    // Set if the walk stops at the limit.
+    let mut last_key = None;
     let fetched = RefCell::new(fetched);
     let mut charged_bytes = 0;
     let visitor = |key: KeyParts<'_>, version| {
@@ -230,22 +232,25 @@ fn fetch(
             fetched.push(key, version);
         }
         if fetched.count == limit {
-            last = Some([key.0, key.1].concat());
+            last_key = Some(join_key(key));
             return ControlFlow::Break(());
         }
         ControlFlow::Continue(())
     };
-    view.walk(range, at, visitor, || {
+    let after_chunk = || {
         let mut fetched = fetched.borrow_mut();
         fetched.drop_beyond_limit(request);
         let new_bytes = fetched.memory_bytes().saturating_sub(charged_bytes);
         charged_bytes += new_bytes;
         view.charge_bytes(new_bytes)?;
         Ok(ControlFlow::Continue(()))
-    })?;
+    };
+    view.walk(range, at, visitor, after_chunk)?;
     let mut fetched = fetched.into_inner();
-    if let (Some(last), CountMode::All) = (last, count_mode) {
-        fetched.count += view.count(&range.after(&last), at)?;
+    if count_mode == CountMode::All
+        && let Some(last_key) = last_key
+    {
+        fetched.count += view.count(&range.after(&last_key), at)?;
     }
     Ok(fetched)
 }
@@ -281,26 +286,27 @@ fn sort_then_read(
     fetched: Fetched,
 ) -> Result<(Vec<Bytes>, bool), ReadError> {
     let Fetched {
-        matches: mut found,
+        mut matches,
         keys_only,
         ..
     } = fetched;
     if is_by_descending_key(request) {
-        found.reverse();
+        matches.reverse();
     }
-    sort_by_number(request, &mut found);
-    let more = truncate_to_limit(request, &mut found);
-    if let Some(keys_only) = keys_only {
-        let keys_only = Bytes::from(keys_only);
-        let slice = |found: RangeMatch| keys_only.slice(found.keys_only);
-        return Ok((found.into_iter().map(slice).collect(), more));
+    sort_by_number(request, &mut matches);
+    let more = truncate_to_limit(request, &mut matches);
+    if let Some(encoded) = keys_only {
+        let encoded = Bytes::from(encoded);
+        let kv_of = |range_match: RangeMatch| encoded.slice(range_match.keys_only);
+        return Ok((matches.into_iter().map(kv_of).collect(), more));
     }
-    let sizes = found
-        .iter()
-        .map(|found| found.version.record_bytes as usize);
-    view.check_bytes(sizes.sum())?;
+    let versions = matches.iter().map(|range_match| &range_match.version);
+    let record_sizes = versions
+        .clone()
+        .map(|version| version.record_bytes as usize);
+    view.check_bytes(record_sizes.sum())?;
     let mut kvs = Vec::new();
-    view.records(found.iter().map(|found| found.version.revision), &mut kvs)?;
+    view.records(versions.map(|version| version.revision), &mut kvs)?;
     Ok((kvs, more))
 }
 
@@ -309,10 +315,12 @@ fn sort_then_read(
 fn read_then_sort(
     view: &View<'_>,
     request: &RangeRequest,
-    found: &[RangeMatch],
+    matches: &[RangeMatch],
 ) -> Result<(Vec<Bytes>, bool), ReadError> {
-    let stored = |found: &RangeMatch| (found.version.revision, found.version.record_bytes);
-    let mut revisions: Vec<_> = found.iter().map(stored).collect();
+    let mut revisions: Vec<_> = matches
+        .iter()
+        .map(|RangeMatch { version, .. }| (version.revision, version.record_bytes))
+        .collect();
     if let Some(order) = order(request) {
         revisions = sort_by_value(view, revisions, order == SortOrder::Descend)?.collect();
     }
@@ -360,17 +368,17 @@ fn is_by_descending_key(request: &RangeRequest) -> bool {
 
 /// Sorts stably if the request sorts by version or by a revision. `SortOrder::None` means ascending; an unknown order sorts
 /// nothing.
-fn sort_by_number(request: &RangeRequest, found: &mut [RangeMatch]) {
-    let mut sort = |number: &dyn Fn(&KeyVersion) -> i64| match order(request) {
-        Some(SortOrder::None | SortOrder::Ascend) => found.sort_by_key(|one| number(&one.version)),
-        Some(SortOrder::Descend) => found.sort_by_key(|one| Reverse(number(&one.version))),
-        None => {}
+fn sort_by_number(request: &RangeRequest, matches: &mut [RangeMatch]) {
+    let number_of: fn(&RangeMatch) -> i64 = match target(request) {
+        Some(SortTarget::Version) => |key| key.version.version,
+        Some(SortTarget::Create) => |key| key.version.create_revision,
+        Some(SortTarget::Mod) => |key| key.version.revision.main,
+        Some(SortTarget::Key | SortTarget::Value) | None => return,
     };
-    match target(request) {
-        Some(SortTarget::Version) => sort(&|version| version.version),
-        Some(SortTarget::Create) => sort(&|version| version.create_revision),
-        Some(SortTarget::Mod) => sort(&|version| version.revision.main),
-        Some(SortTarget::Key | SortTarget::Value) | None => {}
+    match order(request) {
+        Some(SortOrder::None | SortOrder::Ascend) => matches.sort_by_key(number_of),
+        Some(SortOrder::Descend) => matches.sort_by_key(|key| Reverse(number_of(key))),
+        None => {}
     }
 }
 

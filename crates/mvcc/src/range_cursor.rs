@@ -12,7 +12,7 @@ use crate::pinned_read::{PinnedRange, PinnedRead};
 use crate::range::{
     fetch_limit, has_revision_filters, limit, order, passes_filters, target, to_i64, without_value,
 };
-use crate::record::{KeyVersion, Record, encode_without_value};
+use crate::record::{KeyVersion, Record, encode_without_value, join_key};
 use crate::value_order::sort_by_value;
 use crate::view::{ReadError, View};
 use crate::{Error, KeyRange, Options, RangeSummary};
@@ -139,14 +139,14 @@ impl RangeCursor {
         let visitor = |_: KeyParts<'_>, version: KeyVersion| {
             bytes += version.record_bytes as usize;
             keys_left -= 1;
-            match keys_left == 0 || bytes > bytes_max {
-                true => ControlFlow::Break(()),
-                false => ControlFlow::Continue(()),
+            if keys_left == 0 || bytes > bytes_max {
+                return ControlFlow::Break(());
             }
+            ControlFlow::Continue(())
         };
-        let between = || Ok(ControlFlow::Continue(()));
+        let after_chunk = || Ok(ControlFlow::Continue(()));
         self.read
-            .step(|view| view.walk(&range.keys, range.at, visitor, between))?;
+            .step(|view| view.walk(&range.keys, range.at, visitor, after_chunk))?;
         Ok(bytes > bytes_max)
     }
 
@@ -176,11 +176,12 @@ impl RangeCursor {
             let kvs = self.next_kvs(usize::MAX)?;
             return Ok(kvs.iter().map(Bytes::len).collect());
         }
-        let lens = read.step(|view| {
+        let lens: Vec<usize> = read.step(|view| {
             let count = self.fill(view)?;
             Ok(self.batch.iter().take(count).map(Entry::len).collect())
-        });
-        lens.inspect(|lens: &Vec<usize>| self.advance(lens.len()))
+        })?;
+        self.advance(lens.len());
+        Ok(lens)
     }
 
     /// Drops the next `count` entries of the batch, and counts them against the request's limit.
@@ -189,14 +190,16 @@ impl RangeCursor {
         self.left -= count;
     }
 
-    /// Returns the number of the next `count` entries with which they reach `bytes_max`, or else `count`.
+    /// Returns how many of the next `count` entries it takes to reach `bytes_max`, or `count` if they stay below it.
     fn count_within(&self, count: usize, bytes_max: usize) -> usize {
         let mut bytes = 0;
-        let last = self.batch.iter().take(count).position(|entry| {
+        for (position, entry) in self.batch.iter().take(count).enumerate() {
             bytes += entry.len();
-            bytes >= bytes_max
-        });
-        last.map_or(count, |last| last + 1)
+            if bytes >= bytes_max {
+                return position + 1;
+            }
+        }
+        count
     }
 
     /// Returns the revisions among the next `count` entries.
@@ -217,8 +220,11 @@ impl RangeCursor {
             let kv = match entry {
                 Entry::Encoded(kv) => Bytes::copy_from_slice(kv),
                 Entry::Stored(revision, _) => {
-                    let record = records.next().flatten();
-                    let record = record.map_or_else(|| view.load(*revision), Ok)?;
+                    let record = match records.next().flatten() {
+                        Some(record) => record,
+                        // The read ahead has left this one out.
+                        None => view.load(*revision)?,
+                    };
                     if drops_values {
                         without_value(&record, &Record::parse_stored(&record, *revision)?)
                     } else {
@@ -245,18 +251,15 @@ impl RangeCursor {
             self.batch = batch.into();
             self.position = position;
         }
-        Ok(self
-            .batch
-            .len()
-            .min(self.left)
-            .min(view.options.records_per_read()))
+        let allowed = self.batch.len().min(self.left);
+        Ok(allowed.min(view.options.records_per_read()))
     }
 }
 
 /// Returns the approximate memory in bytes that a cursor needs to sort a range.
 pub(crate) fn sort_bytes(range: &PinnedRange, options: &Options) -> usize {
     let fetched = range.count.min(fetch_limit(&range.request));
-    let keys = match sort_target(range) {
+    let key_count = match sort_target(range) {
         _ if range.request.count_only => 0,
         None => 0,
         Some(SortTarget::Value) => fetched,
@@ -265,8 +268,9 @@ pub(crate) fn sort_bytes(range: &PinnedRange, options: &Options) -> usize {
             .min(limit(&range.request)),
     };
     let KeyBytes { longest, total } = range.key_bytes;
-    let key_bytes = keys.saturating_mul(longest).min(total);
-    keys.saturating_mul(SORTED_KEY_BYTES)
+    let key_bytes = key_count.saturating_mul(longest).min(total);
+    key_count
+        .saturating_mul(SORTED_KEY_BYTES)
         .saturating_add(key_bytes)
 }
 
@@ -276,8 +280,8 @@ pub(crate) fn measure_keys(view: &View<'_>, range: &PinnedRange) -> Result<KeyBy
     let mut bytes = KeyBytes::default();
     let keeps_keys = range.request.keys_only && !range.request.count_only && !drops_values(range);
     if keeps_keys && sort_target(range).is_some() {
-        visit_ranked(view, range, |_, key, _| {
-            let len = key.0.len() + key.1.len();
+        visit_ranked(view, range, |_, (prefix, suffix), _| {
+            let len = prefix.len() + suffix.len();
             bytes.longest = bytes.longest.max(len);
             bytes.total = bytes.total.saturating_add(len);
         })?;
@@ -332,13 +336,14 @@ fn in_key_order(
     let visitor = |key: KeyParts<'_>, version| {
         if passes_filters(&range.request, &version) {
             batch.push(entry(range, key, &version));
-            bytes_left = bytes_left.saturating_sub(key.0.len() + key.1.len());
+            let (prefix, suffix) = key;
+            bytes_left = bytes_left.saturating_sub(prefix.len() + suffix.len());
         }
         keys_left -= 1;
         if keys_left > 0 && bytes_left > 0 && batch.len() < wanted {
             return ControlFlow::Continue(());
         }
-        next = Position::AfterKey([key.0, key.1].concat());
+        next = Position::AfterKey(join_key(key));
         ControlFlow::Break(())
     };
     view.walk(&keys, range.at, visitor, || Ok(ControlFlow::Continue(())))?;
@@ -369,31 +374,33 @@ fn in_rank_order(
         Position::AfterRank(rank) => Some(*rank),
         _ => None,
     };
-    let len = sorted_batch_len(range, view.options).min(wanted);
-    let last = if range.count > len {
-        nth_rank(view, range, after, len)?
+    let batch_len = sorted_batch_len(range, view.options).min(wanted);
+    // A first walk finds the rank at which the batch ends. It is `None` if the batch reaches the end of the range.
+    let last_rank = if range.count > batch_len {
+        nth_rank(view, range, after, batch_len)?
     } else {
         None
     };
-    let mut batch = Vec::with_capacity(len.min(range.count));
+    let mut batch = Vec::with_capacity(batch_len.min(range.count));
     visit_ranked(view, range, |rank, key, version| {
-        if Some(rank) > after && last.is_none_or(|last| rank <= last) {
+        let is_after_position = after.is_none_or(|after| rank > after);
+        if is_after_position && last_rank.is_none_or(|last_rank| rank <= last_rank) {
             batch.push((rank, entry(range, key, version)));
         }
     })?;
     batch.sort_unstable_by_key(|(rank, _)| *rank);
     let batch = batch.into_iter().map(|(_, entry)| entry).collect();
-    Ok((batch, last.map_or(Position::End, Position::AfterRank)))
+    Ok((batch, last_rank.map_or(Position::End, Position::AfterRank)))
 }
 
 /// Returns the number of keys in one batch of a sorted range: enough for at most `SORTED_BATCHES_MAX` batches.
 fn sorted_batch_len(range: &PinnedRange, options: &Options) -> usize {
-    let least = options
+    let len_for_short_keys = options
         .index_chunk_keys
         .saturating_mul(CHUNKS_PER_SORTED_BATCH_MIN);
-    let fitting = options.scan_batch_bytes / range.key_bytes.longest.max(1);
-    let least = least.min(fitting).max(1);
-    range.count.div_ceil(SORTED_BATCHES_MAX).max(least)
+    let len_within_bytes = options.scan_batch_bytes / range.key_bytes.longest.max(1);
+    let len_min = len_for_short_keys.min(len_within_bytes).max(1);
+    range.count.div_ceil(SORTED_BATCHES_MAX).max(len_min)
 }
 
 /// Returns the sort position of the `n`-th key after `after` in the sorted result, counted from 1, or `None` if fewer
@@ -404,22 +411,27 @@ fn nth_rank(
     after: Option<Rank>,
     n: usize,
 ) -> Result<Option<Rank>, ReadError> {
-    let mut lowest: Vec<Rank> = Vec::new();
-    let mut nth = None;
-    let select = |lowest: &mut Vec<Rank>| {
-        let nth = *lowest.select_nth_unstable(n - 1).1;
-        lowest.truncate(n);
+    // Whenever there are `2 * n` candidates, the higher half is dropped. Later ranks must be below the highest one that stays.
+    let mut candidates: Vec<Rank> = Vec::new();
+    let mut cutoff = None;
+    let keep_lowest = |candidates: &mut Vec<Rank>| {
+        let (_, &mut nth, _) = candidates.select_nth_unstable(n - 1);
+        candidates.truncate(n);
         nth
     };
     visit_ranked(view, range, |rank, _, _| {
-        if Some(rank) > after && nth.is_none_or(|nth| rank < nth) {
-            lowest.push(rank);
-            if lowest.len() == 2 * n {
-                nth = Some(select(&mut lowest));
+        let is_after_position = after.is_none_or(|after| rank > after);
+        if is_after_position && cutoff.is_none_or(|cutoff| rank < cutoff) {
+            candidates.push(rank);
+            if candidates.len() == 2 * n {
+                cutoff = Some(keep_lowest(&mut candidates));
             }
         }
     })?;
-    Ok((lowest.len() >= n).then(|| select(&mut lowest)))
+    if candidates.len() < n {
+        return Ok(None);
+    }
+    Ok(Some(keep_lowest(&mut candidates)))
 }
 
 /// Calls `visit` in key order with each key that a sort considers, and its `Rank`. As in etcd, these are the first

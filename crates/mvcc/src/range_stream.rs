@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb::RangeRequest;
 
 use crate::range::{CountMode, RangeResult};
-use crate::record::{Record, varint_len};
+use crate::record::{Record, number_len, varint_len};
 use crate::view::ReadLimit;
 use crate::{Error, Reader, Revision};
 
@@ -123,7 +123,9 @@ impl RangeStream {
             return Ok(None);
         }
         let mut result = self.read()?;
-        if result.more && self.request.sort_target != 0 && self.request.limit < self.total_max {
+        let needs_more_chunks = result.more && self.request.limit < self.total_max;
+        if needs_more_chunks && self.request.sort_target != 0 {
+            // Only a result of a single chunk is sorted. This one is read again in key order, at the same revision.
             self.request.sort_target = 0;
             if self.request.revision <= 0 {
                 self.request.revision = result.revision;
@@ -131,6 +133,7 @@ impl RangeStream {
             result = self.read()?;
         }
         if self.revision == 0 {
+            // The first chunk fixes the revision of all later ones.
             self.revision = result.revision;
             if self.request.revision <= 0 {
                 self.request.revision = result.revision;
@@ -253,24 +256,14 @@ fn next_limit(limit: i64, bytes: usize, target_bytes: usize) -> i64 {
 
 /// Returns the size of the message that etcd would send for a result. etcd uses this size to adjust the limit.
 fn response_bytes(result: &RangeResult) -> usize {
-    let number = |value: i64| {
-        if value == 0 {
-            0
-        } else {
-            1 + varint_len(value.cast_unsigned())
-        }
-    };
-    let header = number(result.revision);
-    let kvs: usize = result
-        .kvs
-        .iter()
-        .map(|kv| 1 + varint_len(kv.len() as u64) + kv.len())
-        .sum();
-    1 + varint_len(header as u64)
-        + header
-        + kvs
-        + number(i64::from(result.more))
-        + number(result.count)
+    let header_len = number_len(result.revision);
+    let kvs_len: usize = result.kvs.iter().map(|kv| field_len(kv.len())).sum();
+    field_len(header_len) + kvs_len + number_len(i64::from(result.more)) + number_len(result.count)
+}
+
+/// Returns the encoded length of a field with a message of `len` bytes: its tag, its length and the message.
+fn field_len(len: usize) -> usize {
+    1 + varint_len(len as u64) + len
 }
 
 #[cfg(test)]

@@ -245,21 +245,22 @@ impl Reader {
         let mut rows_left = rows_max;
         let mut bytes_left = bytes_max;
         while next.main < to {
-            // A revision is always read to its end, whatever the limits are.
-            let (end, rows, bytes) = if rows_left > 0 && bytes_left > 0 {
-                (Revision { main: to, sub: 0 }, rows_left, bytes_left)
+            let rows = if rows_left > 0 && bytes_left > 0 {
+                txn.revisions(next, Revision { main: to, sub: 0 }, rows_left, bytes_left)?
             } else {
+                // A revision is always read to its end, whatever the limits are.
                 let options = &self.shared.options;
-                (
-                    Revision {
-                        main: next.main + 1,
-                        sub: 0,
-                    },
+                let revision_end = Revision {
+                    main: next.main + 1,
+                    sub: 0,
+                };
+                txn.revisions(
+                    next,
+                    revision_end,
                     options.scan_batch_rows,
                     options.scan_batch_bytes,
-                )
+                )?
             };
-            let rows = txn.revisions(next, end, rows, bytes)?;
             let Some(last) = rows.last() else {
                 break;
             };
@@ -271,12 +272,9 @@ impl Reader {
             bytes_left = bytes_left.saturating_sub(rows.iter().map(|row| row.record.len()).sum());
             for row in rows {
                 let event = event_of(row.rev, row.tombstone, row.record)?;
-                match revisions
-                    .last_mut()
-                    .filter(|last| last.main == row.rev.main)
-                {
-                    Some(last) => last.events.push(event),
-                    None => revisions.push(RevisionEvents {
+                match revisions.last_mut() {
+                    Some(last) if last.main == row.rev.main => last.events.push(event),
+                    _ => revisions.push(RevisionEvents {
                         main: row.rev.main,
                         events: vec![event],
                     }),
@@ -330,6 +328,7 @@ impl Reader {
         })
     }
 
+    /// Reads a range within a limit. `count_mode` says which keys the `count` of the result covers.
     pub(crate) fn range_with_count_mode(
         &self,
         request: &RangeRequest,
@@ -389,7 +388,7 @@ impl History for Reader {
             let txn = self.backend.read()?;
             Ok(txn.revisions(from, to, rows_max.max(1), bytes_max)?)
         };
-        // A damaged value also fails the transactions that others have open at that moment.
+        // A damaged value also fails the transactions that others have open at that moment, so the read is retried once.
         let rows = match read() {
             Err(error) if self.is_damaged_value(&error) => read(),
             rows => rows,

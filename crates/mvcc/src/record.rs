@@ -10,6 +10,11 @@ use crate::Error;
 /// A key as the key index holds it: the prefix that it shares with its neighbors, and the rest.
 pub(crate) type KeyParts<'a> = (&'a [u8], &'a [u8]);
 
+/// Returns a copy of the whole key.
+pub(crate) fn join_key((prefix, suffix): KeyParts<'_>) -> Vec<u8> {
+    [prefix, suffix].concat()
+}
+
 /// Fields of a stored record, which is an encoded `mvccpb.KeyValue`. Key and value are ranges of its bytes.
 ///
 /// **Shape**: Protobuf fields in the order of their numbers; those with default values are left out: key (1, bytes), create
@@ -58,7 +63,8 @@ impl Record {
         while at < bytes.len() {
             let tag = varint(bytes, &mut at)?;
             let field = u32::try_from(tag >> 3).ok()?;
-            match tag & 7 {
+            let wire_type = tag & 0b111;
+            match wire_type {
                 WIRE_VARINT => {
                     let number = varint(bytes, &mut at)?.cast_signed();
                     match field {
@@ -173,6 +179,7 @@ pub(crate) fn key_parts_len(key: KeyParts<'_>) -> usize {
     }
 }
 
+/// Appends the key field, unless the key is empty.
 fn put_key_parts(out: &mut Vec<u8>, key: KeyParts<'_>) {
     let (prefix, rest) = key;
     let len = prefix.len() + rest.len();
@@ -185,7 +192,7 @@ fn put_key_parts(out: &mut Vec<u8>, key: KeyParts<'_>) {
 }
 
 /// Returns the encoded length of a varint field with its tag; 0 if its value is 0 and so left out.
-fn number_len(value: i64) -> usize {
+pub(crate) fn number_len(value: i64) -> usize {
     if value == 0 {
         0
     } else {

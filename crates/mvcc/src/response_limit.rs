@@ -81,7 +81,11 @@ fn subtract_txn_records(request: &TxnRequest, mut left: usize) -> Option<usize> 
             Some(Request::RequestRange(range)) => left.checked_sub(records_of_range(range)?)?,
             Some(Request::RequestPut(put)) => left.checked_sub(usize::from(put.prev_kv))?,
             Some(Request::RequestDeleteRange(delete)) if delete.prev_kv => {
-                left.checked_sub(delete.range_end.is_empty().then_some(1)?)?
+                // The number of keys in an interval has no known limit.
+                if !delete.range_end.is_empty() {
+                    return None;
+                }
+                left.checked_sub(1)?
             }
             Some(Request::RequestTxn(nested)) => subtract_txn_records(nested, left)?,
             Some(Request::RequestDeleteRange(_)) | None => left,
@@ -131,7 +135,8 @@ fn measure_branch(
 ) -> Result<(), ReadError> {
     let measure =
         |range: &RangeRequest| read_range(view, range, current, compact, CountMode::All).map(drop);
-    for op in path.next_branch(request).1 {
+    let (_, ops) = path.next_branch(request);
+    for op in ops {
         match &op.request {
             Some(Request::RequestRange(range)) => measure(range)?,
             Some(Request::RequestPut(put)) if put.prev_kv => {

@@ -115,7 +115,7 @@ impl KeyIndexBuilder {
     /// # Errors
     /// [`Error::Corrupt`] if a revision is invalid or not above the previous one, or a record does not decode.
     pub fn add_rows(&mut self, rows: &[TableRow]) -> Result<(), Error> {
-        for (_, key, record) in rows.iter().filter(|row| row.0 == Table::Key) {
+        for (_, key, record) in rows.iter().filter(|(table, ..)| *table == Table::Key) {
             let (revision, tombstone) = Revision::from_table_key(key).ok_or(Error::Corrupt {
                 main: self.newest.main,
                 sub: self.newest.sub,
@@ -210,9 +210,9 @@ impl KeyIndexBuilder {
         // The sort is stable, so the rows of one key stay in order.
         self.batch
             .sort_by(|a, b| keys[a.start..a.end].cmp(&keys[b.start..b.end]));
-        for row in &self.batch {
-            if !self.index.restore(&keys[row.start..row.end], row.row) {
-                let revision = row.row.revision();
+        for &BatchRow { start, end, row } in &self.batch {
+            if !self.index.restore(&keys[start..end], row) {
+                let revision = row.revision();
                 let expected = "a revision above those of the same key";
                 return Err(Error::Corrupt {
                     main: revision.main,

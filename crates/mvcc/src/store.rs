@@ -435,6 +435,7 @@ impl Store {
         }
     }
 
+    /// Fails if the store is poisoned. Panics if the transaction belongs to another backend.
     fn check_usable(&self, txn: &ApplyTxn) -> Result<(), Error> {
         assert!(
             txn.belongs_to(&self.shared.backend),
@@ -487,8 +488,16 @@ impl Store {
         outcome: Result<R, Error>,
         to_result: impl FnOnce(R, LeaseChanges) -> T,
     ) -> Result<WriteResult<T>, Error> {
-        let outcome = outcome.inspect_err(|_| self.poisoned = set.next_sub > 0)?;
-        if set.next_sub > 0 {
+        let has_changes = set.next_sub > 0;
+        let outcome = match outcome {
+            Ok(outcome) => outcome,
+            Err(error) => {
+                // The changes before the failure are in the index, and cannot be undone.
+                self.poisoned = has_changes;
+                return Err(error);
+            }
+        };
+        if has_changes {
             self.last_change.record(txn);
             for event in &set.events {
                 let is_tombstone = event.kind == EventKind::Delete;

@@ -180,7 +180,8 @@ impl<'a> PreCheck<'a> {
         request: &TxnRequest,
         path: &mut TxnPath,
     ) -> Result<(), ReadError> {
-        for op in path.next_branch(request).1 {
+        let (_, ops) = path.next_branch(request);
+        for op in ops {
             match &op.request {
                 Some(Request::RequestRange(range)) => self.check_range(range)?,
                 Some(Request::RequestPut(put)) => self.check_put(put)?,
@@ -226,8 +227,9 @@ impl<'a> PreCheck<'a> {
             return Err(Error::LeaseNotFound.into());
         }
         if request.ignore_value || request.ignore_lease {
-            let gone = self.deleted.contains(&request.key) && !self.put.contains(&request.key);
-            if gone || self.view.get(&request.key, self.current)?.is_none() {
+            let is_deleted =
+                self.deleted.contains(&request.key) && !self.put.contains(&request.key);
+            if is_deleted || self.view.get(&request.key, self.current)?.is_none() {
                 return Err(Error::KeyNotFound.into());
             }
         }
@@ -245,7 +247,9 @@ pub(crate) fn chosen_ranges<'a>(
     compact: i64,
 ) -> Result<(bool, Vec<&'a RangeRequest>), ReadError> {
     let mut path = TxnPath::from_compares(view, current, request)?;
-    PreCheck::new(view, current, compact, &|_| false).check(request, &mut path)?;
+    // Only puts ask for a lease, and there are none.
+    let lease_exists = |_| false;
+    PreCheck::new(view, current, compact, &lease_exists).check(request, &mut path)?;
     path.rewind();
     let (succeeded, ops) = path.next_branch(request);
     let range = |op: &'a RequestOp| match &op.request {

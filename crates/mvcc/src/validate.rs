@@ -164,13 +164,13 @@ struct BranchChanges<'a> {
 fn changes_of_branch(ops: &[RequestOp]) -> Result<BranchChanges<'_>, Error> {
     let mut changes = BranchChanges::default();
     for op in ops {
-        if let Some(Request::RequestDeleteRange(request)) = &op.request
-            // etcd treats the end of a range to the end of all keys as an ordinary key of one zero byte. That interval is empty.
-            && *request.range_end != [0]
-        {
-            changes
-                .deletes
-                .insert(&KeyRange::from_wire(&request.key, &request.range_end));
+        if let Some(Request::RequestDeleteRange(request)) = &op.request {
+            // etcd treats the end of an open-ended range as an ordinary key of one zero byte. That interval is empty.
+            let is_open_ended = *request.range_end == [0];
+            if !is_open_ended {
+                let range = KeyRange::from_wire(&request.key, &request.range_end);
+                changes.deletes.insert(&range);
+            }
         }
     }
     for op in ops {
@@ -181,16 +181,27 @@ fn changes_of_branch(ops: &[RequestOp]) -> Result<BranchChanges<'_>, Error> {
         }
     }
     for op in ops {
-        if let Some(Request::RequestPut(request)) = &op.request
-            && (changes.deletes.contains(&request.key) || !changes.puts.insert(&request.key))
-        {
-            return Err(Error::DuplicateKey);
+        if let Some(Request::RequestPut(request)) = &op.request {
+            changes.add_put(&request.key)?;
         }
     }
     Ok(changes)
 }
 
 impl<'a> BranchChanges<'a> {
+    /// Adds a put. Fails if its key is already put or deleted.
+    fn add_put(&mut self, key: &'a [u8]) -> Result<(), Error> {
+        if self.deletes.contains(key) {
+            return Err(Error::DuplicateKey);
+        }
+        let is_new = self.puts.insert(key);
+        if is_new {
+            Ok(())
+        } else {
+            Err(Error::DuplicateKey)
+        }
+    }
+
     /// Adds the changes of both branches of a nested transaction. Fails if it puts a key that is already put or
     /// deleted.
     fn add_nested(
@@ -199,9 +210,7 @@ impl<'a> BranchChanges<'a> {
         failure: BranchChanges<'a>,
     ) -> Result<(), Error> {
         for key in &success.puts {
-            if self.deletes.contains(key) || !self.puts.insert(key) {
-                return Err(Error::DuplicateKey);
-            }
+            self.add_put(key)?;
         }
         for key in &failure.puts {
             // Only one of the two branches will run, so both may put the same key.

@@ -31,21 +31,35 @@ impl Place {
             return Place::default();
         }
         let common = value.iter().zip(pivot).take_while(|(a, b)| a == b).count();
-        let mut next = ([0; COMPARED_BYTES], 0);
-        for (slot, byte) in next.0.iter_mut().zip(&value[common..]) {
-            *slot = *byte;
-            next.1 += 1;
-        }
+        let after_common = &value[common..];
+        let next_len = after_common.len().min(COMPARED_BYTES);
+        let mut next_bytes = [0; COMPARED_BYTES];
+        next_bytes[..next_len].copy_from_slice(&after_common[..next_len]);
+        let sign = side as i64;
         Place {
-            distance: side as i64 * (i64::MAX - crate::range::to_i64(common)),
-            next,
+            distance: sign * (i64::MAX - crate::range::to_i64(common)),
+            next: (
+                next_bytes,
+                u8::try_from(next_len).expect("it is at most `COMPARED_BYTES`"),
+            ),
         }
     }
 
     /// Returns true if this sort key covers the value to its end, so that all values with the same one are equal.
     fn is_exact(&self) -> bool {
-        usize::from(self.next.1) < COMPARED_BYTES
+        let (_, next_len) = self.next;
+        usize::from(next_len) < COMPARED_BYTES
     }
+}
+
+/// A key during the sort.
+struct SortKey {
+    /// Place of its value in the last round that compared it.
+    place: Place,
+    /// Position in the input, which orders equal values.
+    number: usize,
+    revision: Revision,
+    record_bytes: u32,
 }
 
 /// Sorts revisions, each with the length of its record, by the values of their records. Those with equal values keep their order.
@@ -54,34 +68,43 @@ pub(crate) fn sort_by_value(
     revisions: Vec<(Revision, u32)>,
     is_descending: bool,
 ) -> Result<impl Iterator<Item = (Revision, u32)>, ReadError> {
-    let value = |(revision, _)| -> Result<Bytes, ReadError> {
+    let read_value = |revision| -> Result<Bytes, ReadError> {
         let record = view.record_to_compare(revision)?;
         Ok(record.slice(Record::parse_stored(&record, revision)?.value))
     };
     let numbered = revisions.into_iter().enumerate();
     let mut keys: Vec<_> = numbered
-        .map(|(number, revision)| (Place::default(), number, revision))
+        .map(|(number, (revision, record_bytes))| SortKey {
+            place: Place::default(),
+            number,
+            revision,
+            record_bytes,
+        })
         .collect();
-    let mut groups: Vec<Range<usize>> = Vec::from_iter((keys.len() > 1).then_some(0..keys.len()));
-    while let Some(group) = groups.pop() {
-        let mut start = group.start;
-        let group = &mut keys[group];
-        let pivot = value(group[group.len() / 2].2)?;
+    // Positions of the keys whose order among each other is not known yet.
+    let mut groups: Vec<Range<usize>> = Vec::new();
+    if keys.len() > 1 {
+        groups.push(0..keys.len());
+    }
+    while let Some(positions) = groups.pop() {
+        let mut start = positions.start;
+        let group = &mut keys[positions];
+        let pivot = read_value(group[group.len() / 2].revision)?;
         // In the order of the file, each page is read once, however small the caches are.
-        group.sort_unstable_by_key(|(_, _, revision)| *revision);
-        for (place, _, revision) in &mut *group {
-            *place = Place::of(&value(*revision)?, &pivot);
+        group.sort_unstable_by_key(|key| key.revision);
+        for key in &mut *group {
+            key.place = Place::of(&read_value(key.revision)?, &pivot);
         }
         group.sort_unstable_by(|a, b| {
             let (first, second) = if is_descending { (b, a) } else { (a, b) };
-            first.0.cmp(&second.0).then(a.1.cmp(&b.1))
+            first.place.cmp(&second.place).then(a.number.cmp(&b.number))
         });
-        for equal in group.chunk_by(|a, b| a.0 == b.0) {
-            if equal.len() > 1 && !equal[0].0.is_exact() {
-                groups.push(start..start + equal.len());
+        for tied in group.chunk_by(|a, b| a.place == b.place) {
+            if tied.len() > 1 && !tied[0].place.is_exact() {
+                groups.push(start..start + tied.len());
             }
-            start += equal.len();
+            start += tied.len();
         }
     }
-    Ok(keys.into_iter().map(|(_, _, revision)| revision))
+    Ok(keys.into_iter().map(|key| (key.revision, key.record_bytes)))
 }

@@ -19,7 +19,7 @@ pub(crate) struct View<'a> {
     pub(crate) index: &'a RwLock<KeyIndex>,
     pub(crate) record_source: &'a dyn RecordSource,
     pub(crate) options: &'a Options,
-    /// VisibleRevisions to check for a compaction that overtakes the reader; `None` if a pin blocks compactions.
+    /// Revisions to check for a compaction that overtakes the reader; `None` if a pin blocks compactions.
     pub(crate) overtaken_by: Option<&'a VisibleRevisions>,
     /// Remaining budget of the read; `None` if it has no limit.
     pub(crate) budget: Option<&'a Budget>,
@@ -200,22 +200,22 @@ impl View<'_> {
             return Ok(());
         }
         let mut revisions = revisions.peekable();
-        let mut part = Vec::with_capacity(revisions.len().min(self.options.records_per_read()));
+        let mut batch = Vec::with_capacity(revisions.len().min(self.options.records_per_read()));
         while revisions.peek().is_some() {
-            part.clear();
-            part.extend(revisions.by_ref().take(self.options.records_per_read()));
-            let left = self.budget.map_or(usize::MAX, |budget| budget.bytes.get());
-            let records = self
-                .record_source
-                .records(&part, left.min(self.options.scan_batch_bytes))?;
-            for (revision, record) in part.iter().zip(records) {
-                out.push(match record {
+            batch.clear();
+            batch.extend(revisions.by_ref().take(self.options.records_per_read()));
+            let bytes_left = self.budget.map_or(usize::MAX, Budget::bytes_left);
+            let bytes_max = bytes_left.min(self.options.scan_batch_bytes);
+            let records = self.record_source.records(&batch, bytes_max)?;
+            for (revision, record) in batch.iter().zip(records) {
+                match record {
                     Some(record) => {
                         self.charge_record(&record)?;
-                        record
+                        out.push(record);
                     }
-                    None => self.record(*revision)?,
-                });
+                    // The batch read has left this one out.
+                    None => out.push(self.record(*revision)?),
+                }
             }
         }
         Ok(())
@@ -254,40 +254,39 @@ impl View<'_> {
     }
 
     /// Visits the keys of a range that exist at a main revision, in key order, until the visitor breaks. The visitor runs with
-    /// the index lock held. `between` runs after each chunk without the lock, and may also stop the walk.
+    /// the index lock held. `after_chunk` runs after each chunk without the lock, and may also stop the walk.
     pub(crate) fn walk(
         &self,
         range: &KeyRange,
         main: i64,
         mut visitor: impl FnMut(KeyParts<'_>, KeyVersion) -> ControlFlow<()>,
-        mut between: impl FnMut() -> Result<ControlFlow<()>, ReadError>,
+        mut after_chunk: impl FnMut() -> Result<ControlFlow<()>, ReadError>,
     ) -> Result<(), ReadError> {
-        let mut rest = None;
+        let chunk_keys = self.options.index_chunk_keys;
+        let mut after_last_chunk = None;
         loop {
-            let mut seen = 0;
-            let count = |key: KeyParts<'_>, version: KeyVersion| {
-                seen += 1;
+            let unvisited = after_last_chunk.as_ref().unwrap_or(range);
+            let mut visited = 0;
+            let counting_visitor = |key: KeyParts<'_>, version: KeyVersion| {
+                visited += 1;
                 visitor(key, version)
             };
-            let walk = self.lock(main)?.visit(
-                rest.as_ref().unwrap_or(range),
-                main,
-                self.options.index_chunk_keys,
-                count,
-            );
+            let progress = self
+                .lock(main)?
+                .visit(unvisited, main, chunk_keys, counting_visitor);
             // A full chunk has examined `chunk_keys` keys, including those that did not exist then.
-            let examined = match walk {
-                WalkProgress::Done => seen,
-                WalkProgress::After(_) => self.options.index_chunk_keys,
+            let examined = match progress {
+                WalkProgress::Done => visited,
+                WalkProgress::After(_) => chunk_keys,
             };
             self.charge_keys(examined)?;
             self.record_source.count_visited(examined)?;
-            if between()?.is_break() {
+            if after_chunk()?.is_break() {
                 return Ok(());
             }
-            match walk {
+            match progress {
                 WalkProgress::Done => return Ok(()),
-                WalkProgress::After(key) => rest = Some(range.after(&key)),
+                WalkProgress::After(key) => after_last_chunk = Some(range.after(&key)),
             }
         }
     }
@@ -297,10 +296,12 @@ impl View<'_> {
         if let Some(count) = self.lock(main)?.count(range, main) {
             return Ok(count);
         }
-        // The index has later revisions, so the keys at this one no longer change.
+        // The index has later revisions, so the keys at this one no longer change, and their count can be cached.
         let enclosing = self.lock(main)?.past_counts.lock().enclosing(range, main);
         let count = match enclosing {
-            Some((count, before)) => count - self.count_by_walk(&before, main)?,
+            Some((enclosing_count, before_range)) => {
+                enclosing_count - self.count_by_walk(&before_range, main)?
+            }
             None => self.count_by_walk(range, main)?,
         };
         self.lock(main)?

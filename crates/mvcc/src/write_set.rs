@@ -44,7 +44,7 @@ impl WriteSet {
         if self.changes.attached.is_empty() || self.changes.deleted.is_empty() {
             return;
         }
-        let last: BTreeMap<&[u8], i64> = self
+        let last_sub_by_key: BTreeMap<&[u8], i64> = self
             .events
             .iter()
             .map(|event| (&event.key[..], event.revision.sub))
@@ -52,7 +52,7 @@ impl WriteSet {
         self.changes.attached.clear();
         self.changes.deleted.clear();
         for event in &self.events {
-            if last.get(&event.key[..]) != Some(&event.revision.sub) {
+            if last_sub_by_key.get(&event.key[..]) != Some(&event.revision.sub) {
                 continue;
             }
             let key = event.key.clone();

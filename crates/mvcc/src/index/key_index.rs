@@ -13,7 +13,7 @@ use super::recent_changes::RecentKeyChanges;
 use super::tree::{Bounds, Tree, Upsert};
 use super::versions::{CompactResult, Versions};
 use crate::KeyRange;
-use crate::record::KeyVersion;
+use crate::record::{KeyVersion, join_key};
 
 /// In-memory index from keys to their revisions.
 ///
@@ -189,24 +189,21 @@ impl KeyIndex {
     ) -> WalkProgress {
         // If nothing was written after the revision, whole subtrees without live keys can be skipped.
         let live_only = main >= self.newest_main;
-        let mut left = keys_max;
+        let mut keys_left = keys_max;
         with_bounds(range, |bounds| {
             let flow = self.tree.visit(bounds, live_only, |key, versions| {
                 if let Some(version) = versions.at(main)
                     && visitor(key, version).is_break()
                 {
-                    return ControlFlow::Break(None);
+                    return ControlFlow::Break(WalkProgress::Done);
                 }
-                left -= 1;
-                if left == 0 {
-                    return ControlFlow::Break(Some([key.0, key.1].concat()));
+                keys_left -= 1;
+                if keys_left == 0 {
+                    return ControlFlow::Break(WalkProgress::After(join_key(key)));
                 }
                 ControlFlow::Continue(())
             });
-            match flow {
-                ControlFlow::Break(Some(key)) => WalkProgress::After(key),
-                ControlFlow::Break(None) | ControlFlow::Continue(()) => WalkProgress::Done,
-            }
+            flow.break_value().unwrap_or(WalkProgress::Done)
         })
     }
 
@@ -217,15 +214,16 @@ impl KeyIndex {
         keys_max: usize,
         mut visitor: impl FnMut(KeyParts<'_>, &Versions),
     ) -> WalkProgress {
-        let mut left = keys_max;
+        let live_only = false;
+        let mut keys_left = keys_max;
         with_bounds(range, |bounds| {
-            let flow = self.tree.visit(bounds, false, |key, versions| {
+            let flow = self.tree.visit(bounds, live_only, |key, versions| {
                 visitor(key, versions);
-                left -= 1;
-                match left {
-                    0 => ControlFlow::Break([key.0, key.1].concat()),
-                    _ => ControlFlow::Continue(()),
+                keys_left -= 1;
+                if keys_left == 0 {
+                    return ControlFlow::Break(join_key(key));
                 }
+                ControlFlow::Continue(())
             });
             WalkProgress::from(flow)
         })
@@ -245,17 +243,18 @@ impl KeyIndex {
         } else {
             self.recent_changes.net_created_after(main, range)?
         };
-        let end = match range.end() {
+        let live_before_end = match range.end() {
             Bound::Excluded(end) | Bound::Included(end) => self.tree.live_before(end),
             Bound::Unbounded => self.tree.live_count(),
         };
-        let now = end - self.tree.live_before(range.start());
-        let then = i64::try_from(now).expect("a count of keys fits") - net_created;
-        Some(usize::try_from(then).expect("no more keys were born than exist"))
+        let count_now = live_before_end - self.tree.live_before(range.start());
+        let count_then = i64::try_from(count_now).expect("a count of keys fits") - net_created;
+        Some(usize::try_from(count_then).expect("no more keys were born than exist"))
     }
 
-    /// Returns the key of a range at a main revision that has the highest create revision up to `created_max`, and among those
-    /// the lowest. Returns `None` unless the recent changes show both this key and an older one.
+    /// Returns the key of a range at a main revision that has the highest create revision up to `created_max`; of several such
+    /// keys, the first in key order. Returns `None` unless the newest `changes_max` changes up to `created_max` show both this
+    /// key and an older one.
     pub(crate) fn youngest_of_several(
         &self,
         range: &KeyRange,
@@ -265,17 +264,27 @@ impl KeyIndex {
     ) -> Option<(Bytes, KeyVersion)> {
         let mut youngest: Option<(&[u8], KeyVersion)> = None;
         let changes = self.recent_changes.newest_up_to(created_max);
-        for (changed, key) in changes.take(changes_max) {
-            let version = range.contains(key).then(|| self.get(key, main)).flatten();
-            let Some(version) = version.filter(|version| version.create_revision == changed) else {
+        for (changed_at, key) in changes.take(changes_max) {
+            if !range.contains(key) {
+                continue;
+            }
+            let Some(version) = self.get(key, main) else {
                 continue;
             };
-            match youngest {
-                Some((key, version)) if changed < version.create_revision => {
-                    return Some((Bytes::copy_from_slice(key), version));
-                }
-                Some((lower, _)) if lower <= key => {}
-                _ => youngest = Some((key, version)),
+            // Only the change that created the key's version at `main` counts.
+            if version.create_revision != changed_at {
+                continue;
+            }
+            let Some((youngest_key, youngest_version)) = youngest else {
+                youngest = Some((key, version));
+                continue;
+            };
+            // The changes come newest first, so the first older key ends the search.
+            if changed_at < youngest_version.create_revision {
+                return Some((Bytes::copy_from_slice(youngest_key), youngest_version));
+            }
+            if key < youngest_key {
+                youngest = Some((key, version));
             }
         }
         None
@@ -373,13 +382,14 @@ fn with_bounds(range: &KeyRange, walk: impl FnOnce(Bounds<'_>) -> WalkProgress) 
     if range.is_empty() {
         return WalkProgress::Done;
     }
-    let after;
+    let after_last;
     let upper = match range.end() {
         Bound::Unbounded => None,
         Bound::Excluded(end) => Some(end),
         Bound::Included(last) => {
-            after = [last, &[0]].concat();
-            Some(&after[..])
+            // The next possible key is this one with a zero byte appended.
+            after_last = [last, &[0]].concat();
+            Some(&after_last[..])
         }
     };
     walk(Bounds {

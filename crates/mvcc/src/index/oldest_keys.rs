@@ -35,8 +35,10 @@ impl OldestKeys {
 
     /// Remembers the oldest key of a range, and forgets the range that was added first if there are too many.
     pub(crate) fn insert(&mut self, range: [&[u8]; 2], oldest: OldestKey) {
-        let bytes = range[0].len() + range[1].len() + oldest.key.len();
-        if bytes > ENTRY_BYTES_MAX || oldest.found_at <= oldest.create_revision {
+        let [start, end] = range;
+        let entry_bytes = start.len() + end.len() + oldest.key.len();
+        let keeps_invariant = oldest.found_at > oldest.create_revision;
+        if entry_bytes > ENTRY_BYTES_MAX || !keeps_invariant {
             return;
         }
         if let Some(at) = self.position(range) {

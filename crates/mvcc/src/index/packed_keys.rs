@@ -76,39 +76,42 @@ impl PackedKeys {
 
     /// Inserts a key at the position that [`PackedKeys::search`] returned.
     pub(super) fn insert(&mut self, i: usize, key: &[u8]) {
-        let shared = common_len(self.prefix(), key);
-        if shared < self.prefix_len as usize {
-            self.rebuild(0, self.len(), shared);
+        let shared_len = common_len(self.prefix(), key);
+        if shared_len < self.prefix_len as usize {
+            // The new key lacks a part of the prefix, so the prefix must become shorter.
+            self.rebuild(0, self.len(), shared_len);
         }
-        let rest = &key[self.prefix_len as usize..];
+        let suffix = &key[self.prefix_len as usize..];
         let start = self.start(i);
-        let before = self.bytes.len();
-        let end = start + rest.len();
-        grow(&mut self.bytes, rest.len());
-        self.bytes.resize(before + rest.len(), 0);
-        self.bytes.copy_within(start..before, end);
-        self.bytes[start..end].copy_from_slice(rest);
-        let more = to_u32(rest.len());
+        let end = start + suffix.len();
+        let old_len = self.bytes.len();
+        grow(&mut self.bytes, suffix.len());
+        self.bytes.resize(old_len + suffix.len(), 0);
+        self.bytes.copy_within(start..old_len, end);
+        self.bytes[start..end].copy_from_slice(suffix);
+        let added_bytes = to_u32(suffix.len());
         for later in &mut self.suffixes[i..] {
-            later.end += more;
+            later.end += added_bytes;
         }
         grow(&mut self.suffixes, 1);
         self.suffixes.insert(
             i,
             Suffix {
-                head: head(rest),
+                head: head(suffix),
                 end: to_u32(end),
             },
         );
     }
 
+    /// Removes the key at position `i`.
     pub(super) fn remove(&mut self, i: usize) {
-        let (start, end) = (self.start(i), self.end(i));
+        let start = self.start(i);
+        let end = self.end(i);
         self.bytes.drain(start..end);
         self.suffixes.remove(i);
-        let less = to_u32(end - start);
+        let removed_bytes = to_u32(end - start);
         for later in &mut self.suffixes[i..] {
-            later.end -= less;
+            later.end -= removed_bytes;
         }
         shrink_if_sparse(&mut self.bytes);
         shrink_if_sparse(&mut self.suffixes);
@@ -167,26 +170,28 @@ impl PackedKeys {
     fn rebuild(&mut self, from: usize, to: usize, prefix_len: usize) {
         let count = to - from;
         let mut bytes = Vec::with_capacity(self.rebuilt_len(from, to, prefix_len));
-        let mut rests = Vec::with_capacity(count);
+        let mut suffixes = Vec::with_capacity(count);
         for i in from..to {
-            let (prefix, rest) = self.key(i);
+            let (old_prefix, old_suffix) = self.key(i);
+            // The new prefix may be shorter than the old one, or reach into the old suffix.
+            let (prefix_front, prefix_back) = old_prefix.split_at(prefix_len.min(old_prefix.len()));
+            let (suffix_front, suffix_back) = old_suffix.split_at(prefix_len - prefix_front.len());
             if i == from {
-                // The prefix comes from the first key. It may need both parts of that key.
-                let of_rest = prefix_len.saturating_sub(prefix.len());
-                bytes.extend_from_slice(&prefix[..prefix_len.min(prefix.len())]);
-                bytes.extend_from_slice(&rest[..of_rest]);
+                // The first key provides the new prefix.
+                bytes.extend_from_slice(prefix_front);
+                bytes.extend_from_slice(suffix_front);
             }
             let start = bytes.len();
-            bytes.extend_from_slice(&prefix[prefix_len.min(prefix.len())..]);
-            bytes.extend_from_slice(&rest[prefix_len.saturating_sub(prefix.len())..]);
-            rests.push(Suffix {
+            bytes.extend_from_slice(prefix_back);
+            bytes.extend_from_slice(suffix_back);
+            suffixes.push(Suffix {
                 head: head(&bytes[start..]),
                 end: to_u32(bytes.len()),
             });
         }
         *self = PackedKeys {
             bytes,
-            suffixes: rests,
+            suffixes,
             prefix_len: if count == 0 { 0 } else { to_u32(prefix_len) },
         };
     }
@@ -197,8 +202,10 @@ impl PackedKeys {
             return 0;
         }
         let count = to - from;
-        let rests = self.end(to - 1) - self.start(from);
-        prefix_len + count * self.prefix_len as usize + rests - count * prefix_len
+        let old_suffix_bytes = self.end(to - 1) - self.start(from);
+        let whole_key_bytes = count * self.prefix_len as usize + old_suffix_bytes;
+        let new_suffix_bytes = whole_key_bytes - count * prefix_len;
+        prefix_len + new_suffix_bytes
     }
 }
 

@@ -39,11 +39,13 @@ impl PastCounts {
     /// part before `range`.
     pub(crate) fn enclosing(&self, range: &KeyRange, main: i64) -> Option<(usize, KeyRange)> {
         let wanted = Interval::new(range, main);
-        let (known, &count) = [&self.newer, &self.older]
-            .into_iter()
-            .filter_map(|map| map.range(..=&wanted).next_back())
-            .max()
-            .filter(|(known, _)| known.main == main && known.end == wanted.end)?;
+        // The closest earlier interval of either map encloses `wanted` if they differ only in their start.
+        let in_newer = self.newer.range(..=&wanted).next_back();
+        let in_older = self.older.range(..=&wanted).next_back();
+        let (known, &count) = in_newer.max(in_older)?;
+        if known.main != main || known.end != wanted.end {
+            return None;
+        }
         Some((count, KeyRange::between(known.start.clone(), wanted.start)))
     }
 

@@ -63,7 +63,7 @@ impl RecentKeyChanges {
             return None;
         }
         let mut net_created = 0;
-        for arena in [&self.arenas[self.active], &self.arenas[1 - self.active]] {
+        for arena in self.arenas_newest_first() {
             for change in arena.changes.iter().rev() {
                 if change.main <= main {
                     return Some(net_created);
@@ -78,12 +78,13 @@ impl RecentKeyChanges {
 
     /// Iterates over the available changes up to a main revision, the newest first. Each item is its main revision and key.
     pub(super) fn newest_up_to(&self, main: i64) -> impl Iterator<Item = (i64, &[u8])> {
-        let arenas = [&self.arenas[self.active], &self.arenas[1 - self.active]];
-        arenas.into_iter().flat_map(move |arena| {
-            let end = arena.changes.partition_point(|change| change.main <= main);
-            let changes = arena.changes[..end].iter().rev();
-            changes.map(|change| (change.main, &arena.keys[change.key.clone()]))
-        })
+        self.arenas_newest_first()
+            .into_iter()
+            .flat_map(move |arena| {
+                let end = arena.changes.partition_point(|change| change.main <= main);
+                let changes = arena.changes[..end].iter().rev();
+                changes.map(|change| (change.main, &arena.keys[change.key.clone()]))
+            })
     }
 
     /// Sets the oldest main revision for which `net_created_after` has a result.
@@ -91,24 +92,26 @@ impl RecentKeyChanges {
         self.floor = floor;
     }
 
+    fn arenas_newest_first(&self) -> [&Arena; 2] {
+        [&self.arenas[self.active], &self.arenas[1 - self.active]]
+    }
+
     /// Records a creation (`delta` is 1) or a deletion (-1). If the active buffer is full, the older changes in the
     /// other buffer are dropped to make room.
     fn push(&mut self, main: i64, key: KeyParts<'_>, delta: i64) {
         let (prefix, rest) = key;
-        let full = {
-            let arena = &self.arenas[self.active];
-            arena.changes.len() >= self.changes_max.div_ceil(2)
-                || arena.keys.len() >= ARENA_BYTES_MAX
-        };
-        if full {
+        let active = &self.arenas[self.active];
+        let is_full = active.changes.len() >= self.changes_max.div_ceil(2)
+            || active.keys.len() >= ARENA_BYTES_MAX;
+        if is_full {
             self.active = 1 - self.active;
-            let elder = &mut self.arenas[self.active];
-            if let Some(newest) = elder.changes.last() {
-                self.floor = newest.main;
+            let reused = &mut self.arenas[self.active];
+            if let Some(newest_dropped) = reused.changes.last() {
+                self.floor = newest_dropped.main;
             }
-            elder.changes.clear();
-            elder.keys.clear();
-            elder.keys.shrink_to(ARENA_BYTES_MAX);
+            reused.changes.clear();
+            reused.keys.clear();
+            reused.keys.shrink_to(ARENA_BYTES_MAX);
         }
         let arena = &mut self.arenas[self.active];
         let start = arena.keys.len();

@@ -9,6 +9,8 @@ use super::versions::Versions;
 const NODE_LEN_MAX: usize = 64;
 /// Smallest size of a leaf or branch. A smaller one is merged with a neighbour if both fit well into one node.
 const NODE_LEN_MIN: usize = NODE_LEN_MAX / 4;
+/// Largest size of a merged node. It leaves room, so that the next insertions do not split it again.
+const MERGED_LEN_MAX: usize = NODE_LEN_MAX * 3 / 4;
 /// Most bytes of keys in a leaf with more than one key, so that an insertion moves little data.
 const NODE_BYTES_MAX: usize = 16 << 10;
 
@@ -114,6 +116,7 @@ impl Tree {
     pub(super) fn upsert<R>(&mut self, key: &[u8], change: impl FnOnce(Upsert<'_>) -> R) -> R {
         let (result, _, split) = self.root.upsert(key, change);
         if let Some(split) = split {
+            // The root was split, so its halves become the children of a new root.
             let Split {
                 separator,
                 right,
@@ -160,6 +163,7 @@ impl Tree {
         keep: &mut impl FnMut(&mut Versions) -> bool,
     ) -> Option<Vec<u8>> {
         let next = self.root.retain_in_leaf_of(key, keep);
+        // A root with a single child is replaced by that child.
         while let Node::Branch(branch) = &mut self.root {
             if branch.children.len() > 1 {
                 break;
@@ -185,6 +189,7 @@ impl Tree {
     }
 }
 
+/// Result of the callback, change in the number of live keys, and the new sibling if the node was split.
 type Upserted<R> = (R, Delta, Option<Box<Split>>);
 
 /// Change of the number of live keys.
@@ -222,15 +227,13 @@ impl Node {
                     Delta::Created => branch.live[i] += 1,
                     Delta::Deleted => branch.live[i] -= 1,
                 }
-                (
-                    result,
-                    delta,
-                    split.and_then(|split| branch.insert_split(i, *split)),
-                )
+                let own_split = split.and_then(|split| branch.insert_split(i, *split));
+                (result, delta, own_split)
             }
         }
     }
 
+    /// Does `Tree::visit` in this subtree.
     fn visit<B>(
         &self,
         bounds: Bounds<'_>,
@@ -295,6 +298,7 @@ impl Node {
         (ControlFlow::Continue(()), deleted)
     }
 
+    /// Does `Tree::retain_in_leaf_of` in this subtree. Returns the start of the next leaf if that is in this subtree too.
     fn retain_in_leaf_of(
         &mut self,
         key: &[u8],
@@ -307,28 +311,27 @@ impl Node {
             }
             Node::Branch(branch) => {
                 let i = branch.child_index(key);
-                let next = branch.children[i].retain_in_leaf_of(key, keep);
-                let next = next
-                    .or_else(|| (i < branch.separators.len()).then(|| branch.separators.to_vec(i)));
+                let mut next_leaf_start = branch.children[i].retain_in_leaf_of(key, keep);
+                let has_next_child = i < branch.separators.len();
+                if next_leaf_start.is_none() && has_next_child {
+                    next_leaf_start = Some(branch.separators.to_vec(i));
+                }
                 branch.rebalance(i);
                 shrink_if_sparse(&mut branch.children);
                 shrink_if_sparse(&mut branch.live);
-                next
+                next_leaf_start
             }
         }
     }
 
+    /// Adds the keys and the memory of this subtree to `size`.
     fn add_size(&self, size: &mut TreeSize) {
         match self {
             Node::Leaf(leaf) => {
+                let slot_bytes = leaf.slots.capacity() * size_of::<Versions>();
+                let history_bytes: usize = leaf.slots.iter().map(Versions::allocated_bytes).sum();
                 size.keys += leaf.slots.len();
-                size.allocated_bytes += leaf.keys.allocated_bytes()
-                    + leaf.slots.capacity() * size_of::<Versions>()
-                    + leaf
-                        .slots
-                        .iter()
-                        .map(Versions::allocated_bytes)
-                        .sum::<usize>();
+                size.allocated_bytes += leaf.keys.allocated_bytes() + slot_bytes + history_bytes;
             }
             Node::Branch(branch) => {
                 size.allocated_bytes += branch.separators.allocated_bytes()
@@ -341,6 +344,7 @@ impl Node {
         }
     }
 
+    /// Checks the invariants of this subtree, whose keys must be at or above `lower` and below `upper`.
     #[cfg(test)]
     fn check(&self, lower: Option<&[u8]>, upper: Option<&[u8]>) {
         let keys = match self {
@@ -385,9 +389,9 @@ impl Leaf {
         match self.keys.search(key) {
             Ok(i) => {
                 let slot = &mut self.slots[i];
-                let before = slot.is_live();
+                let was_live = slot.is_live();
                 let result = change(Upsert::Found(slot));
-                (result, delta(before, slot.is_live()), None)
+                (result, delta(was_live, slot.is_live()), None)
             }
             Err(i) => {
                 let mut slot = None;
@@ -407,7 +411,8 @@ impl Leaf {
     /// Splits the leaf if it is too large, and returns the right part. `inserted` is the position of the new key.
     fn split_when_full(&mut self, inserted: usize) -> Option<Box<Split>> {
         let len = self.slots.len();
-        if len < 2 || (len <= NODE_LEN_MAX && self.keys.bytes_len() <= NODE_BYTES_MAX) {
+        let fits = len <= NODE_LEN_MAX && self.keys.bytes_len() <= NODE_BYTES_MAX;
+        if len < 2 || fits {
             return None;
         }
         let at = split_index(len, inserted);
@@ -427,9 +432,12 @@ impl Leaf {
 
     fn indices_within(&self, bounds: Bounds<'_>) -> std::ops::Range<usize> {
         let position = |key| self.keys.search(key).unwrap_or_else(|i| i);
-        bounds.lower.map_or(0, position)..bounds.upper.map_or(self.slots.len(), position)
+        let start = bounds.lower.map_or(0, position);
+        let end = bounds.upper.map_or(self.slots.len(), position);
+        start..end
     }
 
+    /// Removes the keys for which `keep` returns false. They must be deleted keys.
     fn retain(&mut self, keep: &mut impl FnMut(&mut Versions) -> bool) {
         let mut i = 0;
         while i < self.slots.len() {
@@ -455,13 +463,19 @@ impl Branch {
         }
     }
 
+    /// Returns the position of the last child that may have keys below `upper`.
+    fn last_child_before(&self, upper: &[u8]) -> usize {
+        // A child that begins at the upper bound has no keys below it.
+        self.separators.search(upper).unwrap_or_else(|i| i)
+    }
+
     /// Returns the children that may have keys within the bounds.
     fn children_within(&self, bounds: Bounds<'_>) -> std::ops::Range<usize> {
         let first = bounds.lower.map_or(0, |lower| self.child_index(lower));
-        // A child that begins at the upper bound has no keys below it.
-        let end = bounds.upper.map_or(self.children.len(), |upper| {
-            self.separators.search(upper).unwrap_or_else(|i| i) + 1
-        });
+        let end = match bounds.upper {
+            Some(upper) => self.last_child_before(upper) + 1,
+            None => self.children.len(),
+        };
         first..end.max(first)
     }
 
@@ -470,7 +484,7 @@ impl Branch {
         let lower = bounds.lower.filter(|lower| i == self.child_index(lower));
         let upper = bounds
             .upper
-            .filter(|upper| i == self.separators.search(upper).unwrap_or_else(|i| i));
+            .filter(|upper| i == self.last_child_before(upper));
         Bounds { lower, upper }
     }
 
@@ -519,8 +533,9 @@ impl Branch {
             self.separators.remove(i.saturating_sub(1));
             return;
         }
-        let left = if i > 0 { i - 1 } else { i };
-        if self.children[left].len() + self.children[left + 1].len() <= NODE_LEN_MAX * 3 / 4 {
+        let left = i.saturating_sub(1);
+        let merged_len = self.children[left].len() + self.children[left + 1].len();
+        if merged_len <= MERGED_LEN_MAX {
             self.merge(left);
         }
     }

@@ -135,17 +135,17 @@ impl Versions {
     pub(crate) fn at(&self, main: i64) -> Option<KeyVersion> {
         match self {
             Versions::One {
-                main: only,
+                main: put_main,
                 age,
                 sub,
                 version,
                 bytes,
-            } => (*only <= main).then(|| KeyVersion {
+            } => (*put_main <= main).then(|| KeyVersion {
                 revision: Revision {
-                    main: *only,
+                    main: *put_main,
                     sub: i64::from(*sub),
                 },
-                create_revision: only - i64::from(*age),
+                create_revision: put_main - i64::from(*age),
                 version: i64::from(version.get()),
                 record_bytes: *bytes,
             }),
@@ -159,6 +159,7 @@ impl Versions {
         history.check_ascends(revision);
         history.entries.push(Entry::new(revision));
         if history.dead {
+            // A put after a deletion begins a new generation.
             history.older.push(history.last);
             history.dead = false;
             history.last = Generation {
@@ -195,15 +196,13 @@ impl Versions {
             Versions::One { .. } => 1,
             Versions::Many(history) => history.entries.len(),
         };
-        (self.before(first).1..count).map(|position| match self {
+        let (_, count_before) = self.before(first);
+        (count_before..count).map(|position| match self {
             Versions::One { bytes, .. } => (self.newest(), Some(*bytes)),
-            Versions::Many(history) => {
-                let entry = history.entries[position];
-                (
-                    entry.revision(),
-                    (!history.is_tombstone(position)).then_some(entry.bytes),
-                )
-            }
+            Versions::Many(history) => (
+                history.entries[position].revision(),
+                history.put_bytes(position),
+            ),
         })
     }
 
@@ -217,10 +216,10 @@ impl Versions {
                 let count = history
                     .entries
                     .partition_point(|entry| entry.revision() < revision);
-                let last = count
-                    .checked_sub(1)
-                    .filter(|last| !history.is_tombstone(*last));
-                (last.map(|last| history.entries[last].bytes), count)
+                match count.checked_sub(1) {
+                    Some(last) => (history.put_bytes(last), count),
+                    None => (None, 0),
+                }
             }
         }
     }
@@ -248,11 +247,13 @@ impl Versions {
     pub(crate) fn compact(&mut self, main: i64) -> CompactResult {
         match self {
             Versions::One {
-                main: only, sub, ..
+                main: put_main,
+                sub,
+                ..
             } => {
-                if *only <= main {
+                if *put_main <= main {
                     CompactResult::Kept(Revision {
-                        main: *only,
+                        main: *put_main,
                         sub: i64::from(*sub),
                     })
                 } else {
@@ -261,9 +262,9 @@ impl Versions {
             }
             Versions::Many(history) => {
                 let compacted = history.compact(main);
-                if let Some(put) = history
-                    .as_one_put()
-                    .filter(|_| compacted != CompactResult::Nothing)
+                // A history that has shrunk to a single put needs no allocation any more.
+                if compacted != CompactResult::Nothing
+                    && let Some(put) = history.as_one_put()
                 {
                     let bytes = history.entries[0].bytes;
                     *self = Versions::with_put(put);
@@ -335,16 +336,21 @@ impl Entry {
 }
 
 impl KeyHistory {
+    /// Does `Versions::at` for a history.
     fn at(&self, main: i64) -> Option<KeyVersion> {
         let newest = self.entries.len() - 1;
         let position = if self.entries[newest].main <= main {
             newest
         } else {
-            self.entries
-                .partition_point(|entry| entry.main <= main)
-                .checked_sub(1)?
+            let count_up_to_main = self.entries.partition_point(|entry| entry.main <= main);
+            count_up_to_main.checked_sub(1)?
         };
         (!self.is_tombstone(position)).then(|| self.version_of(position))
+    }
+
+    /// Returns the size of the record of the entry at a position, or `None` if it is a tombstone.
+    fn put_bytes(&self, position: usize) -> Option<u32> {
+        (!self.is_tombstone(position)).then_some(self.entries[position].bytes)
     }
 
     /// Returns true if the entry at a position is a deletion, which is the last entry of its generation.
@@ -352,14 +358,18 @@ impl KeyHistory {
         if position + 1 == self.entries.len() {
             return self.dead;
         }
+        // Any other entry is a tombstone if a generation begins right after it.
         let next = position + 1;
-        next == self.last.start && !self.older.is_empty()
-            || self
-                .older
-                .binary_search_by_key(&next, |generation| generation.start)
-                .is_ok()
+        if next == self.last.start && !self.older.is_empty() {
+            return true;
+        }
+        let search = self
+            .older
+            .binary_search_by_key(&next, |generation| generation.start);
+        search.is_ok()
     }
 
+    /// Returns the generation to which the entry at a position belongs.
     fn generation_of(&self, position: usize) -> Generation {
         if position >= self.last.start {
             return self.last;
@@ -374,12 +384,12 @@ impl KeyHistory {
     /// Returns the revision, create revision and version number of the entry at a position.
     fn version_of(&self, position: usize) -> KeyVersion {
         let generation = self.generation_of(position);
-        let since =
+        let offset =
             i64::try_from(position - generation.start).expect("a key has fewer than 2^63 versions");
         KeyVersion {
             revision: self.entries[position].revision(),
             create_revision: generation.create_revision,
-            version: generation.first_version + since,
+            version: generation.first_version + offset,
             record_bytes: self.entries[position].bytes,
         }
     }
@@ -421,7 +431,7 @@ impl KeyHistory {
             return;
         }
         let version = self.version_of(first).version;
-        let whole = self
+        let begun_count = self
             .older
             .partition_point(|generation| generation.start <= first);
         if first >= self.last.start {
@@ -429,7 +439,7 @@ impl KeyHistory {
             self.last.first_version = version;
         } else {
             // The generation of the first remaining entry stays, but loses its beginning.
-            self.older.drain(..whole - 1);
+            self.older.drain(..begun_count - 1);
             self.older[0].first_version = version;
         }
         self.entries.drain(..first);
@@ -442,16 +452,20 @@ impl KeyHistory {
 
     /// Returns the only entry if it is a put that `Versions::One` can hold.
     fn as_one_put(&self) -> Option<KeyVersion> {
-        (self.entries.len() == 1 && !self.dead)
-            .then(|| self.version_of(0))
-            .filter(|put| age_and_version(*put).is_some())
+        if self.entries.len() != 1 || self.dead {
+            return None;
+        }
+        let put = self.version_of(0);
+        age_and_version(put).is_some().then_some(put)
     }
 }
 
 /// Returns these fields of `Versions::One`, if they can hold a put.
 fn age_and_version(put: KeyVersion) -> Option<(u32, NonZeroU32)> {
-    let age = u32::try_from(put.revision.main.checked_sub(put.create_revision)?).ok()?;
-    Some((age, NonZeroU32::new(u32::try_from(put.version).ok()?)?))
+    let age = put.revision.main.checked_sub(put.create_revision)?;
+    let age = u32::try_from(age).ok()?;
+    let version = u32::try_from(put.version).ok()?;
+    Some((age, NonZeroU32::new(version)?))
 }
 
 /// Returns the sub revision as a `u32`.

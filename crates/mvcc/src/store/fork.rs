@@ -70,6 +70,7 @@ impl Store {
         })
     }
 
+    /// Does `read_ahead` for one operation: reads the values that it needs, and drops them.
     fn read_values(
         &self,
         view: &View<'_>,
@@ -79,7 +80,7 @@ impl Store {
         let at = self.current;
         match request {
             Request::RequestPut(put)
-                if put.ignore_value || put.ignore_lease || put.prev_kv && has_response =>
+                if put.ignore_value || put.ignore_lease || (put.prev_kv && has_response) =>
             {
                 read_key(view, &put.key, at).map(drop)
             }
@@ -90,10 +91,15 @@ impl Store {
             Request::RequestRange(range) if has_response => {
                 read_range(view, range, at, self.compact, CountMode::Fetched).map(drop)
             }
-            Request::RequestTxn(txn) => branch(txn, all_hold(view, at, &txn.compare)?)
-                .iter()
-                .filter_map(|op| op.request.as_ref())
-                .try_for_each(|request| self.read_values(view, request, has_response)),
+            Request::RequestTxn(txn) => {
+                let succeeded = all_hold(view, at, &txn.compare)?;
+                for op in branch(txn, succeeded) {
+                    if let Some(request) = &op.request {
+                        self.read_values(view, request, has_response)?;
+                    }
+                }
+                Ok(())
+            }
             _ => Ok(()),
         }
     }

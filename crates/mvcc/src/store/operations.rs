@@ -26,39 +26,47 @@ impl Store {
     ) -> Result<Option<Bytes>, Error> {
         records.meter.charge(WorkMeter::KEY_OPERATION)?;
         let at = set.read_revision(self.current);
-        let kept = if request.ignore_value || request.ignore_lease {
+        let old_record = if request.ignore_value || request.ignore_lease {
             Some(self.record_to_keep(records.after(&set.events), &request.key, at)?)
         } else {
             None
         };
         let mut value = &request.value[..];
         let mut lease = request.lease;
-        if let Some((bytes, record)) = &kept {
+        if let Some((bytes, record)) = &old_record {
             if request.ignore_value {
                 value = &bytes[record.value.clone()];
-                records
-                    .meter
-                    .charge(value.len() / WorkMeter::COPIED_BYTES_PER_UNIT)?;
+                let copy_work = value.len() / WorkMeter::COPIED_BYTES_PER_UNIT;
+                records.meter.charge(copy_work)?;
             }
             if request.ignore_lease {
                 lease = record.lease;
             }
         }
-        let read_prev = |view: &View<'_>| match &kept {
-            Some((bytes, _)) => view.charge_record(bytes).map(|()| Some(bytes.clone())),
-            None => read_key(view, &request.key, at),
+        let read_prev = |view: &View<'_>| {
+            let Some((bytes, _)) = &old_record else {
+                return read_key(view, &request.key, at);
+            };
+            view.charge_record(bytes)?;
+            Ok(Some(bytes.clone()))
         };
-        let prev = match request.prev_kv {
-            true => self.view_for_response(records, set, read_prev)?.flatten(),
-            false => None,
+        let prev = if request.prev_kv {
+            self.view_for_response(records, set, read_prev)?.flatten()
+        } else {
+            None
         };
         let revision = set.next_revision();
         // The index is a tree in memory with the revisions of each key. The values are only in the backend, by revision.
-        let len = |version: &_| put_len(&request.key, version, value, lease);
-        let (version, previous) = self.shared.index.write().put(&request.key, revision, len);
+        let record_len = |version: &_| put_len(&request.key, version, value, lease);
+        let (version, replaced) = self
+            .shared
+            .index
+            .write()
+            .put(&request.key, revision, record_len);
         let record = encode_put(&request.key, &version, value, lease);
         let key = record.slice(key_offsets(request.key.len()));
-        if lease != 0 || previous.is_some() {
+        // A put without a lease detaches an existing key from the lease that it may have.
+        if lease != 0 || replaced.is_some() {
             set.changes.attached.push((key.clone(), lease));
         }
         set.events.push(EventRecord {
@@ -102,12 +110,14 @@ impl Store {
         records
             .meter
             .charge(count.max(1) * WorkMeter::KEY_OPERATION)?;
-        let prevs = match request.prev_kv {
-            true => self.view_for_response(records, set, |view| read_keys(view, &range, at))?,
-            false => None,
+        let prevs = if request.prev_kv {
+            self.view_for_response(records, set, |view| read_keys(view, &range, at))?
+        } else {
+            None
         };
         set.reserve_deletions(count);
-        Ok((self.add_tombstones(set, &range)?, prevs.unwrap_or_default()))
+        let deleted = self.add_tombstones(set, &range)?;
+        Ok((deleted, prevs.unwrap_or_default()))
     }
 
     /// Deletes the keys of a range from the index, and returns their number.
@@ -170,17 +180,19 @@ impl Store {
     ) -> Result<bool, Error> {
         let (succeeded, ops) = path.next_branch(request);
         responses.reserve_exact(ops.len() - responses.len());
-        for (at, op) in ops.iter().enumerate() {
-            if at == responses.len() {
+        for (position, op) in ops.iter().enumerate() {
+            // After an interruption, the first operations have their results already.
+            if position == responses.len() {
                 responses.push(self.execute_op(records, set, op.request.as_ref())?);
             }
+            // A nested transaction is entered even then: it may be unfinished, and `path` must move past it.
             if let Some(Request::RequestTxn(nested)) = &op.request
                 && let OpResult::Txn {
-                    succeeded,
-                    responses,
-                } = &mut responses[at]
+                    succeeded: nested_succeeded,
+                    responses: nested_responses,
+                } = &mut responses[position]
             {
-                *succeeded = self.execute(records, set, nested, path, responses)?;
+                *nested_succeeded = self.execute(records, set, nested, path, nested_responses)?;
             }
         }
         Ok(succeeded)

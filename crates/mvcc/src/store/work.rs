@@ -83,7 +83,7 @@ impl WorkMeter {
 #[derive(Clone, Copy)]
 pub(super) struct MeteredRecords<'a> {
     /// Changes of the write so far, by sub revision.
-    pub(super) own: &'a [EventRecord],
+    pub(super) own_events: &'a [EventRecord],
     pub(super) txn: &'a ApplyTxn,
     pub(super) meter: &'a WorkMeter,
 }
@@ -92,26 +92,29 @@ impl<'a> MeteredRecords<'a> {
     /// Returns the records before a write.
     pub(super) fn new(txn: &'a ApplyTxn, meter: &'a WorkMeter) -> Self {
         Self {
-            own: &[],
+            own_events: &[],
             txn,
             meter,
         }
     }
 
     /// Returns the records after these changes of the write.
-    pub(super) fn after(self, own: &'a [EventRecord]) -> Self {
-        Self { own, ..self }
+    pub(super) fn after(self, own_events: &'a [EventRecord]) -> Self {
+        Self { own_events, ..self }
     }
 
+    /// Returns the record of a revision if this write has made it, or the backend has it in memory.
     fn in_memory(&self, revision: Revision) -> Option<Bytes> {
-        match self.own.get(usize::try_from(revision.sub).ok()?) {
-            Some(own) if own.revision == revision => Some(own.record.clone()),
+        let position = usize::try_from(revision.sub).ok()?;
+        match self.own_events.get(position) {
+            Some(event) if event.revision == revision => Some(event.record.clone()),
             _ => self.txn.value_in_memory(revision),
         }
     }
 }
 
 impl RecordSource for MeteredRecords<'_> {
+    /// Reads a record from memory or, if the meter allows it, from the file, and counts the work.
     fn record(&self, revision: Revision) -> Result<Option<Bytes>, Error> {
         let mut record = self.in_memory(revision);
         if record.is_none() {

@@ -46,7 +46,9 @@ impl BatchEncoder {
         range: &PackedRange,
         filter: WatchFilter,
     ) -> Result<EventBatch, Error> {
-        let span = event_at(wanted[0]).revision..revision_after(event_at(wanted[wanted.len() - 1]));
+        let first = event_at(wanted[0]);
+        let last = event_at(wanted[wanted.len() - 1]);
+        let span = first.revision..revision_after(last);
         let bytes = wanted
             .iter()
             .map(|&at| BatchBuilder::event_bytes_max(event_at(at)))
@@ -56,6 +58,7 @@ impl BatchEncoder {
         }
         let mut builder = BatchBuilder::with_capacity(bytes);
         for &at in wanted {
+            // `bytes` lacks the previous key-values, so the batch may still outgrow the budget.
             if self.budget.defers(source, builder.len_bytes(), span.start) {
                 self.budget.spend(builder.len_bytes());
                 return Ok(defer(source, range, filter, span));

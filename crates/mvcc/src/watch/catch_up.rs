@@ -31,7 +31,10 @@ enum Turn {
 }
 
 impl<H: History> WatchHub<H> {
-    /// Sends the results of file reads, and gives turns, until the step has done its share of work.
+    /// Sends the results of file reads, and then gives turns to unsynced watchers, until the step has done its share of work.
+    ///
+    /// A line loses its turn if the file is already being read for its subject, or if its stream has no room. A watcher that waits
+    /// for the file and whose stream has no room moves back to the line of its stream.
     pub(super) fn step_catch_up(&mut self) -> Result<(), Error> {
         let mut work = 0;
         self.step_finished_reads(&mut work)?;
@@ -151,15 +154,18 @@ impl<H: History> WatchHub<H> {
 
     /// Continues the search of a large revision, or else scans the backend for a watcher in the line of `position`.
     fn read_file(&mut self, position: Position, work: &mut usize) -> Result<(), Error> {
-        if let Some((position, search)) = self.reads.search.take() {
-            return self.read(position, HistoryRead::Search(search), work);
+        if let Some((search_position, search)) = self.reads.search.take() {
+            return self.read(search_position, HistoryRead::Search(search), work);
         }
         // Every second scan is for the watcher that is furthest behind. It thus reaches the others, and shares their scans.
-        self.reads.scans_oldest ^= true;
-        let line = self.queue.line(Line::File(position.subject));
-        let waiting = line.filter(|one| self.accepts_events(one.watcher));
-        let oldest = self.reads.scans_oldest.then(|| waiting.min()).flatten();
-        let position = oldest.unwrap_or(position);
+        self.reads.scans_oldest = !self.reads.scans_oldest;
+        let position = if self.reads.scans_oldest {
+            let line = self.queue.line(Line::File(position.subject));
+            let with_room = line.filter(|waiting| self.accepts_events(waiting.watcher));
+            with_room.min().unwrap_or(position)
+        } else {
+            position
+        };
         let read = HistoryRead::Scan(self.revisions_for(position), self.response_bytes_max);
         self.read(position, read, work)
     }
@@ -168,7 +174,8 @@ impl<H: History> WatchHub<H> {
     pub(super) fn subject_of(&self, watcher: WatcherIndex, next: i64) -> Subject {
         let watcher = &self.watchers[watcher];
         let is_history = next <= watcher.live_revision || next < self.log_first;
-        watcher.subject(is_history && !watcher.needs_scan && self.source.as_reader().is_some())
+        let uses_index = is_history && !watcher.needs_scan && self.source.as_reader().is_some();
+        watcher.subject(uses_index)
     }
 
     /// Lets the watchers at a position read all events, because the key index cannot serve them.
@@ -185,7 +192,7 @@ impl<H: History> WatchHub<H> {
         let watchers = self.queue.sharing(first, revisions);
         let watchers = watchers.take(self.options.watchers_per_step.max(1));
         watchers
-            .filter(|one| self.accepts_events(one.watcher))
+            .filter(|position| self.accepts_events(position.watcher))
             .collect()
     }
 

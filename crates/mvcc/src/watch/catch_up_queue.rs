@@ -81,7 +81,8 @@ impl CatchUpQueue {
     pub(super) fn remove(&mut self, position: Position) -> Option<u64> {
         let place = self.places.remove(&position)?;
         self.lines.remove(&place);
-        Some(place.1)
+        let (_, ticket) = place;
+        Some(ticket)
     }
 
     /// Lets a line wait for a turn, unless it is empty.
@@ -92,13 +93,14 @@ impl CatchUpQueue {
         }
     }
 
-    /// Returns the next line, which then sleeps, and its first watcher.
+    /// Returns the line whose turn it is, and its first watcher. The line then sleeps until [`wake`](Self::wake) is called.
     pub(super) fn next_turn(&mut self) -> Option<(Line, Position)> {
         loop {
-            let (line, since) = self.turns.pop_front()?;
+            let (line, last_ticket) = self.turns.pop_front()?;
             self.awake.remove(&line);
-            // A line has had its turn if all its watchers were served by the reads of others.
-            match self.lines.range((line, 0)..=(line, since)).next() {
+            // Only the watchers that were in the line when it began to wait count. If the reads of others have served them
+            // all, the line has had its turn, and queues again.
+            match self.lines.range((line, 0)..=(line, last_ticket)).next() {
                 Some((_, &position)) => return Some((line, position)),
                 None => self.wake(line),
             }

@@ -123,14 +123,17 @@ fn read_log(
     options: &WatchOptions,
 ) -> Option<Vec<EventRecord>> {
     // No event may be left in the first revision, so the next one is read too.
-    let mut read = Vec::new();
+    let revisions_max = 2;
     let from = revisions.start.main;
-    if log.read(from, revisions.end.main + 1, 2, usize::MAX, &mut read) == LogRead::Forgotten {
+    let to = revisions.end.main + 1;
+    let mut logged = Vec::new();
+    if log.read(from, to, revisions_max, usize::MAX, &mut logged) == LogRead::Forgotten {
         return None;
     }
-    let events = read.iter().flat_map(|revision| {
+    let events = logged.iter().flat_map(|revision| {
         let events = &revision.events;
-        &events[events.partition_point(|event| event.revision < revisions.start)..]
+        let first = events.partition_point(|event| event.revision < revisions.start);
+        &events[first..]
     });
     let events = events.take_while(|event| event.revision < revisions.end);
     Some(events.take(options.stretch_rows.max(1)).cloned().collect())
@@ -182,12 +185,19 @@ impl DeferredResponse {
     /// Same as [`WatchHub::read_deferred`].
     #[doc(hidden)]
     pub fn load(&mut self, source: &impl History, options: &WatchOptions) -> Result<(), Error> {
-        if self.loaded.is_none() && !self.is_done() {
-            let read = self.read(source, options);
-            self.is_damaged = read.as_ref().is_err_and(|e| source.is_damaged_value(e));
-            self.loaded =
-                Some(read.map_err(|e| if self.is_damaged { Error::Compacted } else { e })?);
+        if self.loaded.is_some() || self.is_done() {
+            return Ok(());
         }
+        let result = self.read(source, options);
+        self.is_damaged = result
+            .as_ref()
+            .is_err_and(|error| source.is_damaged_value(error));
+        if self.is_damaged {
+            // The watcher is canceled as after a compaction.
+            return Err(Error::Compacted);
+        }
+        let is_end = result?;
+        self.loaded = Some(is_end);
         Ok(())
     }
 
@@ -199,12 +209,14 @@ impl DeferredResponse {
             revisions,
             ..
         } = &*self.events;
-        let rest = self.next..revisions.end;
-        let logged = read_log(source.event_log(), rest.clone(), options);
+        let unread = self.next..revisions.end;
+        let logged = read_log(source.event_log(), unread.clone(), options);
         // The log has no previous key-values.
         let needs_backend = logged.is_none() || filter.prev_kv;
-        let stored = || source.events(rest, options.stretch_rows, options.stretch_bytes);
-        let events = logged.map_or_else(stored, Ok)?;
+        let events = match logged {
+            Some(events) => events,
+            None => source.events(unread, options.stretch_rows, options.stretch_bytes)?,
+        };
         // The compact revision moves before rows are removed.
         if needs_backend && self.next.main < source.compact_revision() {
             return Err(Error::Compacted);
@@ -235,13 +247,14 @@ impl DeferredResponse {
     fn take_messages(&mut self, fragment_bytes: usize, is_end: bool) -> Vec<WatchResponse> {
         let bytes = self.builder.len_bytes();
         let mut messages = Vec::new();
-        if bytes > 0 && (is_end || self.head.fragment && bytes >= fragment_bytes) {
+        let fills_fragment = self.head.fragment && bytes >= fragment_bytes;
+        if bytes > 0 && (is_end || fills_fragment) {
             let mut response = self.head.clone();
             response.events = std::mem::take(&mut self.builder).finish();
             response.split(fragment_bytes, |part| messages.push(part));
         }
-        // Only later events show whether this part is the last one.
-        if let Some(last) = messages.pop_if(|_| !is_end) {
+        // The last fragment is held back: only later events show whether it ends the response.
+        if !is_end && let Some(last) = messages.pop() {
             self.builder.extend(&last.events);
         }
         messages
@@ -256,19 +269,17 @@ impl DeferredResponse {
         is_end: bool,
     ) -> Result<ResponsePart, Error> {
         let read_bytes = self.builder.len_bytes();
+        let needs_parts =
+            !is_end && !self.head.fragment && self.accepts_parts && read_bytes > bytes_max;
         match self.stage {
-            Stage::Collecting
-                if is_end
-                    || self.head.fragment
-                    || !self.accepts_parts
-                    || read_bytes <= bytes_max =>
-            {
-                self.stage = if is_end { Stage::Done } else { self.stage };
-                return Ok(ResponsePart::Messages(
-                    self.take_messages(fragment_bytes, is_end),
-                ));
+            Stage::Collecting if needs_parts => self.stage = Stage::Measuring { bytes: read_bytes },
+            Stage::Collecting => {
+                if is_end {
+                    self.stage = Stage::Done;
+                }
+                let messages = self.take_messages(fragment_bytes, is_end);
+                return Ok(ResponsePart::Messages(messages));
             }
-            Stage::Collecting => self.stage = Stage::Measuring { bytes: read_bytes },
             Stage::Measuring { bytes } if is_end => {
                 let events_bytes = bytes + read_bytes;
                 self.stage = Stage::Sending {
@@ -304,11 +315,12 @@ impl DeferredResponse {
         Ok(ResponsePart::Messages(Vec::new()))
     }
 
+    /// Drops the events read so far, and adds their length in the client's format to `text_len`.
     fn discard_measured(&mut self) {
         let events = std::mem::take(&mut self.builder);
-        self.text_len += self
-            .text_measure
-            .map_or(0, |measure| measure(events.finish().bytes()));
+        if let Some(measure) = self.text_measure {
+            self.text_len += measure(events.finish().bytes());
+        }
     }
 }
 
@@ -343,12 +355,14 @@ impl<H: History> WatchHub<H> {
         let bytes_max = self.response_bytes_max.unwrap_or(usize::MAX);
         let bytes_max = bytes_max.min(self.options.stretch_bytes);
         let part = response.take_part(self.options.fragment_bytes, bytes_max, is_end)?;
-        let events = match &part {
-            ResponsePart::Messages(messages) => messages.iter().map(|one| one.events.len()).sum(),
+        let event_count = match &part {
+            ResponsePart::Messages(messages) => {
+                messages.iter().map(|message| message.events.len()).sum()
+            }
             ResponsePart::Begin { .. } => 0,
             ResponsePart::Events(events) => events.len(),
         };
-        self.streams.events_sent += events as u64;
+        self.streams.events_sent += event_count as u64;
         Ok(part)
     }
 
@@ -368,14 +382,18 @@ impl<H: History> WatchHub<H> {
         response.stage = Stage::Done;
         let watch_id = response.head.watch_id;
         // If the client has cancelled the watcher, its id may belong to a new one.
-        let is_removed = self.streams.discard_responses(at, watch_id);
-        if !is_removed && let Some(&watcher) = self.streams.at(at).watchers.get(&watch_id) {
+        let is_canceled_by_client = self.streams.discard_responses(at, watch_id);
+        if !is_canceled_by_client
+            && let Some(&watcher) = self.streams.at(at).watchers.get(&watch_id)
+        {
             self.make_compacted(watcher);
         }
         self.resume_stream(at);
-        let compact_revision = match response.is_damaged {
-            true => self.synced_revision + 1,
-            false => self.source.compact_revision(),
+        let compact_revision = if response.is_damaged {
+            // The client must resume after the damaged value.
+            self.synced_revision + 1
+        } else {
+            self.source.compact_revision()
         };
         Some(WatchResponse::compacted(watch_id, compact_revision))
     }

@@ -43,16 +43,19 @@ impl<H: History> WatchHub<H> {
     /// The backend cannot be read. No watcher has skipped any events, and a later call tries again.
     pub fn advance(&mut self) -> Result<bool, Error> {
         // Watchers that have waited get the room of a stream before new events do.
-        let caught_up = match self.large_delivery {
+        let catch_up_result = match self.large_delivery {
             None => self.step_catch_up(),
             Some(_) => Ok(()),
         };
-        self.step_synced().and(caught_up)?;
+        // Synced watchers are served even if the catch-up has failed.
+        self.step_synced()?;
+        catch_up_result?;
         if self.large_delivery.is_none() {
             self.step_progress();
         }
         self.step_close();
-        self.log_hold = (self.queue.len() > 0).then(|| self.source.event_log().hold());
+        let has_unsynced_watchers = self.queue.len() > 0;
+        self.log_hold = has_unsynced_watchers.then(|| self.source.event_log().hold());
         let has_unread = self.groups.subscription().mark_read(self.synced_revision);
         Ok(has_unread || self.has_work())
     }
@@ -162,17 +165,19 @@ impl<H: History> WatchHub<H> {
     /// Returns the number of revisions to merge into one response per watcher: one, unless `live_batch_bytes` allows more.
     fn batch_len(&self, revisions: &[Arc<RevisionEvents>]) -> usize {
         // A watcher that waits for a revision joins its group only when the cursor is just before that revision.
-        let end = self
+        let next_future_start = self
             .future_watchers
             .first()
             .map_or(i64::MAX, |&(next, _)| next);
         let mut bytes = 0;
-        let fits = |revision: &&Arc<RevisionEvents>| {
-            let is_first = bytes == 0;
+        for (count, revision) in revisions.iter().enumerate() {
             bytes += approximate_bytes(revision);
-            is_first || (revision.main < end && bytes <= self.options.live_batch_bytes)
-        };
-        revisions.iter().take_while(fits).count()
+            let fits = revision.main < next_future_start && bytes <= self.options.live_batch_bytes;
+            if count > 0 && !fits {
+                return count;
+            }
+        }
+        revisions.len()
     }
 
     /// Sends a batch of revisions to all synced watchers and moves their cursor. Returns the number of responses. Returns `None`
@@ -247,6 +252,7 @@ impl<H: History> WatchHub<H> {
             .iter()
             .flat_map(|revision| &revision.events)
             .collect();
+        // Each match is a group, and the position in `events` of an event in its range.
         let mut matches: Vec<(GroupIndex, u32)> = Vec::new();
         for (at, event) in (0..).zip(&events) {
             if matches.len() > self.options.step_work_max() {
@@ -261,8 +267,8 @@ impl<H: History> WatchHub<H> {
         let encoder = BatchEncoder::new(self.response_bytes_max);
         let mut encoder = EventEncoder::new(&self.source, events, encoder);
         let mut batches = Vec::new();
-        for group_matches in matches.chunk_by(|a, b| a.0 == b.0) {
-            let group = group_matches[0].0;
+        for group_matches in matches.chunk_by(|(group, _), (next_group, _)| group == next_group) {
+            let (group, _) = group_matches[0];
             let range = self.groups.range(group);
             for filter in self.groups.filters(&self.watchers, group) {
                 if let Some((events, revision)) =
@@ -322,26 +328,23 @@ impl<'a, H: History> EventEncoder<'a, H> {
         };
         let revision = self.events[*last as usize].revision.main;
         let is_whole = wanted.len() == self.events.len();
-        let cached = if is_whole {
-            self.whole[usize::from(filter.prev_kv)].clone()
-        } else {
-            None
-        };
-        if let Some(batch) = cached {
-            return Ok(Some((batch, revision)));
-        }
-        let part = (wanted, filter.prev_kv);
-        if let Some(batch) = self.parts.get(&part) {
+        let whole = &mut self.whole[usize::from(filter.prev_kv)];
+        if is_whole && let Some(batch) = whole {
             return Ok(Some((batch.clone(), revision)));
         }
+        let cache_key = (wanted, filter.prev_kv);
+        if let Some(batch) = self.parts.get(&cache_key) {
+            return Ok(Some((batch.clone(), revision)));
+        }
+        let (wanted, _) = &cache_key;
         let event_at = |at: u32| self.events[at as usize];
         let batch = self
             .encoder
-            .encode(self.source, event_at, &part.0, range, filter)?;
+            .encode(self.source, event_at, wanted, range, filter)?;
         if is_whole {
-            self.whole[usize::from(filter.prev_kv)] = Some(batch.clone());
+            *whole = Some(batch.clone());
         } else {
-            self.parts.insert(part, batch.clone());
+            self.parts.insert(cache_key, batch.clone());
         }
         Ok(Some((batch, revision)))
     }

@@ -74,6 +74,10 @@ const EVENT_PREV_KV: u8 = 3 << 3 | 2;
 const KV_KEY: u8 = 1 << 3 | 2;
 /// `KeyValue.mod_revision`, number 3, varint.
 const KV_MOD_REVISION: u8 = 3 << 3;
+/// Length of the field `Event.type` of a deletion. That of a put has the default value, and is left out.
+const DELETE_TYPE_BYTES: usize = 2;
+/// Most bytes of the field `KeyValue.mod_revision`: its tag and a varint.
+const MOD_REVISION_BYTES_MAX: usize = 1 + 10;
 /// Most bytes of a response without its events: a header with four numbers, the watch id and flags.
 const RESPONSE_FIXED_BYTES_MAX: usize = 64;
 
@@ -161,22 +165,24 @@ impl EventBatch {
         if self.count() < 2 || !self.is_larger_than(limit_bytes) {
             return vec![self.clone()];
         }
-        let most = limit_bytes.saturating_sub(RESPONSE_FIXED_BYTES_MAX + 1);
-        let mut parts = Vec::new();
+        let events_bytes_max = limit_bytes.saturating_sub(RESPONSE_FIXED_BYTES_MAX + 1);
+        let mut fragments = Vec::new();
+        // The current fragment has `count` events, at `start..end`.
         let mut start = 0;
-        let mut at = 0;
+        let mut end = 0;
         let mut count = 0;
-        while let Some((_, len)) = next_field(&self.bytes()[at..]) {
-            if count > 0 && at + len - start > most {
-                parts.push(EventBatch::encoded(self.bytes().slice(start..at), count));
-                start = at;
+        while let Some((_, event_len)) = next_field(&self.bytes()[end..]) {
+            let len_with_event = end + event_len - start;
+            if count > 0 && len_with_event > events_bytes_max {
+                fragments.push(EventBatch::encoded(self.bytes().slice(start..end), count));
+                start = end;
                 count = 0;
             }
-            at += len;
+            end += event_len;
             count += 1;
         }
-        parts.push(EventBatch::encoded(self.bytes().slice(start..), count));
-        parts
+        fragments.push(EventBatch::encoded(self.bytes().slice(start..), count));
+        fragments
     }
 
     /// Returns true if a response with these events and the largest possible header has at least `limit_bytes` bytes.
@@ -208,7 +214,7 @@ impl BatchBuilder {
         // The event of a deletion has a type and a revision that its record does not have.
         let added = match event.kind {
             EventKind::Put => 0,
-            EventKind::Delete => 13,
+            EventKind::Delete => DELETE_TYPE_BYTES + MOD_REVISION_BYTES_MAX,
         };
         field_len(field_len(event.record.len() + added))
     }
@@ -224,12 +230,13 @@ impl BatchBuilder {
         let kv_len = match event.kind {
             EventKind::Put => event.record.len(),
             EventKind::Delete => {
-                field_len(event.key.len()) + 1 + varint_len(event.revision.main.cast_unsigned())
+                let mod_revision_len = 1 + varint_len(event.revision.main.cast_unsigned());
+                field_len(event.key.len()) + mod_revision_len
             }
         };
         let type_len = match event.kind {
             EventKind::Put => 0,
-            EventKind::Delete => 2,
+            EventKind::Delete => DELETE_TYPE_BYTES,
         };
         let event_len = type_len + field_len(kv_len) + prev.map_or(0, |prev| field_len(prev.len()));
         self.bytes.reserve(field_len(event_len));
@@ -266,6 +273,7 @@ impl BatchBuilder {
         self.bytes.len() + self.gap_bytes
     }
 
+    /// Returns the batch, which is incomplete if it has gaps.
     pub(super) fn finish(self) -> EventBatch {
         if self.gaps.is_empty() {
             return EventBatch::encoded(self.bytes.freeze(), self.count);
@@ -283,6 +291,7 @@ fn next_field(bytes: &[u8]) -> Option<(usize, usize)> {
     if bytes.is_empty() {
         return None;
     }
+    // The length is a varint after the one-byte tag.
     let mut at = 1;
     let mut len = 0;
     let mut shift = 0;

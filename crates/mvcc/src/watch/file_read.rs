@@ -68,7 +68,7 @@ pub(super) struct Reads {
 }
 
 impl FileRead {
-    /// Reads the file.
+    /// Reads the file, and keeps the outcome for [`WatchHub::finish_read`].
     #[must_use]
     pub fn run(mut self) -> FileRead {
         let (reader, options) = &self.source;
@@ -84,15 +84,20 @@ impl FileRead {
 }
 
 impl HistoryRead {
+    /// Does the read. A damaged value is an outcome, not an error.
     fn run(&mut self, source: &impl History, options: &WatchOptions) -> Result<Outcome, Error> {
         let outcome = match self {
             Self::Scan(revisions, bytes_max) => scan(source, options, revisions, *bytes_max),
-            Self::Search(search) => search
-                .step(source, options)
-                .map(|main| main.map_or(Outcome::Done, Outcome::Large)),
-            Self::Changes(changes) => changes
-                .read(source)
-                .map(|read| read.map_or(Outcome::Damaged, Outcome::Events)),
+            Self::Search(search) => match search.step(source, options) {
+                Ok(Some(main)) => Ok(Outcome::Large(main)),
+                Ok(None) => Ok(Outcome::Done),
+                Err(error) => Err(error),
+            },
+            Self::Changes(changes) => match changes.read(source) {
+                Ok(Some(events)) => Ok(Outcome::Events(events)),
+                Ok(None) => Ok(Outcome::Damaged),
+                Err(error) => Err(error),
+            },
         };
         match outcome {
             Err(error) if source.is_damaged_value(&error) => Ok(Outcome::Damaged),
@@ -136,12 +141,13 @@ impl<H: History> WatchHub<H> {
         let subject = position.subject;
         let line = Line::File(subject);
         if let Subject::Range { group, .. } = subject {
+            // A read by the key index was tried at once, so its watcher may not be in the line yet.
             self.queue.insert(position, line);
             let is_next = self.queue.line(line).next() == Some(position);
             if !is_next || self.reads.running.contains(&subject) {
                 return Ok(());
             }
-            // Its number must not pass to another range meanwhile.
+            // The group's number must not pass to another range while the read runs.
             self.groups.retain(group);
         }
         let head = self.queue.line(line).next().expect("it has the turn");
@@ -162,6 +168,7 @@ impl<H: History> WatchHub<H> {
         }
     }
 
+    /// Queues a read for the owner of the hub, which gets it from `take_reads`.
     fn request_read(&mut self, stream: StreamIndex, work: Work) {
         let reader = self.source.as_reader().expect("only a reader would block");
         self.reads.due.push(FileRead {
@@ -172,6 +179,7 @@ impl<H: History> WatchHub<H> {
         });
     }
 
+    /// Sends the results of the reads that the owner has run, until the step has done its share of work.
     pub(super) fn step_finished_reads(&mut self, work: &mut usize) -> Result<(), Error> {
         if !self.reads.finished.is_empty() {
             self.streams.wake_completed();
@@ -180,9 +188,11 @@ impl<H: History> WatchHub<H> {
             && let Some(finished) = self.reads.finished.pop_front()
         {
             let outcome = finished.outcome?;
-            let Work::History(position @ Position { subject, .. }, read) = finished.work else {
+            // A read of previous key-values has stored its result in its batches.
+            let Work::History(position, read) = finished.work else {
                 continue;
             };
+            let subject = position.subject;
             self.reads.running.remove(&subject);
             self.streams.release(finished.stream, read.bytes());
             self.use_outcome(position, read, outcome, work)?;
@@ -196,6 +206,7 @@ impl<H: History> WatchHub<H> {
         Ok(())
     }
 
+    /// Acts on the outcome of a read for the watcher at `position`: sends its events, or prepares the next read.
     fn use_outcome(
         &mut self,
         position: Position,
@@ -205,39 +216,42 @@ impl<H: History> WatchHub<H> {
     ) -> Result<(), Error> {
         // Rows may have been removed during the read, but the compact revision moves before that.
         let from = position.next;
-        let outcome = Some(outcome).filter(|_| from >= self.source.compact_revision());
+        let is_compacted = from < self.source.compact_revision();
         match (read, outcome) {
-            (HistoryRead::Changes(_), Some(Outcome::Events(events))) => {
+            (HistoryRead::Changes(_), Outcome::Events(events)) if !is_compacted => {
                 return self.send_event_range(position, &events, work);
             }
             (HistoryRead::Changes(_), _) => self.fall_back_to_scan(position),
-            (_, Some(Outcome::Events(events))) => return self.send_scanned(position, events, work),
-            (HistoryRead::Search(search), Some(Outcome::Done)) => {
+            // Compacted watchers are canceled in their next turn.
+            _ if is_compacted => {}
+            (_, Outcome::Events(events)) => return self.send_scanned(position, events, work),
+            (HistoryRead::Search(search), Outcome::Done) => {
                 return self.send_scanned(position, search.finish(from), work);
             }
-            (HistoryRead::Search(search), Some(Outcome::Large(_))) => {
+            (HistoryRead::Search(search), Outcome::Large(_)) => {
                 self.reads.search = Some((position, search))
             }
-            (_, Some(Outcome::Large(main))) => {
-                let watchers = self.queue.sharing(position, from..main + 1);
-                let ranges =
-                    watchers.map(|one| self.groups.range(self.watchers[one.watcher].group));
+            // A scan has met a large revision. It is searched for the ranges of all watchers that need it.
+            (_, Outcome::Large(main)) => {
+                let positions = self.queue.sharing(position, from..main + 1);
+                let groups = positions.map(|other| self.watchers[other.watcher].group);
+                let ranges = groups.map(|group| self.groups.range(group));
                 let search = SpanSearch::new(main, ranges, &self.options);
                 self.reads.search = Some((position, Box::new(search)));
             }
-            // Their clients read the current state again, as after a compaction.
-            (_, Some(Outcome::Damaged)) => {
+            // The clients of these watchers read the current state again, as after a compaction.
+            (_, Outcome::Damaged) => {
                 for Position { watcher, .. } in self.sharing(position, from..from + 1) {
                     self.cancel_as_compacted(watcher, self.synced_revision + 1);
                 }
             }
-            // Compacted watchers are canceled in their next turn.
-            (_, None | Some(Outcome::Done)) => {}
+            (_, Outcome::Done) => {}
         }
         *work += self.options.stretch_rows;
         Ok(())
     }
 
+    /// Caches the result of a scan for other watchers, and sends it.
     fn send_scanned(
         &mut self,
         position: Position,
@@ -245,8 +259,8 @@ impl<H: History> WatchHub<H> {
         work: &mut usize,
     ) -> Result<(), Error> {
         let events = Arc::new(events);
-        let kept = self.options.stretches_kept;
-        self.event_ranges.insert(&events, kept);
+        self.event_ranges
+            .insert(&events, self.options.stretches_kept);
         self.send_event_range(position, &events, work)
     }
 }
@@ -260,32 +274,40 @@ fn scan(
 ) -> Result<Outcome, Error> {
     let rows_max = options.stretch_rows;
     let bytes_max = options.stretch_bytes;
-    let found = |revisions| Outcome::Events(EventRange::new(start, end, revisions));
+    let outcome_of = |revisions| Outcome::Events(EventRange::new(start, end, revisions));
     let Some(revision_bytes_max) = revision_bytes_max else {
-        return source.history(start, end, rows_max, bytes_max).map(found);
+        return source
+            .history(start, end, rows_max, bytes_max)
+            .map(outcome_of);
     };
     let read = |from, to, rows| source.events(from..Revision::new(to, 0), rows, bytes_max);
     let mut events = read(Revision::new(start, 0), end, rows_max)?;
-    let main = events.last().map_or(end, |last| last.revision.main);
-    let complete = events.partition_point(|event| event.revision.main < main);
+    let Some(mut next) = events.last().map(revision_after) else {
+        return Ok(outcome_of(Vec::new()));
+    };
+    // The limits may have cut the last revision.
+    let last_main = next.main;
+    let complete_len = events.partition_point(|event| event.revision.main < last_main);
+    if complete_len > 0 {
+        // The last revision is left to the next scan, unless nothing follows what was read.
+        if last_main + 1 < end || !read(next, end, 1)?.is_empty() {
+            events.truncate(complete_len);
+        }
+        return Ok(outcome_of(into_revisions(events)));
+    }
+    // There is only one revision, so it is read to its end.
+    let memory_bytes = |event: &EventRecord| size_of_val(event) + event.record.len();
     let mut bytes = 0;
-    while let Some(next) = events.last().map(revision_after) {
-        if complete > 0 {
-            // The last revision may be incomplete. It is read again with the next events, unless nothing follows it.
-            if main + 1 < end || !read(next, end, 1)?.is_empty() {
-                events.truncate(complete);
-            }
-            break;
-        }
-        let more = read(next, main + 1, rows_max)?;
-        let memory = |event: &EventRecord| size_of_val(event) + event.record.len();
-        bytes += more.iter().map(memory).sum::<usize>();
+    loop {
+        let more = read(next, last_main + 1, rows_max)?;
+        bytes += more.iter().map(memory_bytes).sum::<usize>();
         if bytes > revision_bytes_max {
-            return Ok(Outcome::Large(main));
-        } else if more.is_empty() {
-            break;
+            return Ok(Outcome::Large(last_main));
         }
+        let Some(last) = more.last() else {
+            return Ok(outcome_of(into_revisions(events)));
+        };
+        next = revision_after(last);
         events.extend(more);
     }
-    Ok(found(into_revisions(events)))
 }

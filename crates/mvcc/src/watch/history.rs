@@ -1,7 +1,6 @@
 //! The trait through which a hub reads events, and caches of past events and previous key-values.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::iter::from_fn;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -48,14 +47,15 @@ pub trait History {
         rows_max: usize,
         bytes_max: usize,
     ) -> Result<Vec<EventRecord>, Error> {
+        // If the range ends inside a main revision, that one is read too.
         let to = revisions.end.main + i64::from(revisions.end.sub > 0);
         let mut from = revisions.start.main;
         while from < to {
-            let read = self.history(from, to, rows_max, bytes_max)?;
-            let events = read.iter().flat_map(|revision| &revision.events);
+            let whole_revisions = self.history(from, to, rows_max, bytes_max)?;
+            let events = whole_revisions.iter().flat_map(|revision| &revision.events);
             let wanted = events.filter(|event| revisions.contains(&event.revision));
             let wanted: Vec<EventRecord> = wanted.take(rows_max.max(1)).cloned().collect();
-            match read.last() {
+            match whole_revisions.last() {
                 Some(last) if wanted.is_empty() => from = last.main + 1,
                 _ => return Ok(wanted),
             }
@@ -106,7 +106,10 @@ impl EventRange {
         EventRange {
             from,
             to,
-            bytes: revisions.iter().map(|one| approximate_bytes(one)).sum(),
+            bytes: revisions
+                .iter()
+                .map(|revision| approximate_bytes(revision))
+                .sum(),
             revisions,
             spans: None,
         }
@@ -114,19 +117,21 @@ impl EventRange {
 
     /// Returns the work of reading and matching the events: one for each, and one for each KiB.
     pub(super) fn work(&self) -> usize {
-        let counts = self.revisions.iter().map(|one| one.events.len());
+        let counts = self.revisions.iter().map(|revision| revision.events.len());
         counts.sum::<usize>() + self.bytes / 1024
     }
 }
 
 /// Groups ordered events by their main revision.
 pub(super) fn into_revisions(events: Vec<EventRecord>) -> Vec<Arc<RevisionEvents>> {
-    let mut rest = events.into_iter().peekable();
+    let mut ungrouped = events.into_iter().peekable();
     let mut revisions = Vec::new();
-    while let Some(first) = rest.next() {
+    while let Some(first) = ungrouped.next() {
         let main = first.revision.main;
         let mut events = vec![first];
-        events.extend(from_fn(|| rest.next_if(|one| one.revision.main == main)));
+        while let Some(event) = ungrouped.next_if(|event| event.revision.main == main) {
+            events.push(event);
+        }
         revisions.push(Arc::new(RevisionEvents { main, events }));
     }
     revisions
@@ -144,9 +149,11 @@ impl EventRangeCache {
 
     /// Returns a cached event range that has the events of a key range at a revision.
     pub(super) fn find(&self, revision: i64, keys: &PackedRange) -> Option<Arc<EventRange>> {
-        let has_keys = |spans: &SpanSearch| spans.span(keys, WatchFilter::default()).is_some();
-        let has_events = |one: &&Arc<EventRange>| {
-            (one.from..one.to).contains(&revision) && one.spans.as_deref().is_none_or(has_keys)
+        // The result of a search covers only the key ranges that were searched.
+        let was_searched = |spans: &SpanSearch| spans.span(keys, WatchFilter::default()).is_some();
+        let has_events = |cached: &&Arc<EventRange>| {
+            let has_revision = (cached.from..cached.to).contains(&revision);
+            has_revision && cached.spans.as_deref().is_none_or(was_searched)
         };
         self.ranges.iter().find(has_events).cloned()
     }
@@ -155,7 +162,7 @@ impl EventRangeCache {
     pub(super) fn insert(&mut self, range: &Arc<EventRange>, ranges_max: usize) {
         self.ranges.push_front(Arc::clone(range));
         self.ranges.truncate(ranges_max);
-        while self.ranges.iter().map(|one| one.bytes).sum::<usize>() > Self::BYTES_MAX {
+        while self.ranges.iter().map(|cached| cached.bytes).sum::<usize>() > Self::BYTES_MAX {
             self.ranges.pop_back();
         }
     }
@@ -190,15 +197,20 @@ impl PrevKvCache {
         event: &EventRecord,
         builder: &mut BatchBuilder,
     ) -> Result<(), Error> {
-        let read = || self.cached_or_read(source, at, event);
-        match (filter.prev_kv.then(read).transpose(), source.as_reader()) {
+        if !filter.prev_kv {
+            builder.push(event, None);
+            return Ok(());
+        }
+        match (self.cached_or_read(source, at, event), source.as_reader()) {
+            (Ok(prev), _) => builder.push(event, prev.as_ref()),
             (Err(error), Some(reader)) if error.would_block() => {
+                // The key index knows the size of the previous key-value.
                 let before = reader.key_state(&event.key, Revision::new(event.revision.main, 0));
-                let bytes = usize::try_from(before.live).unwrap_or(0);
-                self.returned_bytes += bytes;
-                builder.push_gap(event, bytes);
+                let prev_bytes = usize::try_from(before.live).unwrap_or(0);
+                self.returned_bytes += prev_bytes;
+                builder.push_gap(event, prev_bytes);
             }
-            (prev, _) => builder.push(event, prev?.flatten().as_ref()),
+            (Err(error), _) => return Err(error),
         }
         Ok(())
     }

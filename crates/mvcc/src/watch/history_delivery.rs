@@ -16,10 +16,11 @@ use super::history::{EventRange, History};
 use super::history_encoder::{HistoryEncoder, Need};
 use super::hub::WatchHub;
 use super::indexed_events::IndexedEvents;
-use super::indexes::WatcherIndex;
+use super::indexes::{GroupIndex, WatcherIndex};
 use super::interval_tree::Ranges as _;
 use super::stream::SendResult;
 use super::watcher::Watcher;
+use super::watcher_group::WatchFilter;
 use crate::Error;
 
 /// Most encoders of large revisions that are kept between turns.
@@ -35,22 +36,28 @@ impl<H: History> WatchHub<H> {
     ) -> Result<(), Error> {
         let watchers = self.sharing(first, events.from..events.to);
         *work += watchers.len() + events.work();
-        match (&events.spans, &events.revisions[..]) {
-            (None, [large]) if large.events.len() > self.options.stretch_rows => {
-                self.send_large_revision(&watchers, events)
-            }
-            (None, _) => self.send_revisions(&watchers, events),
-            (Some(spans), _) => {
-                for Position { watcher, .. } in watchers {
-                    let Need { range, filter, .. } = self.need_of(watcher, events.from);
-                    if let Some(span) = spans.span(range, filter) {
-                        let batch = span.map(|span| defer(&self.source, range, filter, span));
-                        self.send_up_to(watcher, events.to - 1, &batch.unwrap_or_default());
-                    }
+        let Some(spans) = &events.spans else {
+            return match &events.revisions[..] {
+                [only] if only.events.len() > self.options.stretch_rows => {
+                    self.send_large_revision(&watchers, events)
                 }
-                Ok(())
-            }
+                _ => self.send_revisions(&watchers, events),
+            };
+        };
+        // The revision was too large for the memory, so its events are deferred.
+        for Position { watcher, .. } in watchers {
+            let Need { range, filter, .. } = self.need_of(watcher, events.from);
+            let Some(span) = spans.span(range, filter) else {
+                // The search did not cover this range.
+                continue;
+            };
+            let batch = match span {
+                Some(revisions) => defer(&self.source, range, filter, revisions),
+                None => EventBatch::default(),
+            };
+            self.send_up_to(watcher, events.to - 1, &batch);
         }
+        Ok(())
     }
 
     /// Sends a revision with so many events that they are sorted by key, once for all turns.
@@ -61,17 +68,23 @@ impl<H: History> WatchHub<H> {
     ) -> Result<(), Error> {
         let main = events.revisions[0].main;
         let encoders = &mut self.large_encoders;
-        let kept = encoders.iter().position(|(kept, _)| *kept == main);
-        let (_, mut encoder) = kept.and_then(|at| encoders.remove(at)).unwrap_or_else(|| {
-            let events = IndexedEvents::new(events.revisions.clone());
-            (main, IndexedEncoder::new(events, self.response_bytes_max))
-        });
+        let cached_at = encoders
+            .iter()
+            .position(|(cached_main, _)| *cached_main == main);
+        let mut encoder = match cached_at.and_then(|at| encoders.remove(at)) {
+            Some((_, encoder)) => encoder,
+            None => {
+                let events = IndexedEvents::new(events.revisions.clone());
+                IndexedEncoder::new(events, self.response_bytes_max)
+            }
+        };
         let mut work = 0;
         for &Position { next, watcher, .. } in watchers {
             if work < self.options.step_work_max() && self.accepts_events(watcher) {
                 let Need { range, filter, .. } = self.need_of(watcher, next);
                 let encoded = encoder.encode(&self.source, range, filter, &mut work)?;
-                self.send_up_to(watcher, main, &encoded.unwrap_or_default().0);
+                let (batch, _) = encoded.unwrap_or_default();
+                self.send_up_to(watcher, main, &batch);
             }
         }
         self.large_encoders.push_front((main, encoder));
@@ -79,18 +92,9 @@ impl<H: History> WatchHub<H> {
         Ok(())
     }
 
+    /// Sends whole revisions to watchers, until the step's limit of responses or of work is reached.
     fn send_revisions(&mut self, watchers: &[Position], events: &EventRange) -> Result<(), Error> {
-        // Watchers that get the same bytes are served in the same step, at the rank of the first one.
-        let mut watchers = watchers.to_vec();
-        let mut ranks = BTreeMap::new();
-        let need = |hub: &Self, &Position { next, watcher, .. }: &Position| {
-            let Watcher { group, filter, .. } = hub.watchers[watcher];
-            (next, group, filter)
-        };
-        for (rank, position) in watchers.iter().enumerate() {
-            ranks.entry(need(self, position)).or_insert(rank);
-        }
-        watchers.sort_by_cached_key(|position| ranks[&need(self, position)]);
+        let watchers = self.grouped_by_content(watchers);
         let options = self.options.clone();
         let budget = EncodeBudget::new(self.response_bytes_max);
         let mut encoder = HistoryEncoder::new(events, &options, budget);
@@ -98,38 +102,65 @@ impl<H: History> WatchHub<H> {
             .streams
             .responses_queued
             .saturating_add(options.step_responses_max() as u64);
-        let mut backlogs = BTreeMap::new();
-        let mut last_need = None;
-        let mut own_backlog = 0;
-        for position @ Position { next, watcher, .. } in watchers {
-            let is_new = last_need != Some(need(self, &position));
-            if self.streams.responses_queued >= responses_max
-                || is_new && encoder.work >= options.step_work_max()
-            {
+        let mut stream_backlogs = BTreeMap::new();
+        let mut last_content = None;
+        let mut watcher_backlog = 0;
+        for position in watchers {
+            let Position { next, watcher, .. } = position;
+            let content = self.content_key(&position);
+            let needs_encoding = last_content != Some(content);
+            let is_out_of_work = needs_encoding && encoder.work >= options.step_work_max();
+            if self.streams.responses_queued >= responses_max || is_out_of_work {
                 break;
-            } else if !self.accepts_events(watcher) {
+            }
+            if !self.accepts_events(watcher) {
                 continue;
-            } else if is_new {
-                last_need = Some(need(self, &position));
-                own_backlog = encoder.backlog(self.need_of(watcher, next));
+            }
+            if needs_encoding {
+                last_content = Some(content);
+                watcher_backlog = encoder.backlog(self.need_of(watcher, next));
             }
             // The backlog of a stream is that of its watchers so far in this turn.
-            let backlog = backlogs.entry(self.watchers[watcher].stream).or_insert(0);
-            *backlog += own_backlog;
-            let merged_max = match *backlog > options.backlog_responses_max() {
-                true => i64::MAX,
-                false => self.watchers[watcher].live_revision,
+            let backlog = stream_backlogs
+                .entry(self.watchers[watcher].stream)
+                .or_insert(0);
+            *backlog += watcher_backlog;
+            let merged_max = if *backlog > options.backlog_responses_max() {
+                i64::MAX
+            } else {
+                self.watchers[watcher].live_revision
             };
             let mut reached = next;
-            let sent = self.send_history(watcher, &mut reached, merged_max, &mut encoder);
+            let result = self.send_history(watcher, &mut reached, merged_max, &mut encoder);
+            // The cursor must pass the sent events even after an error.
             if reached > next {
                 self.move_cursor(watcher, reached);
             }
-            sent?;
+            result?;
         }
         Ok(())
     }
 
+    /// Moves each watcher up to the first one that gets the same bytes, so that they are served in the same step.
+    fn grouped_by_content(&self, watchers: &[Position]) -> Vec<Position> {
+        let mut watchers = watchers.to_vec();
+        let mut first_ranks = BTreeMap::new();
+        for (rank, position) in watchers.iter().enumerate() {
+            first_ranks
+                .entry(self.content_key(position))
+                .or_insert(rank);
+        }
+        watchers.sort_by_cached_key(|position| first_ranks[&self.content_key(position)]);
+        watchers
+    }
+
+    /// Returns the next revision, the group and the filter of a watcher. Watchers that agree in these get the same events.
+    fn content_key(&self, position: &Position) -> (i64, GroupIndex, WatchFilter) {
+        let Watcher { group, filter, .. } = self.watchers[position.watcher];
+        (position.next, group, filter)
+    }
+
+    /// Describes the events that a watcher needs from revision `next` on.
     fn need_of(&self, watcher: WatcherIndex, next: i64) -> Need<'_> {
         let Watcher { group, filter, .. } = self.watchers[watcher];
         Need {
@@ -172,10 +203,19 @@ impl<H: History> WatchHub<H> {
         if events.is_empty() {
             return true;
         }
-        let to = &mut self.watchers[watcher];
+        let watcher = &mut self.watchers[watcher];
         let streams = &mut self.streams;
-        let sent = streams.send(to.stream, to.watch_id, to.fragment, revision, events);
-        to.quiet &= sent == SendResult::Full;
-        sent == SendResult::Queued
+        let result = streams.send(
+            watcher.stream,
+            watcher.watch_id,
+            watcher.fragment,
+            revision,
+            events,
+        );
+        if result == SendResult::Full {
+            return false;
+        }
+        watcher.quiet = false;
+        true
     }
 }

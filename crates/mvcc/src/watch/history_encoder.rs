@@ -96,16 +96,20 @@ impl<'a> HistoryEncoder<'a> {
     pub(super) fn backlog(&mut self, need: Need<'_>) -> usize {
         self.match_group(need.group, need.range);
         let first = self.matches_before(need.group, need.next);
-        let mut last = 0;
-        let events = self.matches[&need.group][first..].iter();
-        events
-            .map(|&at| self.events[at as usize])
-            .filter(|event| need.filter.wants(event.kind))
-            .filter(|event| {
-                std::mem::replace(&mut last, event.revision.main) != event.revision.main
-            })
-            .take(self.options.backlog_responses_max() + 1)
-            .count()
+        let count_max = self.options.backlog_responses_max() + 1;
+        let mut count = 0;
+        let mut last_main = 0;
+        for &at in &self.matches[&need.group][first..] {
+            let event = self.events[at as usize];
+            if need.filter.wants(event.kind) && event.revision.main != last_main {
+                last_main = event.revision.main;
+                count += 1;
+                if count == count_max {
+                    break;
+                }
+            }
+        }
+        count
     }
 
     /// Returns the number of a group's matches before a revision.
@@ -131,14 +135,15 @@ impl<'a> HistoryEncoder<'a> {
         self.match_group(group, range);
         let first = self.matches_before(group, next);
         let merged_end = self.matches_before(group, merged_max.saturating_add(1));
-        let key = (group, filter, first, merged_end.max(first));
-        if let Some(batch) = self.batches.get(&key) {
+        let cache_key = (group, filter, first, merged_end.max(first));
+        if let Some(batch) = self.batches.get(&cache_key) {
             return Ok(batch.clone());
         }
         let mut builder = BatchBuilder::default();
-        let mut revisions = 0;
-        let mut current = 0;
+        let mut revision_count = 0;
+        let mut last_main = 0;
         let mut next_cursor = self.range.to;
+        // Revisions from the first to the last event of the response.
         let mut span = None;
         let mut is_deferred = false;
         for &at in &self.matches[&group][first..] {
@@ -147,23 +152,24 @@ impl<'a> HistoryEncoder<'a> {
             if !filter.wants(event.kind) {
                 continue;
             }
-            if event.revision.main != current {
+            // A response ends only between two revisions.
+            if event.revision.main != last_main {
                 let is_full = is_deferred
-                    || revisions >= self.options.batch_revisions_max
+                    || revision_count >= self.options.batch_revisions_max
                     || builder.len_bytes() >= self.options.batch_bytes;
-                if revisions > 0 && (is_full || event.revision.main > merged_max) {
+                if revision_count > 0 && (is_full || event.revision.main > merged_max) {
                     next_cursor = event.revision.main;
                     break;
                 }
-                revisions += 1;
-                current = event.revision.main;
+                revision_count += 1;
+                last_main = event.revision.main;
             }
             let span = span.get_or_insert(event.revision..event.revision);
             span.end = revision_after(event);
-            is_deferred = is_deferred
-                || self
-                    .budget
-                    .defers(source, builder.len_bytes() + event.record.len(), span.start);
+            if !is_deferred {
+                let bytes = builder.len_bytes() + event.record.len();
+                is_deferred = self.budget.defers(source, bytes, span.start);
+            }
             if is_deferred {
                 continue;
             }
@@ -171,20 +177,22 @@ impl<'a> HistoryEncoder<'a> {
                 .push(source, filter, at, event, &mut builder)?;
         }
         self.budget.spend(builder.len_bytes());
-        let events = match span.filter(|_| is_deferred) {
-            Some(revisions) => defer(source, range, filter, revisions),
-            None => builder.finish(),
+        let events = match span {
+            Some(revisions) if is_deferred => defer(source, range, filter, revisions),
+            _ => builder.finish(),
+        };
+        // A revision that may not be merged has its own number in the header, as for a synced watcher.
+        let header_revision = if last_main > merged_max {
+            last_main
+        } else {
+            next_cursor - 1
         };
         let batch = HistoryBatch {
             events,
-            revision: if current > merged_max {
-                current
-            } else {
-                next_cursor - 1
-            },
+            revision: header_revision,
             next: next_cursor,
         };
-        self.batches.insert(key, batch.clone());
+        self.batches.insert(cache_key, batch.clone());
         Ok(batch)
     }
 }

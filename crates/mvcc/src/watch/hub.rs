@@ -289,7 +289,8 @@ impl<H: History> WatchHub<H> {
         if start_revision > 0 && start_revision < compact_revision {
             self.cancel_as_compacted(watcher, compact_revision);
         } else if next <= self.synced_revision {
-            // Its history should reach the store's revision in one response. The next `advance` returns any error.
+            // The hub's cursor moves up first, so that the watcher's history can reach the store's revision in one response.
+            // The next `advance` returns any error.
             let _ = self.step_synced();
         }
     }
@@ -449,8 +450,9 @@ impl<H: History> WatchHub<H> {
         if self.watchers.len() == 0 {
             self.large_delivery = None;
         }
+        let uses_index = true;
         self.change_lists
-            .drop_unused(watcher.subject(true), &self.queue);
+            .drop_unused(watcher.subject(uses_index), &self.queue);
         self.groups.release(watcher.group);
         self.streams
             .remove_watcher(watcher.stream, watcher.watch_id);

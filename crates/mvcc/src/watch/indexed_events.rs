@@ -55,6 +55,7 @@ impl IndexedEvents {
         let mut put_count = 0;
         let mut is_in_order = true;
         for kind in [EventKind::Put, EventKind::Delete] {
+            // The last round is that of the deletions, so this ends as the number of puts.
             put_count = positions.len();
             let events = (0..).zip(revisions.iter().flat_map(|revision| &revision.events));
             let events = events.filter(|(_, event)| event.kind == kind);
@@ -103,21 +104,26 @@ impl IndexedEvents {
 
     /// Selects the events in a range that pass a filter.
     pub(super) fn select(&self, range: &PackedRange, filter: WatchFilter) -> Selection {
-        let select = |kind, ranks: Range<usize>| {
+        let (range_start, _) = range.bounds();
+        let key_at = |&at: &u32| &self.event(at).key[..];
+        // `ranks` are those of all events of the kind.
+        let select_kind = |kind, ranks: Range<usize>| {
             if !filter.wants(kind) {
                 return (0, 0);
             }
-            let key = |&at: &u32| &self.event(at).key[..];
-            let before = |at: &u32| key(at) < range.bounds().0;
-            let start = ranks.start + self.positions[ranks.clone()].partition_point(before);
-            match self.positions[start..ranks.end].partition_point(|at| range.contains(key(at))) {
-                0 => (0, 0),
-                count => (start, start + count),
+            let of_kind = &self.positions[ranks.clone()];
+            let before_count = of_kind.partition_point(|at| key_at(at) < range_start);
+            let count = of_kind[before_count..].partition_point(|at| range.contains(key_at(at)));
+            if count == 0 {
+                // All empty selections must be equal.
+                return (0, 0);
             }
+            let start = ranks.start + before_count;
+            (start, start + count)
         };
         Selection([
-            select(EventKind::Put, 0..self.put_count),
-            select(EventKind::Delete, self.put_count..self.len()),
+            select_kind(EventKind::Put, 0..self.put_count),
+            select_kind(EventKind::Delete, self.put_count..self.len()),
         ])
     }
 
@@ -141,17 +147,24 @@ impl IndexedEvents {
     /// Returns the revisions from the first to the last selected event, or `None` if there is none. Adds the number of
     /// positions that it compares to `work`.
     pub(super) fn span(&self, selection: Selection, work: &mut usize) -> Option<Range<Revision>> {
-        let widen = |a: (u32, u32), b: (u32, u32)| (a.0.min(b.0), a.1.max(b.1));
-        let bounds = |ranks: Range<usize>| {
+        if selection.len() == 0 {
+            return None;
+        }
+        let mut first = u32::MAX;
+        let mut last = 0;
+        for ranks in selection.parts() {
             let positions = &self.positions[ranks];
-            let ends = (positions[0], positions[positions.len() - 1]);
             if self.is_in_order {
-                return ends;
+                first = first.min(positions[0]);
+                last = last.max(positions[positions.len() - 1]);
+                continue;
             }
             *work += positions.len() / POSITIONS_PER_WORK;
-            positions.iter().map(|&at| (at, at)).fold(ends, widen)
-        };
-        let (first, last) = selection.parts().map(bounds).reduce(widen)?;
+            for &at in positions {
+                first = first.min(at);
+                last = last.max(at);
+            }
+        }
         Some(self.event(first).revision..revision_after(self.event(last)))
     }
 }

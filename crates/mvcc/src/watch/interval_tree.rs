@@ -94,6 +94,7 @@ impl<N: Copy> IntervalTree<N> {
         self.search_subtree(ranges, self.root, key, previous, found)
     }
 
+    /// Does `try_for_each_containing` in the subtree with the root `at`.
     fn search_subtree(
         &self,
         ranges: &impl Ranges<N>,
@@ -106,17 +107,19 @@ impl<N: Copy> IntervalTree<N> {
             return ControlFlow::Continue(());
         }
         let node = self.node(at);
-        let is_before = |end: Option<&[u8]>| end.is_none_or(|end| key < end);
-        if !is_before(ranges.range(node.furthest).bounds().1) {
+        let key_is_before = |end: Option<&[u8]>| end.is_none_or(|end| key < end);
+        let (_, subtree_end) = ranges.range(node.furthest).bounds();
+        if !key_is_before(subtree_end) {
             return ControlFlow::Continue(());
         }
+        // Intervals on the left start no later than this one, and those on the right no earlier.
         let (start, end) = ranges.range(node.number).bounds();
-        let is_new = previous.is_none_or(|previous| previous < start);
-        if is_new {
+        let starts_after_previous = previous.is_none_or(|previous| previous < start);
+        if starts_after_previous {
             self.search_subtree(ranges, node.left, key, previous, found)?;
         }
         if start <= key {
-            if is_new && is_before(end) {
+            if starts_after_previous && key_is_before(end) {
                 found(node.number)?;
             }
             self.search_subtree(ranges, node.right, key, previous, found)?;
@@ -246,9 +249,13 @@ impl<N: Copy> IntervalTree<N> {
     }
 }
 
+/// Orders intervals by their start, then by their end.
 fn compare(a: &PackedRange, b: &PackedRange) -> Ordering {
-    let (a, b) = (a.bounds(), b.bounds());
-    a.0.cmp(b.0).then_with(|| compare_ends(a.1, b.1))
+    let (a_start, a_end) = a.bounds();
+    let (b_start, b_end) = b.bounds();
+    a_start
+        .cmp(b_start)
+        .then_with(|| compare_ends(a_end, b_end))
 }
 
 /// Compares two exclusive ends. `None` is the greatest.

@@ -10,39 +10,41 @@ use super::watcher::{State, Watcher};
 type WatchedRange<'a> = (&'a [u8], &'a [u8]);
 
 impl<H: History> WatchHub<H> {
+    /// Returns the range of a group.
     fn watched_range(&self, group: GroupIndex) -> WatchedRange<'_> {
         let range = self.groups.range(group);
-        match (range.as_single(), range.bounds()) {
-            (Some(key), _) => (key, &[]),
-            (None, (key, end)) => (key, end.unwrap_or(&[0])),
+        if let Some(key) = range.as_single() {
+            return (key, &[]);
         }
+        let (start, end) = range.bounds();
+        (start, end.unwrap_or(&[0]))
     }
 
     /// Returns the range of a watcher.
     #[doc(hidden)]
     pub fn range_of(&self, stream: StreamId, watch_id: i64) -> Option<WatchedRange<'_>> {
-        let at = self
-            .streams
-            .at(self.streams.resolve(stream)?)
-            .watchers
-            .get(&watch_id)?;
-        Some(self.watched_range(self.watchers.get(*at)?.group))
+        let stream = self.streams.at(self.streams.resolve(stream)?);
+        let &at = stream.watchers.get(&watch_id)?;
+        let watcher = self.watchers.get(at)?;
+        Some(self.watched_range(watcher.group))
     }
 
     /// Returns the range of the watcher of a stream that is furthest behind, and by how many revisions it is.
     #[doc(hidden)]
     pub fn lag_of(&self, stream: StreamId) -> Option<(WatchedRange<'_>, i64)> {
-        let stream = Some(self.streams.at(self.streams.resolve(stream)?))
-            .filter(|stream| stream.slow_count > 0)?;
-        let next = |watcher: &Watcher| match watcher.state {
+        let stream = self.streams.at(self.streams.resolve(stream)?);
+        if stream.slow_count == 0 {
+            return None;
+        }
+        let cursor_if_unsynced = |watcher: &Watcher| match watcher.state {
             State::Unsynced { next, .. } => Some((next, watcher.group)),
             _ => None,
         };
-        let (next, group) = stream
+        let watchers = stream
             .watchers
             .values()
-            .filter_map(|at| next(self.watchers.get(*at)?))
-            .min()?;
+            .filter_map(|&at| self.watchers.get(at));
+        let (next, group) = watchers.filter_map(cursor_if_unsynced).min()?;
         let last = self.source.event_log().last_revision();
         Some((self.watched_range(group), last + 1 - next))
     }

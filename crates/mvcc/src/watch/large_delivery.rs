@@ -58,10 +58,12 @@ impl<H: History> WatchHub<H> {
         let Some(mut delivery) = self.large_delivery.take() else {
             return Ok(());
         };
-        let is_done = self.deliver_part(&mut delivery);
-        if !matches!(is_done, Ok(true)) {
+        let result = self.deliver_part(&mut delivery);
+        let is_done = matches!(result, Ok(true));
+        if !is_done {
+            // The next step continues, also after an error.
             self.large_delivery = Some(delivery);
-            return is_done.map(drop);
+            return result.map(drop);
         }
         self.synced_revision = delivery.last;
         self.start_future_watchers();
@@ -92,6 +94,8 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Does the work of one step. Returns true if all groups are served.
+    ///
+    /// First the groups of each event are searched, in key order. Then each group is sent its events.
     fn deliver_part(&mut self, delivery: &mut LargeDelivery) -> Result<bool, Error> {
         let mut work = 0;
         while work < self.options.step_work_max() {

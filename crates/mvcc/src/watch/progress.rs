@@ -22,25 +22,23 @@ impl<H: History> WatchHub<H> {
     ///
     /// Source: etcd v3.7.1 `server/etcdserver/api/v3rpc/watch.go` `sendLoop`.
     pub(super) fn step_progress(&mut self) {
-        let mut left = self.options.watchers_per_step;
-        while left > 0 {
+        let mut watchers_left = self.options.watchers_per_step;
+        while watchers_left > 0 {
             let Some(round) = self.progress_rounds.front_mut() else {
                 return;
             };
             let stream = round.stream;
             let from = round.after.map_or(Bound::Unbounded, Bound::Excluded);
             let notified = &self.streams.at(stream).notified;
-            let found = notified
-                .range((from, Bound::Unbounded))
-                .next()
-                .map(|(&id, &watcher)| (id, watcher));
-            let Some((watch_id, watcher)) = found else {
+            let Some((&watch_id, &watcher)) = notified.range((from, Bound::Unbounded)).next()
+            else {
+                // The round has handled all watchers of the stream.
                 self.streams.at_mut(stream).in_progress_round = false;
                 self.progress_rounds.pop_front();
                 continue;
             };
             round.after = Some(watch_id);
-            left -= 1;
+            watchers_left -= 1;
             let watcher = &mut self.watchers[watcher];
             let is_synced = matches!(watcher.state, State::Synced { .. })
                 && watcher.live_revision <= self.synced_revision;

@@ -62,18 +62,21 @@ impl ChangeLists {
     ) -> Option<RangeChanges> {
         let subject = query.subject;
         let from = query.revisions.start;
-        let mut kept = self.lists.range((subject, 0)..=(subject, from));
-        if let Some((_, list)) = kept.find(|(_, list)| from < list.revisions.end) {
+        let mut cached = self.lists.range((subject, 0)..=(subject, from));
+        if let Some((_, list)) = cached.find(|(_, list)| from < list.revisions.end) {
             return list.part(from, options, room_bytes);
         }
-        let list = RangeChanges::list(reader, query, options.step_work_max(), work)?;
+        let list_len_max = options.step_work_max();
+        let list = RangeChanges::list(reader, query, list_len_max, work)?;
         let part = list.part(from, options, room_bytes)?;
-        if part.revisions.end < list.revisions.end {
+        let needs_more_turns = part.revisions.end < list.revisions.end;
+        if needs_more_turns {
+            let change_count = self.change_count + list.changes.len();
             // With so many changes, one scan for all is cheaper than a new list for each turn.
-            if (self.change_count + list.changes.len()) / KEPT_LISTS_MAX > options.step_work_max() {
+            if change_count / KEPT_LISTS_MAX > list_len_max {
                 return None;
             }
-            self.change_count += list.changes.len();
+            self.change_count = change_count;
             self.lists.insert((subject, from), list);
         }
         Some(part)
@@ -86,8 +89,8 @@ impl ChangeLists {
                 queue.sharing(Position::lowest(subject, from), list.revisions.clone());
             watchers.next().is_none()
         };
-        let own = (subject, 0)..(subject, i64::MAX);
-        for (_, list) in self.lists.extract_if(own, is_unused) {
+        let of_subject = (subject, 0)..(subject, i64::MAX);
+        for (_, list) in self.lists.extract_if(of_subject, is_unused) {
             self.change_count -= list.changes.len();
         }
     }
@@ -109,62 +112,67 @@ impl RangeChanges {
         } = query;
         let no_put = matches!(subject, Subject::Range { no_put: true, .. });
         let shared = reader.shared();
-        let mut rest = range.unpack();
-        let behind = usize::try_from(revisions.end - revisions.start).ok()?;
-        let keys_max = behind
+        let mut unvisited = range.unpack();
+        let revision_count = usize::try_from(revisions.end - revisions.start).ok()?;
+        let keys_max = revision_count
             .saturating_mul(KEYS_PER_REVISION_MAX)
             .min(changes_max / 2);
-        shared
-            .index
-            .read()
-            .count(&rest, i64::MAX)
-            .filter(|live| *live <= keys_max)?;
+        // Live keys are counted without a walk, so a wide range is rejected cheaply.
+        let live_keys = shared.index.read().count(&unvisited, i64::MAX)?;
+        if live_keys > keys_max {
+            return None;
+        }
+        let first = Revision::new(revisions.start, 0);
+        let chunk_keys = shared.options.index_chunk_keys;
         let mut changes = Vec::new();
-        let mut keys = 0;
-        while keys <= keys_max {
+        let mut key_count = 0;
+        while key_count <= keys_max {
             let index = shared.index.read();
-            let walk =
-                index.visit_versions(&rest, shared.options.index_chunk_keys, |key, versions| {
-                    keys += 1;
-                    for (revision, bytes) in
-                        versions.revisions_from(Revision::new(revisions.start, 0))
-                    {
+            let progress =
+                index.visit_versions(&unvisited, chunk_keys, |(prefix, suffix), versions| {
+                    key_count += 1;
+                    for (revision, put_bytes) in versions.revisions_from(first) {
                         if revision.main >= revisions.end {
                             break;
                         }
-                        if no_put && bytes.is_some() {
+                        if no_put && put_bytes.is_some() {
                             continue;
                         }
+                        let key_len = prefix.len() + suffix.len();
                         changes.push(Change {
                             revision,
-                            is_deletion: bytes.is_none(),
-                            bytes: bytes.map_or(key.0.len() + key.1.len(), |bytes| bytes as usize),
+                            is_deletion: put_bytes.is_none(),
+                            bytes: put_bytes.map_or(key_len, |bytes| bytes as usize),
                         });
                         if changes.len() == changes_max {
                             revisions.end = drop_newer_half(&mut changes);
                         }
                     }
                 });
-            match walk {
+            match progress {
                 WalkProgress::Done => break,
-                WalkProgress::After(key) => rest = rest.after(&key),
+                WalkProgress::After(key) => unvisited = unvisited.after(&key),
             }
         }
-        *work += (keys + changes.len()) / KEYS_PER_WORK;
-        (keys <= keys_max && !revisions.is_empty()).then(|| {
-            changes.sort_unstable_by_key(|change| change.revision);
-            RangeChanges { revisions, changes }
-        })
+        *work += (key_count + changes.len()) / KEYS_PER_WORK;
+        if key_count > keys_max || revisions.is_empty() {
+            return None;
+        }
+        changes.sort_unstable_by_key(|change| change.revision);
+        Some(RangeChanges { revisions, changes })
     }
 
     /// Returns the whole revisions from `from` on that one turn reads, or `None` if the first one is too large.
     fn part(&self, from: i64, options: &WatchOptions, room_bytes: usize) -> Option<RangeChanges> {
-        let first = self.changes.partition_point(|one| one.revision.main < from);
-        let rest = &self.changes[first..];
+        let first = self
+            .changes
+            .partition_point(|change| change.revision.main < from);
+        let unread = &self.changes[first..];
         let mut count = 0;
         let mut bytes = 0;
+        // The first revision has a higher limit than the later ones, because it cannot be left to another turn.
         let mut bytes_max = options.step_bytes_max();
-        for revision in rest.chunk_by(|a, b| a.revision.main == b.revision.main) {
+        for revision in unread.chunk_by(|a, b| a.revision.main == b.revision.main) {
             bytes += revision.iter().map(|change| change.bytes).sum::<usize>();
             if count + revision.len() > options.stretch_rows || bytes > bytes_max {
                 break;
@@ -172,10 +180,15 @@ impl RangeChanges {
             count += revision.len();
             bytes_max = options.stretch_bytes.min(room_bytes);
         }
-        let next = rest.get(count).map(|next| next.revision.main);
-        (count > 0 || rest.is_empty()).then(|| RangeChanges {
-            revisions: from..next.unwrap_or(self.revisions.end),
-            changes: rest[..count].to_vec(),
+        if count == 0 && !unread.is_empty() {
+            return None;
+        }
+        let end = unread
+            .get(count)
+            .map_or(self.revisions.end, |next| next.revision.main);
+        Some(RangeChanges {
+            revisions: from..end,
+            changes: unread[..count].to_vec(),
         })
     }
 
@@ -188,12 +201,19 @@ impl RangeChanges {
         let reader = source.as_reader().expect("it has listed the changes");
         let wanted = Vec::from_iter(self.changes.iter().map(|change| change.revision));
         let records = reader.backend.values(&wanted, usize::MAX)?;
-        let events =
-            self.changes.iter().zip(records).map(|(change, record)| {
-                event_of(change.revision, change.is_deletion, record?).ok()
-            });
+        let mut events = Vec::new();
+        for (change, record) in self.changes.iter().zip(records) {
+            let Some(record) = record else {
+                return Ok(None);
+            };
+            let Ok(event) = event_of(change.revision, change.is_deletion, record) else {
+                return Ok(None);
+            };
+            events.push(event);
+        }
+        // The list is complete, so the result covers all its revisions, even those after the last event.
         let Range { start, end } = self.revisions;
-        Ok(events.collect::<Option<_>>().map(|events| EventRange {
+        Ok(Some(EventRange {
             to: end,
             ..EventRange::new(start, end, into_revisions(events))
         }))
@@ -203,11 +223,8 @@ impl RangeChanges {
 /// Drops the changes from the main revision of the median on, and returns that revision.
 fn drop_newer_half(changes: &mut Vec<Change>) -> i64 {
     let middle = changes.len() / 2;
-    let end = changes
-        .select_nth_unstable_by_key(middle, |change| change.revision)
-        .1
-        .revision
-        .main;
+    let (_, median, _) = changes.select_nth_unstable_by_key(middle, |change| change.revision);
+    let end = median.revision.main;
     changes.retain(|change| change.revision.main < end);
     end
 }

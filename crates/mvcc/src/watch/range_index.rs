@@ -41,16 +41,21 @@ impl<N: Copy + Eq> RangeIndex<N> {
         }
     }
 
+    /// Adds the range with this number, which must not be in the index yet.
     pub(super) fn insert(&mut self, ranges: &impl Ranges<N>, number: N) {
         let Some(key) = ranges.range(number).as_single() else {
             return self.intervals.insert(ranges, number);
         };
         let hash = self.hasher.hash_one(key);
-        let rehash = |&other: &N| self.hasher.hash_one(ranges.range(other).bounds().0);
+        let rehash = |&other: &N| {
+            let (other_key, _) = ranges.range(other).bounds();
+            self.hasher.hash_one(other_key)
+        };
         self.singles[table_of(hash)].insert_unique(hash, number, rehash);
         self.single_count += 1;
     }
 
+    /// Removes the range with this number. A hash table that becomes empty frees its memory.
     pub(super) fn remove(&mut self, ranges: &impl Ranges<N>, number: N) {
         let Some(key) = ranges.range(number).as_single() else {
             return self.intervals.remove(ranges, number);

@@ -47,17 +47,19 @@ impl<I: SlabIndex, T> Slab<I, T> {
 
     /// Stores a value and returns its number.
     pub(super) fn insert(&mut self, value: T) -> I {
-        let position = self.with_room.first().copied().unwrap_or_else(|| {
-            let position = to_number(self.chunks.len());
+        if self.with_room.is_empty() {
+            self.with_room.insert(to_number(self.chunks.len()));
             self.chunks.push(Chunk::new());
-            self.with_room.insert(position);
-            position
-        });
+        }
+        let position = *self.with_room.first().expect("a chunk was added above");
         let chunk = &mut self.chunks[position as usize];
-        let slot = chunk.free.pop().unwrap_or_else(|| {
-            chunk.slots.push(None);
-            to_number(chunk.slots.len() - 1)
-        });
+        let slot = match chunk.free.pop() {
+            Some(slot) => slot,
+            None => {
+                chunk.slots.push(None);
+                to_number(chunk.slots.len() - 1)
+            }
+        };
         chunk.slots[slot as usize] = Some(value);
         if chunk.is_full() {
             self.with_room.remove(&position);
@@ -80,6 +82,7 @@ impl<I: SlabIndex, T> Slab<I, T> {
         }
         let value = chunk.slots[slot as usize].take();
         chunk.free.push(slot);
+        // An empty chunk frees its memory, unless it is the first one.
         if position > 0 && chunk.free.len() == chunk.slots.len() {
             *chunk = Chunk::new();
         }

@@ -58,29 +58,30 @@ impl SpanSearch {
         }
     }
 
-    /// Searches the next rows. Returns the revision if it may have more.
+    /// Searches the next rows, and widens the spans of the ranges that have events in them. Returns the searched main revision if
+    /// it may have more rows, and `None` at its end.
     pub(super) fn step(
         &mut self,
         source: &impl History,
         options: &WatchOptions,
     ) -> Result<Option<i64>, Error> {
         let main = self.next.main;
-        let rest = self.next..Revision::new(main + 1, 0);
-        let events = source.events(rest, options.stretch_rows, options.stretch_bytes)?;
+        let unread = self.next..Revision::new(main + 1, 0);
+        let events = source.events(unread, options.stretch_rows, options.stretch_bytes)?;
         let Some(last) = events.last() else {
             return Ok(None);
         };
         self.next = revision_after(last);
         let events = IndexedEvents::new(vec![Arc::new(RevisionEvents { main, events })]);
-        let mut found = BTreeSet::new();
+        let mut matched_ranges = BTreeSet::new();
         for rank in 0..events.len() {
             let (key, previous) = events.key_and_previous(rank);
             self.index
                 .for_each_containing(&self.ranges, key, previous, |number| {
-                    found.insert(number);
+                    matched_ranges.insert(number);
                 });
         }
-        for number in found {
+        for number in matched_ranges {
             for (kind, span) in &mut self.spans[number as usize] {
                 let only_kind = WatchFilter {
                     prev_kv: false,
@@ -88,7 +89,9 @@ impl SpanSearch {
                     no_delete: *kind != EventKind::Delete,
                 };
                 let selection = events.select(self.ranges.range(number), only_kind);
-                *span = join(span.take(), events.span(selection, &mut 0));
+                let mut uncounted_work = 0;
+                let new_span = events.span(selection, &mut uncounted_work);
+                *span = join(span.take(), new_span);
             }
         }
         Ok(Some(main))
@@ -104,7 +107,8 @@ impl SpanSearch {
 
     /// Returns the span of the events in a range that pass a filter, or `None` if the range was not searched.
     pub(super) fn span(&self, range: &PackedRange, filter: WatchFilter) -> Option<Span> {
-        let spans = self.spans[self.index.find(&self.ranges, range)? as usize].iter();
+        let number = self.index.find(&self.ranges, range)?;
+        let spans = self.spans[number as usize].iter();
         let wanted = spans.filter(|(kind, _)| filter.wants(*kind));
         Some(wanted.map(|(_, span)| span.clone()).fold(None, join))
     }

@@ -170,32 +170,37 @@ impl Streams {
 
     /// Returns true if the queue of a stream has room for a response of `bytes` bytes.
     fn fits(&self, at: StreamIndex, bytes: usize) -> bool {
-        self.streams[at].outbox.is_empty() || bytes <= self.room_bytes(at, (0, 0))
+        self.streams[at].outbox.is_empty() || bytes <= self.room_bytes(at, 0, 0)
     }
 
-    /// Returns the free bytes of a stream's queue, if so many are reserved in it and in all queues.
-    fn room_bytes(&self, at: StreamIndex, reserved: (usize, usize)) -> usize {
+    /// Returns the free bytes of a stream's queue, less the bytes that are reserved in that queue and in all queues.
+    ///
+    /// A queue with few responses may exceed its own limit, as far as the backlog that all streams share has room.
+    fn room_bytes(&self, at: StreamIndex, stream_reserved: usize, all_reserved: usize) -> usize {
         let stream = &self.streams[at];
-        let own = stream
+        let stream_room = stream
             .limit_bytes
-            .saturating_sub(stream.outbox_bytes + reserved.0);
-        let shared = self
+            .saturating_sub(stream.outbox_bytes + stream_reserved);
+        let shared_room = self
             .backlog_bytes_max
-            .saturating_sub(self.pending_bytes + reserved.1);
-        match stream.outbox.len() < self.options.backlog_responses_max() {
-            true => own.max(shared),
-            false => own,
+            .saturating_sub(self.pending_bytes + all_reserved);
+        if stream.outbox.len() < self.options.backlog_responses_max() {
+            stream_room.max(shared_room)
+        } else {
+            stream_room
         }
     }
 
     /// Returns the bytes to read for an unsynced watcher, or `None` if its stream must first be read, or a reservation released.
     pub(super) fn room_for_turn(&mut self, at: StreamIndex) -> Option<usize> {
-        let room = self.room_bytes(at, (self.streams[at].reserved_bytes, self.reserved_bytes));
+        let room = self.room_bytes(at, self.streams[at].reserved_bytes, self.reserved_bytes);
         let stream = &mut self.streams[at];
         let is_empty = stream.outbox_bytes + stream.reserved_bytes == 0;
         let has_room = is_empty || room > stream.limit_bytes / 2;
-        // Synced watchers must wait too, or the stream might never drain.
-        stream.is_full |= !has_room && stream.reserved_bytes == 0;
+        if !has_room && stream.reserved_bytes == 0 {
+            // Synced watchers must wait too, or the stream might never drain.
+            stream.is_full = true;
+        }
         (has_room && stream.open && !stream.is_full).then_some(room)
     }
 
@@ -244,7 +249,8 @@ impl Streams {
         }
     }
 
-    /// If a stream waits for a batch that nobody has claimed, claims it and the others among the next `bytes_max` bytes.
+    /// If the next response of a stream waits for previous key-values that no stream has requested, claims its batch and the other
+    /// unclaimed ones within the first `bytes_max` bytes of the queue. The caller must read the values of the returned batches.
     pub(super) fn claim_incomplete(
         &self,
         at: StreamIndex,
@@ -255,10 +261,17 @@ impl Streams {
         let mut bytes = 0;
         for response in &stream.outbox {
             bytes += response.queued_bytes();
-            let batch = response.events.as_incomplete();
-            let batch = batch.filter(|_| claimed.is_empty() || bytes <= bytes_max);
-            claimed.extend(batch.filter(|batch| batch.claim.set(()).is_ok()).cloned());
-            if claimed.is_empty() || bytes > bytes_max {
+            if !claimed.is_empty() && bytes > bytes_max {
+                break;
+            }
+            if let Some(batch) = response.events.as_incomplete() {
+                let is_first_claim = batch.claim.set(()).is_ok();
+                if is_first_claim {
+                    claimed.push(Arc::clone(batch));
+                }
+            }
+            if claimed.is_empty() {
+                // The next response needs no read by this stream.
                 break;
             }
         }
@@ -289,8 +302,10 @@ impl Streams {
         let stream = &mut self.streams[at];
         let backlog_max = self.options.backlog_responses_max();
         // Beyond so many responses, revisions are merged as in etcd. A client needs more time for a response than for an event.
-        stream.is_full |=
-            !fits || stream.outbox.len() >= stream.watchers.len().max(2 * backlog_max);
+        let responses_max = stream.watchers.len().max(2 * backlog_max);
+        if !fits || stream.outbox.len() >= responses_max {
+            stream.is_full = true;
+        }
         if stream.is_full {
             return SendResult::Full;
         }
@@ -302,26 +317,27 @@ impl Streams {
     /// hide the gap. Returns true if the client's cancellation of the watcher is queued; responses from there on stay.
     pub(super) fn discard_responses(&mut self, at: StreamIndex, watch_id: i64) -> bool {
         let stream = &mut self.streams[at];
-        let mut is_removed = false;
-        let mut bytes = 0;
-        let mut events = 0;
+        let mut has_reached_cancel = false;
+        let mut dropped_bytes = 0;
+        let mut dropped_events = 0;
         stream.outbox.retain(|response| {
-            let is_own = response.watch_id == watch_id && !response.created;
-            is_removed |= is_own && response.canceled && response.compact_revision == 0;
+            let is_of_watcher = response.watch_id == watch_id && !response.created;
+            let is_cancel_by_client = response.canceled && response.compact_revision == 0;
+            has_reached_cancel |= is_of_watcher && is_cancel_by_client;
             let is_stream_progress = response.watch_id == WatchResponse::NO_WATCH_ID
                 && !response.created
                 && !response.canceled
                 && response.events.is_empty();
-            let is_dropped = !is_removed && (is_own || is_stream_progress);
+            let is_dropped = !has_reached_cancel && (is_of_watcher || is_stream_progress);
             if is_dropped {
-                bytes += response.queued_bytes();
-                events += response.events.len();
+                dropped_bytes += response.queued_bytes();
+                dropped_events += response.events.len();
             }
             !is_dropped
         });
-        self.pending_events -= events;
-        self.finish_removal(at, bytes);
-        is_removed
+        self.pending_events -= dropped_events;
+        self.finish_removal(at, dropped_bytes);
+        has_reached_cancel
     }
 
     /// Returns true if a stream has become half full since the last call. The hub then ends its step, so that streams can
@@ -338,7 +354,8 @@ impl Streams {
             let Some(stream) = self.streams.get_mut(at) else {
                 continue;
             };
-            if std::mem::take(&mut stream.ready) && stream.open {
+            let was_ready = std::mem::take(&mut stream.ready);
+            if was_ready && stream.open {
                 ready.push(self.id_of(at));
             }
         }
@@ -351,19 +368,25 @@ impl Streams {
         let stream = &mut self.streams[at];
         let mut out = Vec::new();
         let mut bytes = 0;
-        while !stream.awaits_values()
-            && let Some(mut response) = stream
-                .outbox
-                .pop_front_if(|next| bytes == 0 || bytes + next.queued_bytes() <= bytes_max)
-        {
+        while !stream.awaits_values() {
+            let fits =
+                |next: &mut WatchResponse| bytes == 0 || bytes + next.queued_bytes() <= bytes_max;
+            let Some(mut response) = stream.outbox.pop_front_if(fits) else {
+                break;
+            };
             bytes += response.queued_bytes();
             self.pending_events -= response.events.len();
             self.events_sent += response.events.len() as u64;
-            let batch = response.events.as_incomplete();
-            if let Some(events) = batch.and_then(|batch| batch.completed.get()) {
+            let incomplete = response.events.as_incomplete();
+            if let Some(events) = incomplete.and_then(|batch| batch.completed.get()) {
+                // Its size is known only now, so it was not split when it was queued.
                 response.events = events.clone();
                 response.split(self.options.fragment_bytes, |part| out.push(part));
-            } else if out.push_mut(response).events.is_deferred() {
+                continue;
+            }
+            let is_deferred = response.events.is_deferred();
+            out.push(response);
+            if is_deferred {
                 break;
             }
         }
@@ -376,15 +399,17 @@ impl Streams {
         let stream = &mut self.streams[at];
         self.pending_bytes -= bytes;
         stream.outbox_bytes -= bytes;
-        stream.is_full &=
-            stream.is_half_full() || stream.outbox.len() > self.options.backlog_responses_max();
+        if !stream.is_half_full() && stream.outbox.len() <= self.options.backlog_responses_max() {
+            stream.is_full = false;
+        }
         if stream.outbox.is_empty() {
             stream.outbox.shrink_to(OUTBOX_KEPT);
         }
-        match stream.awaits_values() {
-            true => self.incomplete.insert(at),
-            false => self.incomplete.remove(&at),
-        };
+        if stream.awaits_values() {
+            self.incomplete.insert(at);
+        } else {
+            self.incomplete.remove(&at);
+        }
         self.mark_ready(at);
     }
 }

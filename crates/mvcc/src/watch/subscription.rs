@@ -121,15 +121,17 @@ impl Subscribers {
         cursor: i64,
         revisions: &[Arc<RevisionEvents>],
     ) -> ControlFlow<()> {
-        let subscribers = self.subscribers.iter();
-        let mut awaiting = subscribers.filter(|(_, one)| one.awaits_events()).count();
+        let subscribers = self.subscribers.iter().map(|(_, subscriber)| subscriber);
+        let mut awaiting = subscribers
+            .filter(|subscriber| subscriber.awaits_events())
+            .count();
         let mut work = 0;
         let mut count_work = || {
             work += 1;
-            match work > MATCH_WORK_MAX {
-                true => ControlFlow::Break(()),
-                false => ControlFlow::Continue(()),
+            if work > MATCH_WORK_MAX {
+                return ControlFlow::Break(());
             }
+            ControlFlow::Continue(())
         };
         for event in revisions.iter().flat_map(|revision| &revision.events) {
             if awaiting == 0 {
@@ -154,7 +156,10 @@ impl Subscribers {
 
     /// Returns the revision up to which no subscriber needs the log.
     pub(crate) fn read_revision(&self) -> i64 {
-        let cursors = self.subscribers.iter().filter_map(|(_, one)| one.cursor);
+        let cursors = self
+            .subscribers
+            .iter()
+            .filter_map(|(_, subscriber)| subscriber.cursor);
         cursors.min().unwrap_or(i64::MAX)
     }
 
@@ -165,11 +170,12 @@ impl Subscribers {
         }
     }
 
+    /// Subscribes to a range. Each distinct range is stored once, with all its subscribers.
     fn add_range(&mut self, subscriber: SubscriberIndex, range: &PackedRange) {
         self.subscribers[subscriber].range_count += 1;
         if let Some(number) = self.index.find(&self.ranges, range) {
-            let known = &mut self.ranges[number].subscribers;
-            *known = known.iter().copied().chain([subscriber]).collect();
+            let of_range = &mut self.ranges[number].subscribers;
+            *of_range = of_range.iter().copied().chain([subscriber]).collect();
         } else {
             let number = self.ranges.insert(SubscribedRange {
                 range: range.clone(),
@@ -179,14 +185,18 @@ impl Subscribers {
         }
     }
 
+    /// Unsubscribes from a range. The range is removed with its last subscriber.
     fn remove_range(&mut self, subscriber: SubscriberIndex, range: &PackedRange) {
         let number = self.index.find(&self.ranges, range);
         let number = number.expect("the range was added");
         self.subscribers[subscriber].range_count -= 1;
-        let known = &mut self.ranges[number].subscribers;
-        let others = known.iter().copied().filter(|&one| one != subscriber);
-        *known = others.collect();
-        if known.is_empty() {
+        let of_range = &mut self.ranges[number].subscribers;
+        let others = of_range
+            .iter()
+            .copied()
+            .filter(|&other| other != subscriber);
+        *of_range = others.collect();
+        if of_range.is_empty() {
             self.index.remove(&self.ranges, number);
             self.ranges.remove(number);
         }
@@ -249,10 +259,15 @@ impl Subscription {
     pub(super) fn mark_read(&self, revision: i64) -> bool {
         let mut shared = self.shared.lock();
         let last = shared.last;
-        let cursor = &mut shared.subscribers[self.index].cursor;
-        *cursor = cursor.map(|cursor| cursor.max(revision));
-        cursor.take_if(|cursor| *cursor >= last);
-        cursor.is_some()
+        let subscriber = &mut shared.subscribers[self.index];
+        let Some(cursor) = subscriber.cursor else {
+            return false;
+        };
+        let cursor = cursor.max(revision);
+        // A subscriber that has read the whole log becomes idle.
+        let has_unread = cursor < last;
+        subscriber.cursor = has_unread.then_some(cursor);
+        has_unread
     }
 }
 

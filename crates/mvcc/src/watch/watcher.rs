@@ -27,6 +27,7 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
+    /// Returns the subject under which it catches up: its own range with the key index, and otherwise all events.
     pub(super) fn subject(&self, uses_index: bool) -> Subject {
         let group = self.group;
         let no_put = self.filter.no_put;

@@ -126,16 +126,19 @@ impl WatcherGroups {
     /// [`WatcherGroups::release`] is called.
     pub(super) fn acquire(&mut self, range: &KeyRange) -> GroupIndex {
         let range = PackedRange::new(range);
-        let group = self.index.find(&self.groups, &range).unwrap_or_else(|| {
-            self.subscription.add_range(&range);
-            let group = self.groups.insert(RangeGroup {
-                range,
-                watchers: 0,
-                members: Members::None,
-            });
-            self.index.insert(&self.groups, group);
-            group
-        });
+        let group = match self.index.find(&self.groups, &range) {
+            Some(group) => group,
+            None => {
+                self.subscription.add_range(&range);
+                let group = self.groups.insert(RangeGroup {
+                    range,
+                    watchers: 0,
+                    members: Members::None,
+                });
+                self.index.insert(&self.groups, group);
+                group
+            }
+        };
         self.retain(group);
         group
     }
@@ -147,10 +150,10 @@ impl WatcherGroups {
 
     /// Releases a reference. The group is removed with its last reference.
     pub(super) fn release(&mut self, group: GroupIndex) {
-        let found = &mut self.groups[group];
-        found.watchers -= 1;
-        if found.watchers == 0 {
-            self.subscription.remove_range(&found.range);
+        let range_group = &mut self.groups[group];
+        range_group.watchers -= 1;
+        if range_group.watchers == 0 {
+            self.subscription.remove_range(&range_group.range);
             self.index.remove(&self.groups, group);
             if let Members::Many { filter_groups } = self.groups.remove(group).members {
                 self.filter_groups.remove(filter_groups);
@@ -166,25 +169,32 @@ impl WatcherGroups {
     ) -> u32 {
         let Watcher { group, filter, .. } = watchers[at];
         let members = &mut self.groups[group].members;
-        let filter_groups = match *members {
+        let slot = match *members {
             Members::None => {
                 *members = Members::One { watcher: at };
                 return 0;
             }
+            // With its second member, a group gets filter groups.
             Members::One { watcher } => {
                 let first = FilterGroup::of(watchers, watcher);
                 self.filter_groups.insert(vec![first])
             }
             Members::Many { filter_groups } => filter_groups,
         };
-        *members = Members::Many { filter_groups };
-        let filter_groups = &mut self.filter_groups[filter_groups];
-        let Some(same) = filter_groups.iter_mut().find(|one| one.filter == filter) else {
+        *members = Members::Many {
+            filter_groups: slot,
+        };
+        let filter_groups = &mut self.filter_groups[slot];
+        let same_filter = filter_groups
+            .iter_mut()
+            .find(|other| other.filter == filter);
+        let Some(filter_group) = same_filter else {
             filter_groups.push(FilterGroup::of(watchers, at));
             return 0;
         };
-        same.members.push(Member::of(watchers, at));
-        u32::try_from(same.members.len() - 1).expect("fewer than 2^32 watchers fit in memory")
+        filter_group.members.push(Member::of(watchers, at));
+        u32::try_from(filter_group.members.len() - 1)
+            .expect("fewer than 2^32 watchers fit in memory")
     }
 
     /// Removes the synced watcher at a position among a group's watchers with this filter. Returns the watcher that was
@@ -201,10 +211,11 @@ impl WatcherGroups {
             return None;
         };
         let mut filter_groups = self.filter_groups[filter_groups].iter_mut();
-        let same = filter_groups.find(|one| one.filter == filter);
-        let members = &mut same.expect("a member has a filter group").members;
+        let filter_group = filter_groups.find(|other| other.filter == filter);
+        let members = &mut filter_group.expect("a member has a filter group").members;
         members.swap_remove(position as usize);
-        Some(members.get(position as usize)?.watcher)
+        let moved = members.get(position as usize)?;
+        Some(moved.watcher)
     }
 
     /// Iterates over the filters that members of a group have.
@@ -213,13 +224,18 @@ impl WatcherGroups {
         watchers: &Slab<WatcherIndex, Watcher>,
         group: GroupIndex,
     ) -> impl Iterator<Item = WatchFilter> {
-        let (one, many) = match self.groups[group].members {
-            Members::None => (None, &[][..]),
-            Members::One { watcher } => (Some(watchers[watcher].filter), &[][..]),
-            Members::Many { filter_groups } => (None, &self.filter_groups[filter_groups][..]),
+        // One iterator type must serve all cases, so a single filter is chained with a slice. At least one of them is empty.
+        let (only_filter, filter_groups): (_, &[FilterGroup]) = match self.groups[group].members {
+            Members::None => (None, &[]),
+            Members::One { watcher } => (Some(watchers[watcher].filter), &[]),
+            Members::Many { filter_groups } => (None, &self.filter_groups[filter_groups]),
         };
-        let used = many.iter().filter(|one| !one.members.is_empty());
-        one.into_iter().chain(used.map(|one| one.filter))
+        let used = filter_groups
+            .iter()
+            .filter(|filter_group| !filter_group.members.is_empty());
+        only_filter
+            .into_iter()
+            .chain(used.map(|filter_group| filter_group.filter))
     }
 
     /// Calls `found` with every synced watcher of a group that has this filter. The filter must be one that
@@ -239,8 +255,8 @@ impl WatcherGroups {
             }
             Members::Many { filter_groups } => self.filter_groups[filter_groups]
                 .iter()
-                .filter(|one| one.filter == filter)
-                .flat_map(|one| &one.members)
+                .filter(|filter_group| filter_group.filter == filter)
+                .flat_map(|filter_group| &filter_group.members)
                 .for_each(|member| found(watchers, member)),
         }
     }

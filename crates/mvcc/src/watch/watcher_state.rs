@@ -73,17 +73,16 @@ impl<H: History> WatchHub<H> {
 
     /// Makes a watcher synced, unsynced or waiting for the future, depending on `next`, the next revision it needs.
     pub(super) fn enter_state(&mut self, at: WatcherIndex, next: i64) {
-        self.watchers[at].state = if next > self.synced_revision + 1 {
+        if next > self.synced_revision + 1 {
             self.future_watchers.insert((next, at));
-            State::Future { next }
+            self.watchers[at].state = State::Future { next };
         } else if next == self.synced_revision + 1 && self.large_delivery.is_none() {
             self.watchers[at].needs_scan = false;
-            State::Synced {
-                position: self.groups.add_member(&self.watchers, at),
-            }
+            let position = self.groups.add_member(&self.watchers, at);
+            self.watchers[at].state = State::Synced { position };
         } else {
-            return self.enter_queue(at, next);
-        };
+            self.enter_queue(at, next);
+        }
     }
 
     /// Makes a watcher unsynced, at the end of its stream's line.
@@ -120,8 +119,8 @@ impl<H: History> WatchHub<H> {
     /// Source: etcd v3.7.1 `server/storage/mvcc/watcher_group.go` `chooseAll`.
     pub(super) fn cancel_as_compacted(&mut self, watcher: WatcherIndex, compact_revision: i64) {
         self.make_compacted(watcher);
-        let found = &self.watchers[watcher];
-        let response = WatchResponse::compacted(found.watch_id, compact_revision);
-        self.streams.push(found.stream, response);
+        let canceled = &self.watchers[watcher];
+        let response = WatchResponse::compacted(canceled.watch_id, compact_revision);
+        self.streams.push(canceled.stream, response);
     }
 }

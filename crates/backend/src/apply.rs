@@ -152,14 +152,13 @@ impl ApplyTxn {
     /// # Errors
     /// [`Error::Corrupt`] or [`Error::Io`] if the file cannot be read.
     pub fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        if table == Table::Key {
-            let found = Revision::from_table_key(key).and_then(|(rev, tombstone)| {
-                let at = self.rows.binary_search_by_key(&rev, |row| row.rev).ok()?;
-                Some((self.rows[at].tombstone == tombstone).then(|| self.rows[at].record.clone()))
-            });
-            if let Some(found) = found {
-                return Ok(found);
-            }
+        if table == Table::Key
+            && let Some((rev, tombstone)) = Revision::from_table_key(key)
+            && let Ok(at) = self.rows.binary_search_by_key(&rev, |row| row.rev)
+        {
+            // The tombstone flag is a part of the key.
+            let row = &self.rows[at];
+            return Ok((row.tombstone == tombstone).then(|| row.record.clone()));
         }
         // `writes` is often empty. Then no key needs to be allocated for the lookup.
         if !self.writes.is_empty()

@@ -224,7 +224,9 @@ impl Backend {
     #[must_use]
     pub fn pending_bytes(&self) -> u64 {
         let view = self.shared.view.read();
-        view.memtables().map(|layer| layer.read().bytes()).sum()
+        view.memtables()
+            .map(|memtable| memtable.read().bytes())
+            .sum()
     }
 
     /// Begins a transaction for bootstrap or compaction.
@@ -286,7 +288,9 @@ impl View {
     /// Returns the sequence number of the oldest commit that is not flushed yet.
     fn first_unflushed(&self) -> Option<u64> {
         let memtables = self.memtables();
-        memtables.filter_map(|m| m.read().first_sequence()).min()
+        memtables
+            .filter_map(|memtable| memtable.read().first_sequence())
+            .min()
     }
 
     /// Returns the lowest main revision that is not flushed yet, or `NOTHING_PENDING`.
@@ -294,7 +298,7 @@ impl View {
         self.frozen
             .iter()
             .chain([&self.active])
-            .find_map(|layer| layer.read().first_revision())
+            .find_map(|memtable| memtable.read().first_revision())
             .map_or(NOTHING_PENDING, |rev| rev.main)
     }
 }
@@ -312,6 +316,7 @@ impl Shared {
         self.view.read().flushed_revision
     }
 
+    /// Begins a read transaction on the last snapshot and the memtables over it. After a failed read, it first recovers the file.
     pub(crate) fn read(&self) -> ReadTxn {
         let mut view = self.view.read();
         if needs_recovery(&view.snapshot) {
@@ -319,18 +324,16 @@ impl Shared {
             self.recover(&mut self.writer.lock());
             view = self.view.read();
         }
-        let memtables = view
-            .frozen
-            .iter()
-            .chain([&view.active])
-            .filter_map(|memtable| {
-                let data = memtable.read();
-                data.is_used().then(|| MemtableView {
+        let mut memtables = Vec::new();
+        for memtable in view.frozen.iter().chain([&view.active]) {
+            let data = memtable.read();
+            if data.is_used() {
+                memtables.push(MemtableView {
                     memtable: Arc::clone(memtable),
                     row_count: data.row_count(),
-                })
-            })
-            .collect();
+                });
+            }
+        }
         ReadTxn::new(
             Arc::clone(&view.snapshot),
             memtables,
@@ -371,16 +374,20 @@ impl Shared {
     fn freeze(self: &Arc<Self>) -> Option<FlushJob> {
         let mut view = self.view.write();
         if view.active.read().is_used() && !self.flush_open.load(Ordering::Acquire) {
-            let rows = view
+            let chunk_rows = view
                 .snapshot
                 .file()
                 .pages()
                 .thresholds()
                 .memtable_chunk_rows;
-            let active = std::mem::replace(&mut view.active, Arc::new(Memtable::new(rows)));
+            let active = std::mem::replace(&mut view.active, Arc::new(Memtable::new(chunk_rows)));
             view.frozen.push(active);
         }
-        if view.frozen.is_empty() || self.flush_open.swap(true, Ordering::AcqRel) {
+        if view.frozen.is_empty() {
+            return None;
+        }
+        let has_open_job = self.flush_open.swap(true, Ordering::AcqRel);
+        if has_open_job {
             return None;
         }
         let applied = view.applied;

@@ -17,11 +17,17 @@ pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
 pub(crate) fn find_flipped_bit(difference: u32, len: usize) -> Option<usize> {
     /// The polynomial, with the lowest power in the highest bit.
     const POLYNOMIAL: u32 = 0x82f6_3b78;
-    // The effect of a bit does not depend on the content, only on the number of steps that follow it.
-    let step = |effect: &u32| Some((effect >> 1) ^ ((effect & 1) * POLYNOMIAL));
-    let effects = std::iter::successors(Some(POLYNOMIAL), step);
-    let mut bits = (0..len * 8).rev().zip(effects);
-    bits.find_map(|(bit, effect)| (effect == difference).then_some(bit))
+    // The effect of a bit does not depend on the content, only on the number of CRC steps that follow it. The effect of the last
+    // bit is the polynomial, and each earlier bit has one more step.
+    let mut effect = POLYNOMIAL;
+    for bit in (0..len * 8).rev() {
+        if effect == difference {
+            return Some(bit);
+        }
+        let shifted_out = effect & 1;
+        effect = (effect >> 1) ^ (shifted_out * POLYNOMIAL);
+    }
+    None
 }
 
 #[cfg(test)]

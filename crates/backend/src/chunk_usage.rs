@@ -37,13 +37,16 @@ impl ChunkUsage {
         });
     }
 
-    /// Records the chunks of one value.
+    /// Records that one value spans the chunks with these numbers: links each of them but the last to the next one.
     pub(crate) fn link(&mut self, numbers: Range<u64>) {
         let first = self
             .chunks
             .partition_point(|chunk| chunk.number < numbers.start);
-        let has_next = |chunk: &&mut Chunk| chunk.number < numbers.end.saturating_sub(1);
-        for chunk in self.chunks[first..].iter_mut().take_while(has_next) {
+        let last_number = numbers.end.saturating_sub(1);
+        for chunk in &mut self.chunks[first..] {
+            if chunk.number >= last_number {
+                break;
+            }
             chunk.is_linked_to_next = true;
         }
     }
@@ -58,13 +61,19 @@ impl ChunkUsage {
             self.chunks
                 .split_inclusive(|chunk| !chunk.is_linked_to_next),
         );
+        // The densest runs come first, and stay as long as they fit into the limit.
         runs.sort_by_cached_key(|run| unused_bytes(run) / run.len() as u64);
-        let mut kept_bytes = 0;
-        let sparse = runs.into_iter().skip_while(|run| {
-            kept_bytes += unused_bytes(run);
-            kept_bytes <= unused_bytes_max
-        });
-        sparse.flatten().map(|chunk| chunk.number).collect()
+        let mut kept_count = 0;
+        let mut kept_unused_bytes = 0;
+        for run in &runs {
+            kept_unused_bytes += unused_bytes(run);
+            if kept_unused_bytes > unused_bytes_max {
+                break;
+            }
+            kept_count += 1;
+        }
+        let sparse_chunks = runs.into_iter().skip(kept_count).flatten();
+        sparse_chunks.map(|chunk| chunk.number).collect()
     }
 }
 

@@ -131,8 +131,9 @@ impl Damage {
             findings.unreadable.insert(extent, error.to_string());
             self.has_unreadable.store(true, Ordering::Release);
         }
-        let has_room = findings.unreadable_rows.len() < ROWS_MAX;
-        if let Some(revision) = wanted.filter(|_| has_room) {
+        if let Some(revision) = wanted
+            && findings.unreadable_rows.len() < ROWS_MAX
+        {
             findings.unreadable_rows.insert(revision, extent);
         }
     }
@@ -154,9 +155,11 @@ impl Damage {
     pub(crate) fn remove_unreadable(&self, extent: Extent) {
         let mut findings = self.findings.lock();
         findings.unreadable.remove(&extent);
-        findings.unreadable_rows.retain(|_, of| *of != extent);
-        let is_left = !findings.unreadable.is_empty();
-        self.has_unreadable.store(is_left, Ordering::Release);
+        findings
+            .unreadable_rows
+            .retain(|_, row_extent| *row_extent != extent);
+        let has_unreadable = !findings.unreadable.is_empty();
+        self.has_unreadable.store(has_unreadable, Ordering::Release);
     }
 
     pub(crate) fn is_fatal(&self) -> bool {
@@ -191,7 +194,9 @@ impl Damage {
             findings.page = Some(error.to_string());
             findings.report(error);
         }
-        if let Some(revision) = wanted.filter(|_| findings.rows.len() < ROWS_MAX) {
+        if let Some(revision) = wanted
+            && findings.rows.len() < ROWS_MAX
+        {
             let cause = match error {
                 Error::Corrupt { offset, what, .. } => (*offset, what.clone()),
                 other => (None, other.to_string()),
@@ -313,14 +318,14 @@ impl std::error::Error for PageDamage {}
 impl fmt::Display for DamagedValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = &self.key[..self.key.len().min(SHOWN_KEY_BYTES_MAX)];
-        let rest = if shown.len() < self.key.len() {
+        let ellipsis = if shown.len() < self.key.len() {
             "..."
         } else {
             ""
         };
         write!(
             f,
-            "{}, in the value of key \"{}{rest}\" at revision {}",
+            "{}, in the value of key \"{}{ellipsis}\" at revision {}",
             self.page,
             shown.escape_ascii(),
             self.revision.main

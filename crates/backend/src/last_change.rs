@@ -83,8 +83,11 @@ impl LastChange {
 
     /// Returns true if the transaction was committed before the commit with this sequence number, or if there is none.
     pub(crate) fn is_committed_before(&self, sequence: u64) -> bool {
-        self.get()
-            .is_none_or(|own| !matches!(own, OPEN | DROPPED) && own < sequence)
+        match self.get() {
+            None => true,
+            Some(OPEN | DROPPED) => false,
+            Some(committed_at) => committed_at < sequence,
+        }
     }
 
     fn get(&self) -> Option<u64> {

@@ -41,7 +41,7 @@ impl MaintenanceWork {
     pub(crate) fn writes_of(&self, table: Table) -> impl Iterator<Item = (&Bytes, Option<&Bytes>)> {
         self.writes
             .range((table, Bytes::new())..)
-            .take_while(move |((of, _), _)| *of == table)
+            .take_while(move |((other, _), _)| *other == table)
             .map(|((_, key), value)| (key, value.as_ref()))
     }
 

@@ -132,6 +132,7 @@ impl MemtableData {
         self.logical_bytes
     }
 
+    /// Appends a revision row, and counts its size.
     fn push(&mut self, row: RevisionRow) {
         debug_assert!(self.last_revision() < Some(row.rev));
         let key_bytes = row.table_key().as_bytes().len();
@@ -158,6 +159,7 @@ impl MemtableData {
         let newest = Version { sequence, value };
         match self.tables[table.slot()].get_mut(&key) {
             Some(versions) => {
+                // Only the newest value reaches the file. The older ones stay in memory for open readers.
                 self.logical_bytes -= cost(&versions.newest.value);
                 let older = std::mem::replace(&mut versions.newest, newest);
                 debug_assert!(older.sequence <= sequence);

@@ -160,6 +160,7 @@ impl PagedFile {
         Ok(PagedFile::from_parts(file, path, block, copy, len))
     }
 
+    /// Wraps an open file. `synced_copy` is the number of the superblock copy that holds `block`, and `len` is the logical length.
     fn from_parts(
         file: Box<dyn File>,
         path: &Path,
@@ -278,6 +279,7 @@ impl PagedFile {
         })
     }
 
+    /// Writes whole pages, or redb's header, at a logical offset.
     pub(crate) fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.check_range(offset, data.len())?;
         self.write_guarded(|| {
@@ -306,6 +308,7 @@ impl PagedFile {
         Commit::decode(&self.superblock.lock().block.redb_header).unwrap_or_default()
     }
 
+    /// Writes redb's header into the superblock, together with the current length as the committed one.
     fn write_header(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         if offset != 0 || data.len() > crate::superblock::REDB_HEADER_BYTES_MAX {
             return Err(io::Error::other("redb's header has an unexpected shape"));
@@ -355,36 +358,41 @@ impl PagedFile {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             };
             for (page, content) in (first..).zip(data.chunks(PAGE_LEN)) {
-                let sum = self.checksum(page, content);
-                let old =
-                    std::mem::replace(&mut group.checksums[to_usize(page % GROUP_PAGES)?], sum);
-                is_reused |= old != UNWRITTEN && old != sum;
+                let checksum = self.checksum(page, content);
+                let entry = &mut group.checksums[to_usize(page % GROUP_PAGES)?];
+                is_reused |= *entry != UNWRITTEN && *entry != checksum;
+                *entry = checksum;
             }
             group.dirty = true;
         }
         if is_reused {
             // If the process is killed before the sync, a scrub must not compare the new pages with the old checksums.
             let unwritten = UNWRITTEN.to_le_bytes().repeat(data.len() / PAGE_LEN);
-            let offset = checksums_offset(first / GROUP_PAGES) + first % GROUP_PAGES * 4;
+            let offset_in_checksums = first % GROUP_PAGES * size_of::<u32>() as u64;
+            let offset = checksums_offset(first / GROUP_PAGES) + offset_in_checksums;
             self.file.write_all_at(&unwritten, offset)?;
         }
-        let mut parts = (first..)
-            .step_by(WRITE_PAGES_MAX)
-            .zip(data.chunks(WRITE_PAGES_MAX * PAGE_LEN));
-        parts.try_for_each(|(page, part)| self.file.write_all_at(part, page_offset(page)))
+        let first_pages = (first..).step_by(WRITE_PAGES_MAX);
+        for (page, part) in first_pages.zip(data.chunks(WRITE_PAGES_MAX * PAGE_LEN)) {
+            self.file.write_all_at(part, page_offset(page))?;
+        }
+        Ok(())
     }
 
     /// Writes the checksum pages that have changed.
     fn write_checksums(&self) -> io::Result<()> {
+        // The pages are encoded first, so that the lock is not held during I/O.
         let mut pages = Vec::new();
-        for (group, place) in (0..).zip(self.groups.write().iter_mut()) {
-            if let Some(place) = place.as_mut().filter(|place| place.dirty) {
-                place.dirty = false;
-                pages.push((group, encode_checksums(&place.checksums)));
+        for (number, group) in (0..).zip(self.groups.write().iter_mut()) {
+            if let Some(group) = group
+                && group.dirty
+            {
+                group.dirty = false;
+                pages.push((number, encode_checksums(&group.checksums)));
             }
         }
-        for (group, bytes) in pages {
-            self.file.write_all_at(&bytes, checksums_offset(group))?;
+        for (number, bytes) in pages {
+            self.file.write_all_at(&bytes, checksums_offset(number))?;
         }
         Ok(())
     }
@@ -409,12 +417,14 @@ impl PagedFile {
         )))
     }
 
+    /// Sets the logical length of the file.
     fn resize(&self, len: u64) -> io::Result<()> {
         if !len.is_multiple_of(PAGE_BYTES) {
             return Err(io::Error::other("length is not a whole number of pages"));
         }
         let mut superblock = self.superblock.lock();
         if len < superblock.block.committed_len {
+            // A file that is shorter than its committed length counts as damaged, so the new one must be durable first.
             superblock.block.committed_len = len;
             self.write_superblock(&mut superblock)?;
             self.sync_superblock(&mut superblock)?;
@@ -466,12 +476,15 @@ fn split_by_group(offset: u64, len: usize) -> impl Iterator<Item = (u64, Range<u
     let mut page = offset / PAGE_BYTES;
     let mut start = 0;
     std::iter::from_fn(move || {
-        let pages_left = GROUP_PAGES - page % GROUP_PAGES;
-        let end = len.min(start + usize::try_from(pages_left).ok()? * PAGE_LEN);
-        let part = (start < len).then_some((page, start..end));
-        page += pages_left;
+        if start >= len {
+            return None;
+        }
+        let pages_left_in_group = GROUP_PAGES - page % GROUP_PAGES;
+        let end = len.min(start + usize::try_from(pages_left_in_group).ok()? * PAGE_LEN);
+        let part = (page, start..end);
+        page += pages_left_in_group;
         start = end;
-        part
+        Some(part)
     })
 }
 
@@ -588,10 +601,10 @@ fn choose_superblock(
         read_exact_at(file, &mut bytes, at).map_err(|source| io_error(path, source))?;
         match Superblock::decode(&bytes) {
             Decoded::Valid(block) => {
-                if newest
+                let is_newest = newest
                     .as_ref()
-                    .is_none_or(|(other, _)| other.generation < block.generation)
-                {
+                    .is_none_or(|(other, _)| other.generation < block.generation);
+                if is_newest {
                     newest = Some((block, copy));
                 }
             }

@@ -76,14 +76,16 @@ impl ReadTxn {
         {
             return Ok((row.tombstone == tombstone).then_some(row.record));
         }
-        if table == Table::Meta
-            && let Some((_, own)) = self.applied_rows().into_iter().find(|(of, _)| *of == key)
-        {
-            return Ok(own);
+        if table == Table::Meta {
+            for (applied_key, value) in self.applied_rows() {
+                if applied_key == key {
+                    return Ok(value);
+                }
+            }
         }
         for visible in self.memtables.iter().rev() {
-            if let Some(found) = visible.memtable.read().get(table, key, self.sequence) {
-                return Ok(found);
+            if let Some(value) = visible.memtable.read().get(table, key, self.sequence) {
+                return Ok(value);
             }
         }
         self.snapshot.get(table, key)
@@ -129,16 +131,18 @@ impl ReadTxn {
                 .filter_map(|step| step.rows.last())
                 .map(|(key, _)| key.clone())
                 .min();
+            // The newer sources come later, and overwrite the older ones.
             let mut merged = BTreeMap::new();
             for (key, value) in steps.into_iter().flat_map(|step| step.rows) {
                 if boundary.as_ref().is_none_or(|boundary| key <= *boundary) {
                     merged.insert(key, value);
                 }
             }
-            let found = merged
+            // A row without a value is a deletion.
+            let live_rows = merged
                 .into_iter()
                 .filter_map(|(key, value)| Some((key, value?)));
-            out.extend(found);
+            out.extend(live_rows);
             match boundary {
                 Some(boundary) => from = Bound::Excluded(boundary),
                 None => break,
@@ -197,14 +201,14 @@ impl ReadTxn {
         to: Revision,
         mut visitor: impl FnMut(Revision, bool, &[u8]) -> ControlFlow<()>,
     ) -> Result<(), Error> {
-        let mut broken = false;
+        let mut has_stopped = false;
         self.snapshot
             .visit_revisions(from, to, |rev, tombstone, record| {
                 let flow = visitor(rev, tombstone, record);
-                broken = flow.is_break();
+                has_stopped = flow.is_break();
                 flow
             })?;
-        if !broken {
+        if !has_stopped {
             self.visit_pending(from, to, visitor);
         }
         Ok(())
@@ -221,14 +225,14 @@ impl ReadTxn {
         to: Revision,
         mut visitor: impl FnMut(Revision, bool, &[u8], usize) -> ControlFlow<()>,
     ) -> Result<(), Error> {
-        let mut broken = false;
+        let mut has_stopped = false;
         self.snapshot
             .visit_heads(from, to, |rev, tombstone, head, record_len| {
                 let flow = visitor(rev, tombstone, head, record_len);
-                broken = flow.is_break();
+                has_stopped = flow.is_break();
                 flow
             })?;
-        if !broken {
+        if !has_stopped {
             self.visit_pending(from, to, |rev, tombstone, record| {
                 visitor(rev, tombstone, record, record.len())
             });
@@ -247,10 +251,10 @@ impl ReadTxn {
             let first = visible.memtable.read().lower_bound(from);
             for at in first..visible.row_count {
                 // The row is cloned, which is cheap, so that the function runs without the memtable's lock.
-                let row = visible.memtable.read().row(at).cloned();
-                if row.is_none_or(|row| {
-                    row.rev >= to || visitor(row.rev, row.tombstone, &row.record).is_break()
-                }) {
+                let Some(row) = visible.memtable.read().row(at).cloned() else {
+                    return;
+                };
+                if row.rev >= to || visitor(row.rev, row.tombstone, &row.record).is_break() {
                     return;
                 }
             }

@@ -93,25 +93,32 @@ impl RedbFile {
     fn create(disk: &dyn Disk, path: &Path, options: &Options) -> Result<(), Error> {
         let mut temporary_path = path.as_os_str().to_owned();
         temporary_path.push(TEMPORARY_SUFFIX);
-        let unfinished = PathBuf::from(temporary_path);
-        let make = || -> Result<(), Error> {
-            let pages = PagedFile::create(disk, &unfinished, options.identity)?;
-            let file = RedbFile::with_pages(Arc::new(pages), options)?;
-            file.make_tables()?;
-            drop(file);
-            disk.resolve(path)
-                .and_then(|target| disk.rename(&unfinished, &target))
-                .map_err(|source| io_error(path, source))
-        };
-        if let Err(error) = make() {
+        let temporary_path = PathBuf::from(temporary_path);
+        if let Err(error) = RedbFile::create_and_rename(disk, &temporary_path, path, options) {
             // If another process is creating the file, it is locked and must stay.
             if !matches!(error, Error::Locked { .. }) {
-                let _ = disk.remove_file(&unfinished);
+                let _ = disk.remove_file(&temporary_path);
             }
             return Err(error);
         }
         let parent = path.parent().filter(|parent| *parent != Path::new(""));
         disk.sync_dir(parent.unwrap_or(Path::new(".")))
+            .map_err(|source| io_error(path, source))
+    }
+
+    /// Creates an empty database at `temporary_path`, closes it, and renames it to `path`.
+    fn create_and_rename(
+        disk: &dyn Disk,
+        temporary_path: &Path,
+        path: &Path,
+        options: &Options,
+    ) -> Result<(), Error> {
+        let pages = PagedFile::create(disk, temporary_path, options.identity)?;
+        let file = RedbFile::with_pages(Arc::new(pages), options)?;
+        file.make_tables()?;
+        drop(file);
+        disk.resolve(path)
+            .and_then(|target| disk.rename(temporary_path, &target))
             .map_err(|source| io_error(path, source))
     }
 
@@ -128,12 +135,12 @@ impl RedbFile {
         options: &Options,
     ) -> Result<RedbFile, Error> {
         let was_rebuilt = Arc::new(AtomicBool::new(false));
-        let rebuilds = Arc::clone(&was_rebuilt);
+        let repair_flag = Arc::clone(&was_rebuilt);
         let database = Builder::new()
             .set_cache_size(options.page_cache_bytes)
             // Only an interrupted `shrink` needs a repair. It must not end at an older commit without the operator's consent.
             .set_repair_callback(move |repair| {
-                rebuilds.store(true, Ordering::Relaxed);
+                repair_flag.store(true, Ordering::Relaxed);
                 if FALLBACK_PROGRESS.contains(&repair.progress()) {
                     repair.abort();
                 }
@@ -224,6 +231,7 @@ impl RedbFile {
         self.pages().format_version() >= CHUNKS_VERSION
     }
 
+    /// Reads the state row of the last commit, together with its digest.
     pub(crate) fn read_state(&self) -> Result<StateRow, Error> {
         let read = || -> Result<_, redb::Error> {
             let txn = self.database.begin_read()?;
@@ -242,7 +250,8 @@ impl RedbFile {
     /// Returns the revisions that the file lists as damaged; `None` if no damage was ever found in it.
     pub(crate) fn read_damaged_revisions(&self) -> Result<Option<Vec<Revision>>, Error> {
         let decode = |row: &[u8]| {
-            let keys = row.chunks(Revision::MIN.table_key(false).as_bytes().len());
+            let key_len = Revision::MIN.table_key(false).as_bytes().len();
+            let keys = row.chunks(key_len);
             let revisions = keys.filter_map(Revision::from_table_key);
             revisions.map(|(revision, _)| revision).collect()
         };
@@ -299,8 +308,8 @@ impl RedbFile {
         self.pages().set_bulk_loading(false);
         let mut state = StateRow { applied, ..before };
         self.write(|txn| {
-            for layer in memtables {
-                self.write_memtable(txn, &layer.read(), &mut state)?;
+            for memtable in memtables {
+                self.write_memtable(txn, &memtable.read(), &mut state)?;
             }
             self.write_applied(txn, &mut state)?;
             write_state(txn, &mut state)
@@ -332,6 +341,7 @@ impl RedbFile {
         Ok(state)
     }
 
+    /// Writes the revision rows of a memtable, and its newest values of the other tables.
     fn write_memtable(
         &self,
         txn: &mut FileTxn<'_>,
@@ -367,7 +377,7 @@ impl RedbFile {
         }
     }
 
-    /// Appends the next rows to the end of their table, where a cursor fills page after page.
+    /// Appends the next rows to the end of their table, until they reach `append_part_bytes`. A cursor fills page after page.
     fn append_part<'a>(
         &self,
         txn: &WriteTransaction,
@@ -414,16 +424,20 @@ impl RedbFile {
         let mut stored = txn.open_table(definition(table.name()))?;
         for (key, value) in rows {
             let key = key.as_ref();
-            let before = match (value, &mut chunks) {
+            let old_row = match (value, &mut chunks) {
                 (Some(value), Some(chunks)) => stored.insert(key, chunks.store(value)?)?,
                 (Some(value), None) => stored.insert(key, value.as_ref())?,
                 (None, _) => stored.remove(key)?,
             };
-            let before_len = match (before, &mut chunks) {
-                (Some(before), Some(chunks)) => Some(chunks.release(before.value())?),
-                (before, _) => before.map(|before| before.value().len()),
-            };
-            let removed = before_len.map_or(0, |len| row_cost(key.len(), len));
+            let mut removed = 0;
+            if let Some(old_row) = old_row {
+                // The old row may be a head, whose value becomes unused in the chunks.
+                let old_len = match &mut chunks {
+                    Some(chunks) => chunks.release(old_row.value())?,
+                    None => old_row.value().len(),
+                };
+                removed = row_cost(key.len(), old_len);
+            }
             let added = value.map_or(0, |value| row_cost(key.len(), value.len()));
             state.rows_bytes = (state.rows_bytes + added).saturating_sub(removed);
         }
@@ -436,13 +450,14 @@ impl RedbFile {
         txn: &'txn WriteTransaction,
         table: Table,
     ) -> Result<Option<ChunkWriter<'txn>>, redb::Error> {
-        let open = || match self.pages().damage().is_found() {
-            true => Ok(ChunkWriter::read_only()),
-            false => ChunkWriter::open(txn, self.pages().thresholds().large_value_bytes),
-        };
-        (table == Table::Key && self.has_chunks())
-            .then(open)
-            .transpose()
+        if table != Table::Key || !self.has_chunks() {
+            return Ok(None);
+        }
+        if self.pages().damage().is_found() {
+            return Ok(Some(ChunkWriter::read_only()));
+        }
+        let large_value_bytes = self.pages().thresholds().large_value_bytes;
+        ChunkWriter::open(txn, large_value_bytes).map(Some)
     }
 
     /// Writes the consistent index and its term. Like etcd, it never stores a zero.

@@ -70,26 +70,46 @@ impl RedbStorage {
         self.convert_row_error(error, None)
     }
 
-    /// Does the same for a reader that has looked for the revision `wanted`.
+    /// Converts the error of a reader that has looked for the revision `wanted`. If its own read has failed outside a large value,
+    /// records the page as unreadable or as damaged.
     pub(crate) fn convert_row_error(
         &self,
         error: impl Into<redb::Error>,
         wanted: Option<Revision>,
     ) -> Error {
         let error = error.into();
-        let is_of_page = matches!(error, redb::Error::Io(_))
+        let is_own_page_read = matches!(error, redb::Error::Io(_))
             && cause::<DamagedValue>(&error).is_none()
             && cause::<EarlierFailure>(&error).is_none();
         let error = self.convert_error(error);
+        if !is_own_page_read {
+            return error;
+        }
         let damage = self.pages.damage();
         match (self.failure.get(), &error) {
-            _ if !is_of_page => {}
             (Some(ReadFailure::Unreadable(extent)), Error::Io { .. }) => {
                 damage.add_unreadable(*extent, &error, wanted);
             }
             _ => damage.add_page(&error, wanted),
         }
         error
+    }
+
+    /// Records a failed read, after which this storage fails all operations.
+    fn record_failure(&self, error: &io::Error, extent: Extent) {
+        let damage = self.pages.damage();
+        damage.set_failed_read();
+        let page_damage = error
+            .get_ref()
+            .and_then(|cause| cause.downcast_ref::<PageDamage>());
+        let failure = match page_damage {
+            Some(page) => {
+                damage.set_found();
+                ReadFailure::Damaged(*page)
+            }
+            None => ReadFailure::Unreadable(extent),
+        };
+        self.failure.get_or_init(|| failure);
     }
 
     fn check_not_failed(&self) -> io::Result<()> {
@@ -106,24 +126,19 @@ impl StorageBackend for RedbStorage {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let read = self.pages.read(offset, out);
-        // This comes after the read, because the successor may have begun during it.
+        let result = self.pages.read(offset, out);
+        // This comes after the read, because the successor of this database may have begun during it.
         self.check_not_failed()?;
-        read.inspect_err(|error| {
-            let damage = self.pages.damage();
-            damage.set_failed_read();
-            let failure = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-                Some(page) => {
-                    damage.set_found();
-                    ReadFailure::Damaged(*page)
-                }
-                None => {
-                    let len = out.len();
-                    ReadFailure::Unreadable(Extent { offset, len })
-                }
-            };
-            self.failure.get_or_init(|| failure);
-        })
+        if let Err(error) = &result {
+            self.record_failure(
+                error,
+                Extent {
+                    offset,
+                    len: out.len(),
+                },
+            );
+        }
+        result
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

@@ -86,6 +86,7 @@ impl<'a> Head<'a> {
             field_at: usize::try_from(u32::from_le_bytes(*field_at)).ok()?,
             rest,
         };
+        // This checks the invariants.
         head.position.checked_add(head.field_len as u64)?;
         (head.field_at <= rest.len()).then_some(head)
     }
@@ -114,13 +115,13 @@ impl<'a> Head<'a> {
     /// Returns the parts of the value field in order: the number of a chunk, and a range of its bytes.
     pub(crate) fn parts(&self) -> impl Iterator<Item = (u64, Range<usize>)> + use<> {
         let mut position = self.position;
-        let mut left = self.field_len;
+        let mut bytes_left = self.field_len;
         std::iter::from_fn(move || {
             let number = position / CHUNK_BYTES as u64;
             let start = usize::try_from(position % CHUNK_BYTES as u64).ok()?;
-            let len = left.min(CHUNK_BYTES - start);
+            let len = bytes_left.min(CHUNK_BYTES - start);
             position += len as u64;
-            left -= len;
+            bytes_left -= len;
             (len > 0).then_some((number, start..start + len))
         })
     }
@@ -133,13 +134,17 @@ pub(crate) fn chunk_number(key: &[u8]) -> u64 {
 
 /// Returns the key of an encoded `KeyValue`, which is its first field; empty if there is none.
 pub(crate) fn key_of(record: &[u8]) -> &[u8] {
+    first_field_if_key(record).unwrap_or_default()
+}
+
+/// Returns the content of the first field of a record, if that is a complete key field.
+fn first_field_if_key(record: &[u8]) -> Option<&[u8]> {
     let mut at = 0;
-    let mut key = || {
-        varint(record, &mut at).filter(|tag| *tag == KEY_TAG)?;
-        let len = usize::try_from(varint(record, &mut at)?).ok()?;
-        record.get(at..)?.get(..len)
-    };
-    key().unwrap_or_default()
+    if varint(record, &mut at)? != KEY_TAG {
+        return None;
+    }
+    let len = usize::try_from(varint(record, &mut at)?).ok()?;
+    record.get(at..)?.get(..len)
 }
 
 /// Returns the byte range of the value field of an encoded `KeyValue`, with its tag and length. Returns `None` if the record
@@ -149,10 +154,11 @@ fn value_field(record: &[u8]) -> Option<Range<usize>> {
     loop {
         let start = at;
         let tag = varint(record, &mut at)?;
-        let number = varint(record, &mut at)?;
-        match tag & 7 {
+        let value_or_len = varint(record, &mut at)?;
+        let wire_type = tag & 0b111;
+        match wire_type {
             WIRE_VARINT => {}
-            WIRE_BYTES => at = at.checked_add(usize::try_from(number).ok()?)?,
+            WIRE_BYTES => at = at.checked_add(usize::try_from(value_or_len).ok()?)?,
             _ => return None,
         }
         if tag == VALUE_TAG {

@@ -75,6 +75,7 @@ impl Scanner {
         Ok(RawFile::open(disk, path)?.identity())
     }
 
+    /// Reads the list of tables and the log position of a file, and surveys its damage.
     pub(crate) fn new(file: RawFile) -> Result<Scanner, Error> {
         let mut scanner = Scanner {
             trees: TreeReader::new(file),
@@ -84,18 +85,18 @@ impl Scanner {
             survey: Survey::default(),
         };
         let commit = scanner.trees.commit;
-        for (name, table) in scanner.rows(commit.tables)? {
-            let name = String::from_utf8_lossy(&name).into_owned();
-            scanner
-                .roots
-                .extend(commit.table_root(&table).map(|root| (name, root)));
+        for (name, definition) in scanner.rows(commit.tables)? {
+            if let Some(root) = commit.table_root(&definition) {
+                let name = String::from_utf8_lossy(&name).into_owned();
+                scanner.roots.insert(name, root);
+            }
         }
         scanner.values = ValueReader::new(scanner.root(CHUNKS_TABLE));
-        let rows = BTreeMap::from_iter(scanner.rows(scanner.root(STATE_TABLE))?);
-        let row = |key: &[u8]| rows.get(key).map_or(&[][..], |row| row);
-        let state = StateRow::decode(row(STATE_KEY));
+        let state_rows = BTreeMap::from_iter(scanner.rows(scanner.root(STATE_TABLE))?);
+        let row_or_empty = |key: &[u8]| state_rows.get(key).map_or(&[][..], |row| row);
+        let state = StateRow::decode(row_or_empty(STATE_KEY));
         let state = state.ok_or_else(|| scanner.error(None, &"bad state row"))?;
-        scanner.applied = state.with_digest(row(DIGEST_KEY)).applied;
+        scanner.applied = state.with_digest(row_or_empty(DIGEST_KEY)).applied;
         scanner.survey = Survey::run(&mut scanner);
         Ok(scanner)
     }
@@ -140,22 +141,29 @@ impl Scanner {
     /// Calls a function with each row of [`Table::Key`] and each gap, in order. Reads no large value.
     pub fn visit_keys(&mut self, mut visitor: impl FnMut(Scanned)) {
         let mut walk = Walk::new(self.root(Table::Key.name()));
-        let mut after = None;
+        let mut previous = None;
         let mut is_in_gap = false;
         while let Some(leaf) = self.trees.next_leaf(&mut walk) {
-            is_in_gap |= leaf.node().is_err();
-            for (key, row) in leaf.node().iter().flat_map(|node| node.rows()) {
+            let Ok(node) = leaf.node() else {
+                is_in_gap = true;
+                continue;
+            };
+            for (key, row) in node.rows() {
+                // A row counts as lost if its key is not a revision, or is out of order.
                 let parsed = Revision::from_table_key(key);
-                let Some((revision, tombstone)) = parsed.filter(|(next, _)| Some(*next) > after)
-                else {
+                let in_order = parsed.filter(|(revision, _)| Some(*revision) > previous);
+                let Some((revision, tombstone)) = in_order else {
                     is_in_gap = true;
                     continue;
                 };
-                if std::mem::take(&mut is_in_gap) {
-                    let before = Some(revision);
-                    visitor(Scanned::Gap { after, before });
+                if is_in_gap {
+                    visitor(Scanned::Gap {
+                        after: previous,
+                        before: Some(revision),
+                    });
+                    is_in_gap = false;
                 }
-                after = Some(revision);
+                previous = Some(revision);
                 visitor(Scanned::Row {
                     revision,
                     tombstone,
@@ -164,30 +172,35 @@ impl Scanner {
             }
         }
         if is_in_gap {
-            let before = None;
-            visitor(Scanned::Gap { after, before });
+            visitor(Scanned::Gap {
+                after: previous,
+                before: None,
+            });
         }
     }
 
     /// Returns the whole record of a revision; `None` if it is lost or does not exist.
     pub fn record(&mut self, revision: Revision) -> Option<Bytes> {
         let root = self.root(Table::Key.name())?;
-        let row = [false, true].into_iter().find_map(|tombstone| {
-            let wanted = revision.table_key(tombstone);
-            let is_before = |key: &[u8]| key < wanted.as_bytes();
-            let leaf = self.trees.find(root, is_before);
-            let node = leaf.node().ok()?;
-            let (key, row) = node.row(node.partition_point(is_before))?;
-            (key == wanted.as_bytes()).then(|| Bytes::copy_from_slice(row))
-        })?;
-        match Head::decode(&row).filter(|_| self.trees.file.has_chunks()) {
-            Some(head) => self
-                .values
-                .read(&mut self.trees, &head)
-                .record
-                .map(Bytes::from),
-            None => Some(row),
+        let row = self
+            .find_row(root, revision.table_key(false).as_bytes())
+            .or_else(|| self.find_row(root, revision.table_key(true).as_bytes()))?;
+        match Head::decode(&row) {
+            Some(head) if self.trees.file.has_chunks() => {
+                let value = self.values.read(&mut self.trees, &head);
+                value.record.map(Bytes::from)
+            }
+            _ => Some(row),
         }
+    }
+
+    /// Returns the stored row with the key `wanted` in a tree; `None` if it is lost or does not exist.
+    fn find_row(&mut self, root: Link, wanted: &[u8]) -> Option<Bytes> {
+        let is_before = |key: &[u8]| key < wanted;
+        let leaf = self.trees.find(root, is_before);
+        let node = leaf.node().ok()?;
+        let (key, row) = node.row(node.partition_point(is_before))?;
+        (key == wanted).then(|| Bytes::copy_from_slice(row))
     }
 
     fn root(&self, table: &str) -> Option<Link> {

@@ -72,11 +72,12 @@ impl StateRow {
         self
     }
 
+    /// Decodes the row. Returns `None` if it has another length, or if its last field is not zero.
     pub(crate) fn decode(bytes: &[u8]) -> Option<StateRow> {
         let bytes: &[u8; STATE_BYTES] = bytes.try_into().ok()?;
-        let numbers = bytes.as_chunks::<8>().0;
+        let (numbers, _) = bytes.as_chunks::<8>();
         let [index, term, digest, rows_bytes, high_water_bytes, reserved] =
-            [0, 1, 2, 3, 4, 5].map(|at| u64::from_le_bytes(numbers[at]));
+            std::array::from_fn(|at| u64::from_le_bytes(numbers[at]));
         (reserved == 0).then_some(StateRow {
             applied: Applied {
                 index,

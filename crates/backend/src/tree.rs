@@ -30,6 +30,33 @@ const ORDER_MAX: u8 = 20;
 /// Most levels of a tree. Source: redb 4.4.0 `src/tree_store/btree_base.rs` `MAX_BTREE_DEPTH`.
 pub(crate) const DEPTH_MAX: usize = 128;
 
+// Offsets in redb's header.
+const FLAGS_AT: usize = 9;
+const REGION_HEADER_PAGES_AT: usize = 16;
+const REGION_DATA_PAGES_AT: usize = 20;
+const COMMIT_SLOTS_AT: usize = 64;
+/// Size of each of the two commit slots.
+const COMMIT_SLOT_BYTES: usize = 128;
+
+// Offsets in a commit slot. A root is a page number, followed by a checksum.
+const HAS_TABLES_AT: usize = 1;
+const HAS_SYSTEM_TABLES_AT: usize = 2;
+const TABLES_ROOT_AT: usize = 8;
+const SYSTEM_TABLES_ROOT_AT: usize = 40;
+
+// Offsets in the definition of a table. A width is a byte that is 0 unless it is fixed, followed by the width in 4 bytes.
+const HAS_ROOT_AT: usize = 9;
+const ROOT_AT: usize = 10;
+const KEY_WIDTH_AT: usize = 42;
+const VALUE_WIDTH_AT: usize = 47;
+
+// Sizes of the parts of a node.
+const LEAF_HEADER_BYTES: usize = 4;
+const BRANCH_HEADER_BYTES: usize = 8;
+const CHECKSUM_BYTES: usize = 16;
+const PAGE_NUMBER_BYTES: usize = 8;
+const END_BYTES: usize = 4;
+
 /// Reference to a node, with all that is needed to verify it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Link {
@@ -71,6 +98,13 @@ pub(crate) struct Node<'a> {
     shape: Shape,
 }
 
+/// Offsets of the sections of a node.
+struct Sections {
+    key_ends: usize,
+    value_ends: usize,
+    keys: usize,
+}
+
 impl Link {
     /// Returns the number of the node's pages.
     pub(crate) fn pages(self) -> usize {
@@ -107,10 +141,11 @@ impl Link {
 impl Commit {
     /// Decodes the primary commit slot. Returns `None` if the header is too short, as in a file that redb has not initialized.
     pub(crate) fn decode(header: &[u8]) -> Option<Commit> {
-        let slot = header.get(64 + 128 * usize::from(header.get(9)? & 1)..)?;
+        let primary_slot = usize::from(header.get(FLAGS_AT)? & 1);
+        let slot = header.get(COMMIT_SLOTS_AT + COMMIT_SLOT_BYTES * primary_slot..)?;
         let mut commit = Commit {
-            region_header_pages: u32::from_le_bytes(field(header, 16)?),
-            region_data_pages: u32::from_le_bytes(field(header, 20)?),
+            region_header_pages: u32::from_le_bytes(field(header, REGION_HEADER_PAGES_AT)?),
+            region_data_pages: u32::from_le_bytes(field(header, REGION_DATA_PAGES_AT)?),
             ..Commit::default()
         };
         let shape = Shape {
@@ -118,41 +153,39 @@ impl Commit {
             value_bytes: None,
             is_directory: true,
         };
-        let root = |flag_at: usize, at: usize| {
-            slot.get(flag_at).filter(|exists| **exists != 0)?;
-            commit.link(field(slot, at)?, field(slot, at + 8)?, shape)
-        };
-        let tables = root(1, 8);
-        let system_tables = root(2, 40);
-        commit.tables = tables;
-        commit.system_tables = system_tables;
+        commit.tables = commit.root(slot, HAS_TABLES_AT, TABLES_ROOT_AT, shape);
+        commit.system_tables =
+            commit.root(slot, HAS_SYSTEM_TABLES_AT, SYSTEM_TABLES_ROOT_AT, shape);
         Some(commit)
     }
 
     /// Returns the root of the table with this definition; `None` if the table is empty.
     pub(crate) fn table_root(&self, definition: &[u8]) -> Option<Link> {
-        let width = |at: usize| match definition.get(at)? {
-            0 => Some(None),
-            _ => u8::try_from(u32::from_le_bytes(field(definition, at + 1)?))
-                .ok()
-                .map(Some),
-        };
-        if *definition.first()? != NORMAL_TABLE || *definition.get(9)? == 0 {
+        if *definition.first()? != NORMAL_TABLE {
             return None;
         }
+        // The inner option is `None` for a width that is not fixed.
+        let fixed_width = |at: usize| -> Option<Option<u8>> {
+            if *definition.get(at)? == 0 {
+                return Some(None);
+            }
+            let width = u32::from_le_bytes(field(definition, at + 1)?);
+            u8::try_from(width).ok().map(Some)
+        };
         let shape = Shape {
-            key_bytes: width(42)?,
-            value_bytes: width(47)?,
+            key_bytes: fixed_width(KEY_WIDTH_AT)?,
+            value_bytes: fixed_width(VALUE_WIDTH_AT)?,
             is_directory: false,
         };
-        self.link(field(definition, 10)?, field(definition, 18)?, shape)
+        self.root(definition, HAS_ROOT_AT, ROOT_AT, shape)
     }
 
     /// Returns child `n` of a branch.
     pub(crate) fn child(&self, branch: Node<'_>, n: usize) -> Option<Link> {
-        let number_at = 8 + 16 * (branch.len() + 1) + 8 * n;
-        let number = field(branch.bytes, number_at)?;
-        let checksum = field(branch.bytes, 8 + 16 * n)?;
+        let child_count = branch.len() + 1;
+        let numbers_at = BRANCH_HEADER_BYTES + CHECKSUM_BYTES * child_count;
+        let number = field(branch.bytes, numbers_at + PAGE_NUMBER_BYTES * n)?;
+        let checksum = field(branch.bytes, BRANCH_HEADER_BYTES + CHECKSUM_BYTES * n)?;
         self.link(number, checksum, branch.shape)
     }
 
@@ -169,15 +202,31 @@ impl Commit {
         }
     }
 
+    /// Decodes the root at offset `root_at`. Returns `None` if the byte at `has_root_at` is 0, as for an empty tree.
+    fn root(&self, bytes: &[u8], has_root_at: usize, root_at: usize, shape: Shape) -> Option<Link> {
+        if *bytes.get(has_root_at)? == 0 {
+            return None;
+        }
+        let number = field(bytes, root_at)?;
+        let checksum = field(bytes, root_at + PAGE_NUMBER_BYTES)?;
+        self.link(number, checksum, shape)
+    }
+
     /// Decodes a page number: 20 bits for the index in a region, 20 for the region, and the highest 5 for the order.
     fn link(&self, number: [u8; 8], checksum: [u8; 8], shape: Shape) -> Option<Link> {
-        let order = number[7] >> 3;
+        const FIELD_BITS: u32 = 20;
+        const FIELD_MASK: u64 = (1 << FIELD_BITS) - 1;
+        let [.., highest_byte] = number;
+        let order = highest_byte >> 3;
         let number = u64::from_le_bytes(number);
-        let index = number & (0xf_ffff >> order);
-        let region = (number >> 20) & 0xf_ffff;
+        // The index counts nodes of this order, not pages.
+        let index = number & (FIELD_MASK >> order);
+        let region = (number >> FIELD_BITS) & FIELD_MASK;
         let header_pages = u64::from(self.region_header_pages);
         let region_pages = header_pages + u64::from(self.region_data_pages);
-        let page = 1 + region * region_pages + header_pages + (index << order);
+        // The regions follow the page of redb's header.
+        let region_start = 1 + region * region_pages;
+        let page = region_start + header_pages + (index << order);
         (order <= ORDER_MAX).then_some(Link {
             page: u32::try_from(page).ok()?,
             checksum: u64::from_le_bytes(checksum),
@@ -219,7 +268,9 @@ impl<'a> Node<'a> {
 
     /// Returns key `n`, or `None` after the last one.
     pub(crate) fn key(self, n: usize) -> Option<&'a [u8]> {
-        (n < self.len()).then_some(())?;
+        if n >= self.len() {
+            return None;
+        }
         self.bytes.get(self.key_start(n)?..self.key_start(n + 1)?)
     }
 
@@ -243,45 +294,57 @@ impl<'a> Node<'a> {
         let (mut low, mut high) = (0, self.len());
         while low < high {
             let middle = low.midpoint(high);
-            match self.key(middle).is_none_or(&is_before) {
-                true => low = middle + 1,
-                false => high = middle,
+            if self.key(middle).is_none_or(&is_before) {
+                low = middle + 1;
+            } else {
+                high = middle;
             }
         }
         low
     }
 
-    /// Returns the offsets of the key ends, of the value ends and of the keys.
-    fn sections(self) -> [usize; 3] {
-        let ends_bytes = |width: Option<u8>| width.map_or(4 * self.len(), |_| 0);
-        let (key_ends, value_ends_bytes) = match self.is_branch() {
-            true => (8 + 24 * (self.len() + 1), 0),
-            false => (4, ends_bytes(self.shape.value_bytes)),
+    fn sections(self) -> Sections {
+        // Keys or values of a fixed width have no ends.
+        let ends_bytes = |width: Option<u8>| match width {
+            Some(_) => 0,
+            None => END_BYTES * self.len(),
+        };
+        let (key_ends, value_ends_bytes) = if self.is_branch() {
+            let children_bytes = (CHECKSUM_BYTES + PAGE_NUMBER_BYTES) * (self.len() + 1);
+            (BRANCH_HEADER_BYTES + children_bytes, 0)
+        } else {
+            (LEAF_HEADER_BYTES, ends_bytes(self.shape.value_bytes))
         };
         let value_ends = key_ends + ends_bytes(self.shape.key_bytes);
-        [key_ends, value_ends, value_ends + value_ends_bytes]
+        Sections {
+            key_ends,
+            value_ends,
+            keys: value_ends + value_ends_bytes,
+        }
     }
 
     fn key_start(self, n: usize) -> Option<usize> {
-        let [ends, _, first] = self.sections();
-        self.start(n, first, ends, self.shape.key_bytes)
+        let Sections { key_ends, keys, .. } = self.sections();
+        self.start(n, keys, key_ends, self.shape.key_bytes)
     }
 
     fn value_start(self, n: usize) -> Option<usize> {
-        let [_, ends, _] = self.sections();
-        let first = self.key_start(self.len())?;
-        self.start(n, first, ends, self.shape.value_bytes)
+        let value_ends = self.sections().value_ends;
+        let values = self.key_start(self.len())?;
+        self.start(n, values, value_ends, self.shape.value_bytes)
     }
 
-    /// Returns the offset of item `n` of a section that begins at `first`.
+    /// Returns the offset of item `n` of a section that begins at `first`. Without a fixed `width`, an item begins where the one
+    /// before it ends, and these ends are stored from offset `ends` on.
     fn start(self, n: usize, first: usize, ends: usize, width: Option<u8>) -> Option<usize> {
-        match (width, n) {
-            (Some(width), _) => first.checked_add(usize::from(width) * n),
-            (None, 0) => Some(first),
-            (None, _) => {
-                usize::try_from(u32::from_le_bytes(field(self.bytes, ends + 4 * (n - 1))?)).ok()
-            }
+        if let Some(width) = width {
+            return first.checked_add(usize::from(width) * n);
         }
+        if n == 0 {
+            return Some(first);
+        }
+        let previous_end = field(self.bytes, ends + END_BYTES * (n - 1))?;
+        usize::try_from(u32::from_le_bytes(previous_end)).ok()
     }
 }
 

@@ -15,9 +15,9 @@ impl Backend {
     /// # Panics
     /// A log entry was applied before.
     pub fn begin_bulk_load(&self) {
-        let file = self.shared.writer.lock();
+        let writer = self.shared.writer.lock();
         assert!(self.is_new(), "a file in use is filled");
-        file.file.pages().set_bulk_loading(true);
+        writer.file.pages().set_bulk_loading(true);
     }
 
     /// Returns true if no log entry was ever applied to this database.
@@ -47,7 +47,7 @@ impl Backend {
     /// All rows are on disk when this returns, unless the file is being bulk-loaded.
     pub fn append_rows(&self, rows: &[TableRow]) -> Result<(), Error> {
         let shared = &*self.shared;
-        let mut file = shared.writer.lock();
+        let mut writer = shared.writer.lock();
         assert!(self.is_new(), "rows are appended to a file in use");
         let mut newest = None;
         for (table, key, _) in rows {
@@ -62,16 +62,16 @@ impl Backend {
             }
         }
         let (guard, snapshot) =
-            shared.write_file(&mut file, |engine, state| engine.append(rows, state))?;
+            shared.write_file(&mut writer, |file, state| file.append(rows, state))?;
         let mut view = shared.view.write();
-        let old = std::mem::replace(&mut view.snapshot, snapshot);
-        view.durable = file.state;
+        let old_snapshot = std::mem::replace(&mut view.snapshot, snapshot);
+        view.durable = writer.state;
         view.sequence += 1;
         view.last_revision = newest.or(view.last_revision);
         view.flushed_revision = newest.or(view.flushed_revision);
         drop(view);
         guard.disarm();
-        drop(old);
+        drop(old_snapshot);
         Ok(())
     }
 }

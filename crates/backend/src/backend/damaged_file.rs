@@ -44,22 +44,26 @@ impl Backend {
     /// Describes a [damaged page](Self::damaged_page) or a [damaged value](Self::damaged_values), if reads have found one.
     #[must_use]
     pub fn known_damage(&self) -> Option<String> {
-        let value = || Some(self.damaged_values().pop()?.to_string());
-        self.has_damage()
-            .then(|| self.damaged_page().or_else(value))?
+        if !self.has_damage() {
+            return None;
+        }
+        if let Some(page) = self.damaged_page() {
+            return Some(page);
+        }
+        self.damaged_values().pop().map(|value| value.to_string())
     }
 
     /// Returns true if the error of a read comes from damage, after which other rows can still be read.
     #[must_use]
     pub fn gets_around(&self, error: &Error) -> bool {
-        let is_of_read = matches!(
+        let is_read_error = matches!(
             error,
             Error::Corrupt { .. } | Error::Io { .. } | Error::Poisoned
         );
         let snapshot = self.snapshot();
         let damage = snapshot.file().pages().damage();
-        let has_cause = damage.is_found() || damage.has_failed_read();
-        is_of_read && has_cause && !self.is_unreadable() && !self.is_poisoned()
+        let has_known_cause = damage.is_found() || damage.has_failed_read();
+        is_read_error && has_known_cause && !self.is_unreadable() && !self.is_poisoned()
     }
 
     /// Returns true if the file may have a damaged page, even an unused one, which only a defragmentation removes. Also
@@ -87,9 +91,11 @@ impl Backend {
     pub fn scrub_step(&self, disk: &dyn Disk, from: u64) -> Result<ScrubStep, Error> {
         let file = Arc::clone(self.shared.view.read().snapshot.file());
         let pages = file.pages();
-        let path = file.pages().path();
+        let path = pages.path();
         let direct = disk.open_direct(path, OpenMode::Read);
-        let mut step = pages.scrub_step(&*direct.map_err(|e| io_error(path, e))?, from);
+        let direct = direct.map_err(|e| io_error(path, e))?;
+        let mut step = pages.scrub_step(&*direct, from);
+        drop(direct);
         if pages.file().is_removed().unwrap_or(true) {
             step.suspects.clear();
         }
@@ -150,9 +156,10 @@ impl Shared {
         // The list is not written until all are read, or a crash would leave a shorter one.
         let mut writer = self.writer.lock();
         for revision in revisions {
-            let read = writer.file.snapshot()?.revision(revision);
+            // A failed read records the damage itself. Its error matters only if the file has become unreadable.
+            let result = writer.file.snapshot()?.revision(revision);
             if damage.is_fatal() {
-                read?;
+                result?;
             }
             if writer.file.has_failed() {
                 writer.file = writer.file.reopen(&self.options)?;
@@ -188,16 +195,19 @@ impl Shared {
 
     /// Opens the file again if redb has failed, and stores the revisions of the damaged values in it. The file is unreadable if
     /// that fails.
-    pub(super) fn recover(&self, file: &mut FileWriter) {
-        let old = Arc::clone(&self.view.read().snapshot);
-        if !needs_recovery(&old) {
+    pub(super) fn recover(&self, writer: &mut FileWriter) {
+        let old_snapshot = Arc::clone(&self.view.read().snapshot);
+        if !needs_recovery(&old_snapshot) {
             return;
         }
-        let damage = old.file().pages().damage();
+        let damage = old_snapshot.file().pages().damage();
         let revisions = damage.take_unsaved();
-        let written = self.write_file(file, |engine, state| match damage.is_found() {
-            true => engine.write_damaged_revisions(&revisions).map(|()| state),
-            false => Ok(state),
+        // `write_file` opens a failed file again, even if there is nothing to write.
+        let written = self.write_file(writer, |file, state| {
+            if damage.is_found() {
+                file.write_damaged_revisions(&revisions)?;
+            }
+            Ok(state)
         });
         match written {
             Ok((guard, snapshot)) => {

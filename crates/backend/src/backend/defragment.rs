@@ -126,12 +126,12 @@ impl Backend {
         if self.is_poisoned() {
             return Err(Error::Poisoned);
         }
-        let mut file = self.shared.writer.lock();
-        if file.changed_rows.is_some() {
+        let mut writer = self.shared.writer.lock();
+        if writer.changed_rows.is_some() {
             return Err(Error::Defragmenting);
         }
-        file.changed_rows = Some(ChangedRows::new(&file.file));
-        drop(file);
+        writer.changed_rows = Some(ChangedRows::new(&writer.file));
+        drop(writer);
         Ok(DefragmentJob {
             shared: Arc::clone(&self.shared),
             options,
@@ -231,37 +231,46 @@ impl DefragmentJob {
     fn advance(&mut self) -> Result<Option<bool>, Error> {
         if let Some(replaced) = self.replaced.take() {
             self.replaced = replaced.step();
-            return Ok(self.replaced.is_none().then_some(true));
+            return Ok(self.result_after_rename());
         }
         let Some(copy) = &mut self.copy else {
             return self.begin();
         };
         let shared = Arc::clone(&self.shared);
-        let mut file = shared.writer.lock();
-        let (touched, snapshot) = shared.take_changes(&mut file, &copy.cursor)?;
-        // While this lock is held, the file stays as it is in the snapshot.
-        let mut file_lock = copy.at_end.then_some(file);
-        let bytes_max = match file_lock {
+        let mut writer = shared.writer.lock();
+        let (changed_keys, snapshot) = shared.take_changes(&mut writer, &copy.cursor)?;
+        // After the copy has reached the end, this step tries to be the final one. Only then does it keep the lock, so that the
+        // file stays as it is in the snapshot.
+        let writer = copy.at_end.then_some(writer);
+        let bytes_max = match writer {
             Some(_) => copy.final_step_bytes_max,
             None => self.options.step_bytes,
         };
-        let rows = copy.next_rows(&snapshot, bytes_max)?;
-        let changed_keys = read_changed(&snapshot, touched)?;
+        let new_rows = copy.next_rows(&snapshot, bytes_max)?;
+        let changed_rows = read_changed(&snapshot, changed_keys)?;
         drop(snapshot);
-        if let Some(mut file) = file_lock.take_if(|_| copy.at_end) {
-            let old = shared.replace_file(&mut file, copy, &changed_keys, &rows)?;
-            self.records_changes = false;
-            self.copy = None;
-            drop(file);
-            self.replaced = ReplacedFile::new(Arc::clone(old.file()));
-            drop(old);
-            return Ok(self.replaced.is_none().then_some(true));
-        }
-        if file_lock.take().is_some() {
+        if let Some(mut writer) = writer {
+            if copy.at_end {
+                let old_snapshot =
+                    shared.replace_file(&mut writer, copy, &changed_rows, &new_rows)?;
+                self.records_changes = false;
+                self.copy = None;
+                drop(writer);
+                self.replaced = ReplacedFile::new(Arc::clone(old_snapshot.file()));
+                drop(old_snapshot);
+                return Ok(self.result_after_rename());
+            }
+            // Too many rows were appended since the last step. The next attempt may copy more.
+            drop(writer);
             copy.final_step_bytes_max = copy.final_step_bytes_max.saturating_mul(2);
         }
-        copy.state = copy.file.copy(&changed_keys, &rows, None, copy.state)?;
+        copy.state = copy.file.copy(&changed_rows, &new_rows, None, copy.state)?;
         Ok(None)
+    }
+
+    /// Returns the result of `advance` after the rename: `None` while the space of the old file is still being freed.
+    fn result_after_rename(&self) -> Option<bool> {
+        self.replaced.is_none().then_some(true)
     }
 
     /// Runs the first step: creates the empty copy and returns `None`. If a copy would gain too little, only resets the
@@ -270,8 +279,9 @@ impl DefragmentJob {
         let backend = self.backend();
         let in_use_bytes = self.before.in_use_bytes;
         let disk_bytes_min = in_use_bytes + in_use_bytes / 4 + self.options.gain_bytes_min;
-        let is_sound = backend.format_version() == FORMAT_VERSION && !backend.has_damage();
-        if is_sound && backend.disk_bytes()? < disk_bytes_min {
+        let is_current_and_intact =
+            backend.format_version() == FORMAT_VERSION && !backend.has_damage();
+        if is_current_and_intact && backend.disk_bytes()? < disk_bytes_min {
             let mut txn = backend.maintenance()?;
             txn.reset_high_water();
             txn.commit()?;
@@ -329,7 +339,7 @@ impl Shared {
     /// changed.
     fn take_changes(
         &self,
-        file: &mut FileWriter,
+        writer: &mut FileWriter,
         cursor: &Cursor,
     ) -> Result<(ChangedKeys, Arc<Snapshot>), Error> {
         if self.poisoned.load(Ordering::Acquire) {
@@ -338,9 +348,9 @@ impl Shared {
         if !*self.owns_path.lock() {
             return Err(Error::Replaced);
         }
-        self.recover(file);
-        let empty = ChangedRows::new(&file.file);
-        let changed = file.changed_rows.replace(empty).unwrap_or_default();
+        self.recover(writer);
+        let empty = ChangedRows::new(&writer.file);
+        let changed = writer.changed_rows.replace(empty).unwrap_or_default();
         if changed.overflowed {
             return Err(Error::Overtaken);
         }
@@ -354,16 +364,16 @@ impl Shared {
     /// the last snapshot of the old file.
     fn replace_file(
         &self,
-        file: &mut FileWriter,
+        writer: &mut FileWriter,
         copy: &FileCopy,
         changed: &[(Table, Bytes, Option<Bytes>)],
         rows: &[TableRow],
     ) -> Result<Arc<Snapshot>, Error> {
-        let applied = file.state.applied;
+        let applied = writer.state.applied;
         let state = copy.file.copy(changed, rows, Some(applied), copy.state)?;
-        let path = file.file.pages().path().to_path_buf();
+        let path = writer.file.pages().path().to_path_buf();
         let found = state.rows_bytes;
-        let expected = file.state.rows_bytes;
+        let expected = writer.state.rows_bytes;
         if found != expected {
             let what =
                 format!("copied {found} bytes of rows, but the state row records {expected}");
@@ -379,24 +389,22 @@ impl Shared {
         self.disk.rename(&copy.path, &target).map_err(io)?;
         // Until the directory is synced, a crash may leave the old file or the copy. Before that, nothing more may become durable
         // in either.
-        let guard = PoisonGuard::new(self, &file.file);
+        let guard = PoisonGuard::new(self, &writer.file);
         let parent = path.parent().filter(|parent| *parent != Path::new(""));
-        let synced = self.disk.sync_dir(parent.unwrap_or(Path::new(".")));
-        synced.map_err(io)?;
+        let directory = parent.unwrap_or(Path::new("."));
+        self.disk.sync_dir(directory).map_err(io)?;
         drop(owns_path);
-        let before = std::mem::replace(&mut file.file, Arc::clone(&copy.file));
-        file.state = state;
-        file.changed_rows = None;
-        let old;
-        {
-            let mut view = self.view.write();
-            old = std::mem::replace(&mut view.snapshot, snapshot);
-            view.durable = state;
-        }
+        let old_file = std::mem::replace(&mut writer.file, Arc::clone(&copy.file));
+        writer.state = state;
+        writer.changed_rows = None;
+        let mut view = self.view.write();
+        let old_snapshot = std::mem::replace(&mut view.snapshot, snapshot);
+        view.durable = state;
+        drop(view);
         guard.disarm();
         // Closing the old file would write to it, although it has no name any more.
-        before.pages().block_writes();
-        Ok(old)
+        old_file.pages().block_writes();
+        Ok(old_snapshot)
     }
 }
 
@@ -419,14 +427,16 @@ impl FileCopy {
                     bytes += key.len() + value.len();
                     rows.push((table, key, Bytes::copy_from_slice(value)));
                 }
-                match bytes < bytes_max {
-                    true => ControlFlow::Continue(()),
-                    false => ControlFlow::Break(()),
+                if bytes >= bytes_max {
+                    return ControlFlow::Break(());
                 }
+                ControlFlow::Continue(())
             })?;
             self.cursor.key = last.or(from);
-            self.at_end = bytes < bytes_max && self.cursor.table + 1 == COPY_ORDER.len();
-            if self.at_end || bytes >= bytes_max {
+            let is_full = bytes >= bytes_max;
+            let is_last_table = self.cursor.table + 1 == COPY_ORDER.len();
+            self.at_end = !is_full && is_last_table;
+            if is_full || is_last_table {
                 return Ok(rows);
             }
             self.cursor = Cursor {
@@ -440,7 +450,7 @@ impl FileCopy {
 impl Cursor {
     /// Returns true if the copy has passed this key.
     fn has_passed(&self, table: Table, key: &Bytes) -> bool {
-        let position = COPY_ORDER.iter().position(|of| *of == table);
+        let position = COPY_ORDER.iter().position(|other| *other == table);
         match position.cmp(&Some(self.table)) {
             std::cmp::Ordering::Less => true,
             std::cmp::Ordering::Equal => self.key.as_ref().is_some_and(|last| key <= last),

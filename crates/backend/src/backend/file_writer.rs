@@ -55,9 +55,9 @@ impl ChangedRows {
     /// Records the keys that flushed memtables wrote or deleted, in all tables but `key`.
     fn add_memtables(&mut self, memtables: &[Arc<Memtable>]) {
         for memtable in memtables {
-            let layer = memtable.read();
+            let data = memtable.read();
             for table in Table::ALL {
-                for (key, _) in layer.newest(table) {
+                for (key, _) in data.newest(table) {
                     self.add(table, key.clone());
                 }
             }
@@ -158,17 +158,17 @@ impl Shared {
         if let Some(changed_rows) = &mut file.changed_rows {
             changed_rows.add_work(work);
         }
-        let old;
+        let old_snapshot;
         {
             let mut view = self.view.write();
-            old = std::mem::replace(&mut view.snapshot, snapshot);
+            old_snapshot = std::mem::replace(&mut view.snapshot, snapshot);
             view.durable = file.state;
             view.sequence += 1;
             let sequence = view.sequence;
             // A memtable that has the key would hide the new value, and its flush would overwrite it.
             for ((table, key), value) in &work.writes {
-                for layer in view.memtables() {
-                    layer.overwrite(*table, key, value.as_ref(), sequence);
+                for memtable in view.memtables() {
+                    memtable.overwrite(*table, key, value.as_ref(), sequence);
                 }
             }
             view.last_revision = view.last_revision.max(revisions);
@@ -178,60 +178,60 @@ impl Shared {
             file.file.nodes.forget(revision);
         }
         guard.disarm();
-        drop(old);
+        drop(old_snapshot);
         Ok(())
     }
 
-    /// Commits a write to the file and opens a snapshot of the result. An error or a panic poisons the backend, also later until
-    /// the returned guard is disarmed. The write is repeated if it fails because a read has, its own or another's.
+    /// Commits a write to the file and opens a snapshot of the result. `write` gets the old state row and returns the new one.
+    ///
+    /// An error or a panic poisons the backend, also later until the returned guard is disarmed. The write is retried if it fails
+    /// because of a failed read, its own or that of another thread.
     pub(super) fn write_file(
         &self,
-        file: &mut FileWriter,
+        writer: &mut FileWriter,
         write: impl Fn(&RedbFile, StateRow) -> Result<StateRow, Error>,
     ) -> Result<(PoisonGuard<'_>, Arc<Snapshot>), Error> {
         if self.poisoned.load(Ordering::Acquire) {
             return Err(Error::Poisoned);
         }
-        let guard = PoisonGuard::new(self, &file.file);
-        let before = file.state;
+        let guard = PoisonGuard::new(self, &writer.file);
+        let before = writer.state;
         let mut attempts = 1;
-        let snapshot = loop {
-            match self.try_write(file, before, &write) {
-                Ok(snapshot) => break Arc::new(snapshot),
-                Err(error) => {
-                    let is_repeatable =
-                        file.file.has_failed() && !file.file.pages().damage().is_fatal();
-                    if !is_repeatable || attempts == WRITE_ATTEMPTS_MAX {
-                        return Err(error);
-                    }
-                    let damage = file.file.pages().damage();
-                    // The I/O error does not pass, so the write must leave the chunks alone to succeed.
-                    if attempts > 1 {
-                        damage.set_found();
-                    }
-                    damage.report_page(&error);
-                }
+        loop {
+            let error = match self.try_write(writer, before, &write) {
+                Ok(snapshot) => return Ok((guard, Arc::new(snapshot))),
+                Err(error) => error,
+            };
+            let damage = writer.file.pages().damage();
+            let may_retry = writer.file.has_failed() && !damage.is_fatal();
+            if !may_retry || attempts == WRITE_ATTEMPTS_MAX {
+                return Err(error);
             }
+            // The I/O error persists, so it counts as damage. The next attempt then leaves the chunks alone.
+            if attempts > 1 {
+                damage.set_found();
+            }
+            damage.report_page(&error);
             attempts += 1;
-        };
-        Ok((guard, snapshot))
+        }
     }
 
     /// Makes one attempt of a write that began at the state row `before`. Opens the file again first if a read has failed.
     fn try_write(
         &self,
-        file: &mut FileWriter,
+        writer: &mut FileWriter,
         before: StateRow,
         write: impl Fn(&RedbFile, StateRow) -> Result<StateRow, Error>,
     ) -> Result<Snapshot, Error> {
-        if file.file.has_failed() {
-            file.file = file.file.reopen(&self.options)?;
-            file.state = file.file.read_state()?;
+        if writer.file.has_failed() {
+            writer.file = writer.file.reopen(&self.options)?;
+            writer.state = writer.file.read_state()?;
         }
-        // An attempt may fail after its commit. A write that leaves the state row as it is does no harm if it is repeated.
-        if file.state == before {
-            file.state = write(&file.file, before)?;
+        // An earlier attempt may have failed after its commit, and has then changed the state row. A write that leaves the state
+        // row as it is does no harm if it is repeated.
+        if writer.state == before {
+            writer.state = write(&writer.file, before)?;
         }
-        file.file.snapshot()
+        writer.file.snapshot()
     }
 }

@@ -30,6 +30,8 @@ const BEGIN_DIVISOR: u64 = 4;
 const END_DIVISOR: u64 = 5;
 /// A commit moves at most the size in use, divided by this number. The file holds these values twice until two commits later.
 const STEP_DIVISOR: u64 = 64;
+/// That share is raised to this size in a small database.
+const STEP_SHARE_BYTES_MIN: usize = 16 * CHUNK_BYTES;
 /// A relocation ends when the file has grown by the disk's free space, divided by this number.
 const GROWTH_DIVISOR: u64 = 4;
 
@@ -105,7 +107,11 @@ impl RelocationJob {
     pub fn step(&mut self) -> Result<bool, Error> {
         let phase = std::mem::replace(&mut self.phase, Phase::Done);
         let snapshot = self.backend.snapshot();
-        if self.backend.has_damage() || self.file.as_ptr() != Arc::as_ptr(snapshot.file()) {
+        if self.backend.has_damage() {
+            return Ok(false);
+        }
+        let is_replaced = self.file.as_ptr() != Arc::as_ptr(snapshot.file());
+        if is_replaced {
             return Ok(false);
         }
         let next = match phase {
@@ -121,18 +127,21 @@ impl RelocationJob {
         Ok(!matches!(self.phase, Phase::Done))
     }
 
+    /// Reads the use of the next chunks. After the last one, decides whether enough is unused for a relocation.
     fn count(&self, file: &RedbFile, mut usage: ChunkUsage) -> Result<Phase, Error> {
-        let allowed =
+        let unused_bytes_max =
             self.rows_bytes() / BEGIN_DIVISOR + file.pages().thresholds().unused_bytes_min;
-        Ok(if file.read_chunk_usage(&mut usage)? {
+        let has_more = file.read_chunk_usage(&mut usage)?;
+        Ok(if has_more {
             Phase::Counting(usage)
-        } else if usage.unused_bytes() > allowed {
+        } else if usage.unused_bytes() > unused_bytes_max {
             Phase::Linking(usage)
         } else {
             Phase::Done
         })
     }
 
+    /// Links the chunks that the values of the next rows span. After the last row, chooses the chunks to empty.
     fn link(&mut self, snapshot: &Snapshot, mut usage: ChunkUsage) -> Result<Phase, Error> {
         let has_more = self.scan(snapshot, |place| {
             usage.link(place.chunks);
@@ -148,6 +157,7 @@ impl RelocationJob {
         })
     }
 
+    /// Adds the next rows whose values lie in `sparse` chunks to the batch. Commits it if it is full, or if the scan has ended.
     fn move_values(
         &mut self,
         snapshot: &Snapshot,
@@ -155,10 +165,13 @@ impl RelocationJob {
         mut batch: Batch,
     ) -> Result<Phase, Error> {
         let limits = snapshot.file().pages().thresholds();
-        let share = usize::try_from(self.rows_bytes() / STEP_DIVISOR)
+        let share_of_rows = usize::try_from(self.rows_bytes() / STEP_DIVISOR)
             .unwrap_or(usize::MAX)
-            .max(16 * CHUNK_BYTES);
-        let bytes_max = self.step_bytes.min(share).min(limits.relocation_step_bytes);
+            .max(STEP_SHARE_BYTES_MIN);
+        let bytes_max = self
+            .step_bytes
+            .min(share_of_rows)
+            .min(limits.relocation_step_bytes);
         let has_room = |batch: &Batch| {
             batch.bytes < bytes_max && batch.chunks.len() < limits.relocation_step_chunks
         };
@@ -170,22 +183,23 @@ impl RelocationJob {
             }
             has_room(&batch)
         })?;
-        if !(batch.keys.is_empty() || has_more && has_room(&batch)) {
-            self.backend
-                .shared
-                .rewrite(&std::mem::take(&mut batch).keys)?;
+        let is_batch_complete = !has_more || !has_room(&batch);
+        if is_batch_complete && !batch.keys.is_empty() {
+            self.backend.shared.rewrite(&batch.keys)?;
+            batch = Batch::default();
+            // The commit has freed space, so the next one may be a little larger.
             self.step_bytes = bytes_max + bytes_max / 8 + CHUNK_BYTES / 4;
             if self.is_filling_disk(snapshot.file()) {
                 return Ok(Phase::Done);
             }
         }
-        Ok(match has_more {
-            true => Phase::Moving { sparse, batch },
-            false => Phase::Done,
-        })
+        if !has_more {
+            return Ok(Phase::Done);
+        }
+        Ok(Phase::Moving { sparse, batch })
     }
 
-    /// Visits the next rows while `visit` returns true. Returns false at the end of the scan.
+    /// Visits the next rows while `visit` returns true, up to the limit of a step. Returns false at the end of the scan.
     fn scan(
         &mut self,
         snapshot: &Snapshot,
@@ -196,16 +210,23 @@ impl RelocationJob {
             rows_left -= 1;
             visit(place) && rows_left > 0
         })?;
-        self.from = next.unwrap_or(self.from);
-        Ok(next.is_some() && next <= self.last)
+        let Some(next) = next else {
+            return Ok(false);
+        };
+        self.from = next;
+        Ok(self.last.is_some_and(|last| next <= last))
     }
 
     /// Returns true if the file has grown by much of the free space, as it does while a slow reader keeps the old pages.
     fn is_filling_disk(&self, file: &RedbFile) -> bool {
-        let sizes = self.disk_bytes.zip(self.backend.disk_bytes().ok());
-        let growth = sizes.map_or(0, |(before, now)| now.saturating_sub(before));
-        let free = self.backend.shared.disk.free_space(file.pages().path());
-        matches!(free, Ok(Some(free)) if growth > free.bytes / GROWTH_DIVISOR)
+        let growth = match (self.disk_bytes, self.backend.disk_bytes()) {
+            (Some(at_start), Ok(now)) => now.saturating_sub(at_start),
+            _ => 0,
+        };
+        let Ok(Some(free)) = self.backend.shared.disk.free_space(file.pages().path()) else {
+            return false;
+        };
+        growth > free.bytes / GROWTH_DIVISOR
     }
 
     fn rows_bytes(&self) -> u64 {
@@ -218,17 +239,16 @@ impl Shared {
     /// does not need to know.
     fn rewrite(&self, keys: &[RevisionKey]) -> Result<(), Error> {
         // The rows are read under the lock, or a deleted one could come back.
-        let mut file = self.writer.lock();
-        let old = Arc::clone(&self.view.read().snapshot);
+        let mut writer = self.writer.lock();
+        let old_snapshot = Arc::clone(&self.view.read().snapshot);
         let mut rows = Vec::with_capacity(keys.len());
         for key in keys {
-            rows.extend(
-                old.get(Table::Key, key.as_bytes())?
-                    .map(|record| (*key, record)),
-            );
+            if let Some(record) = old_snapshot.get(Table::Key, key.as_bytes())? {
+                rows.push((*key, record));
+            }
         }
         let (guard, snapshot) =
-            self.write_file(&mut file, |engine, state| engine.rewrite(&rows, state))?;
+            self.write_file(&mut writer, |file, state| file.rewrite(&rows, state))?;
         self.view.write().snapshot = snapshot;
         guard.disarm();
         Ok(())

@@ -23,22 +23,23 @@ impl Backend {
         let path = self.snapshot().file().pages().path().to_owned();
         let disk = Arc::clone(&self.shared.disk);
         let options = self.shared.options;
-        let pages = || PagedFile::open(&*disk, &path, &options);
+        let open_pages = || PagedFile::open(&*disk, &path, &options);
         let attempt = |backend: Backend| {
             backend.relocate_and_close()?;
-            RedbFile::shrink(pages()?, &options)
+            RedbFile::shrink(open_pages()?, &options)
         };
         let mut result = attempt(self);
         for _ in 1..ATTEMPTS_MAX {
-            if matches!(&result, Err(Error::Io { source, .. }) if matches!(source.kind(), StorageFull | QuotaExceeded))
-            {
-                RedbFile::discard_free_pages(pages()?, &options)?;
-                result = attempt(Backend::open(Arc::clone(&disk), &path, options)?);
+            if !result.as_ref().is_err_and(is_disk_full) {
+                break;
             }
+            RedbFile::discard_free_pages(open_pages()?, &options)?;
+            result = attempt(Backend::open(Arc::clone(&disk), &path, options)?);
         }
         result
     }
 
+    /// Empties the sparse chunks, resets the size that quotas use, and drops this handle.
     fn relocate_and_close(self) -> Result<(), Error> {
         let mut relocation = self.relocate().for_full_disk();
         while relocation.step()? {}
@@ -52,4 +53,8 @@ impl Backend {
     pub fn was_shrink_interrupted(&self) -> bool {
         self.snapshot().file().was_rebuilt
     }
+}
+
+fn is_disk_full(error: &Error) -> bool {
+    matches!(error, Error::Io { source, .. } if matches!(source.kind(), StorageFull | QuotaExceeded))
 }

@@ -61,7 +61,7 @@ impl Backend {
         let view = self.shared.view.read();
         let pending: u64 = view
             .memtables()
-            .map(|layer| layer.read().logical_bytes())
+            .map(|memtable| memtable.read().logical_bytes())
             .sum();
         let in_use_bytes = database_bytes(view.durable.rows_bytes + pending);
         Sizes {

@@ -87,6 +87,7 @@ impl Backend {
                 batch.read(&snapshot, pass);
             }
         }
+        // redb reads the records that no pass has got, and reports their errors.
         for (rev, at) in batch.missing {
             self.access.check()?;
             let record = self.shared.read_file(|snapshot| snapshot.revision(rev))?;
@@ -118,17 +119,20 @@ impl Backend {
 }
 
 impl Shared {
+    /// Returns the record of a revision, from a memtable, the cache or the file.
     pub(crate) fn value(&self, rev: Revision) -> Result<Option<Bytes>, Error> {
         if let Some(record) = self.unflushed_value(rev) {
             return Ok(Some(record));
         }
         self.read_file(|snapshot| {
-            let mode = match has_damage(snapshot) {
-                true => ReadMode::CachedOnly,
-                false => ReadMode::Wait,
+            let mode = if has_damage(snapshot) {
+                ReadMode::CachedOnly
+            } else {
+                ReadMode::Wait
             };
             match snapshot.records().record(rev, mode) {
                 Some(record) => Ok(Some(record)),
+                // Only redb can tell a missing row from a failed read.
                 None => snapshot.revision(rev),
             }
         })
@@ -175,26 +179,29 @@ impl Batch {
         batch
     }
 
-    /// Reads the missing records that the pass can get. Gives up those beyond the limit.
+    /// Reads the missing records that the pass can get, and leaves the others in `missing`. Gives up those beyond the limit.
     fn read(&mut self, snapshot: &Snapshot, pass: &Pass) {
         let mut reader = snapshot.records();
-        let mut missing = Vec::new();
-        // The values that have only got their hints count, too.
-        let mut bytes_left = self.bytes_left;
+        let mut still_missing = Vec::new();
+        // Unlike `self.bytes_left`, this also counts the values that have only got their hints.
+        let mut pass_bytes_left = self.bytes_left;
         for &(rev, at) in &self.missing {
-            let row = reader.row(rev, pass.rows);
-            let len = row.as_ref().and_then(|row| row.record_len()).unwrap_or(0);
-            if len > bytes_left {
+            let Some(row) = reader.row(rev, pass.rows) else {
+                still_missing.push((rev, at));
+                continue;
+            };
+            let len = row.record_len().unwrap_or(0);
+            if len > pass_bytes_left {
                 break;
             }
-            bytes_left -= len;
-            self.records[at] = row.and_then(|row| reader.assemble(row, pass.values));
+            pass_bytes_left -= len;
+            self.records[at] = reader.assemble(row, pass.values);
             match self.records[at] {
                 Some(_) => self.bytes_left -= len,
-                None => missing.push((rev, at)),
+                None => still_missing.push((rev, at)),
             }
         }
-        self.missing = missing;
+        self.missing = still_missing;
     }
 }
 

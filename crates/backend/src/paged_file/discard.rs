@@ -10,13 +10,11 @@ impl PagedFile {
         for (slot, is_used) in is_used.chunks(GROUP_LEN).enumerate() {
             self.load_group(slot as u64, ReadMode::Wait)?;
             if let Some(Some(group)) = self.groups.write().get_mut(slot) {
-                for (sum, _) in group
-                    .checksums
-                    .iter_mut()
-                    .zip(is_used)
-                    .filter(|(_, is_used)| !**is_used)
-                {
-                    group.dirty |= std::mem::replace(sum, UNWRITTEN) != UNWRITTEN;
+                for (checksum, &is_used) in group.checksums.iter_mut().zip(is_used) {
+                    if !is_used && *checksum != UNWRITTEN {
+                        *checksum = UNWRITTEN;
+                        group.dirty = true;
+                    }
                 }
             }
         }
@@ -24,7 +22,8 @@ impl PagedFile {
         for (group, is_used) in (0..).zip(is_used.chunks(GROUP_LEN)) {
             let mut page = group * GROUP_PAGES;
             for run in is_used.chunk_by(bool::eq) {
-                if !run[0] {
+                let is_free = !run[0];
+                if is_free {
                     self.file
                         .punch_hole(page_offset(page), run.len() as u64 * PAGE_BYTES)?;
                 }

@@ -108,23 +108,34 @@ impl RawFile {
         check_length(&self.path, self.len, &self.block).map(drop)
     }
 
+    /// Reads a node, checks it against its link and its page checksums, and corrects flipped bits.
     pub(crate) fn read_node(&mut self, link: Link) -> RawNode {
-        let pages = usize::try_from(self.len / PAGE_BYTES).unwrap_or(usize::MAX);
-        let mut bytes = vec![0; link.pages().min(pages) * PAGE_LEN];
-        let bad = self.read_pages(link.page.into(), &mut bytes);
-        let condition = match (link.matches(&bytes), bad.is_empty()) {
-            (true, true) => Condition::Intact,
-            (true, false) => Condition::WrongPageChecksum,
-            (false, true) => Condition::Stale,
-            (false, false) if correct(link, &mut bytes, &bad) => Condition::Corrected,
-            (false, false) => Condition::Damaged,
+        let file_pages = usize::try_from(self.len / PAGE_BYTES).unwrap_or(usize::MAX);
+        let mut bytes = vec![0; link.pages().min(file_pages) * PAGE_LEN];
+        let bad_pages = self.read_pages(link.page.into(), &mut bytes);
+        let matches_link = link.matches(&bytes);
+        let condition = if bad_pages.is_empty() {
+            if matches_link {
+                Condition::Intact
+            } else {
+                Condition::Stale
+            }
+        } else if matches_link {
+            Condition::WrongPageChecksum
+        } else {
+            let is_corrected = correct(link, &mut bytes, &bad_pages);
+            if is_corrected {
+                Condition::Corrected
+            } else {
+                Condition::Damaged
+            }
         };
         RawNode {
             damage: match condition {
                 Condition::Stale => Some(stale_node(link, &bytes)),
-                _ => bad.first().map(|(_, damage)| *damage),
+                _ => bad_pages.first().map(|(_, damage)| *damage),
             },
-            bad_pages: bad.into_iter().map(|(at, _)| at).collect(),
+            bad_pages: bad_pages.into_iter().map(|(at, _)| at).collect(),
             bytes,
             condition,
         }
@@ -133,14 +144,17 @@ impl RawFile {
     /// Reads consecutive pages. Returns the positions of those that are unreadable or differ from their checksums.
     fn read_pages(&mut self, first: u64, out: &mut [u8]) -> Vec<(usize, PageDamage)> {
         let is_in_one_group = first % GROUP_PAGES + out.len() as u64 / PAGE_BYTES <= GROUP_PAGES;
-        let is_read =
+        // One read gets all pages, unless a page of checksums lies between them. If it fails, each page is read alone.
+        let is_read_at_once =
             is_in_one_group && read_exact_at(&*self.file, out, page_offset(first)).is_ok();
         let mut bad = Vec::new();
         for (at, (page, content)) in (first..).zip(out.chunks_mut(PAGE_LEN)).enumerate() {
             let offset = page_offset(page);
-            let kind = match is_read || read_exact_at(&*self.file, content, offset).is_ok() {
-                true => DamageKind::Checksum,
-                false => DamageKind::Unreadable,
+            let is_read = is_read_at_once || read_exact_at(&*self.file, content, offset).is_ok();
+            let kind = if is_read {
+                DamageKind::Checksum
+            } else {
+                DamageKind::Unreadable
             };
             let damage = PageDamage {
                 offset,
@@ -167,7 +181,8 @@ impl RawFile {
             (group, bytes)
         });
         let at = usize::try_from(page % GROUP_PAGES).expect("a group is small");
-        u32::from_le_bytes(checksums.as_chunks().0[at])
+        let (entries, _) = checksums.as_chunks();
+        u32::from_le_bytes(entries[at])
     }
 }
 

@@ -36,8 +36,8 @@ impl PagedFile {
         }
         for page in self.mismatching_pages(direct, first_page..end_page) {
             // A write in progress also causes a mismatch.
-            let is_sound = self.is_sound_between_writes(direct, page).unwrap_or(false);
-            if !is_sound {
+            let is_intact = self.is_sound_between_writes(direct, page).unwrap_or(false);
+            if !is_intact {
                 suspects.push(page_offset(page));
             }
         }
@@ -88,8 +88,13 @@ impl PagedFile {
         let expected = group.checksums[to_usize(page % GROUP_PAGES)?];
         let mut content = [0; PAGE_LEN];
         read_exact_at(direct, &mut content, page_offset(page))?;
-        let is_stored = group.dirty || entry(&stored_checksums(direct, page)?, page) == expected;
-        Ok(is_stored && (expected == UNWRITTEN || expected == self.checksum(page, &content)))
+        // The stored checksums of a dirty group are written only by the next sync.
+        let is_checksum_stored =
+            group.dirty || entry(&stored_checksums(direct, page)?, page) == expected;
+        if !is_checksum_stored {
+            return Ok(false);
+        }
+        Ok(expected == UNWRITTEN || expected == self.checksum(page, &content))
     }
 }
 

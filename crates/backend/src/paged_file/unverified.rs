@@ -25,10 +25,13 @@ impl UnverifiedNodes {
         UnverifiedNodes { commit, links }
     }
 
-    /// Checks the pages that were read at a logical offset, if they are such a node.
+    /// Checks the pages that were read at a logical offset against their link, if they are an unverified node. Its children then
+    /// become unverified nodes.
     pub(super) fn verify(&self, offset: u64, bytes: &[u8]) -> Result<(), PageDamage> {
-        let page = u32::try_from(offset / PAGE_BYTES).ok();
-        let Some(link) = page.and_then(|page| self.links.lock().get(&page).copied()) else {
+        let Ok(page) = u32::try_from(offset / PAGE_BYTES) else {
+            return Ok(());
+        };
+        let Some(link) = self.links.lock().get(&page).copied() else {
             return Ok(());
         };
         if !link.matches(bytes) {

@@ -59,6 +59,7 @@ pub(super) struct ChunkReader<'a> {
 }
 
 impl<'txn> ChunkWriter<'txn> {
+    /// Opens the tables of the chunks. New chunks get the numbers after the last one.
     pub(super) fn open(
         txn: &'txn WriteTransaction,
         large_value_bytes: usize,
@@ -97,10 +98,12 @@ impl<'txn> ChunkWriter<'txn> {
             .and_then(|start| start.checked_add(self.chunk.len() as u64))
             .ok_or_else(|| bad_chunk(self.number))?;
         Head::encode(record, field.clone(), position, &mut self.head);
-        let mut rest = &record[field];
-        while !rest.is_empty() {
-            let (part, later) = rest.split_at(rest.len().min(CHUNK_BYTES - self.chunk.len()));
+        let mut unwritten = &record[field];
+        while !unwritten.is_empty() {
+            let room = CHUNK_BYTES - self.chunk.len();
+            let (part, later) = unwritten.split_at(unwritten.len().min(room));
             if part.len() == CHUNK_BYTES {
+                // A whole chunk needs no copy into the buffer.
                 self.insert_chunk(part)?;
             } else {
                 self.chunk.extend_from_slice(part);
@@ -108,7 +111,7 @@ impl<'txn> ChunkWriter<'txn> {
             if self.chunk.len() == CHUNK_BYTES {
                 self.write_chunk()?;
             }
-            rest = later;
+            unwritten = later;
         }
         Ok(&self.head)
     }
@@ -184,33 +187,41 @@ impl<'a> ChunkReader<'a> {
         row: &'r [u8],
     ) -> Result<&'r [u8], redb::Error> {
         self.record.clear();
-        Ok(if self.assemble(key, row)? {
-            &self.record
-        } else {
-            row
-        })
+        let is_assembled = self.assemble(key, row)?;
+        Ok(if is_assembled { &self.record } else { row })
     }
 
     /// Returns the whole record of a row in a buffer of its own.
     pub(super) fn into_record(mut self, key: &[u8], row: &[u8]) -> Result<Bytes, redb::Error> {
-        Ok(match self.assemble(key, row)? {
-            true => self.record.into(),
-            false => Bytes::copy_from_slice(row),
-        })
+        let is_assembled = self.assemble(key, row)?;
+        if is_assembled {
+            return Ok(self.record.into());
+        }
+        Ok(Bytes::copy_from_slice(row))
     }
 
     /// Returns the length of a row's whole record, and the numbers of the chunks that have its value.
     pub(super) fn extent(&self, row: &[u8]) -> Result<(usize, Range<u64>), redb::Error> {
-        let head = self.chunks.map_or(Ok(None), |_| decode(row))?;
-        Ok(head.map_or((row.len(), 0..0), |head| (head.record_len(), head.chunks())))
+        Ok(match self.decode_head(row)? {
+            Some(head) => (head.record_len(), head.chunks()),
+            None => (row.len(), 0..0),
+        })
     }
 
     /// Returns a row's record, without the value if that is in the chunks, and the length of the whole record.
     pub(super) fn head<'r>(&self, row: &'r [u8]) -> Result<(&'r [u8], usize), redb::Error> {
-        let head = self.chunks.map_or(Ok(None), |_| decode(row))?;
-        Ok(head.map_or((row, row.len()), |head| {
-            (head.without_value(), head.record_len())
-        }))
+        Ok(match self.decode_head(row)? {
+            Some(head) => (head.without_value(), head.record_len()),
+            None => (row, row.len()),
+        })
+    }
+
+    /// Decodes a row as a `Head`. Returns `None` if it is a whole record, or if its table has no heads.
+    fn decode_head<'r>(&self, row: &'r [u8]) -> Result<Option<Head<'r>>, redb::Error> {
+        match self.chunks {
+            Some(_) => decode(row),
+            None => Ok(None),
+        }
     }
 
     /// Appends a whole record to `self.record`, from its head and the chunks. Returns false, and does nothing, if the
@@ -251,15 +262,13 @@ impl<'a> ChunkReader<'a> {
             .reserve(head.record_len().min(RESERVED_BYTES_MAX));
         self.record.extend_from_slice(before);
         for (number, part) in head.parts() {
-            if self.last.as_ref().is_none_or(|(last, _)| *last != number) {
+            let has_chunk = self.last.as_ref().is_some_and(|(last, _)| *last == number);
+            if !has_chunk {
                 self.last = chunks.get(number)?.map(|chunk| (number, chunk));
             }
-            let bytes = self
-                .last
-                .as_ref()
-                .and_then(|(_, chunk)| chunk.value().get(part));
-            self.record
-                .extend_from_slice(bytes.ok_or_else(|| bad_chunk(number))?);
+            let (_, chunk) = self.last.as_ref().ok_or_else(|| bad_chunk(number))?;
+            let bytes = chunk.value().get(part).ok_or_else(|| bad_chunk(number))?;
+            self.record.extend_from_slice(bytes);
         }
         self.record.extend_from_slice(after);
         Ok(())

@@ -40,7 +40,7 @@ impl RedbFile {
     ) -> Result<StateRow, Error> {
         let mut state = before;
         self.write(|txn| {
-            for run in changed.chunk_by(|a, b| a.0 == b.0) {
+            for run in changed.chunk_by(|(table, ..), (next_table, ..)| table == next_table) {
                 let Some((table, ..)) = run.first() else {
                     continue;
                 };
@@ -68,13 +68,14 @@ impl RedbFile {
         Ok(state)
     }
 
+    /// Appends each run of rows with the same table to that table.
     fn append_to_tables(
         &self,
         txn: &mut FileTxn<'_>,
         rows: &[TableRow],
         state: &mut StateRow,
     ) -> Result<(), redb::Error> {
-        for run in rows.chunk_by(|a, b| a.0 == b.0) {
+        for run in rows.chunk_by(|(table, ..), (next_table, ..)| table == next_table) {
             let Some((table, ..)) = run.first() else {
                 continue;
             };

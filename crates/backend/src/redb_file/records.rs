@@ -117,15 +117,18 @@ impl<'a> RecordReader<'a> {
         let root = self.roots(mode)?.rows?;
         for is_tombstone in [false, true] {
             let key = revision.table_key(is_tombstone);
-            let copy = |_, leaf: Node<'_>, n| Some(Bytes::copy_from_slice(leaf.row(n)?.1));
-            let found = self.find(Tree::Rows, root, key.as_bytes(), mode, copy);
-            match found.ok()? {
-                Some(row) if self.file.has_chunks() && is_head(&row) => {
-                    return Some(FoundRow::Head(revision, row));
-                }
-                Some(row) => return Some(FoundRow::Record(row)),
-                None => {}
+            let copy_row = |_, leaf: Node<'_>, n| {
+                let (_, row) = leaf.row(n)?;
+                Some(Bytes::copy_from_slice(row))
+            };
+            let lookup = self.find(Tree::Rows, root, key.as_bytes(), mode, copy_row);
+            let Some(row) = lookup.ok()? else {
+                continue;
+            };
+            if self.file.has_chunks() && is_head(&row) {
+                return Some(FoundRow::Head(revision, row));
             }
+            return Some(FoundRow::Record(row));
         }
         None
     }
@@ -172,19 +175,21 @@ impl<'a> RecordReader<'a> {
     ) -> Option<&[u8]> {
         let root = self.roots(mode)?.chunks?;
         let locate = |link, leaf: Node<'_>, n| Some((link, leaf.value_range(n)?));
-        let found = self.find(Tree::Chunks, root, &number.to_le_bytes(), mode, locate);
-        let (link, chunk) = found.ok()??;
-        let part = chunk.start + part.start..chunk.start + part.end;
-        if part.end > chunk.end {
+        let lookup = self.find(Tree::Chunks, root, &number.to_le_bytes(), mode, locate);
+        // `chunk` and `wanted` are positions in the leaf.
+        let (link, chunk) = lookup.ok().flatten()?;
+        let wanted = chunk.start + part.start..chunk.start + part.end;
+        if wanted.end > chunk.end {
             return None;
         }
-        if self.window.get(link, &part).is_none() {
-            let end = if reads_ahead { chunk.end } else { part.end };
-            self.window.read(self.file, link, part.start..end, mode)?;
+        if self.window.get(link, &wanted).is_none() {
+            let end = if reads_ahead { chunk.end } else { wanted.end };
+            self.window.read(self.file, link, wanted.start..end, mode)?;
         }
-        self.window.get(link, &part)
+        self.window.get(link, &wanted)
     }
 
+    /// Returns the roots of table `key` and of the chunks, or `None` if the directory of tables cannot be read.
     fn roots(&mut self, mode: ReadMode) -> Option<Roots> {
         let Trees { commit, roots } = self.trees;
         if let Some(roots) = roots.get() {
@@ -192,9 +197,18 @@ impl<'a> RecordReader<'a> {
         }
         let directory = commit.tables?;
         let mut root_of = |name: &str| {
-            let root = |_, leaf: Node<'_>, n| commit.table_root(leaf.row(n)?.1);
-            let found = self.find(Tree::Directory, directory, name.as_bytes(), mode, root);
-            found.ok()
+            let decode_root = |_, leaf: Node<'_>, n| {
+                let (_, definition) = leaf.row(n)?;
+                commit.table_root(definition)
+            };
+            self.find(
+                Tree::Directory,
+                directory,
+                name.as_bytes(),
+                mode,
+                decode_root,
+            )
+            .ok()
         };
         let found = Roots {
             rows: root_of(Table::Key.name())?,
@@ -203,7 +217,8 @@ impl<'a> RecordReader<'a> {
         Some(*roots.get_or_init(|| found))
     }
 
-    /// Finds the row with a key. Calls `visit` with its leaf and its number there, if it exists.
+    /// Walks from `root` to the row with a key, through the cache of nodes. If the row exists, returns the result of `visit` for
+    /// the link of its leaf, that leaf, and the number of the row in it.
     fn find<T>(
         &mut self,
         tree: Tree,
@@ -222,6 +237,7 @@ impl<'a> RecordReader<'a> {
             let bytes = match nodes.get(link) {
                 Some(bytes) => bytes,
                 None => {
+                    // The cache is unlocked during the read, which also inserts into it.
                     let load = || self.window.load_node(self.file, tree, link, mode);
                     RwLockReadGuard::unlocked(&mut nodes, load).ok_or(UnreadNode)?;
                     self.window.bytes()
@@ -245,12 +261,16 @@ impl<'a> RecordReader<'a> {
 fn row_spans(leaf: Node<'_>) -> Option<Box<[RowSpan]>> {
     let span = |n| {
         let (key, row) = leaf.row(n)?;
-        let range = leaf
-            .value_range(n)
-            .filter(|_| !is_head(row))
-            .unwrap_or_default();
-        let range = u32::try_from(range.start).ok()?..u32::try_from(range.end).ok()?;
-        Some((Revision::from_table_key(key)?.0, range))
+        let (revision, _) = Revision::from_table_key(key)?;
+        // A head is not a record, which an empty range shows.
+        let range = if is_head(row) {
+            0..0
+        } else {
+            leaf.value_range(n)?
+        };
+        let start = u32::try_from(range.start).ok()?;
+        let end = u32::try_from(range.end).ok()?;
+        Some((revision, start..end))
     };
     (0..leaf.len()).map(span).collect()
 }
@@ -282,12 +302,12 @@ impl Window {
             return None;
         }
         let node = link.node(bytes);
-        let (kept, rows) = match tree {
+        let (cached_bytes, rows) = match tree {
             Tree::Rows if !node.is_branch() => (node.used_bytes()?, row_spans(node)?),
             Tree::Directory | Tree::Rows => (node.used_bytes()?, Box::default()),
             Tree::Chunks => (node.without_values()?, Box::default()),
         };
-        file.nodes.insert(link, kept, rows);
+        file.nodes.insert(link, cached_bytes, rows);
         Some(())
     }
 
@@ -300,7 +320,8 @@ impl Window {
         mode: ReadMode,
     ) -> Option<()> {
         self.link = None;
-        self.range = part.start / PAGE_LEN * PAGE_LEN..part.end.next_multiple_of(PAGE_LEN);
+        let first_page_start = part.start / PAGE_LEN * PAGE_LEN;
+        self.range = first_page_start..part.end.next_multiple_of(PAGE_LEN);
         let len = self.range.len();
         if self.buffer.len() < len {
             self.buffer = vec![0; len];

@@ -41,6 +41,7 @@ impl RedbFile {
             state: Arc::clone(&state),
         };
         let file = RedbFile::with_storage(storage, observed, options)?;
+        // redb visits all pages for its statistics.
         let read = || -> Result<_, redb::Error> { Ok(file.database.begin_write()?.stats()?) };
         read().map_err(|error| file.storage.convert_error(error))?;
         Ok((file, state))
@@ -80,14 +81,14 @@ impl ShrinkStorage {
     /// Notes that redb uses some bytes, and returns the storage unless it is closed.
     fn access(&self, offset: u64, len: usize) -> io::Result<&RedbStorage> {
         let mut state = self.state.lock();
-        let pages = state.is_used.iter_mut().skip(page_at(offset));
-        pages
-            .take(len.div_ceil(PAGE_LEN))
-            .for_each(|is_used| *is_used = true);
-        match state.is_closed {
-            true => Err(io::ErrorKind::NotConnected.into()),
-            false => Ok(&self.storage),
+        let from_offset = state.is_used.iter_mut().skip(page_at(offset));
+        for is_used in from_offset.take(len.div_ceil(PAGE_LEN)) {
+            *is_used = true;
         }
+        if state.is_closed {
+            return Err(io::ErrorKind::NotConnected.into());
+        }
+        Ok(&self.storage)
     }
 }
 
@@ -107,6 +108,7 @@ impl StorageBackend for ShrinkStorage {
     fn sync_data(&self) -> io::Result<()> {
         let storage = self.access(0, 0)?;
         if let Some(header) = self.state.lock().header.take() {
+            // The pages must be durable before the header that refers to them is written.
             storage.sync_data()?;
             storage.write(0, &header)?;
         }
@@ -117,6 +119,7 @@ impl StorageBackend for ShrinkStorage {
         if offset != 0 {
             return self.access(offset, data.len())?.write(offset, data);
         }
+        // The header waits for the next sync.
         self.state.lock().header = Some(data.to_vec());
         Ok(())
     }

@@ -40,6 +40,7 @@ impl RedbFile {
     pub(crate) fn snapshot(self: &Arc<Self>) -> Result<Snapshot, Error> {
         let open = || -> Result<_, redb::Error> {
             let txn = self.database.begin_read()?;
+            // An array of results cannot be collected into an array, so each table is unwrapped alone below.
             let [a, b, c, d, e, f, g, h, i, j] =
                 Table::ALL.map(|table| txn.open_table(definition(table.name())));
             let chunks = self.has_chunks().then(|| txn.open_table(CHUNKS));
@@ -81,11 +82,11 @@ impl Snapshot {
         &self,
         table: Table,
         from: Bound<&[u8]>,
-        mut row: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+        mut visitor: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), Error> {
         let mut reader = self.reader(table);
         self.visit_stored(table, from, |key, stored| {
-            Ok(row(key, reader.record(key, stored)?))
+            Ok(visitor(key, reader.record(key, stored)?))
         })
     }
 
@@ -94,12 +95,16 @@ impl Snapshot {
         &self,
         from: Revision,
         to: Revision,
-        mut row: impl FnMut(Revision, bool, &[u8]) -> ControlFlow<()>,
+        mut visitor: impl FnMut(Revision, bool, &[u8]) -> ControlFlow<()>,
     ) -> Result<(), Error> {
         let mut reader = self.reader(Table::Key);
         self.visit_stored_revisions(from, to, |rev, tombstone, stored| {
             let key = rev.table_key(tombstone);
-            Ok(row(rev, tombstone, reader.record(key.as_bytes(), stored)?))
+            Ok(visitor(
+                rev,
+                tombstone,
+                reader.record(key.as_bytes(), stored)?,
+            ))
         })
     }
 
@@ -109,12 +114,12 @@ impl Snapshot {
         &self,
         from: Revision,
         to: Revision,
-        mut row: impl FnMut(Revision, bool, &[u8], usize) -> ControlFlow<()>,
+        mut visitor: impl FnMut(Revision, bool, &[u8], usize) -> ControlFlow<()>,
     ) -> Result<(), Error> {
         let reader = self.reader(Table::Key);
         self.visit_stored_revisions(from, to, |rev, tombstone, stored| {
             let (head, record_len) = reader.head(stored)?;
-            Ok(row(rev, tombstone, head, record_len))
+            Ok(visitor(rev, tombstone, head, record_len))
         })
     }
 
@@ -149,12 +154,13 @@ impl Snapshot {
         self.check_row(rev)?;
         let read = || -> Result<_, redb::Error> {
             let key = rev.table_key(false);
-            let row = self.stored_revision(rev)?;
-            row.map(|row| {
-                self.reader(Table::Key)
-                    .into_record(key.as_bytes(), row.value())
-            })
-            .transpose()
+            let Some(row) = self.stored_revision(rev)? else {
+                return Ok(None);
+            };
+            let record = self
+                .reader(Table::Key)
+                .into_record(key.as_bytes(), row.value())?;
+            Ok(Some(record))
         };
         read().map_err(|error| self.file.storage.convert_row_error(error, Some(rev)))
     }
@@ -163,9 +169,11 @@ impl Snapshot {
     pub(crate) fn record_len(&self, rev: Revision) -> Result<Option<usize>, Error> {
         self.check_row(rev)?;
         let read = || -> Result<_, redb::Error> {
-            let row = self.stored_revision(rev)?;
-            row.map(|row| Ok(self.reader(Table::Key).head(row.value())?.1))
-                .transpose()
+            let Some(row) = self.stored_revision(rev)? else {
+                return Ok(None);
+            };
+            let (_, record_len) = self.reader(Table::Key).head(row.value())?;
+            Ok(Some(record_len))
         };
         read().map_err(|error| self.file.storage.convert_row_error(error, Some(rev)))
     }
@@ -207,12 +215,12 @@ impl Snapshot {
         &self,
         table: Table,
         from: Bound<&[u8]>,
-        mut row: impl FnMut(&[u8], &[u8]) -> Visited,
+        mut visitor: impl FnMut(&[u8], &[u8]) -> Visited,
     ) -> Result<(), Error> {
         let mut visit = || -> Result<(), redb::Error> {
-            for found in self.rows(table).range::<&[u8]>((from, Bound::Unbounded))? {
-                let (key, stored) = found?;
-                if row(key.value(), stored.value())?.is_break() {
+            for entry in self.rows(table).range::<&[u8]>((from, Bound::Unbounded))? {
+                let (key, stored) = entry?;
+                if visitor(key.value(), stored.value())?.is_break() {
                     break;
                 }
             }
@@ -221,19 +229,23 @@ impl Snapshot {
         visit().map_err(|error| self.file.storage.convert_read_error(error))
     }
 
+    /// Does `visit_stored` for the revision rows from `from` to `to`, without `to`.
     fn visit_stored_revisions(
         &self,
         from: Revision,
         to: Revision,
-        mut row: impl FnMut(Revision, bool, &[u8]) -> Visited,
+        mut visitor: impl FnMut(Revision, bool, &[u8]) -> Visited,
     ) -> Result<(), Error> {
         let first = from.table_key(false);
         self.visit_stored(
             Table::Key,
             Bound::Included(first.as_bytes()),
-            |key, stored| match parse_revision(key)? {
-                (rev, _) if rev >= to => Ok(ControlFlow::Break(())),
-                (rev, tombstone) => row(rev, tombstone, stored),
+            |key, stored| {
+                let (rev, tombstone) = parse_revision(key)?;
+                if rev >= to {
+                    return Ok(ControlFlow::Break(()));
+                }
+                visitor(rev, tombstone, stored)
             },
         )
     }
@@ -244,6 +256,7 @@ impl Snapshot {
             .map_err(|error| self.file.storage.convert_read_error(error))
     }
 
+    /// Returns the newest revision in table `key`, or `None` if the table is empty.
     pub(super) fn last_revision(&self) -> Result<Option<Revision>, Error> {
         let last = self
             .rows(Table::Key)

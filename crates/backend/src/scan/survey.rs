@@ -9,7 +9,7 @@ use crate::redb_file::{CHUNKS_TABLE, LIVE_BYTES_TABLE};
 use crate::revision::Revision;
 use crate::row_head::{Head, key_of};
 use crate::table::Table;
-use crate::tree::{Link, Node};
+use crate::tree::Link;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -46,12 +46,15 @@ struct DamagedNode {
 }
 
 impl Survey {
+    /// Reads the chunks, both directories of tables, redb's own tables and all others. If a chunk is damaged, also finds the values
+    /// in it.
     pub(super) fn run(scanner: &mut Scanner) -> Survey {
         let mut survey = Survey::default();
         survey.add_tree(scanner, scanner.root(CHUNKS_TABLE), None);
         let has_damaged_chunks = !survey.nodes.is_empty();
         survey.add_tree(scanner, scanner.trees.commit.tables, None);
-        for root in survey.add_tree(scanner, scanner.trees.commit.system_tables, None) {
+        let system_roots = survey.add_tree(scanner, scanner.trees.commit.system_tables, None);
+        for root in system_roots {
             survey.add_tree(scanner, Some(root), None);
         }
         for (name, root) in scanner.roots.clone() {
@@ -66,38 +69,48 @@ impl Survey {
         survey
     }
 
+    /// Describes the damage: a wrong length of the file, then the damaged nodes, then the damaged values.
     pub(super) fn findings(&self, scanner: &Scanner) -> Vec<Finding> {
         let file = &scanner.trees.file;
-        let error = |offset, what: String, lossy: Error| match self.has_lost_rows {
-            true => lossy,
-            false => Error::Corrupt {
-                path: file.path().to_owned(),
-                offset: Some(offset),
-                what: format!("{what}; {LOSSLESS_REMEDY}"),
-            },
+        // If no row is lost, the errors recommend a salvage instead of the usual remedy.
+        let lossless_error = |offset, what: &dyn std::fmt::Display| Error::Corrupt {
+            path: file.path().to_owned(),
+            offset: Some(offset),
+            what: format!("{what}; {LOSSLESS_REMEDY}"),
         };
-        let length = file.check_length().err().map(|error| Finding {
-            error,
-            is_fatal: true,
-            keys: Vec::new(),
-        });
-        let nodes = self.nodes.iter().map(|(offset, node)| {
-            let lossy = corrupt(file.path(), Some(*offset), node.damage.to_string());
-            Finding {
-                error: error(*offset, node.damage.to_string(), lossy),
+        let mut findings = Vec::new();
+        if let Err(error) = file.check_length() {
+            findings.push(Finding {
+                error,
+                is_fatal: true,
+                keys: Vec::new(),
+            });
+        }
+        for (&offset, node) in &self.nodes {
+            let error = if self.has_lost_rows {
+                corrupt(file.path(), Some(offset), node.damage.to_string())
+            } else {
+                lossless_error(offset, &node.damage)
+            };
+            findings.push(Finding {
+                error,
                 is_fatal: node.table.is_some(),
                 keys: node.keys.clone(),
-            }
-        });
-        let values = self.values.iter().map(|value| {
-            let lossy = value.to_error(file.path());
-            Finding {
-                error: error(value.page.offset, value.to_string(), lossy),
+            });
+        }
+        for value in &self.values {
+            let error = if self.has_lost_rows {
+                value.to_error(file.path())
+            } else {
+                lossless_error(value.page.offset, value)
+            };
+            findings.push(Finding {
+                error,
                 is_fatal: false,
                 keys: vec![value.key.clone()],
-            }
-        });
-        length.into_iter().chain(nodes).chain(values).collect()
+            });
+        }
+        findings
     }
 
     /// Records the damaged nodes of a tree, which has the rows of `table`. Returns the roots that it links to, if it is a directory.
@@ -111,22 +124,29 @@ impl Survey {
         let mut roots = Vec::new();
         while let Some(leaf) = scanner.trees.next_leaf(&mut walk) {
             let node = leaf.node().ok();
-            self.has_lost_rows |= node.is_none() && table.is_some();
-            roots.extend(node.iter().flat_map(|n| scanner.trees.commit.links(*n)));
+            match node {
+                Some(node) => roots.extend(scanner.trees.commit.links(node)),
+                None => self.has_lost_rows |= table.is_some(),
+            }
             for raw in leaf.path() {
                 let Some(damage) = raw.damage else { continue };
                 self.may_mix_commits |= matches!(
                     raw.condition,
                     Condition::Stale | Condition::WrongPageChecksum
                 );
-                let found = self.nodes.entry(damage.offset).or_insert(DamagedNode {
+                let damaged = self.nodes.entry(damage.offset).or_insert(DamagedNode {
                     damage,
                     table,
                     keys: Vec::new(),
                 });
-                let rows = node.filter(|_| table == Some(Table::Key));
-                let rows = rows.into_iter().flat_map(Node::rows);
-                found.keys.extend(rows.map(|(_, row)| key_of_row(row)));
+                // Damage anywhere on the way to a leaf affects all keys in it.
+                if table == Some(Table::Key)
+                    && let Some(node) = node
+                {
+                    damaged
+                        .keys
+                        .extend(node.rows().map(|(_, row)| key_of_row(row)));
+                }
             }
         }
         roots
@@ -142,16 +162,19 @@ impl Survey {
         }
         let mut walk = Walk::new(scanner.root(Table::Key.name()));
         while let Some(leaf) = scanner.trees.next_leaf(&mut walk) {
-            for (key, row) in leaf.node().into_iter().flat_map(Node::rows) {
+            let Ok(node) = leaf.node() else { continue };
+            for (key, row) in node.rows() {
                 let Some(head) = Head::decode(row) else {
                     continue;
                 };
                 let value = scanner.values.read(&mut scanner.trees, &head);
                 self.has_lost_rows |= value.record.is_none();
                 let Some(page) = value.damage else { continue };
+                // The finding for the value replaces that for its node.
                 self.nodes.remove(&page.offset);
+                let (revision, _) = Revision::from_table_key(key).unwrap_or_default();
                 self.values.push(DamagedValue {
-                    revision: Revision::from_table_key(key).unwrap_or_default().0,
+                    revision,
                     key: key_of_row(row),
                     page,
                 });

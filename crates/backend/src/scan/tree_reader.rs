@@ -50,10 +50,11 @@ impl TreeReader {
 
     /// Returns the next leaf of a walk. Each call advances, whatever the keys are.
     pub(super) fn next_leaf(&mut self, walk: &mut Walk) -> Option<Leaf> {
-        let child = |depth, _: Node<'_>| walk.children.get(depth).copied().unwrap_or(0);
-        let leaf = self.descend(walk.root?, child);
-        let has_next = |(branch, child): (Node<'_>, usize)| child < branch.len();
-        match leaf.branches().rposition(has_next) {
+        let choose_child = |depth, _: Node<'_>| walk.children.get(depth).copied().unwrap_or(0);
+        let leaf = self.descend(walk.root?, choose_child);
+        // The walk continues at the deepest branch that has another child. A branch has one child more than keys.
+        let has_next_child = |(branch, child): (Node<'_>, usize)| child < branch.len();
+        match leaf.branches().rposition(has_next_child) {
             Some(depth) => {
                 let children = leaf.branches().map(|(_, child)| child);
                 walk.children = children.take(depth + 1).collect();
@@ -72,21 +73,24 @@ impl TreeReader {
             let raw = self.read(link);
             let node = link.node(&raw.bytes);
             let depth = branches.len();
-            let child = (!raw.is_lost() && node.is_branch() && depth < DEPTH_MAX)
-                .then(|| choose(depth, node))
-                .and_then(|child| Some((child, self.commit.child(node, child)?)));
-            let Some((child, next)) = child else {
-                return Leaf {
-                    link,
-                    raw,
-                    branches,
-                };
+            let can_descend = !raw.is_lost() && node.is_branch() && depth < DEPTH_MAX;
+            if can_descend {
+                let child = choose(depth, node);
+                if let Some(child_link) = self.commit.child(node, child) {
+                    branches.push((link, raw, child));
+                    link = child_link;
+                    continue;
+                }
+            }
+            return Leaf {
+                link,
+                raw,
+                branches,
             };
-            branches.push((link, raw, child));
-            link = next;
         }
     }
 
+    /// Returns a node from the cache, or else reads and caches it.
     fn read(&mut self, link: Link) -> Arc<RawNode> {
         if self.cache_bytes > CACHE_BYTES_MAX {
             self.cache.clear();
@@ -125,13 +129,13 @@ impl Leaf {
         branches.chain([&*self.raw])
     }
 
-    /// Returns the closest keys of the branches: one before all of its keys, and one that none of them exceeds.
+    /// Returns the closest keys of the branches above the leaf: one before all of its keys, and one that none of them exceeds.
     pub(super) fn bounds(&self) -> (Option<&[u8]>, Option<&[u8]>) {
+        // Child `i` has the keys after key `i - 1`, up to key `i`.
         let upward = || self.branches().rev();
-        (
-            upward().find_map(|(branch, child)| branch.key(child.checked_sub(1)?)),
-            upward().find_map(|(branch, child)| branch.key(child)),
-        )
+        let lower = upward().find_map(|(branch, child)| branch.key(child.checked_sub(1)?));
+        let upper = upward().find_map(|(branch, child)| branch.key(child));
+        (lower, upper)
     }
 
     fn branches(&self) -> impl DoubleEndedIterator<Item = (Node<'_>, usize)> + ExactSizeIterator {

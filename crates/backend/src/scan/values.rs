@@ -45,13 +45,18 @@ impl ValueReader {
         }
     }
 
+    /// Assembles the whole record of a head from its chunks. Stops at the first part that is lost.
     pub(super) fn read(&self, trees: &mut TreeReader, head: &Head<'_>) -> Value {
         let (before, after) = head.around_value();
         let mut record = before.to_vec();
         let mut damage = None;
-        let is_whole = head.parts().all(|(number, part)| {
+        let lost = |damage| Value {
+            record: None,
+            damage,
+        };
+        for (number, part) in head.parts() {
             let Some(root) = self.chunks else {
-                return false;
+                return lost(damage);
             };
             let leaf = trees.find(root, |key| chunk_number(key) < number);
             damage = damage.or(leaf.path().find_map(|node| node.damage));
@@ -62,12 +67,14 @@ impl ValueReader {
                     .and_then(|(_, chunk)| chunk.get(part)),
                 Err(_) => self.intact_part(&leaf, number, part),
             };
-            record.extend_from_slice(bytes.unwrap_or_default());
-            bytes.is_some()
-        });
+            let Some(bytes) = bytes else {
+                return lost(damage);
+            };
+            record.extend_from_slice(bytes);
+        }
         record.extend_from_slice(after);
         Value {
-            record: is_whole.then_some(record),
+            record: Some(record),
             damage,
         }
     }
@@ -77,11 +84,17 @@ impl ValueReader {
         let (after, up_to) = leaf.bounds();
         let after = after.map_or(Bound::Unbounded, |key| Bound::Excluded(chunk_number(key)));
         let up_to = up_to.map_or(u64::MAX, chunk_number);
-        let following = self.numbers.range((after, Bound::Unbounded));
-        let is_alone = following.take_while(|next| **next <= up_to).eq([&number]);
-        let part = ONLY_CHUNK_AT + part.start..ONLY_CHUNK_AT + part.end;
-        let pages = part.start / PAGE_LEN..part.end.div_ceil(PAGE_LEN);
-        let is_intact = !leaf.raw.bad_pages.iter().any(|page| pages.contains(page));
-        leaf.raw.bytes.get(part).filter(|_| is_alone && is_intact)
+        // The position of the chunk in the leaf is known only if the leaf has no other one.
+        let from_leaf_on = self.numbers.range((after, Bound::Unbounded));
+        let numbers_in_leaf = from_leaf_on.take_while(|other| **other <= up_to);
+        if !numbers_in_leaf.eq([&number]) {
+            return None;
+        }
+        let in_leaf = ONLY_CHUNK_AT + part.start..ONLY_CHUNK_AT + part.end;
+        let pages = in_leaf.start / PAGE_LEN..in_leaf.end.div_ceil(PAGE_LEN);
+        if leaf.raw.bad_pages.iter().any(|page| pages.contains(page)) {
+            return None;
+        }
+        leaf.raw.bytes.get(in_leaf)
     }
 }

@@ -28,13 +28,12 @@ impl Blocks {
         let len = file.len().map_err(io_context("read", path))?;
         let mut bytes = vec![0; memory_len(len)];
         let mut unreadable = Vec::new();
-        for (piece, start) in bytes
-            .chunks_mut(PIECE_BYTES)
-            .zip((0..).step_by(PIECE_BYTES))
-        {
+        let piece_offsets = (0..).step_by(PIECE_BYTES);
+        for (piece, start) in bytes.chunks_mut(PIECE_BYTES).zip(piece_offsets) {
             if read_exact_at(&*file, piece, file_len(start)).is_ok() {
                 continue;
             }
+            // The piece is read again block by block, to find the unreadable ones.
             let offsets = (start..).step_by(BLOCK_BYTES);
             for (block, at) in piece.chunks_mut(BLOCK_BYTES).zip(offsets) {
                 match read_exact_at(&*file, block, file_len(at)) {

@@ -101,34 +101,35 @@ impl<'a> Encoder<'a> {
             last_of_batch,
         };
         self.chain = header.encode(self.scratch, self.seed, start);
+        // The data of an entry is not copied. `finish` inserts it between the parts of the scratch buffer.
         match item {
             Item::Entry(entry) if !entry.data.is_empty() => {
                 self.payloads.push((self.scratch.len(), &entry.data));
             }
             _ => self.scratch.extend_from_slice(payload),
         }
-        let stop = start + HEADER_BYTES + file_len(payload.len());
-        self.position = encode_end(self.scratch, stop);
+        let payload_end = start + HEADER_BYTES + file_len(payload.len());
+        self.position = encode_end(self.scratch, payload_end);
     }
 
     /// Returns the slices to write, and the end offset and the checksum of the last record. The slices are padded with zeros to a
     /// multiple of `block_bytes`; the file already has zeros there.
     pub(crate) fn finish(self, block_bytes: u64) -> (Vec<&'a [u8]>, u64, u32) {
-        let whole = self.position.next_multiple_of(block_bytes);
-        fill_zeros(self.scratch, whole - self.position);
+        let padded_end = self.position.next_multiple_of(block_bytes);
+        fill_zeros(self.scratch, padded_end - self.position);
         let mut slices = Vec::with_capacity(self.payloads.len() * 2 + 1);
-        let mut rest: &'a [u8] = self.scratch;
-        let mut taken = 0;
+        let mut scratch_left: &'a [u8] = self.scratch;
+        let mut scratch_taken = 0;
         for (at, payload) in self.payloads {
-            let Some((before, after)) = rest.split_at_checked(at - taken) else {
+            let Some((before, after)) = scratch_left.split_at_checked(at - scratch_taken) else {
                 break;
             };
             slices.push(before);
             slices.push(payload);
-            rest = after;
-            taken = at;
+            scratch_left = after;
+            scratch_taken = at;
         }
-        slices.push(rest);
+        slices.push(scratch_left);
         (slices, self.position, self.chain)
     }
 }

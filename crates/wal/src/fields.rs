@@ -33,13 +33,11 @@ pub(crate) fn all_zero(bytes: &[u8]) -> bool {
 
 /// Returns the length up to and including the last byte that is not zero.
 pub(crate) fn used_len(bytes: &[u8]) -> usize {
-    let (rest, words) = bytes.as_rchunks::<64>();
-    let zeros = words.iter().rev().take_while(|word| **word == [0; 64]);
-    let mut len = rest.len() + (words.len() - zeros.count()) * 64;
-    while let Some((last, _)) = bytes.get(..len).and_then(<[u8]>::split_last) {
-        if *last != 0 {
-            break;
-        }
+    // Trailing zeros are skipped 64 bytes at a time, and then one at a time.
+    let (_, words) = bytes.as_rchunks::<64>();
+    let zero_words = words.iter().rev().take_while(|word| **word == [0; 64]);
+    let mut len = bytes.len() - zero_words.count() * 64;
+    while len > 0 && bytes.get(len - 1) == Some(&0) {
         len -= 1;
     }
     len

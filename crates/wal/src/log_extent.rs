@@ -121,35 +121,50 @@ impl LogExtent {
         };
         let is_before_gap = mark.index < self.first && !matches_log;
         self.mark = mark;
-        self.discarded.take_if(|(_, last)| *last <= mark.index);
+        if self.discarded.is_some_and(|(_, last)| last <= mark.index) {
+            self.discarded = None;
+        }
         if is_before_gap {
             // Entries between the mark and `first` are missing. The reader reports this at the end if no later mark covers the
             // gap.
             return Ok(Truncation::DropFront(0));
         }
         if !matches_log {
-            let last = self.next - 1;
-            let earlier = self.discarded;
-            *self = LogExtent::new(mark, mark.index + 1);
-            self.discarded = match earlier {
-                Some((contradicted, earlier_last)) => Some((contradicted, earlier_last.max(last))),
-                None => (last > mark.index).then_some((mark.index, last)),
-            };
+            self.restart_after_mark();
             return Ok(Truncation::KeepFront(0));
         }
-        let dropped = (mark.index + 1).saturating_sub(self.first);
+        Ok(Truncation::DropFront(self.drop_up_to_mark()))
+    }
+
+    /// Discards all entries, and records in `discarded` if some of them are after the mark.
+    fn restart_after_mark(&mut self) {
+        let mark = self.mark;
+        let last = self.next - 1;
+        let earlier = self.discarded;
+        *self = LogExtent::new(mark, mark.index + 1);
+        self.discarded = match earlier {
+            Some((contradicted, earlier_last)) => Some((contradicted, earlier_last.max(last))),
+            None => (last > mark.index).then_some((mark.index, last)),
+        };
+    }
+
+    /// Drops the entries that the mark covers, and returns their number.
+    fn drop_up_to_mark(&mut self) -> u64 {
+        let dropped = (self.mark.index + 1).saturating_sub(self.first);
         self.first += dropped;
-        let stale = self.runs.partition_point(|run| run.index <= self.first);
-        self.runs.drain(..stale.saturating_sub(1));
+        // Of the runs that begin at or before the new first entry, only the last one stays.
+        let begun_count = self.runs.partition_point(|run| run.index <= self.first);
+        self.runs.drain(..begun_count.saturating_sub(1));
         if let Some(run) = self.runs.first_mut() {
             run.index = run.index.max(self.first);
         }
         if self.first == self.next {
             self.runs.clear();
         }
-        Ok(Truncation::DropFront(dropped))
+        dropped
     }
 
+    /// Returns the term of an entry, or `None` if the log does not have it.
     pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
         if index < self.first || index >= self.next {
             return None;

@@ -110,41 +110,49 @@ impl LogReader {
     ) -> Result<Vec<Error>, Error> {
         let listing = Listing::read(&*self.disk, &self.dir)?;
         let paths = Vec::from_iter(listing.segments.into_iter().map(|(_, path)| path));
-        let mut check = |path: &Path, next: Option<&PathBuf>| {
-            let mut segment = SegmentFile::open(&*self.disk, path)?;
-            let mut position = segment.start();
-            // Beyond that entry, or the mark that has replaced it, the writer may be at work.
-            let mut is_done = next.is_none() && segment.next_index() > synced;
-            while !is_done && let Some(header) = segment.header_at(position)? {
-                if !pause(segment.read_payload(position, &header)?.len()) {
-                    return Ok(());
-                }
-                position = position.after(&header);
-                let is_synced =
-                    header.record_type != RecordType::HardState && header.index >= synced;
-                is_done = next.is_none() && is_synced;
+        let mut errors = Vec::new();
+        for (number, path) in paths.iter().enumerate() {
+            let next_path = paths.get(number + 1).map(PathBuf::as_path);
+            if let Err(error) = self.scrub_segment(path, next_path, synced, pause)
+                && !self.is_released(&error)
+            {
+                errors.push(error);
             }
-            match next {
-                Some(next) => {
-                    let next = SegmentFile::open(&*self.disk, next)?;
-                    next.check_follows(path, position, next.next_index())
-                }
-                None if is_done => Ok(()),
-                None => Err(position.corrupt(
-                    path,
-                    synced,
-                    "WAL ends before a committed entry",
-                    synced,
-                    0,
-                )),
+        }
+        Ok(errors)
+    }
+
+    /// Does `scrub` for one segment. `next_path` is the segment after it, or `None` if it is the open one.
+    fn scrub_segment(
+        &self,
+        path: &Path,
+        next_path: Option<&Path>,
+        synced: u64,
+        pause: &mut dyn FnMut(usize) -> bool,
+    ) -> Result<(), Error> {
+        let mut segment = SegmentFile::open(&*self.disk, path)?;
+        let mut position = segment.start();
+        // Beyond the entry `synced`, or the mark that has replaced it, the writer may be at work.
+        let is_open = next_path.is_none();
+        if is_open && segment.next_index() > synced {
+            return Ok(());
+        }
+        while let Some(header) = segment.header_at(position)? {
+            let payload_len = segment.read_payload(position, &header)?.len();
+            let may_continue = pause(payload_len);
+            let reaches_synced =
+                header.record_type != RecordType::HardState && header.index >= synced;
+            if !may_continue || (is_open && reaches_synced) {
+                return Ok(());
             }
+            position = position.after(&header);
+        }
+        let Some(next_path) = next_path else {
+            let what = "WAL ends before a committed entry";
+            return Err(position.corrupt(path, synced, what, synced, 0));
         };
-        let nexts = paths.iter().skip(1).map(Some).chain([None]);
-        let errors = paths
-            .iter()
-            .zip(nexts)
-            .filter_map(|(path, next)| check(path, next).err());
-        Ok(errors.filter(|error| !self.is_released(error)).collect())
+        let next = SegmentFile::open(&*self.disk, next_path)?;
+        next.check_follows(path, position, next.next_index())
     }
 
     /// Finds the entries from `first` on, unless the known runs begin there.
@@ -159,28 +167,30 @@ impl LogReader {
             runs: VecDeque::new(),
         };
         let segments = self.segments_from(first)?;
+        // The search can resume after the last entry that was read, if that is before `first`.
         let resume = self.read_until.filter(|(next, _)| *next <= first);
-        let mut end: Option<(PathBuf, Position)> = None;
+        let mut last_scanned: Option<(PathBuf, Position)> = None;
         for path in &segments {
             let mut segment = SegmentFile::open(&*self.disk, path)?;
             let start = segment.start();
             // A damaged record ends the scan of a segment, and may hide an entry that overwrites others.
-            if let Some((path, end)) = &end {
-                segment.check_follows(path, *end, search.next())?;
+            if let Some((previous_path, previous_end)) = &last_scanned {
+                segment.check_follows(previous_path, *previous_end, search.next())?;
             }
             let start = match resume {
                 Some((_, position)) if position.sequence > start.sequence => continue,
                 Some((_, position)) if position.sequence == start.sequence => position,
                 _ => start,
             };
-            end = Some((path.clone(), search.scan(&mut segment, start)?));
+            let end = search.scan(&mut segment, start)?;
+            last_scanned = Some((path.clone(), end));
         }
-        self.runs = search.finish(end)?;
+        self.runs = search.finish(last_scanned)?;
         Ok(())
     }
 
-    /// Returns the segments from the newest one that began without the entry `first` on, or all if there is no such
-    /// one. The last version of the entry cannot lie before that segment.
+    /// Returns the segments that may have the last version of the entry `first`: the newest one that was created before that entry
+    /// existed, and all later ones. Returns all segments if there is no such one.
     fn segments_from(&self, first: u64) -> Result<VecDeque<PathBuf>, Error> {
         let listing = Listing::read(&*self.disk, &self.dir)?;
         let mut segments = VecDeque::new();
@@ -263,11 +273,14 @@ impl Search<'_> {
         let index = header.index;
         let term = header.term;
         if let Some(run) = self.runs.back_mut()
-            && (run.last + 1, run.term, run.position.sequence) == (index, term, position.sequence)
+            && index == run.last + 1
+            && term == run.term
+            && position.sequence == run.position.sequence
         {
             run.last = index;
             return;
         }
+        // The entries from `index` on are overwritten.
         while self.runs.pop_back_if(|run| run.first >= index).is_some() {}
         if let Some(run) = self.runs.back_mut() {
             run.last = run.last.min(index - 1);
@@ -299,8 +312,10 @@ impl Search<'_> {
     /// Returns the runs, if they lead up to the committed entry. `end` is the end of the last segment.
     fn finish(self, end: Option<(PathBuf, Position)>) -> Result<VecDeque<Run>, Error> {
         let LastCommitted { index, term } = self.committed;
+        if self.has(index, term) {
+            return Ok(self.runs);
+        }
         match end {
-            _ if self.has(index, term) => Ok(self.runs),
             Some((path, end)) if !self.runs.is_empty() => {
                 let what = "WAL ends before a committed entry";
                 let next = self.next();

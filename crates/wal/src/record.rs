@@ -159,6 +159,7 @@ fn header_crc(body: &[u8], seed: u32, offset: u64) -> u32 {
 /// Returns the offset of the next record header if all bytes before `position` are in use.
 pub(crate) fn next_header_offset(position: u64) -> u64 {
     let position = position.next_multiple_of(ALIGNMENT_BYTES);
+    // A header never crosses a sector boundary.
     if position % SECTOR_BYTES > SECTOR_BYTES - HEADER_BYTES {
         position.next_multiple_of(SECTOR_BYTES)
     } else {

@@ -134,32 +134,35 @@ pub(crate) fn open(
     let mut reader = Reader::new(&segments);
     let scans = reader.read_all(dir)?;
     let (mut recovered, extent) = reader.finish(dir)?;
-    let ends = listing.segments.iter().zip(&scans);
-    let ends: Vec<_> = ends
-        .map(|((sequence, path), walked)| (*sequence, path.clone(), walked.max_index))
-        .collect();
-    for (_, path) in listing.segments.iter().rev().skip(1) {
+    let mut segment_summaries = Vec::with_capacity(scans.len());
+    for ((sequence, path), scan) in listing.segments.iter().zip(&scans) {
+        segment_summaries.push((*sequence, path.clone(), scan.max_index));
+    }
+    let closed_segments = listing.segments.iter().rev().skip(1);
+    for (_, path) in closed_segments {
         sync_closed_segment(disk, path)?;
     }
-    let (Some(active), Some(end)) = (segments.into_iter().next_back(), scans.last()) else {
+    let (Some(active), Some(active_scan)) = (segments.into_iter().next_back(), scans.last()) else {
         return Err(Error::NotFound {
             dir: dir.to_owned(),
         });
     };
     let seed = active.header.seed();
-    // The log continues in a new segment before it reaches an unreadable block.
-    let capacity = active.next_unreadable(end.end);
-    let capacity = capacity.map_or(file_len(active.bytes.len()), |at| at.max(end.end));
-    recovered.torn_tail = repair(disk, dir, &*file, active, *end)?;
+    let capacity = match active.next_unreadable(active_scan.end) {
+        // The log continues in a new segment before it reaches an unreadable block.
+        Some(block_start) => block_start.max(active_scan.end),
+        None => file_len(active.bytes.len()),
+    };
+    recovered.torn_tail = repair(disk, dir, &*file, active, *active_scan)?;
     listing.remove_temporary(disk)?;
     Ok(Opened {
         recovered,
         extent,
-        segments: ends,
+        segments: segment_summaries,
         file,
         seed,
-        position: end.end,
-        chain: end.chain,
+        position: active_scan.end,
+        chain: active_scan.chain,
         capacity,
     })
 }
@@ -177,6 +180,7 @@ fn read_segment_headers(
     let mut next_sequence = None;
     for (sequence, path) in &listing.segments {
         let (header, crc) = read_segment_header(disk, path)?;
+        // Without an expected identity, all segments must have that of the first one.
         let expected = *identity.get_or_insert(header.identity);
         if header.identity != expected {
             return Err(Error::ForeignIdentity {
@@ -195,7 +199,9 @@ fn read_segment_headers(
                 header.sequence,
             ));
         }
-        if let Some(missing) = next_sequence.filter(|next| next != sequence) {
+        if let Some(missing) = next_sequence
+            && missing != *sequence
+        {
             return Err(Error::MissingSegment {
                 dir: dir.to_owned(),
                 sequence: missing,
@@ -216,9 +222,10 @@ fn read_segment_header(disk: &dyn Disk, path: &Path) -> Result<(SegmentHeader, u
         Err(Error::Io { source, .. }) if is_unreadable(&source) => {}
         read => return read,
     }
-    // The failure may have passed, or be that of a neighbour in the page cache.
+    // The read is retried with direct I/O. The failure may have been transient, or that of a neighbouring block in the page cache.
     let file = disk.open_direct(path, OpenMode::Read);
-    match read_header_of(&*file.map_err(io_context("open", path))?, path) {
+    let file = file.map_err(io_context("open", path))?;
+    match read_header_of(&*file, path) {
         Err(Error::Io { source, .. }) if is_unreadable(&source) => Err(unreadable(path, 0, 0)),
         read => read,
     }
@@ -250,6 +257,7 @@ pub(crate) fn read_header_of(file: &dyn File, path: &Path) -> Result<(SegmentHea
     })
 }
 
+/// Maps the segments into memory. A segment that cannot be mapped is copied instead, with zeros for its unreadable blocks.
 fn map_segments(
     disk: &dyn Disk,
     headers: Vec<(PathBuf, SegmentHeader, u32)>,
@@ -291,21 +299,21 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
+    /// Creates a reader with the state that the header of the first segment records.
     fn new(segments: &'a [Segment]) -> Reader<'a> {
-        let head = segments.first().map(|segment| &segment.header);
-        let mark = head.map(|head| head.snapshot).unwrap_or_default();
+        let header = segments.first().map(|segment| &segment.header);
+        let mark = header.map(|header| header.snapshot).unwrap_or_default();
+        let next_index = header.map_or(1, |header| header.next_index);
+        let no_identity = Identity {
+            cluster_id: 0,
+            member_id: 0,
+        };
         Reader {
             segments,
-            extent: LogExtent::new(mark, head.map_or(1, |head| head.next_index)),
+            extent: LogExtent::new(mark, next_index),
             entries: Vec::new(),
-            hard_state: head.map(|head| head.hard_state).unwrap_or_default(),
-            identity: head.map_or(
-                Identity {
-                    cluster_id: 0,
-                    member_id: 0,
-                },
-                |head| head.identity,
-            ),
+            hard_state: header.map(|header| header.hard_state).unwrap_or_default(),
+            identity: header.map_or(no_identity, |header| header.identity),
         }
     }
 
@@ -354,16 +362,16 @@ impl<'a> Reader<'a> {
                 }
             }
         }
-        let end = scanner.last_complete;
-        if (end.end, end.chain) != (next_header.previous_end, next_header.previous_chain) {
+        let scan = scanner.last_complete;
+        if scan.end != next_header.previous_end || scan.chain != next_header.previous_chain {
             return Err(self.corrupt(
                 &scanner,
                 "segment end does not match the next one",
                 u64::from(next_header.previous_chain),
-                u64::from(end.chain),
+                u64::from(scan.chain),
             ));
         }
-        Ok(end)
+        Ok(scan)
     }
 
     /// Reads the last segment up to its last complete batch; a torn write may follow. Fails if a record is damaged, or if a
@@ -397,13 +405,17 @@ impl<'a> Reader<'a> {
     /// place of a header, prove that none does.
     fn peek(&self, scanner: &SegmentScanner<'_>) -> Result<ParsedRecord, Error> {
         let parsed = scanner.peek();
-        let Some(at) = scanner.segment.next_unreadable(scanner.position) else {
+        let Some(block_start) = scanner.segment.next_unreadable(scanner.position) else {
             return Ok(parsed);
         };
         match parsed {
             ParsedRecord::Record(_) => Ok(parsed),
-            ParsedRecord::Empty if scanner.position + HEADER_BYTES <= at => Ok(parsed),
-            _ => Err(unreadable(&scanner.segment.path, at, self.extent.next())),
+            ParsedRecord::Empty if scanner.position + HEADER_BYTES <= block_start => Ok(parsed),
+            _ => Err(unreadable(
+                &scanner.segment.path,
+                block_start,
+                self.extent.next(),
+            )),
         }
     }
 
@@ -415,10 +427,10 @@ impl<'a> Reader<'a> {
         scanner: &mut SegmentScanner<'_>,
         record: Record,
     ) -> Result<(), Error> {
-        let last = record.header.last_of_batch;
+        let ends_batch = record.header.last_of_batch;
         scanner.advance(&record);
         scanner.batch.push(record);
-        if !last {
+        if !ends_batch {
             return Ok(());
         }
         for record in std::mem::take(&mut scanner.batch) {

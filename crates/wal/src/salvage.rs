@@ -60,7 +60,7 @@ impl SalvagedLog {
         for (number, (sequence, path)) in segments.iter().enumerate() {
             let is_last = number + 1 == segments.len();
             let mut file = Blocks::read(disk, path)?;
-            // Zeros would look like the end of the log.
+            // Unreadable blocks get other bytes than zeros, which would look like the end of the log.
             fill(&mut file.bytes, file.unreadable.iter(), u8::MAX);
             end = log.read_segment(&mut file, *sequence, end, is_last);
         }
@@ -79,11 +79,11 @@ impl SalvagedLog {
     pub fn entries_after(&self, index: u64) -> &[Entry] {
         let first = self.entries.partition_point(|entry| entry.index <= index);
         let later = self.entries.get(first..).unwrap_or_default();
-        let run = later
-            .iter()
-            .zip(index..)
-            .take_while(|(entry, last)| entry.index - 1 == *last);
-        later.get(..run.count()).unwrap_or_default()
+        let with_expected_previous = later.iter().zip(index..);
+        let consecutive_count = with_expected_previous
+            .take_while(|(entry, previous_index)| entry.index - 1 == *previous_index)
+            .count();
+        later.get(..consecutive_count).unwrap_or_default()
     }
 
     /// Reads a segment that should follow one with the end `previous`. Returns its own end, if that is known.
@@ -94,16 +94,11 @@ impl SalvagedLog {
         previous: Option<End>,
         is_last: bool,
     ) -> Option<End> {
-        let head = file.bytes.get_mut(..memory_len(SEGMENT_HEADER_BYTES));
-        let head = head.unwrap_or_default();
-        correct(head, |head| SegmentHeader::decode(head).is_ok());
-        let decoded = SegmentHeader::decode(head).ok().filter(|(header, _)| {
-            header.sequence == sequence
-                && *self.identity.get_or_insert(header.identity) == header.identity
+        let decoded = self.read_segment_header(file, sequence);
+        let follows_previous = decoded.as_ref().is_some_and(|(header, _)| {
+            previous == Some((header.previous_end, header.previous_chain))
         });
-        let start =
-            |(header, _): &(SegmentHeader, u32)| (header.previous_end, header.previous_chain);
-        if previous.is_none() || previous != decoded.as_ref().map(start) {
+        if !follows_previous {
             self.add_hole();
         }
         if let Some((header, _)) = &decoded {
@@ -115,7 +110,25 @@ impl SalvagedLog {
         self.read_records(file, seed, decoded.map(|(_, crc)| crc), is_last)
     }
 
-    /// Reads the records of a segment. `chain` is the checksum that the next record must refer to, if that is known.
+    /// Returns the header of a segment and its checksum, after correcting a flipped bit. Returns `None` if it is damaged, or belongs
+    /// to another segment or member. If the owner of the log is not known yet, this header sets it.
+    fn read_segment_header(
+        &mut self,
+        file: &mut Blocks,
+        sequence: u64,
+    ) -> Option<(SegmentHeader, u32)> {
+        let bytes = file.bytes.get_mut(..memory_len(SEGMENT_HEADER_BYTES))?;
+        let bytes = correct(bytes, |bytes| SegmentHeader::decode(bytes).is_ok())?;
+        let (header, crc) = SegmentHeader::decode(bytes).ok()?;
+        if header.sequence != sequence {
+            return None;
+        }
+        let owner = *self.identity.get_or_insert(header.identity);
+        (header.identity == owner).then_some((header, crc))
+    }
+
+    /// Reads the records of a segment, and continues after holes. Returns the end of the segment, if that is known. `chain` is the
+    /// checksum that the next record must refer to, if that is known.
     fn read_records(
         &mut self,
         file: &mut Blocks,
@@ -128,40 +141,52 @@ impl SalvagedLog {
         loop {
             let at = record::next_header_offset(end);
             let header = read_header(bytes, at, seed);
-            let previous = header.map_or(0, |header| header.previous_crc);
-            if header.is_some() && chain.is_some_and(|chain| chain != previous) {
+            if let (Some(header), Some(chain)) = (header, chain)
+                && header.previous_crc != chain
+            {
+                // The rest of the segment may be stale.
                 self.add_hole();
                 return None;
             }
-            let parsed = record::read(bytes, at, seed, previous);
+            // The chain is checked above, so the record gets its own value for it.
+            let previous_crc = header.map_or(0, |header| header.previous_crc);
+            let parsed = record::read(bytes, at, seed, previous_crc);
             let may_end = matches!(parsed, ParsedRecord::Empty) && !unreadable.is_empty();
             if may_end && record::find_header(bytes, at, seed).is_none() {
-                let later = unreadable.iter().filter(|b| b.start > memory_len(at));
+                // Unreadable blocks after the readable end of the log hide nothing, so they count as zeros.
+                let later = unreadable
+                    .iter()
+                    .filter(|block| block.start > memory_len(at));
                 fill(bytes, later, 0);
             }
-            let used = || bytes.get(..used_len(bytes)).unwrap_or_default();
-            // A closed segment was durable as a whole, so any later record is a proof.
-            let durable = if is_last { end } else { 0 };
-            if matches!(parsed, ParsedRecord::Empty | ParsedRecord::Torn)
-                && record::find_durability_proof(used(), at, seed, durable).is_none()
-            {
-                if is_last && has_remains(used().get(memory_len(at)..).unwrap_or_default()) {
-                    self.add_hole();
+            if matches!(parsed, ParsedRecord::Empty | ParsedRecord::Torn) {
+                let used = bytes.get(..used_len(bytes)).unwrap_or_default();
+                // A closed segment was durable as a whole, so any later record is a proof.
+                let durable = if is_last { end } else { 0 };
+                let is_segment_end =
+                    record::find_durability_proof(used, at, seed, durable).is_none();
+                if is_segment_end {
+                    let tail = used.get(memory_len(at)..).unwrap_or_default();
+                    if is_last && has_remains(tail) {
+                        self.add_hole();
+                    }
+                    return chain.map(|chain| (end, chain));
                 }
-                return chain.map(|chain| (end, chain));
             }
             let Some(header) = header else {
+                // The hole ends at the next intact header.
                 self.add_hole();
                 end = record::find_header(bytes, at, seed)?;
                 chain = None;
                 continue;
             };
-            let stop = at + HEADER_BYTES + u64::from(header.payload_len);
-            let payload = bytes.get_mut(memory_len(at + HEADER_BYTES)..memory_len(stop));
+            let payload_start = at + HEADER_BYTES;
+            let payload_end = payload_start + u64::from(header.payload_len);
+            let payload = bytes.get_mut(memory_len(payload_start)..memory_len(payload_end));
             let is_intact = |payload: &[u8]| crc32fast::hash(payload) == header.payload_crc;
             let payload = payload.and_then(|payload| correct(payload, is_intact));
             self.add_record(&header, payload);
-            end = record::record_end(stop);
+            end = record::record_end(payload_end);
             chain = Some(header.crc);
         }
     }
@@ -182,43 +207,46 @@ impl SalvagedLog {
             RecordType::Entry => {
                 self.continue_at(index, term);
                 self.last_index = index;
-                self.entries.extend(payload.map(|payload| Entry {
-                    term,
-                    index,
-                    kind: header.kind,
-                    data: Bytes::copy_from_slice(payload),
-                }));
+                if let Some(payload) = payload {
+                    self.entries.push(Entry {
+                        term,
+                        index,
+                        kind: header.kind,
+                        data: Bytes::copy_from_slice(payload),
+                    });
+                }
             }
         }
     }
 
-    /// Removes the entries from `index` on, which a leader of `term` replaces, and those that it may have replaced in a hole.
+    /// Removes the entries from `index` on, which a leader of `term` replaces. If a hole precedes them and the last entry has another
+    /// term, also removes the entries that were not committed before the hole, since that leader may have replaced them in it.
     fn continue_at(&mut self, index: u64, term: u64) {
         self.last_index = index.saturating_sub(1);
         self.truncate(self.last_index);
-        if let Some(commit) = self.hole.take()
+        let commit_before_hole = self.hole.take();
+        if let Some(commit) = commit_before_hole
             && self.entries.last().is_some_and(|last| last.term != term)
         {
             self.truncate(commit);
         }
     }
 
+    /// Applies a snapshot mark, unless it is not newer than the current one.
     fn add_mark(&mut self, mark: SnapshotMark) {
         if mark.index <= self.snapshot.index {
             return;
         }
         self.snapshot = mark;
-        let mut entries = self.entries.iter().rev();
-        let marked = entries.find(|entry| entry.index == mark.index);
-        if marked.map_or(mark.index > self.last_index, |entry| {
-            entry.term != mark.term
-        }) {
+        let mut newest_first = self.entries.iter().rev();
+        let is_received_snapshot = match newest_first.find(|entry| entry.index == mark.index) {
+            Some(entry) => entry.term != mark.term,
+            None => mark.index > self.last_index,
+        };
+        if is_received_snapshot {
             // The log restarts after a received snapshot, which replaces all that was not committed.
-            self.truncate(
-                self.hole
-                    .unwrap_or(self.hard_state.commit)
-                    .min(mark.index - 1),
-            );
+            let commit = self.hole.unwrap_or(self.hard_state.commit);
+            self.truncate(commit.min(mark.index - 1));
             self.last_index = mark.index;
         }
     }
@@ -234,8 +262,11 @@ impl SalvagedLog {
 
 /// Returns true if the bytes after the last record are more than zeros with one flipped bit.
 fn has_remains(tail: &[u8]) -> bool {
-    let mut set = tail.iter().filter(|byte| **byte != 0);
-    set.next().is_some_and(|first| !first.is_power_of_two()) || set.next().is_some()
+    let mut nonzero = tail.iter().filter(|byte| **byte != 0);
+    let Some(first) = nonzero.next() else {
+        return false;
+    };
+    first.count_ones() > 1 || nonzero.next().is_some()
 }
 
 /// Returns the record header at an offset, after correcting a flipped bit in it or in the zeros that end the log.
@@ -253,17 +284,20 @@ fn correct(bytes: &mut [u8], is_valid: impl Fn(&[u8]) -> bool) -> Option<&[u8]> 
             *byte ^= 1 << (bit % 8);
         }
     };
-    let is_whole = is_valid(bytes)
-        || bytes.len() <= CORRECTABLE_BYTES_MAX
-            && (0..bytes.len() * 8).any(|bit| {
-                flip(bytes, bit);
-                let is_found = is_valid(bytes);
-                if !is_found {
-                    flip(bytes, bit);
-                }
-                is_found
-            });
-    is_whole.then_some(bytes)
+    if is_valid(bytes) {
+        return Some(bytes);
+    }
+    if bytes.len() > CORRECTABLE_BYTES_MAX {
+        return None;
+    }
+    for bit in 0..bytes.len() * 8 {
+        flip(bytes, bit);
+        if is_valid(bytes) {
+            return Some(bytes);
+        }
+        flip(bytes, bit);
+    }
+    None
 }
 
 /// Sets all bytes of some blocks.

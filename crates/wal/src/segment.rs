@@ -232,9 +232,10 @@ impl PrepareJob {
         let file = opened.map_err(io_context("create", &self.path))?;
         // Zeros overwrite existing blocks in place. Freeing them first could stall all writes to the device if the file system
         // reports freed blocks to it. Large appends free as many blocks with each release anyway.
-        let kept = if self.only_reserves { 0 } else { self.len };
-        if file.len().map_err(io_context("size", &self.path))? > kept {
-            file.set_len(kept).map_err(io_context("cut", &self.path))?;
+        let kept_len = if self.only_reserves { 0 } else { self.len };
+        if file.len().map_err(io_context("size", &self.path))? > kept_len {
+            file.set_len(kept_len)
+                .map_err(io_context("cut", &self.path))?;
         }
         file.allocate(self.len)
             .map_err(io_context("reserve space for", &self.path))?;

@@ -53,7 +53,7 @@ pub(crate) enum SegmentHeaderError {
 impl SegmentHeader {
     /// Returns the encoded header and its checksum. The first record of the segment refers to this checksum.
     pub(crate) fn encode(&self) -> (Vec<u8>, u32) {
-        let mut rest = Vec::with_capacity(SEGMENT_HEADER_LEN);
+        let mut after_checksum = Vec::with_capacity(SEGMENT_HEADER_LEN);
         let words = [
             self.identity.cluster_id,
             self.identity.member_id,
@@ -67,54 +67,53 @@ impl SegmentHeader {
             self.previous_end,
         ];
         for word in words {
-            rest.extend_from_slice(&word.to_le_bytes());
+            after_checksum.extend_from_slice(&word.to_le_bytes());
         }
-        rest.extend_from_slice(&self.previous_chain.to_le_bytes());
-        rest.resize(SEGMENT_HEADER_LEN - PREFIX_LEN - 4, 0);
+        after_checksum.extend_from_slice(&self.previous_chain.to_le_bytes());
+        after_checksum.resize(SEGMENT_HEADER_LEN - PREFIX_LEN - 4, 0);
         let mut bytes = MAGIC.to_vec();
         bytes.extend_from_slice(&FORMAT_VERSION.to_le_bytes());
-        let crc = checksum(&bytes, &rest);
+        let crc = checksum(&bytes, &after_checksum);
         bytes.extend_from_slice(&crc.to_le_bytes());
-        bytes.append(&mut rest);
+        bytes.append(&mut after_checksum);
         (bytes, crc)
     }
 
     /// Decodes a header and its checksum from the first bytes of a file. Too few bytes, or zeros, count as a damaged header.
     pub(crate) fn decode(bytes: &[u8]) -> Result<(SegmentHeader, u32), SegmentHeaderError> {
-        let short = SegmentHeaderError::Damaged {
+        // These errors have no checksums to show.
+        let incomplete = SegmentHeaderError::Damaged {
             expected: 0,
             found: 0,
         };
         let Some(bytes) = bytes.get(..SEGMENT_HEADER_LEN) else {
-            return Err(short);
+            return Err(incomplete);
         };
-        let (prefix, after) = bytes.split_at(PREFIX_LEN);
-        if !prefix.starts_with(&MAGIC) {
-            return Err(if prefix.iter().all(|byte| *byte == 0) {
-                short
+        let (prefix, after_prefix) = bytes.split_at(PREFIX_LEN);
+        let Some(version_bytes) = prefix.strip_prefix(&MAGIC) else {
+            let is_zeroed = prefix.iter().all(|byte| *byte == 0);
+            return Err(if is_zeroed {
+                incomplete
             } else {
                 SegmentHeaderError::NotOurs
             });
-        }
-        let mut fields = Fields(after);
-        let expected = fields.u32().ok_or(short.clone())?;
-        let found = checksum(prefix, fields.0);
+        };
+        let mut fields = Fields(after_prefix);
+        let expected = fields.u32().ok_or(incomplete.clone())?;
+        let Fields(after_checksum) = fields;
+        let found = checksum(prefix, after_checksum);
         if expected != found {
             return Err(SegmentHeaderError::Damaged { expected, found });
         }
-        let version = prefix
-            .get(MAGIC.len()..)
-            .and_then(|rest| Fields(rest).u32());
-        match version {
+        match Fields(version_bytes).u32() {
             Some(FORMAT_VERSION) => {}
             Some(version) if version > FORMAT_VERSION => {
                 return Err(SegmentHeaderError::Newer(version));
             }
             _ => return Err(SegmentHeaderError::NotOurs),
         }
-        SegmentHeader::decode_fields(&mut fields)
-            .map(|head| (head, expected))
-            .ok_or(short)
+        let header = SegmentHeader::decode_fields(&mut fields).ok_or(incomplete)?;
+        Ok((header, expected))
     }
 
     fn decode_fields(fields: &mut Fields<'_>) -> Option<SegmentHeader> {

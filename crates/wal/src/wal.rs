@@ -379,10 +379,10 @@ impl Wal {
         let sequence = active.sequence + 1;
         let prepared = match self.prepared.take() {
             Some(prepared) if fits(&prepared) => prepared,
-            kept => {
+            too_small => {
                 // There is no preallocated segment, or the append is too large for it. The append gets a segment of its own,
                 // and a preallocated one is used later.
-                self.prepared = kept;
+                self.prepared = too_small;
                 let len = segment_len(self.fit_to_disk(inline_len(&self.options)), len_max);
                 let job = PrepareJob::plan_inline(&self.disk, &self.dir, sequence, len);
                 job.only_reserving(active.has_large_appends()).run()?

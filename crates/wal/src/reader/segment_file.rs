@@ -115,12 +115,12 @@ impl SegmentFile {
         end: Position,
         index: u64,
     ) -> Result<(), Error> {
-        let expected = (self.header.previous_end, self.header.previous_chain);
-        if (end.end, end.chain) == expected {
+        let expected_end = self.header.previous_end;
+        if end.end == expected_end && end.chain == self.header.previous_chain {
             return Ok(());
         }
         let what = "segment end does not match the next one";
-        Err(end.corrupt(path, index, what, expected.0, end.end))
+        Err(end.corrupt(path, index, what, expected_end, end.end))
     }
 
     /// Returns the header of the record after `position`, or `None` if no intact one continues the record before.
@@ -170,7 +170,7 @@ impl SegmentFile {
         let payload_len = memory_len(header.payload_len.into());
         let data = Bytes::copy_from_slice(self.bytes_at(position.payload_offset(), payload_len)?);
         let crc = crc32fast::hash(&data);
-        if (crc, data.len()) != (header.payload_crc, payload_len) {
+        if crc != header.payload_crc || data.len() != payload_len {
             let what = "record payload checksum";
             let expected = header.payload_crc.into();
             return Err(position.corrupt(&self.path, header.index, what, expected, crc.into()));

@@ -119,13 +119,13 @@ impl<'a> Plan<'a> {
     fn check_commit(&self) -> Result<(), Error> {
         let commit = self.hard_state.commit;
         let last = self.extent.next() - 1;
-        match commit > last {
-            true => Err(out_of_order(
+        if commit > last {
+            return Err(out_of_order(
                 "commit is beyond the last entry",
                 last,
                 commit,
-            )),
-            false => Ok(()),
+            ));
         }
+        Ok(())
     }
 }

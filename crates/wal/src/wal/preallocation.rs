@@ -25,20 +25,24 @@ impl Wal {
         self.take_prepare_job_within(inline_len(&self.options))
     }
 
+    /// Does `take_prepare_job` for a segment of at most `segment_bytes`.
     fn take_prepare_job_within(&mut self, segment_bytes: u64) -> Option<PrepareJob> {
         let is_early = self.active.position < self.active.capacity / PREPARE_AT_PART;
         let is_running = self
             .job
             .as_ref()
-            .is_some_and(|(_, job)| job.strong_count() > 0);
+            .is_some_and(|(_, liveness)| liveness.strong_count() > 0);
         let has_next = self.is_job_pending || is_running || self.prepared.is_some();
         if self.poisoned || has_next || is_early {
             return None;
         }
         self.is_job_pending = true;
-        let largest = segment_bytes.min(SEGMENT_BYTES_MAX);
-        let wanted = self.active.capacity.max(inline_len(&self.options));
-        let len = segment_len(self.fit_to_disk(wanted.saturating_mul(2).min(largest)), 0);
+        // Each segment is twice as large as the one before, up to the limit.
+        let len_max = segment_bytes.min(SEGMENT_BYTES_MAX);
+        let active_len = self.active.capacity.max(inline_len(&self.options));
+        let wanted_len = active_len.saturating_mul(2).min(len_max);
+        let len = segment_len(self.fit_to_disk(wanted_len), 0);
+        // The file of a job that has failed or was dropped is reused first.
         let abandoned = self.job.take().map(|(path, _)| path);
         let spare = abandoned.or_else(|| self.recycled.take());
         let sequence = self.active.sequence + 1;

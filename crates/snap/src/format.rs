@@ -14,6 +14,9 @@ pub(crate) const HEADER_BYTES: u64 = 64;
 const HEADER_LEN: usize = 64;
 /// Number of bytes before the checksum.
 const PREFIX_LEN: usize = 12;
+/// Offsets of fields, for reports of damage.
+const VERSION_AT: u64 = 8;
+const BODY_LEN_AT: u64 = 48;
 /// Maximum size of the body in bytes. It contains metadata and membership, never a database.
 pub(crate) const BODY_BYTES_MAX: u64 = 64 << 20;
 /// Suffix of snapshot files.
@@ -67,7 +70,10 @@ impl SnapshotId {
         let (term, index) = name.to_str()?.strip_suffix(SUFFIX)?.split_once('-')?;
         let number = |part: &str| {
             let is_hex = part.bytes().all(|digit| digit.is_ascii_hexdigit());
-            (is_hex && part.len() == 16).then(|| u64::from_str_radix(part, 16).ok())?
+            if !is_hex || part.len() != 16 {
+                return None;
+            }
+            u64::from_str_radix(part, 16).ok()
         };
         Some(SnapshotId {
             term: number(term)?,
@@ -89,7 +95,7 @@ pub(crate) enum Decoded {
 /// Encodes a snapshot file.
 pub(crate) fn encode(identity: Identity, snapshot: &Snapshot) -> Vec<u8> {
     let body_len = u64::try_from(snapshot.body.len()).unwrap_or(u64::MAX);
-    let mut rest = Vec::with_capacity(HEADER_LEN + snapshot.body.len());
+    let mut after_checksum = Vec::with_capacity(HEADER_LEN + snapshot.body.len());
     for word in [
         identity.cluster_id,
         identity.member_id,
@@ -98,15 +104,15 @@ pub(crate) fn encode(identity: Identity, snapshot: &Snapshot) -> Vec<u8> {
         body_len,
         0,
     ] {
-        rest.extend_from_slice(&word.to_le_bytes());
+        after_checksum.extend_from_slice(&word.to_le_bytes());
     }
-    rest.extend_from_slice(&snapshot.body);
-    let mut bytes = Vec::with_capacity(PREFIX_LEN + 4 + rest.len());
+    after_checksum.extend_from_slice(&snapshot.body);
+    let mut bytes = Vec::with_capacity(PREFIX_LEN + 4 + after_checksum.len());
     bytes.extend_from_slice(&MAGIC);
     bytes.extend_from_slice(&FORMAT_VERSION.to_le_bytes());
-    let crc = checksum(&bytes, &rest);
+    let crc = checksum(&bytes, &after_checksum);
     bytes.extend_from_slice(&crc.to_le_bytes());
-    bytes.append(&mut rest);
+    bytes.append(&mut after_checksum);
     bytes
 }
 
@@ -135,27 +141,25 @@ pub(crate) fn decode(bytes: &Bytes) -> Decoded {
     match version.map_or(0, |version| u32::from_le_bytes(*version)) {
         FORMAT_VERSION => decode_fields(bytes, rest, len),
         version if version > FORMAT_VERSION => Decoded::Newer(version),
-        version => damaged("version", 8, u64::from(FORMAT_VERSION), u64::from(version)),
+        version => damaged(
+            "version",
+            VERSION_AT,
+            u64::from(FORMAT_VERSION),
+            u64::from(version),
+        ),
     }
 }
 
 /// Decodes a file of `len` bytes whose checksum is correct. `rest` is the part of `bytes` after the checksum.
 fn decode_fields(bytes: &Bytes, rest: &[u8], len: u64) -> Decoded {
-    let mut rest = rest;
-    let mut next = || {
-        let (field, after) = rest.split_first_chunk()?;
-        rest = after;
-        Some(u64::from_le_bytes(*field))
-    };
-    let fields = (next(), next(), next(), next(), next(), next());
-    let (Some(cluster_id), Some(member_id), Some(term), Some(index), Some(body_len), Some(_)) =
-        fields
-    else {
+    let (words, _) = rest.as_chunks::<8>();
+    let Some(fields) = words.first_chunk::<6>() else {
         return damaged("file is too short", 0, HEADER_BYTES, len);
     };
+    let [cluster_id, member_id, term, index, body_len, _reserved] = fields.map(u64::from_le_bytes);
     let expected = len.saturating_sub(HEADER_BYTES);
     if body_len != expected {
-        return damaged("length of the body", 48, expected, body_len);
+        return damaged("length of the body", BODY_LEN_AT, expected, body_len);
     }
     let identity = Identity {
         cluster_id,
@@ -194,13 +198,15 @@ fn checksum(prefix: &[u8], rest: &[u8]) -> u32 {
 ///
 /// Source: etcd 3.7.1 `server/etcdserver/api/snap/snappb/snap.proto`, message `snapshot`: field 1 `crc`, field 2 `data`.
 fn has_etcd_format(bytes: &[u8]) -> bool {
-    let Some(([0x08], rest)) = bytes.split_first_chunk() else {
+    const CRC_TAG: u8 = 0x08;
+    const DATA_TAG: u8 = 0x12;
+    let Some(([CRC_TAG], rest)) = bytes.split_first_chunk() else {
         return false;
     };
-    let Some((_, rest)) = varint(rest) else {
+    let Some((_crc, rest)) = varint(rest) else {
         return false;
     };
-    let Some(([0x12], rest)) = rest.split_first_chunk() else {
+    let Some(([DATA_TAG], rest)) = rest.split_first_chunk() else {
         return false;
     };
     varint(rest).is_some_and(|(len, data)| u64::try_from(data.len()) == Ok(len))

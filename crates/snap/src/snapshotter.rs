@@ -242,11 +242,11 @@ impl Snapshotter {
         name.push(BROKEN_SUFFIX);
         let mut moved_to = PathBuf::from(&name);
         let mut number = 0_u64;
-        while self
-            .disk
-            .exists(&moved_to)
-            .map_err(io_context("look for", &moved_to))?
-        {
+        loop {
+            let exists = self.disk.exists(&moved_to);
+            if !exists.map_err(io_context("look for", &moved_to))? {
+                break;
+            }
             number += 1;
             let mut numbered = name.clone();
             numbered.push(format!(".{number}"));

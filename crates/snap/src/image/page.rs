@@ -110,8 +110,16 @@ impl Meta {
         out.extend(MAGIC.to_le_bytes());
         out.extend(VERSION.to_le_bytes());
         out.extend(self.page_bytes.to_le_bytes());
-        out.extend(0_u32.to_le_bytes());
-        for number in [self.root, 0, self.free_list, self.pages, self.transaction] {
+        let flags = 0_u32;
+        out.extend(flags.to_le_bytes());
+        let root_sequence = 0;
+        for number in [
+            self.root,
+            root_sequence,
+            self.free_list,
+            self.pages,
+            self.transaction,
+        ] {
             out.extend(number.to_le_bytes());
         }
         let sum = checksum(out.get(start..).unwrap_or_default());
@@ -125,6 +133,8 @@ impl Meta {
         Meta::decode_fields(meta).unwrap_or(ParsedMeta::Foreign)
     }
 
+    /// Decodes the bytes after the page header, so the offsets are those of the module's table minus `HEADER_BYTES`. Returns `None`
+    /// if there are too few.
     fn decode_fields(meta: &[u8]) -> Option<ParsedMeta> {
         if u32_at(meta, 0)? != MAGIC {
             return Some(ParsedMeta::Foreign);

@@ -19,8 +19,9 @@ impl ReadAhead {
     /// Returns `len` bytes at `offset`. They must lie within the pages of the image.
     pub(super) fn read(&mut self, source: &Source, offset: u64, len: u64) -> Result<Bytes, Error> {
         if offset < self.start || offset + len > self.end {
-            let follows = (self.start + 1..=self.end).contains(&offset);
-            let ahead = if follows {
+            // If this read continues the last one, it reads ahead by the size of that one.
+            let is_sequential = self.start < offset && offset <= self.end;
+            let ahead = if is_sequential {
                 AHEAD_BYTES_MAX.min(self.end - self.start)
             } else {
                 0

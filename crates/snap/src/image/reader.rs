@@ -21,6 +21,10 @@ const BUCKETS_MAX: usize = 256;
 const BUCKET_ROW_BYTES_MAX: usize = BUCKET_BYTES + 65_536 / 4;
 /// Number of bytes that are hashed at once.
 const HASH_STEP_BYTES: u64 = 1 << 20;
+/// Offsets of fields in a meta page, for reports of damage.
+const PAGE_SIZE_AT: u64 = 24;
+const ROOT_PAGE_AT: u64 = 32;
+const PAGE_COUNT_AT: u64 = 56;
 
 /// Reads a database image of etcd.
 pub struct ImageReader {
@@ -82,7 +86,8 @@ impl ImageReader {
         };
         source.check_meta()?;
         let mut buckets = Vec::new();
-        for row in Rows::new(&source, Root::Page(meta.root), true, None) {
+        let rows_are_buckets = true;
+        for row in Rows::new(&source, Root::Page(meta.root), rows_are_buckets, None) {
             let (name, row) = row?;
             buckets.push(Bucket::decode(&source, name, &row)?);
             if buckets.len() > BUCKETS_MAX {
@@ -163,12 +168,10 @@ impl std::fmt::Debug for ImageReader {
 }
 
 impl Bucket {
+    /// Decodes a row of the root bucket.
     fn decode(source: &Source, name: Bytes, row: &Bytes) -> Result<Bucket, Error> {
-        let page = u64_at(row, 0);
-        let (Some(page), true) = (
-            page,
-            (BUCKET_BYTES..=BUCKET_ROW_BYTES_MAX).contains(&row.len()),
-        ) else {
+        let has_valid_len = (BUCKET_BYTES..=BUCKET_ROW_BYTES_MAX).contains(&row.len());
+        let Some(page) = u64_at(row, 0).filter(|_| has_valid_len) else {
             return Err(source.damage("row is not a bucket", 0));
         };
         // The bytes are copied, so that the page can be freed.
@@ -241,23 +244,24 @@ impl Source {
             ..
         } = self.meta;
         if !page_bytes.is_power_of_two() || !PAGE_BYTES_READ.contains(&page_bytes) {
-            return Err(self.damage("page size is invalid", 24));
+            return Err(self.damage("page size is invalid", PAGE_SIZE_AT));
         }
-        let whole = pages.checked_mul(u64::from(page_bytes));
-        if whole.is_none_or(|whole| whole > self.len) {
+        let needed_len = pages.checked_mul(u64::from(page_bytes));
+        if needed_len.is_none_or(|needed_len| needed_len > self.len) {
             return Err(Error::ImageDamaged {
                 path: self.path.clone(),
                 damage: Damage {
                     what: "file is truncated",
-                    offset: 56,
-                    expected: whole.unwrap_or(u64::MAX),
+                    offset: PAGE_COUNT_AT,
+                    expected: needed_len.unwrap_or(u64::MAX),
                     found: self.len,
                 },
             });
         }
         let in_bounds = |page: u64| (FIRST_PAGE..pages).contains(&page);
-        if !in_bounds(root) || !(free_list == NO_FREE_LIST || in_bounds(free_list)) {
-            return Err(self.damage("page number is out of bounds", 32));
+        let is_free_list_valid = free_list == NO_FREE_LIST || in_bounds(free_list);
+        if !in_bounds(root) || !is_free_list_valid {
+            return Err(self.damage("page number is out of bounds", ROOT_PAGE_AT));
         }
         Ok(())
     }
@@ -276,15 +280,16 @@ fn find_meta(file: &dyn File, path: &Path, len: u64) -> Result<Meta, Error> {
     let mut best = first;
     for offset in second_offsets {
         let second = read_meta(file, path, u64::from(offset), len)?;
-        best = match (best, second) {
-            (ParsedMeta::Whole(first), ParsedMeta::Whole(second))
-                if second.transaction > first.transaction =>
-            {
-                ParsedMeta::Whole(second)
+        let is_better = match (best, second) {
+            (ParsedMeta::Whole(best), ParsedMeta::Whole(second)) => {
+                second.transaction > best.transaction
             }
-            (ParsedMeta::Whole(_), _) | (_, ParsedMeta::Foreign) => best,
-            (_, second) => second,
+            (ParsedMeta::Whole(_), _) | (_, ParsedMeta::Foreign) => false,
+            _ => true,
         };
+        if is_better {
+            best = second;
+        }
     }
     match best {
         ParsedMeta::Whole(meta) => Ok(meta),

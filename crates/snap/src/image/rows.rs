@@ -82,9 +82,9 @@ impl PageSet {
             return false;
         };
         let bit = 1_u64 << (page % 64);
-        let new = *word & bit == 0;
+        let is_new = *word & bit == 0;
         *word |= bit;
-        new
+        is_new
     }
 }
 
@@ -133,51 +133,46 @@ impl<'a> Rows<'a> {
             let element = step.page.element(self.source, step.next)?;
             step.next += 1;
             let offset = step.page.offset;
-            if step
-                .limit
-                .as_ref()
-                .is_some_and(|limit| element.key >= limit)
-            {
+            if reaches_limit(&element.key, step.limit.as_ref()) {
                 return Err(self.source.damage("key is outside of its branch", offset));
             }
-            if step.page.kind == PageKind::Leaf {
-                if self
-                    .last_key
-                    .as_ref()
-                    .is_some_and(|last| element.key <= last)
-                {
-                    return Err(self.source.damage("keys are out of order", offset));
-                }
-                if (element.flags == BUCKET_FLAG) != self.rows_are_buckets
-                    || element.flags & !BUCKET_FLAG != 0
-                {
-                    return Err(self.source.damage("row has the wrong type", offset));
-                }
-                self.last_key = Some(element.key.clone());
-                return Ok(Some((element.key, element.value)));
+            if step.page.kind == PageKind::Branch {
+                self.descend(&element)?;
+                continue;
             }
-            self.descend(&element)?;
+            if !self.follows_last_key(&element.key) {
+                return Err(self.source.damage("keys are out of order", offset));
+            }
+            let expected_flags = if self.rows_are_buckets {
+                BUCKET_FLAG
+            } else {
+                0
+            };
+            if element.flags != expected_flags {
+                return Err(self.source.damage("row has the wrong type", offset));
+            }
+            self.last_key = Some(element.key.clone());
+            return Ok(Some((element.key, element.value)));
         }
+    }
+
+    /// Returns true if a key is greater than that of the last returned row.
+    fn follows_last_key(&self, key: &Bytes) -> bool {
+        self.last_key.as_ref().is_none_or(|last| key > last)
     }
 
     /// Reads and checks the child page of a branch element, and makes it the current page. The caller has checked the
     /// element's key against the upper bound of the branch.
     fn descend(&mut self, element: &Element) -> Result<(), Error> {
-        let (limit, offset) = {
-            let step = self.path.last().expect("just looked at");
-            let limit = if step.next < step.page.count {
-                Some(step.page.element(self.source, step.next)?.key)
-            } else {
-                step.limit.clone()
-            };
-            (limit, step.page.offset)
+        let step = self.path.last().expect("just looked at");
+        let offset = step.page.offset;
+        // The keys of the child end before the next element of the branch, or else at the limit of the branch itself.
+        let limit = if step.next < step.page.count {
+            Some(step.page.element(self.source, step.next)?.key)
+        } else {
+            step.limit.clone()
         };
-        if limit.as_ref().is_some_and(|limit| element.key >= limit)
-            || self
-                .last_key
-                .as_ref()
-                .is_some_and(|last| element.key <= last)
-        {
+        if reaches_limit(&element.key, limit.as_ref()) || !self.follows_last_key(&element.key) {
             return Err(self.source.damage("branches are out of order", offset));
         }
         if self.path.len() >= LEVELS_MAX {
@@ -216,6 +211,11 @@ impl<'a> Rows<'a> {
         }
         Ok(page)
     }
+}
+
+/// Returns true if there is a limit, and the key is not less than it.
+fn reaches_limit(key: &Bytes, limit: Option<&Bytes>) -> bool {
+    limit.is_some_and(|limit| key >= limit)
 }
 
 impl Iterator for Rows<'_> {
@@ -261,12 +261,12 @@ impl Page {
                 },
             });
         }
-        let count = u64::from(header.overflow) + 1;
-        if count > source.pages() - number || count * page_bytes > RUN_BYTES_MAX {
+        let run_pages = u64::from(header.overflow) + 1;
+        if run_pages > source.pages() - number || run_pages * page_bytes > RUN_BYTES_MAX {
             return Err(source.damage("page extends out of bounds", offset));
         }
-        if count > 1 {
-            bytes = ahead.read(source, offset, count * page_bytes)?;
+        if run_pages > 1 {
+            bytes = ahead.read(source, offset, run_pages * page_bytes)?;
         }
         Page::from_parts(source, offset, header, bytes)
     }
@@ -282,6 +282,7 @@ impl Page {
         Ok(page)
     }
 
+    /// Checks the kind and the number of elements in a header, and combines it with the bytes of its page.
     fn from_parts(
         source: &Source,
         offset: u64,
@@ -310,6 +311,7 @@ impl Page {
     /// Decodes an element. Returns `None` if its key or value is not inside the page, after the elements.
     fn try_element(&self, position: usize) -> Option<Element> {
         let at = HEADER_BYTES + position * ELEMENT_BYTES;
+        // A branch has no flags and no value, and a leaf has no page. `distance` leads from the element to its key.
         let (flags, page, distance, key_bytes, value_bytes) = match self.kind {
             PageKind::Branch => (
                 0,

@@ -244,10 +244,12 @@ impl<W: Write> ImageWriter<W> {
         let Some(mut bucket) = self.open_bucket.take() else {
             return Ok(());
         };
+        // The row has the bucket's root page, which is 0 for an inline bucket, and its sequence, which is always 0.
         let mut row = Vec::with_capacity(BUCKET_BYTES);
         if let Some(leaf) = bucket.tree.only_leaf().filter(|leaf| leaf.fits_inline()) {
             row.resize(BUCKET_BYTES, 0);
             leaf.encode(0, PageKind::Leaf, 0, &mut row);
+            // While measuring, the leaf lacks its data, so the row is padded to its real size.
             row.resize(BUCKET_BYTES + leaf.bytes(), 0);
         } else {
             let root = bucket.tree.finish(&mut self.pages)?;
@@ -432,9 +434,9 @@ impl Node {
             overflow,
         };
         header.encode(out);
-        let mut before = 0;
+        let mut earlier_data_bytes = 0;
         for (position, element) in self.elements.iter().enumerate() {
-            let distance = (self.elements.len() - position) * ELEMENT_BYTES + before;
+            let distance = (self.elements.len() - position) * ELEMENT_BYTES + earlier_data_bytes;
             match kind {
                 PageKind::Leaf => {
                     out.extend(element.flags.to_le_bytes());
@@ -448,7 +450,7 @@ impl Node {
                     out.extend(element.page.to_le_bytes());
                 }
             }
-            before += element.key_bytes + element.value_bytes;
+            earlier_data_bytes += element.key_bytes + element.value_bytes;
         }
         out.extend_from_slice(&self.data);
     }

@@ -11,9 +11,13 @@ use crate::revision::Revision;
 use crate::tree::Link;
 use bytes::Bytes;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+mod records;
+
+pub(crate) use records::RowSpan;
+use records::{LargeRecords, RowIndex, RowPlace};
 
 /// A node is cached if it has at most the capacity, divided by this number.
 const NODE_DIVISOR: u64 = 8;
@@ -30,21 +34,12 @@ pub(crate) struct NodeCache(RwLock<Nodes>);
 pub(crate) struct Nodes {
     /// The nodes, at the numbers of their first pages.
     by_page: Vec<Option<Box<CachedNode>>>,
-    /// Rows of cached leaves, by their last revisions. **Invariant:** their ranges of revisions do not overlap.
-    leaves: BTreeMap<Revision, LeafRows>,
+    /// Rows of the cached leaves of table `key`.
+    rows: RowIndex,
     /// The next candidates for an eviction. **Invariant:** it has each position of a node in `by_page` once.
     clock: VecDeque<usize>,
     bytes: u64,
     capacity_bytes: u64,
-}
-
-/// Revision of a row in a leaf of table `key`, and the position of its record there. That is empty if the row is a head.
-pub(crate) type RowSpan = (Revision, Range<u32>);
-
-struct LeafRows {
-    page: usize,
-    /// **Invariant:** not empty, and ascending.
-    rows: Box<[RowSpan]>,
 }
 
 /// A node, or its beginning.
@@ -55,10 +50,7 @@ struct CachedNode {
     bytes: Box<[u8]>,
     /// Its last revision, if it is a leaf of table `key`.
     last: Option<Revision>,
-    /// A bit for each row whose large value was read. A page has fewer heads than these bits.
-    read_rows: [AtomicU64; 2],
-    /// Whole records of the rows whose large values were read again, by the numbers of the rows.
-    records: Vec<Option<Bytes>>,
+    large_records: LargeRecords,
     memory_bytes: u64,
 }
 
@@ -83,8 +75,7 @@ impl NodeCache {
             is_used: AtomicBool::new(false),
             bytes: bytes.into(),
             last: rows.last().map(|(revision, _)| *revision),
-            read_rows: Default::default(),
-            records: Vec::new(),
+            large_records: LargeRecords::default(),
             memory_bytes: OVERHEAD_BYTES + (bytes.len() + size_of_val(&*rows)) as u64,
         });
         let mut nodes = self.0.write();
@@ -95,13 +86,12 @@ impl NodeCache {
         if nodes.by_page.len() <= page {
             nodes.by_page.resize_with(page + 1, || None);
         }
-        if !nodes.remove(page) {
+        // A node that replaces another one takes over its place in the clock.
+        let has_replaced = nodes.remove(page);
+        if !has_replaced {
             nodes.clock.push_back(page);
         }
-        if let Some(last) = node.last {
-            nodes.forget_rows(rows[0].0, last);
-            nodes.leaves.insert(last, LeafRows { page, rows });
-        }
+        nodes.rows.insert(page, rows);
         nodes.bytes += node.memory_bytes;
         nodes.by_page[page] = Some(node);
         while nodes.bytes > nodes.capacity_bytes {
@@ -112,13 +102,13 @@ impl NodeCache {
     /// Returns the whole record of a revision, if a cached leaf has it.
     pub(crate) fn record(&self, revision: Revision) -> Option<Bytes> {
         let nodes = self.0.read();
-        let (leaf, row) = nodes.find_row(revision)?;
-        let node = nodes.by_page[leaf.page].as_deref()?;
-        let span = &leaf.rows[row].1;
-        let record = match span.is_empty() {
-            true => node.records.get(row)?.clone()?,
+        let RowPlace { page, row, span } = nodes.rows.find(revision)?;
+        let node = nodes.by_page[page].as_deref()?;
+        let record = if span.is_empty() {
+            node.large_records.get(row)?
+        } else {
             // It is copied, so that a response does not keep the leaf in memory.
-            false => Bytes::copy_from_slice(&node.bytes[span.start as usize..span.end as usize]),
+            Bytes::copy_from_slice(&node.bytes[span])
         };
         node.mark_used();
         Some(record)
@@ -127,32 +117,28 @@ impl NodeCache {
     /// Notes that a large value was read. Keeps its record if it was read before, and evicts nothing for it.
     pub(crate) fn offer_record(&self, revision: Revision, record: &Bytes) {
         let bytes = OVERHEAD_BYTES + record.len() as u64;
-        let place = |nodes: &Nodes| {
-            let (leaf, row) = nodes.find_row(revision)?;
-            let was_read = nodes.by_page[leaf.page].as_ref()?.mark_read(row);
-            let fits = nodes.bytes + bytes <= nodes.capacity_bytes;
-            (was_read && fits).then_some((leaf.page, row))
-        };
         // Most offers end here, without a lock that stops the readers.
-        if place(&self.0.read()).is_none() {
+        if self.0.read().note_read(revision, bytes).is_none() {
             return;
         }
+        // The cache may have changed between the two locks.
         let nodes = &mut *self.0.write();
-        if let Some((page, row)) = place(nodes)
-            && let Some(node) = &mut nodes.by_page[page]
-        {
-            node.records.resize(node.records.len().max(row + 1), None);
-            if node.records[row].is_none() {
-                node.records[row] = Some(record.clone());
-                node.memory_bytes += bytes;
-                nodes.bytes += bytes;
-            }
+        let Some(place) = nodes.note_read(revision, bytes) else {
+            return;
+        };
+        let Some(node) = &mut nodes.by_page[place.page] else {
+            return;
+        };
+        let is_new = node.large_records.insert(place.row, record);
+        if is_new {
+            node.memory_bytes += bytes;
+            nodes.bytes += bytes;
         }
     }
 
     /// Stops finding the record of a revision, whose row was deleted or replaced.
     pub(crate) fn forget(&self, revision: Revision) {
-        self.0.write().forget_rows(revision, revision);
+        self.0.write().rows.forget(revision, revision);
     }
 
     /// Returns the memory of the cached nodes.
@@ -192,26 +178,21 @@ impl Nodes {
     /// Returns the bytes that were cached for a link.
     pub(crate) fn get(&self, link: Link) -> Option<&[u8]> {
         let node = self.by_page.get(link.page as usize)?.as_deref()?;
-        (node.link == link).then(|| {
-            node.mark_used();
-            &*node.bytes
-        })
-    }
-
-    /// Returns the leaf that has a revision, and the number of its row.
-    fn find_row(&self, revision: Revision) -> Option<(&LeafRows, usize)> {
-        let (_, leaf) = self.leaves.range(revision..).next()?;
-        let row = leaf.rows.iter().position(|row| row.0 == revision)?;
-        Some((leaf, row))
-    }
-
-    /// Forgets the rows of the leaves that reach into a range of revisions. Their nodes stay until the clock drops them.
-    fn forget_rows(&mut self, first: Revision, last_inclusive: Revision) {
-        while let Some((&key, leaf)) = self.leaves.range(first..).next()
-            && leaf.rows[0].0 <= last_inclusive
-        {
-            self.leaves.remove(&key);
+        if node.link != link {
+            return None;
         }
+        node.mark_used();
+        Some(&node.bytes)
+    }
+
+    /// Notes a read of the large value of a revision. Returns the place of its row if the record is to be kept: the value was read
+    /// before, and the cache has `bytes` of free space.
+    fn note_read(&self, revision: Revision, bytes: u64) -> Option<RowPlace> {
+        let place = self.rows.find(revision)?;
+        let node = self.by_page[place.page].as_ref()?;
+        let was_read = node.large_records.mark_read(place.row);
+        let fits = self.bytes + bytes <= self.capacity_bytes;
+        (was_read && fits).then_some(place)
     }
 
     /// Drops one node: the first unused one among the next few, if there is any.
@@ -232,9 +213,11 @@ impl Nodes {
             .clock
             .front()
             .and_then(|page| self.by_page[*page].as_ref());
-        match next.is_some_and(|node| node.is_used.swap(false, Relaxed)) {
-            true => self.clock.rotate_left(1),
-            false => self.drop_next(),
+        let was_used = next.is_some_and(|node| node.is_used.swap(false, Relaxed));
+        if was_used {
+            self.clock.rotate_left(1);
+        } else {
+            self.drop_next();
         }
     }
 
@@ -250,10 +233,8 @@ impl Nodes {
             return false;
         };
         self.bytes -= node.memory_bytes;
-        if let Some(last) = node.last
-            && self.leaves.get(&last).is_some_and(|leaf| leaf.page == page)
-        {
-            self.leaves.remove(&last);
+        if let Some(last) = node.last {
+            self.rows.remove(page, last);
         }
         true
     }
@@ -265,13 +246,6 @@ impl CachedNode {
         if !self.is_used.load(Relaxed) {
             self.is_used.store(true, Relaxed);
         }
-    }
-
-    /// Notes a read of a row's large value. Returns true if it was read before.
-    fn mark_read(&self, row: usize) -> bool {
-        let bits = &self.read_rows[row / 64 % self.read_rows.len()];
-        let bit = 1 << (row % 64);
-        bits.fetch_or(bit, Relaxed) & bit != 0
     }
 }
 

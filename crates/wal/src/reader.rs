@@ -98,7 +98,7 @@ impl LogReader {
     }
 
     /// Checks the records of the closed segments, and those of the open one up to the entry `synced`, and returns the damage. Calls
-    /// `pause` with the size of each payload, and ends early if it returns false.
+    /// `pause` with the size of each payload, and skips the rest of the segment if it returns false.
     ///
     /// # Errors
     /// The directory cannot be listed.

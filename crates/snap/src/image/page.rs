@@ -133,7 +133,7 @@ impl Meta {
         Meta::decode_fields(meta).unwrap_or(ParsedMeta::Foreign)
     }
 
-    /// Decodes the bytes after the page header, so the offsets are those of the module's table minus `HEADER_BYTES`. Returns `None`
+    /// Decodes the bytes after the page header, so the offsets are those of the parent module's table minus `HEADER_BYTES`. Returns `None`
     /// if there are too few.
     fn decode_fields(meta: &[u8]) -> Option<ParsedMeta> {
         if u32_at(meta, 0)? != MAGIC {

@@ -137,7 +137,10 @@ pub(crate) fn open_with_lock(
         }
         disk.pin_dir(dir).map_err(disk_error("open", dir))?;
     }
-    let lock = lock.map_or_else(|| lock_directory(disk, &options.data_dir), Ok)?;
+    let lock = match lock {
+        Some(lock) => lock,
+        None => lock_directory(disk, &options.data_dir)?,
+    };
     durability::sync_names_and_notes(&**disk, options)?;
     // Files that a killed start left behind may not be a log yet.
     let has_log = Wal::exists(disk.as_ref(), &wal_dir).map_err(Error::Wal)?;
@@ -159,8 +162,8 @@ pub(crate) fn open_with_lock(
     };
     let snapshot_dir = SnapshotDir::new(disk, &snap_dir, backend_path, backend_options);
     let mut backend = open_backend(&snapshot_dir, &recovered)?;
-    let stored = notes::read_history(&**disk, &options.data_dir, identity);
-    if has_log && !is_one_history(stored, Some(&backend), &recovered) {
+    let stored_lineage = notes::read_history(&**disk, &options.data_dir, identity);
+    if has_log && !is_one_history(stored_lineage, Some(&backend), &recovered) {
         return Err(Error::LogOfOtherHistory(wal_dir));
     }
     continue_short_log(&backend, &mut wal, &mut recovered, options.alone)?;
@@ -203,13 +206,13 @@ fn restart_as_standalone(
     wal: &mut Wal,
     log: &mut RecoveredLog,
 ) -> Result<(), Error> {
-    let own = wal.identity().member_id;
-    if stores.cluster.is_removed(own) {
+    let own_id = wal.identity().member_id;
+    if stores.cluster.is_removed(own_id) {
         return Err(Error::Removed);
     }
     mark_new_history(disk.as_ref(), &options.data_dir)
         .map_err(disk_error("write into", &options.data_dir))?;
-    force_new_cluster::force_new_cluster(wal, log, own, stores.backend.durable().index)
+    force_new_cluster::force_new_cluster(wal, log, own_id, stores.backend.durable().index)
 }
 
 /// Returns true if another process holds the lock of a data directory that was opened before.
@@ -310,13 +313,16 @@ fn open_wal(
 ) -> Result<(Wal, Recovered), Error> {
     let (mut wal, mut recovered) =
         Wal::open(disk.clone(), dir, options.wal.clone()).map_err(Error::Wal)?;
-    let is_empty = recovered.entries.is_empty() && recovered.snapshot.is_none();
-    if !is_empty || recovered.hard_state != HardState::default() {
+    let is_empty = recovered.entries.is_empty()
+        && recovered.snapshot.is_none()
+        && recovered.hard_state == HardState::default();
+    if !is_empty {
         return Ok((wal, recovered));
     }
-    let has_begun =
-        options.alone && begin_after_database(disk, backend_path, &mut wal, &mut recovered)?;
-    if !has_begun && options.start.identity() == Some(recovered.identity) {
+    if options.alone && begin_after_database(disk, backend_path, &mut wal, &mut recovered)? {
+        return Ok((wal, recovered));
+    }
+    if options.start.identity() == Some(recovered.identity) {
         write_initial_members(&mut wal, &mut recovered, options)?;
     }
     Ok((wal, recovered))
@@ -425,10 +431,10 @@ fn initial_member(entry: &Entry) -> Option<(u64, u64)> {
 /// are not all applied yet. Fails if entries were applied but there is no voter.
 fn conf_state(cluster: &Cluster, entries: &[Entry], applied: u64) -> Result<ConfState, Error> {
     let initial_members: Vec<(u64, u64)> = entries.iter().map_while(initial_member).collect();
-    if initial_members
+    let has_unapplied_initial_member = initial_members
         .last()
-        .is_some_and(|(index, _)| *index > applied)
-    {
+        .is_some_and(|(index, _)| *index > applied);
+    if has_unapplied_initial_member {
         return Ok(ConfState {
             voters: initial_members.iter().map(|(_, id)| *id).collect(),
             ..ConfState::default()

@@ -37,17 +37,19 @@ pub struct Peer {
 }
 
 impl DataCopy {
-    /// Returns the longest history that the files show. A person who gives the copy up gives up all of it.
+    /// Returns the longest lineage that the files show. An operator who discards the copy discards all of it.
     pub(crate) fn longest(&self) -> &Lineage {
         self.whole.as_ref().unwrap_or(&self.summary.history)
     }
 
-    /// Returns the id by which a person gives this copy up for an `other` history: that of the first part which the other lacks, or
-    /// else that of the newest branch.
+    /// Returns the ID with which an operator discards this copy in favor of the `other` lineage. That is the ID of the
+    /// first branch that `other` lacks, or else of the newest branch.
     pub(crate) fn id_against(&self, other: &Lineage) -> u64 {
-        let own = self.longest();
-        let part = own.parting_from(other).or(own.branches.last().copied());
-        part.map_or(0, |part| part.id)
+        let lineage = self.longest();
+        let branch = lineage
+            .parting_from(other)
+            .or(lineage.branches.last().copied());
+        branch.map_or(0, |branch| branch.id)
     }
 
     /// Returns the ids of the cluster and of the member.
@@ -70,7 +72,8 @@ pub(super) enum WalUse {
 }
 
 impl DataDir {
-    /// Returns `facts` with the content, the copy, its loss and the free space.
+    /// Reads the database and the WAL, and returns `facts` completed with their kind of content, their lineage and
+    /// members, any evidence of lost data, and whether the disk has room for a second database. Changes no file.
     pub(super) fn read_copy(&self, facts: Facts, wal: WalUse) -> Facts {
         // Opening may repair a file, which must not reach the disk.
         let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(self.disk.clone()));
@@ -120,15 +123,21 @@ impl DataDir {
     /// Adds the writes that only the WAL has to the revision of a copy, for a person to read. That takes as long as a restart, and
     /// changes no file. Returns true if the copy has changed.
     pub(crate) fn complete_revision(&self, facts: &mut Facts) -> bool {
-        let summary = facts.copy.as_mut().map(|copy| &mut copy.summary);
-        let Some(summary) = summary.filter(|summary| summary.later_writes > 0) else {
+        let Some(copy) = &mut facts.copy else {
             return false;
         };
-        let revision = self.revision_after_wal();
-        revision.inspect(|revision| (summary.revision, summary.later_writes) = (*revision, 0));
-        revision.is_some()
+        if copy.summary.later_writes == 0 {
+            return false;
+        }
+        let Some(revision) = self.revision_after_wal() else {
+            return false;
+        };
+        copy.summary.revision = revision;
+        copy.summary.later_writes = 0;
+        true
     }
 
+    /// Returns the revision that the database would have after applying the whole WAL; `None` if that fails.
     fn revision_after_wal(&self) -> Option<i64> {
         let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(self.disk.clone()));
         let path = backend_path(self.path());
@@ -175,14 +184,18 @@ impl DataDir {
     /// Returns the WAL if it opens, has the ids and the history of the database, and does not end before it.
     fn matching_wal(&self, view: Arc<dyn Disk>, backend: Option<&Backend>) -> Option<Recovered> {
         let (_, log) = Wal::open(view, &self.options.wal_dir(), self.options.wal.clone()).ok()?;
-        let last = log.entries.last().map(|entry| entry.index);
-        let last = last.or(log.snapshot.map(|mark| mark.index)).unwrap_or(0);
-        let matches = backend
-            .and_then(owner_of)
-            .is_none_or(|owner| owner == log.identity)
-            && backend.is_none_or(|backend| backend.durable().index <= last)
-            && is_one_history(self.stored_history(log.identity), backend, &log);
-        matches.then_some(log)
+        let last_entry_index = log.entries.last().map(|entry| entry.index);
+        let last_index = last_entry_index
+            .or(log.snapshot.map(|mark| mark.index))
+            .unwrap_or(0);
+        if let Some(backend) = backend {
+            let has_other_owner = owner_of(backend).is_some_and(|owner| owner != log.identity);
+            if has_other_owner || backend.durable().index > last_index {
+                return None;
+            }
+        }
+        let stored_lineage = self.stored_history(log.identity);
+        is_one_history(stored_lineage, backend, &log).then_some(log)
     }
 
     /// Returns the copy that a database and its WAL hold together.
@@ -193,15 +206,16 @@ impl DataDir {
             member_id: 0,
         });
         let applied = backend.map_or(0, |backend| backend.durable().index);
-        let (history, whole) = self.histories(identity, backend, log);
+        let (committed_lineage, whole) = self.histories(identity, backend, log);
         let entries = log.map_or(&[][..], |log| &log.entries);
         let mut members = backend.map(members_of).unwrap_or_default();
         for entry in entries.iter().filter(|entry| entry.index > applied) {
-            change(&mut members, entry, entry.index <= history.index);
+            let is_committed = entry.index <= committed_lineage.index;
+            apply_member_change(&mut members, entry, is_committed);
         }
         let summary = LineageSummary {
             later_writes: LineageSummary::count_writes(entries, applied),
-            ..summary_of(identity, history, backend)
+            ..summary_of(identity, committed_lineage, backend)
         };
         DataCopy {
             summary,
@@ -210,35 +224,38 @@ impl DataDir {
         }
     }
 
-    /// Returns the lineage summary of a member with data, if its stored history ends where its database does.
+    /// Returns the lineage summary of a member with data, if its stored lineage ends where its database does.
     fn stored_summary(&self, owner: Identity, backend: &Backend) -> Option<LineageSummary> {
-        let history = self.stored_history(owner)?;
-        (history.index == backend.durable().index && !history.is_blank).then(|| LineageSummary {
+        let lineage = self.stored_history(owner)?;
+        (lineage.index == backend.durable().index && !lineage.is_blank).then(|| LineageSummary {
             may_vote: true,
-            ..summary_of(owner, history, Some(backend))
+            ..summary_of(owner, lineage, Some(backend))
         })
     }
 
-    /// Returns true if the disk has room for a second database.
+    /// Returns true if the disk has room for a second database plus a quarter, or if its free space is unknown.
     fn has_room(&self, backend: Option<&Backend>) -> bool {
         let file = self.disk.open(&backend_path(self.path()), OpenMode::Read);
         let in_use_bytes = backend.map(|backend| backend.sizes().in_use_bytes);
-        let bytes = in_use_bytes
-            .or(file.and_then(|file| file.len()).ok())
-            .unwrap_or(0);
-        let free = self.disk.free_space(&self.snap_dir()).ok().flatten();
-        free.is_none_or(|free| free.bytes >= bytes + bytes / 4)
+        let file_bytes = file.and_then(|file| file.len()).ok();
+        let database_bytes = in_use_bytes.or(file_bytes).unwrap_or(0);
+        match self.disk.free_space(&self.snap_dir()) {
+            Ok(Some(free)) => free.bytes >= database_bytes + database_bytes / 4,
+            Ok(None) | Err(_) => true,
+        }
     }
 
     /// Removes the empty database of a first start that has ended before it had a log. It may have another id than the next one.
     pub(super) fn remove_unused_database(&mut self) -> Result<(), Error> {
         let view = CopyOnWriteDisk::new(self.disk.clone());
         let path = backend_path(self.path());
-        let is_unused = |b: Backend| b.durable().index == 0 && b.flushed_revision().is_none();
-        if !Wal::exists(&view, &self.options.wal_dir()).unwrap_or(true)
-            && view.exists(&path).unwrap_or(false)
-            && Backend::open(Arc::new(view), &path, Default::default()).is_ok_and(is_unused)
-        {
+        let has_wal = Wal::exists(&view, &self.options.wal_dir()).unwrap_or(true);
+        if has_wal || !view.exists(&path).unwrap_or(false) {
+            return Ok(());
+        }
+        let is_unused =
+            |backend: Backend| backend.durable().index == 0 && backend.flushed_revision().is_none();
+        if Backend::open(Arc::new(view), &path, Default::default()).is_ok_and(is_unused) {
             self.lock_for_change()?;
             self.disk
                 .resolve(&path)
@@ -248,7 +265,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// Returns the history that is known to be committed, and that of the whole log if there is one.
+    /// Returns the lineage that is known to be committed, and that of the whole log if there is one.
     fn histories(
         &self,
         identity: Identity,
@@ -258,25 +275,25 @@ impl DataDir {
         let stored = self.stored_history(identity);
         let applied = backend.map(Backend::durable).unwrap_or_default();
         let Some(log) = log else {
-            let mut history = stored.unwrap_or_default();
-            history.skip_to(applied.index, applied.term);
-            return (history, None);
+            let mut lineage = stored.unwrap_or_default();
+            lineage.skip_to(applied.index, applied.term);
+            return (lineage, None);
         };
         let mark = log.snapshot.unwrap_or_default();
         let committed = log.hard_state.commit.max(applied.index);
         let origin = origin_of(backend, mark);
-        let mut history = Lineage::recover(stored, origin, mark, &log.entries, committed);
-        history.owner = identity.member_id;
-        let mut whole = history.clone();
+        let mut lineage = Lineage::recover(stored, origin, mark, &log.entries, committed);
+        lineage.owner = identity.member_id;
+        let mut whole = lineage.clone();
         whole.extend(&log.entries, u64::MAX);
-        (history, Some(whole))
+        (lineage, Some(whole))
     }
 
     fn stored_history(&self, owner: Identity) -> Option<Lineage> {
         notes::read_history(&*self.disk, self.path(), owner)
     }
 
-    /// Returns the history of an opened directory, and stores it if it has a new origin, branch or term.
+    /// Returns the lineage of an opened directory, and stores it if it has a new origin, branch or term.
     pub(super) fn recover_history(&self, opened: &Opened) -> Lineage {
         let owner = opened.wal.identity();
         let log = &opened.log;
@@ -284,20 +301,23 @@ impl DataDir {
         let stored = self.stored_history(owner);
         let committed = log.hard_state.commit.max(backend.durable().index);
         let origin = origin_of(Some(backend), log.snapshot);
-        let history = Lineage::recover(
+        let lineage = Lineage::recover(
             stored.clone(),
             origin,
             log.snapshot,
             &log.entries,
             committed,
         );
-        let outline = |h: &Lineage| (h.origin, h.term, h.branches.last().map(|newest| newest.id));
-        if stored.as_ref().map(outline) != Some(outline(&history))
-            && let Err(error) = store_history(&*self.disk, self.path(), owner, &history)
+        let outline = |lineage: &Lineage| {
+            let newest_branch_id = lineage.branches.last().map(|branch| branch.id);
+            (lineage.origin, lineage.term, newest_branch_id)
+        };
+        let has_changed = stored.as_ref().map(outline) != Some(outline(&lineage));
+        if has_changed && let Err(error) = store_history(&*self.disk, self.path(), owner, &lineage)
         {
             tracing::warn!(%error, "cannot save this member's lineage");
         }
-        history
+        lineage
     }
 }
 
@@ -308,49 +328,61 @@ fn owner_of(backend: &Backend) -> Option<Identity> {
     })
 }
 
-fn summary_of(owner: Identity, history: Lineage, backend: Option<&Backend>) -> LineageSummary {
+/// Returns the lineage summary of a member. Its revision is 0 without a database, and 1 for a database without writes.
+fn summary_of(owner: Identity, lineage: Lineage, backend: Option<&Backend>) -> LineageSummary {
+    let revision = match backend {
+        Some(backend) => backend.flushed_revision().map_or(1, |newest| newest.main),
+        None => 0,
+    };
     LineageSummary {
         cluster_id: owner.cluster_id,
         member_id: owner.member_id,
-        history,
-        revision: backend.map_or(0, |b| b.flushed_revision().map_or(1, |newest| newest.main)),
+        history: lineage,
+        revision,
         ..LineageSummary::default()
     }
 }
 
-/// Returns false if a log is from another history than the database and the `stored` history, which share a volume. Equal ids do
-/// not prove that they belong together.
+/// Returns false if the WAL has another lineage than the database and the `stored` lineage, which share a volume. Equal
+/// IDs do not prove that they belong together.
 pub(crate) fn is_one_history(
     stored: Option<Lineage>,
     backend: Option<&Backend>,
     log: &Recovered,
 ) -> bool {
     let applied = backend.map(Backend::durable).unwrap_or_default();
-    let count = log
+    let commit_index = log.hard_state.commit.max(applied.index);
+    let committed_count = log
         .entries
-        .partition_point(|entry| entry.index <= log.hard_state.commit.max(applied.index));
-    let contradicts_history = stored.is_some_and(|h| h.is_contradicted_by(&log.entries[..count]));
+        .partition_point(|entry| entry.index <= commit_index);
+    let committed = &log.entries[..committed_count];
+    let contradicts_lineage = stored.is_some_and(|lineage| lineage.is_contradicted_by(committed));
+
     let has_other_term = |entry: &Entry| entry.index == applied.index && entry.term != applied.term;
     let contradicts_database = applied.term > 0 && log.entries.iter().any(has_other_term);
-    // A restore writes a log that begins after its database.
+
+    // A database with keys that no leader has touched comes from a restore, which writes a WAL that begins after it. A
+    // WAL that begins at index 0 and has had a leader is therefore from before the restore.
     let is_restored = (1..=INITIAL_TERM).contains(&applied.term)
         && backend.is_some_and(|backend| backend.flushed_revision().is_some());
     let precedes_restore = is_restored
         && log.snapshot.is_none_or(|mark| mark.index == 0)
         && log.entries.iter().any(|entry| entry.term > INITIAL_TERM);
-    !(contradicts_history || contradicts_database || precedes_restore)
+
+    !(contradicts_lineage || contradicts_database || precedes_restore)
 }
 
-/// Returns the fingerprint of a database that is still as the first leader will find it.
+/// Returns the fingerprint of the database from which the cluster starts. Returns `None` if the database has applied
+/// entries of a leader, or if it ends before the WAL's snapshot `mark`.
 fn origin_of(backend: Option<&Backend>, mark: SnapshotMark) -> Option<Origin> {
-    let is_unled = |backend: &&Backend| {
-        let applied = backend.durable();
-        applied.term <= INITIAL_TERM && applied.index >= mark.index
+    let Some(backend) = backend else {
+        return (mark.index == 0).then(Origin::default);
     };
-    match backend {
-        None => (mark.index == 0).then(Origin::default),
-        backend => Origin::of(backend.filter(is_unled)?).ok(),
+    let applied = backend.durable();
+    if applied.term > INITIAL_TERM || applied.index < mark.index {
+        return None;
     }
+    Origin::of(backend).ok()
 }
 
 fn members_of(backend: &Backend) -> BTreeMap<u64, Peer> {
@@ -363,15 +395,19 @@ fn members_of(backend: &Backend) -> BTreeMap<u64, Peer> {
     cluster.members().map(|m| (m.id, peer(m))).collect()
 }
 
-/// Applies an entry if it changes the members. It does not matter much if the cluster has refused it. A member whose removal is not
-/// known as committed stays, because its vote may be needed.
-fn change(members: &mut BTreeMap<u64, Peer>, entry: &Entry, is_committed: bool) {
-    let change = (entry.kind == CONF_CHANGE).then(|| ConfChange::decode(entry.data.clone()).ok());
-    let Some(change) = change.flatten() else {
+/// Applies an entry to `members` if it is a configuration change, without checking whether the cluster has rejected it.
+/// A member whose removal is not known to be committed stays, because its vote may be needed.
+fn apply_member_change(members: &mut BTreeMap<u64, Peer>, entry: &Entry, is_committed: bool) {
+    if entry.kind != CONF_CHANGE {
+        return;
+    }
+    let Ok(change) = ConfChange::decode(entry.data.clone()) else {
         return;
     };
     if change.r#type() == ConfChangeType::ConfChangeRemoveNode {
-        members.retain(|id, _| !is_committed || *id != change.node_id());
+        if is_committed {
+            members.remove(&change.node_id());
+        }
         return;
     }
     let peer = members.entry(change.node_id()).or_default();

@@ -54,15 +54,11 @@ pub(crate) fn force_new_cluster(
     Ok(())
 }
 
-/// Gives a member that has just been forced these peer URLs, unless it has them.
+/// Appends a committed change of the member's peer URLs to the WAL after a forced start, unless it already has them.
 pub(crate) fn update_peer_urls(opened: &mut Opened, peer_urls: &[String]) -> Result<(), Error> {
     let id = opened.member_id.0;
-    if opened
-        .stores
-        .cluster
-        .member(id)
-        .is_some_and(|own| own.peer_urls == peer_urls)
-    {
+    let stored_member = opened.stores.cluster.member(id);
+    if stored_member.is_some_and(|member| member.peer_urls == peer_urls) {
         return Ok(());
     }
     let member = ClusterMember {
@@ -92,9 +88,9 @@ fn append_committed(
     applied: u64,
     conf_changes: Vec<Vec<u8>>,
 ) -> Result<(), Error> {
-    let last = log.entries.last().map_or(applied, |e| e.index);
+    let last_index = log.entries.last().map_or(applied, |entry| entry.index);
     let term = log.hard_state.term;
-    let entries: Vec<Entry> = (last + 1..)
+    let entries: Vec<Entry> = (last_index + 1..)
         .zip(conf_changes)
         .map(|(index, data)| Entry {
             term,
@@ -103,7 +99,7 @@ fn append_committed(
             data: data.into(),
         })
         .collect();
-    log.hard_state.commit = entries.last().map_or(last, |e| e.index);
+    log.hard_state.commit = entries.last().map_or(last_index, |entry| entry.index);
     let batch = Batch {
         ticket: 0,
         entries: entries.clone(),
@@ -117,8 +113,8 @@ fn append_committed(
 }
 
 /// Returns the members as they will be after the whole log is applied, each with `true` if it is a learner. The second
-/// value is true if an entry after `applied` removes `own`.
-fn members_at(log: &RecoveredLog, applied: u64, own: u64) -> (BTreeMap<u64, bool>, bool) {
+/// value is true if an entry after `applied` removes `own_id`.
+fn members_at(log: &RecoveredLog, applied: u64, own_id: u64) -> (BTreeMap<u64, bool>, bool) {
     let conf = &log.conf_state;
     let voters = conf.voters.iter().map(|id| (*id, false));
     let learners = conf.learners.iter().map(|id| (*id, true));
@@ -127,7 +123,7 @@ fn members_at(log: &RecoveredLog, applied: u64, own: u64) -> (BTreeMap<u64, bool
     let conf_changes = log
         .entries
         .iter()
-        .filter(|e| e.index > applied && e.kind == CONF_CHANGE);
+        .filter(|entry| entry.index > applied && entry.kind == CONF_CHANGE);
     for entry in conf_changes {
         // A change that does not decode has no effect when it is applied, or stops the member then.
         let Ok(change) = ConfChange::decode(entry.data.clone()) else {
@@ -143,7 +139,7 @@ fn members_at(log: &RecoveredLog, applied: u64, own: u64) -> (BTreeMap<u64, bool
             }
             ConfChangeType::ConfChangeRemoveNode => {
                 members.remove(&id);
-                is_removed |= id == own;
+                is_removed |= id == own_id;
             }
             ConfChangeType::ConfChangeUpdateNode => {}
         }
@@ -151,8 +147,8 @@ fn members_at(log: &RecoveredLog, applied: u64, own: u64) -> (BTreeMap<u64, bool
     (members, is_removed)
 }
 
-/// Returns the changes that leave only `own` in the cluster. `own` is added or promoted first, because there must
-/// always be a voter.
+/// Returns the encoded changes that leave only the member `own` in the cluster. `members` maps each ID to true for a
+/// learner. `own` is added or promoted first unless it is a voter, because there must always be a voter.
 fn conf_changes_to_sole_member(members: &BTreeMap<u64, bool>, own: u64) -> Vec<Vec<u8>> {
     let context = match members.get(&own) {
         Some(false) => None,

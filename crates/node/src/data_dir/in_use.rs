@@ -43,7 +43,8 @@ pub(crate) fn when_unused<T>(
             }
             other => return other,
         };
-        if !std::mem::replace(&mut is_logged, true) {
+        if !is_logged {
+            is_logged = true;
             tracing::warn!(
                 "data-dir" = %dir.path().display(),
                 error = %error,
@@ -53,8 +54,8 @@ pub(crate) fn when_unused<T>(
         // Opening syncs directories, which slows down the other process. Checking the lock costs nothing.
         loop {
             thread::sleep(LOCK_POLL_INTERVAL);
-            if started.elapsed() >= LONG_WAIT && !std::mem::replace(&mut is_long_wait_logged, true)
-            {
+            if started.elapsed() >= LONG_WAIT && !is_long_wait_logged {
+                is_long_wait_logged = true;
                 tracing::info!(
                     path = %path.display(),
                     took = %GoDuration::from(started.elapsed()),

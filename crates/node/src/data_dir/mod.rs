@@ -30,6 +30,7 @@ mod set_aside;
 pub(crate) mod snapshot_dir;
 pub(crate) mod unused_space;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -182,8 +183,8 @@ impl DataDir {
         self.lock = None;
     }
 
-    /// Reads what is there, and changes nothing. `may_skip_wal` leaves the log unread if the member has no peers, or
-    /// has ended in order.
+    /// Reads the facts about the directory, and changes nothing. `may_skip_wal` leaves the WAL unread if the member has
+    /// no peers, or has shut down cleanly.
     ///
     /// # Errors
     /// The directories cannot be listed. Damaged files are no error.
@@ -208,7 +209,8 @@ impl DataDir {
         let has_log = Wal::exists(disk, &self.options.wal_dir()).map_err(Error::Wal)?;
         let has_database = exists(&self.disk, &backend_path(path))?;
         let restored = backend_path(&path.join(RESTORING_DIR).join("data"));
-        facts.content = if facts.note.as_ref().is_some_and(|note| note.is_replaced) {
+        let is_being_set_aside = facts.note.as_ref().is_some_and(|note| note.is_replaced);
+        facts.content = if is_being_set_aside {
             Content::Moving
         } else if quorate_etcd_data::needs_take_over(disk, &etcd_files::directories(&self.options))
         {
@@ -238,8 +240,8 @@ impl DataDir {
         Ok(None)
     }
 
-    /// Opens the directory on `disk` for a member, and hands the lock on to it. `alone` forces a new cluster. Returns the member's
-    /// history too.
+    /// Opens the directory on `disk` for a member, and passes the lock on to it. `alone` forces a new cluster. Also
+    /// returns the member's lineage.
     ///
     /// # Errors
     /// Those of [`bootstrap::open`].
@@ -266,8 +268,8 @@ impl DataDir {
         if opened.is_new {
             Note::remove(&*self.disk, self.path());
         }
-        let history = self.recover_history(&opened);
-        Ok((opened, history))
+        let lineage = self.recover_history(&opened);
+        Ok((opened, lineage))
     }
 
     /// Stores which flags have had their effect, unless that is stored already.
@@ -281,8 +283,8 @@ impl DataDir {
         }
     }
 
-    /// Notes the beginning of a move to the `listed` URLs, unless that is stored already. Without a list it removes the note, so that
-    /// a later move can have the same URLs. A member that `joins` has no old URLs.
+    /// Records the start of a move to the `listed` peer URLs, unless it is already recorded. Without a list it removes
+    /// the record, so that a later move can have the same URLs. A member that `joins` has no old URLs.
     ///
     /// # Errors
     /// The directory cannot be changed.
@@ -298,11 +300,15 @@ impl DataDir {
         let Some(listed) = listed else {
             return notes::remove(&*self.disk, self.path(), notes::MOVED);
         };
-        let members = facts.copy.iter().flat_map(|copy| &copy.members);
-        let old = members.map(|(id, peer)| (*id, peer.urls.clone()));
+        let mut old = BTreeMap::new();
+        if !joins && let Some(copy) = &facts.copy {
+            for (id, peer) in &copy.members {
+                old.insert(*id, peer.urls.clone());
+            }
+        }
         let moved = Moved {
             listed: listed.clone(),
-            old: old.filter(|_| !joins).collect(),
+            old,
             is_recorded: joins,
         };
         notes::write(&*self.disk, self.path(), notes::MOVED, &moved)

@@ -17,10 +17,12 @@ pub(crate) fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<(
     let len = source.len()?;
     target.set_len(0)?;
     target.set_len(len)?;
-    for offset in (0..len.div_ceil(COPY_BYTES)).map(|piece| piece * COPY_BYTES) {
-        let mut piece = vec![0; usize::try_from(COPY_BYTES.min(len - offset)).unwrap_or(0)];
+    for piece_number in 0..len.div_ceil(COPY_BYTES) {
+        let offset = piece_number * COPY_BYTES;
+        let piece_len = COPY_BYTES.min(len - offset);
+        let mut piece = vec![0; usize::try_from(piece_len).unwrap_or(0)];
         read_exact_at(&*source, &mut piece, offset)?;
-        // The unused end of a segment takes no room.
+        // Zeros are skipped, so that the unused end of a WAL segment takes no disk space.
         if piece.iter().any(|byte| *byte != 0) {
             target.write_all_at(&piece, offset)?;
         }

@@ -76,8 +76,9 @@ impl Forced {
     /// Records that the member runs with this value of `--survivor`.
     pub(crate) fn record_survivor(&mut self, survivor: &String) {
         if !self.has_used(survivor) {
-            let last = self.survivor.replace(survivor.clone());
-            self.earlier_survivors.splice(..0, last);
+            if let Some(previous) = self.survivor.replace(survivor.clone()) {
+                self.earlier_survivors.insert(0, previous);
+            }
             self.earlier_survivors.truncate(EARLIER_SURVIVORS_MAX);
         }
     }
@@ -98,6 +99,7 @@ fn read_bytes(disk: &dyn Disk, path: &Path) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
+/// Reads the note `name`. Returns the default value if the file is missing or unreadable.
 pub(crate) fn read<T: DeserializeOwned + Default>(
     disk: &dyn Disk,
     data_dir: &Path,
@@ -107,6 +109,7 @@ pub(crate) fn read<T: DeserializeOwned + Default>(
     serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default()
 }
 
+/// Replaces the note `name` atomically and durably.
 pub(crate) fn write(
     disk: &dyn Disk,
     data_dir: &Path,
@@ -122,8 +125,10 @@ pub(crate) fn write(
 pub(super) fn read_checked<T: DeserializeOwned>(disk: &dyn Disk, path: &Path) -> Option<T> {
     let text = String::from_utf8(read_bytes(disk, path)?).ok()?;
     let (json, crc) = text.trim_end().rsplit_once('\n')?;
-    (crc.parse() == Ok(crc32c_append(0, json.as_bytes())))
-        .then(|| serde_json::from_str(json).ok())?
+    if crc.parse() != Ok(crc32c_append(0, json.as_bytes())) {
+        return None;
+    }
+    serde_json::from_str(json).ok()
 }
 
 /// Writes a file for [`read_checked`].
@@ -161,14 +166,14 @@ pub(crate) fn read_history(disk: &dyn Disk, data_dir: &Path, owner: Identity) ->
     read_checked::<Owned<_>>(disk, &data_dir.join("member").join(HISTORY))?.of(owner)
 }
 
-/// Returns the evidence of a loss, unless it is that of another member than `owner`. A damaged note counts.
+/// Returns the stored evidence that `owner` has lost data. A damaged note counts as evidence, and the note of another
+/// member does not.
 pub(super) fn read_loss(disk: &dyn Disk, data_dir: &Path, owner: Identity) -> Option<String> {
     let bytes = read_bytes(disk, &data_dir.join("member").join(LOST))?;
-    let note: Result<Owned<String>, _> = serde_json::from_slice(&bytes);
-    note.map_or_else(
-        |_| Some(quorate_core::LOSS_ADVICE.to_owned()),
-        |note| note.of(owner),
-    )
+    match serde_json::from_slice::<Owned<String>>(&bytes) {
+        Ok(note) => note.of(owner),
+        Err(_) => Some(quorate_core::LOSS_ADVICE.to_owned()),
+    }
 }
 
 fn owned<T>(owner: Identity, value: T) -> Owned<T> {
@@ -179,7 +184,7 @@ fn owned<T>(owner: Identity, value: T) -> Owned<T> {
     }
 }
 
-/// Stores the history of a member for its next start.
+/// Stores the lineage of a member for its next start.
 ///
 /// # Errors
 /// The directory cannot be changed. The next start then knows less.
@@ -187,10 +192,10 @@ pub fn store_history(
     disk: &dyn Disk,
     data_dir: &Path,
     owner: Identity,
-    history: &Lineage,
+    lineage: &Lineage,
 ) -> Result<(), Error> {
     let path = data_dir.join("member").join(HISTORY);
-    write_checked(disk, &path, &owned(owner, history)).map_err(disk_error("write", &path))
+    write_checked(disk, &path, &owned(owner, lineage)).map_err(disk_error("write", &path))
 }
 
 /// Stores that a member has lost data, so that it never votes again under its id.

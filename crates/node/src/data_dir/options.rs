@@ -71,14 +71,15 @@ pub(crate) fn min_ttl_s(tick_ms: u64, election_ticks: u64) -> i64 {
     i64::try_from((ticks * tick_ms).div_ceil(1_000)).unwrap_or(i64::MAX)
 }
 
-/// Returns the size of the entries after which the log is shortened, in bytes: at most a quarter of the quota, and the
-/// budget of the log, since a start reads them all.
+/// Returns the size of the entries after which a WAL snapshot is taken, in bytes. It is a quarter of the quota, but at
+/// least `SNAPSHOT_LOG_BYTES_MIN`. The default and the log's memory budget cap it, because a start reads all these
+/// entries.
 pub(crate) fn snapshot_log_bytes(config: &Config, budgets: &MemoryBudgets) -> u64 {
-    let most = quorate_core::Bounds::default().snapshot_log_bytes;
-    let most = most.min(budgets.log as u64);
+    let default_bytes = quorate_core::Bounds::default().snapshot_log_bytes;
+    let bytes_max = default_bytes.min(budgets.log as u64);
     match u64::try_from(config.quota_backend_bytes) {
-        Ok(quota @ 1..) => (quota / 4).max(SNAPSHOT_LOG_BYTES_MIN).min(most),
-        _ => most,
+        Ok(quota @ 1..) => (quota / 4).max(SNAPSHOT_LOG_BYTES_MIN).min(bytes_max),
+        _ => bytes_max,
     }
 }
 

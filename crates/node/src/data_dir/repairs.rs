@@ -58,8 +58,8 @@ impl Repairs {
         let times = self
             .0
             .iter()
-            .filter(|r| r.fault == fault)
-            .map(|r| r.unix_time_ms);
+            .filter(|repair| repair.fault == fault)
+            .map(|repair| repair.unix_time_ms);
         times.filter(|ms| *ms <= unix_time_ms).max()
     }
 

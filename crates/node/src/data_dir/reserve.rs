@@ -39,22 +39,26 @@ struct ReserveFile {
 impl ReserveDisk {
     /// Grows the reserves as far as the free space allows. The member also works without them.
     pub(crate) fn refill(&self) {
-        let refill = |dir| {
-            let file = self
-                .disk
-                .open(&self.reserve_for(dir), OpenMode::CreateOrOpen)?;
-            let free_bytes = self.disk.free_space(dir)?.map_or(0, |free| free.bytes);
-            // A copy of the directory may have a sparse file.
-            let bytes = file.allocated_bytes()?;
-            match bytes
-                .saturating_add(free_bytes.saturating_sub(FREE_BYTES_MIN))
-                .min(RESERVE_BYTES)
-            {
-                wanted if wanted > bytes => file.allocate(wanted),
-                _ => Ok(()),
-            }
-        };
-        let _ = (refill(&self.member_dir), refill(&self.wal_dir));
+        let _ = self.refill_for(&self.member_dir);
+        let _ = self.refill_for(&self.wal_dir);
+    }
+
+    /// Grows the reserve for `dir` up to `RESERVE_BYTES`, but leaves `FREE_BYTES_MIN` free on its disk.
+    fn refill_for(&self, dir: &Path) -> io::Result<()> {
+        let file = self
+            .disk
+            .open(&self.reserve_for(dir), OpenMode::CreateOrOpen)?;
+        let free_bytes = self.disk.free_space(dir)?.map_or(0, |free| free.bytes);
+        // A copy of the directory may have a sparse file, so its length is not reliable.
+        let allocated_bytes = file.allocated_bytes()?;
+        let available_bytes = free_bytes.saturating_sub(FREE_BYTES_MIN);
+        let wanted_bytes = allocated_bytes
+            .saturating_add(available_bytes)
+            .min(RESERVE_BYTES);
+        if wanted_bytes > allocated_bytes {
+            file.allocate(wanted_bytes)?;
+        }
+        Ok(())
     }
 
     /// Removes the reserves.
@@ -64,6 +68,7 @@ impl ReserveDisk {
         }
     }
 
+    /// Returns the path of the reserve that is on the same file system as `path`.
     fn reserve_for(&self, path: &Path) -> PathBuf {
         let device = |dir| Some(self.disk.free_space(dir).ok()??.device);
         match path.starts_with(&self.wal_dir) && device(&self.wal_dir) != device(&self.member_dir) {
@@ -74,18 +79,18 @@ impl ReserveDisk {
 
     /// Runs an idempotent write to `path` until it no longer lacks space, or the reserve is used up.
     fn retry<T>(&self, path: &Path, write: impl Fn() -> io::Result<T>) -> io::Result<T> {
-        let mut bytes = FIRST_RELEASE_BYTES;
+        let mut release_bytes = FIRST_RELEASE_BYTES;
         loop {
-            match write() {
-                Err(error)
-                    if is_disk_full(&error)
-                        && bytes <= RESERVE_BYTES
-                        && self.shrink(path, bytes).unwrap_or(false) =>
-                {
-                    bytes *= 2
-                }
-                result => return result,
+            let result = write();
+            let lacks_space = result.as_ref().is_err_and(is_disk_full);
+            if !lacks_space || release_bytes > RESERVE_BYTES {
+                return result;
             }
+            let has_released = self.shrink(path, release_bytes).unwrap_or(false);
+            if !has_released {
+                return result;
+            }
+            release_bytes *= 2;
         }
     }
 
@@ -101,6 +106,7 @@ impl ReserveDisk {
         Ok(len > 0)
     }
 
+    /// Opens a file with `open`, and wraps it so that its writes draw on the reserve.
     fn wrap(
         &self,
         path: &Path,

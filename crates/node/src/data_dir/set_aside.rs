@@ -159,19 +159,18 @@ impl DataDir {
         old_files: OldFiles,
         unix_ms: u64,
     ) -> Result<(), Error> {
-        // The member may have waited for long, and somebody may have put other files here.
-        let is_unchanged = self.read(false).is_ok_and(|now| now.copy == facts.copy);
+        // The member may have waited for a long time, and somebody may have put other files here. Those must be kept.
+        let is_unchanged = self
+            .read(false)
+            .is_ok_and(|current| current.copy == facts.copy);
+        let old_files = if is_unchanged {
+            old_files
+        } else {
+            OldFiles::Kept
+        };
         let old_id = note.old_id;
         let was_removed = note.was_removed;
-        self.move_aside(
-            facts,
-            note,
-            if is_unchanged {
-                old_files
-            } else {
-                OldFiles::Kept
-            },
-        )?;
+        self.move_aside(facts, note, old_files)?;
         if !was_removed {
             let mut repairs = facts.repairs.clone();
             repairs.add_rejoin(old_id, unix_ms);
@@ -180,7 +179,8 @@ impl DataDir {
         Ok(())
     }
 
-    /// Prepares a repair, after which the log goes on. It is copied if it may have entries that the cluster lacks.
+    /// Frees the destinations for the files that a repair replaces. With `copies_log`, also keeps a copy of the WAL,
+    /// which may have entries that the cluster lacks.
     pub(crate) fn prepare_repair(
         &self,
         facts: &Facts,
@@ -229,6 +229,8 @@ impl DataDir {
         }
     }
 
+    /// Frees the paths for the replaced WAL and database. Files from an earlier replacement are removed if the lineage
+    /// in `proof` contains theirs, and are renamed otherwise.
     fn make_way(&self, proof: Option<&Lineage>) -> Result<(), Error> {
         let places = [
             self.options.wal_dir().join(REPLACED_DIR),
@@ -239,18 +241,21 @@ impl DataDir {
             .map_err(disk_error("keep the replaced files in", self.path()))
     }
 
-    /// Moves the database to its free place, or removes it.
+    /// Renames the database to `REPLACED_FILE`. Removes it instead if it is only evidence, and the disk lacks room for
+    /// two more databases.
     pub(crate) fn move_database(&self, facts: &Facts, old_files: OldFiles) -> Result<(), Error> {
         let disk = &*self.disk;
         let old = backend_path(self.path());
-        let moved = || {
+        let rename_or_remove = || {
             let old = disk.resolve(&old)?;
             if !disk.exists(&old)? {
                 return Ok(());
             }
-            let bytes = disk.open(&old, OpenMode::Read).and_then(|file| file.len());
-            let free = disk.free_space(&self.snap_dir()).ok().flatten();
-            let has_room = free.is_none_or(|free| bytes.is_ok_and(|bytes| free.bytes / 2 >= bytes));
+            let file_bytes = disk.open(&old, OpenMode::Read).and_then(|file| file.len());
+            let has_room = match disk.free_space(&self.snap_dir()) {
+                Ok(Some(free)) => file_bytes.is_ok_and(|bytes| free.bytes / 2 >= bytes),
+                Ok(None) | Err(_) => true,
+            };
             if old_files == OldFiles::Evidence && !has_room {
                 disk.remove_file(&old)?;
             } else {
@@ -259,26 +264,26 @@ impl DataDir {
             }
             disk.sync_dir(&self.snap_dir())
         };
-        moved().map_err(disk_error("move", &old))
+        rename_or_remove().map_err(disk_error("move", &old))
     }
 }
 
-/// Returns the history of the files if the cluster has all of it.
+/// Returns the lineage of the files if the cluster is proven to have all their data.
 fn proof(facts: &Facts, old_files: OldFiles) -> Option<&Lineage> {
-    facts
-        .copy
-        .as_ref()?
-        .whole
-        .as_ref()
-        .filter(|_| old_files == OldFiles::Evidence)
+    match old_files {
+        OldFiles::Evidence => facts.copy.as_ref()?.whole.as_ref(),
+        OldFiles::Kept => None,
+    }
 }
 
+/// Stores the lineage of replaced files next to them, if the cluster is proven to have their data.
 fn mark(disk: &dyn Disk, place: &Path, proof: Option<&Lineage>) -> io::Result<()> {
     let path = place.with_added_extension(MARK);
-    proof.map_or(Ok(()), |history| notes::write_checked(disk, &path, history))
+    proof.map_or(Ok(()), |lineage| notes::write_checked(disk, &path, lineage))
 }
 
-/// Frees the places of the log and of the database. Files that were replaced together get the same number.
+/// Frees the paths in `places`, which may hold files of an earlier replacement. Such files are removed if their marked
+/// lineage is contained in `proof`. The others get the next free number as an extension, the same for all of them.
 fn make_way(disk: &dyn Disk, places: &[PathBuf], proof: Option<&Lineage>) -> io::Result<()> {
     let mut kept = Vec::new();
     for place in places {
@@ -335,6 +340,7 @@ fn remove(disk: &dyn Disk, place: &Path) -> io::Result<()> {
     disk.remove_dir(place)
 }
 
+/// Moves the WAL segments to the subdirectory `REPLACED_DIR` durably, and marks it with the lineage in `proof`.
 fn move_log(disk: &dyn Disk, wal_dir: &Path, proof: Option<&Lineage>) -> io::Result<()> {
     let segments = files_of_kind(disk, wal_dir, "wal")?;
     if segments.is_empty() {
@@ -359,7 +365,8 @@ fn copy_log(disk: &dyn Disk, wal_dir: &Path) -> io::Result<()> {
     disk.sync_dir(&replaced)
 }
 
-/// They belong to the old id, and hold no data. A start removes all other files that a member leaves there.
+/// Removes the WAL snapshots, which belong to the old ID and hold no data. A start removes the temporary files that a
+/// member leaves in `snap_dir`.
 fn remove_snapshots(disk: &dyn Disk, snap_dir: &Path) -> io::Result<()> {
     create_dir_durable(disk, snap_dir)?;
     for name in files_of_kind(disk, snap_dir, "snap")? {
@@ -368,6 +375,7 @@ fn remove_snapshots(disk: &dyn Disk, snap_dir: &Path) -> io::Result<()> {
     disk.sync_dir(snap_dir)
 }
 
+/// Returns the names of the files in `dir` with this extension. A missing directory has none.
 fn files_of_kind(disk: &dyn Disk, dir: &Path, extension: &str) -> io::Result<Vec<PathBuf>> {
     if !disk.exists(dir)? {
         return Ok(Vec::new());

@@ -26,12 +26,16 @@ pub(super) fn shrink_if_disk_is_full(
 ) -> Result<Backend, Error> {
     let in_use_bytes = backend.sizes().in_use_bytes;
     let file_bytes = backend.disk_bytes()?;
-    // A startup probe that has ended the last attempt would end this one too.
+    // A startup probe that has killed the last attempt would kill this one too, so it is retried only if space is very
+    // low.
     let wanted_bytes = match backend.was_shrink_interrupted() {
         true => MARGIN_BYTES_MIN,
         false => (in_use_bytes + margin_bytes(in_use_bytes)).min(MARGIN_BYTES_MAX),
     };
-    let is_full = || matches!(place.disk.free_space(&place.snap_dir), Ok(Some(free)) if free.bytes < wanted_bytes);
+    let is_full = || match place.disk.free_space(&place.snap_dir) {
+        Ok(Some(free)) => free.bytes < wanted_bytes,
+        Ok(None) | Err(_) => false,
+    };
     if !is_oversized(file_bytes, in_use_bytes, GAIN_BYTES_MIN) || backend.has_damage() || !is_full()
     {
         return Ok(backend);

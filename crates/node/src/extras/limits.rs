@@ -44,7 +44,7 @@ struct Worker {
     shared: Arc<Shared>,
     live: CurrentStores,
     path: Option<PathBuf>,
-    /// Contents at the last look, and those that were last parsed.
+    /// Contents of the file at the last check, and the contents that were parsed last.
     seen: Option<Contents>,
     parsed: Option<Contents>,
 }
@@ -61,15 +61,17 @@ pub(crate) fn check_file(config: &Config) -> Result<Vec<String>, String> {
     checked.map_err(|why| format!("cannot use --limits-file {}: {why}", path.display()))
 }
 
+/// Reads the file, unless it is larger than `FILE_BYTES_MAX`.
 #[expect(clippy::disallowed_methods, reason = "a flag names this file")]
 fn read(path: &Path) -> Contents {
     let mut bytes = Vec::new();
-    let read = std::fs::File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    match read.map_err(|error| error.to_string())? as u64 > FILE_BYTES_MAX {
-        true => Err("it is larger than 4 MiB".to_owned()),
-        false => Ok(bytes),
+    let len = std::fs::File::open(path)
+        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+        .map_err(|error| error.to_string())?;
+    if len as u64 > FILE_BYTES_MAX {
+        return Err("it is larger than 4 MiB".to_owned());
     }
+    Ok(bytes)
 }
 
 fn parse(contents: &Contents) -> Result<Rules, String> {
@@ -125,15 +127,18 @@ impl Drop for Limits {
 }
 
 impl Worker {
+    /// Reloads the file and updates the limiter's counts, until the member stops. Runs more often while keys change.
     fn run(&mut self, woken: &Receiver<()>) {
-        let mut looked = Instant::now();
-        let mut revision = 0;
+        let mut file_checked_at = Instant::now();
+        let mut last_revision = 0;
         while !self.shared.is_stopped.load(Ordering::Acquire) {
-            if looked.elapsed() >= tasks::LIMITS.period {
-                looked = Instant::now();
-                // A file that is being written can be valid, and still lack its end.
+            if file_checked_at.elapsed() >= tasks::LIMITS.period {
+                file_checked_at = Instant::now();
+                // A half-written file can be valid, so it is used only when two checks find the same contents.
                 let contents = self.path.as_deref().map(read);
-                if std::mem::replace(&mut self.seen, contents) == self.seen {
+                let is_stable = contents == self.seen;
+                self.seen = contents;
+                if is_stable {
                     self.use_file();
                 }
             }
@@ -143,24 +148,24 @@ impl Worker {
                     .maintain(self.shared.clock.now_ms(), stores)
             });
             notices.iter().for_each(log);
-            let current = self.live.reader().current_revision();
-            let is_idle = std::mem::replace(&mut revision, current) == current;
-            let _ = woken.recv_timeout(if is_idle {
+            let revision = self.live.reader().current_revision();
+            let is_idle = revision == last_revision;
+            last_revision = revision;
+            let pause = if is_idle {
                 tasks::LIMITS.period
             } else {
                 BUSY_INTERVAL
-            });
+            };
+            let _ = woken.recv_timeout(pause);
         }
     }
 
     /// Takes the rules from the contents that were seen last, if those are new.
     fn use_file(&mut self) {
-        let Some((contents, path)) = self
-            .seen
-            .as_ref()
-            .zip(self.path.as_ref())
-            .filter(|_| self.seen != self.parsed)
-        else {
+        if self.seen == self.parsed {
+            return;
+        }
+        let (Some(contents), Some(path)) = (&self.seen, &self.path) else {
             return;
         };
         let file = path.display();
@@ -178,7 +183,8 @@ impl Worker {
             }
             Err(error) => {
                 tracing::warn!(%file, error, "rejected the limits file; the previous rules still apply");
-                self.shared.file.lock().1 = true;
+                let (_, is_failing) = &mut *self.shared.file.lock();
+                *is_failing = true;
             }
         }
         self.parsed.clone_from(&self.seen);
@@ -219,27 +225,31 @@ impl Shared {
             return;
         }
         text.own_metric("quorate_limit_reached_prefixes");
-        for (rule, own) in &figures {
-            let mode = if own.is_enforced { "enforce" } else { "warn" };
-            // The doctor splits labels at quotes.
-            let prefix = own
-                .prefix
-                .as_ref()
-                .filter(|_| self.names_prefixes)
-                .map(|prefix| prefix.replace('"', r"\x22"));
-            text.labelled_sample(&[mode, &prefix.unwrap_or_default(), rule], own.reached);
+        for (rule, figure) in &figures {
+            let mode = if figure.is_enforced {
+                "enforce"
+            } else {
+                "warn"
+            };
+            let prefix = match &figure.prefix {
+                // `quoratectl doctor` splits labels at quotes.
+                Some(prefix) if self.names_prefixes => prefix.replace('"', r"\x22"),
+                _ => String::new(),
+            };
+            text.labelled_sample(&[mode, &prefix, rule], figure.reached);
         }
         text.own_metric("quorate_limit_refused_writes_total");
-        for (rule, own) in &figures {
-            text.labelled_sample(&[rule], own.refused);
+        for (rule, figure) in &figures {
+            text.labelled_sample(&[rule], figure.refused);
         }
         text.own_metric("quorate_limit_usage_ratio");
-        for (rule, own) in &figures {
-            for resource in Resource::ALL
-                .into_iter()
-                .filter(|resource| own.limits.of(*resource) > 0)
-            {
-                let ratio = own.used.of(resource) as f64 / own.limits.of(resource) as f64;
+        for (rule, figure) in &figures {
+            for resource in Resource::ALL {
+                let limit = figure.limits.of(resource);
+                if limit == 0 {
+                    continue;
+                }
+                let ratio = figure.used.of(resource) as f64 / limit as f64;
                 text.labelled_float_sample(&[resource.name(), rule], ratio);
             }
         }

@@ -23,10 +23,11 @@ impl RootUser {
     /// Returns the user if the flags name a password.
     ///
     /// # Errors
-    /// `--require-auth` lacks a password, or it or a new member gets one that cannot be read or used.
+    /// `--require-auth` is set without a password. Or the password cannot be read or used, and the member has no data
+    /// yet or has `--require-auth`.
     pub fn of(config: &Config) -> Result<Option<Self>, String> {
         match Self::read(config) {
-            // etcd starts with such a variable.
+            // etcd ignores the password's environment variable, so an existing member must still start with a bad one.
             Err(error)
                 if has_database(&PinnedDisk::default(), &config.data_dir)
                     && !config.platform().requires_auth =>
@@ -43,6 +44,7 @@ impl RootUser {
         Self::read(config).ok()?.map(|user| user.password)
     }
 
+    /// Reads and validates the password, and generates a salt. Returns `None` if the flags name no password.
     fn read(config: &Config) -> Result<Option<Self>, String> {
         let is_required = config.platform().requires_auth;
         let text = match &config.platform().root_password {
@@ -75,7 +77,8 @@ impl RootUser {
         if handles.auth.is_enabled() {
             return true;
         }
-        // etcd ignores the variable. So this cluster may have clients that a password would lock out.
+        // etcd ignores the password's environment variable, so a cluster with data may have clients that it would lock
+        // out.
         if !self.is_required && handles.live.reader().current_revision() > 1 {
             tracing::error!(
                 "a root password is set, but authentication is disabled and every client has full access; set --require-auth to enable it"
@@ -102,7 +105,7 @@ impl RootUser {
             Request::AuthUserGrantRole(pb::AuthUserGrantRoleRequest { user, role }),
             Request::AuthEnable(pb::AuthEnableRequest {}),
         ];
-        // Other members may take the same steps meanwhile, so only the end counts.
+        // Other members may make the same requests meanwhile, so failures are ignored and only the final state counts.
         for request in steps {
             let propose = |token| {
                 Submission::Propose(Proposal {

@@ -42,16 +42,20 @@ impl Comparer {
         }
     }
 
+    /// Performs the tasks of a comparison one after another, and passes each result back, until it has no more.
     async fn run_comparison(&self, mut comparison: MemberComparison) {
         let is_connected = |id| {
             self.cluster.transport.is_quorate(id)
                 && self.cluster.transport.active_since(id).is_some()
         };
-        let zero = Instant::now();
+        let started = Instant::now();
         let mut result = TaskResult::Done;
-        while let Some(task) =
-            comparison.next(ms(zero.elapsed()), result, &self.cluster.view, is_connected)
-        {
+        while let Some(task) = comparison.next(
+            ms(started.elapsed()),
+            result,
+            &self.cluster.view,
+            is_connected,
+        ) {
             result = self.perform(task).await;
         }
     }
@@ -81,6 +85,7 @@ impl Comparer {
         TaskResult::Done
     }
 
+    /// Tells these members that their state at `index` differs from the majority's, so that they check it and stop.
     async fn tell_diverged(&self, ids: &[MemberId], index: u64) {
         for id in ids {
             tracing::error!("member-id" = %id, "a member has diverged from the majority and is being told to stop");

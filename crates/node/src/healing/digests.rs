@@ -84,18 +84,25 @@ pub(crate) async fn digest_responses(
     responses
 }
 
+/// Compares the newest digest of the member `id` with this member's digest at the same index. Returns `None` if that
+/// member does not respond.
 async fn digest_response(cluster: &ClusterClient, id: MemberId) -> Option<DigestResponse> {
     let response = cluster
         .transport
         .exchange(id, DIGEST_TOPIC, Bytes::new(), TIMEOUT);
     let theirs = DigestAt::decode(&response.await.ok()?);
     let applied = cluster.view.applied();
-    let differs_at = match theirs.zip(own_digest_at(&cluster.local_client, 0).await) {
-        Some((theirs, _)) => own_digest_at(&cluster.local_client, theirs.index)
-            .await
-            .and_then(|own| (own != theirs).then_some(theirs.index)),
-        // A digest is unknown after a restore or a take-over, and only the states can show that the two are alike.
-        None => Some(applied),
+    let own_newest = own_digest_at(&cluster.local_client, 0).await;
+    let differs_at = if let Some(theirs) = theirs
+        && own_newest.is_some()
+    {
+        let own = own_digest_at(&cluster.local_client, theirs.index).await;
+        let differs = own.is_some_and(|own| own != theirs);
+        differs.then_some(theirs.index)
+    } else {
+        // A digest is unknown after a restore or a conversion from etcd. Only a comparison of the full states can then
+        // show that the members agree, so this counts as a difference.
+        Some(applied)
     };
     Some(DigestResponse { id, differs_at })
 }

@@ -50,7 +50,7 @@ impl HashChecker {
             let is_warning_due =
                 self.unanswered
                     .record_answer("hash", id, answer.is_ok(), Instant::now());
-            if let Some(error) = answer.as_ref().err().filter(|_| is_warning_due) {
+            if is_warning_due && let Err(error) = &answer {
                 tracing::warn!("remote-peer-id" = %id, "requested-revision" = revision, error = %error, "failed hash kv request");
             }
             hashes.push((id, answer.ok()));
@@ -95,7 +95,7 @@ impl HashChecker {
             self.raise_corrupt_alarm(id).await;
         }
         tracing::info!(
-            "number-of-peers-checked" = others.iter().filter(|(_, h)| h.is_some()).count(),
+            "number-of-peers-checked" = others.iter().filter(|(_, hash)| hash.is_some()).count(),
             "finished peer corruption check"
         );
     }
@@ -120,9 +120,10 @@ impl HashChecker {
         let timeout = GoDuration::from(self.cluster.timeout);
         tracing::info!("local-member-id" = %own, %timeout, "starting compact hash check");
         let hashes = self.cluster.live.reader().compaction_hashes();
-        let known = *checked;
+        let checked_before = *checked;
         let mut count = 0;
-        for hash in hashes.iter().rev().take_while(|h| h.revision > known) {
+        let newest_first = hashes.iter().rev();
+        for hash in newest_first.take_while(|hash| hash.revision > checked_before) {
             let others = self.hashes_of_others(hash.revision).await;
             if others.is_empty() {
                 continue;
@@ -184,10 +185,10 @@ fn find_corrupt_member(
     }
     others.iter().find_map(|(id, hash)| {
         let hash = hash.as_ref()?;
-        let is_wrong = hash.revision > after.revision
-            || hash.compact_revision > after.compact_revision
-            || hash.compact_revision == before.compact_revision && hash.hash != before.hash;
-        is_wrong.then_some(*id)
+        let is_ahead =
+            hash.revision > after.revision || hash.compact_revision > after.compact_revision;
+        let differs = hash.compact_revision == before.compact_revision && hash.hash != before.hash;
+        (is_ahead || differs).then_some(*id)
     })
 }
 
@@ -214,16 +215,14 @@ fn compare_compaction_hashes(
             all_agree: compared == others.len(),
         };
     }
+    // `others` lacks this member, so this is more than half of all members.
     let quorum = others.len().div_ceil(2) + 1;
-    let right = by_hash.values().position(|ids| ids.len() >= quorum);
-    let corrupt = match right {
+    let majority = by_hash.iter().find(|(_, ids)| ids.len() >= quorum);
+    let corrupt = match majority.map(|(hash, _)| *hash) {
         None => vec![MemberId(0)],
-        Some(right) => {
-            let wrong = by_hash
-                .into_values()
-                .enumerate()
-                .filter(|(n, _)| *n != right);
-            wrong.flat_map(|(_, ids)| ids).collect()
+        Some(majority_hash) => {
+            by_hash.remove(&majority_hash);
+            by_hash.into_values().flatten().collect()
         }
     };
     HashComparison {
@@ -245,13 +244,12 @@ pub(crate) async fn check_at_start(checker: &HashChecker) -> Result<(), StartErr
         return Err(StartError::NoHash(own));
     };
     let others = checker.hashes_of_others(hash.hash_revision).await;
-    let differs = |(_, other): &PeerHash| {
-        other
-            .as_ref()
-            .is_some_and(|o| o.compact_revision == hash.compact_revision && o.hash != hash.hash)
-    };
-    let differing = |other: &PeerHash| differs(other).then_some(other.0);
-    if let Some(id) = others.iter().find_map(differing) {
+    let differs =
+        |other: &HashKv| other.compact_revision == hash.compact_revision && other.hash != hash.hash;
+    let differing_peer = others
+        .iter()
+        .find(|(_, other)| other.as_ref().is_some_and(differs));
+    if let Some((id, _)) = differing_peer {
         tracing::warn!(
             "local-member-id" = %own, "local-member-revision" = hash.hash_revision, "local-member-hash" = hash.hash,
             "remote-peer-id" = %id, "found different hash values from remote peer"

@@ -5,6 +5,7 @@ use quorate_core::{LagWatchdog, MemberStatus};
 
 use crate::tasks;
 
+/// Checks once per period whether this member keeps up with its leader, and publishes that in its status.
 pub(crate) async fn watch(view: Arc<MemberStatus>, election_timeout_ms: u64) {
     let mut watchdog = LagWatchdog::new(election_timeout_ms);
     let mut was_behind = false;
@@ -13,18 +14,24 @@ pub(crate) async fn watch(view: Arc<MemberStatus>, election_timeout_ms: u64) {
         let committed = view.leader_committed();
         let applied = view.applied();
         // The clients of a sole voter have no other member to turn to.
-        let has_others =
-            view.members().iter().filter(|m| !m.is_learner).count() > 1 || view.is_learner();
-        view.set_lagging(watchdog.check(committed, applied) && has_others);
+        let voters = view
+            .members()
+            .iter()
+            .filter(|member| !member.is_learner)
+            .count();
+        let has_others = voters > 1 || view.is_learner();
+        let is_lagging = watchdog.check(committed, applied);
+        view.set_lagging(is_lagging && has_others);
         let is_behind = view.is_behind();
-        match (std::mem::replace(&mut was_behind, is_behind), is_behind) {
-            (false, true) => tracing::warn!(
+        if is_behind && !was_behind {
+            tracing::warn!(
                 "committed-index" = committed,
                 "applied-index" = applied,
                 "this member does not keep up with its leader; check its disk and its network"
-            ),
-            (true, false) => tracing::info!("this member has caught up with its leader"),
-            _ => {}
+            );
+        } else if was_behind && !is_behind {
+            tracing::info!("this member has caught up with its leader");
         }
+        was_behind = is_behind;
     }
 }

@@ -37,6 +37,7 @@ impl CatchUp {
     }
 }
 
+/// Adds a learner at the peer URLs in `body`, unless an existing member responds there.
 pub(crate) async fn handle_join_request(
     cluster: &ClusterClient,
     body: &[u8],
@@ -46,12 +47,12 @@ pub(crate) async fn handle_join_request(
     let peer_urls = serde_json::from_slice(body).ok().filter(is_valid);
     let peer_urls = peer_urls.ok_or(RejectReason::Other("malformed peer URLs".to_owned()))?;
     // A learner at the address of a member would get that member's messages.
-    let found = cluster.transport.member_at_unless_silent(
+    let existing_member = cluster.transport.member_at_unless_silent(
         peer_urls.clone(),
         cluster.addresses.connected_ids(),
         LAG_MAX,
     );
-    if let Ok(Some(id)) = found.await {
+    if let Ok(Some(id)) = existing_member.await {
         return Err(RejectReason::Other(format!(
             "member {id} already uses these peer URLs; correct --initial-advertise-peer-urls"
         )));
@@ -67,6 +68,7 @@ pub(crate) async fn handle_join_request(
     Ok(Bytes::new())
 }
 
+/// Promotes the learner whose ID is in `body`, if this member can reach it at its peer URLs.
 pub(crate) async fn handle_promote_request(
     cluster: &ClusterClient,
     body: &[u8],
@@ -77,12 +79,12 @@ pub(crate) async fn handle_promote_request(
         return Err(RejectReason::MemberNotFound);
     }
     let urls = cluster.addresses.urls_of(id);
-    // Entries reach it over its own connections, but a snapshot would not.
-    let found =
+    // The learner gets entries over the connections that it opens, but a snapshot needs its peer URLs to work.
+    let member_at_urls =
         cluster
             .transport
             .member_at(urls, cluster.addresses.connected_ids(), cluster.timeout / 2);
-    if found.await.ok().flatten() != Some(id) {
+    if member_at_urls.await.ok().flatten() != Some(id) {
         return Err(RejectReason::Other(
             "the leader cannot reach this learner at its peer URLs; correct them with `quoratectl member update`".to_owned(),
         ));
@@ -91,33 +93,41 @@ pub(crate) async fn handle_promote_request(
     Ok(Bytes::new())
 }
 
-/// Has this member promoted whenever it is a learner that has caught up. Ends once it is a voter.
+/// Requests this member's promotion whenever it has caught up as a learner. Ends once it is a voter.
 pub(crate) async fn promote_when_caught_up(cluster: ClusterClient, api: ClientApi) {
-    let own = cluster.view.member_id().0;
+    let own_id = cluster.view.member_id().0;
+    let is_voter = || {
+        let members = cluster.view.members();
+        members
+            .iter()
+            .any(|member| member.id == own_id && !member.is_learner)
+    };
     let mut catch_up = CatchUp::default();
-    let mut logged = String::new();
-    while !cluster
-        .view
-        .members()
-        .iter()
-        .any(|m| m.id == own && !m.is_learner)
-    {
+    let mut logged_error = String::new();
+    while !is_voter() {
         let read = cluster
             .local_client
             .request(|token| Submission::ReadIndex { token });
+        // Each round takes `LAG_MAX`, even if the read is faster.
         let (read, ()) = tokio::join!(timeout(LAG_MAX, read), sleep(LAG_MAX));
-        if catch_up.record_read(matches!(read, Ok(SubmitResult::ReadReady)))
-            && let Err(error) = ask_for_promotion(&cluster, &api).await
-            && std::mem::replace(&mut logged, error.clone()) != error
+        let is_in_time = matches!(read, Ok(SubmitResult::ReadReady));
+        let has_caught_up = catch_up.record_read(is_in_time);
+        if !has_caught_up {
+            continue;
+        }
+        if let Err(error) = ask_for_promotion(&cluster, &api).await
+            && error != logged_error
         {
             tracing::warn!(
                 error,
                 "this learner has caught up, but its promotion failed; retrying"
             );
+            logged_error = error;
         }
     }
 }
 
+/// Asks the leader to promote this member, by etcd's protocol if the leader does not support Quorate's.
 async fn ask_for_promotion(cluster: &ClusterClient, api: &ClientApi) -> Result<(), String> {
     let own = cluster.view.member_id();
     let leader = cluster.view.leader();
@@ -131,23 +141,23 @@ async fn ask_for_promotion(cluster: &ClusterClient, api: &ClientApi) -> Result<(
         }
         result => result.map(drop).map_err(|error| error.to_string()),
     };
-    if result.is_err() {
-        // An earlier request may have succeeded, and this member has not applied that yet.
-        let read = cluster
-            .local_client
-            .request(|token| Submission::ReadIndex { token });
-        read.await;
+    if result.is_ok() {
+        return Ok(());
     }
-    result.or_else(|error| {
-        if cluster.view.is_learner() {
-            Err(error)
-        } else {
-            Ok(())
-        }
-    })
+    // An earlier request may have succeeded, and this member may not have applied that yet.
+    cluster
+        .local_client
+        .request(|token| Submission::ReadIndex { token })
+        .await;
+    if cluster.view.is_learner() {
+        result
+    } else {
+        Ok(())
+    }
 }
 
-/// With authentication, etcd promotes only for `root`, who must log in at a client port.
+/// Asks the leader for this member's promotion by etcd's protocol. That uses the peer port, unless authentication is
+/// enabled: etcd then promotes only for `root`, who must log in at a client port.
 async fn ask_etcd_for_promotion(
     cluster: &ClusterClient,
     api: &ClientApi,
@@ -156,7 +166,7 @@ async fn ask_etcd_for_promotion(
     let own = cluster.view.member_id();
     let cluster_id = cluster.view.cluster_id();
     let mut members = cluster.view.members().to_vec();
-    // A follower would pass its token on, and the leader may have another kind.
+    // Only the leader is asked. A follower would forward its auth token, and the leader may use another kind of token.
     members.retain(|member| member.id == leader.0);
     if cluster.auth.is_enabled() {
         let api = api.clone();

@@ -28,13 +28,14 @@ const WARNING_ROUNDS: u32 = 60;
 /// New peer URLs of a member.
 type Update = (MemberId, Vec<String>);
 
-/// Records the listed URLs, and ends when this member has stored them.
+/// Replaces the members' old peer URLs with those of `--initial-cluster`, waits until this member's database has them,
+/// and marks the move as recorded in `moved.json`.
 pub(crate) async fn record(cluster: ClusterClient, mut moved: Moved, data_dir: PathBuf) {
     tracing::info!("dialing the other members at the peer URLs in --initial-cluster");
     warn_about_unlisted(&cluster, &moved.listed);
     let members = current_members(&cluster).await;
-    // The entries that this member has caught up on may be from before the move too. They are, if the move has not reached its own
-    // URLs yet. For a member that is not listed, nothing shows that they are not.
+    // The entries that this member has just caught up on may have URLs from before the move. If its own URLs are still
+    // outdated, all current URLs count as old. Those of an unlisted member always do.
     let own = cluster.view.member_id();
     let has_old_own_urls = outdated(&moved.listed, &members)
         .iter()
@@ -51,10 +52,13 @@ pub(crate) async fn record(cluster: ClusterClient, mut moved: Moved, data_dir: P
     while cluster.live.backend().durable().index < applied {
         sleep(tasks::MOVE.period).await;
     }
-    let is_left_behind =
-        |m: &&Member| has_old_urls(&moved, m) && listed_urls(&moved.listed, &members, m).is_none();
+    let is_left_behind = |member: &&Member| {
+        has_old_urls(&moved, member) && listed_urls(&moved.listed, &members, member).is_none()
+    };
     let left_behind = members.iter().filter(is_left_behind);
-    moved.old = left_behind.map(|m| (m.id, m.peer_ur_ls.clone())).collect();
+    moved.old = left_behind
+        .map(|member| (member.id, member.peer_ur_ls.clone()))
+        .collect();
     moved.is_recorded = true;
     let is_complete = moved.old.is_empty();
     cluster.addresses.set_progress(moved.clone());
@@ -72,7 +76,8 @@ pub(crate) async fn record(cluster: ClusterClient, mut moved: Moved, data_dir: P
     }
 }
 
-/// Names the flag in the log for as long as this member has reached no peer, and its flags have other URLs than its files.
+/// Returns a task that recommends `--update-peer-urls` in the log if the flags have other peer URLs than the database.
+/// It ends once this member has a leader or reaches a peer.
 pub(crate) fn advise(config: &Config, cluster: ClusterClient) -> impl Future<Output = ()> + use<> {
     let mut listed = config.initial_peer_urls();
     let advertised = url_texts(&config.initial_advertise_peer_urls);
@@ -131,6 +136,7 @@ async fn update_until_recorded(cluster: &ClusterClient, moved: &Moved) -> Arc<Ve
             return members;
         }
         rounds += 1;
+        // The first warning comes after followers have had time to record their own URLs.
         if rounds % WARNING_ROUNDS == 2 * FOLLOWER_ROUNDS {
             tracing::warn!(
                 members = ?Vec::from_iter(outdated.iter().map(|(id, _)| id.to_string())),
@@ -138,9 +144,12 @@ async fn update_until_recorded(cluster: &ClusterClient, moved: &Moved) -> Arc<Ve
             );
         }
         for (id, peer_urls) in next_updates(outdated, &members) {
-            if cluster.leads() || id == own && rounds >= FOLLOWER_ROUNDS {
+            let records_own_urls = id == own && rounds >= FOLLOWER_ROUNDS;
+            if cluster.leads() || records_own_urls {
                 // The next round repeats an update that has failed.
-                let _ = (cluster.change_members(MemberChange::Update { id, peer_urls })).await;
+                let _ = cluster
+                    .change_members(MemberChange::Update { id, peer_urls })
+                    .await;
             }
         }
     }
@@ -171,20 +180,27 @@ fn outdated(listed: &PeerUrlsByName, members: &[Member]) -> Vec<Update> {
     members.iter().filter_map(update).collect()
 }
 
-/// Returns the updates that the cluster accepts now. It refuses a URL that another member has, so if members have swapped their
-/// addresses, one of them first gets a URL that leads nowhere.
+/// Returns the updates that the cluster accepts now. It rejects a URL that another member has, so if members have
+/// swapped their addresses, one of them first gets a placeholder URL.
 fn next_updates(mut outdated: Vec<Update>, members: &[Member]) -> Vec<Update> {
-    let holder = |(id, urls): &Update| {
-        let has_one = |m: &&Member| m.peer_ur_ls.iter().any(|url| urls.contains(url));
-        members.iter().filter(|m| m.id != id.0).find(has_one)
+    // Returns another member that still has one of the update's URLs.
+    let blocker_of = |(id, urls): &Update| {
+        let has_one = |member: &&Member| member.peer_ur_ls.iter().any(|url| urls.contains(url));
+        members
+            .iter()
+            .filter(|member| member.id != id.0)
+            .find(has_one)
     };
-    if outdated.iter().any(|update| holder(update).is_none()) {
-        outdated.retain(|update| holder(update).is_none());
+    let is_unblocked = |update: &Update| blocker_of(update).is_none();
+    if outdated.iter().any(is_unblocked) {
+        outdated.retain(is_unblocked);
         return outdated;
     }
-    let in_the_way = outdated.first().and_then(holder);
-    let id = in_the_way.map(|member| MemberId(member.id));
-    Vec::from_iter(id.map(|id| (id, vec![parking_url(id)])))
+    let Some(blocker) = outdated.first().and_then(blocker_of) else {
+        return Vec::new();
+    };
+    let id = MemberId(blocker.id);
+    vec![(id, vec![parking_url(id)])]
 }
 
 #[cfg(test)]

@@ -74,18 +74,22 @@ pub(crate) fn start(
 }
 
 impl Scrubber {
+    /// Runs a scrub whenever one is due or an operator has requested one, until the member stops.
     fn run(&mut self) -> Result<(), Stopped> {
         let view = self.cluster.view.clone();
         let interval = self.interval;
-        let delay_ms =
-            ms(interval.map_or(START_DELAY, |interval| interval.min(START_DELAY))).max(1);
-        let first =
-            Instant::now() + Duration::from_millis(delay_ms + view.member_id().0 % delay_ms);
+        let delay = interval.map_or(START_DELAY, |interval| interval.min(START_DELAY));
+        let delay_ms = ms(delay).max(1);
+        let jitter_ms = view.member_id().0 % delay_ms;
+        let earliest_start = Instant::now() + Duration::from_millis(delay_ms + jitter_ms);
         loop {
             self.sleep(tasks::SCRUB.period)?;
             let mut status = view.scrub();
             let is_due = |interval| unix_time_ms().abs_diff(status.ended_ms) >= ms(interval);
-            status.is_busy |= Instant::now() >= first && interval.is_some_and(is_due);
+            // An operator's request sets `is_busy` too.
+            if Instant::now() >= earliest_start && interval.is_some_and(is_due) {
+                status.is_busy = true;
+            }
             if !status.is_busy {
                 continue;
             }
@@ -143,14 +147,19 @@ impl Scrubber {
         paths.filter_map(len).sum()
     }
 
+    /// Reads the WAL up to the applied index, and returns a description of each damaged segment.
     fn scrub_log(&mut self) -> Vec<String> {
         let reader = LogReader::new(self.cluster.disk.clone(), &self.wal_dir);
         let mut step_bytes = 0;
         let synced = self.cluster.view.applied();
+        // The callback returns false to end the scrub.
         let damage = reader.scrub(synced, &mut |bytes| {
             step_bytes += bytes;
-            step_bytes < LOG_STEP_BYTES
-                || self.pause(std::mem::take(&mut step_bytes) as u64).is_ok()
+            if step_bytes < LOG_STEP_BYTES {
+                return true;
+            }
+            let read_bytes = std::mem::take(&mut step_bytes) as u64;
+            self.pause(read_bytes).is_ok()
         });
         let damage = damage.unwrap_or_else(|error| vec![error]);
         let describe =
@@ -158,10 +167,12 @@ impl Scrubber {
         damage.iter().map(describe).collect()
     }
 
+    /// Verifies the checksums of the database's pages, and returns a description of the damage if a page in use may be
+    /// affected.
     fn scrub_database(&mut self) -> Result<Option<String>, Stopped> {
         let mut position = Some(0);
-        let mut first = None;
-        let mut count = 0;
+        let mut first_suspect = None;
+        let mut suspect_count = 0;
         while let Some(from) = position {
             let step = match self
                 .cluster
@@ -172,12 +183,12 @@ impl Scrubber {
                 Ok(step) => step,
                 Err(error) => return Ok(Some(error.to_string())),
             };
-            first = first.or(step.suspects.first().copied());
-            count += step.suspects.len();
+            first_suspect = first_suspect.or(step.suspects.first().copied());
+            suspect_count += step.suspects.len();
             position = step.next;
             self.pause(step.next.map_or(0, |next| next - from))?;
         }
-        let Some(first) = first else {
+        let Some(first_suspect) = first_suspect else {
             return Ok(None);
         };
         let backend = self.cluster.live.backend();
@@ -196,7 +207,7 @@ impl Scrubber {
             None => "their use could not be checked; scrub this member again".to_owned(),
         };
         Ok(Some(format!(
-            "{} has pages with checksum mismatches ({count}, the first at byte {first}); {effect}",
+            "{} has pages with checksum mismatches ({suspect_count}, the first at byte {first_suspect}); {effect}",
             backend_path(&self.data_dir).display()
         )))
     }
@@ -222,17 +233,20 @@ impl Scrubber {
 /// Says which keys the damage of a database affects, and what to do.
 fn describe_effect(findings: &[Finding]) -> String {
     let keys = BTreeSet::from_iter(findings.iter().flat_map(|finding| &finding.keys));
-    let names = Vec::from_iter(keys.iter().take(NAMED_KEYS_MAX).map(|key| {
+    let quote = |key: &[u8]| {
         let shown = key.get(..NAMED_KEY_BYTES_MAX).unwrap_or(key);
-        let rest = if shown.len() < key.len() { "..." } else { "" };
-        format!("\"{}{rest}\"", shown.escape_ascii())
-    }));
+        let ellipsis = if shown.len() < key.len() { "..." } else { "" };
+        format!("\"{}{ellipsis}\"", shown.escape_ascii())
+    };
+    let names = Vec::from_iter(keys.iter().take(NAMED_KEYS_MAX).map(|key| quote(key)));
     let more = keys.len() - names.len();
     let names = names.join(", ");
-    match (keys.len(), more) {
-        (0, _) => format!("they are in use; {REMEDY}"),
-        (_, 0) => format!("the affected keys include {names}; {REMEDY}"),
-        _ => format!("the affected keys include {names} and {more} more; {REMEDY}"),
+    if keys.is_empty() {
+        format!("they are in use; {REMEDY}")
+    } else if more == 0 {
+        format!("the affected keys include {names}; {REMEDY}")
+    } else {
+        format!("the affected keys include {names} and {more} more; {REMEDY}")
     }
 }
 

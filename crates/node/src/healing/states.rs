@@ -73,6 +73,7 @@ impl StateSummaries {
         requests.join_all().await
     }
 
+    /// Returns the progress of the summary of the member `id`. A failed request counts as finished without a summary.
     async fn progress_of(&self, id: MemberId, index: u64) -> Progress {
         if id == self.cluster.view.member_id() {
             return self.own_progress(index).await;
@@ -96,7 +97,8 @@ impl StateSummaries {
         }
         let mut last = self.last.lock();
         match (*last, self.cluster.view.state_capture()) {
-            (Some((of, progress)), _) if of == index => progress,
+            (Some((last_index, progress)), _) if last_index == index => progress,
+            // Another summary is still running, and only one runs at a time.
             (Some((_, Progress::Pending)), _) => Progress::Pending,
             (_, Some(capture)) if capture.index() == index => {
                 let this = self.clone();
@@ -105,7 +107,8 @@ impl StateSummaries {
                     Ok(()) => Progress::Pending,
                     Err(_) => Progress::Done(None),
                 };
-                last.insert((index, progress)).1
+                *last = Some((index, progress));
+                progress
             }
             _ => Progress::Done(None),
         }

@@ -92,12 +92,12 @@ pub(crate) fn member_config(
 pub(crate) fn member_options(
     disk: &dyn Disk,
     config: &Config,
-    history: Lineage,
+    lineage: Lineage,
     remotes: &[pb::Member],
     leader_within_ms: Option<u64>,
 ) -> Result<MemberOptions, StartError> {
     Ok(MemberOptions {
-        history: Some(history),
+        history: Some(lineage),
         remotes: remotes.to_vec(),
         is_new_history: has_new_history(disk, &config.data_dir)
             .map_err(StartError::FindHistoryMark)?,
@@ -117,22 +117,22 @@ pub(crate) fn member_options(
     })
 }
 
-/// Returns the limits inside the raft loop.
+/// Returns the limits of the Raft loop: the defaults, lowered to fit the memory budgets.
 fn bounds(config: &Config, budgets: &MemoryBudgets) -> quorate_core::Bounds {
-    let most = quorate_core::Bounds::default();
+    let defaults = quorate_core::Bounds::default();
     let batch_bytes = usize::try_from(BATCH_BYTES).unwrap_or(usize::MAX);
     quorate_core::Bounds {
         unflushed_flushes: budgets.unflushed as u64 / flush_bytes(budgets),
         uncommitted_bytes: budgets.uncommitted as u64,
-        inflight_messages: most
+        inflight_messages: defaults
             .inflight_messages
             .min(budgets.peer_messages / batch_bytes),
-        backlog_bytes: most.backlog_bytes.min(budgets.log),
-        held_bytes: most.held_bytes.min(budgets.log),
-        trim_entries: most.trim_entries.min(config.snapshot_count.max(1)),
+        backlog_bytes: defaults.backlog_bytes.min(budgets.log),
+        held_bytes: defaults.held_bytes.min(budgets.log),
+        trim_entries: defaults.trim_entries.min(config.snapshot_count.max(1)),
         catchup_bytes: budgets.catchup,
         snapshot_log_bytes: snapshot_log_bytes(config, budgets),
-        ..most
+        ..defaults
     }
 }
 

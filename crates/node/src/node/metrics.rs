@@ -13,8 +13,9 @@ use crate::healing::{repair, scrub};
 use crate::peers;
 use crate::report::turns;
 
+/// Returns the sources of all metrics of a node.
 pub(super) fn sources(node: &Node, config: &Config) -> Vec<MetricsSource> {
-    let disk = node.metrics.clone();
+    let node_metrics = node.metrics.clone();
     let insight = node.insight.clone();
     let transport = node.transport.clone();
     let view = node.handles.view.clone();
@@ -26,7 +27,7 @@ pub(super) fn sources(node: &Node, config: &Config) -> Vec<MetricsSource> {
         feature_gates(config),
         disk_space(config, node.disk.clone(), live.clone()),
         Box::new(move |text| {
-            disk.render(text);
+            node_metrics.render(text);
             peers::render_foreign_peers(&view, &transport, text);
             scrub::render_metrics(&view, text);
             render_damage(&live, text);
@@ -72,7 +73,7 @@ fn disk_space(config: &Config, disk: Arc<PinnedDisk>, stores: CurrentStores) -> 
 
 fn render_damage(stores: &CurrentStores, text: &mut TextEncoder) {
     let backend = stores.backend().memory_only();
-    let pages = backend.damaged_page().iter().len();
+    let pages = usize::from(backend.damaged_page().is_some());
     let count = (backend.damaged_values().len() + pages) as u64;
     text.own_metric("quorate_backend_damaged_values")
         .sample(&[], count);

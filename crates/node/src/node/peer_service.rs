@@ -158,9 +158,13 @@ impl PeerService {
     /// Checks that the auth token allows member changes, which need the root role if authentication is on.
     fn check_root(&self, token: Option<&str>) -> Result<(), quorate_auth::Error> {
         let identity = self.auth.identity_of_token(token, self.clock.now_ms())?;
-        let none = |_| Vec::new();
-        self.auth
-            .authorize(&identity, Stage::Door, &Operation::MemberChange, none)
+        let no_lease_keys = |_| Vec::new();
+        self.auth.authorize(
+            &identity,
+            Stage::Door,
+            &Operation::MemberChange,
+            no_lease_keys,
+        )
     }
 }
 

@@ -56,7 +56,7 @@ pub(super) struct StartArgs<'a> {
     pub(super) remotes: &'a [pb::Member],
     /// True if this is the first start of the member.
     pub(super) is_new: bool,
-    pub(super) history: quorate_core::Lineage,
+    pub(super) lineage: quorate_core::Lineage,
     pub(super) insight: &'a SharedInsight,
 }
 
@@ -75,8 +75,10 @@ pub(super) struct Peers {
 /// Returns an error if they cannot be started, or if the initial corruption check fails.
 pub(super) fn start(args: StartArgs<'_>) -> Result<Peers, StartError> {
     let config = args.config;
-    let slot = Arc::default();
-    let cluster = start_transport(&args, &slot)?;
+    // The transport needs the topics, whose handlers need the transport. So the slot is filled after the transport
+    // exists.
+    let topics_slot = Arc::default();
+    let cluster = start_transport(&args, &topics_slot)?;
     let peers = Peers {
         connections: PeerConnections {
             cluster: cluster.clone(),
@@ -85,13 +87,13 @@ pub(super) fn start(args: StartArgs<'_>) -> Result<Peers, StartError> {
                 args.queue.clone(),
                 WarmUp::new(args.disk.clone(), config, args.budgets),
             ),
-            handshakes: Handshakes::new(config, cluster.clone(), args.history.clone()),
+            handshakes: Handshakes::new(config, cluster.clone(), args.lineage.clone()),
             capabilities: PeerCapabilities::default(),
             leader_priority: config.healing().leader_priority,
             unanswered: UnansweredRequests::default(),
             clock_zero: args.clock.instant_of(0),
         },
-        topics: slot,
+        topics: topics_slot,
         cluster_clock: ClusterClock::default(),
         backup_report: OwnReport::default(),
         transfers: Transfers::default(),
@@ -110,6 +112,7 @@ pub(super) fn start(args: StartArgs<'_>) -> Result<Peers, StartError> {
     Ok(peers)
 }
 
+/// Starts the task that records new peer URLs, or else the one that warns if the members seem to have moved.
 fn start_move(config: &Config, cluster: &ClusterClient) {
     if let Some(moved) = cluster.addresses.unfinished_move() {
         let record = moves::record(cluster.clone(), moved, config.data_dir.clone());
@@ -119,6 +122,7 @@ fn start_move(config: &Config, cluster: &ClusterClient) {
     }
 }
 
+/// Starts the background tasks that the configuration enables, on the peers' runtime.
 fn start_tasks(config: &Config, peers: &Peers, topics: &Topics, checker: HashChecker) {
     let PeerConnections {
         cluster,
@@ -190,6 +194,7 @@ fn start_tasks(config: &Config, peers: &Peers, topics: &Topics, checker: HashChe
     cluster.start(tasks::EVENTS_FILE, recorder.keep(cluster.pool.clone()));
 }
 
+/// Creates the handlers of the requests that Quorate members send each other.
 fn topics(args: &StartArgs<'_>, peers: &Peers) -> Topics {
     let client = || peers.connections.cluster.clone();
     Topics {
@@ -214,6 +219,7 @@ fn topics(args: &StartArgs<'_>, peers: &Peers) -> Topics {
     }
 }
 
+/// Starts the transport without serving its listeners yet, and returns the client that background tasks use.
 fn start_transport(
     args: &StartArgs<'_>,
     topics: &Arc<OnceLock<Topics>>,
@@ -293,6 +299,7 @@ fn message_handler(
     }
 }
 
+/// Connects to the members of the cluster that this one joins. They are not in its own member list yet.
 fn add_remotes(cluster: &ClusterClient, remotes: &[pb::Member]) {
     for member in remotes {
         let id = MemberId(member.id);

@@ -30,6 +30,8 @@ use crate::storage::feed::{FeedChannels, Feeds};
 use crate::storage::snapshot::SnapshotReceiver;
 use crate::tasks::{self, Workers};
 
+/// Starts a node on an opened data directory: first the member, which replays its WAL, then the peer connections, and
+/// then the Raft loop and the other threads.
 pub(super) fn start<R: ReplySink + Send + 'static>(
     dir: OpenedDir,
     mut options: Options<'_, R>,
@@ -43,35 +45,36 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
     let is_shadow = dir.shadow.is_some();
     let clock = Clock::start();
     let member_config = member_config(config, &options.budgets, &opened, is_shadow);
-    let features = member_options(
+    let member_options = member_options(
         &*dir.disk,
         config,
-        dir.history,
+        dir.lineage,
         &dir.remotes,
         dir.leader_within_ms,
     )?;
     let log = opened.log;
     let stores = opened.stores;
-    let member = start_member(&options, member_config, features, log, stores, clock)?;
+    let member = start_member(&options, member_config, member_options, log, stores, clock)?;
     let queue = Queue::with_message_bytes_max(options.budgets.uncommitted);
     let handles = handles_of(&member, &queue);
     let workers = Workers::new(&queue);
     workers.start_pool().map_err(StartError::Thread)?;
-    let place = opened.place;
-    let recovery = dir.recovery;
-    let restore = options.restore;
-    let events = queue.clone();
-    let threads = workers.clone();
     let metrics = dir.metrics;
-    let snapshot_receiver =
-        SnapshotReceiver::new(place, recovery, restore, events, threads, metrics.clone());
+    let snapshot_receiver = SnapshotReceiver::new(
+        opened.place,
+        dir.recovery,
+        options.restore,
+        queue.clone(),
+        workers.clone(),
+        metrics.clone(),
+    );
     let peer_threads = PeerThreads::start(options.processors).map_err(StartError::Thread)?;
     let (insight, activity_calls) = SharedInsight::new(config, &dir.disk, dir.is_forced);
     let peers = peer_startup::start(peer_startup::StartArgs {
         config,
         disk: &dir.disk,
         budgets: options.budgets,
-        history: member.history_summary().history,
+        lineage: member.history_summary().history,
         handles: &handles,
         local_client: &LocalClient::new(queue.clone()),
         snapshot_receiver: &snapshot_receiver,
@@ -228,13 +231,13 @@ fn start_raft_loop<R: ReplySink + Send + 'static>(
 fn start_member<R>(
     options: &Options<'_, R>,
     config: quorate_core::Config,
-    features: MemberOptions,
+    member_options: MemberOptions,
     log: RecoveredLog,
     stores: Stores,
     clock: Clock,
 ) -> Result<Member, StartError> {
     let logger = RaftLogger::new_slog_logger(options.logger, config.member_id);
-    Member::with_options(config, features, log, stores, &logger, clock.now_ms())
+    Member::with_options(config, member_options, log, stores, &logger, clock.now_ms())
         .map_err(|e| StartError::Raft(e.into()))
 }
 

@@ -32,6 +32,7 @@ pub(super) struct Topics {
 }
 
 impl Topics {
+    /// Passes a request to the handler of its topic, and returns the response.
     pub(super) async fn handle(&self, topic: &str, body: Bytes) -> Result<Bytes, RejectReason> {
         let cluster = &self.cluster;
         match topic {

@@ -117,16 +117,24 @@ impl PeerCapabilities {
         let known = self.0.lock();
         let mut priorities = BTreeMap::new();
         let mut binding = BTreeSet::new();
-        for (id, (since, told)) in known.iter() {
-            if transport.active_since(*id) == Some(*since) {
-                priorities.extend(told.leader_priority.map(|priority| (*id, priority)));
-                binding.extend(told.capabilities.contains(BOUND_PROPOSALS).then_some(*id));
+        for (id, (since, peer)) in known.iter() {
+            // The capabilities hold only for the connection over which they were reported.
+            if transport.active_since(*id) != Some(*since) {
+                continue;
+            }
+            if let Some(priority) = peer.leader_priority {
+                priorities.insert(*id, priority);
+            }
+            if peer.capabilities.contains(BOUND_PROPOSALS) {
+                binding.insert(*id);
             }
         }
         member.set_leader_priorities(own_priority, priorities);
         member.set_binding_peers(binding);
     }
 
+    /// Requests the capabilities of a connected Quorate member unless they are known, and logs them if they have
+    /// changed.
     async fn ask(&self, transport: &Transport, id: MemberId) {
         let Some(since) = transport.active_since(id) else {
             return;
@@ -135,11 +143,13 @@ impl PeerCapabilities {
             return;
         }
         let response = transport.exchange(id, CAPABILITIES_TOPIC, Bytes::new(), TIMEOUT);
-        if let Some(told) = Capabilities::from_response(response.await)
-            && self.insert(id, since, &told)
-        {
-            let names = Vec::from_iter(told.capabilities).join(",");
-            tracing::info!("remote-peer-id" = %id, release = told.release, capabilities = names, "peer runs Quorate");
+        let Some(peer) = Capabilities::from_response(response.await) else {
+            return;
+        };
+        let has_changed = self.insert(id, since, &peer);
+        if has_changed {
+            let names = Vec::from_iter(peer.capabilities).join(",");
+            tracing::info!("remote-peer-id" = %id, release = peer.release, capabilities = names, "peer runs Quorate");
         }
     }
 }

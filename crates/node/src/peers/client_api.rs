@@ -65,6 +65,7 @@ impl ClientApi {
         self.call(cluster_id, members, "Cluster/MemberPromote", request)
     }
 
+    /// Makes one call to a voter among `members`, after checking that it belongs to the cluster `cluster_id`.
     fn call(
         &self,
         cluster_id: ClusterId,
@@ -83,14 +84,14 @@ impl ClientApi {
         let result = runtime.block_on(async {
             let client = Client::new(settings).await.map_err(text)?;
             let deadline = Some(Instant::now() + TIMEOUT);
-            let list = pb::MemberListRequest { linearizable: true };
-            let list = client.call(
+            let list_request = pb::MemberListRequest { linearizable: true };
+            let listing = client.call(
                 "Cluster/MemberList",
-                &list,
+                &list_request,
                 deadline,
                 RetryPolicy::Repeatable,
             );
-            let list: pb::MemberListResponse = list.await.map_err(text)?;
+            let list: pb::MemberListResponse = listing.await.map_err(text)?;
             // A client URL such as 127.0.0.1 may lead anywhere.
             if list.header.map(|header| header.cluster_id) != Some(cluster_id.0) {
                 return Err("the members' client URLs lead to another cluster".to_owned());

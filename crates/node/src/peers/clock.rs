@@ -26,13 +26,14 @@ impl ClusterClock {
         loop {
             tokio::time::sleep(tasks::CLOCK.period).await;
             let peers = transport.metrics().into_iter().filter(|peer| peer.known);
-            let differences = peers.filter_map(|p| Some(p.clock_difference_ns? / 1_000_000));
-            let present = correction.load(Ordering::Relaxed);
-            let wanted = clock_correction(present, differences);
-            if wanted != present {
-                correction.store(wanted, Ordering::Relaxed);
+            let differences_ms =
+                peers.filter_map(|peer| Some(peer.clock_difference_ns? / 1_000_000));
+            let current_ms = correction.load(Ordering::Relaxed);
+            let wanted_ms = clock_correction(current_ms, differences_ms);
+            if wanted_ms != current_ms {
+                correction.store(wanted_ms, Ordering::Relaxed);
                 tracing::info!(
-                    "correction-ms" = wanted,
+                    "correction-ms" = wanted_ms,
                     "adjusting entry timestamps to match the majority's clocks"
                 );
             }

@@ -1,4 +1,5 @@
-//! Members tell each other their lineage summaries, and each stores its own history. `core/src/member/introductions.rs` has the rules.
+//! Members tell each other their lineage summaries, and each stores its own lineage. `core/src/member/introductions.rs`
+//! has the rules.
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -28,7 +29,7 @@ const REQUESTS_MAX: usize = 64;
 /// Time for which a member of another cluster is reported after its last contact.
 const REPORTED_FOR: Duration = Duration::from_secs(10);
 
-/// Exchanges lineage summaries with the other members, and stores the own history. Cheap to clone.
+/// Exchanges lineage summaries with the other members, and stores this member's lineage. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Handshakes {
     cluster: ClusterClient,
@@ -37,7 +38,7 @@ pub(crate) struct Handshakes {
     token: u32,
     permits: Arc<Semaphore>,
     unstored: watch::Sender<Lineage>,
-    /// True once the last history is stored. The lock lets one thread write at a time.
+    /// True once the last lineage is stored. The lock lets one thread write at a time.
     has_ended: Arc<Mutex<bool>>,
 }
 
@@ -46,24 +47,27 @@ pub(crate) fn encode_summary(summary: &LineageSummary) -> Bytes {
 }
 
 pub(crate) fn decode_summary(body: &[u8]) -> Option<LineageSummary> {
-    (body.len() <= SUMMARY_BYTES_MAX).then(|| serde_json::from_slice(body).ok())?
+    if body.len() > SUMMARY_BYTES_MAX {
+        return None;
+    }
+    serde_json::from_slice(body).ok()
 }
 
 impl Handshakes {
-    pub(crate) fn new(config: &Config, cluster: ClusterClient, history: Lineage) -> Self {
+    pub(crate) fn new(config: &Config, cluster: ClusterClient, lineage: Lineage) -> Self {
         Self {
             disk: plain_disk(config, &cluster.disk),
             cluster,
             data_dir: config.data_dir.clone(),
             token: token_checksum(&config.initial_cluster_token),
             permits: Arc::new(Semaphore::new(REQUESTS_MAX)),
-            unstored: watch::Sender::new(history),
+            unstored: watch::Sender::new(lineage),
             has_ended: Arc::default(),
         }
     }
 
-    /// Stores a history, unless the last one of this run is stored already.
-    fn store(&self, history: &Lineage, is_last: bool) {
+    /// Stores a lineage, unless the last one of this run is stored already.
+    fn store(&self, lineage: &Lineage, is_last: bool) {
         let mut has_ended = self
             .has_ended
             .lock()
@@ -72,7 +76,7 @@ impl Handshakes {
             return;
         }
         *has_ended = is_last;
-        if let Err(error) = store_history(&*self.disk, &self.data_dir, self.identity(), history) {
+        if let Err(error) = store_history(&*self.disk, &self.data_dir, self.identity(), lineage) {
             tracing::warn!(%error, "cannot save this member's lineage");
         }
     }
@@ -84,27 +88,30 @@ impl Handshakes {
         })
     }
 
+    /// Passes another member's lineage summary to the Raft loop, and returns this member's. Fails with `NotCaughtUp` if
+    /// too many requests wait, or if the loop does not respond in time.
     pub(crate) async fn handle_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
         let permit = self.permits.clone().try_acquire_owned();
-        let (response, responded) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
+        let request = HandshakeRequest {
+            summary: decode_summary(body),
+            response: sender,
+            _permit: permit.map_err(|_| RejectReason::NotCaughtUp)?,
+        };
         self.cluster
             .queue
-            .push(Event::HandshakeRequest(Box::new(HandshakeRequest {
-                summary: decode_summary(body),
-                response,
-                _permit: permit.map_err(|_| RejectReason::NotCaughtUp)?,
-            })));
-        let responded = tokio::time::timeout(self.cluster.timeout, responded).await;
-        responded
-            .ok()
-            .and_then(Result::ok)
-            .ok_or(RejectReason::NotCaughtUp)
+            .push(Event::HandshakeRequest(Box::new(request)));
+        match tokio::time::timeout(self.cluster.timeout, receiver).await {
+            Ok(Ok(response)) => Ok(response),
+            _ => Err(RejectReason::NotCaughtUp),
+        }
     }
 
-    /// Waits until a new history has its first branch, which identifies it. That is when the first member publishes itself.
+    /// Waits until a new lineage has its first branch, which identifies it. That is when the first member publishes
+    /// itself.
     pub(crate) async fn wait_for_first_branch(&self) {
         let has_begun =
-            |history: &Lineage| history.origin.is_none() || !history.branches.is_empty();
+            |lineage: &Lineage| lineage.origin.is_none() || !lineage.branches.is_empty();
         // This value owns a sender, so the channel stays open.
         let _ = self.unstored.subscribe().wait_for(has_begun).await;
     }
@@ -118,7 +125,7 @@ impl Handshakes {
         let _ = request.response.send(self.encode(member));
     }
 
-    /// Sends the member's lineage summary to these peers.
+    /// Sends the member's lineage summary to these peers, and queues each peer's response for the Raft loop.
     pub(crate) fn send(&self, member: &Member, peers: Vec<MemberId>) {
         for id in peers {
             let this = self.clone();
@@ -144,29 +151,29 @@ impl Handshakes {
         }
     }
 
-    /// Passes a history to the task that stores it.
-    pub(crate) fn store_later(&self, history: Lineage) {
-        self.unstored.send_replace(history);
+    /// Passes a lineage to the task that stores it.
+    pub(crate) fn store_later(&self, lineage: Lineage) {
+        self.unstored.send_replace(lineage);
     }
 
-    /// Returns the member's history, as of its newest branch.
-    pub(crate) fn history(&self) -> Lineage {
+    /// Returns the member's lineage, as of its newest branch.
+    pub(crate) fn lineage(&self) -> Lineage {
         self.unstored.borrow().clone()
     }
 
-    /// Returns the task that stores each later history.
+    /// Returns the task that stores each later lineage.
     pub(crate) fn store_histories(self, pool: ThreadPool) -> impl Future<Output = ()> {
         let mut unstored = self.unstored.subscribe();
         async move {
             while unstored.changed().await.is_ok() {
                 let this = self.clone();
-                let history = unstored.borrow_and_update().clone();
-                drop(pool.run(move || this.store(&history, false)).await);
+                let lineage = unstored.borrow_and_update().clone();
+                drop(pool.run(move || this.store(&lineage, false)).await);
             }
         }
     }
 
-    /// Stores the history of a member that ends. Its log may not show that the last entries are committed.
+    /// Stores the lineage of a member that ends. Its log may not show that the last entries are committed.
     pub(crate) fn store_last_history(&self, member: &Member) {
         self.store(&member.history_summary().history, true);
     }
@@ -186,21 +193,20 @@ impl Handshakes {
     }
 }
 
+/// Writes the metrics about peers that belong to another cluster or have another lineage.
 pub(crate) fn render_foreign_peers(
     view: &MemberStatus,
     transport: &Transport,
     text: &mut TextEncoder,
 ) {
-    let is_recent = transport
+    let has_met_other_cluster = transport
         .met_other_cluster()
         .is_some_and(|at| at.elapsed() < REPORTED_FOR);
     text.own_metric("quorate_foreign_peers");
-    text.labelled_sample(&["cluster"], u64::from(is_recent));
+    text.labelled_sample(&["cluster"], u64::from(has_met_other_cluster));
     let ignored = view.ignored_peers();
-    text.labelled_sample(
-        &["history"],
-        ignored.iter().filter(|peer| peer.is_running).count() as u64,
-    );
+    let running_count = ignored.iter().filter(|peer| peer.is_running).count();
+    text.labelled_sample(&["history"], running_count as u64);
     if !ignored.is_empty() {
         text.own_metric("quorate_ignored_peer_up");
     }

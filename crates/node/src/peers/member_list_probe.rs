@@ -186,9 +186,10 @@ impl MemberListProbe {
         ) {
             return true;
         }
-        // The read waits for a leader. Meanwhile the member may have given up its files, and begun again.
-        let later = self.client.members(urls, TIMEOUT / 4).await;
-        if !later.is_ok_and(|(_, later)| later != members) {
+        // The read waits for a leader. Meanwhile the other member may have discarded its files and started anew.
+        let second_response = self.client.members(urls, TIMEOUT / 4).await;
+        let has_changed = second_response.is_ok_and(|(_, current)| current != members);
+        if !has_changed {
             self.queue.push(member_list_event(true));
         }
         true

@@ -50,31 +50,31 @@ pub(crate) fn source(
 /// Writes the `etcd_network_*` metrics of each peer; nothing if there are no peers.
 fn render(peers: &[PeerMetrics], own: MemberId, text: &mut TextEncoder) {
     // Id 0 stands for all unknown senders. It is shown only if one has sent something.
-    let is_shown = |p: &&PeerMetrics| {
-        let failures = p.received_failures + p.snapshot_receive_failures;
-        p.id.0 != 0 || p.received_bytes + failures > 0
+    let is_shown = |peer: &&PeerMetrics| {
+        let failures = peer.received_failures + peer.snapshot_receive_failures;
+        peer.id.0 != 0 || peer.received_bytes + failures > 0
     };
     let peers: Vec<&PeerMetrics> = peers.iter().filter(is_shown).collect();
     if peers.is_empty() {
         return;
     }
     let own = own.to_string();
-    for (name, of) in CONNECTIONS {
+    for (name, value_of) in CONNECTIONS {
         text.etcd_metric(name);
-        for peer in peers.iter().filter(|p| p.known) {
-            text.labelled_sample(&[&own, &peer.id.to_string()], of(peer));
+        for peer in peers.iter().filter(|peer| peer.known) {
+            text.labelled_sample(&[&own, &peer.id.to_string()], value_of(peer));
         }
     }
-    for (name, of) in NUMBERS {
+    for (name, value_of) in NUMBERS {
         text.etcd_metric(name);
         for peer in &peers {
-            text.labelled_sample(&[&peer.id.to_string()], of(peer));
+            text.labelled_sample(&[&peer.id.to_string()], value_of(peer));
         }
     }
-    for (name, of) in HISTOGRAMS {
+    for (name, value_of) in HISTOGRAMS {
         text.etcd_metric(name);
-        for peer in peers.iter().filter(|p| of(p).count > 0) {
-            text.labelled_histogram(&[&peer.id.to_string()], &of(peer).snapshot());
+        for peer in peers.iter().filter(|peer| value_of(peer).count > 0) {
+            text.labelled_histogram(&[&peer.id.to_string()], &value_of(peer).snapshot());
         }
     }
 }

@@ -106,6 +106,8 @@ impl PeerConnections {
         }
     }
 
+    /// Adds, updates or removes a peer in the transport. During a move to new peer URLs, `PeerAddresses::dial` adds and
+    /// updates the peers instead.
     fn apply_peer_change(&self, change: PeerChange) {
         let addresses = &self.cluster.addresses;
         let changed = match &change {

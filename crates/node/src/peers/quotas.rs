@@ -22,6 +22,10 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Encoding of a number that is absent.
 const ABSENT: i64 = i64::MIN;
+/// Bits of the condition's flags in a response.
+const DAMAGED_BIT: u8 = 1;
+const AWAITS_REPAIR_BIT: u8 = 2;
+const BEHIND_BIT: u8 = 4;
 
 /// Takes in the leader's report, and returns this member's. The response is empty before the first tick.
 pub(crate) fn handle_quota_request(status: &MemberStatus, body: Bytes) -> Bytes {
@@ -121,10 +125,11 @@ fn encode((usage, condition): &Report) -> Bytes {
         Space::Freed => 2,
     });
     bytes.put_u64(condition.room_bytes);
+    let bit_if = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
     bytes.put_u8(
-        u8::from(condition.is_damaged)
-            | u8::from(condition.awaits_repair) << 1
-            | u8::from(condition.is_behind) << 2,
+        bit_if(condition.is_damaged, DAMAGED_BIT)
+            | bit_if(condition.awaits_repair, AWAITS_REPAIR_BIT)
+            | bit_if(condition.is_behind, BEHIND_BIT),
     );
     let count = u16::try_from(condition.unreached.len()).unwrap_or(u16::MAX);
     bytes.put_u16(count);
@@ -134,6 +139,7 @@ fn encode((usage, condition): &Report) -> Bytes {
     bytes.freeze()
 }
 
+/// Decodes a response; see [`encode`]. That of an earlier release ends after the quota usage.
 fn decode(mut bytes: Bytes) -> Option<Report> {
     let present = |number: i64| (number != ABSENT).then_some(number);
     let usage = QuotaUsage {
@@ -151,13 +157,17 @@ fn decode(mut bytes: Bytes) -> Option<Report> {
     }
     let room_bytes = bytes.try_get_u64().ok()?;
     let bits = bytes.try_get_u8().ok()?;
-    let ids = (0..bytes.try_get_u16().ok()?).map(|_| bytes.try_get_u64().ok().map(MemberId));
+    let unreached_count = bytes.try_get_u16().ok()?;
+    let mut unreached = Vec::new();
+    for _ in 0..unreached_count {
+        unreached.push(MemberId(bytes.try_get_u64().ok()?));
+    }
     let condition = Condition {
         room_bytes,
-        is_damaged: bits & 1 != 0,
-        awaits_repair: bits & 2 != 0,
-        is_behind: bits & 4 != 0,
-        unreached: ids.collect::<Option<_>>()?,
+        is_damaged: bits & DAMAGED_BIT != 0,
+        awaits_repair: bits & AWAITS_REPAIR_BIT != 0,
+        is_behind: bits & BEHIND_BIT != 0,
+        unreached,
     };
     Some((usage, condition))
 }

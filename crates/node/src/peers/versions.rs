@@ -21,7 +21,7 @@ pub(super) async fn ask(cluster: ClusterClient, unanswered: UnansweredRequests) 
         let answer = answer.await.unwrap_or(Err(Error::Stopped));
         let is_warning_due =
             unanswered.record_answer("version", id, answer.is_ok(), Instant::now());
-        if let Some(error) = answer.as_ref().err().filter(|_| is_warning_due) {
+        if is_warning_due && let Err(error) = &answer {
             tracing::warn!("remote-member-id" = %id, error = %error, "failed to get version");
         }
         versions.push((id, answer.ok().map(|versions| versions.server)));

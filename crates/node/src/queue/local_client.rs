@@ -68,7 +68,8 @@ impl LocalClient {
         results.pop().expect("each request has a result")
     }
 
-    /// Does the same with several requests, which the raft loop gets together and in their order.
+    /// Submits several requests together and in order, and returns their results in the same order. Once there
+    /// is no room to submit one, it and all that follow fail with `TooManyRequests`.
     pub(crate) async fn request_all(
         &self,
         requests: impl IntoIterator<Item = impl FnOnce(Token) -> Submission>,
@@ -76,32 +77,32 @@ impl LocalClient {
         let mut submissions = Vec::new();
         let mut waiting = Vec::new();
         let mut count = 0;
+        let mut is_full = false;
         for submission in requests {
             count += 1;
-            // After a refusal none may be taken, or they would be out of order.
-            if let Some((token, receiver)) = (waiting.len() + 1 == count)
-                .then(|| self.register())
-                .flatten()
-            {
-                submissions.push(submission(token));
-                waiting.push((
-                    CancelOnDrop {
-                        client: self,
-                        token,
-                    },
-                    receiver,
-                ));
+            // After a rejection no later request may be accepted, or they would be out of order.
+            if is_full {
+                continue;
             }
+            let Some((token, receiver)) = self.register() else {
+                is_full = true;
+                continue;
+            };
+            submissions.push(submission(token));
+            let cancel_on_drop = CancelOnDrop {
+                client: self,
+                token,
+            };
+            waiting.push((cancel_on_drop, receiver));
         }
+        // This leaves the submissions for which the queue has no room.
         self.submit(&mut submissions);
-        waiting.truncate(waiting.len() - submissions.len());
+        let accepted = waiting.len() - submissions.len();
+        waiting.truncate(accepted);
         let mut results = Vec::with_capacity(count);
         for (_cancel_on_drop, receiver) in waiting {
-            results.push(
-                receiver
-                    .await
-                    .unwrap_or(SubmitResult::Failed(Error::Stopped)),
-            );
+            let result = receiver.await;
+            results.push(result.unwrap_or(SubmitResult::Failed(Error::Stopped)));
         }
         results.resize_with(count, || SubmitResult::Failed(Error::TooManyRequests));
         results
@@ -138,14 +139,14 @@ struct CancelOnDrop<'a> {
 impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         let token = self.token;
-        if self
+        let was_pending = self
             .client
             .pending
             .lock()
             .reply_senders
             .remove(&token.0)
-            .is_some()
-        {
+            .is_some();
+        if was_pending {
             self.client.submit(&mut vec![Submission::Cancel { token }]);
         }
     }
@@ -159,12 +160,12 @@ pub(crate) struct ReplyRouter<O> {
 
 impl<O: ReplySink> ReplySink for ReplyRouter<O> {
     fn deliver(&mut self, mut replies: Vec<(Token, SubmitResult)>) {
-        let is_own = |token: &Token| token.0 & LOCAL_TOKEN_MARK == LOCAL_TOKEN_MARK;
-        if replies.iter().any(|(token, _)| is_own(token)) {
-            let (own, others) = replies.into_iter().partition(|(token, _)| is_own(token));
-            replies = others;
-            let own: Vec<_> = own;
-            for (token, outcome) in own {
+        let is_local = |token: &Token| token.0 & LOCAL_TOKEN_MARK == LOCAL_TOKEN_MARK;
+        if replies.iter().any(|(token, _)| is_local(token)) {
+            let (local_replies, api_replies): (Vec<_>, Vec<_>) =
+                replies.into_iter().partition(|(token, _)| is_local(token));
+            replies = api_replies;
+            for (token, outcome) in local_replies {
                 self.local_client.complete(token, outcome);
             }
         }

@@ -217,7 +217,8 @@ impl Queue {
             inbox.owner = Owner::InlineThread;
             drop(inbox);
             runner.run_inline(iterations_max);
-        } else if std::mem::take(&mut inbox.sleeping) {
+        } else if inbox.sleeping {
+            inbox.sleeping = false;
             self.shared.wake.notify_one();
         }
     }
@@ -245,8 +246,9 @@ impl Queue {
             return false;
         }
         inbox.owner = Owner::Nobody;
-        let is_due = inbox.waits_for_owner || !inbox.is_empty();
-        if is_due && std::mem::take(&mut inbox.sleeping) {
+        let needs_wake_up = inbox.waits_for_owner || !inbox.is_empty();
+        if needs_wake_up && inbox.sleeping {
+            inbox.sleeping = false;
             self.shared.wake.notify_one();
         }
         true
@@ -294,9 +296,8 @@ impl Queue {
         let bytes_max = self.shared.message_bytes_max.unwrap_or(MAX_MESSAGE_BYTES);
         for message in messages {
             let bytes: usize = message.entries.iter().map(entry_bytes).sum();
-            let is_full = inbox.messages.len() >= MAX_MESSAGES
-                || inbox.message_bytes > 0 && inbox.message_bytes + bytes > bytes_max;
-            if is_full {
+            let exceeds_bytes = inbox.message_bytes > 0 && inbox.message_bytes + bytes > bytes_max;
+            if inbox.messages.len() >= MAX_MESSAGES || exceeds_bytes {
                 dropped += 1;
             } else {
                 inbox.message_bytes += bytes;
@@ -327,18 +328,20 @@ impl Queue {
             inbox.owner = Owner::Nobody;
         }
         inbox.allows_inline = allows_inline;
+        // True once the raft thread must run an iteration even without input.
         let mut is_due = false;
-        while inbox.owner != Owner::Nobody || inbox.is_empty() && !is_due {
+        while inbox.owner != Owner::Nobody || (inbox.is_empty() && !is_due) {
             inbox.sleeping = true;
             if is_due {
                 inbox.waits_for_owner = true;
                 wake.wait(&mut inbox);
             } else {
-                let next = pause.map_or(until, |pause| until.min(Instant::now() + pause));
-                let is_timed_out = wake.wait_until(&mut inbox, next).timed_out();
+                let deadline = pause.map_or(until, |pause| until.min(Instant::now() + pause));
+                let is_timed_out = wake.wait_until(&mut inbox, deadline).timed_out();
                 // The end of a pause, unlike a tick, does not make this thread wait for the owner and block inline
                 // runs. The owner processes what is due, or another pause follows.
-                is_due = is_timed_out && (next == until || inbox.owner == Owner::Nobody);
+                let is_tick = deadline == until;
+                is_due = is_timed_out && (is_tick || inbox.owner == Owner::Nobody);
             }
         }
         inbox.sleeping = false;
@@ -360,7 +363,7 @@ impl RequestQueue for Queue {
     ) {
         let mut inbox = self.shared.inbox.lock();
         let accepted = inbox.accept(submissions);
-        // Each accepted submission has at most one. The member skips the others.
+        // Each accepted submission has at most one author. The member skips the surplus ones.
         authors.truncate(accepted);
         inbox.authors.append(authors);
         self.dispatch(inbox, MAX_INLINE_ITERATIONS);

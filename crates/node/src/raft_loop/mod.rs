@@ -134,7 +134,9 @@ impl<O: ReplySink + Send + 'static> SharedRaftLoop<O> {
         loop {
             let mut slot = self.state.lock();
             let loop_state = slot.as_mut().expect("only this takes it away");
-            if std::mem::take(&mut is_first) {
+            if is_first {
+                is_first = false;
+                // The member has output from its start, before any input.
                 loop_state
                     .catch_panic(|state| state.exit_reason = state.raft_loop.perform_all(true));
             } else {
@@ -172,10 +174,9 @@ impl<O: ReplySink + Send + 'static> InlineRunner for SharedRaftLoop<O> {
             let has_exited = loop_state.exit_reason.is_some();
             let allows_inline = loop_state.allows_inline();
             drop(slot);
-            if self
-                .queue
-                .release(iterations < iterations_max, allows_inline, has_exited)
-            {
+            let wants_more = iterations < iterations_max;
+            let is_released = self.queue.release(wants_more, allows_inline, has_exited);
+            if is_released {
                 return;
             }
         }
@@ -207,17 +208,16 @@ impl<O: ReplySink> LoopState<O> {
         self.catch_panic(|state| state.run_once(&mut stages, batch, next_tick));
         stages.end("sending output, or syncing the WAL");
         let took = stages.last_end - started;
+        let describe = || {
+            let applied = status.applied().saturating_sub(applied_before);
+            let (_, longest_stage) = stages.longest;
+            format!("Raft loop: {longest_stage} (entries applied: {applied})")
+        };
         log.record(
             &self.raft_loop.stalls().raft_turns,
             stages.last_end,
             took,
-            || {
-                let applied = status.applied().saturating_sub(applied_before);
-                format!(
-                    "Raft loop: {} (entries applied: {applied})",
-                    stages.longest.1
-                )
-            },
+            describe,
         );
         self.raft_loop.stalls().end_apply(started, took);
         self.raft_loop.queue.count_busy(took);
@@ -257,11 +257,11 @@ impl<O: ReplySink> LoopState<O> {
         raft_loop.member.handle_time(raft_loop.clock.now_ms());
         for event in batch.events.drain(..) {
             // A fatal error takes precedence over a requested stop, because the exit code must report it.
-            *exit_reason = match (exit_reason.take(), raft_loop.handle(event, stopping)) {
-                (Some(ExitReason::Fatal(why)), _) => Some(ExitReason::Fatal(why)),
-                (before, None) => before,
-                (_, now) => now,
-            };
+            let new_reason = raft_loop.handle(event, stopping);
+            let has_failed = matches!(exit_reason, Some(ExitReason::Fatal(_)));
+            if new_reason.is_some() && !has_failed {
+                *exit_reason = new_reason;
+            }
         }
         stages.end("handling finished syncs and jobs");
         if !batch.messages.is_empty() {
@@ -284,17 +284,17 @@ impl<O: ReplySink> LoopState<O> {
                 stages.end("handling a tick");
             }
         }
-        *exit_reason = exit_reason
-            .take()
-            .or_else(|| raft_loop.perform_all(is_own_thread))
-            .or_else(|| {
-                stopping.poll_transfer(
-                    &raft_loop.member,
-                    raft_loop.clock.now_ms(),
-                    &raft_loop.operator_log,
-                )
-            })
-            .or_else(|| raft_loop.is_removed().then_some(ExitReason::Removed));
+        if exit_reason.is_none() {
+            *exit_reason = raft_loop.perform_all(is_own_thread);
+        }
+        if exit_reason.is_none() {
+            let now_ms = raft_loop.clock.now_ms();
+            *exit_reason =
+                stopping.poll_transfer(&raft_loop.member, now_ms, &raft_loop.operator_log);
+        }
+        if exit_reason.is_none() && raft_loop.is_removed() {
+            *exit_reason = Some(ExitReason::Removed);
+        }
     }
 }
 
@@ -319,7 +319,10 @@ impl<O: ReplySink> RaftLoop<O> {
             Event::Gone(id) => self.member.handle_peer_gone(id),
             Event::MemberVersions(versions) => self.member.handle_member_versions(&versions),
             Event::MemberReports(reports) => pass_reports(&mut self.member, reports),
-            Event::Listed(list) => self.member.handle_listed(list.0, list.1),
+            Event::Listed(listed) => {
+                let (token, result) = *listed;
+                self.member.handle_listed(token, result);
+            }
             Event::MemberList {
                 from,
                 members,
@@ -327,8 +330,12 @@ impl<O: ReplySink> RaftLoop<O> {
             } => self
                 .member
                 .handle_member_list(from, &members, is_read_since),
-            Event::HandshakeRequest(ask) => self.peers.handshakes.respond(&mut self.member, *ask),
-            Event::Introduced(id, told) => self.member.handle_introduction(id, *told),
+            Event::HandshakeRequest(request) => {
+                self.peers.handshakes.respond(&mut self.member, *request)
+            }
+            Event::Introduced(id, introduction) => {
+                self.member.handle_introduction(id, *introduction)
+            }
             Event::SnapshotInstalled(stores) => {
                 let old = self.member.handle_installed(*stores);
                 self.snapshot_receiver.finish_install(old);
@@ -364,7 +371,10 @@ impl<O: ReplySink> RaftLoop<O> {
     /// Returns true once, when the tick that [`Self::ticks_early`] asks for is due.
     fn take_early_tick(&mut self) -> bool {
         let is_due = self.ticks_early && self.member.status().reads_are_linearizable();
-        self.ticks_early &= !is_due && self.on_ready.is_some();
+        let is_ready = self.on_ready.is_none();
+        if is_due || is_ready {
+            self.ticks_early = false;
+        }
         is_due
     }
 

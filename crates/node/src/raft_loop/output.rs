@@ -41,8 +41,8 @@ impl<O: ReplySink> RaftLoop<O> {
                 self.snapshot_receiver.install(install.index, key_index);
             }
             self.peers.handshakes.send(&self.member, introductions);
-            if let Some(history) = unstored_history {
-                self.peers.handshakes.store_later(history);
+            if let Some(lineage) = unstored_history {
+                self.peers.handshakes.store_later(lineage);
             }
             let begins_flush = actions.flush.is_some();
             self.revision_log
@@ -83,13 +83,13 @@ impl<O: ReplySink> RaftLoop<O> {
         if self.has_failed_append() {
             actions.persist.clear();
         }
-        if !is_own_thread
-            || actions.persist.is_empty()
-            || !self.member.status().reads_are_linearizable()
-            || !self.member.is_single_member()
-            || self.member.status().has_long_write()
-            || !self.queue.is_empty()
-        {
+        let is_inline_append = is_own_thread
+            && !actions.persist.is_empty()
+            && self.member.status().reads_are_linearizable()
+            && self.member.is_single_member()
+            && !self.member.status().has_long_write()
+            && self.queue.is_empty();
+        if !is_inline_append {
             self.perform(actions);
             return Ok(None);
         }
@@ -107,7 +107,11 @@ impl<O: ReplySink> RaftLoop<O> {
     /// Executes the actions: sends messages, delivers replies, logs events, and hands disk work to the other threads.
     fn perform(&mut self, mut actions: Actions) {
         // If no message carries entries, the replies to clients go first, because they have waited longest.
-        if !actions.send.iter().any(|m| !m.entries.is_empty()) {
+        if actions
+            .send
+            .iter()
+            .all(|message| message.entries.is_empty())
+        {
             self.deliver(std::mem::take(&mut actions.replies));
         }
         self.peers.perform(&mut actions);
@@ -142,8 +146,8 @@ impl<O: ReplySink> RaftLoop<O> {
         for notice in &actions.notices {
             self.operator_log
                 .log(notice, &self.member.status().ignored_peers());
-            self.insight
-                .note(&self.member, notice, self.on_ready.is_none());
+            let is_ready = self.on_ready.is_none();
+            self.insight.note(&self.member, notice, is_ready);
         }
         if actions.removed {
             self.removed_ms = self.removed_ms.or(Some(self.clock.now_ms()));

@@ -24,6 +24,7 @@ impl<O: ReplySink> RaftLoop<O> {
         }
     }
 
+    /// Does the work of [`Self::shut_down`], except for recording the stop in the event list.
     fn stop_all(mut self, exit_reason: ExitReason) -> ExitReason {
         if let ExitReason::Fatal(Failure::Panic) = exit_reason {
             // The member may be half changed, so nothing more of it is sent or stored.
@@ -42,7 +43,8 @@ impl<O: ReplySink> RaftLoop<O> {
         self.peers.handshakes.store_last_history(&self.member);
         self.disk_threads.join();
         if let ExitReason::Fatal(why) = exit_reason {
-            // After a salvage, acknowledged entries that depend on a lost key would have another result if they were applied again.
+            // A damaged database is flushed. Otherwise a start after a salvage would apply acknowledged entries again,
+            // and those that depend on a lost key would get another result.
             if backend.known_damage().is_some()
                 && let Some(job) = backend.freeze()
                 && let Err(error) = job.run()
@@ -61,23 +63,25 @@ impl<O: ReplySink> RaftLoop<O> {
     }
 }
 
-/// Completes the reason of a failure with the failed read of the database, or with the way out if an entry needs a damaged value.
+/// Adds the database's damage to a failure: the failed read, or advice if there are damaged values. A failure that has
+/// another known cause, or already describes the damage, stays unchanged.
 fn with_damage(failure: Failure, backend: &Backend) -> Failure {
-    match backend.read_failure().or_else(|| backend.damaged_page()) {
-        _ if matches!(
-            failure,
-            Failure::AwaitsRepair(_)
-                | Failure::Member(
-                    FailureKind::DataLost
-                        | FailureKind::Contradicted
-                        | FailureKind::OtherHistory
-                        | FailureKind::LostFiles,
-                    _
-                )
-        ) =>
-        {
-            failure
-        }
+    let failed_read = backend.read_failure().or_else(|| backend.damaged_page());
+    let is_self_explanatory = matches!(
+        failure,
+        Failure::AwaitsRepair(_)
+            | Failure::Member(
+                FailureKind::DataLost
+                    | FailureKind::Contradicted
+                    | FailureKind::OtherHistory
+                    | FailureKind::LostFiles,
+                _
+            )
+    );
+    if is_self_explanatory {
+        return failure;
+    }
+    match failed_read {
         Some(read) if !failure.to_string().contains(&read) => {
             Failure::Unreadable(Box::new(failure), read)
         }

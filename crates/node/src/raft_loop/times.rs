@@ -44,13 +44,14 @@ impl Times {
         self.missed_since_ms = self.missed_since_ms.or(since_ms);
     }
 
-    /// Records the time of the member's applied index.
+    /// Records the time of the member's applied index. Starts a linearizable read if the keeper needs one to confirm
+    /// that the member is current, and passes it the result of an earlier read.
     pub(super) fn record(&mut self, member: &Member, cluster: &ClusterClient, clock: &Clock) {
         if let Some(since_ms) = self.missed_since_ms.take() {
             self.keeper.handle_missed_entries(since_ms);
         }
         let status = member.status();
-        let seen = Observation {
+        let observation = Observation {
             now_ms: clock.now_ms(),
             applied: TimeMark {
                 index: status.applied(),
@@ -62,25 +63,32 @@ impl Times {
                 None => member.contact(),
             },
         };
-        if self.keeper.observe(&mut status.applied_times(), seen) {
+        let needs_read = self
+            .keeper
+            .observe(&mut status.applied_times(), observation);
+        if needs_read {
             let client = cluster.local_client.clone();
             let (sender, receiver) = oneshot::channel();
             self.read = Some(receiver);
             let shadow = self.shadow.clone();
             cluster.runtime.spawn(async move {
-                let own = client.request(|token| Submission::ReadIndex { token });
-                sender.send(match shadow {
+                let is_current = match shadow {
                     Some(shadow) => shadow.catch_up().await.is_ok(),
-                    None => matches!(own.await, SubmitResult::ReadReady),
-                })
+                    None => {
+                        let read = client.request(|token| Submission::ReadIndex { token });
+                        matches!(read.await, SubmitResult::ReadReady)
+                    }
+                };
+                sender.send(is_current)
             });
         }
-        match self.read.as_mut().map(oneshot::Receiver::try_recv) {
-            None | Some(Err(TryRecvError::Empty)) => {}
-            Some(result) => {
-                self.read = None;
-                self.keeper.handle_read(result == Ok(true));
-            }
+        let Some(read) = &mut self.read else {
+            return;
+        };
+        let result = read.try_recv();
+        if result != Err(TryRecvError::Empty) {
+            self.read = None;
+            self.keeper.handle_read(result == Ok(true));
         }
     }
 }

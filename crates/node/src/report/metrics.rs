@@ -71,7 +71,8 @@ impl CompactionTimer {
         if progress != CompactionProgress::Blocked {
             let compaction = &self.metrics.0.compaction;
             let took_ms = started.elapsed().as_secs_f64() * 1e3;
-            if !std::mem::replace(&mut self.has_stepped, true) {
+            if !self.has_stepped {
+                self.has_stepped = true;
                 compaction.index.observe(took_ms);
             }
             compaction.steps.observe(took_ms);

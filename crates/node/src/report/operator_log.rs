@@ -413,26 +413,27 @@ impl OperatorLog {
     /// Logs a change of the storage version, with one line per minor version. Also logs that the server is ready to
     /// downgrade if the new version is below its own.
     fn log_storage_version(&self, before: &str, version: &str) {
-        let known = |text: &str| version::major_minor(text).unwrap_or(DEFAULT_STORAGE_VERSION);
-        let (mut from, to) = (known(before), known(version));
+        let parse = |text: &str| version::major_minor(text).unwrap_or(DEFAULT_STORAGE_VERSION);
+        let (major, mut minor) = parse(before);
+        let (target_major, target_minor) = parse(version);
         self.logger.write(
             &Record::new(Level::Info, "cluster version differs from storage version.")
                 .text("cluster-version", version)
-                .text("storage-version", format!("{}.{}.0", from.0, from.1)),
+                .text("storage-version", format!("{major}.{minor}.0")),
         );
         // Minor versions change step by step.
-        while from.0 == to.0 && from.1 != to.1 {
-            from.1 = if from.1 < to.1 {
-                from.1 + 1
+        while major == target_major && minor != target_minor {
+            if minor < target_minor {
+                minor += 1;
             } else {
-                from.1 - 1
-            };
+                minor -= 1;
+            }
             self.logger.write(
                 &Record::new(Level::Info, "updated storage version")
-                    .text("new-storage-version", format!("{}.{}.0", from.0, from.1)),
+                    .text("new-storage-version", format!("{major}.{minor}.0")),
             );
         }
-        if to < self.version.major_minor {
+        if (target_major, target_minor) < self.version.major_minor {
             self.logger.write(
                 &Record::new(Level::Info, "The server is ready to downgrade")
                     .text("target-version", version)

@@ -20,11 +20,11 @@ pub(crate) struct RaftLogger {
 impl RaftLogger {
     /// Returns the logger for raft-rs.
     pub(crate) fn new_slog_logger(logger: &Logger, member_id: MemberId) -> slog::Logger {
-        let lines = Self {
+        let drain = Self {
             logger: AssertUnwindSafe(logger.clone()),
             member_id,
         };
-        slog::Logger::root(lines, slog::o!())
+        slog::Logger::root(drain, slog::o!())
     }
 }
 
@@ -89,8 +89,8 @@ impl Serializer for Values {
 
 /// Returns the log lines of etcd's raft for a message of raft-rs.
 fn translate(own: MemberId, message: &str, values: &Values) -> Vec<String> {
-    let of = |key| values.text(key);
-    let term = of("term");
+    let value_of = |key| values.text(key);
+    let term = value_of("term");
     let kind = values.message_type("msg type");
     if message.starts_with("RawNode created") {
         return Vec::new();
@@ -105,57 +105,58 @@ fn translate(own: MemberId, message: &str, values: &Values) -> Vec<String> {
             return vec![format!(
                 "newRaft {own} [peers: [{}], term: {term}, commit: {}, applied: {}, lastindex: {}, lastterm: {}]",
                 peers.join(","),
-                of("commit"),
-                of("applied"),
-                of("last index"),
-                of("last term"),
+                value_of("commit"),
+                value_of("applied"),
+                value_of("last index"),
+                value_of("last term"),
             )];
         }
         "starting a new election" => format!("is starting a new election at term {term}"),
         "broadcasting vote request" => {
             let kind = values.message_type("type");
             let ids = values.ids("to");
-            let ask = |to: &MemberId| {
-                let log_term = of("log_term");
-                let index = of("log_index");
+            let request_line = |to: &MemberId| {
+                let log_term = value_of("log_term");
+                let index = value_of("log_index");
                 format!(
                     "{own} [logterm: {log_term}, index: {index}] sent {kind} request to {to} at term {term}"
                 )
             };
-            return ids.iter().map(ask).collect();
+            return ids.iter().map(request_line).collect();
         }
         "received votes response" => {
             let kind = values.message_type("type");
-            let from = hex(of("from"));
-            let what = if of("vote") == "true" {
+            let from = hex(value_of("from"));
+            let rejection = if value_of("vote") == "true" {
                 ""
             } else {
                 " rejection"
             };
             return vec![
-                format!("{own} received {kind}{what} from {from} at term {term}"),
+                format!("{own} received {kind}{rejection} from {from} at term {term}"),
                 format!(
                     "{own} has received {} {kind} votes and {} vote rejections",
-                    of("approvals"),
-                    of("rejections")
+                    value_of("approvals"),
+                    value_of("rejections")
                 ),
             ];
         }
         _ => with_hex_ids(message),
     };
+    // These messages contain a member ID, so they are recognized by their start or their end.
     let text = if let Some(from) = text.strip_prefix("received a message with higher term from ") {
-        let message_term = of("message_term");
+        let message_term = value_of("message_term");
         format!(
             "[term: {term}] received a {kind} message with higher term from {from} [term: {message_term}]"
         )
     } else if let Some(from) = text.strip_prefix("ignored a message with lower term from ") {
-        let message_term = of("msg term");
+        let message_term = value_of("msg term");
         format!(
             "[term: {term}] ignored a {kind} message with lower term from {from} [term: {message_term}]"
         )
     } else if let Some(start) = text.strip_suffix(": lease is not expired") {
         let start = start.replace(" ignored vote ", &format!(" ignored {kind} "));
-        let left = of("remaining ticks");
+        let left = value_of("remaining ticks");
         format!("{start} at term {term}: lease is not expired (remaining ticks: {left})")
     } else {
         text.replace(" cast vote for ", &format!(" cast {kind} for "))
@@ -173,20 +174,19 @@ fn hex(number: &str) -> String {
 
 /// Formats the ids of members in hexadecimal, as etcd does. raft-rs prints them in decimal after the words below.
 fn with_hex_ids(message: &str) -> String {
-    let mut is_id = false;
-    let words = message.split(' ').map(|word| {
-        let was_id = std::mem::replace(
-            &mut is_id,
-            matches!(word, "vote:" | "for" | "from" | "to" | "as"),
-        );
+    let mut words = Vec::new();
+    let mut expects_id = false;
+    for word in message.split(' ') {
+        // An ID may be followed by punctuation.
         let digits = word.trim_end_matches(|c: char| !c.is_ascii_digit());
-        if was_id && !digits.is_empty() {
-            format!("{}{}", hex(digits), &word[digits.len()..])
+        if expects_id && !digits.is_empty() {
+            words.push(format!("{}{}", hex(digits), &word[digits.len()..]));
         } else {
-            word.to_owned()
+            words.push(word.to_owned());
         }
-    });
-    words.collect::<Vec<_>>().join(" ")
+        expects_id = matches!(word, "vote:" | "for" | "from" | "to" | "as");
+    }
+    words.join(" ")
 }
 
 #[cfg(test)]

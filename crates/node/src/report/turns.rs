@@ -43,15 +43,16 @@ impl TurnLog {
         if self.unsampled >= CPU_SAMPLE_INTERVAL {
             *self = Self::for_this_thread();
         }
-        if turns.record(ended, took) {
-            let cpu = self
-                .cpu
-                .zip(cpu_before)
-                .map(|(now, before)| now.saturating_sub(before));
+        let should_log = turns.record(ended, took);
+        if should_log {
+            let cpu_used = match (self.cpu, cpu_before) {
+                (Some(now), Some(before)) => Some(now.saturating_sub(before).min(took)),
+                _ => None,
+            };
             tracing::warn!(
                 thread = std::thread::current().name(),
                 took = %GoDuration::from(took),
-                "cpu-seconds" = cpu.map(|cpu| cpu.min(took).as_secs_f64()),
+                "cpu-seconds" = cpu_used.map(|cpu| cpu.as_secs_f64()),
                 cause = cause(),
                 "event loop turn took too long"
             );

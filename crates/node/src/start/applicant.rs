@@ -1,6 +1,6 @@
 //! Conclusions of a member without usable data from the lists of the others.
 use quorate_core::HasStarted as _;
-use quorate_proto::{ClusterId, MemberId};
+use quorate_proto::{ClusterId, MemberId, etcdserverpb as pb};
 
 use crate::data_dir::Note;
 use crate::healing::rejoin::Request;
@@ -72,11 +72,13 @@ impl Applicant {
         urls.iter().any(|url| self.peer_urls.contains(url))
     }
 
+    /// Returns true if the list has a member at this applicant's peer URLs.
     fn has_place(&self, list: &RunningCluster) -> bool {
         list.members.iter().any(|m| self.is_at(&m.peer_ur_ls))
     }
 
-    /// Returns why it must wait if no voter can judge it: its usual start would found a second cluster.
+    /// Returns the reason to wait when no voter supports a rejoin: the usual start would bootstrap a second cluster,
+    /// because no list has a member at this applicant's URLs.
     pub(crate) fn reason_not_to_found(&self, replies: &[Reply]) -> Option<&'static str> {
         let has_place =
             |reply: &Reply| matches!(reply, Reply::Members(list) if self.has_place(list));
@@ -85,14 +87,17 @@ impl Applicant {
             member with `quoratectl member add`")
     }
 
-    /// Returns true if it can join without a removal: no list has a member at its URLs that has run, or whose votes it may have forgotten.
+    /// Returns true if the applicant can join without a removal. That requires that each listed member at its URLs has
+    /// never started, and is not a voter whose votes the applicant may have forgotten.
     pub(crate) fn is_place_vacant(&self, replies: &[Reply]) -> bool {
         let members = replies.iter().flat_map(|reply| match reply {
             Reply::Members(list) => &list.members[..],
             Reply::Silent | Reply::NotStarted => &[],
         });
-        let mut there = members.filter(|m| self.is_at(&m.peer_ur_ls));
-        there.all(|m| !m.has_started() && (m.is_learner || !self.has_run))
+        let may_have_voted =
+            |member: &pb::Member| member.has_started() || (self.has_run && !member.is_learner);
+        let mut at_own_urls = members.filter(|member| self.is_at(&member.peer_ur_ls));
+        !at_own_urls.any(may_have_voted)
     }
 
     /// Returns its request to a voter. `token` is what it shows at its peer URLs.
@@ -107,34 +112,43 @@ impl Applicant {
         }
     }
 
-    /// Returns the next step, given the replies of all members that it knows or that have contacted it in `waited_ms`.
+    /// Returns the next step, given the replies of all members that the applicant knows, or that have contacted it
+    /// during the `waited_ms` so far.
     #[must_use]
     pub(super) fn next_step(&self, replies: &[Reply], waited_ms: u64) -> Step {
+        // A cluster counts as running once one of its members has started.
         let mut running = Vec::from_iter(replies.iter().filter_map(|reply| match reply {
-            Reply::Members(list) if list.members.iter().any(|m| m.has_started()) => Some(list),
+            Reply::Members(list) if list.members.iter().any(|member| member.has_started()) => {
+                Some(list)
+            }
             _ => None,
         }));
-        let places = running.iter().flat_map(|list| &list.members);
-        let places = Vec::from_iter(places.filter(|m| self.is_at(&m.peer_ur_ls)));
-        // An address may lead to another cluster by now.
-        running.retain(|list| places.is_empty() || self.has_place(list));
+        let listed = running.iter().flat_map(|list| &list.members);
+        let at_own_urls = Vec::from_iter(listed.filter(|member| self.is_at(&member.peer_ur_ls)));
+        let is_listed = !at_own_urls.is_empty();
+        if is_listed {
+            // An address may lead to another cluster by now.
+            running.retain(|list| self.has_place(list));
+        }
 
-        let is_lost = self.has_run || places.iter().any(|m| m.has_started());
-        let have_all_replied = !replies.iter().any(|reply| matches!(reply, Reply::Silent));
-        let is_usual = match self.founder_id {
-            _ if is_lost || self.adds_itself && !running.is_empty() && places.is_empty() => false,
+        let is_lost = self.has_run || at_own_urls.iter().any(|member| member.has_started());
+        let must_add_itself = self.adds_itself && !running.is_empty() && !is_listed;
+        let is_usual = if is_lost || must_add_itself {
+            false
+        } else if let Some(founder_id) = self.founder_id {
             // A silent member may be the only one that has the data.
-            Some(id) => {
-                let is_expected = running.is_empty() || !places.is_empty();
-                have_all_replied && is_expected && places.iter().all(|m| m.id == id.0)
-            }
-            None => {
-                let has_list = replies
-                    .iter()
-                    .any(|reply| matches!(reply, Reply::Members(_)));
-                (has_list || replies.is_empty()) && places.iter().all(|m| !m.is_learner)
-            }
+            let have_all_replied = !replies.iter().any(|reply| matches!(reply, Reply::Silent));
+            let is_expected = running.is_empty() || is_listed;
+            let has_founder_id = at_own_urls.iter().all(|member| member.id == founder_id.0);
+            have_all_replied && is_expected && has_founder_id
+        } else {
+            let has_list = replies
+                .iter()
+                .any(|reply| matches!(reply, Reply::Members(_)));
+            let is_listed_as_learner = at_own_urls.iter().any(|member| member.is_learner);
+            (has_list || replies.is_empty()) && !is_listed_as_learner
         };
+
         let voters = self.voters(&running);
         let is_listening = running.is_empty() && waited_ms < LISTEN_ELECTIONS * self.election_ms;
         if !is_usual && !voters.is_empty() {
@@ -158,15 +172,19 @@ impl Applicant {
         }
     }
 
+    /// Returns the voters in these lists other than the applicant, sorted and without duplicates.
     fn voters(&self, lists: &[&RunningCluster]) -> Vec<Voter> {
-        let mut voters = Vec::from_iter(lists.iter().flat_map(|list| {
-            let members = list.members.iter();
-            let others = members.filter(|m| !m.is_learner && !self.is_at(&m.peer_ur_ls));
-            others.map(|member| Voter {
-                cluster_id: list.cluster_id,
-                peer_urls: member.peer_ur_ls.clone(),
-            })
-        }));
+        let mut voters = Vec::new();
+        for list in lists {
+            for member in &list.members {
+                if !member.is_learner && !self.is_at(&member.peer_ur_ls) {
+                    voters.push(Voter {
+                        cluster_id: list.cluster_id,
+                        peer_urls: member.peer_ur_ls.clone(),
+                    });
+                }
+            }
+        }
         voters.sort();
         voters.dedup();
         voters
@@ -175,8 +193,6 @@ impl Applicant {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use quorate_proto::etcdserverpb as pb;
-
     use super::*;
 
     /// Returns members with the ids 1, 2 and so on, whose URL is their letter. Those with a capital letter have run.

@@ -118,8 +118,8 @@ impl<'a> Asker<'a> {
     /// Sets the responses.
     pub(super) fn show(&mut self, is_empty: bool, summary: Option<&LineageSummary>) {
         self.summary = summary.map(encode_summary).unwrap_or_default();
-        let told = summary.map(|_| (HANDSHAKE_TOPIC, self.summary.clone()));
-        self.newcomer.show(is_empty, told);
+        let handshake_response = summary.map(|_| (HANDSHAKE_TOPIC, self.summary.clone()));
+        self.newcomer.show(is_empty, handshake_response);
     }
 
     /// Returns the peer URLs of each member that has called.
@@ -127,8 +127,11 @@ impl<'a> Asker<'a> {
         self.newcomer.callers()
     }
 
-    /// Asks all members at once, with `timeout` for each request to each URL.
-    /// Ends early with an answer that `is_enough`. The answers are ordered by their URLs.
+    /// Asks all members in parallel for their member lists and lineage summaries, with `timeout` for each request to
+    /// each URL. Each item of `members` has a member's peer URLs, and true if it is known only because it has called
+    /// this one.
+    ///
+    /// Ends early after an answer that `is_enough`. The answers are ordered by their URLs.
     pub(super) fn ask(
         &self,
         members: impl Iterator<Item = (Vec<String>, bool)>,
@@ -143,9 +146,9 @@ impl<'a> Asker<'a> {
             for (urls, is_caller) in members {
                 let client = client.clone();
                 let sender = sender.clone();
-                let own = self.summary.clone();
+                let own_summary = self.summary.clone();
                 requests.spawn(async move {
-                    let (reply, summary) = ask(&client, sender, own, &urls, timeout).await;
+                    let (reply, summary) = ask(&client, sender, own_summary, &urls, timeout).await;
                     Answer {
                         urls,
                         is_caller,
@@ -154,10 +157,15 @@ impl<'a> Asker<'a> {
                     }
                 });
             }
-            while !answers.last().is_some_and(&is_enough)
-                && let Some(answer) = requests.join_next().await
-            {
-                answers.extend(answer);
+            while let Some(joined) = requests.join_next().await {
+                let Ok(answer) = joined else {
+                    continue;
+                };
+                let ends_early = is_enough(&answer);
+                answers.push(answer);
+                if ends_early {
+                    break;
+                }
             }
             answers
         });
@@ -166,7 +174,8 @@ impl<'a> Asker<'a> {
     }
 }
 
-/// Asks for the list, which has the cluster id that a running member demands, and then for the lineage summary.
+/// Requests one member's list, and then its lineage summary. The list comes first, because a running member accepts the
+/// second request only with its cluster ID.
 async fn ask(
     client: &PeerClient,
     mut sender: quorate_transport::Config,
@@ -183,11 +192,12 @@ async fn ask(
             })
         }
         Err(error) if Newcomer::is_empty_in(&error) => return (Reply::NotStarted, None),
+        // A member that is starting and has data sends no list, but may send its lineage summary.
         Err(error) if Newcomer::token_in(&error).is_some() => Reply::Silent,
         Err(_) => return (Reply::Silent, None),
     };
-    let told = client.exchange(urls, &sender, HANDSHAKE_TOPIC, own_summary, timeout);
-    match told.await {
+    let handshake = client.exchange(urls, &sender, HANDSHAKE_TOPIC, own_summary, timeout);
+    match handshake.await {
         Ok(body) => (reply, decode_summary(&body)),
         Err(error) if error.is_unknown_topic() => (reply, None),
         // It must not count as a member that sends no lineage summary.

@@ -43,6 +43,7 @@ pub fn check(ctx: StartContext<'_>) -> Check {
 }
 
 impl Check {
+    /// Checks that the directory is writable and not in use, and then finds the plan of a start.
     fn run(&mut self, ctx: StartContext<'_>) -> Result<(), StartError> {
         let config = ctx.config;
         OpenArchive::open(config)?;
@@ -86,11 +87,11 @@ impl Check {
         let mut machine = StartMachine::default();
         let mut cause = None;
         // The clock advances only while the others are asked, by the time for which a real start listens.
-        let mut ms = 0;
+        let mut elapsed_ms = 0;
         let listened_ms = (LISTEN_ELECTIONS * flags.election_ms).min(flags.repair_patience_ms - 1);
         loop {
             let now = || Now {
-                ms,
+                ms: elapsed_ms,
                 unix_ms: unix_time_ms(),
             };
             let Ok::<_, Infallible>((decision, step)) =
@@ -98,8 +99,9 @@ impl Check {
             if let Step::AskPeers(inquiry) = step {
                 asker.prefetch_addresses(&inquiry.targets);
                 let members = inquiry.targets.into_iter().map(|urls| (urls, false));
-                let _poll = machine.handle_answers(asker.ask(members, ANSWER_TIMEOUT, |_| false));
-                ms += listened_ms;
+                let answers = asker.ask(members, ANSWER_TIMEOUT, |_| false);
+                let _poll = machine.handle_answers(answers);
+                elapsed_ms += listened_ms;
                 continue;
             }
             self.lines.push(format!(
@@ -135,6 +137,7 @@ impl Check {
         }
     }
 
+    /// Adds the decision's note to the report, and lists what the check could not verify for its plan.
     fn finish(&mut self, decision: &Decision, facts: &Facts) {
         if !decision.detail.is_empty() {
             self.lines.push(format!("Note: {}.", decision.detail));
@@ -158,7 +161,7 @@ impl Check {
         }
     }
 
-    /// Opens the directory in memory.
+    /// Opens the directory on a copy-on-write view of the disk, and reports its member, cluster and revision.
     fn open(
         &mut self,
         dir: &DataDir,
@@ -182,7 +185,8 @@ impl Check {
             alone: false,
             ..dir.options().clone()
         };
-        // Any file will do, since `dir` has the lock if there is one.
+        // Passing any open file as the lock keeps the opening from locking again. `dir` holds the real lock if there is
+        // one.
         let files = [
             backend_path(dir.path()),
             dir.member_dir().join(bootstrap::LOCK_FILE),
@@ -191,9 +195,12 @@ impl Check {
             .iter()
             .find_map(|path| dir.disk().open(path, OpenMode::Read).ok());
         let summary = facts.copy.as_ref().map(|copy| &copy.summary);
-        let (revision, later) = match summary {
-            Some(summary) if summary.later_writes > 0 => (summary.revision, " or a later one"),
-            summary => (summary.map_or(0, |summary| summary.revision), ""),
+        let revision = summary.map_or(0, |summary| summary.revision);
+        let has_later_writes = summary.is_some_and(|summary| summary.later_writes > 0);
+        let later = if has_later_writes {
+            " or a later one"
+        } else {
+            ""
         };
         match bootstrap::open_with_lock(&view, &options, ctx.restore, lock, false) {
             Ok(opened) => {
@@ -218,6 +225,7 @@ impl Check {
         Ok(())
     }
 
+    /// Reports whether the etcd data directory can be converted.
     fn take_over(
         &mut self,
         ctx: StartContext<'_>,
@@ -228,7 +236,12 @@ impl Check {
         let options = bootstrap_options(ctx.config, ctx.budgets, start);
         let check = || etcd_files::check(&**dir.disk(), &options, ctx.config);
         let reads = if is_in_use { LIVE_READS } else { 1 };
-        let checked = (1..reads).fold(check(), |checked, _| checked.or_else(|_| check()));
+        let mut checked = check();
+        for _ in 1..reads {
+            if checked.is_err() {
+                checked = check();
+            }
+        }
         if is_in_use {
             self.lines.push(
                 "etcd is running on this data directory and must be stopped first.".to_owned(),

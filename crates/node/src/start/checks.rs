@@ -62,6 +62,7 @@ pub fn inspect(dir: &Path, logger: &Logger) -> Result<(), StartError> {
     Ok(())
 }
 
+/// Returns the names in a directory, except for the metadata of a volume. A missing directory has none.
 fn names(dir: &Path) -> Result<Vec<String>, StartError> {
     match RealDisk.read_dir(dir) {
         Ok(names) => Ok(names
@@ -129,12 +130,13 @@ fn loose_permission(path: &Path) -> Option<String> {
 
 /// Formats permissions as `ls` does.
 fn mode_text(kind: char, mode: u32) -> String {
-    let bit = |at: u32, letter: char| if mode & (1 << at) == 0 { '-' } else { letter };
-    let bits = (0..9)
-        .rev()
-        .zip("rwxrwxrwx".chars())
-        .map(|(at, letter)| bit(at, letter));
-    std::iter::once(kind).chain(bits).collect()
+    let mut text = String::from(kind);
+    let mut mask = 0o400;
+    for letter in "rwxrwxrwx".chars() {
+        text.push(if mode & mask == 0 { '-' } else { letter });
+        mask >>= 1;
+    }
+    text
 }
 
 #[cfg(test)]

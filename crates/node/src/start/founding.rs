@@ -11,16 +11,19 @@ const BEGUN_EMPTY: &str = "this member expects restored data, but another member
 /// Returns true if the member restores a backup where it would found a cluster. `has_archive` is true if the archive has data, once
 /// that is known.
 pub(super) fn restores(survey: Survey<'_>, has_archive: Option<bool>) -> bool {
-    let is_new = match survey.flags.first_state {
-        _ if survey.flags.initial == Initial::Alone => true,
-        // Members without a client's data give way to the restored one.
-        FirstState::Named => survey.running().all(Answer::is_blank),
-        _ => !is_founded(survey),
+    let is_new_cluster = if survey.flags.initial == Initial::Alone {
+        true
+    } else if survey.flags.first_state == FirstState::Named {
+        // Members without client data discard their state in favor of the restored one.
+        survey.running().all(Answer::is_blank)
+    } else {
+        !is_founded(survey)
     };
-    survey.flags.restores() && has_archive != Some(false) && is_new
+    survey.flags.restores() && has_archive != Some(false) && is_new_cluster
 }
 
-/// Returns the place of a member that nothing else keeps from its usual start, and what it would wait for.
+/// Decides whether an empty member may bootstrap its cluster, or must wait because the first state should come from a
+/// backup. Returns its place, and the reason if it must wait. `has_archive` is `None` until the archive has been read.
 pub(super) fn place(survey: Survey<'_>, has_archive: Option<bool>) -> (Place, &'static str) {
     let flags = survey.flags;
     if flags.founding.is_none() || flags.restores() || is_founded(survey) {

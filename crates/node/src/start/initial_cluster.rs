@@ -70,12 +70,12 @@ pub(crate) fn ask_others(
 
 /// Sends the questions of `first_start`, whose clock begins now, until it has decided.
 async fn drive(mut first_start: FirstStart, asker: &Asker<'_>) -> Result<Start, JoinError> {
-    let zero = Instant::now();
+    let started = Instant::now();
     let same_addresses =
-        |a: &[Url], b: &[Url]| config::same_addresses(a, b, zero + config::LOOKUP_TIMEOUT);
+        |a: &[Url], b: &[Url]| config::same_addresses(a, b, started + config::LOOKUP_TIMEOUT);
     let mut requests = JoinSet::new();
     loop {
-        let response = match first_start.poll(ms(zero.elapsed())) {
+        let response = match first_start.poll(ms(started.elapsed())) {
             // A response that has arrived counts even if this thread was held up until after the deadline.
             Step::Done(start) => match requests.try_join_next() {
                 None => return start,
@@ -88,7 +88,7 @@ async fn drive(mut first_start: FirstStart, asker: &Asker<'_>) -> Result<Start, 
             }
             Step::Wait(None) => requests.join_next().await,
             Step::Wait(Some(until_ms)) => {
-                let until = zero + Duration::from_millis(until_ms);
+                let until = started + Duration::from_millis(until_ms);
                 match timeout_at(until.into(), requests.join_next()).await {
                     Ok(response) => response,
                     Err(_) => continue,
@@ -96,10 +96,11 @@ async fn drive(mut first_start: FirstStart, asker: &Asker<'_>) -> Result<Start, 
             }
         };
         let response = response.and_then(Result::ok).unwrap_or(Response::Failed);
-        first_start.handle_response(ms(zero.elapsed()), response, &same_addresses);
+        first_start.handle_response(ms(started.elapsed()), response, &same_addresses);
     }
 }
 
+/// Sends one question to another member. Any error or timeout yields `Response::Failed`.
 async fn ask(client: PeerClient, question: Question, timeout: Duration) -> Response {
     match question {
         Question::Members(url) => match client.members(std::slice::from_ref(&url), timeout).await {
@@ -117,7 +118,7 @@ async fn ask(client: PeerClient, question: Question, timeout: Duration) -> Respo
             is_enabled.map_or(Response::Failed, Response::Downgrade)
         }
         Question::ClusterVersion(id, urls) => match client.versions(&urls, timeout).await {
-            Ok(found) => Response::ClusterVersion(found.cluster.unwrap_or_default()),
+            Ok(versions) => Response::ClusterVersion(versions.cluster.unwrap_or_default()),
             Err(error) => {
                 tracing::warn!("remote-member-id" = %id, error = %error, "failed to get version");
                 Response::Failed

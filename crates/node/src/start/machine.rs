@@ -69,6 +69,7 @@ impl StartMachine {
         Ok((decision, step))
     }
 
+    /// Returns the step with which the driver begins to carry out a decision.
     fn first_step(&self, decision: &Decision) -> Step {
         let detail = decision.detail.clone();
         match decision.plan {
@@ -144,7 +145,8 @@ impl StartMachine {
         self.facts.loss.as_ref().unwrap_or(&self.cause)
     }
 
-    /// Takes a failure, with the peer URLs of the members if it has ended a run.
+    /// Records the failure of a start or a run, so that the next decision reacts to it. `peers` has the peer URLs of
+    /// the members if it has ended a run.
     pub fn handle_failure(
         &mut self,
         kind: LastFailure,
@@ -182,10 +184,10 @@ impl StartMachine {
         if self.planner.reopen_if_due() {
             return self.read_again();
         }
-        // Nothing locks an empty directory, and a volume may be mounted there.
-        self.is_current &= self.facts.content != Content::Empty;
-        // Space may be freed meanwhile.
-        self.is_current &= self.facts.has_room;
+        // Nothing locks an empty directory, so a volume may have been mounted there. Space may have been freed, too.
+        if self.facts.content == Content::Empty || !self.facts.has_room {
+            self.is_current = false;
+        }
         Step::Poll
     }
 
@@ -277,8 +279,9 @@ impl StartMachine {
                     .fail_repair(&decision.source, error.may_recover());
                 let source = decision.source.join(",");
                 let error = error.to_string();
-                if std::mem::replace(&mut self.repair_error, error.clone()) != error {
+                if error != self.repair_error {
                     tracing::warn!(source, error, "cannot repair from this source");
+                    self.repair_error = error;
                 }
                 Step::Wait(String::new())
             }
@@ -297,10 +300,8 @@ impl StartMachine {
     ) -> Result<Step, StartError> {
         dir.unlock();
         convert(dir).map_err(StartError::Open)?;
-        if quorate_etcd_data::needs_take_over(
-            &**dir.disk(),
-            &etcd_files::directories(dir.options()),
-        ) {
+        let dirs = etcd_files::directories(dir.options());
+        if quorate_etcd_data::needs_take_over(&**dir.disk(), &dirs) {
             return Err(StartError::Open(bootstrap::Error::Etcd(
                 dir.path().to_owned(),
             )));
@@ -383,6 +384,8 @@ impl StartMachine {
         Ok(self.begin_again())
     }
 
+    /// Installs the downloaded snapshot of a shadow's source. If that fails and the old copy is intact, only logs the
+    /// error.
     fn install_copy(&mut self, dir: &mut DataDir, record: Record) -> Result<Step, StartError> {
         let own = ClusterMember {
             name: self.flags.name.clone(),
@@ -417,19 +420,19 @@ impl StartMachine {
     ) -> Result<(Opened, Lineage), bootstrap::Error> {
         let is_forced = plan == Plan::Force;
         let joins = matches!(start, Start::Join { .. });
-        let (mut opened, mut history) = dir.open(disk, start, is_forced, restore)?;
+        let (mut opened, mut lineage) = dir.open(disk, start, is_forced, restore)?;
         // A restart needs no peer URL in its flags, so the default says nothing about the address.
         let urls = &self.flags.peer_urls;
         if is_forced && self.flags.is_survivor() && *urls != [PLACEHOLDER_PEER_URL] {
             update_peer_urls(&mut opened, urls)?;
-            history.extend(&opened.log.entries, opened.log.hard_state.commit);
+            lineage.extend(&opened.log.entries, opened.log.hard_state.commit);
         }
         dir.note_forced(
             &self.facts,
             &Planner::forced(&self.flags, &self.facts, opened.is_new),
         )?;
         dir.note_move(&self.facts, self.flags.new_peer_urls.as_ref(), joins)?;
-        Ok((opened, history))
+        Ok((opened, lineage))
     }
 
     /// Ends the start. The next one begins when the member has ended.

@@ -13,16 +13,18 @@ pub(super) fn missing_volume(dir: &Path) -> Option<PathBuf> {
     missing_among(&wanted, &mounted, dir)
 }
 
+/// Returns a mount point in the table `wanted` that contains `dir` and is not in the table `mounted`. Ignores `/`.
 fn missing_among(wanted: &str, mounted: &str, dir: &Path) -> Option<PathBuf> {
     let dir = resolved(dir);
-    let mut around = mount_points(wanted)
+    let is_mounted = |point: &PathBuf| mount_points(mounted).any(|other| other == *point);
+    let mut containing_dir = mount_points(wanted)
         .map(|point| resolved(&point))
         .filter(|point| dir.starts_with(point));
-    around.find(|point| {
-        point.parent().is_some() && mount_points(mounted).all(|other| other != *point)
-    })
+    containing_dir.find(|point| point.parent().is_some() && !is_mounted(point))
 }
 
+/// Returns the mount points in a table in the format of `/etc/fstab`, which has them in its second column, and writes a
+/// space as `\040`.
 fn mount_points(table: &str) -> impl Iterator<Item = PathBuf> {
     let lines = table
         .lines()
@@ -36,12 +38,10 @@ fn mount_points(table: &str) -> impl Iterator<Item = PathBuf> {
 /// Resolves the links in the part of a path that exists.
 fn resolved(path: &Path) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let resolve = |part: &Path| {
-        Some(
-            part.canonicalize()
-                .ok()?
-                .join(path.strip_prefix(part).ok()?),
-        )
+    let resolve = |ancestor: &Path| {
+        let canonical = ancestor.canonicalize().ok()?;
+        let remainder = path.strip_prefix(ancestor).ok()?;
+        Some(canonical.join(remainder))
     };
     path.ancestors()
         .find_map(resolve)

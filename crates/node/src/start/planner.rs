@@ -137,8 +137,8 @@ impl Planner {
         self.has_run
     }
 
-    /// Takes in a failure, with the peer URLs of the members if it is that of a run. A forced start is not mended, because the
-    /// others may have gone on with the history that it leaves.
+    /// Records a failure, with the members' peer URLs if it has ended a run. A failure of a forced start is always
+    /// fatal, because the other members may have continued the lineage that it leaves.
     pub(super) fn fail(&mut self, last: LastFailure, peers: impl IntoIterator<Item = Vec<String>>) {
         self.last = if self.is_forcing {
             LastFailure::Fatal
@@ -149,12 +149,14 @@ impl Planner {
         self.attempt = Attempt::default();
     }
 
-    /// Takes in that the files have not opened. If that repeats the last failure, the search for help continues where it was.
+    /// Records that the files have failed to open, and schedules another attempt if the member would otherwise need a
+    /// new ID.
     pub(super) fn fail_to_open(&mut self, last: LastFailure) {
-        let before = std::mem::take(&mut self.attempt);
+        let previous_attempt = std::mem::take(&mut self.attempt);
         self.fail(last, []);
-        if before.reopening == Reopening::Running(self.last) {
-            self.attempt = before;
+        // If a retry has failed in the same way, the search for a repair or a new ID continues where it was.
+        if previous_attempt.reopening == Reopening::Running(self.last) {
+            self.attempt = previous_attempt;
             self.ask_again();
         }
         if self.last.needs_id() {
@@ -177,12 +179,12 @@ impl Planner {
         self.attempt = Attempt::default();
     }
 
-    /// Returns the flags that have had their effect once the directory with these `facts` is open. `is_new` is true if it has got a
-    /// new log.
+    /// Returns the new content of `forced.json` for a directory that has been opened: the `--survivor` values that are
+    /// used up, and whether `--force-new-cluster` must be ignored. `is_new` is true if the directory has got a new WAL.
     pub(super) fn forced(flags: &Flags, facts: &Facts, is_new: bool) -> Forced {
         let had_no_data = matches!(facts.content, Content::Empty | Content::Unused);
         let mut forced = facts.forced.clone();
-        // Any other member may still have to join the survivor.
+        // An existing member other than the survivor may still have to join the survivor, so its value is not used up.
         if let Some(survivor) = &flags.survivor
             && (is_new || flags.is_survivor())
         {
@@ -279,43 +281,45 @@ impl Planner {
         Some(summary)
     }
 
-    /// Returns the peer URLs of each other member that the files or the flags name. A member that restarts ignores the flags.
+    /// Returns the peer URLs of each other member to query. A plain restart uses only those in its files, and those of
+    /// a move to new URLs. Other starts add those in the flags, of the last run, and of an unfinished rejoin.
     pub(super) fn targets(&self, flags: &Flags, facts: &Facts) -> BTreeSet<Vec<String>> {
-        let listed = facts.copy.iter().flat_map(|copy| {
-            let others = copy
-                .members
-                .iter()
-                .filter(|(id, _)| **id != copy.summary.member_id);
-            others.map(|(_, peer)| peer.urls.clone())
-        });
-        let mut known = BTreeSet::from_iter(listed.chain(facts.sources.iter().cloned()));
-        if !self.is_plain_restart(flags, facts) {
-            known.extend(flags.named.iter().chain(&self.peers).cloned());
-            known.extend(facts.note.iter().flat_map(|note| note.voters.clone()));
+        let mut targets = BTreeSet::from_iter(facts.sources.iter().cloned());
+        if let Some(copy) = &facts.copy {
+            for (id, peer) in &copy.members {
+                if *id != copy.summary.member_id {
+                    targets.insert(peer.urls.clone());
+                }
+            }
         }
-        known.extend(flags.moving_peers(facts).unwrap_or_default());
-        known.retain(|urls| flags.may_dial(facts, urls));
-        known.retain(|urls| {
-            !urls.is_empty() && !urls.iter().any(|url| flags.peer_urls.contains(url))
-        });
-        known
+        if !self.is_plain_restart(flags, facts) {
+            targets.extend(flags.named.iter().chain(&self.peers).cloned());
+            targets.extend(facts.note.iter().flat_map(|note| note.voters.clone()));
+        }
+        targets.extend(flags.moving_peers(facts).unwrap_or_default());
+        targets.retain(|urls| flags.may_dial(facts, urls));
+        let has_own_url = |urls: &[String]| urls.iter().any(|url| flags.peer_urls.contains(url));
+        targets.retain(|urls| !urls.is_empty() && !has_own_url(urls));
+        targets
     }
 
-    /// Returns the note that a rejoin goes by: the stored one, or that of a removed member which may add itself again.
+    /// Returns the note for a rejoin: the stored one, or a new one if the cluster has removed this member and its flags
+    /// let it add itself again.
     pub(super) fn note(&self, facts: &Facts, voters: &[Voter]) -> Option<Note> {
-        let removed = facts.copy.as_ref().filter(|_| self.attempt.is_wanted);
-        let removed = removed.map(|copy| {
-            let cluster = copy.summary.cluster_id;
-            let id = copy.summary.member_id;
-            let mut note = Note::new(
-                ClusterId(cluster),
-                Some(MemberId(id)),
-                Voter::urls_of(voters),
-            );
-            note.was_removed = true;
-            note
-        });
-        facts.note.clone().or(removed)
+        if let Some(stored) = &facts.note {
+            return Some(stored.clone());
+        }
+        if !self.attempt.is_wanted {
+            return None;
+        }
+        let summary = &facts.copy.as_ref()?.summary;
+        let mut note = Note::new(
+            ClusterId(summary.cluster_id),
+            Some(MemberId(summary.member_id)),
+            Voter::urls_of(voters),
+        );
+        note.was_removed = true;
+        Some(note)
     }
 
     /// Returns the request of a [`Plan::Rejoin`]. The driver adds its token.
@@ -324,12 +328,18 @@ impl Planner {
         self.applicant(flags, facts).request(0, note.as_ref())
     }
 
-    /// Decides what comes next.
+    /// Sums up the flags, the files, the last failure and the peers' answers as a [`Situation`], looks up its plan in
+    /// the startup table, and adds the details that the plan needs.
     pub(super) fn decide(&mut self, flags: &Flags, facts: &Facts, now: Now) -> Decision {
-        self.is_sent |= flags.set_aside.is_some()
+        let has_survivor_but_no_data = flags.survivor.is_some() && facts.copy.is_none();
+        if flags.set_aside.is_some()
             || Self::has_new_survivor(flags, facts)
-            || flags.survivor.is_some() && facts.copy.is_none();
-        let waited_ms = now.ms - *self.attempt.since_ms.get_or_insert(now.ms);
+            || has_survivor_but_no_data
+        {
+            self.is_sent = true;
+        }
+        let since_ms = *self.attempt.since_ms.get_or_insert(now.ms);
+        let waited_ms = now.ms - since_ms;
         self.attempt.reopening = match self.attempt.reopening {
             Reopening::Failed => Reopening::At(now.ms + REOPEN_ELECTIONS * flags.election_ms),
             Reopening::At(due_ms) if now.ms >= due_ms => Reopening::Due,
@@ -346,7 +356,7 @@ impl Planner {
             && facts.loss.is_none()
             && !is_named
             && flags.set_aside.is_none();
-        let (place, voters, wait) = self.place(survey, waited_ms);
+        let (place, voters, wait_reason) = self.place(survey, waited_ms);
         let (repair, source) = self.repair(survey, waited_ms, now);
         let situation = Situation {
             last: self.last,
@@ -368,36 +378,40 @@ impl Planner {
         let is_about_place = situation.seeks_place()
             && !situation.needs_repair()
             && situation.force != Force::Listening;
+        let detail = match row.plan {
+            Plan::Refuse(why) => refusal::describe(why, survey, is_first),
+            Plan::Exit if is_about_place && !flags.rejoins => "--rejoin is not set".to_owned(),
+            Plan::Wait if !situation.needs_repair() && survey.lacks_survivor_address() => {
+                UNKNOWN_SURVIVOR.to_owned()
+            }
+            Plan::Wait | Plan::Exit if is_about_place => wait_reason,
+            Plan::Restart if survey.is_removed() => UNLISTED.to_owned(),
+            Plan::Restart if flags.is_survivor() && !is_named && !self.has_run => {
+                USED_SURVIVOR.to_owned()
+            }
+            _ => String::new(),
+        };
+        let start = match survey.restored_start() {
+            Some(start) if row.plan == Plan::TakeState => start,
+            _ => flags.founding.clone().unwrap_or(Start::Restart),
+        };
+        // A survivor that restarts because it has found a quorum must see that quorum elect a leader in time.
+        let needs_leader = is_named && row.plan == Plan::Restart && !survey.has_leader();
         let decision = Decision {
             plan: row.plan,
             reason: row.reason,
-            detail: match row.plan {
-                Plan::Refuse(why) => refusal::describe(why, survey, is_first),
-                Plan::Exit if is_about_place && !flags.rejoins => "--rejoin is not set".to_owned(),
-                Plan::Wait if !situation.needs_repair() && survey.lacks_survivor_address() => {
-                    UNKNOWN_SURVIVOR.to_owned()
-                }
-                Plan::Wait | Plan::Exit if is_about_place => wait,
-                Plan::Restart if survey.is_removed() => UNLISTED.to_owned(),
-                Plan::Restart if flags.is_survivor() && !is_named && !self.has_run => {
-                    USED_SURVIVOR.to_owned()
-                }
-                _ => String::new(),
-            },
+            detail,
             voters,
             enrols: self.attempt.voter_reply == Some(VoterReply::Unsupported),
             source: source.map(|answer| answer.urls.clone()).unwrap_or_default(),
             keeps_log: source.is_some_and(|source| self.may_differ_from(survey, source)),
-            start: survey
-                .restored_start()
-                .filter(|_| row.plan == Plan::TakeState)
-                .or_else(|| flags.founding.clone())
-                .unwrap_or(Start::Restart),
-            leader_within_ms: (is_named && row.plan == Plan::Restart && !survey.has_leader())
-                .then_some(SURVIVOR_ELECTIONS * flags.election_ms),
+            start,
+            leader_within_ms: needs_leader.then_some(SURVIVOR_ELECTIONS * flags.election_ms),
         };
         self.is_forcing = row.plan == Plan::Force;
-        self.attempt.is_wanted |= place == Place::Wanted && facts.copy.is_some();
+        if place == Place::Wanted && facts.copy.is_some() {
+            self.attempt.is_wanted = true;
+        }
         decision
     }
 
@@ -421,26 +435,33 @@ impl Planner {
         flags.is_survivor() && (is_unused || self.last == LastFailure::NoLeader)
     }
 
+    /// Returns the effect that `--force-new-cluster` or `--survivor` has on this start.
     fn force(&self, survey: Survey<'_>, waited_ms: u64) -> Force {
         let Survey { flags, facts, .. } = survey;
         if flags.forces && !self.has_run && !facts.forced.has_joined_with_flag {
             return Force::Flag;
         }
+        if flags.survivor.is_none() {
+            return Force::No;
+        }
+        let has_data = matches!(facts.content, Content::Data | Content::Database);
         let may_elect = survey.has_majority() && self.last != LastFailure::NoLeader;
-        let is_needed = self.is_named(flags, facts) && !survey.has_leader() && !may_elect;
-        let named = facts.copy.as_ref().zip(flags.set_aside);
-        let is_yielding = named.is_some_and(|(copy, id)| copy.longest().has_part(id))
-            && Self::has_new_survivor(flags, facts)
-            && !flags.is_survivor();
-        match facts.content {
-            _ if flags.survivor.is_none() => Force::No,
-            Content::Data | Content::Database if is_needed => match survey.ahead() {
+        let must_go_alone = self.is_named(flags, facts) && !survey.has_leader() && !may_elect;
+        if has_data && must_go_alone {
+            return match survey.ahead() {
                 Some(_) => Force::Behind,
                 None if waited_ms < LISTEN_ELECTIONS * flags.election_ms => Force::Listening,
                 None => Force::Due,
-            },
-            _ if is_yielding => Force::Yielding,
-            _ => Force::Other,
+            };
+        }
+        let is_set_aside = match (&facts.copy, flags.set_aside) {
+            (Some(copy), Some(id)) => copy.longest().has_part(id),
+            _ => false,
+        };
+        if is_set_aside && Self::has_new_survivor(flags, facts) && !flags.is_survivor() {
+            Force::Yielding
+        } else {
+            Force::Other
         }
     }
 
@@ -457,18 +478,22 @@ impl Planner {
             Some(peers) if !facts.sources.is_empty() => Vec::from_iter(peers),
             _ => facts.sources.clone(),
         };
-        let is_of_use = |urls: &Vec<String>| {
+        let has_other_lineage = |urls: &Vec<String>| {
+            survey
+                .running()
+                .any(|answer| answer.urls == *urls && survey.is_apart_from(answer))
+        };
+        let is_usable = |urls: &Vec<String>| {
             known_sources.contains(urls)
                 && !attempt.useless_sources.contains(urls)
-                && !survey
-                    .running()
-                    .any(|a| a.urls == *urls && survey.is_apart_from(a))
+                && !has_other_lineage(urls)
         };
-        let has_source = known_sources.iter().any(is_of_use);
-        // Without a rejoin to turn to, a repair whose sources have all failed must be reported.
-        let is_left = has_source || !facts.sources.is_empty() && !flags.rejoins;
-        let is_possible = flags.repairs && is_left && !survey.is_removed();
-        if !self.last.needs_repair() || facts.loss.is_some() || !is_possible {
+        let has_source = known_sources.iter().any(is_usable);
+        // Without a rejoin to fall back on, a repair whose sources have all failed must be reported as failed.
+        let must_report_failure = !facts.sources.is_empty() && !flags.rejoins;
+        let is_enabled =
+            flags.repairs && (has_source || must_report_failure) && !survey.is_removed();
+        if !self.last.needs_repair() || facts.loss.is_some() || !is_enabled {
             return (Repair::Off, None);
         }
         if !has_source
@@ -477,11 +502,15 @@ impl Planner {
         {
             return (Repair::Failed, None);
         }
-        let sources = Vec::from_iter(survey.running().filter(|a| is_of_use(&a.urls)));
-        match sources.get(attempt.repairs % sources.len().max(1)) {
-            Some(source) => (Repair::Source, Some(source)),
-            None => (Repair::Waiting, None),
+        let responding = Vec::from_iter(survey.running().filter(|answer| is_usable(&answer.urls)));
+        if responding.is_empty() {
+            return (Repair::Waiting, None);
         }
+        // Each failed repair moves on to the next source.
+        (
+            Repair::Source,
+            Some(responding[attempt.repairs % responding.len()]),
+        )
     }
 
     fn applicant(&self, flags: &Flags, facts: &Facts) -> Applicant {
@@ -495,11 +524,12 @@ impl Planner {
         }
     }
 
-    /// Returns the place of a member without usable data, the voters that it can ask, and what it would wait for.
+    /// Decides how a member without usable data can get a place in its cluster. Returns that place, the voters that it
+    /// can ask for an ID, and the reason to log if it must wait.
     fn place(&self, survey: Survey<'_>, waited_ms: u64) -> (Place, Vec<Voter>, String) {
         let Survey { flags, facts, .. } = survey;
         let applicant = self.applicant(flags, facts);
-        let (replies, stranger) = survey.replies();
+        let (replies, foreign_cluster_reason) = survey.replies();
         let without_voters = |place, reason: &str| (place, Vec::new(), reason.to_owned());
         if flags.moving_peers(facts).is_some() && survey.is_listed_elsewhere() {
             return without_voters(Place::Unclear, UNRECORDED_MOVE);
@@ -511,7 +541,10 @@ impl Planner {
             }
             Step::GiveUp => return without_voters(Place::Nobody, ""),
             Step::Wait(reason) => {
-                return without_voters(Place::Unclear, stranger.as_deref().unwrap_or(reason));
+                return without_voters(
+                    Place::Unclear,
+                    foreign_cluster_reason.as_deref().unwrap_or(reason),
+                );
             }
             Step::Ask(voters) => voters,
         };
@@ -519,10 +552,11 @@ impl Planner {
         if voters.is_empty() && flags.new_peer_urls.is_some() {
             return without_voters(Place::Unclear, UNRECORDED_MOVE);
         }
-        let is_named = |voter: &Voter| flags.named.contains(&voter.peer_urls);
-        let follows = flags.follows && voters.iter().all(is_named);
-        let may_add_itself = self.is_sent || follows;
-        let may_enrol = follows
+        let is_in_flags = |voter: &Voter| flags.named.contains(&voter.peer_urls);
+        let follows_flags = flags.follows && voters.iter().all(is_in_flags);
+        let may_add_itself = self.is_sent || follows_flags;
+        // Voters that do not support a rejoin can still add a learner through the client API, but remove no member.
+        let may_enrol = follows_flags
             && applicant.is_place_vacant(&replies)
             && (facts.content == Content::Empty || facts.copy.is_some());
         let place = match self.attempt.voter_reply {

@@ -23,10 +23,10 @@ pub fn check(config: &Config) -> Result<(), String> {
     Ok(())
 }
 
-/// They keep the name of the member in a file, wherever their own directory is.
+/// Returns true if `dir` is etcd's directory in RKE2 or k3s. Both keep the member's name in the file `name`.
 fn is_of_rke2(dir: &Path) -> bool {
     dir.ends_with("rke2/server/db/etcd")
-        || dir.ends_with("server/db/etcd") && dir.join("name").is_file()
+        || (dir.ends_with("server/db/etcd") && dir.join("name").is_file())
 }
 
 #[cfg(test)]

@@ -5,14 +5,17 @@ use super::Refusal;
 use super::survey::Survey;
 use crate::data_dir::{Content, REPLACED_FILE, notes};
 
-/// Returns the text of a refusal. That of invalid flags is the caller's.
+/// Returns the error message for a refused start. It is empty for invalid flags, whose message the caller has.
+/// `is_first` is passed to [`Survey::rival`].
 pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> String {
     let Survey { flags, facts, .. } = survey;
     match refusal {
         Refusal::AnotherHistory => describe_both_histories(survey, is_first).unwrap_or_default(),
         Refusal::Behind => {
-            let ahead = survey.ahead();
-            let (urls, index) = ahead.map_or_else(Default::default, |(a, s)| (a.urls.join(","), s.history.index));
+            let (urls, index) = match survey.ahead() {
+                Some((answer, summary)) => (answer.urls.join(","), summary.history.index),
+                None => (String::new(), 0),
+            };
             let own = facts.copy.as_ref().map_or(0, |copy| copy.longest().index);
             format!(
                 "refusing --survivor: the member at {urls} has more data than this one (entry {index} versus {own}); set --survivor \
@@ -68,6 +71,8 @@ pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> 
     }
 }
 
+/// Describes this member's lineage and its cluster's, with the flags that keep either one. Returns `None` if they do
+/// not conflict.
 fn describe_both_histories(survey: Survey<'_>, is_first: bool) -> Option<String> {
     let copy = survey.facts.copy.as_ref()?;
     let (answer, rival) = survey.rival(is_first)?;
@@ -77,13 +82,15 @@ fn describe_both_histories(survey: Survey<'_>, is_first: bool) -> Option<String>
     };
     let own_id = format!("{:016x}", copy.id_against(&rival.history));
     let name = &survey.flags.name;
-    let others = rival.history.parting_from(&own.history);
-    let others = others.map_or_else(String::new, |part| format!(" --set-aside={:016x}", part.id));
+    let set_aside_flag = match rival.history.parting_from(&own.history) {
+        Some(branch) => format!(" --set-aside={:016x}", branch.id),
+        None => String::new(),
+    };
     Some(format!(
         "this member holds another history than its cluster {:x}; its files are unchanged. Here, {}. At {}, {}. Choose the lineage \
          to keep; the other one's files are moved aside. To keep the cluster's data, start this member with \
          `--set-aside={own_id}`; unless the others have --rejoin, first run `quoratectl member remove {:x}`. To keep this member's \
-         data, stop the others, and start all members with `--survivor={name}:{own_id}{others}`",
+         data, stop the others, and start all members with `--survivor={name}:{own_id}{set_aside_flag}`",
         own.cluster_id,
         own.describe(&rival.history),
         answer.urls.join(","),

@@ -29,7 +29,8 @@ pub enum Admission {
     Refused(String),
 }
 
-/// Asks the voters in turn, until one of them decides.
+/// Asks the voters in turn for a new ID, until one of them decides. If none does, reports the last refusal or else the
+/// first connection error, and without either that no voter supports rejoins.
 pub(crate) fn ask_voters(asker: &Asker<'_>, voters: &[Voter], request: &Request) -> Admission {
     let mut reason = None;
     for voter in voters {
@@ -56,17 +57,18 @@ pub(crate) fn ask_voters(asker: &Asker<'_>, voters: &[Voter], request: &Request)
             }
             Err(error) if error.is_unknown_topic() => {}
             Err(error @ Error::Refused(_)) => reason = Some(error.to_string()),
-            Err(error) => drop(
-                reason.get_or_insert_with(|| format!("{}: {error}", voter.peer_urls.join(","))),
-            ),
+            Err(error) => {
+                reason.get_or_insert_with(|| format!("{}: {error}", voter.peer_urls.join(",")));
+            }
         }
     }
-    reason.map_or(
-        Admission::Replied(VoterReply::Unsupported),
-        Admission::Refused,
-    )
+    match reason {
+        Some(reason) => Admission::Refused(reason),
+        None => Admission::Replied(VoterReply::Unsupported),
+    }
 }
 
+/// Sends the request to one voter. See [`REJOIN_TOPIC`] for the response.
 fn ask_voter(
     asker: &Asker<'_>,
     voter: &Voter,

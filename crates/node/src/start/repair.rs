@@ -64,16 +64,18 @@ pub(crate) fn run<R: Read>(
     Ok(index)
 }
 
-/// Logs why no repair comes, and notes the time. `last_error` is that of the last attempt, if there was one.
+/// Logs why the member cannot be repaired, and records the time. `last_error` is that of the last attempt, or empty.
 pub(crate) fn give_up(dir: &DataDir, facts: &Facts, fault: Fault, last_error: &str, unix_ms: u64) {
-    let error = match last_error {
-        _ if !facts.repairs.allows(fault, unix_ms) => format!(
+    let error = if !facts.repairs.allows(fault, unix_ms) {
+        format!(
             "it was repaired for the same kind of fault too often within a day (see member/{}); replace it on another disk",
             notes::REPAIRS
-        ),
-        "" => "repair is disabled, or no other member can send a state that a majority confirms"
-            .to_owned(),
-        error => format!("no other member has sent a state that a majority confirms: {error}"),
+        )
+    } else if last_error.is_empty() {
+        "repair is disabled, or no other member can send a state that a majority confirms"
+            .to_owned()
+    } else {
+        format!("no other member has sent a state that a majority confirms: {last_error}")
     };
     tracing::error!(error, "cannot repair this member");
     // Without the note, the next attempt only comes earlier.

@@ -227,19 +227,42 @@ impl Rejoin {
 }
 
 impl Shadowing {
+    /// Compares `--shadow-of` with the files of a shadow in the data directory.
     pub(super) fn of(flags: &Flags, facts: &Facts) -> Self {
         let files = &facts.shadow;
         let is_empty = facts.content == Content::Empty;
-        match files.record.as_ref().map(|record| record.promotion) {
-            _ if flags.shadows && is_empty && flags.initial != Initial::Alone => Self::Misplaced,
-            _ if flags.shadows && facts.content == Content::Etcd => Self::Misplaced,
-            Some(None) if !flags.shadows => Self::Unwanted,
-            Some(None) if files.has_snapshot => Self::Arrived,
-            _ if flags.shadows && is_empty => Self::Empty,
-            Some(Some(promotion)) if promotion.needs_bump && !is_empty => Self::Forced,
+        let would_have_peers = is_empty && flags.initial != Initial::Alone;
+        if flags.shadows && (would_have_peers || facts.content == Content::Etcd) {
+            return Self::Misplaced;
+        }
+        let is_unpromoted = files
+            .record
+            .as_ref()
+            .is_some_and(|record| record.promotion.is_none());
+        if is_unpromoted && !flags.shadows {
+            return Self::Unwanted;
+        }
+        if is_unpromoted && files.has_snapshot {
+            return Self::Arrived;
+        }
+        if flags.shadows && is_empty {
+            return Self::Empty;
+        }
+        match &files.record {
+            Some(record) => {
+                let needs_bump = record
+                    .promotion
+                    .is_some_and(|promotion| promotion.needs_bump);
+                if needs_bump && !is_empty {
+                    Self::Forced
+                } else {
+                    Self::Settled
+                }
+            }
+            // The record exists, but is damaged.
             None if files.has_record => Self::Unwanted,
             None if flags.shadows => Self::Misplaced,
-            _ => Self::Settled,
+            None => Self::Settled,
         }
     }
 }
@@ -262,7 +285,7 @@ impl LastFailure {
     pub fn of_opening(error: &bootstrap::Error, repairs: &Repairs) -> Self {
         use quorate_backend::Error::ForeignIdentity;
         match error {
-            // The volume of the log is back after a rejoin. Any other foreign log may be that of another member.
+            // An old WAL volume has come back after a rejoin. Any other foreign WAL may belong to another member.
             bootstrap::Error::Backend(ForeignIdentity { expected, .. })
                 if repairs.has_left(expected.member_id) =>
             {
@@ -277,13 +300,16 @@ impl LastFailure {
     /// Classifies the failure of a member that has run. `is_damaged` is true if a read of its database has failed.
     #[must_use]
     pub fn of_failure(failure: &Failure, is_damaged: bool, has_room: bool) -> Self {
-        // After a write without space, the database refuses all others without that reason, and all reads fail too.
+        // After a write has failed for lack of space, later writes and reads of the database fail without naming that
+        // cause.
         let is_of_database = matches!(
             failure,
             Failure::Flush(_) | Failure::Read(_) | Failure::Unreadable(..)
         );
+        if is_of_full_disk(failure) || (is_of_database && !has_room) {
+            return Self::FullDisk;
+        }
         match failure {
-            _ if is_of_full_disk(failure) || is_of_database && !has_room => Self::FullDisk,
             Failure::Member(FailureKind::DataLost, _) => Self::LostLog,
             Failure::Member(FailureKind::OtherHistory, _) => Self::OtherHistory,
             Failure::Member(FailureKind::NoLeader, _) => Self::NoLeader,

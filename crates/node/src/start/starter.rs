@@ -64,7 +64,7 @@ pub struct OpenedDir {
     /// The only way to the member's files.
     pub(crate) disk: Arc<PinnedDisk>,
     pub(crate) opened: Opened,
-    pub(crate) history: Lineage,
+    pub(crate) lineage: Lineage,
     pub(crate) recovery: recovery::Options,
     /// Members of the cluster that this one joins; empty for other starts.
     pub(crate) remotes: Vec<pb::Member>,
@@ -131,12 +131,12 @@ impl Starter {
     /// The reason why the member ends.
     pub fn open(&mut self, ctx: StartContext<'_>, host: &mut dyn Host) -> Result<OpenedDir, Stop> {
         let config = ctx.config;
-        // Only a supervisor or an operator starts the member on whatever is at that path now.
-        if self
+        // Only a supervisor or an operator may start the member on whatever directory is at that path now.
+        let has_lost_dir = self
             .last_disk
             .take()
-            .is_some_and(|disk| disk.has_lost_dir())
-        {
+            .is_some_and(|disk| disk.has_lost_dir());
+        if has_lost_dir {
             return Err(Stop::Start(StartError::Refused(format!(
                 "{} no longer leads to the directories that this member had open",
                 config.data_dir.display()
@@ -193,6 +193,7 @@ impl Starter {
         self.fail(last, Stop::Start(error), [])
     }
 
+    /// Passes a failure to the state machine. Returns `cause` if the failure is final.
     fn fail(
         &mut self,
         last: LastFailure,
@@ -225,6 +226,7 @@ impl Starter {
 }
 
 impl Round<'_> {
+    /// Decides and carries out plans, until the directory is open or the member must end.
     fn run(mut self) -> Result<OpenedDir, Stop> {
         loop {
             let now = || Now {
@@ -238,9 +240,10 @@ impl Round<'_> {
                 .inspect_err(|error| tracing::error!(%error, "bootstrap failed"))
                 .map_err(Stop::Start)?;
             self.log(&decision);
-            // A member that was removed ends at once, and says why.
+            // A member that was removed ends anyway, and must still report why.
             let is_ending = self.starter.machine.last_failure() == LastFailure::Dismissed;
-            if !self.host.announce(decision.plan, decision.reason) && !is_ending {
+            let may_continue = self.host.announce(decision.plan, decision.reason);
+            if !may_continue && !is_ending {
                 return Err(Stop::Exit(ExitReason::Stopped));
             }
             match self.perform(&decision, step) {
@@ -257,6 +260,7 @@ impl Round<'_> {
         }
     }
 
+    /// Logs a decision, unless it only queries or waits, or its reason was logged recently.
     fn log(&mut self, decision: &Decision) {
         let plan = decision.plan.describe();
         let reason = decision.reason;
@@ -301,6 +305,7 @@ pub(super) fn lookup_time(disk: &dyn Disk, config: &Config, facts: &Facts) -> Du
     }
 }
 
+/// Locks and reads the data directory, and derives the flags. Waits while another process uses the directory.
 fn read(
     ctx: StartContext<'_>,
     disk: &PinnedDisk,

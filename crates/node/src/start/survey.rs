@@ -4,7 +4,7 @@ use quorate_proto::{ClusterId, MemberId, etcdserverpb as pb};
 
 use super::{Flags, HistoryMatch, Initial, Others};
 use crate::data_dir::bootstrap::{INITIAL_TERM, Start};
-use crate::data_dir::{DataCopy, Facts};
+use crate::data_dir::{DataCopy, Facts, Peer};
 use crate::peers::token_checksum;
 use crate::start::Reply;
 use crate::start::initial_cluster::RunningCluster;
@@ -94,7 +94,11 @@ impl<'a> Survey<'a> {
         there.all(|m| !m.has_started() || m.name == self.flags.name)
     }
 
-    /// Returns true if a running member belongs to the cluster that the files or the flags mean. An address alone proves nothing.
+    /// Returns true if a running member belongs to this member's cluster. An address alone proves nothing.
+    ///
+    /// The cluster ID in the files decides, if there is one. A caller must be in the cluster that the flags would
+    /// bootstrap. A member that the flags name may have another cluster ID if the flags bootstrap no cluster, or if the
+    /// member name and the cluster token match.
     fn is_own(self, answer: &Answer, list: &RunningCluster) -> bool {
         let id = Some(list.cluster_id.0);
         let token = &self.flags.token;
@@ -109,7 +113,7 @@ impl<'a> Survey<'a> {
             || list.has_initial_member_of(token);
         self.founded_cluster().is_none()
             || id == self.founded_cluster()
-            || self.has_own_name(list) && has_token
+            || (self.has_own_name(list) && has_token)
     }
 
     /// Returns the answers of the running members of its own cluster.
@@ -118,49 +122,61 @@ impl<'a> Survey<'a> {
         self.answers.iter().filter(is_own)
     }
 
-    /// Returns the lists for the applicant, and the reason if a member of another cluster keeps this one from founding or joining.
+    /// Returns the replies that the applicant should consider. A member of a cluster that this one must not join counts
+    /// as silent, and the second value then describes the last such member.
     pub(super) fn replies(self) -> (Vec<Reply>, Option<String>) {
         let mut replies = Vec::new();
         let mut reason = None;
-        // A learner goes on, because no other member can join before it.
-        let admits =
-            |m: &pb::Member| self.flags.names_survivor(&m.name) || m.is_learner && self.is_at(m);
-        let lacks_survivor = |list: &RunningCluster| {
-            self.flags.survivor.is_some()
-                && !self.flags.is_survivor()
-                && !list.members.iter().any(admits)
-        };
         for answer in self.answers {
-            let urls = answer.urls.join(",");
-            reason = Some(match answer.list() {
-                // Another member has had this address before. Its cluster means nothing to this one.
-                Some(list)
-                    if !self.is_own(answer, list)
-                        && answer.is_caller
-                        && !self.has_own_name(list) =>
-                {
-                    continue;
+            let Some(list) = answer.list() else {
+                replies.push(answer.reply.clone());
+                continue;
+            };
+            // The caller has meant another member that had this address before. Its cluster is irrelevant to this one.
+            if answer.is_caller && !self.is_own(answer, list) && !self.has_own_name(list) {
+                continue;
+            }
+            match self.reason_to_avoid(answer, list) {
+                Some(why) => {
+                    reason = Some(why);
+                    replies.push(Reply::Silent);
                 }
-                Some(list) if !self.is_own(answer, list) => format!(
-                    "{urls} is in cluster {}, which matches neither the flags nor the files of this member; if it is the right \
-                     cluster, use --join with an empty data directory",
-                    list.cluster_id
-                ),
-                // Of two clusters with one id, a member goes back to the one that has its data.
-                Some(_) if self.has_own_leader() && self.is_apart_from(answer) => {
-                    format!("{urls} has a different lineage")
-                }
-                Some(list) if lacks_survivor(list) => {
-                    format!("{urls} is in a cluster that does not include the survivor")
-                }
-                _ => {
-                    replies.push(answer.reply.clone());
-                    continue;
-                }
-            });
-            replies.push(Reply::Silent);
+                None => replies.push(answer.reply.clone()),
+            }
         }
         (replies, reason)
+    }
+
+    /// Returns the reason why this member must not join the cluster of a running member, if there is one.
+    fn reason_to_avoid(self, answer: &Answer, list: &RunningCluster) -> Option<String> {
+        let urls = answer.urls.join(",");
+        if !self.is_own(answer, list) {
+            return Some(format!(
+                "{urls} is in cluster {}, which matches neither the flags nor the files of this member; if it is the right \
+                 cluster, use --join with an empty data directory",
+                list.cluster_id
+            ));
+        }
+        // Of two clusters with the same ID, a member returns to the one that has its data.
+        if self.has_own_leader() && self.is_apart_from(answer) {
+            return Some(format!("{urls} has a different lineage"));
+        }
+        let must_join_survivor = self.flags.survivor.is_some() && !self.flags.is_survivor();
+        let has_survivor = list
+            .members
+            .iter()
+            .any(|member| self.flags.names_survivor(&member.name));
+        // If this member is already listed as a learner, it continues, because no other member can join before it.
+        let is_learner_there = list
+            .members
+            .iter()
+            .any(|member| member.is_learner && self.is_at(member));
+        if must_join_survivor && !has_survivor && !is_learner_there {
+            return Some(format!(
+                "{urls} is in a cluster that does not include the survivor"
+            ));
+        }
+        None
     }
 
     /// Returns true if a running member lists this one's name with other peer URLs.
@@ -173,40 +189,50 @@ impl<'a> Survey<'a> {
     /// Returns true if `--survivor` names another member, and neither a flag nor a running member leads to it.
     pub(super) fn lacks_survivor_address(self) -> bool {
         let flags = self.flags;
-        let mut names = flags
-            .initial_cluster()
-            .into_iter()
-            .flat_map(|i| i.members.keys());
+        let is_in_initial_cluster = flags.initial_cluster().is_ok_and(|initial| {
+            initial
+                .members
+                .keys()
+                .any(|name| flags.names_survivor(name))
+        });
         flags.survivor.is_some()
             && !flags.is_survivor()
             && flags.initial != Initial::Join
-            && !names.any(|name| flags.names_survivor(name))
+            && !is_in_initial_cluster
             && self.running().next().is_none()
     }
 
     /// Returns the lineage summaries of all members with the cluster id of the copy, also of those that do not run.
     fn summaries(self) -> impl Iterator<Item = (&'a Answer, &'a LineageSummary)> {
-        let told = self
+        let summaries = self
             .answers
             .iter()
-            .filter_map(|a| Some((a, a.summary.as_ref()?)));
+            .filter_map(|answer| Some((answer, answer.summary.as_ref()?)));
         let cluster = self.stored_cluster().or(self.founded_cluster());
-        told.filter(move |(_, summary)| Some(summary.cluster_id) == cluster)
+        summaries.filter(move |(_, summary)| Some(summary.cluster_id) == cluster)
     }
 
-    /// Returns the lineage summaries of the members that have a leader. Leaves out those that will give way when this member calls them.
+    /// Returns the lineage summaries of the running members that have a leader, except those that will discard their
+    /// state.
     fn led(self) -> impl Iterator<Item = (&'a Answer, &'a LineageSummary)> {
-        let gives_way = move |answer: &Answer, summary: &LineageSummary| {
-            let calls_apart = |DataCopy { summary: own, .. }: &DataCopy| {
-                answer.member(own.member_id).is_some()
-                    && own.history.is_in_line_with(&summary.history) == Some(false)
-            };
-            summary.history.is_blank && !self.is_blank() && self.copy().is_some_and(calls_apart)
-        };
-        let told = self
+        let summaries = self
             .running()
-            .filter_map(|a| Some((a, a.summary.as_ref()?)));
-        told.filter(move |(answer, summary)| summary.has_leader && !gives_way(answer, summary))
+            .filter_map(|answer| Some((answer, answer.summary.as_ref()?)));
+        summaries.filter(move |(answer, summary)| {
+            summary.has_leader && !self.will_displace(answer, summary)
+        })
+    }
+
+    /// Returns true if a peer will discard its state once this member contacts it: it lists this member, has another
+    /// lineage and no client data, while this member has client data.
+    fn will_displace(self, answer: &Answer, summary: &LineageSummary) -> bool {
+        let Some(copy) = self.copy() else {
+            return false;
+        };
+        summary.history.is_blank
+            && !self.is_blank()
+            && answer.member(copy.summary.member_id).is_some()
+            && self.is_apart_from(answer)
     }
 
     pub(super) fn others(self) -> Others {
@@ -235,63 +261,83 @@ impl<'a> Survey<'a> {
         self.has_leader() && self.led().all(|(answer, _)| answer.member(own).is_none())
     }
 
-    /// Returns the start with which this member takes the state of a restored one that awaits it.
+    /// Returns the start with which this initial member joins a peer that was restored from a backup, to receive its
+    /// state.
+    ///
+    /// Returns `None` if this member or a peer with a leader has other client data, if no peer was restored, or if a
+    /// restored peer no longer waits for this member's first start.
     pub(super) fn restored_start(self) -> Option<Start> {
         let Start::Found { member_id, members } = self.flags.founding.as_ref()? else {
             return None;
         };
-        // A member that has joined already must not forget its vote.
-        let is_founder = |copy: &DataCopy| {
+        // Only files from bootstrapping an empty cluster may be discarded. A member that has joined must not forget its
+        // vote.
+        let has_bootstrapped_empty = |copy: &DataCopy| {
             copy.summary.member_id == member_id.0
-                && copy.summary.history.origin.is_some_and(|o| o.is_empty())
+                && copy
+                    .summary
+                    .history
+                    .origin
+                    .is_some_and(|origin| origin.is_empty())
                 && copy.summary.history.index > 0
         };
+        let may_discard_files = self.is_blank() && self.copy().is_none_or(has_bootstrapped_empty);
+        if !may_discard_files || self.facts.note.is_some() {
+            return None;
+        }
         let has_other_data = |(_, summary): (_, &LineageSummary)| {
             !summary.history.is_blank && !summary.history.is_restored()
         };
-        if !self.is_blank() || !self.copy().is_none_or(is_founder) || self.facts.note.is_some() {
-            return None;
-        }
         if self.led().any(has_other_data) {
             return None;
         }
-        let restored = Vec::from_iter(self.summaries().filter(|(_, s)| s.history.is_restored()));
-        let awaits = |(answer, summary): &(&Answer, &LineageSummary)| match answer.list() {
-            Some(list) => list
-                .members
-                .iter()
-                .any(|m| m.id == member_id.0 && !m.has_started()),
-            None => summary.history.term <= INITIAL_TERM,
-        };
-        let (answer, summary) = restored.first().filter(|_| restored.iter().all(awaits))?;
-        let initial = members.iter().map(|member| pb::Member {
+        let restored = Vec::from_iter(
+            self.summaries()
+                .filter(|(_, summary)| summary.history.is_restored()),
+        );
+        let awaits_this_member =
+            |(answer, summary): &(&Answer, &LineageSummary)| match answer.list() {
+                Some(list) => list
+                    .members
+                    .iter()
+                    .any(|member| member.id == member_id.0 && !member.has_started()),
+                None => summary.history.term <= INITIAL_TERM,
+            };
+        if !restored.iter().all(awaits_this_member) {
+            return None;
+        }
+        let (answer, summary) = restored.first()?;
+        let initial_members = members.iter().map(|member| pb::Member {
             id: member.id,
             peer_ur_ls: member.peer_urls.clone(),
             ..pb::Member::default()
         });
+        let members = match answer.list() {
+            Some(list) => list.members.clone(),
+            None => initial_members.collect(),
+        };
         Some(Start::Join {
             member_id: MemberId(member_id.0),
             cluster_id: ClusterId(summary.cluster_id),
-            members: answer
-                .list()
-                .map_or_else(|| initial.collect(), |list| list.members.clone()),
+            members,
         })
     }
 
-    /// Returns a member whose cluster has a leader and another history, unless one with a leader has this member's.
+    /// Returns a peer that has a leader and another lineage, unless a peer with a leader has this member's lineage.
     ///
-    /// At the `first` start this leaves out a sole member that has bootstrapped again without its data. This member may still find
-    /// a quorum of its own.
+    /// With `is_first`, which marks an ordinary first attempt to start, this ignores a single-member cluster that has
+    /// been bootstrapped again without its data. This member may still find a quorum of its own.
     pub(super) fn rival(self, is_first: bool) -> Option<(&'a Answer, &'a LineageSummary)> {
-        let (own, history) = self.copy().map(|copy| (&copy.summary, copy.longest()))?;
-        // The first write of a history may not be known as committed yet.
+        let copy = self.copy()?;
+        let committed = &copy.summary.history;
+        // The first write of a lineage may not be known as committed yet, so the whole log is compared too.
         let is_another = |other: &Lineage| {
-            own.history.is_in_line_with(other) == Some(false)
-                && history.relation_to(other) == Relation::Another
+            committed.is_in_line_with(other) == Some(false)
+                && copy.longest().relation_to(other) == Relation::Another
         };
         let has_begun_alone = |answer: &Answer, other: &Lineage| {
             other.origin.is_some_and(|origin| origin.is_empty())
-                && !other.shares_a_branch(&own.history)
+                && !other.shares_a_branch(committed)
                 && answer.list().is_some_and(|list| list.members.len() == 1)
         };
         if self.has_own_leader() {
@@ -302,20 +348,21 @@ impl<'a> Survey<'a> {
         })
     }
 
-    /// Returns the relation of all that the files have to the copy of another member.
+    /// Returns the relation of this member's whole log to the lineage of another member.
     pub(super) fn relation_to(self, answer: &Answer) -> Relation {
         let Some((copy, summary)) = self.copy().zip(answer.summary.as_ref()) else {
             return Relation::Unknown;
         };
-        let relation = |history: &Lineage| history.relation_to(&summary.history);
-        match (
-            relation(&copy.summary.history),
-            copy.whole.as_ref().map(relation),
-        ) {
-            (Relation::Another, _) => Relation::Another,
-            // Entries that are not known as committed may have been acknowledged all the same.
-            (_, Some(Relation::Another) | None) => Relation::Unknown,
-            (_, Some(relation)) => relation,
+        if copy.summary.history.relation_to(&summary.history) == Relation::Another {
+            return Relation::Another;
+        }
+        let Some(whole) = &copy.whole else {
+            return Relation::Unknown;
+        };
+        match whole.relation_to(&summary.history) {
+            // Only entries that are not known to be committed differ. They may have been acknowledged all the same.
+            Relation::Another => Relation::Unknown,
+            relation => relation,
         }
     }
 
@@ -335,39 +382,53 @@ impl<'a> Survey<'a> {
         })
     }
 
-    /// Compares the history with that of the cluster, or of the `source` of a repair if there is one.
+    /// Compares this member's lineage with that of the cluster, or of the `source` of a repair if there is one. A
+    /// conflict with the cluster takes precedence.
     pub(super) fn history_match_with(
         self,
         source: Option<&Answer>,
         is_first: bool,
     ) -> HistoryMatch {
-        match (
-            self.history_match(is_first),
-            source.map(|s| self.relation_to(s)),
+        let cluster_match = self.history_match(is_first);
+        let Some(source) = source else {
+            return cluster_match;
+        };
+        if matches!(
+            cluster_match,
+            HistoryMatch::Another | HistoryMatch::Disowned
         ) {
-            (history_match @ (HistoryMatch::Another | HistoryMatch::Disowned), _)
-            | (history_match, None) => history_match,
-            // The log keeps the entries that the source lacks. Without a leader, nobody may confirm the source's state.
-            (_, Some(Relation::Contained | Relation::Ahead)) if self.has_leader() => {
-                HistoryMatch::Contained
-            }
-            (_, Some(_)) => HistoryMatch::Unknown,
+            return cluster_match;
+        }
+        match self.relation_to(source) {
+            // The WAL keeps the entries that the source lacks. Without a leader, nobody can confirm the source's state.
+            Relation::Contained | Relation::Ahead if self.has_leader() => HistoryMatch::Contained,
+            _ => HistoryMatch::Unknown,
         }
     }
 
+    /// Compares this member's lineage with those of the peers that have a leader.
     fn history_match(self, is_first: bool) -> HistoryMatch {
-        if let Some((copy, (_, rival))) = self.copy().zip(self.rival(is_first)) {
-            return match Some(copy.id_against(&rival.history)) == self.flags.set_aside {
-                true => HistoryMatch::Disowned,
-                false => HistoryMatch::Another,
+        if let Some(copy) = self.copy()
+            && let Some((_, rival)) = self.rival(is_first)
+        {
+            let is_set_aside = self.flags.set_aside == Some(copy.id_against(&rival.history));
+            return if is_set_aside {
+                HistoryMatch::Disowned
+            } else {
+                HistoryMatch::Another
             };
         }
-        let contains = |(answer, _): (&Answer, _)| self.relation_to(answer) == Relation::Contained;
-        let is_split = self.led().any(|(answer, _)| self.is_apart_from(answer));
-        match self.is_blank() || self.led().any(contains) && !is_split {
-            true => HistoryMatch::Contained,
-            false if is_split => HistoryMatch::Parted,
-            false => HistoryMatch::Unknown,
+        if self.is_blank() {
+            HistoryMatch::Contained
+        } else if self.led().any(|(answer, _)| self.is_apart_from(answer)) {
+            HistoryMatch::Parted
+        } else if self
+            .led()
+            .any(|(answer, _)| self.relation_to(answer) == Relation::Contained)
+        {
+            HistoryMatch::Contained
+        } else {
+            HistoryMatch::Unknown
         }
     }
 
@@ -378,33 +439,37 @@ impl<'a> Survey<'a> {
             .find(|(_, summary)| summary.history.relation_to(own) == Relation::Ahead)
     }
 
-    /// Returns true if the voters that respond with this member's history are a majority with it.
+    /// Returns true if this member and the responding voters with its lineage can form a quorum.
     pub(super) fn has_majority(self) -> bool {
         let Some(copy) = self.copy() else {
             return false;
         };
         let own = &copy.summary;
-        let votes = |answer: &Answer, id: u64| match &answer.summary {
-            None => answer.is_untold(),
-            Some(summary) => {
-                let has_log = summary.history.term > INITIAL_TERM || summary.history.is_restored();
-                (summary.cluster_id, summary.member_id) == (own.cluster_id, id)
-                    && summary.may_vote
-                    && has_log
-                    && (answer.list().is_none() || answer.member(own.member_id).is_some())
-                    && own.history.is_in_line_with(&summary.history) != Some(false)
+        let can_vote = |answer: &Answer, id: u64| {
+            let Some(summary) = &answer.summary else {
+                return answer.is_untold();
+            };
+            let is_expected_member =
+                summary.cluster_id == own.cluster_id && summary.member_id == id;
+            let has_log = summary.history.term > INITIAL_TERM || summary.history.is_restored();
+            let omits_this_member =
+                answer.list().is_some() && answer.member(own.member_id).is_none();
+            is_expected_member
+                && summary.may_vote
+                && has_log
+                && !omits_this_member
+                && !self.is_apart_from(answer)
+        };
+        let is_present = |id: u64, peer: &Peer| {
+            if id == own.member_id {
+                return own.may_vote;
             }
+            self.answers
+                .iter()
+                .any(|answer| answer.urls == peer.urls && can_vote(answer, id))
         };
         let voters = Vec::from_iter(copy.members.iter().filter(|(_, peer)| !peer.is_learner));
-        let present = voters
-            .iter()
-            .filter(|(id, peer)| match **id == own.member_id {
-                true => own.may_vote,
-                false => self
-                    .answers
-                    .iter()
-                    .any(|a| a.urls == peer.urls && votes(a, **id)),
-            });
+        let present = voters.iter().filter(|(id, peer)| is_present(**id, peer));
         present.count() > voters.len() / 2
     }
 }

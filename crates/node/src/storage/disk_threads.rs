@@ -105,6 +105,7 @@ impl DiskThreads {
         let (background_jobs, jobs) = sync_channel(MAX_JOBS);
         let threads = Workers::new(queue);
         let (disk_watch_guard, stop) = sync_channel(0);
+        // The database is in `member/snap`.
         let member_dir = options.database.ancestors().nth(2).unwrap_or(wal.dir());
         let disk = ReserveDisk {
             disk: options.disk.clone(),
@@ -289,11 +290,11 @@ fn run_backend(
         let Some((mut job, mut timer, mut throttle)) = compaction.take() else {
             continue;
         };
-        // The next compaction frees more, and relocates in its turn.
+        // If a newer compaction is waiting, it frees more space and then relocates the values itself.
         if handles.live.reader().compact_revision() > job.revision() {
             job.skip_relocation();
         }
-        let batches = job.finished_batches();
+        let batches_before = job.finished_batches();
         match timer.step(&mut job) {
             Ok(CompactionProgress::Done(summary)) => {
                 timer.end(&summary, handles.live.backend().sizes());
@@ -303,7 +304,7 @@ fn run_backend(
             }
             Ok(progress) => {
                 let pause = match options.compaction_pause {
-                    Some(pause) if job.finished_batches() > batches => pause,
+                    Some(pause) if job.finished_batches() > batches_before => pause,
                     _ if progress == CompactionProgress::Blocked => BLOCKED_PAUSE,
                     _ => throttle.delay_after(started.elapsed()),
                 };
@@ -328,11 +329,12 @@ fn run_background_jobs(
     let mut removed = removed_segments::RemovedSegments::default();
     loop {
         removed.step_when_due();
-        let received = match preparing
-            .as_ref()
-            .map(|_| PREPARE_PAUSE)
-            .or(removed.pause())
-        {
+        let pause = if preparing.is_some() {
+            Some(PREPARE_PAUSE)
+        } else {
+            removed.pause()
+        };
+        let received = match pause {
             Some(pause) => jobs.recv_timeout(pause),
             None => jobs.recv().map_err(|_| RecvTimeoutError::Disconnected),
         };
@@ -348,18 +350,16 @@ fn run_background_jobs(
             Ok(BackgroundJob::Stop) | Err(RecvTimeoutError::Disconnected) => return,
             Err(RecvTimeoutError::Timeout) => {}
         }
-        preparing = match preparing.map(PrepareJob::step) {
-            None => None,
-            Some(Ok(PrepareStep::More(job))) => Some(job),
-            Some(Ok(PrepareStep::Done(segment))) => {
-                let _ = wal_commands.try_send(WalCommand::Prepared(segment));
-                None
-            }
-            Some(Err(e)) => {
-                tracing::warn!(error = %e, "failed to prepare the next WAL segment");
-                None
-            }
+        let Some(job) = preparing.take() else {
+            continue;
         };
+        match job.step() {
+            Ok(PrepareStep::More(job)) => preparing = Some(job),
+            Ok(PrepareStep::Done(segment)) => {
+                let _ = wal_commands.try_send(WalCommand::Prepared(segment));
+            }
+            Err(error) => tracing::warn!(%error, "failed to prepare the next WAL segment"),
+        }
     }
 }
 

@@ -124,7 +124,8 @@ impl Feed {
     /// # Errors
     /// See [`FeedError`]. No entry is skipped after an error.
     pub fn read(&mut self, timeout: Duration) -> Result<Vec<CommittedEntry>, FeedError> {
-        if !std::mem::replace(&mut self.is_requested, true) {
+        if !self.is_requested {
+            self.is_requested = true;
             self.feeds.send(Command::Request(self.id, self.next));
         }
         let reply = match self.replies.recv_timeout(timeout) {
@@ -142,7 +143,8 @@ impl Feed {
 
     /// Keeps the log from the entry `first` on, as [`Member::keep_feed_from`] does. It is for a feed that nobody reads.
     pub(crate) fn keep_from(&mut self, first: u64) {
-        if std::mem::replace(&mut self.next, first) != first {
+        if self.next != first {
+            self.next = first;
             self.feeds.send(Command::KeepFrom(self.id, first));
         }
     }

@@ -27,16 +27,18 @@ pub struct Restore {
 }
 
 impl Restore {
+    /// Prepares the restore of the initial member `name` into a temporary directory inside `dir`.
     pub(crate) fn new(dir: &DataDir, name: &str, initial: &InitialClusterConfig) -> Self {
         let temp = dir.path().join(RESTORING_DIR);
         let members = initial.members.iter().map(|(name, urls)| InitialMember {
             name: name.clone(),
             peer_urls: url_texts(urls),
         });
+        let wal_dir = dir.options().wal_dir();
+        let has_separate_wal_dir = wal_dir != dir.path().join("member/wal");
         let member = RestoreConfig {
             data_dir: temp.join("data"),
-            wal_dir: Some(dir.options().wal_dir())
-                .filter(|wal_dir| *wal_dir != dir.path().join("member/wal")),
+            wal_dir: has_separate_wal_dir.then_some(wal_dir),
             name: name.to_owned(),
             log: dir.options().wal.clone(),
             members: members.collect(),
@@ -81,7 +83,10 @@ impl Restore {
             let restored = restore_backup(&self.disk, &member);
             restored.map_err(|error| self.failure(&error))
         });
-        let restored = restored.inspect_err(|_| drop(remove_tree(&*self.disk, &self.temp)))?;
+        if restored.is_err() {
+            let _ = remove_tree(&*self.disk, &self.temp);
+        }
+        let restored = restored?;
         tracing::info!(revision = restored.revision, "restored the backup");
         self.finish()
     }

@@ -91,8 +91,11 @@ impl WalWriter {
     fn release_to(&mut self, index: u64) -> Result<(), quorate_wal::Error> {
         let mut files = Vec::new();
         self.wal.release_to_with(index, &mut |disk, path| {
-            if files.len() < removed_segments::FILES_MAX {
-                files.extend(disk.open(path, OpenMode::ReadWrite));
+            // An open handle keeps the space allocated after the removal, so that it can be freed in steps.
+            if files.len() < removed_segments::FILES_MAX
+                && let Ok(file) = disk.open(path, OpenMode::ReadWrite)
+            {
+                files.push(file);
             }
         })?;
         if !files.is_empty() {
@@ -102,10 +105,11 @@ impl WalWriter {
         Ok(())
     }
 
-    /// Queues preallocation of the next segment if needed.
+    /// Queues preallocation of the next segment if needed. It is a small one if the WAL grows slowly.
     fn schedule_preallocation(&mut self) {
         let slow_bytes = self.prepared_at.elapsed().as_secs_f64() * SLOW_BYTES_PER_S;
-        let job = match (self.appended_bytes as f64) < slow_bytes {
+        let grows_slowly = (self.appended_bytes as f64) < slow_bytes;
+        let job = match grows_slowly {
             true => self.wal.take_small_prepare_job(),
             false => self.wal.take_prepare_job(),
         };

@@ -41,8 +41,8 @@ impl WarmUp {
         }
     }
 
-    /// Returns a pass and the size of the file, if that leaves a third of the free memory to the member. A pass over a larger file
-    /// would evict its own beginning, and the pages that are in use.
+    /// Returns a pass over the file, and the file's size. Returns `None` if the file exceeds two thirds of the free
+    /// memory, because the pass would then evict its own beginning and the pages that are in use.
     fn open(&self) -> Option<(ReadAhead, u64)> {
         let file = self.disk.open_std(&self.path, OpenMode::Read).ok()?;
         let opened = ReadAhead::new(file).ok();
@@ -50,7 +50,9 @@ impl WarmUp {
         opened.filter(|(_, file_bytes)| *file_bytes <= free_bytes / 3 * 2)
     }
 
-    /// Runs the pass of a start. It comes first if the key index alone would need more of the disk than the whole file does.
+    /// Reads the file into the page cache for a start. If the file has so many rows that restoring the key index would
+    /// cost more reads than the whole file, this reads it now and returns `None`. Otherwise the pass runs in the
+    /// background.
     pub(crate) fn before_start(&self) -> Option<WarmUpGuard> {
         let (mut pass, file_bytes) = self.open()?;
         let view = Arc::new(CopyOnWriteDisk::new(self.disk.clone()));
@@ -58,7 +60,8 @@ impl WarmUp {
             .ok()?
             .stored_revisions()
             .ok()?;
-        if file_bytes / DENSE_ROW_BYTES > rows {
+        let is_sparse = file_bytes / DENSE_ROW_BYTES > rows;
+        if is_sparse {
             return self.start();
         }
         while pass.step().is_some() {}
@@ -72,17 +75,17 @@ impl WarmUp {
         let run = move || {
             let mut throttle = Throttle::without_member();
             let mut started = Instant::now();
-            while pass.step().is_some()
-                && stop.recv_timeout(throttle.delay_after(started.elapsed()))
-                    == Err(RecvTimeoutError::Timeout)
-            {
+            while pass.step().is_some() {
+                let pause = throttle.delay_after(started.elapsed());
+                let is_stopped = stop.recv_timeout(pause) != Err(RecvTimeoutError::Timeout);
+                if is_stopped {
+                    break;
+                }
                 started = Instant::now();
             }
         };
         let thread = std::thread::Builder::new().name(tasks::WARM_UP.name().to_owned());
-        thread
-            .spawn(run)
-            .ok()
-            .map(|_| WarmUpGuard { _stop: sender })
+        thread.spawn(run).ok()?;
+        Some(WarmUpGuard { _stop: sender })
     }
 }

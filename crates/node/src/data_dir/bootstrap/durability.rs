@@ -25,18 +25,20 @@ pub(super) fn sync_names_and_notes(disk: &dyn Disk, options: &Options) -> Result
             sync_file(disk, &path)?;
         }
     }
-    let own = options.dirs();
-    for dir in &own {
+    let member_dirs = options.dirs();
+    for dir in &member_dirs {
         disk.sync_dir(dir).map_err(disk_error("sync", dir))?;
     }
-    let mut above = BTreeSet::from_iter(own.iter().flat_map(|dir| dir.ancestors()));
-    above.retain(|dir| own.iter().all(|own| own != dir));
-    for dir in above {
+    let mut ancestors = BTreeSet::from_iter(member_dirs.iter().flat_map(|dir| dir.ancestors()));
+    ancestors.retain(|ancestor| member_dirs.iter().all(|dir| dir != ancestor));
+    for dir in ancestors {
+        // The last ancestor of a relative path is the empty path.
         let is_working_dir = dir.as_os_str().is_empty();
         let dir = if is_working_dir { ".".as_ref() } else { dir };
-        match disk.sync_dir(dir) {
-            Err(error) if !is_out_of_reach(&error) => return Err(disk_error("sync", dir)(error)),
-            _ => {}
+        if let Err(error) = disk.sync_dir(dir)
+            && !is_out_of_reach(&error)
+        {
+            return Err(disk_error("sync", dir)(error));
         }
     }
     Ok(())

@@ -91,17 +91,20 @@ pub(crate) fn take_over(
     Ok(())
 }
 
-/// Returns the new single-member cluster to create if etcd's database has no log.
+/// Returns the new single-member cluster to create if etcd's database has no WAL.
 ///
-/// Returns `None` if this start founds no cluster, or if it has other initial members and no `--force-new-cluster`:
-/// each would need the same database, which only `snapshot restore` makes sure of.
+/// Returns `None` if this start does not bootstrap a cluster, or if it has other initial members and no
+/// `--force-new-cluster`. All initial members would need the same database, which only `snapshot restore` ensures.
 fn new_cluster(options: &Options) -> Option<NewCluster> {
     let Start::Found { member_id, members } = &options.start else {
         return None;
     };
-    let own = members.iter().find(|member| member.id == member_id.0)?;
-    (members.len() == 1 || options.alone).then(|| NewCluster {
-        member: own.clone(),
+    let this_member = members.iter().find(|member| member.id == member_id.0)?;
+    if members.len() > 1 && !options.alone {
+        return None;
+    }
+    Some(NewCluster {
+        member: this_member.clone(),
         is_forced: options.alone,
     })
 }
@@ -155,21 +158,22 @@ fn log_warnings(taken: &TakeOver) {
     }
 }
 
-/// Logs the files that conversions have kept, after removing those of etcd if `drops` is true. A failure does not stop
-/// the member, which needs none of them.
-pub(crate) fn handle_kept_files(disk: &dyn Disk, options: &Options, drops: bool) {
-    if let Err(error) = drop_and_log(disk, &directories(options), drops) {
+/// Logs the files that conversions have kept, after removing those of etcd if `drops_etcd_files` is true. A failure
+/// does not stop the member, which needs none of them.
+pub(crate) fn handle_kept_files(disk: &dyn Disk, options: &Options, drops_etcd_files: bool) {
+    if let Err(error) = drop_and_log(disk, &directories(options), drops_etcd_files) {
         tracing::warn!(error = %error, "failed to handle the files left over from a conversion");
     }
 }
 
-/// Removes the kept files of etcd if `drops` is true, and logs the files that are still kept from conversions.
+/// Removes the kept files of etcd if `drops_etcd_files` is true, and logs the files that are still kept from
+/// conversions.
 fn drop_and_log(
     disk: &dyn Disk,
     dirs: &Directories,
-    drops: bool,
+    drops_etcd_files: bool,
 ) -> Result<(), quorate_etcd_data::Error> {
-    if drops {
+    if drops_etcd_files {
         for files in drop_etcd_files(disk, dirs)? {
             let path = files.path.display();
             let size = humanized(files.bytes);
@@ -198,7 +202,7 @@ pub(super) fn needs_conversion(disk: &Arc<dyn Disk>, options: &Options) -> Resul
         && (has(Format::Etcd)? || !has(Format::Quorate)?))
 }
 
-/// Gives the database the name that etcd's has.
+/// Makes the database available under both Quorate's and etcd's file name. Warns if etcd's name cannot be created.
 pub(crate) fn link_database(disk: &dyn Disk, options: &Options) -> Result<(), Error> {
     let dirs = directories(options);
     quorate_etcd_data::link_database(disk, &dirs).map_err(Error::TakeOver)?;

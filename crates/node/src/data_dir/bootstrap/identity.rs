@@ -37,23 +37,21 @@ impl Start {
         token: &str,
         name: &str,
     ) -> Self {
-        let mut own = None;
-        let mut initial_members: Vec<ClusterMember> = members
-            .into_iter()
-            .map(|(member, peer_urls)| {
-                let id = member_id(&peer_urls, token, None);
-                own = own.or((member == name).then_some(id));
-                ClusterMember {
-                    id: id.0,
-                    peer_urls,
-                    name: member.to_owned(),
-                    ..ClusterMember::default()
-                }
-            })
-            .collect();
-        initial_members.sort_by_key(|m| m.id);
+        let to_member = |(member_name, peer_urls): (&str, Vec<String>)| {
+            let id = member_id(&peer_urls, token, None);
+            ClusterMember {
+                id: id.0,
+                peer_urls,
+                name: member_name.to_owned(),
+                ..ClusterMember::default()
+            }
+        };
+        let mut initial_members: Vec<ClusterMember> = members.into_iter().map(to_member).collect();
+        let this_member = initial_members.iter().find(|member| member.name == name);
+        let own_id = this_member.map(|member| MemberId(member.id));
+        initial_members.sort_by_key(|member| member.id);
         Self::Found {
-            member_id: own.expect("the member is among the founders"),
+            member_id: own_id.expect("the member is among the founders"),
             members: initial_members,
         }
     }

@@ -52,8 +52,9 @@ pub(super) fn begin_after_database(
     Ok(true)
 }
 
-/// Continues a log that ends before its database, as in a copy of a running member's files. The member must be the only voter, or
-/// be forced: nobody then relies on a vote or an entry that it has forgotten.
+/// Moves the start of a WAL that ends before its database to the database's last entry. This happens to a copy of a
+/// running member's files. It does nothing unless the member is the only voter or the start is forced, because other
+/// members may rely on a vote or an entry that the WAL has lost.
 pub(super) fn continue_short_log(
     backend: &Backend,
     wal: &mut Wal,
@@ -61,20 +62,18 @@ pub(super) fn continue_short_log(
     is_forced: bool,
 ) -> Result<(), Error> {
     let applied = backend.durable();
-    let own = recovered.identity.member_id;
-    let last = recovered
-        .entries
-        .last()
-        .map(|entry| entry.index)
-        .or(recovered.snapshot.map(|mark| mark.index));
-    let is_alone = || {
+    let own_id = recovered.identity.member_id;
+    let last_entry_index = recovered.entries.last().map(|entry| entry.index);
+    let last_index = last_entry_index.or(recovered.snapshot.map(|mark| mark.index));
+    let ends_before_database = last_index.is_some_and(|index| index < applied.index);
+    let is_only_voter = || {
         Cluster::restore(backend, usize::MAX)
-            .is_ok_and(|cluster| cluster.conf_state().voters == [own])
+            .is_ok_and(|cluster| cluster.conf_state().voters == [own_id])
     };
-    if last.is_some_and(|last| last < applied.index) && (is_forced || is_alone()) {
+    if ends_before_database && (is_forced || is_only_voter()) {
         skip_to(applied, wal, recovered)?;
         tracing::warn!(
-            "last-index" = last,
+            "last-index" = last_index,
             "consistent-index" = applied.index,
             "the WAL is older than the database; continuing from the database, without any later writes, whose revisions will be reused"
         );

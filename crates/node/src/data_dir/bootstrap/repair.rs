@@ -120,12 +120,13 @@ impl<'a> Repair<'a> {
     /// # Errors
     /// The reason in words.
     pub fn check_log(&self) -> Result<(), String> {
-        match self.log.hard_state.term > super::INITIAL_TERM {
-            true => Ok(()),
-            false => {
-                Err("this member's WAL has never recorded a leader, so an earlier WAL may have been lost".to_owned())
-            }
+        if self.log.hard_state.term > super::INITIAL_TERM {
+            return Ok(());
         }
+        Err(
+            "this member's WAL has never recorded a leader, so an earlier WAL may have been lost"
+                .to_owned(),
+        )
     }
 
     /// Loads a state in the row format, and prepares the directory so that the next start uses it. Returns its index.
@@ -156,6 +157,7 @@ impl<'a> Repair<'a> {
         Ok(applied.index)
     }
 
+    /// Loads the rows into a new database in the snapshot directory. Returns its path and its last applied entry.
     fn load(&self, rows: &mut dyn Read) -> Result<(PathBuf, Applied), InstallError> {
         let SnapshotDir {
             disk,
@@ -163,11 +165,11 @@ impl<'a> Repair<'a> {
             options,
             ..
         } = &self.place;
-        // What an earlier attempt has left may have the name that this one needs.
-        for name in disk
+        // A file from an earlier attempt may have the name that this attempt needs.
+        let names = disk
             .read_dir(snap_dir)
-            .map_err(disk_error("list", snap_dir))?
-        {
+            .map_err(disk_error("list", snap_dir))?;
+        for name in names {
             if is_received_file(&name.to_string_lossy()) {
                 let path = snap_dir.join(name);
                 disk.remove_file(&path)
@@ -177,7 +179,11 @@ impl<'a> Repair<'a> {
         let load = BulkLoad::begin(disk, snap_dir, 0, *options)?;
         let mut decoder = RowDecoder::default();
         let mut bytes = vec![0; READ_BYTES];
-        while let len @ 1.. = rows.read(&mut bytes).map_err(InstallError::Receive)? {
+        loop {
+            let len = rows.read(&mut bytes).map_err(InstallError::Receive)?;
+            if len == 0 {
+                break;
+            }
             decoder.push(&bytes[..len]);
             while let Some(batch) = decoder.next_batch()? {
                 load.append(&batch)?;
@@ -188,23 +194,25 @@ impl<'a> Repair<'a> {
         Ok((load.persist(info)?, info.applied))
     }
 
-    /// Fails unless the state has this member, and continues the history that it knows as committed.
+    /// Checks the received database at `path`, whose last entry has `index` and `term`. It must list this member, reach
+    /// the start of the WAL, and agree with the entries that the WAL has committed.
     fn check(&self, path: &Path, Applied { index, term, .. }: Applied) -> Result<(), String> {
         let members = self.place.read_database_metadata(path)?.conf_state;
-        let own = self.log.identity.member_id;
-        let start = self.log.snapshot.unwrap_or_default();
-        let entry = self.log.entries.iter().find(|entry| entry.index == index);
-        let own_term = entry
-            .map(|entry| entry.term)
-            .or((index == start.index).then_some(start.term));
-        if !members.voters.contains(&own) && !members.learners.contains(&own) {
+        let own_id = self.log.identity.member_id;
+        let wal_start = self.log.snapshot.unwrap_or_default();
+        let term_in_wal = match self.log.entries.iter().find(|entry| entry.index == index) {
+            Some(entry) => Some(entry.term),
+            None if index == wal_start.index => Some(wal_start.term),
+            None => None,
+        };
+        if !members.voters.contains(&own_id) && !members.learners.contains(&own_id) {
             Err("it does not list this member".to_owned())
-        } else if index < start.index {
+        } else if index < wal_start.index {
             Err(format!(
                 "it ends at entry {index}, but the WAL begins after entry {}",
-                start.index
+                wal_start.index
             ))
-        } else if index <= self.log.hard_state.commit && own_term != Some(term) {
+        } else if index <= self.log.hard_state.commit && term_in_wal != Some(term) {
             Err(format!(
                 "its entry {index} differs from the one that this member committed"
             ))
@@ -213,8 +221,8 @@ impl<'a> Repair<'a> {
         }
     }
 
-    /// Marks the state in the log. That keeps the later entries if the log has the state's last one, and otherwise none of them
-    /// can be committed.
+    /// Appends a snapshot marker for the received state to the WAL. The WAL keeps its later entries if it contains the
+    /// state's last entry. Otherwise it drops them, because they can never be committed.
     fn mark(&mut self, Applied { index, term, .. }: Applied) -> Result<(), Error> {
         let mark = SnapshotMark { index, term };
         let before = self.log.hard_state;

@@ -52,9 +52,10 @@ pub(crate) fn restore(
         is_running,
         has_listened: config.healing().rejoins,
     };
-    match restore.run(None, || {
+    let result = restore.run(None, || {
         write_snapshot(disk, &opened.patient()?, restore, &peers)
-    }) {
+    });
+    match result {
         Err(StartError::Restore(Error::Empty)) if !opened.options.names_a_moment() => {
             tracing::warn!("the archive is empty; starting without data");
             Ok(false)
@@ -77,19 +78,21 @@ impl OpenArchive {
 /// Knowledge of the other members of an earlier cluster.
 struct Peers<'a> {
     is_running: &'a dyn Fn(u64, Vec<Vec<String>>) -> bool,
-    /// True if the member has listened in vain whether they call.
+    /// True if the member has waited for calls from its peers, and none has come.
     has_listened: bool,
 }
 
-/// Finds the moment that the flags name.
+/// Plans the restore of the timeline and the point in time that the flags name, and logs it.
 fn plan<'a>(opened: &OpenArchive, catalog: &'a Catalog) -> Result<Plan<'a>, StartError> {
     let options = &opened.options;
-    let named = Some(&options.restore_timeline).filter(|text| !text.is_empty());
-    let selector = named.map(|text| text.parse()).transpose().map_err(|()| {
-        StartError::Refused(
-            "--backup-restore-timeline must be an ID from `quoratectl backup list`".to_owned(),
-        )
-    })?;
+    let selector = match options.restore_timeline.as_str() {
+        "" => None,
+        text => Some(text.parse().map_err(|()| {
+            StartError::Refused(
+                "--backup-restore-timeline must be an ID from `quoratectl backup list`".to_owned(),
+            )
+        })?),
+    };
     let target = options
         .restore_revision
         .map(Target::Revision)
@@ -113,7 +116,8 @@ fn plan<'a>(opened: &OpenArchive, catalog: &'a Catalog) -> Result<Plan<'a>, Star
     Ok(plan)
 }
 
-/// Writes the moment that the flags name to a temporary snapshot file, and returns its path.
+/// Replays the archive up to the point in time that the flags name, writes the state to a temporary snapshot file, and
+/// returns its path. Refuses to restore a member of this same cluster whose peers may still be running.
 fn write_snapshot(
     disk: &Arc<PinnedDisk>,
     opened: &OpenArchive,
@@ -137,19 +141,14 @@ fn write_snapshot(
         goes_on: &|| true,
     };
     let replay = Replay::run(archive, &plan, options)?;
-    // A cluster that has grown from this member still has the flags of its first day.
-    let members = Vec::from_iter(
-        replay
-            .stores()
-            .cluster
-            .members()
-            .map(|m| m.peer_urls.clone()),
-    );
-    if plan.chain.timeline.cluster_id == own_cluster && members.len() > 1 {
-        let has_ended = peers.has_listened
+    // A cluster that has grown from this member still has its original flags, so only the archive shows its peers.
+    let archived_members = replay.stores().cluster.members();
+    let peer_urls = Vec::from_iter(archived_members.map(|member| member.peer_urls.clone()));
+    if plan.chain.timeline.cluster_id == own_cluster && peer_urls.len() > 1 {
+        let has_cluster_ended = peers.has_listened
             || opened.options.names_a_moment()
             || catalog.of(&plan.chain).is_stopped();
-        if !has_ended || (peers.is_running)(own_cluster, members) {
+        if !has_cluster_ended || (peers.is_running)(own_cluster, peer_urls) {
             return Err(StartError::RestoreWithPeers);
         }
     }

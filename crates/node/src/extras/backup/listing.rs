@@ -8,34 +8,36 @@ pub(super) fn list_backups(url: &str, archive: &Archive) -> Result<Backups, Stri
         url: url.to_owned(),
         ..Backups::default()
     };
-    let all = Catalog::load(archive).map_err(|error| error.to_string())?;
-    let lineage = TimelineRelations::of(&all.timelines);
-    for catalog in &all.timelines {
-        let standing = lineage.standing(catalog.timeline.id);
-        backups.bytes += catalog.size_bytes;
+    let catalog = Catalog::load(archive).map_err(|error| error.to_string())?;
+    let relations = TimelineRelations::of(&catalog.timelines);
+    for listed in &catalog.timelines {
+        let standing = relations.standing(listed.timeline.id);
+        backups.bytes += listed.size_bytes;
         backups
             .problems
-            .extend(catalog.missing().iter().map(ToString::to_string));
-        let rehearsed = catalog.rehearsed().map(|done| (done.time_ms, done.took_ms));
+            .extend(listed.missing().iter().map(ToString::to_string));
+        let rehearsed = listed.rehearsed().map(|done| (done.time_ms, done.took_ms));
         backups.rehearsed_ms = backups.rehearsed_ms.max(rehearsed);
-        for history in catalog
+        let chains = listed
             .branches(archive)
-            .map_err(|error| error.to_string())?
-        {
+            .map_err(|error| error.to_string())?;
+        for chain in chains {
             backups.ranges.push(Restorable {
-                cluster_id: format!("{:x}", catalog.timeline.cluster_id),
-                timeline: catalog.timeline.id.to_string(),
-                revisions: (history.start().revision, history.end().revision),
-                unix_ms: (history.start().time_ms, history.end().time_ms),
+                cluster_id: format!("{:x}", listed.timeline.cluster_id),
+                timeline: listed.timeline.id.to_string(),
+                revisions: (chain.start().revision, chain.end().revision),
+                unix_ms: (chain.start().time_ms, chain.end().time_ms),
                 note: standing.to_string(),
             });
         }
     }
-    if backups.problems.is_empty() && !all.timelines.is_empty() {
-        let error = all.plan(archive, Target::Latest, Scope::default()).err();
-        backups.problems.extend(
-            error.map(|error| format!("the latest point in time cannot be restored: {error}")),
-        );
+    if backups.problems.is_empty()
+        && !catalog.timelines.is_empty()
+        && let Err(error) = catalog.plan(archive, Target::Latest, Scope::default())
+    {
+        backups.problems.push(format!(
+            "the latest point in time cannot be restored: {error}"
+        ));
     }
     Ok(backups)
 }

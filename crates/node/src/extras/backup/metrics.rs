@@ -7,6 +7,7 @@ use quorate_metrics::TextEncoder;
 
 use super::Shared;
 
+/// Writes the `quorate_backup_*` metrics.
 pub(super) fn render(shared: &Shared, text: &mut TextEncoder) {
     let state = shared.state();
     let sum = |count: fn(&Usage) -> u64| shared.usages.iter().map(|usage| count(usage)).sum();
@@ -38,13 +39,12 @@ pub(super) fn render(shared: &Shared, text: &mut TextEncoder) {
     let age = |time_ms| Duration::from_millis(shared.clock.now_ms().saturating_sub(time_ms));
     let entry_age = archived.map(|archived| age(archived.end.time_ms));
     let base_age = archived.map(|archived| age(archived.base_time_ms));
+    // A member without a leader applies nothing, so its lag of zero would hide the lag of the others.
+    let has_leader = shared.view.leader().0 != 0;
+    let lag = has_leader.then(|| shared.lag().unwrap_or_default());
     for (name, time) in [
         ("quorate_backup_base_age_seconds", base_age),
-        (
-            "quorate_backup_lag_seconds",
-            // A member that is cut off applies nothing, and would hide the lag of the others.
-            (shared.view.leader().0 != 0).then(|| shared.lag().unwrap_or_default()),
-        ),
+        ("quorate_backup_lag_seconds", lag),
         ("quorate_backup_newest_entry_age_seconds", entry_age),
     ] {
         if let Some(time) = time {

@@ -142,6 +142,7 @@ impl OpenArchive {
         Self::with(self.options.clone(), true)
     }
 
+    /// Opens the archive that `options` describe. With `is_patient`, its client retries failed requests.
     fn with(options: BackupOptions, is_patient: bool) -> Result<Self, StartError> {
         let settings = Settings {
             url: options.url.clone(),
@@ -197,22 +198,19 @@ impl OpenArchive {
             "kept-log-bytes" = kept_bytes,
             "starting the continuous backup"
         );
-        if let Some(retention) = self
-            .options
-            .retention
-            .filter(|time| *time < RETENTION_USUAL_MIN)
+        if let Some(retention) = self.options.retention
+            && retention < RETENTION_USUAL_MIN
         {
             let retention = GoDuration::from(retention);
             tracing::warn!(%retention, "--backup-retention is less than an hour; check its unit (m is minutes, d is days)");
         }
-        let reader = self
-            .options
-            .rehearsal_interval
-            .map(|_| self.patient())
-            .transpose()?;
-        let shared = Arc::new(Shared::new(args, &self, reader.as_ref()));
-        if let Some(reader) = reader {
-            rehearsals::spawn(args, Arc::clone(&shared), reader.archive)
+        let rehearsal_archive = match self.options.rehearsal_interval {
+            Some(_) => Some(self.patient()?),
+            None => None,
+        };
+        let shared = Arc::new(Shared::new(args, &self, rehearsal_archive.as_ref()));
+        if let Some(opened) = rehearsal_archive {
+            rehearsals::spawn(args, Arc::clone(&shared), opened.archive)
                 .map_err(StartError::Thread)?;
         }
         let diverged = crate::healing::repair::diverged_index(&*args.cluster.disk, config);
@@ -236,13 +234,13 @@ impl Backup {
     pub(crate) fn finish(&self) {
         let shared = &self.0;
         let is_alone = shared.view.members().len() == 1;
-        // Without a leader, nobody has the duty.
-        let is_last = is_alone
-            || shared.view.leader().0 == 0 && !shared.reports.lock().iter().any(|r| r.is_writing);
+        // Without a leader no writer is elected, so this member writes unless another one still does.
+        let has_writer = || shared.reports.lock().iter().any(|report| report.is_writing);
+        let is_last = is_alone || (shared.view.leader().0 == 0 && !has_writer());
         let is_needed = is_last && shared.lag().is_some();
         let mut state = shared.state.lock();
-        let writes = state.phase == Phase::Running && (state.duty == Duty::Write || is_needed);
-        if writes {
+        let must_write = state.duty == Duty::Write || is_needed;
+        if state.phase == Phase::Running && must_write {
             state.phase = Phase::Stopping;
             state.duty = Duty::Write;
             shared.changed.notify_all();
@@ -320,7 +318,7 @@ impl Shared {
             usages: [opened]
                 .into_iter()
                 .chain(reader)
-                .map(|o| Arc::clone(&o.usage))
+                .map(|archive| Arc::clone(&archive.usage))
                 .collect(),
             options: opened.options.clone(),
             key_ids: opened.archive.key_ids(),

@@ -45,6 +45,7 @@ enum Failure {
     Archive(Error, u64),
 }
 
+/// Starts the thread. Its scratch space is in `--backup-rehearsal-dir`, or else in the data directory.
 pub(super) fn spawn(args: &StartArgs<'_>, shared: Arc<Shared>, archive: Archive) -> io::Result<()> {
     let parent = match &shared.options.rehearsal_dir {
         dir if dir.as_os_str().is_empty() => &args.config.data_dir,
@@ -63,11 +64,12 @@ pub(super) fn spawn(args: &StartArgs<'_>, shared: Arc<Shared>, archive: Archive)
 }
 
 impl Rehearser {
+    /// Rehearses whenever this member has the turn and a rehearsal is due, until the member stops.
     fn run(&self) {
         lower_thread_priority();
         let _ = remove_tree(&*self.disk, &self.dir);
         let interval = self.shared.options.rehearsal_interval.unwrap_or(RETRY);
-        let mut since = Instant::now();
+        let mut last_attempt = Instant::now();
         let mut pause = Duration::ZERO;
         while self.sleep() {
             let state = self.shared.state();
@@ -76,10 +78,12 @@ impl Rehearser {
                 .filter(|archived| archived.end.position.index > 0);
             if !state.rehearsals.has_turn {
                 self.shared.state.lock().rehearsals.warning = None;
-            } else if let Some(archived) = archived.filter(|_| since.elapsed() >= pause) {
+            } else if let Some(archived) = archived
+                && last_attempt.elapsed() >= pause
+            {
                 let result = self.rehearse_if_due(archived, interval);
                 let _ = remove_tree(&*self.disk, &self.dir);
-                since = Instant::now();
+                last_attempt = Instant::now();
                 pause = self.conclude(result).min(interval);
             }
         }
@@ -110,7 +114,8 @@ impl Rehearser {
             }
         };
         let rehearsals = &mut self.shared.state.lock().rehearsals;
-        // A second base would not help where the first one has not.
+        // `failed_base_ms` makes the writer store a new base. After a repeated failure, yet another base would not
+        // help.
         if rehearsals.warning != Some(FAILED) || warning.is_none() {
             rehearsals.failed_base_ms = failed_base_ms;
         }
@@ -124,13 +129,16 @@ impl Rehearser {
         let last = last_rehearsal(&self.archive, self.timeline(archived)).map_err(failed)?;
         self.shared.state.lock().rehearsals.last = last;
         let age_ms = last.and_then(|last| self.shared.clock.now_ms().checked_sub(last.time_ms));
-        if let Some(left) = age_ms.and_then(|ms| interval.checked_sub(Duration::from_millis(ms))) {
-            return Ok(left);
+        let age = age_ms.map(Duration::from_millis);
+        if let Some(time_left) = age.and_then(|age| interval.checked_sub(age)) {
+            return Ok(time_left);
         }
         self.check_room(3)?;
-        let resident = quorate_metrics::anonymous_bytes().unwrap_or(0);
-        if 2 * resident + BUFFER_BYTES > self.memory_bytes {
-            let needed = humanized(2 * resident + BUFFER_BYTES);
+        // The replay builds a second key index, which may double the memory in use.
+        let resident_bytes = quorate_metrics::anonymous_bytes().unwrap_or(0);
+        let needed_bytes = 2 * resident_bytes + BUFFER_BYTES;
+        if needed_bytes > self.memory_bytes {
+            let needed = humanized(needed_bytes);
             let limit = humanized(self.memory_bytes);
             return Err(Failure::NoRoom(format!(
                 "it may need {needed} of memory, and the limit is {limit}"
@@ -139,21 +147,26 @@ impl Rehearser {
         let mut rehearsal = Rehearsal::begin(&self.live.current()).map_err(failed)?;
         // If a new base differs too, this member may be the wrong one.
         rehearsal.accuses = self.shared.state().rehearsals.warning != Some(FAILED);
-        let waited = Instant::now();
-        let archived = loop {
-            match self.shared.state().archived {
-                Some(now) if now.end.position.index >= rehearsal.index => break now,
-                _ if waited.elapsed() > self.shared.options.interval + REPEAT || !self.sleep() => {
-                    return Ok(REPEAT);
-                }
-                _ => {}
-            }
+        let Some(archived) = self.wait_until_archived(rehearsal.index) else {
+            return Ok(REPEAT);
         };
-        Ok(if self.restore(rehearsal, archived)? {
-            interval
-        } else {
-            REPEAT
-        })
+        let has_compared = self.restore(rehearsal, archived)?;
+        Ok(if has_compared { interval } else { REPEAT })
+    }
+
+    /// Waits until the archive has the entry at `index`. Returns `None` after a timeout, or if the member stops.
+    fn wait_until_archived(&self, index: u64) -> Option<Archived> {
+        let started = Instant::now();
+        loop {
+            if let Some(archived) = self.shared.state().archived
+                && archived.end.position.index >= index
+            {
+                return Some(archived);
+            }
+            if started.elapsed() > self.shared.options.interval + REPEAT || !self.sleep() {
+                return None;
+            }
+        }
     }
 
     /// Restores and compares, and notes a success. Returns false if nothing could be compared.
@@ -163,17 +176,19 @@ impl Rehearser {
         let throttle = RefCell::new(Throttle::new(Arc::clone(&self.shared.view)));
         let step_begun = Cell::new(begun);
         let no_room = Cell::new(None);
+        // The replay calls this between its steps. It throttles the replay, and aborts it if space runs out or the
+        // member stops.
         let goes_on = || {
-            thread::sleep(
-                throttle
-                    .borrow_mut()
-                    .delay_after(step_begun.get().elapsed()),
-            );
+            let delay = throttle
+                .borrow_mut()
+                .delay_after(step_begun.get().elapsed());
+            thread::sleep(delay);
             step_begun.set(Instant::now());
-            let has_room = self
-                .check_room(0)
-                .map_err(|failure| no_room.set(Some(failure)));
-            has_room.is_ok() && self.shared.state().phase == Phase::Running
+            if let Err(failure) = self.check_room(0) {
+                no_room.set(Some(failure));
+                return false;
+            }
+            self.shared.state().phase == Phase::Running
         };
         let options = ReplayOptions {
             disk: &(Arc::new(NoSyncDisk(self.disk.clone())) as Arc<dyn Disk>),

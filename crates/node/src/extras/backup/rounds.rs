@@ -30,7 +30,8 @@ const HAS_LOST_KEY: &str =
 const LACKS_KEY: &str =
     "warning: another member encrypts the backup with a key that is not in this member's key file";
 
-/// Runs the rounds. `diverged` is the index up to which this member's state has differed before a repair.
+/// Elects the archive's writer once per period, until the backup stops. `diverged` is the index up to which this
+/// member's state differed before a repair.
 pub(super) async fn run(
     shared: Arc<Shared>,
     cluster: ClusterClient,
@@ -46,8 +47,11 @@ pub(super) async fn run(
         for report in reports_of_others(&cluster).await {
             election.handle_report(shared.now_ms(), report);
         }
-        let before = std::mem::replace(&mut accused, accused_by_alarm(&shared));
-        if let Some(id) = accused.filter(|_| accused != before) {
+        let previously_accused = accused;
+        accused = accused_by_alarm(&shared);
+        if accused != previously_accused
+            && let Some(id) = accused
+        {
             report.note_divergence(id, shared.view.applied());
         }
         let mut own = own_report(&shared, *report.diverged.lock());
@@ -58,8 +62,9 @@ pub(super) async fn run(
             start: shared.view.log_beginning(),
         };
         let duty = election.decide(shared.now_ms(), &own, log, is_alone);
-        if own.is_writing != (duty == Duty::Write) {
-            own.is_writing = !own.is_writing;
+        let is_writing = duty == Duty::Write;
+        if own.is_writing != is_writing {
+            own.is_writing = is_writing;
             tracing::info!(
                 writes = own.is_writing,
                 "this member's role as archive writer changed"
@@ -86,15 +91,18 @@ fn accused_by_alarm(shared: &Shared) -> Option<MemberId> {
 /// Passes the results of a round to the threads.
 fn publish(shared: &Shared, election: &Election, own: &Report, duty: Duty) {
     *shared.reports.lock() = election.peers(own).chain([own]).copied().collect();
-    let mut keys = election.peers(own).map(|other| other.key_id);
+    let mut peer_key_ids = election.peers(own).map(|other| other.key_id);
     let mut state = shared.state.lock();
-    state.lacks_key = keys.any(|id| id != 0 && !shared.key_ids.contains(&id));
+    // A key ID of 0 means that the peer does not encrypt.
+    state.lacks_key = peer_key_ids.any(|id| id != 0 && !shared.key_ids.contains(&id));
     state.rehearsals.has_turn = election.may_rehearse(own);
-    if state.phase == Phase::Running && std::mem::replace(&mut state.duty, duty) != duty {
+    if state.phase == Phase::Running && state.duty != duty {
+        state.duty = duty;
         shared.changed.notify_all();
     }
 }
 
+/// Requests the reports of all connected Quorate members in parallel. Omits those that fail or time out.
 async fn reports_of_others(cluster: &ClusterClient) -> Vec<Report> {
     let mut requests = JoinSet::new();
     for (id, _) in cluster.other_members() {
@@ -115,6 +123,7 @@ async fn reports_of_others(cluster: &ClusterClient) -> Vec<Report> {
     requests.join_all().await.into_iter().flatten().collect()
 }
 
+/// Returns this member's report for the election of the writer.
 fn own_report(shared: &Shared, diverged: Option<(u64, u64)>) -> Report {
     let view = &shared.view;
     let state = shared.state();
@@ -123,10 +132,12 @@ fn own_report(shared: &Shared, diverged: Option<(u64, u64)>) -> Report {
     let hangs = state
         .busy_since
         .is_some_and(|since| since.elapsed() > HANG_TIME);
-    // Members may reach one bucket by different endpoints.
-    let url = crc32c_append(0, options.url.trim_end_matches('/').as_bytes());
+    // The archive's ID omits the endpoint, because members may reach one bucket by different endpoints.
+    let url_checksum = crc32c_append(0, options.url.trim_end_matches('/').as_bytes());
+    let is_unencrypted = options.key_file.as_os_str().is_empty();
+    let archive_id = u64::from(url_checksum) << 1 | u64::from(is_unencrypted);
     Report {
-        archive: u64::from(url) << 1 | u64::from(options.key_file.as_os_str().is_empty()),
+        archive: archive_id,
         member_id: view.member_id().0,
         leader: if is_current { view.leader().0 } else { 0 },
         is_writing: state.duty == Duty::Write,
@@ -140,12 +151,15 @@ fn own_report(shared: &Shared, diverged: Option<(u64, u64)>) -> Report {
     }
 }
 
+/// Puts the backup's most urgent warning into the member's status, and logs when the backup falls behind.
 fn update_warning(shared: &Shared, has_failed: bool) {
     let lag_max = shared.options.interval.saturating_add(LAG_SLACK);
     let state = shared.state();
     let lag = shared.lag().filter(|lag| *lag > lag_max);
-    let known = shared.view.backup_warning().unwrap_or_default();
-    if let Some(lag) = lag.filter(|_| !known.starts_with(IS_BEHIND)) {
+    let previous_warning = shared.view.backup_warning().unwrap_or_default();
+    if let Some(lag) = lag
+        && !previous_warning.starts_with(IS_BEHIND)
+    {
         tracing::warn!("lag-seconds" = lag.as_secs(), "the backup is behind");
     }
     let warning = match lag {

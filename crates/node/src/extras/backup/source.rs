@@ -47,6 +47,7 @@ impl MemberSource {
         }
     }
 
+    /// Fills `ahead` with entries from index `first` on. Reuses the open feed if that is its next index.
     fn read_ahead(&mut self, first: u64) -> Result<(), FeedError> {
         let mut feed = match self.reader.take() {
             Some((feed, next)) if next == first => feed,
@@ -66,11 +67,10 @@ impl Source for MemberSource {
         let read = async move {
             // A timeline that begins without a branch cannot be recognized by its successor.
             let _ = tokio::time::timeout(TIMEOUT / 2, handshakes.wait_for_first_branch()).await;
-            sender.send(
-                client
-                    .request(|token| Submission::ReadIndex { token })
-                    .await,
-            )
+            let result = client
+                .request(|token| Submission::ReadIndex { token })
+                .await;
+            sender.send(result)
         };
         let task = self.cluster.runtime.spawn(read);
         let result = result.recv_timeout(TIMEOUT);
@@ -83,9 +83,13 @@ impl Source for MemberSource {
 
     fn read(&mut self, indexes: RangeInclusive<u64>) -> Result<Vec<CommittedEntry>, SourceError> {
         let first = *indexes.start();
-        if self.ahead.front().is_none_or(|e| e.entry.index != first) {
+        let has_first = self
+            .ahead
+            .front()
+            .is_some_and(|next| next.entry.index == first);
+        if !has_first {
             self.read_ahead(first).map_err(|error| match error {
-                // With a damaged log, too, only a base helps.
+                // If the WAL is damaged, only a new base helps, as if the entries were gone.
                 FeedError::Log(_) => SourceError::Gone,
                 error if error.needs_image() => SourceError::Gone,
                 error => failed(&error.to_string()),
@@ -107,15 +111,16 @@ impl Source for MemberSource {
     }
 
     fn history(&self) -> Lineage {
-        self.handshakes.history()
+        self.handshakes.lineage()
     }
 
     fn keep_from(&mut self, index: u64) {
         if let Some(kept) = &mut self.kept {
             kept.keep_from(index);
         }
-        // A new reader searches all files of the log, so one that is still of use stays.
-        if self.reader.take_if(|(_, next)| *next < index).is_some() {
+        // Opening a reader searches all WAL files, so the current one is dropped only if it is behind `index`.
+        if self.reader.as_ref().is_some_and(|(_, next)| *next < index) {
+            self.reader = None;
             self.ahead.clear();
         }
     }

@@ -28,6 +28,7 @@ struct WriterThread {
     keys_read: Instant,
 }
 
+/// Starts the threads `backup` and `backup-base`.
 pub(super) fn spawn(
     workers: &Workers,
     shared: Arc<Shared>,
@@ -45,7 +46,8 @@ pub(super) fn spawn(
         failure_logged: None,
         keys_read: Instant::now(),
     };
-    // One thread for all bases uses its memory again, which the allocators would keep for each new one.
+    // A single long-lived thread reuses its memory. With a thread per base, the allocator would keep the memory of
+    // each.
     workers.spawn(tasks::BACKUP_BASE, move || {
         lower_thread_priority();
         for job in waiting {
@@ -56,6 +58,8 @@ pub(super) fn spawn(
     workers.spawn(tasks::BACKUP, || thread.run())
 }
 
+/// Stores a base snapshot at a throttled pace. Aborts if the backup stops, if the member is no longer the writer, or if
+/// half of the disk's free space is used up meanwhile.
 fn store_base(shared: &Shared, job: BaseJob) -> BaseOutcome {
     let mut throttle = Throttle::new(Arc::clone(&shared.view));
     let mut step_begun = Instant::now();
@@ -74,6 +78,7 @@ fn store_base(shared: &Shared, job: BaseJob) -> BaseOutcome {
 }
 
 impl WriterThread {
+    /// Runs the writer's steps until the backup stops. During a shutdown, it first archives what it still can.
     fn run(mut self) {
         loop {
             let before = self.shared.state();
@@ -84,12 +89,14 @@ impl WriterThread {
             }
             self.step(before.duty);
             let is_behind = before.duty == Duty::Write && self.shared.lag().is_some();
-            if is_behind && self.writer.archived() != before.archived {
+            let has_progressed = self.writer.archived() != before.archived;
+            if is_behind && has_progressed {
                 continue;
             }
-            let goes_on =
+            // A member with `--backup-restore` may lose its disk at the shutdown, so it keeps trying.
+            let delays_stop =
                 is_behind && (self.writer.is_base_running() || self.shared.options.restores);
-            if before.phase == Phase::Stopping && !goes_on {
+            if before.phase == Phase::Stopping && !delays_stop {
                 if !is_behind && let Err(error) = self.writer.close(&mut self.source) {
                     tracing::warn!(%error, "cannot record the shutdown in the archive");
                 }
@@ -107,6 +114,7 @@ impl WriterThread {
         }
     }
 
+    /// Passes finished bases and the members' reports to the writer, runs one step of it, and publishes its state.
     fn step(&mut self, duty: Duty) {
         self.shared.state.lock().busy_since = Some(Instant::now());
         if let Ok(outcome) = self.outcomes.try_recv() {
@@ -136,7 +144,8 @@ impl WriterThread {
         state.cannot_delete = self.writer.cannot_delete();
         state.timeline_to_name = self.writer.timeline_to_name();
         state.is_base_running = self.writer.is_base_running();
-        if !state.has_failed && has_progressed && self.failure_logged.take().is_some() {
+        if !state.has_failed && has_progressed && self.failure_logged.is_some() {
+            self.failure_logged = None;
             tracing::info!("the archive is reachable again");
         }
     }

@@ -18,12 +18,12 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// # Errors
 /// The path, with the reason why it cannot be opened.
 pub fn open_audit_log(config: &Config) -> Result<Option<RotatingFile>, String> {
-    let opened = config.insight().audit.as_ref().map(|(path, _, rotation)| {
-        let file = RotatingFile::open(path, rotation, &Default::default());
-        file.map(RotatingFile::following_path)
-            .map_err(|error| format!("cannot open --audit-log {}: {error}", path.display()))
-    });
-    opened.transpose()
+    let Some((path, _, rotation)) = &config.insight().audit else {
+        return Ok(None);
+    };
+    let file = RotatingFile::open(path, rotation, &Default::default())
+        .map_err(|error| format!("cannot open --audit-log {}: {error}", path.display()))?;
+    Ok(Some(file.following_path()))
 }
 
 /// The thread `audit`. Dropping this lets it write the last lines.
@@ -41,6 +41,7 @@ impl AuditWriter {
         let (end, ended) = sync_channel(0);
         let shared = insight.clone();
         let write = move || {
+            // Dropping the sender tells `Drop` that the thread has ended.
             let _end = end;
             if let Some(log) = &shared.audit {
                 write_lines(file, log, shared.unix_time_ms);
@@ -69,29 +70,36 @@ impl Drop for AuditWriter {
 /// Writes the lines until the log is closed. Those that cannot be written are counted as dropped.
 fn write_lines(mut file: impl std::io::Write, log: &AuditLog, unix_time_ms: fn() -> u64) {
     let mut batch = Vec::new();
-    let mut reported = 0;
+    let mut reported_dropped = 0;
     let mut has_failed = false;
     let mut is_open = true;
     while is_open {
         batch.clear();
         is_open = log.take(unix_time_ms, &mut batch);
-        let lines = batch.len();
+        let taken_bytes = batch.len();
         let dropped = log.dropped();
-        if dropped > reported {
-            batch.extend(AuditLog::dropped_line(unix_time_ms(), dropped - reported).bytes());
+        if dropped > reported_dropped {
+            batch
+                .extend(AuditLog::dropped_line(unix_time_ms(), dropped - reported_dropped).bytes());
         }
         // A failed write may have left half a line.
         let separator: &[u8] = if has_failed { b"\n" } else { b"" };
-        match file
+        let written = file
             .write_all(separator)
-            .and_then(|()| file.write_all(&batch))
-        {
-            Ok(()) => (reported, has_failed) = (dropped, false),
+            .and_then(|()| file.write_all(&batch));
+        match written {
+            Ok(()) => {
+                reported_dropped = dropped;
+                has_failed = false;
+            }
             Err(error) => {
-                log.count_dropped(
-                    batch[..lines].iter().filter(|byte| **byte == b'\n').count() as u64
-                );
-                if !std::mem::replace(&mut has_failed, true) {
+                let lost_lines = batch[..taken_bytes]
+                    .iter()
+                    .filter(|byte| **byte == b'\n')
+                    .count();
+                log.count_dropped(lost_lines as u64);
+                if !has_failed {
+                    has_failed = true;
                     tracing::error!(%error, "cannot write the audit log; its lines are dropped and counted");
                 }
             }

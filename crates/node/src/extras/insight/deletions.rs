@@ -17,22 +17,30 @@ const LINES_MAX: u64 = 20;
 const NAMED_RANGES_MAX: usize = 8;
 const NAMED_BYTES_MAX: usize = 256;
 
-/// Limit of the lines.
+/// Rate limit of the warnings.
 #[derive(Default)]
 pub(super) struct LargeDeletions {
-    /// The current second since 1970, and the lines in it.
-    second: (u64, u64),
+    /// The current second since 1970.
+    second: u64,
+    /// Number of large deletions in that second.
+    count_in_second: u64,
+    /// Number of warnings that were skipped since the last one.
     skipped: u64,
 }
 
 impl LargeDeletions {
     /// Logs a revision if a client has deleted many keys with it.
     pub(super) fn check(&mut self, insight: &SharedInsight, member: &Member, own: &OwnRevision) {
-        let Some(remote) = own.author.remote.filter(|_| own.events.events.len() > 1) else {
+        let Some(remote) = own.author.remote else {
             return;
         };
+        if own.events.events.len() < 2 {
+            return;
+        }
         let count = deleted_keys(own).count();
-        if count < 2 || count < LARGE_KEYS && count < member.stores().kv.reader().keys_total() {
+        let remaining_keys = || member.stores().kv.reader().keys_total();
+        let is_large = count >= LARGE_KEYS || (count >= 2 && count >= remaining_keys());
+        if !is_large {
             return;
         }
         let Some(skipped) = self.admit((insight.statistics.unix_time_ms)() / 1_000) else {
@@ -65,13 +73,12 @@ impl LargeDeletions {
 
     /// Returns the number of lines that were skipped since the last one, if another one may be logged.
     fn admit(&mut self, second: u64) -> Option<u64> {
-        let lines = if self.second.0 == second {
-            self.second.1
-        } else {
-            0
-        };
-        self.second = (second, lines + 1);
-        if lines >= LINES_MAX {
+        if self.second != second {
+            self.second = second;
+            self.count_in_second = 0;
+        }
+        self.count_in_second += 1;
+        if self.count_in_second > LINES_MAX {
             self.skipped += 1;
             return None;
         }
@@ -79,7 +86,8 @@ impl LargeDeletions {
     }
 }
 
-/// Names the lease of a request, or those of its ranges that had some of the sorted `keys`.
+/// Describes what a request has deleted: the revoked lease, or those of its ranges that contain some of the sorted
+/// `keys`.
 fn ranges_text(own: &OwnRevision, keys: &[&[u8]]) -> String {
     let mut ranges = Vec::new();
     match own.request() {
@@ -89,22 +97,29 @@ fn ranges_text(own: &OwnRevision, keys: &[&[u8]]) -> String {
         _ => {}
     }
     let had_keys = |range: &&pb::DeleteRangeRequest| {
-        let first = keys.get(keys.partition_point(|key| **key < range.key));
-        first.is_some_and(|first| match &range.range_end[..] {
-            [] => **first == range.key,
+        let first_candidate = keys.partition_point(|key| **key < range.key);
+        let Some(key) = keys.get(first_candidate) else {
+            return false;
+        };
+        match &range.range_end[..] {
+            // An empty end means a single key, and a zero byte means no upper bound.
+            [] => **key == range.key,
             [0] => true,
-            end => *first < end,
-        })
+            end => *key < end,
+        }
     };
+    // One more than the limit is taken, and replaced by an ellipsis.
     let named = ranges.iter().filter(had_keys).take(NAMED_RANGES_MAX + 1);
-    let mut named =
-        Vec::from_iter(named.map(|r| range_text(&r.key, &r.range_end, NAMED_BYTES_MAX)));
-    if let Some(further) = named.get_mut(NAMED_RANGES_MAX) {
-        "…".clone_into(further);
+    let mut named = Vec::from_iter(
+        named.map(|range| range_text(&range.key, &range.range_end, NAMED_BYTES_MAX)),
+    );
+    if let Some(excess) = named.get_mut(NAMED_RANGES_MAX) {
+        "…".clone_into(excess);
     }
     named.join(", ")
 }
 
+/// Adds the deletions in both branches of a transaction, and in its nested transactions, to `ranges`.
 fn collect_ranges(txn: pb::TxnRequest, ranges: &mut Vec<pb::DeleteRangeRequest>) {
     for operation in txn.success.into_iter().chain(txn.failure) {
         match operation.request {
@@ -115,16 +130,18 @@ fn collect_ranges(txn: pb::TxnRequest, ranges: &mut Vec<pb::DeleteRangeRequest>)
     }
 }
 
-/// Returns the command that undoes a revision. Its prefix covers the sorted `keys`, and only spares it from reading others.
+/// Returns the command that undoes a revision. It is limited to the common prefix of the sorted `keys`, so that it
+/// reads fewer keys.
 fn undo_command(keys: &[&[u8]], revision: i64) -> String {
-    let (first, last) = keys
-        .first()
-        .zip(keys.last())
-        .map_or((&[][..], &[][..]), |(a, b)| (a, b));
-    let same = first.iter().zip(last).take_while(|(a, b)| a == b).count();
-    let shared = &first[..same.min(NAMED_BYTES_MAX)];
-    let folder = shared.iter().rposition(|byte| is_separator(*byte));
-    let command = rollback_command(folder.map_or(shared, |at| &shared[..=at]));
+    let first = keys.first().copied().unwrap_or_default();
+    let last = keys.last().copied().unwrap_or_default();
+    let common_len = first.iter().zip(last).take_while(|(a, b)| a == b).count();
+    let common = &first[..common_len.min(NAMED_BYTES_MAX)];
+    let prefix = match common.iter().rposition(|byte| is_separator(*byte)) {
+        Some(last_separator) => &common[..=last_separator],
+        None => common,
+    };
+    let command = rollback_command(prefix);
     format!(
         "{command} --to-revision {} --until-revision {revision}",
         revision - 1

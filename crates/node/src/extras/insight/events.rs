@@ -21,6 +21,8 @@ use crate::error::ExitReason;
 
 /// Pause after a write for each event in the file, so that a flood of events writes little.
 const PAUSE_PER_EVENT: Duration = Duration::from_millis(50);
+/// Number of events up to which there is no pause.
+const EVENTS_WITHOUT_PAUSE: u32 = 20;
 
 /// The events of a member, with their file.
 pub(crate) struct Recorder {
@@ -42,11 +44,8 @@ impl Recorder {
         let dir = &config.data_dir;
         let now_ms = (insight.unix_time_ms)();
         let stored: Option<Vec<Event>> = notes::read(&*disk, dir, notes::EVENTS);
-        if stored.is_none()
-            && disk
-                .exists(&dir.join("member").join(notes::EVENTS))
-                .unwrap_or(false)
-        {
+        let path = dir.join("member").join(notes::EVENTS);
+        if stored.is_none() && disk.exists(&path).unwrap_or(false) {
             tracing::warn!("cannot read member/events.json; starting a new event list");
         }
         let mut log = EventLog::new(stored.unwrap_or_default());
@@ -66,10 +65,12 @@ impl Recorder {
                 ..Kind::Repair.event(unix_ms, text)
             });
         }
-        let how = match (is_forced, log.has_open_run()) {
-            (true, _) => " as a forced single-member cluster",
-            (false, true) => " after an unclean shutdown",
-            (false, false) => "",
+        let how = if is_forced {
+            " as a forced single-member cluster"
+        } else if log.has_open_run() {
+            " after an unclean shutdown"
+        } else {
+            ""
         };
         let release = env!("CARGO_PKG_VERSION");
         log.add(Kind::Start.event(now_ms, format!("{name} started{how} (Quorate {release})")));
@@ -81,26 +82,30 @@ impl Recorder {
         }
     }
 
-    /// Adds an event that has happened now. `id` is its name among all members, or empty.
+    /// Adds an event that has just happened. `id` identifies it across members, or is empty.
     pub(crate) fn add(&self, kind: Kind, id: String, text: String, command: String) {
-        let event = kind.event((self.insight.unix_time_ms)(), text);
-        if self.insight.events.lock().add(Event {
+        let event = Event {
             id,
             command,
-            ..event
-        }) {
+            ..kind.event((self.insight.unix_time_ms)(), text)
+        };
+        let is_new = self.insight.events.lock().add(event);
+        if is_new {
             self.changed.notify_one();
         }
     }
 
-    /// Adds the event for a notice, if it has one. Until a member `is_ready`, it applies entries of the past.
+    /// Adds the event for a notice, if it has one. Alarms and membership changes are ignored until the member
+    /// `is_ready`, because until then it replays old entries.
     pub(super) fn note(&self, view: &MemberStatus, notice: &LogEvent, is_ready: bool) {
         let cluster = view.cluster_id().0;
-        let own = || name_of(view, view.member_id().0);
+        let own_name = || name_of(view, view.member_id().0);
         let (kind, id, text) = match notice {
-            LogEvent::LeaderChanged { leader: 0, .. } => {
-                (Kind::Election, None, format!("{} lost its leader", own()))
-            }
+            LogEvent::LeaderChanged { leader: 0, .. } => (
+                Kind::Election,
+                None,
+                format!("{} lost its leader", own_name()),
+            ),
             LogEvent::LeaderChanged { leader, term, .. } => {
                 let text = format!("{} became leader in term {term}", name_of(view, *leader));
                 (Kind::Election, Some(format!("term {term}")), text)
@@ -149,7 +154,7 @@ impl Recorder {
                 let missed = index.saturating_sub(*applied_before);
                 let text = format!(
                     "{} was {missed} entries behind and received a Raft snapshot",
-                    own()
+                    own_name()
                 );
                 (Kind::Repair, None, text)
             }
@@ -165,7 +170,7 @@ impl Recorder {
             let this = self.clone();
             let _ = pool.run(move || this.write(false)).await;
             let count = u32::try_from(self.insight.events.lock().all().len()).unwrap_or(0);
-            tokio::time::sleep(PAUSE_PER_EVENT * count.saturating_sub(20)).await;
+            tokio::time::sleep(PAUSE_PER_EVENT * count.saturating_sub(EVENTS_WITHOUT_PAUSE)).await;
             self.changed.notified().await;
         }
     }
@@ -184,6 +189,7 @@ impl Recorder {
         self.write(true);
     }
 
+    /// Writes the events to their file. After the write that `is_last`, further calls write nothing.
     fn write(&self, is_last: bool) {
         let mut place = self.place.lock();
         let events = self.insight.events.lock().all().to_vec();
@@ -192,7 +198,9 @@ impl Recorder {
         {
             tracing::warn!(%error, "cannot save the event list");
         }
-        place.take_if(|_| is_last);
+        if is_last {
+            *place = None;
+        }
     }
 }
 

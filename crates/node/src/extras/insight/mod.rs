@@ -47,6 +47,8 @@ pub(crate) struct SharedInsight {
 }
 
 impl SharedInsight {
+    /// Creates the statistics, and loads the stored events. Also returns the receiver of other members' activity
+    /// requests.
     pub(crate) fn new(
         config: &Config,
         disk: &Arc<PinnedDisk>,

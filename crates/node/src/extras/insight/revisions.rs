@@ -38,7 +38,8 @@ impl RevisionLog {
         config.extras().keeps_statistics || config.insight().audit.is_some()
     }
 
-    /// Records the member's new revisions. `begins_flush` is true if a restart may soon not apply them again.
+    /// Records the member's new revisions. `begins_flush` is true if the database is about to be flushed. A restart
+    /// would then not replay these revisions, so their audit lines are written at once.
     pub(crate) fn record(
         &mut self,
         member: &Member,
@@ -76,13 +77,21 @@ pub(super) fn deleted_keys(own: &OwnRevision) -> impl Iterator<Item = &[u8]> {
         .map(|event| &event.key[..])
 }
 
+/// Writes the audit line of a revision that this member has proposed.
 fn write_line(log: &AuditLog, unix_ms: u64, own: &OwnRevision) {
     let events = &own.events.events;
     let deleted = deleted_keys(own).count() as u64;
     let named = events.iter().take(KEYS_MAX);
-    let target = match (deleted > 0 && own.succeeded.is_none()).then(|| own.request()) {
-        Some(Some(Request::LeaseRevoke(revoke))) => format!("ID={:016x}", revoke.id),
-        Some(Some(Request::DeleteRange(range))) if !range.range_end.is_empty() => {
+    // Only a deletion outside a transaction has a target: its lease or its range.
+    let is_plain_deletion = deleted > 0 && own.succeeded.is_none();
+    let request = if is_plain_deletion {
+        own.request()
+    } else {
+        None
+    };
+    let target = match request {
+        Some(Request::LeaseRevoke(revoke)) => format!("ID={:016x}", revoke.id),
+        Some(Request::DeleteRange(range)) if !range.range_end.is_empty() => {
             range_text(&range.key, &range.range_end, KEY_BYTES_MAX)
         }
         _ => String::new(),
@@ -110,7 +119,11 @@ fn write_line(log: &AuditLog, unix_ms: u64, own: &OwnRevision) {
     reason = "the audit log is no file of the data directory"
 )]
 fn last_in(path: &Path) -> Option<i64> {
-    let len = path.metadata().ok().filter(|found| found.is_file())?.len();
+    let len = path
+        .metadata()
+        .ok()
+        .filter(|metadata| metadata.is_file())?
+        .len();
     let file = File::open(path).ok()?;
     TAIL_BYTES.into_iter().find_map(|bytes_max| {
         let mut tail = vec![0; usize::try_from(len.min(bytes_max)).ok()?];

@@ -19,6 +19,7 @@ const DELETED: [&str; 2] = [
     "etcdserver: role name not found",
 ];
 
+/// Lists the source's users and roles. Retries up to `RETRIES` times if they change during the listing.
 pub(super) async fn list(source: &Source) -> Result<Listing, String> {
     for _ in 0..RETRIES {
         let listing = list_once(source).await?;
@@ -29,6 +30,7 @@ pub(super) async fn list(source: &Source) -> Result<Listing, String> {
     list_once(source).await
 }
 
+/// Lists the users and roles. The listing is consistent if the auth state is the same before and after it.
 async fn list_once(source: &Source) -> Result<Listing, String> {
     let state = source.auth_state().await?;
     let pb::AuthUserListResponse { users, .. } = source.unary("Auth/UserList", (), TIMEOUT).await?;
@@ -57,6 +59,8 @@ async fn list_once(source: &Source) -> Result<Listing, String> {
     })
 }
 
+/// Calls `method` for each name, several at a time, and returns the `content` of each response by name. Omits names
+/// that have been deleted meanwhile.
 async fn fetch_each<Q: Message + Clone + 'static, A: Message + Default + 'static, T>(
     source: &Source,
     method: &str,
@@ -65,13 +69,13 @@ async fn fetch_each<Q: Message + Clone + 'static, A: Message + Default + 'static
     content: fn(A) -> T,
 ) -> Result<BTreeMap<String, T>, String> {
     let fetch = |name: String| async move {
-        let found = source
+        let response = source
             .unary_unless(method, request(name.clone()), TIMEOUT, &DELETED)
             .await?;
-        Ok(found.map(|response| (name, content(response))))
+        Ok(response.map(|response| (name, content(response))))
     };
-    let found = stream::iter(names).map(fetch).buffer_unordered(CALLS_MAX);
-    found
+    let results = stream::iter(names).map(fetch).buffer_unordered(CALLS_MAX);
+    results
         .filter_map(|result: Result<_, String>| ready(result.transpose()))
         .try_collect()
         .await

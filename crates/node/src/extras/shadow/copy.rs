@@ -24,45 +24,43 @@ pub(super) struct OwnMember {
 }
 
 impl OwnMember {
-    /// Proposes requests as root. Returns their results up to the first failure, at least.
+    /// Proposes requests as root, in batches, and stops after the first batch with a failure. Returns the revision of
+    /// each transaction, 0 for each other request, or the error.
     pub(super) async fn write(&self, mut requests: Vec<Request>) -> Vec<Result<i64, String>> {
-        // The source may be on the same disk.
-        if let Err(error) = self
-            .dirs
-            .iter()
-            .try_for_each(|dir| self.disk.check_spare_space(dir, 0))
-        {
-            return vec![Err(error.to_string())];
+        // The source may be on the same disk, which the shadow must not fill.
+        for dir in self.dirs.iter() {
+            if let Err(error) = self.disk.check_spare_space(dir, 0) {
+                return vec![Err(error.to_string())];
+            }
         }
         let mut results = Vec::new();
         while !requests.is_empty() && results.iter().all(Result::is_ok) {
             let identity = self.handles.auth.root_identity();
-            let part = requests
-                .drain(..requests.len().min(SUBMITTED_MAX))
-                .map(|request| {
-                    let identity = identity.clone();
-                    move |token| {
-                        Submission::Propose(Proposal {
-                            token,
-                            request,
-                            raw: None,
-                            identity,
-                        })
-                    }
-                });
-            results.extend(self.client.request_all(part).await.into_iter().map(
-                |result| match result {
-                    SubmitResult::Applied(ApplyResult::Txn(txn)) => Ok(txn.revision),
-                    SubmitResult::Failed(error) => Err(error.to_string()),
-                    _ => Ok(0),
-                },
-            ));
+            let to_submission = |request| {
+                let identity = identity.clone();
+                move |token| {
+                    Submission::Propose(Proposal {
+                        token,
+                        request,
+                        raw: None,
+                        identity,
+                    })
+                }
+            };
+            let batch_len = requests.len().min(SUBMITTED_MAX);
+            let batch = requests.drain(..batch_len).map(to_submission);
+            let submitted = self.client.request_all(batch).await;
+            results.extend(submitted.into_iter().map(|result| match result {
+                SubmitResult::Applied(ApplyResult::Txn(txn)) => Ok(txn.revision),
+                SubmitResult::Failed(error) => Err(error.to_string()),
+                _ => Ok(0),
+            }));
         }
         results
     }
 
-    /// Passes an empty transaction through the log, behind all earlier writes, and ends `NOSPACE`, which would refuse all puts. Returns
-    /// the TTL of each lease.
+    /// Clears `NOSPACE` alarms, which would reject all puts, and waits for all earlier writes by proposing an empty
+    /// transaction. Returns the TTL of each lease.
     pub(super) async fn settle(&self) -> Result<BTreeMap<i64, i64>, String> {
         let alarms = self.handles.view.alarms();
         let disarm = alarms
@@ -77,10 +75,9 @@ impl OwnMember {
                 })
             });
         let requests = disarm.chain([Request::Txn(pb::TxnRequest::default())]);
-        self.write(requests.collect())
-            .await
-            .into_iter()
-            .try_for_each(|result| result.map(drop))?;
+        for result in self.write(requests.collect()).await {
+            result?;
+        }
         stored_leases(&self.handles.live.backend()).map_err(|error| error.to_string())
     }
 

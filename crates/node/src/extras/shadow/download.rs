@@ -20,8 +20,9 @@ use crate::config::ShadowOptions;
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Largest part of a snapshot, in bytes.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
-/// First and longest pause after a first copy has failed.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
+/// First and longest pause after a first copy has failed. It doubles with each attempt.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(15);
 /// Least pause after a failed download, in multiples of the time for which it has received bytes.
 const PAUSE_FACTOR: u32 = 10;
 /// Interval at which a start finds out whether it must stop.
@@ -52,7 +53,8 @@ impl Download {
         }
     }
 
-    /// Fills the file. The disk must have room for `copies` times its size. Returns the id of the source, which must be `expected`.
+    /// Downloads a snapshot from the endpoint that `turn` selects. The disk must have room for `copies` times its size.
+    /// Returns the source's cluster ID, which must be the `expected` one if that is given.
     pub(super) async fn receive(
         &mut self,
         options: &ShadowOptions,
@@ -61,9 +63,9 @@ impl Download {
         copies: u64,
     ) -> Result<u64, String> {
         let source = Source::new(options, expected, turn, MESSAGE_BYTES_MAX);
-        // After this read the member has all that is committed.
+        // After this linearizable read, the source's member has applied all committed entries.
         let cluster_id = source.own_header().await?.cluster_id;
-        // On the connection of the snapshot, its calls would wait behind the data.
+        // The guard has its own connection, because its calls would otherwise wait behind the snapshot's data.
         let guard = SnapshotGuard::new(source.to_same_member().await?).await?;
         let disk = self.disk.clone();
         let path = self.path.clone();
@@ -73,15 +75,13 @@ impl Download {
         }
     }
 
+    /// Streams the snapshot into the file. Checks the free space when the first part reveals the snapshot's size.
     async fn write(&mut self, source: &Source, copies: u64) -> Result<(), String> {
         let failed = |error: CallError| describe("the snapshot", &error);
         let unwritable = |error| format!("cannot write {}: {error}", self.path.display());
-        let stall = || Some(tokio::time::Instant::now() + STALL_TIMEOUT);
-        let opened =
-            source
-                .client()
-                .await?
-                .server_stream("Maintenance/Snapshot", SnapshotRequest {}, None);
+        let stall_deadline = || Some(tokio::time::Instant::now() + STALL_TIMEOUT);
+        let client = source.client().await?;
+        let opened = client.server_stream("Maintenance/Snapshot", SnapshotRequest {}, None);
         let opened = tokio::time::timeout(STALL_TIMEOUT, opened).await;
         let mut parts = opened
             .unwrap_or(Err(CallError::DeadlineExceeded))
@@ -90,20 +90,18 @@ impl Download {
         let file = file.map_err(unwritable)?;
         file.set_len(0).map_err(unwritable)?;
         let mut file = BufWriter::new(file);
-        while let Some(SnapshotResponse {
-            blob,
-            remaining_bytes,
-            ..
-        }) = with_deadline(stall(), parts.message())
+        while let Some(part) = with_deadline(stall_deadline(), parts.message())
             .await
             .map_err(failed)?
         {
+            let SnapshotResponse {
+                blob,
+                remaining_bytes,
+                ..
+            } = part;
             if self.begun.is_none() {
-                check_room(
-                    &self.disk,
-                    &self.path,
-                    remaining_bytes.saturating_mul(copies),
-                )?;
+                let needed_bytes = remaining_bytes.saturating_mul(copies);
+                check_room(&self.disk, &self.path, needed_bytes)?;
                 self.begun = Some(Instant::now());
             }
             file.write_all(&blob).map_err(unwritable)?;
@@ -137,7 +135,8 @@ fn check_room(disk: &PinnedDisk, path: &Path, bytes: u64) -> Result<(), String> 
 }
 
 impl FirstCopy {
-    /// Fetches the snapshot into a locked directory and passes its record to `accept`, unless the last failure is too recent. Ends early once `goes_on` returns false.
+    /// Downloads the snapshot into the locked data directory, and passes its record to `accept`. During the pause after
+    /// a failure, it only returns that failure again. Ends early once `goes_on` returns false.
     ///
     /// # Errors
     /// The last failure.
@@ -149,25 +148,28 @@ impl FirstCopy {
         goes_on: &mut dyn FnMut() -> bool,
         accept: impl FnOnce(Record) -> Result<T, String>,
     ) -> Result<T, String> {
-        if let Some((_, failure)) = self.retry.as_ref().filter(|(due, _)| Instant::now() < *due) {
+        if let Some((retry_at, failure)) = &self.retry
+            && Instant::now() < *retry_at
+        {
             return Err(failure.clone());
         }
         let mut download = Download::new(disk.clone(), data_dir);
-        self.attempt(options, &mut download, goes_on)
-            .and_then(accept)
-            .inspect_err(|failure| {
-                let pause = (PAUSE.0 * (1 << self.attempts.min(8))).min(PAUSE.1);
-                let worked = download
-                    .begun
-                    .map_or(Duration::ZERO, |begun| begun.elapsed());
-                self.retry = Some((
-                    Instant::now() + pause.max(worked * PAUSE_FACTOR),
-                    failure.clone(),
-                ));
-                self.attempts += 1;
-            })
+        let result = self
+            .attempt(options, &mut download, goes_on)
+            .and_then(accept);
+        if let Err(failure) = &result {
+            let backoff = (PAUSE_MIN * (1 << self.attempts.min(8))).min(PAUSE_MAX);
+            let download_time = download
+                .begun
+                .map_or(Duration::ZERO, |begun| begun.elapsed());
+            let pause = backoff.max(download_time * PAUSE_FACTOR);
+            self.retry = Some((Instant::now() + pause, failure.clone()));
+            self.attempts += 1;
+        }
+        result
     }
 
+    /// Downloads and validates one snapshot, and returns the shadow's first record.
     fn attempt(
         &self,
         options: &ShadowOptions,

@@ -44,7 +44,8 @@ pub(crate) struct Running {
     stop: oneshot::Sender<()>,
     /// The record at the end of the thread.
     last: std::sync::mpsc::Receiver<Record>,
-    place: (Arc<dyn Disk>, PathBuf),
+    disk: Arc<dyn Disk>,
+    data_dir: PathBuf,
 }
 
 /// The part of the driver that can be sent to its thread.
@@ -58,7 +59,8 @@ struct Parts {
     quota: Quota,
     insight: SharedInsight,
     clock: Clock,
-    place: (Arc<dyn Disk>, PathBuf),
+    disk: Arc<dyn Disk>,
+    data_dir: PathBuf,
     on_end: Arc<dyn Fn() + Send + Sync>,
     /// True if the archive takes the copy for the source's history. Its writer learns the opposite at a start.
     is_archived: bool,
@@ -111,10 +113,9 @@ impl Running {
             compare_interval: options.compare_interval,
             copied_unix_ms: record.copied_unix_ms,
         });
-        let place: (Arc<dyn Disk>, _) = (
-            plain_disk(args.config, &args.cluster.disk),
-            args.config.data_dir.clone(),
-        );
+        let disk: Arc<dyn Disk> = plain_disk(args.config, &args.cluster.disk);
+        let data_dir = args.config.data_dir.clone();
+        let dirs = args.config.wal_dir.iter().chain([&data_dir]);
         let parts = Parts {
             shared: shared.clone(),
             follower,
@@ -124,25 +125,20 @@ impl Running {
                 handles: args.handles.clone(),
                 client: args.cluster.local_client.clone(),
                 disk: args.cluster.disk.clone(),
-                dirs: args
-                    .config
-                    .wal_dir
-                    .iter()
-                    .chain([&place.1])
-                    .cloned()
-                    .collect(),
+                dirs: dirs.cloned().collect(),
             },
             pool: args.cluster.pool.clone(),
             quota: Quota::new(args.handles.live.backend(), args.config.quota_backend_bytes),
             insight: args.insight.clone(),
             clock: args.clock,
-            place: place.clone(),
+            disk: disk.clone(),
+            data_dir: data_dir.clone(),
             on_end: args.restart.clone(),
             is_archived: record.halt.is_none() && args.config.backup().is_some(),
         };
         parts.publish_status();
-        // A crash may have left it.
-        let _ = place.0.remove_file(&files::temporary_snapshot(&place.1));
+        // A crash may have left a partial download.
+        let _ = disk.remove_file(&files::temporary_snapshot(&data_dir));
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
@@ -159,18 +155,22 @@ impl Running {
             record,
             stop,
             last,
-            place,
+            disk,
+            data_dir,
         })
     }
 
-    /// Ends the follower. The returned function stores its last record, and must be called only once the database is flushed: a
-    /// promotion that is stored makes the next start compact what the log would repeat.
+    /// Ends the follower. The returned function stores its last record. Call it only after the database is flushed: a
+    /// stored promotion makes the next start compact revisions that a WAL replay would apply again.
     pub(crate) fn stop(self) -> impl FnOnce() {
         drop(self.stop);
         let record = self.last.recv().ok();
-        let (disk, dir) = self.place;
+        let disk = self.disk;
+        let data_dir = self.data_dir;
         move || {
-            if let Some(Err(error)) = record.map(|record| files::store(&*disk, &dir, &record)) {
+            if let Some(record) = record
+                && let Err(error) = files::store(&*disk, &data_dir, &record)
+            {
                 tracing::error!(%error, "cannot save the shadow's state");
             }
         }
@@ -185,6 +185,7 @@ fn now(clock: Clock) -> Now {
 }
 
 impl Parts {
+    /// Returns a client of the source for the connection with the number `turn`.
     fn source(&self, turn: usize) -> Rc<Source> {
         let cluster_id = Some(self.follower.record().cluster_id);
         Rc::new(Source::new(
@@ -227,7 +228,10 @@ impl Driver {
         let mut ticks = tokio::time::interval(tasks::SHADOW.period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let watched = async { self.watch.as_mut()?.1.recv().await };
+            let watched = async {
+                let (_, events) = self.watch.as_mut()?;
+                events.recv().await
+            };
             let event = tokio::select! {
                 _ = &mut stopped => break,
                 Some(event) = watched => event,
@@ -235,6 +239,7 @@ impl Driver {
                 Some(joined) = self.work.join_next() => unwrap_task(joined),
                 () = self.parts.shared.read.notified() => Event::Read,
                 Some(request) = requests.recv() => self.take_promotion(request),
+                // A promotion is cancelled if its caller no longer waits for the reply.
                 _ = ticks.tick() => match self.promotion.take_if(|reply| reply.is_closed()) {
                     Some(_) => Event::CancelPromotion,
                     None => Event::Tick,
@@ -252,6 +257,7 @@ impl Driver {
         }
     }
 
+    /// Passes an event to the follower, publishes its progress, and performs its actions.
     fn handle(&mut self, event: Event) {
         let is_frequent = matches!(event, Event::Watched(_) | Event::Written(_) | Event::Read);
         let parts = &mut self.parts;
@@ -260,10 +266,11 @@ impl Driver {
                 .follower
                 .handle(now(parts.clock), event, &parts.copy.handles.live.reader());
         let progress = parts.follower.progress();
-        parts
-            .shared
-            .progress
-            .send_if_modified(|old| std::mem::replace(old, progress) != progress);
+        parts.shared.progress.send_if_modified(|published| {
+            let has_changed = *published != progress;
+            *published = progress;
+            has_changed
+        });
         actions.into_iter().for_each(|action| self.perform(action));
         if !is_frequent {
             self.parts.publish_status();
@@ -271,6 +278,7 @@ impl Driver {
         }
     }
 
+    /// Performs an action of the follower. A slow one runs as a task, whose result is a later event.
     fn perform(&mut self, action: Action) {
         let source = self.source.clone();
         let copy = self.parts.copy.clone();
@@ -324,18 +332,21 @@ impl Driver {
                 });
             }
             Action::Store(record) => {
-                if let Err(error) = files::store(&*self.parts.place.0, &self.parts.place.1, &record)
-                {
+                if let Err(error) = files::store(&*self.parts.disk, &self.parts.data_dir, &record) {
                     tracing::warn!(%error, "cannot save the shadow's state");
                 }
             }
             Action::Refuse(reason) => {
-                drop(self.promotion.take().map(|reply| reply.send(Err(reason))))
+                if let Some(reply) = self.promotion.take() {
+                    let _ = reply.send(Err(reason));
+                }
             }
             Action::End(end) => self.finish(end),
         }
     }
 
+    /// Starts a task that downloads a snapshot of the source, and reads its accounts or compares its data with the
+    /// copy.
     fn download(&mut self, purpose: Purpose) {
         tracing::info!(purpose = ?purpose, "fetching a snapshot of the source");
         let parts = &self.parts;
@@ -343,7 +354,7 @@ impl Driver {
         let turn = self.turn;
         let options = parts.options.clone();
         let stores = parts.copy.handles.live.current();
-        let dir = parts.place.1.clone();
+        let dir = parts.data_dir.clone();
         let Record {
             cluster_id, origin, ..
         } = parts.follower.record().clone();
@@ -357,23 +368,25 @@ impl Driver {
             let copies = if purpose == Purpose::Data { 2 } else { 1 };
             file.receive(&options, turn, Some(cluster_id), copies)
                 .await?;
-            let read = move || {
+            let examine = move || {
                 let image = file.open()?;
-                let read = match purpose {
+                let result = match purpose {
                     Purpose::Data => judge(&image, origin, &stores.reader).map(Download::Data),
                     Purpose::Accounts => Accounts::of_image(&image).map(Download::Accounts),
                 };
-                *slot = matches!(read, Ok(Download::Data(Verdict::Continues))).then_some(file);
-                read.map_err(|error| error.to_string())
+                // The file is kept only if it may replace the copy. Dropping it removes it.
+                let continues_copy = matches!(result, Ok(Download::Data(Verdict::Continues)));
+                *slot = continues_copy.then_some(file);
+                result.map_err(|error| error.to_string())
             };
-            pool.run(read).await.map_err(|error| error.to_string())?
+            pool.run(examine).await.map_err(|error| error.to_string())?
         };
         spawn(&mut self.calls, async move {
             Event::Downloaded(purpose, fetch.await)
         });
     }
 
-    /// Returns the event for a request, or a tick if it is refused at once.
+    /// Accepts a promotion request and returns its event. If it is refused, replies with the reason and returns a tick.
     fn take_promotion(&mut self, (is_forced, reply): PromoteRequest) -> Event {
         let quota = &self.parts.quota;
         let refusal = if self.end.is_some() {
@@ -395,13 +408,14 @@ impl Driver {
         Event::Tick
     }
 
+    /// Ends this run of the shadow for a new copy or a promotion, and makes the member restart.
     fn finish(&mut self, end: End) {
         // The caller of a promotion asks for the status next.
         self.parts.publish_status();
         let text = match end {
             End::Replace => {
                 if let Err(error) =
-                    files::accept_snapshot(&*self.parts.copy.disk, &self.parts.place.1)
+                    files::accept_snapshot(&*self.parts.copy.disk, &self.parts.data_dir)
                 {
                     tracing::error!(%error, "cannot save the source's snapshot");
                 }
@@ -422,7 +436,9 @@ impl Driver {
                     age_ms: unix_time_ms()
                         .saturating_sub(self.parts.follower.record().complete_unix_ms),
                 };
-                drop(self.promotion.take().map(|reply| reply.send(Ok(response))));
+                if let Some(reply) = self.promotion.take() {
+                    let _ = reply.send(Ok(response));
+                }
                 let how = if promotion.needs_bump {
                     "by force"
                 } else {
@@ -440,15 +456,18 @@ impl Driver {
         (self.parts.on_end)();
     }
 
-    /// Logs a change of the state. After a stop the member restarts, if its archive must learn of that.
+    /// Logs a change of the follower's state or reason. If it has stopped following, a member with a backup restarts,
+    /// so that the archive's writer learns of it.
     fn handle_new_state(&mut self) {
         let state = self.parts.follower.state();
         let reason = self.parts.follower.reason();
-        if (self.logged.0, &self.logged.1[..]) == (state, reason) || self.end.is_some() {
+        let (logged_state, logged_reason) = &self.logged;
+        let is_logged = *logged_state == state && logged_reason == reason;
+        if is_logged || self.end.is_some() {
             return;
         }
         match state {
-            State::Following if self.logged.0 == state => tracing::warn!(
+            State::Following if *logged_state == state => tracing::warn!(
                 reason,
                 "the shadow is following its source, but a step failed"
             ),

@@ -57,9 +57,10 @@ pub(crate) fn accept_first_snapshot(dir: &DataDir, record: &Record) -> Result<()
         .map_err(|error| format!("cannot store the source's snapshot: {error}"))
 }
 
-/// Replaces the database with one from the snapshot, and keeps the old one. A directory without a log gets one with the ids of `founder`.
+/// Replaces the database with one from the downloaded snapshot, and keeps the old one. A directory without a WAL gets
+/// one with the IDs of `founder`.
 ///
-/// If the snapshot cannot be loaded, it is removed, and an old copy goes on.
+/// If the snapshot cannot be loaded, it is removed, and the shadow continues with its old copy.
 pub(crate) fn install(
     dir: &mut DataDir,
     own: ClusterMember,
@@ -74,52 +75,44 @@ pub(crate) fn install(
     for path in [&wal_dir, &dir.snap_dir()] {
         create_dir_durable(&*disk, path).map_err(disk_error("create", path))?;
     }
-    let log = Wal::exists(&*disk, &wal_dir)?
-        .then(|| Wal::open(disk.clone(), &wal_dir, log_options.clone()));
-    let (wal, log) = log.transpose()?.unzip();
-    // Equal flags on two machines give equal ids, and a cluster must not take the archive of its promoted shadow for its own.
-    let apart = |ids: Identity| Identity {
-        cluster_id: if ids.cluster_id == record.cluster_id {
-            !ids.cluster_id
-        } else {
-            ids.cluster_id
-        },
-        ..ids
+    let (wal, log) = if Wal::exists(&*disk, &wal_dir)? {
+        let (wal, log) = Wal::open(disk.clone(), &wal_dir, log_options.clone())?;
+        (Some(wal), Some(log))
+    } else {
+        (None, None)
     };
-    let identity = log
-        .as_ref()
-        .map(|log| log.identity)
-        .or(founder.map(apart))
-        .ok_or(Error::NothingToStart)?;
-    let state = log.as_ref().map(|log| log.hard_state).unwrap_or_default();
-    let last = log.and_then(|log| {
-        log.entries
-            .last()
-            .map(|entry| entry.index)
-            .max(log.snapshot.map(|mark| mark.index))
+    let identity = match (&log, founder) {
+        (Some(log), _) => log.identity,
+        (None, Some(founder)) => distinct_from_source(founder, record.cluster_id),
+        (None, None) => return Err(Error::NothingToStart.into()),
+    };
+    let old_state = log.as_ref().map(|log| log.hard_state).unwrap_or_default();
+    let last_index = log.and_then(|log| {
+        let last_entry_index = log.entries.last().map(|entry| entry.index);
+        last_entry_index.max(log.snapshot.map(|mark| mark.index))
     });
-    let after = SnapshotMark {
-        index: last.unwrap_or(0),
-        term: state.term.max(INITIAL_TERM),
+    let wal_end = SnapshotMark {
+        index: last_index.unwrap_or(0),
+        term: old_state.term.max(INITIAL_TERM),
     };
-    let mark = match load(dir, own, identity, after, &mut record, unix_ms) {
+    let mark = match load(dir, own, identity, wal_end, &mut record, unix_ms) {
         Ok(mark) => mark,
         Err(error) => {
-            // Without its database, a member is in the middle of an earlier attempt.
+            // A member with a WAL but no database is in the middle of an earlier attempt, and still needs the snapshot.
             if wal.is_none() || disk.exists(&backend_path(dir.path()))? {
                 notes::remove(&*disk, dir.path(), notes::SHADOW_SNAPSHOT)?;
             }
             return Err(error);
         }
     };
-    let mut wal = wal.map_or_else(
-        || Wal::create(disk.clone(), &wal_dir, identity, log_options),
-        Ok,
-    )?;
+    let mut wal = match wal {
+        Some(wal) => wal,
+        None => Wal::create(disk.clone(), &wal_dir, identity, log_options)?,
+    };
     let hard_state = Some(HardState {
         term: mark.term,
         commit: mark.index,
-        ..state
+        ..old_state
     });
     let _synced = wal.append(&[Batch {
         snapshot: Some(mark),
@@ -138,7 +131,17 @@ pub(crate) fn install(
     Ok(notes::remove(&*disk, dir.path(), notes::SHADOW_SNAPSHOT)?)
 }
 
-/// Loads the snapshot into the database that a start installs once the log, which ends at `after`, has the returned mark.
+/// Returns `identity` with a cluster ID that differs from the source's. Equal flags on two machines give equal IDs, and
+/// a cluster must not mistake the archive of its promoted shadow for its own.
+fn distinct_from_source(mut identity: Identity, source_cluster_id: u64) -> Identity {
+    if identity.cluster_id == source_cluster_id {
+        identity.cluster_id = !identity.cluster_id;
+    }
+    identity
+}
+
+/// Loads the snapshot into a new database whose index lies beyond `after`, the end of the WAL. Returns the snapshot
+/// marker that makes a start install this database once it is in the WAL.
 fn load(
     dir: &DataDir,
     own: ClusterMember,
@@ -151,7 +154,7 @@ fn load(
     let image = ImageReader::open(&**disk, &snapshot(dir.path()))?;
     let origin = Origin::of(&image)?;
     let auth = Accounts::of_image(&image)?.state;
-    // A shadow of this one takes a log with fewer entries than revisions for that of a restored cluster.
+    // The index is at least the revision. Otherwise a shadow of this shadow would mistake it for a restored cluster.
     let index = after.index + origin.revision.unsigned_abs();
     let mark = SnapshotMark { index, ..after };
     let path = dir.snap_dir().join(rows_file(index));
@@ -187,7 +190,7 @@ fn load(
     Ok(mark)
 }
 
-/// Finishes a forced promotion. It can be repeated after a crash.
+/// Finishes a forced promotion by raising the revision by `REVISION_BUMP`. It can be repeated after a crash.
 pub(crate) fn raise_revision(dir: &mut DataDir, mut record: Record) -> Result<(), Failure> {
     dir.lock_for_change()?;
     let Some(Promotion { revision, .. }) = record.promotion else {
@@ -201,7 +204,9 @@ pub(crate) fn raise_revision(dir: &mut DataDir, mut record: Record) -> Result<()
     let newest = backend.flushed_revision().map_or(0, |newest| newest.main);
     if newest < revision.saturating_add_unsigned(REVISION_BUMP) {
         bump_revision(&backend, revision, REVISION_BUMP)?;
-        backend.freeze().map(|job| job.run()).transpose()?;
+        if let Some(flush) = backend.freeze() {
+            flush.run()?;
+        }
     }
     record.promotion = Some(Promotion {
         revision,

@@ -81,9 +81,10 @@ impl Shadow {
         let mut progress = self.0.progress.subscribe();
         let sent = progress.borrow().sent;
         self.0.read.notify_one();
-        let is_decided = progress.wait_for(|now| now.reached > sent || now.is_cut_off);
+        let is_decided =
+            progress.wait_for(|progress| progress.reached > sent || progress.is_cut_off);
         match tokio::time::timeout(READ_TIMEOUT, is_decided).await {
-            Ok(Ok(now)) if now.reached > sent => Ok(()),
+            Ok(Ok(progress)) if progress.reached > sent => Ok(()),
             Ok(_) => Err(
                 "this member is a shadow that is not following its source; use a serializable read if stale data is acceptable",
             ),

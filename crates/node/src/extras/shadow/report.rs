@@ -66,14 +66,13 @@ impl Shadow {
     pub fn render_metrics(&self, text: &mut TextEncoder) {
         let status = self.status();
         let age = |unix_ms| Duration::from_millis(status.now_unix_ms.saturating_sub(unix_ms));
-        let uncompared = age(status
+        let compared_or_reset_ms = status
             .compared_unix_ms
             .max(status.since_unix_ms)
-            .max(self.0.copied_unix_ms));
-        let limit = self
-            .0
-            .compare_interval
-            .map(|interval| (interval * OVERDUE_INTERVALS).max(OVERDUE_MIN));
+            .max(self.0.copied_unix_ms);
+        let is_overdue = self.0.compare_interval.is_some_and(|interval| {
+            age(compared_or_reset_ms) > (interval * OVERDUE_INTERVALS).max(OVERDUE_MIN)
+        });
         let lag = status
             .source_revision
             .saturating_sub(status.revision)
@@ -83,10 +82,7 @@ impl Shadow {
                 "quorate_shadow_comparison_last_time_seconds",
                 status.compared_unix_ms / 1_000,
             ),
-            (
-                "quorate_shadow_comparison_overdue",
-                limit.is_some_and(|limit| uncompared > limit).into(),
-            ),
+            ("quorate_shadow_comparison_overdue", is_overdue.into()),
             ("quorate_shadow_comparisons_total", status.comparisons),
             ("quorate_shadow_copies_total", status.copies),
             (
@@ -100,9 +96,9 @@ impl Shadow {
         text.own_metric("quorate_shadow_lag_seconds")
             .float_sample(&[], age(status.complete_unix_ms).as_secs_f64());
         #[expect(clippy::cast_precision_loss, reason = "a ratio")]
-        let ratio = Some(status.database_bytes as f64 / status.quota_bytes as f64);
+        let ratio = status.database_bytes as f64 / status.quota_bytes as f64;
         text.own_metric("quorate_shadow_quota_usage_ratio")
-            .float_sample(&[], ratio.filter(|ratio| ratio.is_finite()).unwrap_or(0.0));
+            .float_sample(&[], if ratio.is_finite() { ratio } else { 0.0 });
         let source = [
             &format!("{:x}", status.source_cluster_id)[..],
             &status.source_endpoints.join(","),

@@ -93,6 +93,7 @@ impl Source {
         Ok(self.to(&[self.endpoint().await?.to_owned()]))
     }
 
+    /// Prepares another connection with the same settings, to these endpoints.
     fn to(&self, endpoints: &[String]) -> Self {
         let mut other = Self::new(
             &self.options,
@@ -120,13 +121,16 @@ impl Source {
         self.client.get_or_try_init(connect).await
     }
 
-    /// Connects to a member that serves linearizable reads, preferably a follower.
+    /// Connects to a member that serves linearizable reads, preferably a follower. All endpoints are tried in parallel
+    /// with staggered starts, and the first attempt that succeeds wins.
     async fn choose_member(&self) -> Result<Client, String> {
         let mut endpoints = self.options.endpoints.clone();
         endpoints.rotate_left(self.turn % self.options.endpoints.len());
         let attempt = async |position: u32, member: Self| {
             sleep(ENDPOINT_DELAY * position).await;
-            if member.own_header().await?.member_id == member.status().await?.leader {
+            let member_id = member.own_header().await?.member_id;
+            let leader_id = member.status().await?.leader;
+            if member_id == leader_id {
                 sleep(LEADER_DELAY).await;
             }
             Ok::<_, String>(member.client.into_inner().expect("it has made calls"))
@@ -145,13 +149,11 @@ impl Source {
         Err(Vec::from_iter(errors).join("; "))
     }
 
+    /// Returns the endpoint that the client is connected to.
     async fn endpoint(&self) -> Result<&str, String> {
-        let found = self
-            .client()
-            .await?
-            .endpoint(Some(Instant::now() + TIMEOUT))
-            .await;
-        found.map_err(|error| describe("the connection", &error))
+        let client = self.client().await?;
+        let endpoint = client.endpoint(Some(Instant::now() + TIMEOUT)).await;
+        endpoint.map_err(|error| describe("the connection", &error))
     }
 
     /// Returns the quota of the member in bytes, if its metrics have it. The status of etcd 3.5 does not.
@@ -170,6 +172,7 @@ impl Source {
             .map(|bytes| bytes as i64)
     }
 
+    /// Makes the requests that a call of the follower needs, and returns its reply.
     pub(super) async fn call(&self, call: Call) -> Result<Reply, String> {
         Ok(match call {
             Call::Probe {
@@ -267,6 +270,7 @@ impl Source {
             .await
     }
 
+    /// Reads a key at a revision. A compacted or future revision is a result, not an error.
     async fn read(&self, key: Bytes, revision: i64) -> Result<Found, String> {
         let request = pb::RangeRequest {
             key,
@@ -285,6 +289,7 @@ impl Source {
         }
     }
 
+    /// Makes a unary call without retries. It fails if no data arrives for `timeout`.
     pub(super) async fn unary<Q, A>(
         &self,
         method: &str,
@@ -364,6 +369,7 @@ impl Source {
     }
 }
 
+/// Describes the failure of a `step` at the source for the operator, with advice if a permission is missing.
 pub(super) fn describe(step: &str, error: &CallError) -> String {
     const NEEDS_ROOT: [&str; 2] = [
         "etcdserver: permission denied",

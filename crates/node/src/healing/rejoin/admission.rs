@@ -98,7 +98,12 @@ impl Request {
     }
 }
 
-/// Decides about a request. An id that the cluster knows to have run is never handed out again: its votes and acknowledgements are lost.
+/// Decides about a request to rejoin. An ID that has already run is never handed out again, because its votes and
+/// acknowledgements are lost.
+///
+/// A rejoin takes two requests. The first gets [`Verdict::Lost`], and the applicant records the cluster's ID. The
+/// second carries that ID, and gets [`Verdict::Replace`]. The old member is the one at the applicant's peer URLs; it is
+/// missing if an interrupted rejoin or an operator has already removed it.
 ///
 /// # Errors
 /// See [`Refusal`].

@@ -61,19 +61,24 @@ impl RejoinService {
         Bytes::from(vec![id.map_or(HEARD, |id| self.absence(MemberId(id)))])
     }
 
+    /// Returns this voter's answer to the question whether the member `id` is absent.
     fn absence(&self, id: MemberId) -> u8 {
-        let since_ms = self
+        let since_rejoin_ms = self
             .rejoined_ms
-            .and_then(|ms| unix_time_ms().checked_sub(ms));
-        match self.cluster.view.is_absent(id) {
-            false => HEARD,
-            true if since_ms.is_some_and(|since| since < ms(self.rejoin_interval)) => {
-                ABSENT_TOO_SOON
-            }
-            true => ABSENT,
+            .and_then(|rejoined_ms| unix_time_ms().checked_sub(rejoined_ms));
+        let has_rejoined_lately =
+            since_rejoin_ms.is_some_and(|since| since < ms(self.rejoin_interval));
+        if !self.cluster.view.is_absent(id) {
+            HEARD
+        } else if has_rejoined_lately {
+            ABSENT_TOO_SOON
+        } else {
+            ABSENT
         }
     }
 
+    /// Gathers the findings about an applicant, decides with [`judge`], and changes the members accordingly. See
+    /// [`REJOIN_TOPIC`] for the response.
     pub(crate) async fn handle_rejoin_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {
         let refusal = |text: &str| RejectReason::Other(text.to_owned());
         let is_valid = |request: &Request| {
@@ -109,13 +114,13 @@ impl RejoinService {
                 .noted_id
                 .is_some_and(|id| self.cluster.view.is_removed(MemberId(id))),
         };
-        let (id, members) =
-            match judge(&request, &findings).map_err(|why| refusal(&why.to_string()))? {
-                Verdict::NotListed => return Ok(Bytes::new()),
-                Verdict::Lost => (MemberId(0), Vec::from_iter(old.cloned())),
-                Verdict::Take(id) => (id, members.to_vec()),
-                Verdict::Replace(old, peer_urls) => self.replace(old, peer_urls).await?,
-            };
+        let verdict = judge(&request, &findings).map_err(|why| refusal(&why.to_string()))?;
+        let (id, members) = match verdict {
+            Verdict::NotListed => return Ok(Bytes::new()),
+            Verdict::Lost => (MemberId(0), Vec::from_iter(old.cloned())),
+            Verdict::Take(id) => (id, members.to_vec()),
+            Verdict::Replace(old, peer_urls) => self.replace(old, peer_urls).await?,
+        };
         let header = Some(ResponseHeader {
             cluster_id: findings.cluster_id.0,
             member_id: id.0,
@@ -126,6 +131,8 @@ impl RejoinService {
             .into())
     }
 
+    /// Returns true if the process at one of the `urls` is the applicant. An applicant rejects a version request with
+    /// an error that contains its `token`.
     async fn shows_token(&self, urls: &[String], token: u64) -> bool {
         for url in urls {
             let response = self
@@ -142,13 +149,13 @@ impl RejoinService {
         false
     }
 
-    /// Returns what the voters say about the member `old`. One that does not respond has no say: it may be lost too, or be etcd.
+    /// Returns each voter's answer to the question whether the member `old` is absent, or only `HEARD` if there is no
+    /// such member or this voter has heard it. A voter that does not respond is left out: it may be lost too, or run
+    /// etcd.
     async fn absences(&self, old: Option<&Member>, members: &[Member]) -> Vec<u8> {
-        let Some(old) = old
-            .map(|old| MemberId(old.id))
-            .filter(|id| self.cluster.view.is_absent(*id))
-        else {
-            return vec![HEARD];
+        let old = match old {
+            Some(old) if self.cluster.view.is_absent(MemberId(old.id)) => MemberId(old.id),
+            _ => return vec![HEARD],
         };
         let mut questions = JoinSet::new();
         for voter in members.iter().filter(|m| !m.is_learner && m.id != old.0) {
@@ -162,14 +169,16 @@ impl RejoinService {
             });
         }
         let responses = questions.join_all().await;
-        let told = |response: &Bytes| match response[..] {
+        let decode = |response: &Bytes| match response[..] {
             [absence @ (ABSENT | ABSENT_TOO_SOON)] => absence,
             _ => HEARD,
         };
-        let told = responses.iter().flatten().map(told);
-        told.chain([self.absence(old)]).collect()
+        let answers = responses.iter().flatten().map(decode);
+        answers.chain([self.absence(old)]).collect()
     }
 
+    /// Removes the `old` member if there is one, and adds a learner at `peer_urls`. Returns its ID and the new member
+    /// list.
     async fn replace(
         &self,
         old: Option<MemberId>,
@@ -197,7 +206,7 @@ fn authenticates_peers(config: &Config) -> bool {
     has_tls && config.peer_tls.options.demands_client_certificate()
 }
 
-/// Warns while lasting learners leave no room for a rejoin.
+/// Logs a warning once the cluster has been at its learner limit for `LEARNER_STAY`, because no member can then rejoin.
 pub(crate) async fn watch_learner_limit(view: Arc<MemberStatus>, max_learners: usize) {
     let period = tasks::LEARNER_LIMIT.period;
     let mut full_for = Duration::ZERO;

@@ -5,15 +5,15 @@ use quorate_proto::MemberId;
 /// Returns true if the cluster can do without a member: the `others` that keep up are a majority of all `voters`, and one of them
 /// is sound. `others` has the voters that run.
 pub(super) fn is_dispensable(others: &[(MemberId, Condition)], voters: usize) -> bool {
-    let keeping_up = || others.iter().filter(|(_, told)| !told.is_behind);
-    keeping_up().count() > voters / 2 && keeping_up().any(|(_, told)| !told.is_damaged)
+    let keeping_up = || others.iter().filter(|(_, condition)| !condition.is_behind);
+    keeping_up().count() > voters / 2 && keeping_up().any(|(_, condition)| !condition.is_damaged)
 }
 
 /// Returns true if the member `own` may stop for a repair: the cluster can do without it, and no member with a lower id awaits
 /// a repair too.
 #[must_use]
 pub fn can_be_spared(own: MemberId, others: &[(MemberId, Condition)], voters: usize) -> bool {
-    let goes_first = |(id, told): &(MemberId, Condition)| told.awaits_repair && *id < own;
+    let goes_first = |(id, condition): &(MemberId, Condition)| condition.awaits_repair && *id < own;
     is_dispensable(others, voters) && !others.iter().any(goes_first)
 }
 

@@ -16,7 +16,6 @@ use tokio::task::JoinSet;
 use super::may_be_source;
 use crate::data_dir::bootstrap::INITIAL_TERM;
 use crate::peers::{ClusterClient, reports_of};
-use crate::queue::Report;
 use crate::storage::snapshot::SnapshotEncoder;
 use crate::tasks::{self, Workers};
 
@@ -123,25 +122,28 @@ impl RepairSource {
         damaged.retain(|id, _| members.iter().any(|m| m.id == *id));
     }
 
-    /// Returns the members that say that their database is damaged: those that run now, and those that have stopped for it.
+    /// Returns the members whose database is damaged: running members that report it now, and stopped members that have
+    /// reported it within `DAMAGED_FOR`.
     async fn damaged_members(&self) -> BTreeSet<u64> {
         let ids = self.cluster.other_members().into_iter().map(|(id, _)| id);
         let reports = reports_of(&self.cluster, ids.collect()).await;
         let mut stopped = self.transfers.damaged.lock();
-        let is_damaged = |(id, report): &(MemberId, Option<Report>)| match report {
-            Some((_, condition)) => {
-                stopped.remove(&id.0);
-                condition.is_damaged
+        let mut damaged = BTreeSet::new();
+        for (MemberId(id), report) in reports {
+            let is_damaged = match report {
+                Some((_, condition)) => {
+                    stopped.remove(&id);
+                    condition.is_damaged
+                }
+                None => stopped
+                    .get(&id)
+                    .is_some_and(|reported_at| reported_at.elapsed() < DAMAGED_FOR),
+            };
+            if is_damaged {
+                damaged.insert(id);
             }
-            None => stopped
-                .get(&id.0)
-                .is_some_and(|at| at.elapsed() < DAMAGED_FOR),
-        };
-        reports
-            .into_iter()
-            .filter(is_damaged)
-            .map(|(id, _)| id.0)
-            .collect()
+        }
+        damaged
     }
 
     /// Fails unless this member has applied all that is committed, or the cluster commits nothing because it has no leader.
@@ -162,30 +164,38 @@ impl RepairSource {
         }
     }
 
-    /// Fails unless a majority of the voters that are not damaged has the keys of this member, without `repaired`. Without a
-    /// leader, disconnected voters do not count against a damaged member, whose vote the quorum needs. That member keeps its old file.
+    /// Fails unless a majority of the intact voters, not counting the hash of `repaired`, has this member's keys.
+    /// Without a leader, disconnected voters do not count against a damaged member, whose vote the quorum needs. That
+    /// member then keeps its old file.
     async fn check_majority(&self, repaired: u64) -> Result<(), String> {
         let view = &self.cluster.view;
+        // Returns the unreachable members if there is no leader, and `None` if there is one.
         let outage = || (view.leader().0 == 0).then(|| view.condition().unreached);
         loop {
-            // The comparison must not wait for a lost leader or a hung voter.
-            let before = outage();
-            let changed = async {
-                while outage().is_none_or(|now| Some(now) == before) {
+            // The comparison must not wait for a lost leader or a hung voter, so a new outage interrupts it.
+            let outage_before = outage();
+            let new_outage = async {
+                loop {
+                    let outage_now = outage();
+                    if outage_now.is_some() && outage_now != outage_before {
+                        break;
+                    }
                     tokio::time::sleep(RECHECK_INTERVAL).await;
                 }
             };
             tokio::select! {
                 checked = self.compare_with_voters(repaired) => return checked,
-                () = changed => {}
+                () = new_outage => {}
             }
-            // Without a leader, the member must decide again whether it keeps its old file.
-            if before.is_none() {
+            // If the leader was lost just now, the repaired member must decide again whether it keeps its old file.
+            if outage_before.is_none() {
                 return Err("it has lost its leader".to_owned());
             }
         }
     }
 
+    /// Requests the key-value hashes of the other voters, until enough of them match this member's to form a majority.
+    /// Errors describe this member to the member that is `repaired`.
     async fn compare_with_voters(&self, repaired: u64) -> Result<(), String> {
         let members = self.cluster.view.members();
         let own = self.cluster.view.member_id().0;
@@ -210,15 +220,18 @@ impl RepairSource {
             .own_hash()
             .await
             .ok_or("it cannot read its own keys")?;
-        let absent = match self.cluster.view.leader().0 == 0 && damaged.contains(&repaired) {
-            true => self.cluster.view.condition().unreached,
-            false => Vec::new(),
+        let has_leader = self.cluster.view.leader().0 != 0;
+        let absent = if !has_leader && damaged.contains(&repaired) {
+            self.cluster.view.condition().unreached
+        } else {
+            Vec::new()
         };
         let is_counted = |m: &&Member| {
             !m.is_learner && !damaged.contains(&m.id) && !absent.contains(&MemberId(m.id))
         };
         let voters = Vec::from_iter(members.iter().filter(is_counted));
-        // For the revision of a compaction, members tell the hash from before it.
+        // For the revision of a compaction, members return the hash from before it. Revision 0 requests the current
+        // hash.
         let is_compacted = hash.hash_revision == hash.compact_revision;
         let revision = if is_compacted { 0 } else { hash.hash_revision };
         let mut requests = JoinSet::new();
@@ -227,19 +240,21 @@ impl RepairSource {
             let urls = self.cluster.addresses.urls_of(MemberId(voter.id));
             requests.spawn(async move { transport.hash_kv_of(urls, revision, HASH_TIMEOUT).await });
         }
-        let hash = (hash.compact_revision, hash.hash);
-        let mut others = Vec::new();
-        while !may_be_source(&hash, &others, voters.len()) {
+        let own_hash = (hash.compact_revision, hash.hash);
+        let mut other_hashes = Vec::new();
+        while !may_be_source(&own_hash, &other_hashes, voters.len()) {
             let response = requests
                 .join_next()
                 .await
                 .ok_or("no majority has confirmed its hash")?;
-            let told = response.ok().and_then(Result::ok);
-            others.extend(told.map(|told| (told.compact_revision, told.hash)));
+            if let Ok(Ok(other)) = response {
+                other_hashes.push((other.compact_revision, other.hash));
+            }
         }
         Ok(())
     }
 
+    /// Starts a job that queues this member's rows for the member `to`, and returns the number of the new transfer.
     async fn open_transfer(&self, to: u64) -> Result<Bytes, String> {
         self.check_majority(to).await?;
         let mut current = self.transfers.current.lock().await;
@@ -263,8 +278,10 @@ impl RepairSource {
             let is_stopping = || view.is_stopping();
             let sent = open(WantedData::Rows)
                 .and_then(|rows| send_chunks(rows.body, &sender, is_stopping));
-            // The receiver sees that the rows are incomplete even if this is dropped.
-            let _ = sent.map_err(|error| sender.try_send(Err(error)));
+            // Even if the error does not fit into the channel, the receiver notices that the rows are incomplete.
+            if let Err(error) = sent {
+                let _ = sender.try_send(Err(error));
+            }
         };
         self.workers
             .spawn_job(tasks::REPAIR, send)
@@ -279,11 +296,12 @@ impl RepairSource {
         Ok(Bytes::copy_from_slice(&number.to_be_bytes()))
     }
 
+    /// Returns the chunk `number` of a transfer, which must be the next one. It is empty at the end of the rows.
     async fn next_chunk(&self, transfer: u64, number: u64) -> Result<Bytes, String> {
         let mut current = self.transfers.current.lock().await;
         let current = current
             .as_mut()
-            .filter(|t| (t.number, t.next_chunk) == (transfer, number));
+            .filter(|open| open.number == transfer && open.next_chunk == number);
         let current = current.ok_or("the transfer has ended")?;
         current.next_chunk += 1;
         let chunk = current.chunks.recv().await.unwrap_or(Ok(Bytes::new()));

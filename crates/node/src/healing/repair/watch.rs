@@ -44,7 +44,8 @@ impl DamageWatch {
         }
     }
 
-    /// Returns true if nothing on this member speaks against a repair: its setting, its earlier repairs, and its disk.
+    /// Returns true if repairs are enabled, within their daily limit and not paused after a failure, and the disk has
+    /// room for a second database.
     fn may_be_repaired(&self) -> bool {
         let disk = &*self.cluster.disk;
         let data_dir = &self.data_dir;
@@ -78,8 +79,13 @@ impl DamageWatch {
         let running = |(id, report): (MemberId, Option<Report>)| {
             let is_etcd = !self.cluster.transport.is_quorate(id)
                 && self.cluster.transport.active_since(id).is_some();
-            let told = report.map(|(_, condition)| condition);
-            Some((id, told.or(is_etcd.then_some(Condition::UNTOLD))?))
+            let condition = match report {
+                Some((_, condition)) => condition,
+                // An etcd member sends no report.
+                None if is_etcd => Condition::UNTOLD,
+                None => return None,
+            };
+            Some((id, condition))
         };
         let reports = reports_of(&self.cluster, ids.collect()).await;
         let others = Vec::from_iter(reports.into_iter().filter_map(running));
@@ -113,7 +119,10 @@ impl DamageWatch {
         false
     }
 
+    /// Checks for damage once per period. Stops the member when the cluster can spare it, and either another member can
+    /// repair it or its database is about to fill the quota.
     pub(crate) async fn run(self) {
+        let view = &self.cluster.view;
         let mut pause = PROBE_PAUSE_MIN;
         let mut next_probe = Instant::now() + PROBE_PAUSE_MIN;
         loop {
@@ -125,27 +134,23 @@ impl DamageWatch {
                 backend.known_damage()
             };
             let damage = match has_damage {
-                true => self.cluster.pool.run(describe).await.ok(),
+                true => self.cluster.pool.run(describe).await.ok().flatten(),
                 false => None,
             };
-            let damage = damage.flatten();
             let (others, voters) = match damage {
                 Some(_) => self.running_voters().await,
                 None => (Vec::new(), 0),
             };
-            self.cluster
-                .view
-                .set_dispensable(is_dispensable(&others, voters));
+            view.set_dispensable(is_dispensable(&others, voters));
             let must_leave = damage.is_some() && self.is_outgrowing_quota();
-            let damage = damage.filter(|_| must_leave || self.may_be_repaired());
-            // The others must see this before it is asked whether they stay, or two members could stop together.
-            self.cluster
-                .view
-                .set_awaits_repair(damage.is_some() && !self.cluster.view.is_learner());
-            let Some(damage) = damage else {
+            let reason_to_stop = damage.filter(|_| must_leave || self.may_be_repaired());
+            // The others must see this before this member checks whether they stay, or two members could stop together.
+            view.set_awaits_repair(reason_to_stop.is_some() && !view.is_learner());
+            let Some(damage) = reason_to_stop else {
                 continue;
             };
-            if !must_leave && Instant::now() < next_probe || !self.can_be_spared().await {
+            let is_due = must_leave || Instant::now() >= next_probe;
+            if !is_due || !self.can_be_spared().await {
                 continue;
             }
             if must_leave {
@@ -154,7 +159,7 @@ impl DamageWatch {
                 );
                 return self.cluster.queue.push(Event::Fatal(Failure::Read(why)));
             }
-            // The search for a source may take minutes.
+            // The search for a source may take minutes, so the cluster is checked again after it.
             if self.has_source().await && self.can_be_spared().await {
                 return self
                     .cluster
@@ -187,7 +192,7 @@ pub(crate) async fn store_source_urls(cluster: ClusterClient, data_dir: PathBuf)
         addresses,
         ..
     } = cluster;
-    let mut noted: Vec<Vec<String>> = notes::read(&*disk, &data_dir, notes::PEERS);
+    let mut stored_urls: Vec<Vec<String>> = notes::read(&*disk, &data_dir, notes::PEERS);
     loop {
         let members = view.members();
         let voters = sources(&members, view.member_id());
@@ -195,13 +200,13 @@ pub(crate) async fn store_source_urls(cluster: ClusterClient, data_dir: PathBuf)
             .iter()
             .map(|voter| addresses.urls_of(MemberId(voter.id)));
         let urls = Vec::from_iter(urls.filter(|urls| !urls.is_empty()));
-        if urls != noted {
+        if urls != stored_urls {
             let disk = disk.clone();
             let dir = data_dir.clone();
             let list = urls.clone();
             let written = pool.run(move || store_sources(&*disk, &dir, &list));
             if let Ok(Ok(())) = written.await {
-                noted = urls;
+                stored_urls = urls;
             }
         }
         sleep(tasks::REPAIR_SOURCES.period).await;

@@ -50,6 +50,7 @@ pub(crate) fn enrol(
     }))
 }
 
+/// Reads the member list at `urls`. Unless it has this member already, asks its voters in turn to add it as a learner.
 async fn attempt(asker: &Asker<'_>, urls: &[String]) -> Attempt {
     let config = asker.config;
     let client = asker.client(asker.config.election_timeout());
@@ -73,16 +74,14 @@ async fn attempt(asker: &Asker<'_>, urls: &[String]) -> Attempt {
     let body = Bytes::from(serde_json::to_vec(&url_texts(own)).unwrap_or_default());
     let mut result = Attempt::Unsupported(cluster_id, members.clone());
     for voter in members.iter().filter(|member| !member.is_learner) {
-        match client
-            .exchange(
-                &voter.peer_ur_ls,
-                &sender,
-                JOIN_TOPIC,
-                body.clone(),
-                TIMEOUT,
-            )
-            .await
-        {
+        let request = client.exchange(
+            &voter.peer_ur_ls,
+            &sender,
+            JOIN_TOPIC,
+            body.clone(),
+            TIMEOUT,
+        );
+        match request.await {
             Ok(_) => return Attempt::Added,
             Err(error) if error.is_unknown_topic() => {}
             Err(error @ quorate_transport::Error::Refused(_)) => {
@@ -94,25 +93,23 @@ async fn attempt(asker: &Asker<'_>, urls: &[String]) -> Attempt {
     result
 }
 
-/// Returns the URLs of all members if one has `own_urls`. That one gets `name`, and the others their ids as names.
+/// Returns the peer URLs of all members by name, or `None` if no member has one of `own_urls`. The member that has one
+/// is called `name`, and the others are named after their IDs.
 fn by_name(members: &[Member], name: &str, own_urls: &[Url]) -> Option<BTreeMap<String, Vec<Url>>> {
-    let named = members.iter().map(|member| {
-        let mut urls = Vec::from_iter(
-            member
-                .peer_ur_ls
-                .iter()
-                .filter_map(|url| Url::parse(url).ok()),
-        );
+    let mut urls_by_name = BTreeMap::new();
+    for member in members {
+        let parsed = member
+            .peer_ur_ls
+            .iter()
+            .filter_map(|url| Url::parse(url).ok());
+        let mut urls = Vec::from_iter(parsed);
         urls.sort();
-        let is_own = urls.iter().any(|url| own_urls.contains(url));
-        (
-            if is_own {
-                name.to_owned()
-            } else {
-                format!("member {}", MemberId(member.id))
-            },
-            urls,
-        )
-    });
-    Some(BTreeMap::from_iter(named)).filter(|named| named.contains_key(name))
+        let member_name = if urls.iter().any(|url| own_urls.contains(url)) {
+            name.to_owned()
+        } else {
+            format!("member {}", MemberId(member.id))
+        };
+        urls_by_name.insert(member_name, urls);
+    }
+    urls_by_name.contains_key(name).then_some(urls_by_name)
 }

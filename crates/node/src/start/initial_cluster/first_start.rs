@@ -141,10 +141,10 @@ impl FirstStart {
     /// Returns the next step.
     pub fn poll(&mut self, now_ms: u64) -> Step {
         let is_founding = matches!(self.phase, Phase::Founding { .. });
+        // A joining member asks for member lists one at a time. All other questions are sent at once.
         let is_sequential = matches!(self.phase, Phase::FindingId(_));
-        if (!is_sequential || self.open_questions == 0)
-            && let Some(question) = self.questions.pop_front()
-        {
+        let may_ask = !is_sequential || self.open_questions == 0;
+        if may_ask && let Some(question) = self.questions.pop_front() {
             self.open_questions += 1;
             let timeout_ms = match question {
                 Question::Members(_) if is_founding => BOOTSTRAP_TIMEOUT_MS,
@@ -195,6 +195,8 @@ impl FirstStart {
         }
     }
 
+    /// Takes another member's list. When bootstrapping, fails if it shows that this member has run before. When
+    /// joining, looks for this member's ID in it.
     fn handle_members(
         &mut self,
         now_ms: u64,
@@ -208,15 +210,19 @@ impl FirstStart {
                 // A member that was added to the cluster later has another id there than in a new one. With another token,
                 // the new cluster is meant to replace the running one, so equal peer URLs are no error.
                 let is_same_token = cluster.has_initial_member_of(&initial.token);
-                let own_urls = initial.members.get(name).filter(|_| is_same_token);
-                let own_urls = own_urls.map_or_else(Vec::new, |urls| url_texts(urls));
+                let own_urls = match initial.members.get(name) {
+                    Some(urls) if is_same_token => url_texts(urls),
+                    _ => Vec::new(),
+                };
                 cluster.check_not_bootstrapped(own, &own_urls)?;
                 *deadline_ms = (*deadline_ms).min(now_ms + LATE_TIMEOUT_MS);
             }
             Phase::FindingId(first_error) => {
                 match cluster.find_member_id(name, initial, same_addresses) {
                     Ok(member_id) => self.check_versions(member_id, cluster)?,
-                    Err(error) => drop(first_error.get_or_insert(error)),
+                    Err(error) => {
+                        first_error.get_or_insert(error);
+                    }
                 }
             }
             Phase::CheckingVersions(_) | Phase::Refused(_) => {}
@@ -224,6 +230,9 @@ impl FirstStart {
         Ok(())
     }
 
+    /// Queues the questions about the cluster version and a downgrade for all other members. Fails if `member_id` has
+    /// run before.
+    ///
     /// Source: etcd v3.7.1 server/etcdserver/cluster_util.go isCompatibleWithCluster.
     fn check_versions(
         &mut self,
@@ -250,8 +259,9 @@ impl FirstStart {
 }
 
 impl Candidate {
-    fn start(&self, limit: usize, own: (u32, u32)) -> Result<Start, JoinError> {
-        if !are_versions_compatible(own, &self.cluster_versions, self.downgrades) {
+    /// Returns the start with which the member joins, if the cluster fits its version and has at most `limit` learners.
+    fn start(&self, limit: usize, own_version: (u32, u32)) -> Result<Start, JoinError> {
+        if !are_versions_compatible(own_version, &self.cluster_versions, self.downgrades) {
             return Err(JoinError::Incompatible);
         }
         let members = self.cluster.members.clone();

@@ -50,25 +50,13 @@ impl RunningCluster {
                 .collect::<Result<Vec<_>, _>>()
                 .map_err(reject)?;
             urls.sort();
-            let mut difference = String::new();
-            // This compares the texts first, without resolving names: the name of a stopped member may not resolve
-            // right now.
-            let is_same = |(_, initial): &(&String, &Vec<Url>)| **initial == urls;
-            let found = initial.members.iter().find(is_same);
-            let found = found.or_else(|| {
-                initial.members.iter().find(|(_, initial)| {
-                    same_addresses(&urls, initial)
-                        .map_err(|why| difference = why)
-                        .is_ok()
-                })
-            });
-            let Some((found, _)) = found else {
-                return Err(reject(format!(
+            let initial_name = find_initial_name(initial, &urls, same_addresses).map_err(|difference| {
+                reject(format!(
                     "PeerURLs: no match found for existing member ({:x}, {:?}), last resolver error ({difference})",
                     member.id, member.peer_ur_ls
-                )));
-            };
-            if found == name {
+                ))
+            })?;
+            if initial_name == name {
                 own = Some(MemberId(member.id));
             }
         }
@@ -118,6 +106,29 @@ impl RunningCluster {
             }),
         }
     }
+}
+
+/// Returns the name of the initial member with these sorted peer URLs, or else the last difference that
+/// `same_addresses` has reported.
+fn find_initial_name<'a>(
+    initial: &'a InitialClusterConfig,
+    urls: &[Url],
+    same_addresses: SameAddresses<'_>,
+) -> Result<&'a str, String> {
+    // The texts are compared first, because the host name of a stopped member may not resolve right now.
+    for (name, initial_urls) in &initial.members {
+        if initial_urls == urls {
+            return Ok(name);
+        }
+    }
+    let mut last_difference = String::new();
+    for (name, initial_urls) in &initial.members {
+        match same_addresses(urls, initial_urls) {
+            Ok(()) => return Ok(name),
+            Err(difference) => last_difference = difference,
+        }
+    }
+    Err(last_difference)
 }
 
 /// Formats a member as Go prints etcd's struct.

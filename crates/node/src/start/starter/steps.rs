@@ -100,6 +100,7 @@ impl Round<'_> {
         initial_cluster::ask_others(&self.asker, flags.initial_cluster()?)
     }
 
+    /// Converts an etcd data directory, and then locks the result.
     fn take_over(&mut self, start: Start) -> Result<Step, StartError> {
         let config = self.ctx.config;
         let waits = self.ctx.waits_for_data_dir;
@@ -117,6 +118,7 @@ impl Round<'_> {
         Ok(step)
     }
 
+    /// Replaces the database with the state of the decision's source, and logs a success.
     fn repair(&mut self, decision: &Decision) -> Step {
         let begun = Instant::now();
         let fetch = |own, fault| Rows::open(&self.asker, own, &decision.source, fault);
@@ -134,6 +136,7 @@ impl Round<'_> {
         step
     }
 
+    /// Downloads the first snapshot of a shadow's source. After a failure, the next step is to wait.
     fn fetch_source(&mut self) -> Result<Step, StartError> {
         let options = self.ctx.config.shadow();
         let options = options.ok_or(StartError::Open(bootstrap::Error::NothingToStart))?;
@@ -147,6 +150,8 @@ impl Round<'_> {
         Ok(fetched.unwrap_or_else(Step::Wait))
     }
 
+    /// Queries the inquiry's targets, and the unknown members that have called this one, and passes their answers to
+    /// the state machine. Also starts to respond to the same queries from other members.
     fn ask(&mut self, inquiry: &Inquiry) -> Result<Step, StartError> {
         let machine = &mut self.starter.machine;
         let flags = machine.flags();
@@ -154,50 +159,52 @@ impl Round<'_> {
         let targets = &inquiry.targets;
         let is_plain = inquiry.is_plain_restart;
         self.asker.show(inquiry.is_new, inquiry.summary.as_ref());
-        if !self.asker.is_listening() && (!is_plain || !targets.is_empty()) {
+        let restarts_alone = is_plain && targets.is_empty();
+        if !self.asker.is_listening() && !restarts_alone {
             let listeners = self.host.peer_listeners().map_err(StartError::Refused)?;
             self.asker.listen(listeners).map_err(StartError::Thread)?;
         }
         let is_unknown = |urls: &Vec<String>| {
             !targets.contains(urls) && !urls.iter().any(|url| flags.peer_urls.contains(url))
         };
-        // A plain restart continues without answers.
+        // A plain restart can continue without answers, so it does not wait for DNS.
         if !is_plain {
             self.asker.prefetch_addresses(targets);
         }
         let callers = self.asker.callers().into_iter().filter(is_unknown);
         let members = targets.iter().map(|urls| (urls.clone(), false));
         let members = members.chain(callers.map(|urls| (urls, true)));
-        let is_short = is_plain || facts.content == Content::Empty && !flags.rejoins;
+        let is_short = is_plain || (facts.content == Content::Empty && !flags.rejoins);
         let timeout = if is_short {
             SHORT_TIMEOUT
         } else {
             ANSWER_TIMEOUT
         };
-        let own = facts.copy.as_ref().filter(|_| is_plain);
-        let leads_own_history = |answer: &Answer| {
-            let summaries = own.zip(answer.summary.as_ref().filter(|summary| summary.has_leader));
-            summaries.is_some_and(|(own, its)| {
-                own.summary.history.is_in_line_with(&its.history) == Some(true)
-            })
+        // A plain restart needs only one peer that has a leader and the same lineage.
+        let confirms_restart = |answer: &Answer| {
+            let (Some(copy), Some(peer)) = (&facts.copy, &answer.summary) else {
+                return false;
+            };
+            is_plain
+                && peer.has_leader
+                && copy.summary.history.is_in_line_with(&peer.history) == Some(true)
         };
-        let answers = self.asker.ask(members, timeout, leads_own_history);
+        let answers = self.asker.ask(members, timeout, confirms_restart);
         Ok(machine.handle_answers(answers))
     }
 
+    /// Restores the member from `--initial-snapshot`, or else from the archive.
     fn restore(&mut self) -> Result<Step, StartError> {
         let is_running = |cluster_id, members: Vec<Vec<String>>| {
             // Members that have had no leader only wait for the state of an earlier restore.
-            let is_in = |answer: &Answer| {
+            let runs_in_cluster = |answer: &Answer| {
                 answer.has_had_leader()
                     && matches!(&answer.reply, Reply::Members(list) if list.cluster_id.0 == cluster_id)
             };
             self.asker.prefetch_addresses(&members);
             let members = members.into_iter().map(|urls| (urls, false));
-            self.asker
-                .ask(members, ANSWER_TIMEOUT, is_in)
-                .iter()
-                .any(is_in)
+            let answers = self.asker.ask(members, ANSWER_TIMEOUT, runs_in_cluster);
+            answers.iter().any(runs_in_cluster)
         };
         let config = self.ctx.config;
         self.starter.machine.restore(&mut self.dir, |restore| {
@@ -225,12 +232,12 @@ impl Round<'_> {
         ));
         let open =
             |dir: &mut DataDir| machine.open(dir, &disk, start.clone(), decision.plan, restore);
-        let (opened, history) = when_unused(&mut self.dir, self.ctx.waits_for_data_dir, open)
+        let (opened, lineage) = when_unused(&mut self.dir, self.ctx.waits_for_data_dir, open)
             .map_err(StartError::Open)?;
         etcd_files::link_database(&*self.disk, self.dir.options()).map_err(StartError::Open)?;
 
         let has_begun_empty = match decision.plan {
-            Plan::Restart => history.origin.is_some_and(|origin| origin.is_empty()),
+            Plan::Restart => lineage.origin.is_some_and(|origin| origin.is_empty()),
             plan => plan == Plan::Bootstrap,
         };
         if machine.flags().first_state == FirstState::Named && has_begun_empty {
@@ -263,7 +270,7 @@ impl Round<'_> {
         Ok(OpenedDir {
             disk: self.disk.clone(),
             opened,
-            history,
+            lineage,
             recovery: self.dir.options().recovery.clone(),
             remotes: match start {
                 Start::Join { members, .. } => members,

@@ -34,28 +34,30 @@ pub(crate) fn run_defragment_thread(
 ) {
     lower_thread_priority();
     let mut defragmenter = Defragmenter::new(disk, path);
-    let mut retry = RETRY_MIN;
-    let mut not_before = Instant::now();
+    let mut retry_pause = RETRY_MIN;
+    let mut retry_at = Instant::now();
     let started = Instant::now();
     let in_use_bytes = || handles.live.backend().sizes().in_use_bytes;
     let mut demand = Demand::new(in_use_bytes());
-    let mut failed_bytes = 0;
+    let mut bytes_at_failure = 0;
+    // Waits for `duration`, or until a compaction ends, which it records in `demand`.
     let wait = |demand: &mut Demand, duration| {
-        let woken = compacted.recv_timeout(duration);
-        woken.map(|peak_bytes| {
-            demand.handle_compaction(started.elapsed(), peak_bytes, in_use_bytes())
-        })
+        let peak_bytes = compacted.recv_timeout(duration)?;
+        demand.handle_compaction(started.elapsed(), peak_bytes, in_use_bytes());
+        Ok::<_, RecvTimeoutError>(())
     };
     loop {
-        let woken = wait(&mut demand, tasks::DEFRAGMENT.period);
-        if woken == Err(RecvTimeoutError::Disconnected) {
-            return;
-        }
+        let has_compacted = match wait(&mut demand, tasks::DEFRAGMENT.period) {
+            Ok(()) => true,
+            Err(RecvTimeoutError::Timeout) => false,
+            Err(RecvTimeoutError::Disconnected) => return,
+        };
         defragmenter.note_size(&handles.live.backend());
         lower_reported_size(&handles.live.current());
-        // A database that has become much smaller since the failure may fit now.
-        let is_early = Instant::now() < not_before && in_use_bytes() >= failed_bytes / 4 * 3;
-        if is_early || (woken.is_err() && handles.view.is_compacting()) {
+        // A database that has shrunk by a quarter since the failure may fit now, so it is retried at once.
+        let is_backing_off =
+            Instant::now() < retry_at && in_use_bytes() >= bytes_at_failure / 4 * 3;
+        if is_backing_off || (!has_compacted && handles.view.is_compacting()) {
             continue;
         }
         let needed_bytes = demand.needed_bytes(started.elapsed(), in_use_bytes());
@@ -65,32 +67,35 @@ pub(crate) fn run_defragment_thread(
                 true => IDLE_STEP_BYTES,
                 false => DefragmentOptions::default().step_bytes,
             });
-            match wait(
-                &mut demand,
-                throttle.delay_after(worked).max(job.pause_min()),
-            ) {
+            let pause = throttle.delay_after(worked).max(job.pause_min());
+            match wait(&mut demand, pause) {
                 Err(RecvTimeoutError::Disconnected) => ControlFlow::Break(()),
                 _ => ControlFlow::Continue(()),
             }
         };
         match defragmenter.run_if_due(&handles.live.backend(), needed_bytes, between_steps) {
-            Outcome::Done => (retry, not_before) = (RETRY_MIN, Instant::now()),
+            Outcome::Done => {
+                retry_pause = RETRY_MIN;
+                retry_at = Instant::now();
+            }
             Outcome::Skipped => {}
             Outcome::Failed(error) => {
                 tracing::warn!(error, "failed to defragment automatically");
-                not_before = Instant::now() + retry;
-                failed_bytes = in_use_bytes();
-                retry = RETRY_MAX.min(retry * 2);
+                retry_at = Instant::now() + retry_pause;
+                bytes_at_failure = in_use_bytes();
+                retry_pause = RETRY_MAX.min(retry_pause * 2);
             }
         }
     }
 }
 
-/// Lowers the reported size to the size in use if only the former is near the quota. Alerts compare it with the quota.
+/// Lowers the reported size to the size in use if the reported size has reached 90% of the quota, but the size in use
+/// has not. Alerts compare the reported size with the quota.
 fn lower_reported_size(stores: &StoreHandles) {
     let total_bytes = stores.backend.sizes().total_bytes;
     let is_near = |limit: i64| total_bytes >= limit.unsigned_abs() / 10 * 9;
-    if !stores.quota.limit_bytes().is_some_and(is_near) || stores.quota.is_nearly_full() {
+    let seems_nearly_full = stores.quota.limit_bytes().is_some_and(is_near);
+    if !seems_nearly_full || stores.quota.is_nearly_full() {
         return;
     }
     let lowered = stores.backend.maintenance().and_then(|mut txn| {

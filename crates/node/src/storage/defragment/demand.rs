@@ -39,7 +39,7 @@ impl Demand {
     /// Records a compaction that has lowered the size in use from `peak_bytes` to `base_bytes`.
     pub(super) fn handle_compaction(&mut self, now: Duration, peak_bytes: u64, base_bytes: u64) {
         let cycle = self.since_compaction(now);
-        // A single compaction shows no rhythm.
+        // The first compaction says nothing about the interval between compactions.
         let patience = self.compacted_at.map_or(Duration::ZERO, |_| cycle * 2);
         *self = Self {
             compacted_at: Some(now),
@@ -50,17 +50,16 @@ impl Demand {
         };
     }
 
-    /// Returns the size in use that is expected before the next compaction: at first the last peak, and later the result of the
-    /// growth since then.
+    /// Returns the size in use that is expected before the next compaction. Shortly after a compaction that is its
+    /// peak. Later, the growth since the compaction is extrapolated to the end of the cycle.
     pub(super) fn needed_bytes(&self, now: Duration, in_use_bytes: u64) -> u64 {
         let elapsed = self.since_compaction(now);
         if elapsed < self.patience {
             return self.peak_bytes.max(in_use_bytes);
         }
         let bytes_per_s = in_use_bytes.saturating_sub(self.base_bytes) / elapsed.as_secs();
-        in_use_bytes.saturating_add(
-            bytes_per_s.saturating_mul(self.cycle.saturating_sub(elapsed).as_secs()),
-        )
+        let remaining_s = self.cycle.saturating_sub(elapsed).as_secs();
+        in_use_bytes.saturating_add(bytes_per_s.saturating_mul(remaining_s))
     }
 
     fn since_compaction(&self, now: Duration) -> Duration {

@@ -37,6 +37,8 @@ impl SpaceWatch {
         }
     }
 
+    /// Refills the reserves, publishes the free space of the fullest disk, and logs when it becomes low, full or
+    /// sufficient.
     pub(super) fn check(&mut self) {
         let Self {
             disk,
@@ -62,7 +64,8 @@ impl SpaceWatch {
             _ if free_bytes < warn_bytes + warn_bytes / 2 => (*logged).min(Fullness::Low),
             _ => Fullness::Roomy,
         };
-        if std::mem::replace(logged, fullness) != fullness {
+        if fullness != *logged {
+            *logged = fullness;
             log(fullness, &dir, free_bytes);
         }
     }

@@ -75,6 +75,7 @@ pub(super) struct FileWatch {
 }
 
 impl FileWatch {
+    /// Tells the Raft loop if the open files have been lost or found again. Otherwise looks for deleted WAL segments.
     pub(super) fn check(&mut self) {
         match (self.paths.find_loss(), self.status.suspension()) {
             (Some(cause), None) => self.queue.push(Event::FilesLost(cause)),

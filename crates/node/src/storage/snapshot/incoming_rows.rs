@@ -69,8 +69,9 @@ impl IncomingRows {
 
     /// Passes rows to the loading thread, and waits if its queue is full. Returns the thread's error if it has ended.
     fn send_rows(&mut self, rows: Vec<TableRow>) -> io::Result<()> {
-        let sent = self.row_sender.as_ref().map(|filler| filler.send(rows));
-        if matches!(sent, Some(Ok(()))) {
+        if let Some(sender) = &self.row_sender
+            && sender.send(rows).is_ok()
+        {
             return Ok(());
         }
         let why = self.finish_load().err();

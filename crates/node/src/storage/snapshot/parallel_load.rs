@@ -57,7 +57,12 @@ impl<'scope> Indexer<'scope> {
         match self {
             Self::Thread { batches, .. } => batches.send(Arc::clone(rows)).is_ok(),
             Self::Inline(builder) => {
-                builder.take_if(|builder| builder.add_rows(rows).is_err());
+                if builder
+                    .as_mut()
+                    .is_some_and(|builder| builder.add_rows(rows).is_err())
+                {
+                    *builder = None;
+                }
                 builder.is_some()
             }
         }
@@ -100,11 +105,11 @@ pub(super) fn bulk_load(
     options: &Options,
     batches: &Receiver<Vec<TableRow>>,
 ) -> Result<KeyIndexBuilder, ImageError> {
-    let (to_disk, sync_requests) = sync_channel(1);
+    let (sync_sender, sync_requests) = sync_channel(1);
     let backend = &load.backend();
     thread::scope(|scope| {
         let mut indexer = Indexer::start(scope, options);
-        let syncing = spawn_thread(scope, "sync-image", move || {
+        let sync_thread = spawn_thread(scope, "sync-image", move || {
             sync_requests.iter().try_for_each(|()| backend.write_back())
         });
         let mut append_result = Ok(());
@@ -120,15 +125,17 @@ pub(super) fn bulk_load(
             if append_result.is_err() {
                 break;
             }
-            if syncing.is_some() {
+            if sync_thread.is_some() {
                 // A sync that waits to start covers this batch too.
-                let _ = to_disk.try_send(());
+                let _ = sync_sender.try_send(());
             } else {
                 backend.write_back().map_err(ImageError::Backend)?;
             }
         }
-        drop(to_disk);
-        let synced = syncing.map_or(Ok(()), join).map_err(ImageError::Backend);
+        drop(sync_sender);
+        let synced = sync_thread
+            .map_or(Ok(()), join)
+            .map_err(ImageError::Backend);
         let key_index = indexer.finish();
         // After a failed sync all appends fail, so the failed sync is the reason.
         synced.and(append_result)?;
@@ -165,6 +172,8 @@ fn gather_batches(
 }
 
 impl BatchPipeline for ParallelLoad<'_> {
+    /// Passes each batch from `read` to `write` on the calling thread, while other threads read ahead and build the key
+    /// index.
     fn carry(
         &mut self,
         read: &mut (dyn FnMut() -> Result<Option<Vec<TableRow>>, ImageError> + Send),
@@ -176,8 +185,9 @@ impl BatchPipeline for ParallelLoad<'_> {
         let read = Mutex::new(read);
         let read = || read.lock()();
         let (key_index, result) = thread::scope(|scope| {
-            let reading = spawn_thread(scope, "read-image", move || read_ahead(read, &to_writer));
-            let next_batch = || match reading {
+            let reader_thread =
+                spawn_thread(scope, "read-image", move || read_ahead(read, &to_writer));
+            let next_batch = || match reader_thread {
                 Some(_) => batches.recv().unwrap_or(Ok(None)),
                 None => read(),
             };
@@ -192,8 +202,11 @@ impl BatchPipeline for ParallelLoad<'_> {
                 Ok(())
             };
             let result = write_all();
+            // Closing the channel ends the reader if it is still running.
             drop(batches);
-            reading.map(join);
+            if let Some(thread) = reader_thread {
+                join(thread);
+            }
             (indexer.finish(), result)
         });
         self.key_index = key_index;

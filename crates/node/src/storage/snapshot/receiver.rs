@@ -148,9 +148,9 @@ impl SnapshotReceiver {
             tracing::warn!(error = %e, index, "cannot remove the database file of a Raft snapshot");
         };
         match self.snapshot_dir.rename_for_removal(index) {
-            Ok(aside) if aside.is_empty() => {}
-            Ok(aside) => self.spawn(tasks::FORGET, move |this| {
-                for path in aside {
+            Ok(renamed_paths) if renamed_paths.is_empty() => {}
+            Ok(renamed_paths) => self.spawn(tasks::FORGET, move |this| {
+                for path in renamed_paths {
                     this.snapshot_dir
                         .disk
                         .remove_file(&path)
@@ -164,12 +164,13 @@ impl SnapshotReceiver {
     /// Passes a snapshot to the member, unless its file was removed since it arrived. The leader then sends it again.
     pub(crate) fn pass_to(&self, member: &mut Member, snapshot: ReceivedSnapshot) {
         let ReceivedSnapshot { message, keys } = snapshot;
-        if self
+        let has_file = self
             .snapshot_dir
             .format_of(message.snapshot_index())
-            .is_some()
-        {
-            member.handle_snapshot_received(message, keys.and_then(|keys| self.if_newest(keys)));
+            .is_some();
+        if has_file {
+            let key_index = keys.and_then(|keys| self.if_newest(keys));
+            member.handle_snapshot_received(message, key_index);
         }
     }
 
@@ -227,24 +228,28 @@ impl IncomingSnapshot {
 
     /// Makes the file durable for this index. Returns its path, and the key index if it has rows.
     fn persist(mut self, index: u64) -> io::Result<(PathBuf, Option<LoadedKeys>)> {
-        if let Payload::Unknown(begin) = &mut self.payload {
-            let begin = std::mem::take(begin);
+        // A snapshot that is too short to detect its format counts as an image.
+        if let Payload::Unknown(first_bytes) = &mut self.payload {
+            let first_bytes = std::mem::take(first_bytes);
             self.detect_format(&[])?;
-            self.append(&begin)?;
+            self.append(&first_bytes)?;
         }
         let metrics = &self.receiver.metrics;
-        let kept = match self.payload {
+        let (path, keys) = match self.payload {
             Payload::Unknown(_) => unreachable!("it was decided"),
             Payload::Image(image) => {
                 let started = metrics.now();
-                let kept = image.persist(index);
+                let persisted = image.persist(index);
                 metrics.observe_received_sync(started);
-                kept.map(|path| (path, None))
+                (persisted?, None)
             }
-            Payload::Rows(rows) => rows.persist(index).map(|(path, keys)| (path, Some(keys))),
-        }?;
+            Payload::Rows(rows) => {
+                let (path, keys) = rows.persist(index)?;
+                (path, Some(keys))
+            }
+        };
         metrics.observe_received_save(self.started);
-        Ok(kept)
+        Ok((path, keys))
     }
 
     /// Decides from the first bytes whether rows or an image arrive, and prepares to store that format.
@@ -264,17 +269,17 @@ impl IncomingSnapshot {
 impl SnapshotFile for IncomingSnapshot {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         match &mut self.payload {
-            Payload::Unknown(begin) => {
-                begin.extend_from_slice(bytes);
-                if begin.len() < RowDecoder::PREFIX_BYTES {
+            Payload::Unknown(first_bytes) => {
+                first_bytes.extend_from_slice(bytes);
+                if first_bytes.len() < RowDecoder::PREFIX_BYTES {
                     return Ok(());
                 }
-                let begin = std::mem::take(begin);
-                self.detect_format(&begin)?;
-                self.append(&begin)
+                let first_bytes = std::mem::take(first_bytes);
+                self.detect_format(&first_bytes)?;
+                self.append(&first_bytes)
             }
             Payload::Image(image) => image.append(bytes),
-            Payload::Rows(state) => state.append(bytes),
+            Payload::Rows(rows) => rows.append(bytes),
         }
     }
 

@@ -67,18 +67,22 @@ impl SnapshotEncoder {
     }
 
     /// Measures an image, and returns a throttled reader of it.
-    fn open_image(&self, mut measure: BboltSizer) -> io::Result<OpenedSnapshot> {
+    fn open_image(&self, mut sizer: BboltSizer) -> io::Result<OpenedSnapshot> {
         let mut throttle = self.new_throttle();
-        let failed = |e: ImageError| {
-            stop_if_unreadable(&self.queue, &e);
-            io::Error::other(e)
+        let failed = |error: ImageError| {
+            stop_if_unreadable(&self.queue, &error);
+            io::Error::other(error)
         };
-        while throttle.run(|| measure.step()).map_err(failed)? {
+        loop {
+            let has_more = throttle.run(|| sizer.step()).map_err(failed)?;
+            if !has_more {
+                break;
+            }
             if throttle.view.is_stopping() {
                 return Err(io::Error::other("the member is shutting down"));
             }
         }
-        let stream = measure.finish().map_err(failed)?;
+        let stream = sizer.finish().map_err(failed)?;
         Ok(OpenedSnapshot {
             form: SnapshotFormat::Image,
             bytes: Some(stream.image_bytes()),
